@@ -15,6 +15,7 @@ use crate::keys;
 use crate::options::Options;
 use crate::requests::{self, Ask};
 use crate::server::Server;
+use crate::unary::Unary;
 use crate::wire::Wire;
 use crate::{snapshot, stall};
 
@@ -36,15 +37,16 @@ pub(crate) async fn run(
     let mut wires = server.connect(identity, CONNECTIONS).await?;
     load(keys, &wires, server, options.quick, &mut facts).await?;
     let scale = &options.scale;
-    let count = requests::run_on(Ask::Count, 1, &wires, keys, server, scale).await?;
-    let hot = requests::run_on(Ask::Range, RANGES_IN_FLIGHT, &wires, keys, server, scale).await?;
+    let unary = Unary::beside(&wires).await?;
+    let count = requests::run_on(Ask::Count, 1, &unary, keys, server, scale).await?;
+    let hot = requests::run_on(Ask::Range, RANGES_IN_FLIGHT, &unary, keys, server, scale).await?;
 
     facts.insert(Figure::Restart, millis(server.restart(Signal::TERM, identity).await?));
-    wires = server.connect(identity, CONNECTIONS).await?;
+    let unary = Unary::beside(&server.connect(identity, CONNECTIONS).await?).await?;
     let again = server.settle(options.quick).await?;
     facts.insert(Figure::ResidentAgain, again.resident as f64 / 1e6);
-    let cold = requests::run_on(Ask::Range, RANGES_IN_FLIGHT, &wires, keys, server, scale).await?;
-    let far = requests::run_on(Ask::Get, GETS_IN_FLIGHT, &wires, keys, server, scale).await?;
+    let cold = requests::run_on(Ask::Range, RANGES_IN_FLIGHT, &unary, keys, server, scale).await?;
+    let far = requests::run_on(Ask::Get, GETS_IN_FLIGHT, &unary, keys, server, scale).await?;
     facts.insert(Figure::RestartKilled, millis(server.restart(Signal::KILL, identity).await?));
     let saved = snapshot::run(server, identity, options).await?;
 

@@ -34,6 +34,7 @@ mod stall;
 mod table;
 mod targets;
 mod tool;
+mod unary;
 mod watching;
 mod wire;
 mod workloads;

@@ -14,7 +14,7 @@ use crate::machine;
 use crate::measure::{Client, measure};
 use crate::options::Scale;
 use crate::server::Server;
-use crate::wire::Wire;
+use crate::unary::Unary;
 
 /// Keys of a store that nothing says more about.
 pub(crate) const KEYS: u64 = 10_000;
@@ -50,11 +50,18 @@ pub(crate) async fn run(
 ) -> Result<Sample, Error> {
     let wires = server.connect(identity, connections).await?;
     keys::fill(&wires, KEYS).await?;
+    let wires = Unary::beside(&wires).await?;
     for wire in &wires {
         // What a member reads by itself may be behind; this it answers once it is not.
         wire.ask(calls::RANGE, &keys::get(0)).await?;
     }
-    let mut sample = run_on(ask, in_flight, &wires, KEYS, server, scale).await?;
+    let keys = if ask == Ask::Cached { CACHED } else { KEYS };
+    if ask == Ask::Cached {
+        for number in 0..keys {
+            wires[0].ask(calls::RANGE, &serializable(number)).await?;
+        }
+    }
+    let mut sample = run_on(ask, in_flight, &wires, keys, server, scale).await?;
     if let (Ask::Put, 1, Some(median)) = (ask, in_flight, sample.get(&Figure::P50)) {
         sample.insert(Figure::BeyondSync, median - machine::sync_time()?.as_secs_f64() * 1e6);
     }
@@ -65,7 +72,7 @@ pub(crate) async fn run(
 pub(crate) async fn run_on(
     ask: Ask,
     in_flight: usize,
-    wires: &[Wire],
+    wires: &[Unary],
     keys: u64,
     server: &Server,
     scale: &Scale,
@@ -77,10 +84,14 @@ pub(crate) async fn run_on(
     measure(server, scale, clients.collect(), 1).await
 }
 
+fn serializable(number: u64) -> RangeRequest {
+    RangeRequest { serializable: true, ..keys::get(number) }
+}
+
 struct One {
     ask: Ask,
     /// The one whose turn it is comes first.
-    wires: VecDeque<Wire>,
+    wires: VecDeque<Unary>,
     keys: u64,
     dice: Dice,
 }
@@ -94,15 +105,7 @@ impl Client for One {
                 self.wires[0].ask(PUT, &keys::put(number, &mut self.dice)).await?;
             }
             Ask::Get => self.read(1, keys::get).await?,
-            Ask::Serializable => {
-                let ask = |from| RangeRequest { serializable: true, ..keys::get(from) };
-                self.read(1, ask).await?;
-            }
-            Ask::Cached => {
-                self.keys = self.keys.min(CACHED);
-                let ask = |from| RangeRequest { serializable: true, ..keys::get(from) };
-                self.read(1, ask).await?;
-            }
+            Ask::Serializable | Ask::Cached => self.read(1, serializable).await?,
             Ask::Range => self.read(RANGE, |from| keys::between(from, from + RANGE)).await?,
             Ask::Count => {
                 let ask = |_| RangeRequest { count_only: true, ..keys::between(0, u64::MAX / 8) };

@@ -10,7 +10,7 @@ use crate::keys;
 use crate::options::{Options, Scale};
 use crate::requests::{self, Ask, KEYS};
 use crate::server::Server;
-use crate::wire::Wire;
+use crate::unary::Unary;
 
 const IN_FLIGHT: usize = 100;
 /// What grows; the name of a row is one of [`ASKS`], "by", and one of these.
@@ -24,12 +24,15 @@ pub(crate) async fn by_connections(
     identity: &Identity,
     scale: &Scale,
 ) -> Result<Rows, Error> {
-    let (mut rows, mut wires) = (Rows::new(), server.connect(identity, 1).await?);
-    keys::fill(&wires, KEYS).await?;
+    let (mut rows, mut wires) = (Rows::new(), Vec::new());
+    let first = server.connect(identity, 1).await?;
+    keys::fill(&first, KEYS).await?;
     // The server keeps some files for its store, and shares the rest between its two sockets.
     let allowed = getrlimit(Resource::Nofile).maximum.map_or(u64::MAX, |files| files * 9 / 20);
     for size in tenfold(1, scale.most_connections).map(|size| size.min(allowed)) {
-        wires.extend(server.connect(identity, size as usize - wires.len()).await?);
+        while wires.len() < size as usize {
+            wires.extend(Unary::beside(&first).await?);
+        }
         rows.extend(point((CONNECTIONS, size), &wires, KEYS, server, scale).await?);
     }
     Ok(rows)
@@ -45,7 +48,10 @@ pub(crate) async fn by_keys(
     for size in tenfold(KEYS, options.scale.most_keys) {
         keys::fill(&wires, size).await?;
         server.settle(options.quick).await?;
-        rows.extend(point((STORED, size), &wires, size, server, &options.scale).await?);
+        rows.extend(
+            point((STORED, size), &Unary::beside(&wires).await?, size, server, &options.scale)
+                .await?,
+        );
     }
     Ok(rows)
 }
@@ -56,7 +62,7 @@ fn tenfold(first: u64, last: u64) -> impl Iterator<Item = u64> {
 
 async fn point(
     (what, size): (&str, u64),
-    wires: &[Wire],
+    wires: &[Unary],
     keys: u64,
     server: &Server,
     scale: &Scale,

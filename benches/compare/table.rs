@@ -21,7 +21,8 @@ fn request(row: &Row) -> String {
     let columns = COLUMNS.map(|figure| cell(row, figure)).join(" | ");
     let bound = if row.ours(Figure::ClientBusy) >= CLIENT_BOUND { "≥ " } else { "" };
     let (rate, ratios) = (cell(row, Figure::Rate), ratios(row, Figure::Rate));
-    format!("| {} | {} | {rate} | {bound}**{ratios}** | {columns} |\n", row.name, row.in_flight)
+    let ratios = if ratios.is_empty() { ratios } else { format!("{bound}**{ratios}**") };
+    format!("| {} | {} | {rate} | {ratios} | {columns} |\n", row.name, row.in_flight)
 }
 
 /// A table of other rows, with a line for each figure.

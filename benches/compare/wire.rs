@@ -7,7 +7,7 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use etcd::transport::{dial, gather};
+use etcd::transport::{Connection, dial, gather};
 use etcd::types::url::Url;
 use h2::client::{Builder, ResponseFuture, SendRequest};
 use h2::{RecvStream, SendStream};
@@ -20,17 +20,35 @@ use rustls::ClientConfig;
 use crate::Error;
 use crate::calls::Call;
 
-const STREAM_WINDOW: u32 = 8 << 20;
-const CONNECTION_WINDOW: u32 = 32 << 20;
+pub(crate) const STREAM_WINDOW: u32 = 8 << 20;
+pub(crate) const CONNECTION_WINDOW: u32 = 32 << 20;
 /// Bytes before a message: whether it is compressed, and its length.
 const HEAD: usize = 5;
+
+/// Where a server is, and how to shake hands with it.
+#[derive(Clone)]
+pub(crate) struct Target {
+    pub(crate) scheme: Scheme,
+    pub(crate) authority: Authority,
+    tls: Option<Arc<ClientConfig>>,
+}
+
+impl Target {
+    /// Opens a socket.
+    ///
+    /// # Errors
+    /// If nobody listens there or the handshake fails.
+    pub(crate) async fn dial(&self) -> Result<Connection, Error> {
+        let url = Url::parse(&format!("{}://{}", self.scheme, self.authority))?;
+        Ok(dial(&url, self.tls.as_ref()).await?)
+    }
+}
 
 /// A connection; clones share it.
 #[derive(Clone)]
 pub(crate) struct Wire {
     sender: SendRequest<Bytes>,
-    scheme: Scheme,
-    authority: Authority,
+    pub(crate) target: Target,
 }
 
 impl Wire {
@@ -43,8 +61,9 @@ impl Wire {
         address: &str,
         tls: Option<&Arc<ClientConfig>>,
     ) -> Result<Self, Error> {
-        let socket = dial(&Url::parse(&format!("{scheme}://{address}"))?, tls).await?;
-        let (socket, outbox) = gather(socket);
+        let target =
+            Target { scheme: scheme.parse()?, authority: address.parse()?, tls: tls.cloned() };
+        let (socket, outbox) = gather(target.dial().await?);
         let (sender, connection) = Builder::new()
             .initial_window_size(STREAM_WINDOW)
             .initial_connection_window_size(CONNECTION_WINDOW)
@@ -61,7 +80,7 @@ impl Wire {
             });
             let _end = drive.await;
         }));
-        Ok(Self { sender, scheme: scheme.parse()?, authority: address.parse()? })
+        Ok(Self { sender, target })
     }
 
     /// Asks once and waits for the whole answer.
@@ -113,7 +132,7 @@ impl Wire {
     /// # Errors
     /// If the status is not one of success, or the connection ends.
     pub(crate) async fn json(&self, method: Method, path: &str, body: String) -> Result<(), Error> {
-        let uri = format!("{}://{}{path}", self.scheme, self.authority);
+        let uri = format!("{}://{}{path}", self.target.scheme, self.target.authority);
         let request = Request::builder().method(method).uri(uri);
         let request = request.header(CONTENT_TYPE, "application/json").body(())?;
         let mut sender = self.sender.clone().ready().await?;
@@ -137,8 +156,8 @@ impl Wire {
         path: &'static str,
     ) -> Result<(SendStream<Bytes>, ResponseFuture), Error> {
         let uri = Uri::builder()
-            .scheme(self.scheme.clone())
-            .authority(self.authority.clone())
+            .scheme(self.target.scheme.clone())
+            .authority(self.target.authority.clone())
             .path_and_query(PathAndQuery::from_static(path))
             .build()?;
         let mut request = Request::new(());
@@ -230,7 +249,7 @@ impl<A: Message + Default> Answers<A> {
 }
 
 /// Takes the first message if all of it is there; makes room for the rest of it if not.
-fn whole(bytes: &mut BytesMut) -> Result<Option<Bytes>, Error> {
+pub(crate) fn whole(bytes: &mut BytesMut) -> Result<Option<Bytes>, Error> {
     let Some([_, length @ ..]) = bytes.first_chunk::<HEAD>() else { return Ok(None) };
     let end = HEAD + usize::try_from(u32::from_be_bytes(*length))?;
     if bytes.len() < end {

@@ -1,0 +1,237 @@
+//! Small requests with one answer each, over an HTTP/2 connection whose frames are written by hand (RFC 9113).
+//!
+//! A request costs the library of [`Wire`] as much as it costs our server, so a load made by it would measure the
+//! client. This one sends the same fields, indexed as every client does, and leaves those of answers unread: a call
+//! that fails has no message.
+
+use std::collections::{HashMap, VecDeque};
+
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use prost::Message;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::sync::{mpsc, oneshot};
+
+use crate::Error;
+use crate::calls::Call;
+use crate::wire::{CONNECTION_WINDOW, STREAM_WINDOW, Target, Wire, framed, whole};
+
+const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
+/// What every peer takes before it says more: in a window, and in one frame.
+const FIRST_WINDOW: u32 = 65_535;
+const LARGEST_FRAME: usize = 16_384;
+const FRAME_HEAD: usize = 9;
+
+// Types of frames, their flags, and a setting.
+const DATA: u8 = 0;
+const HEADERS: u8 = 1;
+const RST_STREAM: u8 = 3;
+const SETTINGS: u8 = 4;
+const PING: u8 = 6;
+const WINDOW_UPDATE: u8 = 8;
+const END_STREAM: u8 = 1;
+const ACK: u8 = 1;
+const END_HEADERS: u8 = 4;
+const INITIAL_WINDOW_SIZE: [u8; 2] = [0, 4];
+
+// Fields (RFC 7541): one of the static table, a new one for the dynamic table, and the five newest there.
+const METHOD_POST: u8 = 0x83;
+const NEW_FIELD: u8 = 0x40;
+const SAME_FIELDS: [u8; 6] = [METHOD_POST, 0xc2, 0xc1, 0xc0, 0xbf, 0xbe];
+
+/// A connection; clones share it.
+#[derive(Clone)]
+pub(crate) struct Unary(mpsc::UnboundedSender<Request>);
+
+struct Request {
+    path: &'static str,
+    message: Bytes,
+    reply: oneshot::Sender<BytesMut>,
+}
+
+impl Unary {
+    /// A new connection for each of these, to the same server.
+    ///
+    /// # Errors
+    /// If nobody listens there or the handshake fails.
+    pub(crate) async fn beside(wires: &[Wire]) -> Result<Vec<Self>, Error> {
+        let mut connections = Vec::new();
+        for Wire { target, .. } in wires {
+            let (socket, (sender, requests)) = (target.dial().await?, mpsc::unbounded_channel());
+            #[expect(clippy::disallowed_methods, reason = "a benchmark has no supervisor")]
+            drop(tokio::task::spawn(Connection::new(target.clone()).run(socket, requests)));
+            connections.push(Self(sender));
+        }
+        Ok(connections)
+    }
+
+    /// Asks once and waits for the whole answer.
+    ///
+    /// # Errors
+    /// If the request is larger than a frame, the server refuses, or the connection ends.
+    pub(crate) async fn ask<Q: Message, A: Message + Default>(
+        &self,
+        Call { path, .. }: Call<Q, A>,
+        request: &Q,
+    ) -> Result<A, Error> {
+        let (message, (reply, answer)) = (framed(request)?, oneshot::channel());
+        if message.len() > LARGEST_FRAME {
+            return Err(format!("{path}: {} bytes are more than a frame", message.len()).into());
+        }
+        // A connection that has ended drops the request, and with it the reply.
+        let _ = self.0.send(Request { path, message, reply });
+        let mut answer = answer.await.map_err(|_| format!("{path}: the stream has broken"))?;
+        Ok(A::decode(whole(&mut answer)?.ok_or_else(|| format!("{path}: refused"))?)?)
+    }
+}
+
+struct Connection {
+    target: Target,
+    /// Of the newest fields in the server's table.
+    path: &'static str,
+    next_stream: u32,
+    /// Until the window has room for them.
+    waiting: VecDeque<Request>,
+    /// By stream: what has come of the answer, and who waits for it.
+    open: HashMap<u32, (BytesMut, oneshot::Sender<BytesMut>)>,
+    send_window: usize,
+    /// Bytes of data since the server's window was last widened.
+    received: u32,
+    output: Vec<u8>,
+}
+
+impl Connection {
+    fn new(target: Target) -> Self {
+        Self {
+            target,
+            path: "",
+            next_stream: 1,
+            waiting: VecDeque::new(),
+            open: HashMap::new(),
+            send_window: FIRST_WINDOW as usize,
+            received: 0,
+            output: PREFACE.to_vec(),
+        }
+    }
+
+    /// Ends with the last sender of requests, or with the server.
+    async fn run(
+        mut self,
+        mut socket: impl AsyncRead + AsyncWrite + Unpin,
+        mut requests: mpsc::UnboundedReceiver<Request>,
+    ) -> Result<(), Error> {
+        self.write(
+            SETTINGS,
+            0,
+            0,
+            &[&INITIAL_WINDOW_SIZE[..], &STREAM_WINDOW.to_be_bytes()].concat(),
+        );
+        self.write(WINDOW_UPDATE, 0, 0, &(CONNECTION_WINDOW - FIRST_WINDOW).to_be_bytes());
+        let (mut input, mut answered) = (BytesMut::new(), 0);
+        loop {
+            self.send_waiting();
+            socket.write_all(&self.output).await?;
+            socket.flush().await?;
+            self.output.clear();
+            input.reserve(LARGEST_FRAME);
+            tokio::select! {
+                biased;
+                request = requests.recv() => {
+                    let Some(request) = request else { return Ok(()) };
+                    self.waiting.push_back(request);
+                    // Clients that were answered together ask again in one write, as those of Go's gRPC do.
+                    if std::mem::take(&mut answered) > 1 {
+                        tokio::task::yield_now().await;
+                    }
+                    self.waiting.extend(std::iter::from_fn(|| requests.try_recv().ok()));
+                }
+                read = socket.read_buf(&mut input) => {
+                    if read? == 0 {
+                        return Ok(());
+                    }
+                    let open = self.open.len();
+                    self.read_frames(&mut input)?;
+                    answered += open - self.open.len();
+                }
+            }
+        }
+    }
+
+    fn send_waiting(&mut self) {
+        while self.waiting.front().is_some_and(|next| next.message.len() <= self.send_window)
+            && let Some(Request { path, message, reply }) = self.waiting.pop_front()
+        {
+            let stream = self.next_stream;
+            self.next_stream += 2;
+            self.send_window -= message.len();
+            if std::mem::replace(&mut self.path, path) == path {
+                self.write(HEADERS, END_HEADERS, stream, &SAME_FIELDS);
+            } else {
+                self.write(HEADERS, END_HEADERS, stream, &self.new_fields());
+            }
+            self.write(DATA, END_STREAM, stream, &message);
+            self.open.insert(stream, (BytesMut::new(), reply));
+        }
+    }
+
+    /// Each text is shorter than 127 bytes, so its length takes one.
+    fn new_fields(&self) -> Vec<u8> {
+        let mut block = vec![METHOD_POST];
+        for field in [
+            [":scheme", self.target.scheme.as_str()],
+            [":authority", self.target.authority.as_str()],
+            [":path", self.path],
+            ["content-type", "application/grpc"],
+            ["te", "trailers"],
+        ] {
+            block.push(NEW_FIELD);
+            for text in field {
+                block.push(text.len() as u8);
+                block.extend(text.bytes());
+            }
+        }
+        block
+    }
+
+    fn write(&mut self, kind: u8, flags: u8, stream: u32, payload: &[u8]) {
+        self.output.put_uint(payload.len() as u64, 3);
+        self.output.put_slice(&[kind, flags]);
+        self.output.put_u32(stream);
+        self.output.put_slice(payload);
+    }
+
+    /// Takes all whole frames out of `input`.
+    fn read_frames(&mut self, input: &mut BytesMut) -> Result<(), Error> {
+        while let Some((mut head, rest)) = input.split_at_checked(FRAME_HEAD) {
+            let length = head.get_uint(3) as usize;
+            let Some(payload) = rest.get(..length) else { break };
+            self.read(head.get_u8(), head.get_u8(), head.get_u32(), payload)?;
+            input.advance(FRAME_HEAD + length);
+        }
+        if self.received > CONNECTION_WINDOW / 2 {
+            let received = std::mem::take(&mut self.received);
+            self.write(WINDOW_UPDATE, 0, 0, &received.to_be_bytes());
+        }
+        Ok(())
+    }
+
+    fn read(&mut self, kind: u8, flags: u8, stream: u32, mut payload: &[u8]) -> Result<(), Error> {
+        match kind {
+            DATA => {
+                self.received += payload.len() as u32;
+                let (answer, _) = self.open.get_mut(&stream).ok_or("data of no stream")?;
+                answer.extend_from_slice(payload);
+            }
+            HEADERS if flags & END_STREAM != 0 => {
+                let (answer, reply) = self.open.remove(&stream).ok_or("the end of no stream")?;
+                // The client may have failed meanwhile.
+                let _ = reply.send(answer);
+            }
+            RST_STREAM => drop(self.open.remove(&stream)),
+            SETTINGS if flags & ACK == 0 => self.write(SETTINGS, ACK, 0, &[]),
+            PING if flags & ACK == 0 => self.write(PING, ACK, 0, payload),
+            WINDOW_UPDATE if stream == 0 => self.send_window += payload.try_get_u32()? as usize,
+            _ => {}
+        }
+        Ok(())
+    }
+}
