@@ -3,7 +3,7 @@
 //! A client gets only answers that the cluster gave to the same token. A write through the proxy removes the answers to
 //! all ranges that it touches, and those under way are not kept, so the client that wrote reads what it wrote. Other
 //! clients may write elsewhere: an answer is served for [`FRESH`], and then one call asks the cluster for all that
-//! wait. While no member answers, an old answer is served.
+//! wait, unless `refresh.rs` has done so ahead. While no member answers, an old answer is served.
 
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Bound;
@@ -20,12 +20,14 @@ use crate::types::clock::Clock;
 use crate::types::range::KeyRange;
 
 /// How long an answer is given without asking.
-const FRESH: Duration = Duration::from_secs(1);
+pub(super) const FRESH: Duration = Duration::from_secs(1);
 /// What is kept at most, in answers and in bytes of them and their requests.
 const MAX_ENTRIES: usize = 4_096;
 const MAX_BYTES: usize = 64 << 20;
 /// Answers above this are not kept.
-const MAX_ANSWER_BYTES: usize = 1 << 20;
+pub(super) const MAX_ANSWER_BYTES: usize = 1 << 20;
+/// A request and its answer above this are not asked for ahead, together with others.
+const MAX_REFRESHED_BYTES: usize = 8 << 10;
 
 /// A request as it came, and the token it came with.
 pub(super) type CacheKey = (Option<HeaderValue>, Bytes);
@@ -59,6 +61,17 @@ struct Entry {
     answer: Option<(Bytes, Instant)>,
     /// Where the call that asks the cluster sends the answer to those that wait.
     fetch: Option<watch::Receiver<Option<Bytes>>>,
+    /// Whether the answer was given from here since it was last due.
+    is_used: bool,
+}
+
+/// An answer to ask for again.
+pub(super) struct Due {
+    pub(super) cache_key: CacheKey,
+    number: u64,
+    /// When the answer came that is to be replaced.
+    answered: Instant,
+    asked: Instant,
 }
 
 /// What a call does about its range.
@@ -98,9 +111,11 @@ impl Cache {
 
     /// The answer to a request that came before, if it is fresh.
     pub(super) fn fresh(&self, cache_key: &CacheKey) -> Option<Bytes> {
-        let state = self.state.lock();
-        let (answer, at) = state.answers.get(cache_key)?.answer.as_ref()?;
+        let mut state = self.state.lock();
+        let entry = state.answers.get_mut(cache_key)?;
+        let (answer, at) = entry.answer.as_ref()?;
         let answer = (self.clock.now() - *at < FRESH).then(|| answer.clone())?;
+        entry.is_used = true;
         drop(state);
         self.hits.inc();
         Some(answer)
@@ -134,6 +149,33 @@ impl Cache {
             number,
             sender,
         })
+    }
+
+    /// The small answers for one key that have reached `age` and were used since they were last due.
+    pub(super) fn take_due(&self, age: Duration) -> Vec<Due> {
+        let asked = self.clock.now();
+        let due = |(cache_key, entry): (&CacheKey, &mut Entry)| {
+            let (answer, answered) = entry.answer.as_ref()?;
+            let is_due = asked - *answered >= age
+                && matches!(entry.range, KeyRange::Single(_))
+                && cache_key.1.len() + answer.len() <= MAX_REFRESHED_BYTES
+                && std::mem::take(&mut entry.is_used);
+            let (number, answered) = (entry.number, *answered);
+            is_due.then(|| Due { cache_key: cache_key.clone(), number, answered, asked })
+        };
+        self.state.lock().answers.iter_mut().filter_map(due).collect()
+    }
+
+    /// Replaces an answer, unless its key was written or a call has asked for it meanwhile.
+    pub(super) fn refresh(&self, due: &Due, answer: Bytes) {
+        let mut state = self.state.lock();
+        let is_untouched = |entry: &Entry| {
+            entry.fetch.is_none()
+                && entry.answer.as_ref().is_some_and(|(_, at)| *at == due.answered)
+        };
+        if state.answers.get(&due.cache_key).is_some_and(is_untouched) {
+            state.keep(&due.cache_key, due.number, answer, due.asked);
+        }
     }
 
     /// Forgets what a write touches.
@@ -199,10 +241,20 @@ impl State {
         }
         self.bytes += cache_key.1.len();
         self.order.insert(number, cache_key.clone());
-        let entry = Entry { number, range, answer: None, fetch: Some(receiver) };
+        let entry = Entry { number, range, answer: None, fetch: Some(receiver), is_used: false };
         self.answers.insert(cache_key.clone(), entry);
         self.make_room();
         number
+    }
+
+    /// Gives the entry of this number its answer, if it is still there.
+    fn keep(&mut self, cache_key: &CacheKey, number: u64, answer: Bytes, at: Instant) {
+        let entry = self.answers.get_mut(cache_key).filter(|entry| entry.number == number);
+        let Some(entry) = entry else { return };
+        entry.fetch = None;
+        self.bytes += answer.len();
+        self.bytes -= entry.answer.replace((answer, at)).map_or(0, |(before, _)| before.len());
+        self.make_room();
     }
 
     fn make_room(&mut self) {
@@ -240,17 +292,9 @@ impl Fetch {
             self.sender.send_replace(Some(answer.clone()));
             return;
         }
-        let now = self.cache.clock.now();
-        let mut state = self.cache.state.lock();
-        let entry = state.answers.get_mut(&self.cache_key);
-        if let Some(entry) = entry.filter(|entry| entry.number == self.number) {
-            entry.fetch = None;
-            let before = entry.answer.replace((answer.clone(), now));
-            state.bytes += answer.len();
-            state.bytes -= before.map_or(0, |(before, _)| before.len());
-            state.make_room();
-        }
-        drop(state);
+        // A copy: as it came, it holds on to a whole buffer of the connection.
+        let (kept, now) = (Bytes::copy_from_slice(answer), self.cache.clock.now());
+        self.cache.state.lock().keep(&self.cache_key, self.number, kept, now);
         self.sender.send_replace(Some(answer.clone()));
     }
 
@@ -274,111 +318,4 @@ impl Fetch {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn cache_key(token: &'static str, request: &'static str) -> CacheKey {
-        (Some(HeaderValue::from_static(token)), request.into())
-    }
-
-    fn ask(cache: &Arc<Cache>, cache_key: &CacheKey, range: &KeyRange) -> Fetch {
-        match cache.look_up(cache_key, range.clone()) {
-            Lookup::Miss(fetch) => fetch,
-            Lookup::Hit(_) | Lookup::Wait(_) => panic!("there is an answer"),
-        }
-    }
-
-    #[test]
-    fn an_answer_is_kept_for_its_token_until_its_range_is_written() {
-        let cache = Cache::new(&Registry::new());
-        let one = KeyRange::Single("b".into());
-        let span = KeyRange::prefix("b".into());
-        let rest = KeyRange::From("a".into());
-        let (first, second, third) =
-            (cache_key("x", "1"), cache_key("x", "2"), cache_key("x", "3"));
-        for (cache_key, range) in [(&first, &one), (&second, &span), (&third, &rest)] {
-            ask(&cache, cache_key, range).answer(&"told".into());
-            assert_eq!(cache.fresh(cache_key), Some("told".into()));
-        }
-        assert_eq!(cache.fresh(&cache_key("y", "1")), None);
-        cache.forget(&KeyRange::Single("bb".into()));
-        let left = [&first, &second, &third].map(|cache_key| cache.fresh(cache_key).is_some());
-        assert_eq!(left, [true, false, false]);
-        cache.forget(&KeyRange::Between("a".into(), "c".into()));
-        assert_eq!(cache.fresh(&first), None);
-        let state = cache.state.lock();
-        assert!(state.bytes == 0 && state.single.is_empty() && state.spans.is_empty());
-        assert!(state.order.is_empty());
-    }
-
-    #[test]
-    fn an_answer_from_before_a_write_is_told_to_those_who_asked_before_it_alone() {
-        let cache = Cache::new(&Registry::new());
-        let (cache_key, range) = (cache_key("x", "1"), KeyRange::Single("a".into()));
-        let fetch = ask(&cache, &cache_key, &range);
-        let Lookup::Wait(early) = cache.look_up(&cache_key, range.clone()) else {
-            panic!("nobody asks")
-        };
-        cache.forget(&range);
-        let later = ask(&cache, &cache_key, &range);
-        fetch.answer(&"old".into());
-        assert_eq!(*early.borrow(), Some("old".into()));
-        assert_eq!(cache.fresh(&cache_key), None);
-        drop(later);
-        // Who asked has given up: the next one asks.
-        ask(&cache, &cache_key, &range).answer(&"new".into());
-        assert_eq!(cache.last(&cache_key), Some("new".into()));
-    }
-
-    #[test]
-    fn calls_do_not_wait_one_after_another_while_no_member_answers() {
-        let cache = Cache::new(&Registry::new());
-        let (cache_key, range) = (cache_key("x", "1"), KeyRange::Single("a".into()));
-        let fetch = ask(&cache, &cache_key, &range);
-        let Lookup::Wait(receiver) = cache.look_up(&cache_key, range.clone()) else {
-            panic!("nobody asks")
-        };
-        fetch.unanswered(&"old".into());
-        assert_eq!(*receiver.borrow(), Some("old".into()));
-        // The next call asks the cluster again.
-        ask(&cache, &cache_key, &range).answer(&"new".into());
-        assert_eq!(cache.fresh(&cache_key), Some("new".into()));
-    }
-
-    #[test]
-    fn an_old_answer_is_not_given_after_a_refusal_or_a_large_one() {
-        let cache = Cache::new(&Registry::new());
-        let (cache_key, range) = (cache_key("x", "1"), KeyRange::Single("a".into()));
-        let large = Bytes::from(vec![0; MAX_ANSWER_BYTES + 1]);
-        for is_refused in [true, false] {
-            ask(&cache, &cache_key, &range).answer(&"old".into());
-            for entry in cache.state.lock().answers.values_mut() {
-                entry.answer.as_mut().unwrap().1 -= FRESH;
-            }
-            let fetch = ask(&cache, &cache_key, &range);
-            let Lookup::Wait(receiver) = cache.look_up(&cache_key, range.clone()) else {
-                panic!("nobody asks")
-            };
-            if is_refused {
-                fetch.refused();
-            } else {
-                fetch.answer(&large);
-            }
-            assert_eq!(cache.last(&cache_key), None);
-            assert_eq!(*receiver.borrow(), (!is_refused).then(|| large.clone()));
-        }
-    }
-
-    #[test]
-    fn the_oldest_go_first() {
-        let cache = Cache::new(&Registry::new());
-        for number in 0..=MAX_ENTRIES {
-            let key = Bytes::from(number.to_string());
-            let cache_key = (None, key.clone());
-            ask(&cache, &cache_key, &KeyRange::Single(key)).answer(&"x".into());
-        }
-        assert_eq!(cache.fresh(&(None, "0".into())), None);
-        assert!(cache.fresh(&(None, MAX_ENTRIES.to_string().into())).is_some());
-        assert_eq!(cache.keys.get(), i64::try_from(MAX_ENTRIES).unwrap());
-    }
-}
+mod tests;

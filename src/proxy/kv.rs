@@ -28,15 +28,19 @@ use crate::types::range::KeyRange;
 /// How long the cluster may take for a range while there is an old answer.
 const PATIENCE: Duration = Duration::from_secs(1);
 
+/// The fresh answer to a range that was asked for before, unless the proxy may own its key.
+pub(super) fn cached(call: &Call, message: &Bytes) -> Option<Bytes> {
+    let caller = call.caller();
+    let may = call.method == Method::Range && !caller.needs_leader && call.shared.leasing.is_none();
+    may.then(|| call.shared.cache.fresh(&(caller.token, message.clone())))?
+}
+
 /// A range: from the cache if any member's answer will do.
 pub(super) async fn range(call: Call, message: Bytes) -> Result<Response<Body>, Status> {
     let caller = call.caller();
     let asked: CacheKey = (caller.token, message);
     if caller.needs_leader || call.shared.highest_revision.is_some() {
         return call.pass(asked.1).await;
-    }
-    if let Some(answer) = call.shared.cache.fresh(&asked) {
-        return call.reply(answer);
     }
     let request =
         RangeRequest::decode(asked.1.clone()).map_err(|error| status::undecodable(&error))?;

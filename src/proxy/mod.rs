@@ -16,6 +16,7 @@ mod metadata;
 mod namespace;
 mod ordering;
 mod readonly;
+mod refresh;
 mod services;
 mod settings;
 mod stream;
@@ -108,6 +109,8 @@ pub fn start(
         tracing::info!(address, "listening for gRPC proxy client requests");
         serve(bound, serving.clone(), Service::new(services.clone(), http.clone()))?;
     }
+    let refreshing = refresh::keep_fresh(services.0, supervisor.stop_token(Stage::Upkeep));
+    supervisor.spawn("refresh the cache", Stage::Upkeep, refreshing);
     if !settings.sync_interval.is_zero() {
         let stop = supervisor.stop_token(Stage::Upkeep);
         let following = sync::follow_members(Arc::clone(&upstream), settings.sync_interval, stop);

@@ -94,7 +94,7 @@ impl Call {
         match self.method {
             Method::Watch => return Ok(watch::watch(self)),
             Method::LeaseKeepAlive if self.shared.is_readonly => return Err(readonly::refusal()),
-            Method::LeaseKeepAlive => return stream::both_ways(self).await,
+            Method::LeaseKeepAlive => return Box::pin(stream::both_ways(self)).await,
             _ => {}
         }
         let message = self.frames.only().await?;
@@ -104,6 +104,14 @@ impl Call {
         if self.shared.logs_calls {
             log::log_request(self.method, &message);
         }
+        if let Some(answer) = kv::cached(&self, &message) {
+            return self.reply(answer);
+        }
+        // Boxed, or each answer from the cache would copy the kilobytes that this future takes.
+        Box::pin(self.ask_cluster(message)).await
+    }
+
+    async fn ask_cluster(self, message: Bytes) -> Result<Response<Body>, Status> {
         if let Some(leasing) = self.shared.leasing.clone() {
             let (metadata, message) = (forwarded_metadata(self.headers.clone()), message.clone());
             let received =

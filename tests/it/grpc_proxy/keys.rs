@@ -7,6 +7,7 @@ use etcd::proto::v3lockpb::LockRequest;
 
 use super::{Proxy, client, servers};
 use crate::support::cluster::address;
+use crate::support::http::request;
 use crate::support::server::Server;
 use crate::support::session::{WatchSession, opening, put};
 use crate::support::wait::comes_true;
@@ -77,5 +78,34 @@ async fn proxies_that_register_are_listed_until_they_stop() {
         second.process.signal("TERM");
         assert!(!second.process.wait_end().success());
         assert_eq!(listed(&first).await, [one]);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_key_in_use_shows_writes_of_others_without_a_miss() {
+    for kind in servers() {
+        let server = Server::start(&kind);
+        let proxy = Proxy::start(server.address(), &["--namespace=n/"]);
+        let (direct, proxied) = (client(server.address()).await, proxy.client().await);
+        let read = async |serializable| {
+            let request = RangeRequest { key: "a".into(), serializable, ..RangeRequest::default() };
+            proxied.kv().range(request).await.unwrap().into_inner()
+        };
+        let misses = || {
+            let metrics = request(&proxy.address, "GET", "/proxy/metrics").body;
+            let line =
+                metrics.lines().find(|line| line.starts_with("etcd_grpc_proxy_cache_misses_total"));
+            line.unwrap().to_owned()
+        };
+        // On a busy machine a refresh may come too late.
+        comes_true("a write that is seen without a miss", async || {
+            read(true).await;
+            let before = misses();
+            direct.kv().put(put("n/a", "1")).await.unwrap();
+            let newest = read(false).await;
+            comes_true("the write", async || (read(true).await == newest).then_some(())).await;
+            (misses() == before).then_some(())
+        })
+        .await;
     }
 }

@@ -14,7 +14,7 @@ use tonic::Code;
 use super::{Proxy, client, servers};
 use crate::support::server::Server;
 use crate::support::session::{WatchSession, opening, put};
-use crate::support::wait::within;
+use crate::support::wait::{comes_true, within};
 
 async fn user(name: &str, endpoint: &str) -> Client {
     let user = Some((name.to_owned(), "p".to_owned()));
@@ -107,5 +107,25 @@ async fn a_token_that_is_none_is_told_as_the_cluster_tells_it() {
         }
         assert_eq!(told[0], told[1]);
         assert!(told[0].1.contains("invalid auth token"));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_key_in_use_is_refused_once_its_permission_is_revoked_elsewhere() {
+    for kind in servers() {
+        let server = Server::start(&kind);
+        let proxy = Proxy::before(&server);
+        enable(server.address()).await;
+        let (root, reader) =
+            (user("root", server.address()).await, user("reader", &proxy.address).await);
+        reader.kv().range(read()).await.unwrap();
+        let revoked = AuthRoleRevokePermissionRequest {
+            role: "reader".to_owned(),
+            key: "k".into(),
+            ..Default::default()
+        };
+        root.auth().role_revoke_permission(revoked).await.unwrap();
+        let refused = comes_true("a refusal", async || reader.kv().range(read()).await.err()).await;
+        assert_eq!(refused.code(), Code::PermissionDenied);
     }
 }
