@@ -1,10 +1,13 @@
 //! Websockets of the JSON gateway: what a page says and hears is the same with etcd and with ours.
 
+use std::process::Command;
+
 use serde_json::Value;
 
 use super::gateway::{server, tidy};
 use crate::compat::assert_same;
 use crate::support::http::post;
+use crate::support::process::Process;
 use crate::support::reference;
 use crate::support::server::Kind;
 use crate::support::websocket::Socket;
@@ -89,6 +92,28 @@ fn a_page_shows_its_token_as_a_sub_protocol_or_a_cookie() {
         };
         record.push(format!("{} {}", range(token), range(&format!("Bearer {token}"))));
         record
+    };
+    assert_same(&record(&Kind::Reference(folder)), &record(&Kind::Ours));
+}
+
+#[test]
+fn a_browser_watches_and_keeps_a_lease_alive() {
+    let (Some(folder), Some(browser)) = (reference::folder(), reference::client("browser")) else {
+        return;
+    };
+    let record = |kind: &Kind| -> Vec<String> {
+        let (server, home) = (server(kind, &[]), tempfile::tempdir().unwrap());
+        let page = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/clients/browser/page.html");
+        let mut command = Command::new(&browser);
+        command.env("HOME", home.path()).env("TMPDIR", home.path());
+        let mut browser =
+            Process::start(command.arg(format!("file://{page}#{}", server.address())));
+        let mut answers: Vec<Value> = browser.wait_line("the page's answers", |line| {
+            serde_json::from_str(line.split_once("<answers>")?.1.split_once("</answers>")?.0).ok()
+        });
+        assert_eq!(answers[6]["result"]["events"][0]["type"], "DELETE");
+        answers.iter_mut().for_each(tidy);
+        answers.iter().map(Value::to_string).collect()
     };
     assert_same(&record(&Kind::Reference(folder)), &record(&Kind::Ours));
 }
