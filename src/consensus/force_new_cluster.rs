@@ -5,7 +5,6 @@ use std::io;
 
 use openraft::storage::RaftLogStorage;
 use openraft::{EntryPayload, RaftLogReader};
-use tokio::sync::oneshot;
 
 use super::applying::state_machine::Durable;
 use super::raft::log_store::LogStore;
@@ -46,7 +45,7 @@ pub(super) async fn forget_others(
     let membership =
         Membership::new(voters, BTreeMap::from([(id.0, peer)])).map_err(io::Error::other)?;
     tracing::info!(member = %id, index = log_id.index + 1, "forcing restart member");
-    append(log, LogEntry { log_id, payload: EntryPayload::Membership(membership) }).await
+    log.append_durably(LogEntry { log_id, payload: EntryPayload::Membership(membership) }).await
 }
 
 /// The newest configuration in the log.
@@ -65,14 +64,6 @@ async fn newest(log: &mut LogStore, last: Option<LogId>) -> io::Result<Option<St
         from = read;
     }
     Ok(newest)
-}
-
-async fn append(log: &LogStore, entry: LogEntry) -> io::Result<()> {
-    let (done, written) = oneshot::channel();
-    log.append_then([entry], move |result| {
-        let _ = done.send(result);
-    });
-    written.await.map_err(io::Error::other)?
 }
 
 #[cfg(test)]
@@ -98,9 +89,9 @@ mod tests {
         let (wal, recovered) = Wal::open(folder.path(), WalOptions::default()).unwrap();
         let mut log = LogStore::new(wal, &recovered, MemberId(2)).unwrap();
         let founded = EntryPayload::Membership(configuration(&[1, 2, 3]));
-        append(&log, LogEntry { log_id: ID(0), payload: founded }).await.unwrap();
+        log.append_durably(LogEntry { log_id: ID(0), payload: founded }).await.unwrap();
         // A leader that is gone has answered its client; this member never heard of that.
-        append(&log, LogEntry { log_id: ID(1), payload: EntryPayload::Blank }).await.unwrap();
+        log.append_durably(LogEntry { log_id: ID(1), payload: EntryPayload::Blank }).await.unwrap();
         let state = Durable { applied: Some(ID(0)), membership: StoredMembership::default() };
 
         forget_others(&mut log, &state, MemberId(2)).await.unwrap();
@@ -116,7 +107,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let (wal, recovered) = Wal::open(folder.path(), WalOptions::default()).unwrap();
         let mut log = LogStore::new(wal, &recovered, MemberId(2)).unwrap();
-        append(&log, LogEntry { log_id: ID(0), payload: EntryPayload::Blank }).await.unwrap();
+        log.append_durably(LogEntry { log_id: ID(0), payload: EntryPayload::Blank }).await.unwrap();
         let membership = StoredMembership::new(Some(ID(5)), configuration(&[1, 2, 3]));
         let state = Durable { applied: Some(ID(7)), membership };
 

@@ -12,18 +12,20 @@ use crate::proto::internal::{ProposalBatch, Request};
 const MOST: usize = 4;
 
 impl Machine {
-    /// Whether a batch of a few kilobytes, if it is applied next, takes microseconds and waits for no disk,
+    /// Whether each small request of a batch, if it were applied next, takes microseconds and waits for no disk,
     /// as far as can be known: it does little, reads no record, and there is no work in the background.
     pub fn is_quick(&self, batch: &ProposalBatch) -> bool {
-        let little = match batch.requests.as_slice() {
-            [Request { op: Some(Op::Txn(txn)), .. }] => self.is_light(txn),
-            [Request { op: Some(Op::DeleteRange(delete)), .. }] => deletes_one(delete),
-            puts => puts.len() <= MOST && puts.iter().all(is_light_put),
+        let is_light = |request: &Request| match &request.op {
+            Some(Op::Put(put)) => puts_one(put),
+            Some(Op::Txn(txn)) => self.is_light(txn),
+            Some(Op::DeleteRange(delete)) => deletes_one(delete),
+            _ => false,
         };
-        little && self.is_at_rest()
+        batch.requests.iter().all(is_light) && self.is_at_rest()
     }
 
-    /// Looks at what the transaction would do now. Permissions are looked at in both branches.
+    /// Looks at what the transaction would do now. Neither branch may be heavy: permissions are looked at in both,
+    /// and a request before it may make it take the other.
     fn is_light(&self, txn: &TxnRequest) -> bool {
         let writer = &self.tables.writer;
         let mut both = txn.success.iter().chain(&txn.failure);
@@ -41,12 +43,14 @@ fn looks_at_one(compare: &Compare) -> bool {
     compare.target != CompareTarget::Value as i32 && compare.range_end.is_empty()
 }
 
-/// Whether it is much even if it is not carried out.
+/// Whether it may look at any number of keys.
 fn is_heavy(op: &RequestOp) -> bool {
     match &op.request {
         Some(Inner::RequestPut(put)) => put.lease != 0,
+        Some(Inner::RequestRange(range)) => !range.range_end.is_empty(),
+        Some(Inner::RequestDeleteRange(delete)) => !delete.range_end.is_empty(),
         Some(Inner::RequestTxn(_)) => true,
-        _ => false,
+        None => false,
     }
 }
 
@@ -56,10 +60,6 @@ fn is_light_op(op: &RequestOp) -> bool {
         Some(Inner::RequestDeleteRange(delete)) => deletes_one(delete),
         Some(Inner::RequestRange(_) | Inner::RequestTxn(_)) | None => false,
     }
-}
-
-fn is_light_put(request: &Request) -> bool {
-    matches!(&request.op, Some(Op::Put(put)) if puts_one(put))
 }
 
 /// Who puts on a lease needs a right to each key that is on it.

@@ -22,8 +22,10 @@ use crate::state::{
 use crate::tasks::Supervisor;
 use crate::types::ids::MemberId;
 
-/// Bytes of an entry that may be quick: what is written is copied, and hashed.
-const QUICK_BYTES: usize = 16 << 10;
+/// Requests that may be quick together. With more, it pays that the core logs the next ones meanwhile.
+const QUICK_REQUESTS: usize = 128;
+/// Bytes of entries that may be quick: what is written is copied, and hashed.
+const QUICK_BYTES: usize = 64 << 10;
 
 /// Once so many requests are applied their clients are answered, and go on while the rest is applied. To answer fewer at
 /// once would cost more in writes of the state than it gains.
@@ -103,12 +105,17 @@ impl Apply {
         self.reported(maintained)
     }
 
-    /// Whether it is one entry that is applied within microseconds: [`Machine::is_quick`].
+    /// Whether they are applied within about a millisecond: [`Machine::is_quick`].
     pub(crate) fn is_quick(&self, entries: &[LogEntry]) -> bool {
-        let [LogEntry { payload: EntryPayload::Normal(proposal), .. }] = entries else {
-            return false;
-        };
-        proposal.len() <= QUICK_BYTES && self.machine.is_quick(proposal.batch())
+        let (mut bytes, mut requests) = (0, 0);
+        entries.iter().all(|entry| {
+            let EntryPayload::Normal(proposal) = &entry.payload else { return false };
+            bytes += proposal.len();
+            requests += request_count(entry);
+            bytes <= QUICK_BYTES
+                && requests <= QUICK_REQUESTS
+                && self.machine.is_quick(proposal.batch())
+        })
     }
 
     /// For an orderly stop, with everything applied.

@@ -1,8 +1,8 @@
 //! The apply thread, and how work comes to it.
 //!
 //! A thread of its own, because there may be much to apply, and records to read from a slow disk, and
-//! neither heartbeats nor clients' connections may wait for that. To change threads twice costs a lone
-//! request more than to apply it, though. So what is [quick](Apply::is_quick) is applied where it was
+//! neither heartbeats nor clients' connections may wait for that. To change threads twice costs small
+//! requests more than to apply them, though. So what is [quick](Apply::is_quick) is applied where it was
 //! committed, if nothing waits here that came before, and if another worker is there for the clients should
 //! it take longer after all.
 

@@ -35,8 +35,8 @@ use crate::types::ids::MemberId;
 /// follower that is far behind stays small.
 const LIMITED_READ_BYTES: usize = 4 * 1024 * 1024;
 
-/// Bytes of an entry that may be written where it is appended.
-const WRITTEN_HERE: usize = 16 << 10;
+/// Bytes of entries that may be written where they are appended.
+const WRITTEN_HERE: usize = 64 << 10;
 
 /// Log, vote and committed mark. Clones share them.
 #[derive(Clone)]
@@ -175,18 +175,30 @@ impl LogStore {
         }
     }
 
+    /// Appends an entry before the core runs.
+    ///
+    /// # Errors
+    /// When the log failed.
+    pub(crate) async fn append_durably(&self, entry: LogEntry) -> io::Result<()> {
+        let (done, written) = oneshot::channel();
+        self.append_then([entry], move |result| {
+            let _ = done.send(result);
+        });
+        written.await.map_err(io::Error::other)?
+    }
+
     /// Notes the members there are.
     pub(crate) fn note_members(&self, members: &StoredMembership) {
         self.is_alone.store(members.nodes().count() == 1, Ordering::Relaxed);
     }
 
-    /// Whether to write entries where they are appended, which spares a lone request two changes of threads. A
+    /// Whether to write entries where they are appended, which spares their requests two changes of threads. A
     /// leader sends them to others meanwhile.
     fn writes_here(&self, frames: &[Frame]) -> bool {
-        let is_little = matches!(frames, [frame] if frame.payload.len() <= WRITTEN_HERE);
+        let bytes: usize = frames.iter().map(|frame| frame.payload.len()).sum();
         let follows =
             || self.marks.lock().vote.is_some_and(|vote| vote.leader_id.voted_for != self.id.0);
-        is_little
+        (1..=WRITTEN_HERE).contains(&bytes)
             && self.may_wait
             && self.wal.is_brisk()
             && (self.is_alone.load(Ordering::Relaxed) || follows())

@@ -5,15 +5,16 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-use openraft::Config;
 use openraft::errors::{InitializeError, RaftError};
+use openraft::storage::RaftLogStorage;
+use openraft::{Config, EntryPayload};
 
 use super::early_election::watch_leader;
 use super::heartbeats::beat;
 use super::leadership::follow;
 use super::log_store::LogStore;
 use super::snapshot_policy::with_snapshots;
-use super::types::Peer;
+use super::types::{LogEntry, LogId, Peer, Vote};
 use crate::consensus::applying::apply_thread::ApplyQueue;
 use crate::consensus::applying::state_machine::{Applier, Durable};
 use crate::consensus::error::ConsensusError;
@@ -43,10 +44,17 @@ impl RaftCoreParts {
     /// Starts the core; founds the cluster if nothing has been written yet.
     pub(crate) async fn start(
         &self,
-        log: LogStore,
+        mut log: LogStore,
         apply_queue: ApplyQueue,
         state: Durable,
     ) -> Result<Core, ConsensusError> {
+        if let Beginning::Found(founders) = &self.beginning
+            && let [only] = founders.as_slice()
+            && only.id == self.id
+            && state.applied.is_none()
+        {
+            found_alone(&mut log, only).await.map_err(ConsensusError::Log)?;
+        }
         let identity = self.network.links.identity();
         let owner = (identity.cluster, identity.member);
         let applier =
@@ -102,6 +110,17 @@ impl RaftCoreParts {
     fn spawn(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
         self.supervisor.spawn(name, Stage::Consensus, task);
     }
+}
+
+/// Begins an empty log with its only member, at term 1 as in etcd, so that the first leader has term 2. Openraft would
+/// begin at term 0.
+async fn found_alone(log: &mut LogStore, member: &Member) -> std::io::Result<()> {
+    if log.last()?.is_some() || log.newest().term() > 0 {
+        return Ok(());
+    }
+    let payload = EntryPayload::Membership(BTreeMap::from([founder(member)]).into());
+    log.append_durably(LogEntry { log_id: LogId::new_term_index(0, 0), payload }).await?;
+    log.save_vote(&Vote::new(1, member.id.0)).await
 }
 
 /// Ends the core once asked to stop. The apply thread ends by itself when the core no longer feeds

@@ -24,12 +24,11 @@ fn puts(count: usize) -> Vec<Op> {
 }
 
 #[test]
-fn a_few_small_puts_are_quick() {
+fn puts_that_read_nothing_are_quick() {
     let mut store = Store::new();
     let mut is_quick = |ops| is_quick(&mut store, ops);
     assert!(is_quick(puts(1)));
-    assert!(is_quick(puts(4)));
-    assert!(!is_quick(puts(5)));
+    assert!(is_quick(puts(5)));
     let slow = [
         Op::Put(PutRequest { lease: 7, ..put("k", "v") }),
         Op::Put(PutRequest { prev_kv: true, ..put("k", "v") }),
@@ -79,7 +78,10 @@ fn a_transaction_is_quick_if_what_it_would_do_now_is() {
     assert!(!is_quick(txn(at(created), vec![op_txn(then(vec![put_k()]))])));
     let leased = op_put(PutRequest { lease: 7, ..put("k", "w") });
     let nested = op_txn(then(vec![]));
-    for other in [vec![leased], vec![nested], vec![put_k(); 9]] {
+    let mut span = get("k");
+    span.range_end = "l".into();
+    let (reads, deletes) = (op_range(span), op_delete(delete("k", "l")));
+    for other in [vec![leased], vec![nested], vec![reads], vec![deletes], vec![put_k(); 9]] {
         let txn = TxnRequest { failure: other, ..txn(at(created), vec![put_k()]) };
         assert!(!is_quick(txn), "the other branch is looked at, too");
     }

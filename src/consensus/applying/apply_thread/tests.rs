@@ -22,6 +22,8 @@ use crate::types::clock::Clock;
 use crate::types::ids::MemberId;
 
 const SECOND: Duration = Duration::from_secs(1);
+/// More puts than are quick.
+const MANY: usize = 129;
 
 struct Office {
     apply_queue: ApplyQueue,
@@ -90,7 +92,7 @@ async fn what_is_quick_is_applied_when_the_call_returns() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn large_entries_several_and_empty_ones_are_not_quick() {
+async fn many_requests_large_entries_and_blank_ones_are_not_quick() {
     let office = open();
     let mut apply = office.apply_queue.common.apply.lock();
     let apply = apply.as_mut().unwrap();
@@ -99,12 +101,12 @@ async fn large_entries_several_and_empty_ones_are_not_quick() {
         apply.is_quick(entries)
     };
     assert!(is_quick(&[entry(0, 1)]));
-    assert!(!is_quick(&[entry(0, 1), entry(1, 1)]));
-    assert!(!is_quick(&[]));
+    assert!(is_quick(&[entry(0, 64), entry(1, 64)]));
+    assert!(!is_quick(&[entry(0, 64), entry(1, 65)]));
     let log_id = LogId::new_term_index(1, 0);
     assert!(!is_quick(&[LogEntry { log_id, payload: EntryPayload::Blank }]));
-    assert!(!is_quick(&[entry_of(0, vec![put("k", "v".repeat(17 << 10))])]));
-    assert!(!is_quick(&[entry_of(0, vec![put("k".repeat(17 << 10), "v")])]));
+    assert!(!is_quick(&[entry_of(0, vec![put("k", "v".repeat(65 << 10))])]));
+    assert!(!is_quick(&[entry_of(0, vec![put("k".repeat(65 << 10), "v")])]));
 }
 
 #[tokio::test]
@@ -139,7 +141,7 @@ async fn the_order_is_kept_between_desk_and_thread() {
     let office = open();
     let mut puts = 0;
     for index in 0..400 {
-        let many = if index % 3 == 0 { 20 } else { 1 };
+        let many = if index % 3 == 0 { MANY } else { 1 };
         assert!(office.hand_in(index, many).await.is_ok(), "entry {index}");
         puts += many;
     }
@@ -150,9 +152,9 @@ async fn the_order_is_kept_between_desk_and_thread() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_comes_first_is_there_before_the_rest_is_applied() {
     let office = open();
-    assert!(office.apply_queue.apply(vec![entry(0, 20), entry(5, 20)]).await.is_ok());
+    assert!(office.apply_queue.apply(vec![entry(0, MANY), entry(5, MANY)]).await.is_ok());
     assert!(office.supervisor.failed().await.starts_with("apply"), "entries are missing");
-    assert_eq!(office.reader.revision(), 21);
+    assert_eq!(office.reader.revision(), 1 + MANY as i64);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -169,8 +171,8 @@ async fn a_failure_at_the_desk_ends_applying() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_failure_on_the_thread_ends_the_desk() {
     let office = open();
-    assert!(office.hand_in(5, 20).await.is_ok(), "the first may have any number");
-    assert!(office.hand_in(9, 20).await.is_ok(), "it is only handed in");
+    assert!(office.hand_in(5, MANY).await.is_ok(), "the first may have any number");
+    assert!(office.hand_in(9, MANY).await.is_ok(), "it is only handed in");
     assert!(office.supervisor.failed().await.starts_with("apply"));
     while office.hand_in(6, 1).await.is_ok() {
         tokio::task::yield_now().await;
