@@ -302,17 +302,17 @@ pub struct Batch {
 impl Batch {
     /// Sets `key` to `value`, copying both.
     pub fn put(&mut self, space: Space, key: &[u8], value: &[u8]) {
-        self.put_bytes(space, key, Bytes::copy_from_slice(value));
+        self.put_bytes(space, Bytes::copy_from_slice(key), Bytes::copy_from_slice(value));
     }
 
-    /// Sets `key` to `value` without copying the value.
-    pub fn put_bytes(&mut self, space: Space, key: &[u8], value: Bytes) {
+    /// Sets `key` to `value` without copying either.
+    pub fn put_bytes(&mut self, space: Space, key: Bytes, value: Bytes) {
         self.changes.set(space, key, Some(value));
     }
 
     /// Removes `key`, present or not.
     pub fn delete(&mut self, space: Space, key: &[u8]) {
-        self.changes.set(space, key, None);
+        self.changes.set(space, Bytes::copy_from_slice(key), None);
     }
 
     /// How many keys it changes.

@@ -1,7 +1,10 @@
 //! The keyspaces of the state database and their tuning.
 
 use fjall::KeyspaceCreateOptions;
-use fjall::config::{BlockSizePolicy, PartitioningPolicy};
+use fjall::config::BloomConstructionPolicy::BitsPerKey;
+use fjall::config::{
+    BlockSizePolicy, FilterPolicy, FilterPolicyEntry, PartitioningPolicy, PinningPolicy,
+};
 
 use crate::failpoint::scaled;
 
@@ -90,8 +93,25 @@ impl Space {
             Self::Records => options
                 .data_block_size_policy(BlockSizePolicy::all(RECORDS_BLOCK))
                 .filter_block_partitioning_policy(PartitioningPolicy::all(true))
+                // Tables of records seldom overlap, so they move down the levels as they were written: fjall's
+                // 19 bits a key for the first level would be those of all, and crowd the block cache.
+                .filter_policy(FilterPolicy::all(FilterPolicyEntry::Bloom(BitsPerKey(10.0))))
+                // A table's index is a five-hundredth of it, and four times as dear to read again as a block.
+                .index_block_pinning_policy(PinningPolicy::all(true))
                 .expect_point_read_hits(true),
             _ => options,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_buffer_is_a_sixteenth_of_the_store_within_its_bounds() {
+        let mebibytes =
+            [0, 160, 16_000].map(|stored| Space::Records.flush_bytes(stored << 20) >> 20);
+        assert_eq!(mebibytes, [4, 10, 32]);
     }
 }

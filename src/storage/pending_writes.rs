@@ -38,10 +38,10 @@ pub(super) struct Changes {
 }
 
 impl Changes {
-    pub(super) fn set(&mut self, space: Space, key: &[u8], value: Option<Bytes>) {
+    pub(super) fn set(&mut self, space: Space, key: Bytes, value: Option<Bytes>) {
         self.bytes += OVERHEAD + key.len() + value.as_ref().map_or(0, Bytes::len);
         if let Some(keys) = self.spaces.get_mut(space.slot()) {
-            keys.insert(Bytes::copy_from_slice(key), value);
+            keys.insert(key, value);
         }
     }
 
@@ -189,7 +189,7 @@ mod tests {
         let pending = Pending::default();
         let leave = |key: &[u8], value: &'static str| {
             let mut changes = Changes::default();
-            changes.set(Space::Meta, key, Some(value.into()));
+            changes.set(Space::Meta, Bytes::copy_from_slice(key), Some(value.into()));
             pending.leave(changes);
         };
         leave(b"a", "old");

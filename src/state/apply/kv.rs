@@ -41,8 +41,7 @@ impl Apply<'_> {
 
     /// Carries out a put whose conditions have been looked at.
     pub(super) fn write_put(&mut self, request: &PutRequest) -> Result<PutResponse, StateError> {
-        let reads = builds_on_previous(request) || request.prev_kv;
-        let before = if reads { self.live(&request.key) } else { None };
+        let before = if reads_previous(request) { self.live(&request.key) } else { None };
         let value = match before {
             Some(meta) if request.ignore_value => self.record(meta)?.value,
             _ => failpoint::altered(request.value.clone()),
@@ -127,13 +126,16 @@ impl Apply<'_> {
 
 /// What a put asks of the store: it reads its key if it needs anything of it.
 pub(super) fn work_of_put(request: &PutRequest) -> Work {
-    let reads = builds_on_previous(request) || request.prev_kv;
-    Work { ranges: u64::from(reads), puts: 1, deletes: 0 }
+    Work { ranges: u64::from(reads_previous(request)), puts: 1, deletes: 0 }
 }
 
 /// What a deletion asks of the store.
 pub(super) fn work_of_delete(request: &DeleteRangeRequest) -> Work {
     Work { ranges: u64::from(request.prev_kv), puts: 0, deletes: 1 }
+}
+
+fn reads_previous(request: &PutRequest) -> bool {
+    builds_on_previous(request) || request.prev_kv
 }
 
 /// Whether a put keeps something of the key as it is.

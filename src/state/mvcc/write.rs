@@ -4,7 +4,7 @@
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 
 use super::index::{Index, KeyMeta, Root};
 use super::read::View;
@@ -16,7 +16,7 @@ use crate::state::error::StateError;
 use crate::state::rolling_hash::{Change, Rolling};
 use crate::storage::engine::{Batch, Space};
 use crate::types::range::KeyRange;
-use crate::types::revision::Revision;
+use crate::types::revision::{Revision, TOMBSTONE_BYTES};
 
 struct Staged {
     at: Revision,
@@ -202,9 +202,11 @@ impl Writer {
 
     /// Writes everything staged into the engine's batch.
     pub(in crate::state) fn flush(&self, batch: &mut Batch) {
+        // One allocation for all keys: they stay together until their table is written.
+        let mut keys = BytesMut::with_capacity(self.staged.len() * TOMBSTONE_BYTES);
         for one in &self.staged {
-            let key = StoredKey::new(one.at, one.tombstone);
-            batch.put_bytes(Space::Records, key.as_bytes(), one.record.clone());
+            keys.extend_from_slice(StoredKey::new(one.at, one.tombstone).as_bytes());
+            batch.put_bytes(Space::Records, keys.split().freeze(), one.record.clone());
         }
     }
 

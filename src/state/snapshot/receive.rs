@@ -202,7 +202,7 @@ impl Receiver {
             if newest.is_some_and(|newest| newest >= place) {
                 return Err(ReceiveError::Disorder { number });
             }
-            batch.put_bytes(space, &place.1, value);
+            batch.put_bytes(space, place.1.clone(), value);
             newest = Some(place);
         }
         let pairs = batch.len() as u64;

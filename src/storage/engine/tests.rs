@@ -44,7 +44,7 @@ fn a_batch_is_whole_across_keyspaces_and_after_reopening() {
     assert!(batch.is_empty());
     for space in Space::ALL {
         batch.put(space, b"k", space.name().as_bytes());
-        batch.put_bytes(space, b"gone", Bytes::from_static(b"x"));
+        batch.put_bytes(space, "gone".into(), Bytes::from_static(b"x"));
         batch.delete(space, b"gone");
     }
     assert_eq!(batch.len(), 12);

@@ -209,7 +209,7 @@ pub(crate) fn blank_parts(frame: &[u8], offset: u64) -> usize {
 }
 
 /// Whether all bytes are zero. Comparing slices is fast in every build; a loop over bytes is not,
-/// and 64 MiB are looked at whenever a log is opened.
+/// and a whole segment is looked at whenever a log is opened.
 pub(crate) fn is_zero(bytes: &[u8]) -> bool {
     const ZEROS: [u8; 4096] = [0; 4096];
     bytes.chunks(ZEROS.len()).all(|chunk| ZEROS.starts_with(chunk))

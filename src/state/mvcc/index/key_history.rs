@@ -58,7 +58,9 @@ impl Past {
     pub(super) fn push(past: &mut Option<Arc<Self>>, record: Record) {
         let version = past.as_ref().map_or(0, |past| past.version);
         if let Some(chunk) = past.as_mut().filter(|chunk| chunk.records.len() < CHUNK) {
-            Arc::make_mut(chunk).records.push(record);
+            // Readers nearly always share it. A copy that is pushed to would be allocated twice, and twice as large.
+            let records = [chunk.records.as_slice(), &[record]].concat();
+            *chunk = Arc::new(Self { records, older: chunk.older.clone(), version });
             return;
         }
         let older = past.take().map(Self::merge_small_chunks);
