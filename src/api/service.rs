@@ -3,10 +3,11 @@
 use std::convert::Infallible;
 use std::pin::Pin;
 use std::task::{Context, Poll};
+use std::time::UNIX_EPOCH;
 
 use axum::Router;
 use futures::future::BoxFuture;
-use http::header::CONTENT_TYPE;
+use http::header::{CONTENT_TYPE, DATE};
 use http::{Request, Response, StatusCode, Version};
 use hyper::body::Incoming;
 use tower::ServiceExt;
@@ -14,6 +15,7 @@ use tower::util::Oneshot;
 
 use super::grpc::{Body, Grpc, Reply};
 use crate::transport::{Account, Charge, Full};
+use crate::types::clock::Clock;
 
 /// What a call of the HTTP face is charged to its connection: the largest answer, all metrics as text.
 const HTTP_BYTES: usize = 256 << 10;
@@ -80,6 +82,13 @@ impl<G: GrpcHandler> tower::Service<Request<Incoming>> for Service<G> {
     }
 }
 
+fn dated<B>(mut response: Response<B>) -> Response<B> {
+    if let Ok(now) = httpdate::fmt_http_date(UNIX_EPOCH + Clock.unix()).try_into() {
+        response.headers_mut().entry(DATE).or_insert(now);
+    }
+    response
+}
+
 /// A request being answered.
 pub enum Answering {
     /// By the gRPC face.
@@ -99,12 +108,12 @@ impl Future for Answering {
             Self::Http(answer, charge) => answer
                 .as_mut()
                 .poll(context)
-                .map_ok(|response| response.map(|body| Body::Http(body, charge.take()))),
+                .map_ok(|response| dated(response).map(|body| Body::Http(body, charge.take()))),
             Self::Refused(full) => {
                 let text = axum::body::Body::from(format!("{full}\n"));
                 let mut response = Response::new(Body::Http(text, None));
                 *response.status_mut() = StatusCode::SERVICE_UNAVAILABLE;
-                Poll::Ready(Ok(response))
+                Poll::Ready(Ok(dated(response)))
             }
         }
     }

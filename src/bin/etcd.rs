@@ -1,6 +1,8 @@
 //! The daemon, and the commands that share its name: `etcd config …`, `etcd cert …`, `etcd gateway …`,
 //! `etcd grpc-proxy …`.
 
+mod allocator;
+
 use std::ffi::OsString;
 use std::process::ExitCode;
 
@@ -9,6 +11,7 @@ use etcd::config::{self, Exit};
 use etcd::server::{self, Ending};
 
 fn main() -> ExitCode {
+    allocator::tune();
     let arguments: Vec<OsString> = std::env::args_os().skip(1).collect();
     let environment = || {
         std::env::vars_os()

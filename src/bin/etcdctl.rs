@@ -1,8 +1,11 @@
 //! The command-line client.
 
+mod allocator;
+
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
+    allocator::tune();
     let arguments: Vec<_> = std::env::args_os().skip(1).collect();
     // Variables that are not text cannot be ours.
     let environment = std::env::vars_os()

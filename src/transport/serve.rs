@@ -374,6 +374,8 @@ fn http2(limits: &Limits, window: u32, arrivals: Arrivals) -> http2::Builder<Arr
     let mut builder = http2::Builder::new(arrivals);
     builder
         .timer(TokioTimer::new())
+        // gRPC has no use for it; the HTTP face adds its own.
+        .auto_date_header(false)
         .max_concurrent_streams(limits.max_concurrent_streams.min(MOST_STREAMS))
         .initial_stream_window_size(limits.stream_window)
         .initial_connection_window_size(window)
