@@ -46,9 +46,11 @@ pub(crate) async fn run(
     let wire = api_server.ready(identity).await?;
     let (objects, before, start) = (options.scale.objects, server.usage()?, Clock.now());
     for method in [Method::POST, Method::PUT] {
+        let samples = server.sample(IN_FLIGHT as usize, options.scale.length)?;
         let write = |first| write_every(first, objects, method.clone(), wire.clone());
         let clients: JoinSet<_> = (0..IN_FLIGHT).map(write).collect();
         clients.join_all().await.into_iter().collect::<Result<(), _>>()?;
+        samples.map(|mut perf| perf.wait()).transpose()?;
     }
     let (writes, after) = (2.0 * objects as f64, server.usage()?);
     Ok(Sample::from([

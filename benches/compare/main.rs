@@ -47,6 +47,10 @@ use crate::options::Options;
 use crate::server::{Program, Server};
 use crate::workloads::{Beside, Workload, workloads};
 
+/// The floor has the allocator of the programs, and the client is cheaper with it.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 type Error = Box<dyn std::error::Error + Send + Sync>;
 
 fn main() -> Result<(), Error> {
@@ -66,7 +70,7 @@ async fn compare(options: &Options) -> Result<(), Error> {
     setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files })?;
     let rivals: Vec<Program> =
         options.references.iter().map(|folder| Program::rival(folder)).collect::<Result<_, _>>()?;
-    let (ours, floor) = (Program::ours(options.perf.clone()), Program::floor()?);
+    let floor = Program::floor()?;
     let (mut rows, mut failed) = (Vec::new(), Vec::new());
     for plain in [false, true] {
         if if plain { !options.plain } else { !options.tls } {
@@ -74,9 +78,11 @@ async fn compare(options: &Options) -> Result<(), Error> {
         }
         let identity = Identity::new(plain)?;
         let wanted = |workload: &&Workload| {
-            options.wants(&workload.name) && (!plain || !options.tls || workload.plain_too)
+            options.wants(&workload.name, workload.in_flight)
+                && (!plain || !options.tls || workload.plain_too)
         };
         for workload in workloads(options).iter().filter(wanted) {
+            let ours = Program::ours(options.perf.as_ref().map(|all| all.join(&workload.name)));
             let programs: Vec<&Program> = match workload.beside {
                 Beside::Rivals => rivals.iter().chain([&ours]).collect(),
                 Beside::Floor => vec![&floor, &ours],

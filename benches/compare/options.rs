@@ -11,11 +11,11 @@ usage: cargo bench --bench compare -- [OPTIONS]
                      also measure what the writes of this Kubernetes API server cost
   --seconds N        length of one measurement (4)
   --rounds N         how often etcd and ours take turns; the median counts (3)
-  --only TEXT        only what has TEXT in its name; may be given several times
+  --only TEXT        only workloads with TEXT in `^NAME, N in flight`; may be given several times
   --keys N,N         sizes of the big loads (1000000,5000000)
   --tls | --plain    only with mutual TLS, or only without; else both
   --brief            whether a change has helped, within five minutes beside one reference
-  --perf FOLDER      keep samples of ours there: `perf record` while each load is measured
+  --perf FOLDER      keep samples of ours by `perf record` there, as WORKLOAD/IN-FLIGHT.data
   --quick            everything once, short, small and by mutual TLS: that it runs, not how fast
   --markdown FILE    write the report there, and its plot beside it";
 
@@ -185,9 +185,10 @@ impl Options {
     }
 
     /// Whether something of this name is asked for.
-    pub(crate) fn wants(&self, name: &str) -> bool {
+    pub(crate) fn wants(&self, name: &str, in_flight: usize) -> bool {
+        let title = format!("^{name}, {in_flight} in flight");
         (!self.brief || BRIEF.contains(&name))
-            && (self.only.is_empty() || self.only.iter().any(|text| name.contains(text.as_str())))
+            && (self.only.is_empty() || self.only.iter().any(|text| title.contains(text.as_str())))
     }
 }
 

@@ -20,6 +20,7 @@ const METHOD: &str = "\
 - The programs run in turn on empty directories of the same disk, with default settings except for addresses,
   certificates and a larger quota. Keys are 32 bytes, values 256 random bytes.
 - The client is the same for all. It has one thread and shares the cores with the servers; \"client cores\" is its share.
+  For puts, gets and ranges it writes the frames of HTTP/2 by hand, as a library would cost it as much as the server.
 - Puts and gets go over one connection, a thousand at once over eight (on three members over one, three and nine),
   everything else over two to six.
 - Three members share the machine, and what they use is added up. The first connection goes to the leader, others to
@@ -42,7 +43,7 @@ impl Report<'_> {
     /// # Errors
     /// If the machine or a program does not tell what it is, or a file cannot be written.
     pub(crate) fn finish(&self) -> Result<(), Error> {
-        println!("{}\n{}", machine::describe()?, self.targets(false));
+        println!("{}\n{}", machine::describe()?, self.targets());
         let Some(file) = &self.options.markdown else { return Ok(()) };
         let plot = file.with_extension("svg");
         let wire = self.rows.first().map_or("mutual TLS", |row| row.wire);
@@ -59,10 +60,10 @@ impl Report<'_> {
         Ok(())
     }
 
-    /// Every target and whether it is kept, or only those that are missed.
-    fn targets(&self, missed: bool) -> String {
+    /// Every target and whether it is kept.
+    fn targets(&self) -> String {
         let mut text = "| target | wanted | measured | |\n|---|--:|--:|---|\n".to_owned();
-        for verdict in verdicts(self.rows).into_iter().filter(|verdict| !(missed && verdict.kept)) {
+        for verdict in verdicts(self.rows) {
             let kept = if verdict.kept { "kept" } else { "**missed**" };
             let (what, wanted, measured) = (verdict.what, verdict.wanted, verdict.measured);
             // Writing to a string cannot fail.
@@ -97,8 +98,8 @@ impl Report<'_> {
              - Figures are medians of {} rounds of {:?} each, ratios medians of the rounds' ratios. Loads of a fixed \
              size and curves\n  are measured once, failover with {} kills.\n\
              - ≥ marks ratios that the client limits: it was busy for at least {:.0} % of the time.\n\n\
-             ## Missed targets\n\n{} of the {} targets in `benches/compare/targets.rs` are kept against every \
-             release. These are not:\n\n{}",
+             ## Targets\n\n{} of the {} targets in `benches/compare/targets.rs` are kept against every \
+             release. \n\n{}",
             machine::describe()?,
             self.command(),
             plot.file_name().unwrap_or_default().to_string_lossy(),
@@ -109,7 +110,7 @@ impl Report<'_> {
             CLIENT_BOUND * 100.0,
             verdicts.iter().filter(|verdict| verdict.kept).count(),
             verdicts.len(),
-            self.targets(true),
+            self.targets(),
         ))
     }
 

@@ -279,8 +279,8 @@ impl Server {
         self.members.iter().map(|member| blocks_in(member.home())).sum()
     }
 
-    /// Takes samples of all members for so long, if that is asked for, into a file named after the numbers
-    /// of members and of clients in flight; those of a later round replace them.
+    /// Takes samples of all members for so long, if that is asked for, into a file named after the number
+    /// of clients in flight; those of a later round replace them.
     ///
     /// # Errors
     /// If `perf` cannot be run.
@@ -289,7 +289,7 @@ impl Server {
         std::fs::create_dir_all(folder)?;
         let members: Vec<String> =
             self.members.iter().map(|member| member.id().to_string()).collect();
-        let file = folder.join(format!("{}-{clients}.data", members.len()));
+        let file = folder.join(format!("{clients}.data"));
         let mut perf = Command::new("perf");
         perf.args(["record", "-q", "-F", "499", "--call-graph", "dwarf"]);
         perf.args(["-p", &members.join(","), "-o"]).arg(file);

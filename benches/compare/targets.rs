@@ -85,7 +85,7 @@ pub(crate) struct Verdict {
 
 /// Every promise that these rows speak of; only those with mutual TLS do.
 pub(crate) fn verdicts(rows: &[Row]) -> Vec<Verdict> {
-    let echo = rows.iter().find(|row| row.name == ECHO);
+    let echo = rows.iter().find(|row| row.name == ECHO && row.in_flight > 1);
     let mut verdicts = Vec::new();
     for (name, in_flight, figure, bound) in TARGETS {
         let of = |row: &&Row| {

@@ -138,11 +138,7 @@ impl Connection {
                 request = requests.recv() => {
                     let Some(request) = request else { return Ok(()) };
                     self.waiting.push_back(request);
-                    // Clients that were answered together ask again in one write, as those of Go's gRPC do.
-                    if std::mem::take(&mut answered) > 1 {
-                        tokio::task::yield_now().await;
-                    }
-                    self.waiting.extend(std::iter::from_fn(|| requests.try_recv().ok()));
+                    self.gather(&mut requests, std::mem::take(&mut answered)).await;
                 }
                 read = socket.read_buf(&mut input) => {
                     if read? == 0 {
@@ -152,6 +148,20 @@ impl Connection {
                     self.read_frames(&mut input)?;
                     answered += open - self.open.len();
                 }
+            }
+        }
+    }
+
+    /// Clients that were answered together ask again in one write, as those of Go's gRPC do.
+    async fn gather(&mut self, requests: &mut mpsc::UnboundedReceiver<Request>, answered: usize) {
+        loop {
+            self.waiting.extend(std::iter::from_fn(|| requests.try_recv().ok()));
+            if self.waiting.len() >= answered {
+                return;
+            }
+            tokio::task::yield_now().await;
+            if requests.is_empty() {
+                return;
             }
         }
     }

@@ -61,7 +61,7 @@ pub(crate) struct Workload {
     pub(crate) is_of_a_proxy: bool,
     pub(crate) beside: Beside,
     kind: Kind,
-    in_flight: usize,
+    pub(crate) in_flight: usize,
     connections: usize,
 }
 
@@ -124,6 +124,7 @@ fn without_rivals() -> Vec<Workload> {
     vec![
         floor("floor: put", 1, Ask::Put),
         floor("floor: put", 100, Ask::Put),
+        floor(ECHO, 1, Ask::Get),
         floor(ECHO, 100, Ask::Get),
         curve("scaling by connections", Kind::ByConnections),
         curve("scaling by keys", Kind::ByKeys),
