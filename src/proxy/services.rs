@@ -17,7 +17,9 @@ use super::ordering::HighestRevision;
 use super::upstream::{Upstream, call};
 use super::watch::Hub;
 use super::{answer, kv, log, readonly, stream, watch};
-use crate::api::grpc::{Body, CALL_BYTES, Encoded, Frames, Reply, refuse, respond, unknown};
+use crate::api::grpc::{
+    Body, CALL_BYTES, Encoded, Frames, Reply, parse_timeout, refuse, respond, unknown,
+};
 use crate::api::service;
 use crate::api::status;
 use crate::client::Client;
@@ -80,7 +82,7 @@ impl service::GrpcHandler for Services {
         let call = Call { shared, method, headers: head.headers, frames, account, charge };
         Box::pin(async move {
             let logged = call.shared.logs_calls.then(|| CallLog::begin(method));
-            let answer = call.answer().await.unwrap_or_else(|status| refuse(&status));
+            let answer = call.answer_in_time().await.unwrap_or_else(|status| refuse(&status));
             match logged {
                 Some(logged) => logged.follow(answer),
                 None => answer,
@@ -90,6 +92,18 @@ impl service::GrpcHandler for Services {
 }
 
 impl Call {
+    /// The client's deadline also ends the wait for the rest of its request, and for a cluster that hangs.
+    async fn answer_in_time(self) -> Result<Response<Body>, Status> {
+        let timeout = self.headers.get("grpc-timeout").and_then(|text| text.to_str().ok());
+        let Some(limit) = timeout.and_then(parse_timeout) else { return self.answer().await };
+        tokio::select! {
+            // First: the call to the cluster has the same deadline, and would call the cluster unavailable.
+            biased;
+            () = tokio::time::sleep(limit) => Err(status::deadline_exceeded()),
+            answer = self.answer() => answer,
+        }
+    }
+
     async fn answer(mut self) -> Result<Response<Body>, Status> {
         match self.method {
             Method::Watch => return Ok(watch::watch(self)),

@@ -44,7 +44,7 @@ impl Terms {
 }
 
 /// Reads `grpc-timeout`: up to eight digits and a unit.
-pub(in crate::api) fn parse_timeout(text: &str) -> Option<Duration> {
+pub(crate) fn parse_timeout(text: &str) -> Option<Duration> {
     let (digits, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
     let plain = digits.len() <= 8 && digits.bytes().all(|byte| byte.is_ascii_digit());
     let number: u64 = digits.parse().ok().filter(|_| plain)?;

@@ -114,3 +114,45 @@ async fn a_dead_cluster_is_told_and_what_was_read_before_still_helps() {
     let unread = within("an answer", client.kv().range(get("other", true))).await.unwrap_err();
     assert_eq!(unread.code(), Code::Unavailable);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_deadline_ends_a_request_without_an_end_and_one_to_a_cluster_that_hangs() {
+    let server = Server::start(&Kind::Ours);
+    let proxy = Proxy::before(&server);
+    proxy.client().await.kv().put(put("k", "v")).await.unwrap();
+    server.process.signal("STOP");
+    // A client that does not look at the time itself.
+    let socket = tokio::net::TcpStream::connect(&proxy.address).await.unwrap();
+    let (mut sender, mut connection) = h2::client::handshake(socket).await.unwrap();
+    for ends in [false, true] {
+        let request = http::Request::post("http://proxy/etcdserverpb.Maintenance/Status")
+            .header("content-type", "application/grpc")
+            .header("grpc-timeout", "100m");
+        sender = sender.ready().await.unwrap();
+        let (answer, mut body) = sender.send_request(request.body(()).unwrap(), false).unwrap();
+        body.send_data(vec![0; 5].into(), ends).unwrap();
+        let answer = tokio::select! {
+            answer = within("an answer", answer) => answer.unwrap(),
+            end = &mut connection => panic!("the connection has ended: {end:?}"),
+        };
+        let status = tonic::Status::from_header_map(answer.headers()).unwrap();
+        assert_eq!(status.code(), Code::DeadlineExceeded, "{status}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn with_ordering_a_member_that_is_behind_is_not_believed() {
+    // They know nothing of each other, so the one without the put stays behind.
+    let mut servers = [(); 2].map(|()| Server::start(&Kind::Ours));
+    let endpoints = format!("{},{}", servers[0].address(), servers[1].address());
+    let proxy = Proxy::start(&endpoints, &["--experimental-serializable-ordering"]);
+    let proxied = proxy.client().await;
+    proxied.kv().put(put("k", "v")).await.unwrap();
+    let first = client(servers[0].address()).await.kv().range(get("k", true)).await.unwrap();
+    servers[usize::from(first.into_inner().count == 0)].process.kill();
+    comes_true("a refusal that names the revision", async || {
+        let refused = proxied.kv().range(get("k", true)).await.unwrap_err();
+        refused.message().contains("no cluster members have a revision higher").then_some(())
+    })
+    .await;
+}
