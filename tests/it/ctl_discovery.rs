@@ -38,6 +38,18 @@ say ./etcdctl --discovery-srv example.org --insecure-discovery=false get foo
 say ./etcdctl --discovery-srv example.org --endpoints=127.0.0.1:1 endpoint health -w json | sed 's/took.*/took/'
 ";
 
+/// Their `--endpoints` lead nowhere.
+const PROXIES: &str = r"
+port=23790
+for proxy in gateway grpc-proxy; do
+  port=$((port + 1))
+  ./etcd $proxy start --discovery-srv example.org --insecure-discovery --endpoints=127.0.0.1:1 \
+    --listen-addr=127.0.0.1:$port > $proxy.log 2>&1 &
+  until grep -qE 'ready to proxy|started gRPC proxy' $proxy.log 2>/dev/null; do kill -0 $! || exit 1; done
+  say ./etcdctl --endpoints=127.0.0.1:$port put through $proxy
+done
+";
+
 fn play(program: &Kind, script: &str) -> Option<String> {
     let programs = [("etcd", Kind::Ours.program("etcd")), ("etcdctl", program.program("etcdctl"))];
     own_network::run(&script.replace("NAME_SERVER", &name_server::start()), &programs)
@@ -63,4 +75,12 @@ $ ./etcdctl --discovery-srv example.org --endpoints=127.0.0.1:1 endpoint health 
     assert_eq!(more, expected);
     let Some(folder) = reference::folder() else { return };
     assert_eq!(play(&Kind::Reference(folder), SCRIPT).unwrap(), ours);
+}
+
+#[test]
+fn the_gateway_and_the_proxy_find_servers_by_their_records() {
+    let Some(said) = play(&Kind::Ours, &format!("{SCRIPT}{PROXIES}")) else { return };
+    for proxy in ["gateway", "grpc-proxy"] {
+        assert!(said.contains(&format!("put through {proxy}\nOK\n=> 0\n")), "{said}");
+    }
 }

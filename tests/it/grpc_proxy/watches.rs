@@ -62,13 +62,13 @@ fn watchers(server: &Server) -> Option<f64> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_thousand_watchers_cost_the_cluster_one() {
+async fn ten_thousand_watchers_cost_the_cluster_one() {
     for kind in servers() {
         let server = Server::start(&kind);
         let proxy = Proxy::before(&server);
         let client = proxy.client().await;
         let mut watches = Vec::new();
-        for _ in 0..10 {
+        for _ in 0..100 {
             let mut watch = WatchSession::over(&client);
             for watch_id in 1..=100 {
                 watch.send(opening(WatchCreateRequest { watch_id, ..all(0) })).await;
