@@ -1,6 +1,6 @@
 # Where a server's time goes, from samples that `cargo bench --bench compare -- --perf FOLDER` kept:
 #
-#   perf script --no-inline -F comm,ip,sym,dso -i FOLDER/1-100.data | awk -f benches/rooms.awk
+#   perf script --no-inline -F comm,ip,sym,dso -i FOLDER/WORKLOAD/100.data | awk -f benches/rooms.awk
 #
 # A sample belongs to the innermost function that belongs to a room; what allocates, copies or waits in the
 # kernel counts for whoever asked for it.

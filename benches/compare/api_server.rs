@@ -44,17 +44,18 @@ pub(crate) async fn run(
     let program = program.ok_or("it needs --kube-apiserver and mutual TLS")?;
     let mut api_server = ApiServer::start(program, &identity.api_server_flags(server.address()?))?;
     let wire = api_server.ready(identity).await?;
+    let samples = server.sample(IN_FLIGHT as usize, options.scale.length)?;
     let (objects, before, start) = (options.scale.objects, server.usage()?, Clock.now());
     for method in [Method::POST, Method::PUT] {
-        let samples = server.sample(IN_FLIGHT as usize, options.scale.length)?;
         let write = |first| write_every(first, objects, method.clone(), wire.clone());
         let clients: JoinSet<_> = (0..IN_FLIGHT).map(write).collect();
         clients.join_all().await.into_iter().collect::<Result<(), _>>()?;
-        samples.map(|mut perf| perf.wait()).transpose()?;
     }
     let (writes, after) = (2.0 * objects as f64, server.usage()?);
+    let rate = writes / start.elapsed().as_secs_f64();
+    samples.map(|mut perf| perf.wait()).transpose()?;
     Ok(Sample::from([
-        (Figure::Rate, writes / start.elapsed().as_secs_f64()),
+        (Figure::Rate, rate),
         (Figure::Cpu, (after.cpu - before.cpu).as_secs_f64() * 1e6 / writes),
         (Figure::Resident, after.resident as f64 / 1e6),
     ]))

@@ -99,7 +99,7 @@ impl Report<'_> {
              size and curves\n  are measured once, failover with {} kills.\n\
              - ≥ marks ratios that the client limits: it was busy for at least {:.0} % of the time.\n\n\
              ## Targets\n\n{} of the {} targets in `benches/compare/targets.rs` are kept against every \
-             release. \n\n{}",
+             release.\n\n{}",
             machine::describe()?,
             self.command(),
             plot.file_name().unwrap_or_default().to_string_lossy(),

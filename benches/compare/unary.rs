@@ -2,7 +2,7 @@
 //!
 //! A request costs the library of [`Wire`] as much as it costs our server, so a load made by it would measure the
 //! client. This one sends the same fields, indexed as every client does, and leaves those of answers unread: a call
-//! that fails has no message.
+//! that fails has no message. An answer must fit into [`STREAM_WINDOW`], and the server must not limit streams.
 
 use std::collections::{HashMap, VecDeque};
 

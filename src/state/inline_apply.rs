@@ -1,4 +1,4 @@
-//! Entries that are applied within microseconds, so that the Raft core may apply them itself.
+//! Requests that are each applied within microseconds, so that the Raft core may apply them itself.
 
 use super::apply::branch;
 use super::machine::Machine;
@@ -25,7 +25,7 @@ impl Machine {
     }
 
     /// Looks at what the transaction would do now. Neither branch may be heavy: permissions are looked at in both,
-    /// and a request before it may make it take the other.
+    /// and a request before it may make it take the other, which then reads a few single keys at most.
     fn is_light(&self, txn: &TxnRequest) -> bool {
         let writer = &self.tables.writer;
         let mut both = txn.success.iter().chain(&txn.failure);

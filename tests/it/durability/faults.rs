@@ -106,7 +106,7 @@ async fn a_failing_disk_ends_the_process_and_loses_nothing() {
     }
 }
 
-/// Whoever appends a small entry that is alone writes and syncs it, not the log's own thread.
+/// Whoever appends a small entry writes and syncs it, not the log's own thread.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lone_small_write_that_fails_ends_the_process_too() {
     for (rule, word) in [("sync .wal 5", "fsync"), ("write .wal 5", "write")] {
