@@ -32,6 +32,11 @@ struct Owned {
     written: u64,
 }
 
+/// A key on a lease is read anew each time: the end of its lease deletes it without asking its owner.
+fn to_keep(read: &RangeResponse) -> Option<RangeResponse> {
+    read.kvs.iter().all(|kv| kv.lease == 0).then(|| read.clone())
+}
+
 impl OwnedKeys {
     pub(super) fn renew(&mut self, lease: i64, until: Instant) {
         self.session = Some((lease, until));
@@ -65,7 +70,7 @@ impl OwnedKeys {
     pub(super) fn keep(&mut self, key: &Bytes, written: u64, read: &RangeResponse) {
         let owned = self.keys.get_mut(key).filter(|owned| owned.written == written);
         if let Some(owned) = owned {
-            owned.read = Some(read.clone());
+            owned.read = to_keep(read);
         }
     }
 
@@ -143,7 +148,7 @@ impl Claim {
             return;
         }
         owned.since = Some(revision);
-        owned.read = (owned.writes == 0).then(|| read.clone());
+        owned.read = to_keep(read).filter(|_| owned.writes == 0);
     }
 }
 

@@ -3,7 +3,8 @@
 use etcd::client::Client;
 use etcd::proto::etcdserverpb::request_op::Request;
 use etcd::proto::etcdserverpb::{
-    DeleteRangeRequest, RangeRequest, RequestOp, ResponseHeader, TxnRequest,
+    DeleteRangeRequest, LeaseGrantRequest, LeaseRevokeRequest, PutRequest, RangeRequest, RequestOp,
+    ResponseHeader, TxnRequest,
 };
 
 use super::{Proxy, client, servers};
@@ -73,6 +74,22 @@ async fn an_owned_key_is_read_without_the_cluster_and_given_up_to_writers() {
         assert_eq!(revision(&far).await, before);
         server.process.kill();
         assert_eq!(value(&one, "k").await.as_deref(), Some("last"));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_owned_key_goes_with_its_lease() {
+    let server = Server::start(&Kind::Ours);
+    let proxy = Proxy::start(server.address(), &[FLAG]);
+    let (near, far) = (proxy.client().await, client(server.address()).await);
+    // The first is put before the key is owned, the second afterwards.
+    for id in [1, 2] {
+        far.lease().lease_grant(LeaseGrantRequest { ttl: 600, id }).await.unwrap();
+        near.kv().put(PutRequest { lease: id, ..put("k", "v") }).await.unwrap();
+        own(&near, &far, "k").await;
+        assert_eq!(value(&near, "k").await.as_deref(), Some("v"));
+        far.lease().lease_revoke(LeaseRevokeRequest { id }).await.unwrap();
+        assert_eq!(value(&near, "k").await, None);
     }
 }
 
