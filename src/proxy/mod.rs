@@ -98,16 +98,19 @@ pub fn start(
             .is_readonly
             .then_some(settings.max_request_bytes.saturating_mul(JSON_BYTES)),
     });
-    let http = http::router(&upstream, &registry, settings.pprof, forwarder);
+    let router = |with_pprof| http::router(&upstream, &registry, with_pprof, forwarder.clone());
+    // A listener for metrics alone is seldom protected.
+    let (for_http, for_clients) =
+        (router(settings.pprof && settings.forwards_http), router(settings.pprof));
     for bound in listening.http {
         tracing::info!(address = %bound.url(), "gRPC proxy listening for metrics");
         let serving = Serving { name: "metrics", ..serving.clone() };
-        serve(bound, serving, Service::http_only(http.clone()))?;
+        serve(bound, serving, Service::http_only(for_http.clone()))?;
     }
     for bound in listening.clients {
         let address = &bound.url().authority;
         tracing::info!(address, "listening for gRPC proxy client requests");
-        serve(bound, serving.clone(), Service::new(services.clone(), http.clone()))?;
+        serve(bound, serving.clone(), Service::new(services.clone(), for_clients.clone()))?;
     }
     let refreshing = refresh::keep_fresh(services.0, supervisor.stop_token(Stage::Upkeep));
     supervisor.spawn("refresh the cache", Stage::Upkeep, refreshing);

@@ -3,6 +3,8 @@
 mod flags;
 
 use std::ffi::OsString;
+use std::num::NonZeroU32;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use self::flags::FLAGS;
@@ -37,6 +39,12 @@ const GRACE: Duration = Duration::from_secs(5);
 /// How long the members may be silent before they are asked for a sign of life while a call is under way, if the
 /// flags do not say: a call without a deadline would otherwise wait for ever for one that hangs.
 const SILENCE: Duration = Duration::from_secs(30);
+/// As in Go's gRPC: members send away who pings them too often.
+const SHORTEST_SILENCE: Duration = Duration::from_secs(10);
+/// What flags that are zero mean in etcd's client.
+const PING_TIMEOUT: Duration = Duration::from_secs(20);
+const REQUEST_BYTES: usize = 2 << 20;
+const RESPONSE_BYTES: usize = i32::MAX as usize;
 
 /// Runs one command line behind `etcd grpc-proxy`. Returns the signal that ended the proxy.
 ///
@@ -146,19 +154,11 @@ async fn listening(values: &Values, is_encrypted: bool) -> Result<Listening, Str
 
 async fn settings(values: &Values) -> Result<Settings, String> {
     let registration = registration(values)?;
-    let file = |name| Some(values.text(name)).filter(|path| !path.is_empty()).map(Into::into);
-    let tls = Tls {
-        cert_file: file("cert-file"),
-        key_file: file("key-file"),
-        trusted_ca_file: file("trusted-ca-file"),
-        crl_file: file("client-crl-file"),
-        auto: values.on("auto-tls"),
-        ..Tls::default()
-    };
     let text = |name| values.text(name).as_bytes().to_vec().into();
     let defaults = Limits::default();
     let [interval, timeout] =
         ["grpc-keepalive-interval", "grpc-keepalive-timeout"].map(|name| values.span(name));
+    let streams = values.text("max-concurrent-streams").parse();
     let is_off = interval.is_zero() || timeout.is_zero();
     Ok(Settings {
         cluster: cluster(values).await?,
@@ -168,17 +168,14 @@ async fn settings(values: &Values) -> Result<Settings, String> {
         namespace: text("namespace"),
         pprof: values.on("enable-pprof"),
         data_dir: values.text("data-dir").into(),
-        max_request_bytes: bytes(values, "max-send-bytes")?,
-        tls: (tls.cert_file.is_some() || tls.auto).then_some(tls),
+        max_request_bytes: bytes(values, "max-send-bytes")?.unwrap_or(REQUEST_BYTES),
+        tls: client_tls(values)?,
         tls_limits: tls_limits(values)?,
         leasing_prefix: text("experimental-leasing-prefix"),
         ordering: values.on("experimental-serializable-ordering"),
         logs_calls: values.on("experimental-enable-grpc-logging"),
         limits: Limits {
-            max_concurrent_streams: values
-                .text("max-concurrent-streams")
-                .parse()
-                .unwrap_or(u32::MAX),
+            max_concurrent_streams: streams.map_or(u32::MAX, NonZeroU32::get),
             ping_interval: Some(values.span("grpc-keepalive-min-time")),
             keepalive_interval: if is_off { defaults.keepalive_interval } else { interval },
             keepalive_timeout: if is_off { defaults.keepalive_timeout } else { timeout },
@@ -191,10 +188,39 @@ async fn settings(values: &Values) -> Result<Settings, String> {
     })
 }
 
-/// A limit in bytes, which Go takes as a signed number.
-fn bytes(values: &Values, name: &str) -> Result<usize, String> {
+fn file(values: &Values, name: &str) -> Option<PathBuf> {
+    Some(values.text(name)).filter(|path| !path.is_empty()).map(Into::into)
+}
+
+/// What clients are served with; `None` for plaintext.
+fn client_tls(values: &Values) -> Result<Option<Tls>, String> {
+    let tls = Tls {
+        cert_file: file(values, "cert-file"),
+        key_file: file(values, "key-file"),
+        trusted_ca_file: file(values, "trusted-ca-file"),
+        crl_file: file(values, "client-crl-file"),
+        auto: values.on("auto-tls"),
+        ..Tls::default()
+    };
+    if tls.cert_file.is_some() || tls.auto {
+        return Ok(Some(tls));
+    }
+    let is_given = |name: &&str| file(values, name).is_some();
+    match ["key-file", "trusted-ca-file", "client-crl-file"].into_iter().find(is_given) {
+        Some(name) => Err(format!(
+            "--{name} is given without a certificate, so anybody would be served in plaintext: add --cert-file and \
+             --key-file, or --auto-tls"
+        )),
+        None => Ok(None),
+    }
+}
+
+/// A limit in bytes, which Go takes as a signed number; `None` for zero.
+fn bytes(values: &Values, name: &str) -> Result<Option<usize>, String> {
     let given = values.number(name);
-    usize::try_from(given).map_err(|_| format!("invalid {name} {given}: it must not be negative"))
+    let bytes = usize::try_from(given);
+    let bytes = bytes.map_err(|_| format!("invalid {name} {given}: it must not be negative"))?;
+    Ok(Some(bytes).filter(|bytes| *bytes > 0))
 }
 
 /// Where to register, in the words of etcd if that cannot be done.
@@ -217,27 +243,27 @@ async fn cluster(values: &Values) -> Result<Options, String> {
     let found = found.map_err(|failure| failure.message.unwrap_or_default())?.unwrap_or_default();
     let discovered = !found.endpoints.is_empty();
     let endpoints = if discovered { found.endpoints } else { values.list("endpoints") };
-    let file = |name| Some(values.text(name)).filter(|path| !path.is_empty()).map(Into::into);
     let tls = Tls {
-        cert_file: file("cert"),
-        key_file: file("key"),
-        trusted_ca_file: file("cacert"),
+        cert_file: file(values, "cert"),
+        key_file: file(values, "key"),
+        trusted_ca_file: file(values, "cacert"),
         ..Tls::default()
     };
     let skip = values.on("insecure-skip-tls-verify");
     if tls.cert_file.is_some() {
         require_no_name(values.text("cert"))?;
     }
-    let silence = values.span("dial-keepalive-time");
+    let [silence, timeout] =
+        ["dial-keepalive-time", "dial-keepalive-timeout"].map(|name| values.span(name));
     Ok(Options {
         endpoints,
         tls: (!tls.is_empty() || skip).then_some(tls),
         insecure_skip_verify: skip,
         server_name: found.server_name,
-        keepalive_time: if silence.is_zero() { SILENCE } else { silence },
-        keepalive_timeout: values.span("dial-keepalive-timeout"),
+        keepalive_time: if silence.is_zero() { SILENCE } else { silence.max(SHORTEST_SILENCE) },
+        keepalive_timeout: if timeout.is_zero() { PING_TIMEOUT } else { timeout },
         keepalive_idle: values.on("permit-without-stream") && !silence.is_zero(),
-        max_answer_bytes: bytes(values, "max-recv-bytes")?,
+        max_answer_bytes: bytes(values, "max-recv-bytes")?.unwrap_or(RESPONSE_BYTES),
         persistent: true,
         ..Options::default()
     })
@@ -284,9 +310,34 @@ fn tls_limits(values: &Values) -> Result<TlsLimits, String> {
 mod tests {
     use super::*;
 
-    fn registered(flags: &[&str]) -> Result<Option<Registration>, String> {
+    fn values(flags: &[&str]) -> Values {
         let words: Vec<OsString> = flags.iter().map(OsString::from).collect();
-        registration(&parse(&words, FLAGS).unwrap().values)
+        parse(&words, FLAGS).unwrap().values
+    }
+
+    fn registered(flags: &[&str]) -> Result<Option<Registration>, String> {
+        registration(&values(flags))
+    }
+
+    #[test]
+    fn no_file_of_tls_is_passed_over() {
+        assert!(client_tls(&values(&[])).unwrap().is_none());
+        for flag in ["--key-file", "--trusted-ca-file", "--client-crl-file"] {
+            assert!(client_tls(&values(&[flag, "f"])).unwrap_err().starts_with(flag));
+            assert!(client_tls(&values(&[flag, "f", "--auto-tls"])).unwrap().is_some());
+        }
+    }
+
+    #[tokio::test]
+    async fn members_are_pinged_as_by_etcds_client() {
+        for (time, timeout, seconds) in
+            [("0", "0", [30, 20]), ("1s", "3s", [10, 3]), ("1m", "1m", [60, 60])]
+        {
+            let flags = ["--dial-keepalive-time", time, "--dial-keepalive-timeout", timeout];
+            let Options { keepalive_time, keepalive_timeout, .. } =
+                cluster(&values(&flags)).await.unwrap();
+            assert_eq!([keepalive_time, keepalive_timeout], seconds.map(Duration::from_secs));
+        }
     }
 
     #[test]

@@ -12,7 +12,7 @@ use crate::support::process::Process;
 use crate::support::reference;
 use crate::support::server::{Kind, Server};
 use crate::support::session::{WatchSession, opening, put};
-use crate::support::wait::within;
+use crate::support::wait::{comes_true, within};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn metrics_and_health_are_there() {
@@ -33,6 +33,7 @@ async fn metrics_and_health_are_there() {
             assert_eq!(get(address, "/version").status, 404);
         }
         assert_eq!(get(&proxy.address, "/debug/pprof/cmdline").status, 200);
+        assert_eq!(get(&metrics.to_string(), "/debug/pprof/cmdline").status, 404);
         server.process.kill();
         let health = get(&proxy.address, "/health");
         assert_eq!(health.status, 503);
@@ -71,6 +72,53 @@ async fn both_sides_speak_tls() {
     for stranger in [None, Some("unknown")] {
         assert!(within("a refusal", Client::connect(&options(stranger))).await.is_err());
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn it_makes_a_certificate_of_its_own() {
+    let server = Server::start(&Kind::Ours);
+    let proxy = Proxy::start(server.address(), &["--auto-tls"]);
+    let options = Options {
+        endpoints: vec![format!("https://{}", proxy.address)],
+        tls: Some(Tls::default()),
+        insecure_skip_verify: true,
+        ..Options::default()
+    };
+    let client = within("a connection", Client::connect(&options)).await.unwrap();
+    client.kv().put(put("a", "b")).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn messages_are_limited_both_ways_unless_the_limit_is_zero() {
+    let server = Server::start(&Kind::Ours);
+    for (limit, passes) in [(0, true), (1000, false)] {
+        let [send, receive] = ["send", "recv"].map(|way| format!("--max-{way}-bytes={limit}"));
+        let proxy =
+            Proxy::start(server.address(), &[&send, &receive, "--max-concurrent-streams=0"]);
+        let mut kv = proxy.client().await.kv();
+        within("a put", kv.put(put("small", "v"))).await.unwrap();
+        assert_eq!(kv.put(put("large", &"v".repeat(2000))).await.is_ok(), passes);
+        let read = kv.range(RangeRequest { key: "large".into(), ..Default::default() }).await;
+        assert_eq!(read.is_ok(), passes);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_member_list_becomes_its_endpoints() {
+    // The member names another server as its address, so that it shows who is asked.
+    let place = address::reserve();
+    let [listen, named] =
+        ["listen", "advertise"].map(|it| format!("--{it}-client-urls=http://{place}"));
+    let other = Server::start_with(&Kind::Ours, "http", &[&listen, &named]);
+    super::client(other.address()).await.kv().put(put("k", "v")).await.unwrap();
+    let listed = Server::start_with(&Kind::Ours, "http", &[&named]);
+    let proxy = Proxy::start(listed.address(), &["--endpoints-auto-sync-interval=50ms"]);
+    let client = proxy.client().await;
+    comes_true("an answer of the listed address", async || {
+        let read = client.kv().range(RangeRequest { key: "k".into(), ..Default::default() }).await;
+        read.ok().filter(|read| read.get_ref().count == 1)
+    })
+    .await;
 }
 
 #[test]

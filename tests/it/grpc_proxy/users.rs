@@ -5,14 +5,16 @@ use etcd::proto::authpb::Permission;
 use etcd::proto::authpb::permission::Type;
 use etcd::proto::etcdserverpb::{
     AuthEnableRequest, AuthRoleAddRequest, AuthRoleGrantPermissionRequest,
-    AuthRoleRevokePermissionRequest, AuthUserAddRequest, AuthUserGrantRoleRequest, RangeRequest,
-    WatchCreateRequest,
+    AuthRoleRevokePermissionRequest, AuthUserAddRequest, AuthUserDeleteRequest,
+    AuthUserGrantRoleRequest, RangeRequest, WatchCreateRequest,
 };
 use http::HeaderValue;
 use tonic::Code;
 
 use super::{Proxy, client, servers};
-use crate::support::server::Server;
+use crate::support::cluster::address;
+use crate::support::pki::Pki;
+use crate::support::server::{Kind, Server};
 use crate::support::session::{WatchSession, opening, put};
 use crate::support::wait::{comes_true, within};
 
@@ -128,4 +130,28 @@ async fn a_key_in_use_is_refused_once_its_permission_is_revoked_elsewhere() {
         let refused = comes_true("a refusal", async || reader.kv().range(read()).await.err()).await;
         assert_eq!(refused.code(), Code::PermissionDenied);
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_shared_watch_goes_on_when_the_token_that_opened_it_ends() {
+    let listen = format!("--listen-client-urls=http://{}", address::reserve());
+    let keys = Pki::new();
+    let signed = format!(
+        "--auth-token=jwt,priv-key={},sign-method=ES256",
+        keys.file("server.key").display()
+    );
+    let mut server =
+        Server::start_with(&Kind::Ours, "http", &[&listen, &signed, "--bcrypt-cost=4"]);
+    let proxy = Proxy::before(&server);
+    enable(server.address()).await;
+    let (mut first, _) = watch(&user("reader", &proxy.address).await).await;
+    let root = user("root", server.address()).await;
+    root.auth().user_delete(AuthUserDeleteRequest { name: "reader".to_owned() }).await.unwrap();
+    let (mut second, reason) = watch(&user("root", &proxy.address).await).await;
+    assert_eq!(reason, "");
+    // The proxy has to open its watch again.
+    server.restart();
+    within("the end of the first watch", first.receive()).await.unwrap_err();
+    user("root", server.address()).await.kv().put(put("k", "v")).await.unwrap();
+    assert_eq!(second.next().await.events[0].kv.as_ref().unwrap().value, "v");
 }
