@@ -1,6 +1,7 @@
 //! The gRPC services of the proxy: from a client's request to the module that answers it.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use http::{HeaderMap, Request, Response};
@@ -26,6 +27,9 @@ use crate::client::Client;
 use crate::tasks::Stop;
 use crate::transport::{Account, Charge, Memory};
 use crate::types::method::{Kind, Method};
+
+/// How long a client may take to send a single request.
+const PATIENCE: Duration = Duration::from_secs(60);
 
 /// All gRPC services; clones share their state.
 #[derive(Clone)]
@@ -111,7 +115,7 @@ impl Call {
             Method::LeaseKeepAlive => return Box::pin(stream::both_ways(self)).await,
             _ => {}
         }
-        let message = self.frames.only().await?;
+        let message = self.frames.only_within(PATIENCE).await?;
         if self.shared.is_readonly && readonly::changes(self.method, &message) {
             return Err(readonly::refusal());
         }

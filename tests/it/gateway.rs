@@ -45,6 +45,16 @@ fn the_setting_and_the_listeners_decide_where_it_is() {
 }
 
 #[test]
+fn it_is_on_when_the_settings_come_from_a_file() {
+    let home = tempfile::tempdir().unwrap();
+    let settings = "listen-client-urls: http://127.0.0.1:0\nadvertise-client-urls: http://127.0.0.1:0\n\
+                    listen-peer-urls: http://127.0.0.1:0\n";
+    std::fs::write(home.path().join("etcd.yml"), settings).unwrap();
+    let server = Server::start_on(&Kind::Ours, home, &["--config-file=etcd.yml"]);
+    assert_eq!(post(server.address(), "/v3/kv/range", &[], KEY).status, 200);
+}
+
+#[test]
 fn only_posts_are_served() {
     let server = server();
     let answer = request(server.address(), "GET", "/v3/kv/range");

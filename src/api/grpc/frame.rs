@@ -2,10 +2,12 @@
 
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use hyper::body::Body;
 use prost::Message;
+use tokio::time::timeout;
 use tonic::Status;
 
 use crate::api::status;
@@ -112,6 +114,12 @@ impl<B: Body<Data = Bytes> + Unpin> Frames<B> {
             Some(Ok(_)) => Err(status::one_message_too_many()),
             Some(Err(error)) => Err(error),
         }
+    }
+
+    /// As [`Self::only`], unless the body takes longer than `patience`.
+    pub(crate) async fn only_within(&mut self, patience: Duration) -> Result<Bytes, Status> {
+        let message = timeout(patience, self.only()).await;
+        message.unwrap_or_else(|_| Err(status::request_never_ends(patience)))
     }
 
     /// The usual case, one piece of body that is one message, without a second copy.
@@ -262,6 +270,14 @@ mod tests {
         assert_eq!(frames.buffer.capacity(), 0, "kept for a message that may never come");
         drop(frames);
         assert_eq!(account.held(), 0);
+    }
+
+    #[tokio::test]
+    async fn a_body_that_stalls_is_given_up() {
+        let body = StreamBody::new(stream::pending::<std::io::Result<Frame<Bytes>>>());
+        let mut frames = Frames::new(body, 1_000, account());
+        let refused = frames.only_within(Duration::from_millis(1)).await.unwrap_err();
+        assert_eq!(refused.code(), tonic::Code::DeadlineExceeded);
     }
 
     #[tokio::test]

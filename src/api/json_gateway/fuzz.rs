@@ -27,7 +27,7 @@ pub(crate) fn texts(bytes: &[u8]) {
         .collect();
     let account = Memory::default().account();
     let body = Body::from_stream(stream::iter(pieces));
-    let Ok(mut texts) = Texts::new(body, method, LIMIT, &account) else { return };
+    let Ok(mut texts) = Texts::new(body, method, LIMIT, super::PATIENCE, &account) else { return };
     let mut context = Context::from_waker(Waker::noop());
     while let Poll::Ready(Some(Ok(frame))) = Pin::new(&mut texts).poll_frame(&mut context) {
         let mut message = frame.into_data().unwrap_or_default();

@@ -118,13 +118,10 @@ impl Gateway {
         call.extensions_mut().extend(head.extensions.clone());
         let account = head.extensions.get().cloned().unwrap_or_else(|| Memory::default().account());
         let limit = self.backend.limits.max_message_bytes().saturating_mul(JSON_BYTES);
-        let texts = Texts::new(body, method, limit, &account)?;
+        let texts = Texts::new(body, method, limit, PATIENCE, &account)?;
         let fault = texts.fault();
-        let body = if method.takes_many {
-            Body::new(texts)
-        } else {
-            Body::from(texts.only(PATIENCE).await?)
-        };
+        let body =
+            if method.takes_many { Body::new(texts) } else { Body::from(texts.only().await?) };
         let departure = head.extensions.get::<Departure>();
         let place = self.place(departure).await?;
         let heeded = departure.filter(|_| paths::may_last(method)).map(Departure::heed);

@@ -8,7 +8,7 @@ use std::time::Duration;
 use axum::body::Body;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use hyper::body::{Body as HttpBody, Frame};
-use tokio::time::timeout;
+use tokio::time::{Sleep, sleep, timeout};
 use tonic::Status;
 
 use super::request;
@@ -48,15 +48,18 @@ pub(super) struct Texts {
     body: Body,
     method: &'static Method,
     limit: usize,
+    patience: Duration,
     buffer: BytesMut,
     scan: Scan,
+    /// When the text that has begun must have ended. Between two texts a stream may be silent for ever.
+    deadline: Option<Pin<Box<Sleep>>>,
     ended: bool,
     charge: Charge,
     fault: Fault,
 }
 
 impl Texts {
-    /// Texts of at most `limit` bytes.
+    /// Texts of at most `limit` bytes, each of which may take `patience` to arrive.
     ///
     /// # Errors
     /// When the connection holds too much already.
@@ -64,6 +67,7 @@ impl Texts {
         body: Body,
         method: &'static Method,
         limit: usize,
+        patience: Duration,
         account: &Account,
     ) -> Result<Self, Status> {
         let charge = account.charge(0).map_err(status::memory_full)?;
@@ -72,8 +76,10 @@ impl Texts {
             body,
             method,
             limit,
+            patience,
             buffer,
             scan,
+            deadline: None,
             ended: false,
             charge,
             fault: Fault::default(),
@@ -90,7 +96,8 @@ impl Texts {
     ///
     /// # Errors
     /// If the body is too large, does not end in time, or is not that message.
-    pub(super) async fn only(mut self, patience: Duration) -> Result<Bytes, Status> {
+    pub(super) async fn only(mut self) -> Result<Bytes, Status> {
+        let patience = self.patience;
         let whole = async {
             while !self.ended {
                 std::future::poll_fn(|context| self.poll_more(context)).await?;
@@ -138,15 +145,25 @@ impl Texts {
     fn poll_message(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<Bytes, Status>>> {
         loop {
             if let Some(length) = self.scan.end(&self.buffer) {
-                self.scan = Scan::default();
+                (self.scan, self.deadline) = (Scan::default(), None);
                 return Poll::Ready(Some(self.message(length)));
             }
             if self.ended {
                 let is_rest = !self.buffer.trim_ascii().is_empty();
                 return Poll::Ready(is_rest.then(|| self.message(self.buffer.len())));
             }
-            ready!(self.poll_more(context))?;
+            if self.poll_more(context)?.is_pending() {
+                return self.poll_deadline(context).map(|late| Some(Err(late)));
+            }
         }
+    }
+
+    fn poll_deadline(&mut self, context: &mut Context<'_>) -> Poll<Status> {
+        if self.scan.depth == 0 {
+            return Poll::Pending;
+        }
+        let deadline = self.deadline.get_or_insert_with(|| Box::pin(sleep(self.patience)));
+        deadline.as_mut().poll(context).map(|()| status::request_never_ends(self.patience))
     }
 }
 
@@ -202,19 +219,35 @@ impl Scan {
 #[cfg(test)]
 mod tests {
     use futures::{StreamExt, stream};
+    use http_body_util::BodyExt;
     use tonic::Code;
 
     use super::*;
     use crate::api::json_gateway::paths;
     use crate::transport::Memory;
 
+    fn stalling(path: &str, begun: &'static str, account: &Account) -> Texts {
+        let begun = stream::iter([Ok::<_, std::io::Error>(Bytes::from(begun))]);
+        let body = Body::from_stream(begun.chain(stream::pending()));
+        let method = paths::method(path).unwrap();
+        Texts::new(body, method, 100, Duration::from_millis(1), account).unwrap()
+    }
+
+    #[tokio::test]
+    async fn a_stream_may_be_silent_between_two_texts_but_not_within_one() {
+        let account = Memory::default().account();
+        let mut within = stalling("/v3/watch", "{} {", &account);
+        within.frame().await.unwrap().unwrap();
+        assert_eq!(within.frame().await.unwrap().unwrap_err().code(), Code::DeadlineExceeded);
+        let mut between = stalling("/v3/watch", "{} ", &account);
+        between.frame().await.unwrap().unwrap();
+        assert!(futures::poll!(between.frame()).is_pending() && between.deadline.is_none());
+    }
+
     #[tokio::test]
     async fn a_request_that_stalls_is_given_up() {
-        let begun = stream::iter([Ok::<_, std::io::Error>(Bytes::from("{\"key\":"))]);
-        let body = Body::from_stream(begun.chain(stream::pending()));
-        let (account, method) = (Memory::default().account(), paths::method("/v3/kv/put").unwrap());
-        let texts = Texts::new(body, method, 100, &account).unwrap();
-        let refusal = texts.only(Duration::from_millis(1)).await.unwrap_err();
+        let account = Memory::default().account();
+        let refusal = stalling("/v3/kv/put", "{\"key\":", &account).only().await.unwrap_err();
         assert_eq!(refusal.code(), Code::DeadlineExceeded);
         assert_eq!(account.held(), 0);
     }

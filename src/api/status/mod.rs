@@ -174,7 +174,7 @@ pub fn no_websocket(rule: &str) -> Status {
     Status::invalid_argument(format!("a request for a websocket has to {rule}"))
 }
 
-/// A JSON request whose end does not come.
+/// A request whose end does not come.
 pub fn request_never_ends(patience: Duration) -> Status {
     Status::deadline_exceeded(format!(
         "etcdserver: the request did not end within {} seconds",
