@@ -21,6 +21,8 @@ const NAME: usize = 255;
 pub struct Service {
     /// Lower ones come first.
     pub priority: u16,
+    /// Its share among those of the same priority.
+    pub weight: u16,
     /// The host, without the dot at its end.
     pub host: String,
     /// The port.
@@ -150,10 +152,10 @@ impl Reader<'_> {
         self.skip(4)?;
         let end = usize::from(self.word()?) + self.at;
         let service = if kind == (SRV, INTERNET) {
-            let (priority, _weight, port) = (self.word()?, self.word()?, self.word()?);
+            let (priority, weight, port) = (self.word()?, self.word()?, self.word()?);
             let host = self.name()?;
             // "Decidedly not available", as RFC 2782 has it.
-            (!host.is_empty()).then_some(Service { priority, host, port })
+            (!host.is_empty()).then_some(Service { priority, weight, host, port })
         } else {
             None
         };

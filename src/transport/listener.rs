@@ -2,6 +2,7 @@
 
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::os::fd::AsFd;
 use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -57,12 +58,17 @@ impl Socket {
     /// One whose connections end when the other end is gone without a word: Linux passes the settings on to
     /// what is accepted.
     fn tcp(listener: TcpListener) -> Self {
-        // A socket that cannot have them is served all the same.
-        let _ = set_socket_keepalive(&listener, true)
-            .and_then(|()| set_tcp_keepidle(&listener, PROBE))
-            .and_then(|()| set_tcp_keepintvl(&listener, PROBE));
+        keep_alive(&listener);
         Self::Tcp(listener)
     }
+}
+
+/// Has the kernel end a TCP connection whose other end is gone without a word.
+pub fn keep_alive(socket: &impl AsFd) {
+    // A socket that cannot have that is served all the same.
+    let _ = set_socket_keepalive(socket, true)
+        .and_then(|()| set_tcp_keepidle(socket, PROBE))
+        .and_then(|()| set_tcp_keepintvl(socket, PROBE));
 }
 
 /// The file of a Unix socket; removed with the listener, as Go does.

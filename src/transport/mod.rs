@@ -53,7 +53,7 @@ pub use http_upgrade::Takeover;
 pub use identity::{Identity, PeerCertificate};
 pub use inherited::Inherited;
 pub use limits::Limits;
-pub use listener::{BindOptions, Bound, bind, bind_all, bind_or_take};
+pub use listener::{BindOptions, Bound, bind, bind_all, bind_or_take, keep_alive};
 pub use metrics::Metrics;
 pub use pinned::{Pin, pinned};
 pub use probe::{

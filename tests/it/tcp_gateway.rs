@@ -3,10 +3,21 @@
 use std::process::Command;
 
 use crate::support::cluster::address;
+use crate::support::http;
 use crate::support::process::Process;
 use crate::support::server::{Kind, Server};
 use crate::support::session::{Session, put};
 use crate::support::wait::within;
+
+const READY: &str = "ready to proxy client requests";
+
+/// Waits for a line of the log, and returns the address that it names.
+fn address_in(gateway: &mut Process, message: &str) -> String {
+    gateway.wait_line(message, |line| {
+        let line: serde_json::Value = serde_json::from_str(line).ok()?;
+        (line["msg"] == message).then(|| line["address"].as_str().unwrap().to_owned())
+    })
+}
 
 fn start(flags: &[String]) -> Process {
     let mut command = Command::new(Kind::Ours.program("etcd"));
@@ -18,17 +29,28 @@ async fn connections_go_to_a_member_that_answers() {
     let server = Server::start(&Kind::Ours);
     let endpoints = format!("--endpoints={},http://{}", address::reserve(), server.address());
     let mut gateway = start(&["--listen-addr=127.0.0.1:0".to_owned(), endpoints]);
-    let address = gateway.wait_line("the gateway to listen", |line| {
-        let line: serde_json::Value = serde_json::from_str(line).ok()?;
-        let is_ready = line["msg"] == "ready to proxy client requests";
-        is_ready.then(|| line["address"].as_str().unwrap().to_owned())
-    });
+    let address = address_in(&mut gateway, READY);
     for number in 0..3 {
         let mut session = Session::connect(&format!("http://{address}")).await;
         within("a put", session.kv.put(put(&format!("{number}"), "v"))).await.unwrap();
     }
     gateway.signal("TERM");
     assert!(!gateway.wait_end().success());
+}
+
+#[test]
+fn a_member_that_comes_back_is_used_again() {
+    let place = address::reserve();
+    let flags =
+        ["--listen-addr=127.0.0.1:0", "--retry-delay=50ms", &format!("--endpoints={place}")];
+    let mut gateway = start(&flags.map(str::to_owned));
+    let address = address_in(&mut gateway, READY);
+    let _refused = std::net::TcpStream::connect(&address).unwrap();
+    assert_eq!(address_in(&mut gateway, "deactivated endpoint"), place.to_string());
+    let _server =
+        Server::start_with(&Kind::Ours, "http", &[&format!("--listen-client-urls=http://{place}")]);
+    address_in(&mut gateway, "activated");
+    assert_eq!(http::request(&address, "GET", "/version").status, 200);
 }
 
 #[test]

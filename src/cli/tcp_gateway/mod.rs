@@ -3,6 +3,7 @@
 //! Programs on a machine use one address that stays, and the gateway knows where the members are. It reads nothing of
 //! what passes, so TLS is between the client and the member.
 
+mod relay;
 mod remotes;
 
 use std::ffi::OsString;
@@ -21,7 +22,7 @@ use crate::config::{Exit, Tls, TlsLimits};
 use crate::systemd::Notifier;
 use crate::tasks::{Stage, Supervisor};
 use crate::telemetry::logging;
-use crate::transport::{Material, dial_as};
+use crate::transport::{Material, dial_as, open_file_limit};
 use crate::types::url::{Scheme, Url};
 
 const FLAGS: &[&Flag] = &[
@@ -41,6 +42,8 @@ const FLAGS: &[&Flag] = &[
 ];
 /// How long the members may take to show their certificates.
 const HANDSHAKE: Duration = Duration::from_secs(5);
+/// How long one end of a connection may go on sending when the other has ended.
+const LINGER: Duration = Duration::from_secs(60);
 
 /// Runs one command line behind `etcd gateway`, and returns when it has ended.
 pub fn run(words: &[OsString]) -> Exit {
@@ -79,6 +82,7 @@ fn start(values: &Values) -> Result<(), String> {
 }
 
 async fn serve(values: &Values) -> Result<(), String> {
+    open_file_limit::raise_limit();
     let listen = values.text("listen-addr");
     let endpoints = endpoints(values).await?;
     let own =
@@ -121,11 +125,10 @@ async fn serve(values: &Values) -> Result<(), String> {
 }
 
 /// Passes a connection on to the first member that takes it.
-async fn pass(mut client: TcpStream, remotes: Arc<Remotes>) {
-    let Some(mut member) = remotes.connect().await else { return };
-    let _ = (client.set_nodelay(true), member.set_nodelay(true));
-    // Either end may break it off, which the other one sees.
-    let _ = tokio::io::copy_bidirectional(&mut client, &mut member).await;
+async fn pass(client: TcpStream, remotes: Arc<Remotes>) {
+    if let Some(member) = remotes.connect().await {
+        relay::between(client, member, LINGER).await;
+    }
 }
 
 async fn resolve(address: &str) -> Result<Vec<SocketAddr>, String> {
@@ -143,7 +146,7 @@ async fn endpoints(values: &Values) -> Result<Vec<Remote>, String> {
     let remotes = endpoints.iter().filter(|endpoint| !endpoint.is_empty()).map(|endpoint| {
         let address = endpoint.split_once("://").map_or(endpoint.as_str(), |(_, address)| address);
         let url = Url::parse(&format!("http://{}", address.trim_end_matches('/')));
-        url.map(|url| Remote::new(url.authority, 0))
+        url.map(|url| Remote::new(url.authority, 0, 0))
             .map_err(|error| format!("error parsing endpoint {endpoint:?}: {error}"))
     });
     remotes.collect()
@@ -157,7 +160,7 @@ async fn discovered(values: &Values, domain: &str) -> Result<Vec<Remote>, String
         found.map_err(|[secure, plain]| format!("dns lookup errors: {secure} and {plain}"))?;
     let remote = |service: &Service| {
         let host = service.host.trim_end_matches('.');
-        Remote::new(format!("{host}:{}", service.port), service.priority)
+        Remote::new(format!("{host}:{}", service.port), service.priority, service.weight)
     };
     if values.on("insecure-discovery") {
         return Ok(secure.iter().chain(&plain).map(remote).collect());

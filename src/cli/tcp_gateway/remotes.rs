@@ -7,6 +7,8 @@ use tokio::net::TcpStream;
 
 /// A member that does not take a connection within this time is passed over.
 const DIAL: Duration = Duration::from_secs(5);
+/// The golden section of 2³². Its multiples spread evenly, so members take turns whatever their weights are.
+const GOLDEN_STEP: u32 = 0x9e37_79b9;
 
 /// A member.
 pub(super) struct Remote {
@@ -14,12 +16,14 @@ pub(super) struct Remote {
     pub(super) address: String,
     /// Those with the lowest number are used as long as one of them answers.
     priority: u16,
+    /// Its share of the connections among those of the same priority.
+    weight: u16,
     is_away: AtomicBool,
 }
 
 impl Remote {
-    pub(super) fn new(address: String, priority: u16) -> Self {
-        Self { address, priority, is_away: AtomicBool::new(false) }
+    pub(super) fn new(address: String, priority: u16, weight: u16) -> Self {
+        Self { address, priority, weight, is_away: AtomicBool::new(false) }
     }
 
     async fn dial(&self) -> Option<TcpStream> {
@@ -59,7 +63,18 @@ impl Remotes {
         let first = here().next()?.priority;
         let group = || here().filter(|remote| remote.priority == first);
         let turn = self.next.fetch_add(1, Ordering::Relaxed);
-        group().nth(turn % group().count().max(1))
+        let weights: u64 = group().map(|remote| u64::from(remote.weight)).sum();
+        if weights == 0 {
+            return group().nth(turn % group().count().max(1));
+        }
+        let point = (u64::from((turn as u32).wrapping_mul(GOLDEN_STEP)) * weights) >> 32;
+        let mut passed = 0;
+        let is_hit = |remote: &&Remote| {
+            passed += u64::from(remote.weight);
+            passed > point
+        };
+        // One may have gone away meanwhile.
+        group().find(is_hit).or_else(|| here().next())
     }
 
     /// A connection to a member; `None` if none takes one.
@@ -88,8 +103,17 @@ mod tests {
     use super::*;
 
     #[test]
+    fn weights_share_the_connections_out() {
+        let remote = |weight: u16| Remote::new(weight.to_string(), 1, weight);
+        let remotes = Remotes::new(vec![remote(0), remote(750), remote(250)]);
+        let picked: Vec<u16> = (0..20).map(|_| remotes.pick().unwrap().weight).collect();
+        let count = |weight| picked.iter().filter(|picked| **picked == weight).count();
+        assert_eq!([0, 750, 250].map(count), [0, 15, 5]);
+    }
+
+    #[test]
     fn members_take_turns_and_others_stand_in() {
-        let remote = |name: &str, priority| Remote::new(name.to_owned(), priority);
+        let remote = |name: &str, priority| Remote::new(name.to_owned(), priority, 0);
         let remotes = Remotes::new(vec![remote("c", 2), remote("a", 1), remote("b", 1)]);
         let picked = || remotes.pick().map(|remote| remote.address.clone()).unwrap();
         assert_eq!([picked(), picked(), picked()], ["a", "b", "a"]);

@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     fn service(host: &str, port: u16) -> Service {
-        Service { priority: 1, host: host.to_owned(), port }
+        Service { priority: 1, weight: 0, host: host.to_owned(), port }
     }
 
     #[test]
