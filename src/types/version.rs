@@ -6,6 +6,8 @@ use std::fmt;
 pub const ETCD_API: &str = "3.5.21";
 /// The cluster version a cluster of such servers decides on.
 pub const CLUSTER: &str = "3.5.0";
+/// The storage version: that of the snapshot files such a server writes. No downgrade changes it.
+pub const STORAGE: &str = "3.5.0";
 /// The lowest cluster version such a server joins.
 pub const MIN_CLUSTER: &str = "3.0.0";
 /// This implementation's name, as printed beside the API level.

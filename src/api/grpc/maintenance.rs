@@ -22,7 +22,7 @@ use crate::proto::internal::request::Op;
 use crate::state::{Demand, Reader, Response};
 use crate::storage::disk_space::Room;
 use crate::types::ids::MemberId;
-use crate::types::version::{ETCD_API, downgrade_target};
+use crate::types::version::{ETCD_API, STORAGE, downgrade_target};
 
 /// Alarms that may be raised: two kinds for each member of the largest cluster, many times over. The
 /// member is whatever the client says.
@@ -47,7 +47,8 @@ pub(super) async fn status(
         raft_term: now.term,
         errors: complaints(backend, now.leader.is_none()),
         is_learner: now.is_learner,
-        // Of the fields that etcd 3.6 added only this one, and only when it says something.
+        storage_version: STORAGE.to_owned(),
+        // Only when it says something: with it the tables of etcdctl have the columns of 3.6.
         downgrade_info: downgrade_target(backend.reader.members().cluster_version())
             .map(|target| DowngradeInfo { enabled: true, target_version: target.whole() }),
         ..StatusResponse::default()

@@ -148,6 +148,7 @@ async fn version<F: Facts>(State(facts): State<F>, method: Method) -> Response {
     answer::json(&Versions {
         etcdserver: version::ETCD_API,
         etcdcluster: cluster.as_deref().unwrap_or("not_decided"),
+        storage: version::STORAGE,
     })
 }
 
@@ -156,4 +157,5 @@ async fn version<F: Facts>(State(facts): State<F>, method: Method) -> Response {
 struct Versions<'a> {
     etcdserver: &'a str,
     etcdcluster: &'a str,
+    storage: &'a str,
 }

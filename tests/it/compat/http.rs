@@ -46,6 +46,8 @@ fn write_down(method: &str, path: &str, answer: &Answer) -> String {
         .collect();
     let body =
         answer.body.replace("3.5.16", "VERSION").replace(etcd::types::version::ETCD_API, "VERSION");
+    // As of 3.6.
+    let body = body.replace(r#","storage":"3.5.0""#, "");
     format!("{method} {path} => {} {kept:?} {body:?}", answer.status)
 }
 

@@ -65,11 +65,10 @@ const LATER: [&str; 6] = [
     "Downgrade Enabled",
 ];
 
-/// Whether a server's status has the fields that version 3.6 added.
+/// Whether a server's status is that of version 3.6. A storage version alone is no reason for other columns than those
+/// of 3.5.
 fn is_later(status: &StatusResponse) -> bool {
-    !status.storage_version.is_empty()
-        || status.db_size_quota != 0
-        || status.downgrade_info.is_some()
+    status.db_size_quota != 0 || status.downgrade_info.is_some()
 }
 
 fn later_cells(status: &StatusResponse) -> Vec<String> {

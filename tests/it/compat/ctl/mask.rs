@@ -8,6 +8,7 @@ pub(in crate::compat) fn output(text: &str, server: &Server) -> String {
     let mut masked = without_descriptions(text).replace(server.address(), "ADDRESS");
     // As of 3.6.
     masked = masked.replace("added as learner to cluster", "added to cluster");
+    masked = masked.replace(r#","storageVersion":"3.5.0""#, "");
     for (field, end) in [
         ("\"raft_term\":", &['}', ','][..]),
         ("\"RaftTerm\" : ", &['\n']),

@@ -24,7 +24,7 @@ mask() {
     s/\"(raft_term|raftTerm|raftIndex|raftAppliedIndex|dbSize|dbSizeInUse|leader|revision)\":[0-9]+/\"\1\":_/g
     s/\"version\":\"[^\"]*\"/\"version\":_/g
     s/^\"(RaftTerm|RaftIndex|RaftAppliedIndex|DBSize|Leader|Version|Revision)\" : .*/\"\1\" : _/
-    s/added as learner to/added to/
+    s/added as learner to/added to/; s/,\"storageVersion\":\"3.5.0\"//g
     s/\b$new\b/NEW/g; s/\b$(decimal $new)\b/NEW/g; s/Member +NEW/Member NEW/
     s/\b$leader\b/LEADER/g; s/\b$follower\b/FOLLOWER/g"
 }
