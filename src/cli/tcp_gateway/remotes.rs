@@ -106,9 +106,10 @@ mod tests {
     fn weights_share_the_connections_out() {
         let remote = |weight: u16| Remote::new(weight.to_string(), 1, weight);
         let remotes = Remotes::new(vec![remote(0), remote(750), remote(250)]);
-        let picked: Vec<u16> = (0..20).map(|_| remotes.pick().unwrap().weight).collect();
+        let picked: Vec<u16> = (0..100).map(|_| remotes.pick().unwrap().weight).collect();
         let count = |weight| picked.iter().filter(|picked| **picked == weight).count();
-        assert_eq!([0, 750, 250].map(count), [0, 15, 5]);
+        assert!(count(0) == 0 && count(250).abs_diff(25) <= 1, "{picked:?}");
+        assert!(picked.windows(8).all(|some| some.contains(&250)), "no turns: {picked:?}");
     }
 
     #[test]
