@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"reflect"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
@@ -12,6 +13,11 @@ func playMaintenance(ctx context.Context, c *clientv3.Client, r *record) error {
 	if err == nil {
 		// Programs of different versions may be compared.
 		status.Version = ""
+		// The storage version of 3.6, which the client of 3.5 has no name for.
+		status.XXX_unrecognized = nil
+		if field := reflect.ValueOf(status).Elem().FieldByName("StorageVersion"); field.IsValid() {
+			field.SetString("")
+		}
 	}
 	r.keep("status", status, err)
 	members, err := c.MemberList(ctx)
