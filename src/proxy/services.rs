@@ -116,6 +116,8 @@ impl Call {
             _ => {}
         }
         let message = self.frames.only_within(PATIENCE).await?;
+        // How many operations are too many is for the cluster to say.
+        self.frames.charge_decoded(self.method, &message, usize::MAX)?;
         if self.shared.is_readonly && readonly::changes(self.method, &message) {
             return Err(readonly::refusal());
         }

@@ -122,3 +122,16 @@ async fn members_that_stop_in_order_log_no_error() {
         assert_eq!(errors.collect::<Vec<_>>(), Vec::<&String>::new(), "member {member}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn what_was_refused_before_it_was_decoded_is_not_decoded_for_the_log() {
+    let always = "--warning-unary-request-duration=1ns";
+    let mut server = Server::start_with(&Kind::Ours, "http", &[always]);
+    let txn = TxnRequest { success: vec![RequestOp::default(); 1000], ..TxnRequest::default() };
+    Session::connect(&server.url()).await.kv.txn(txn).await.unwrap_err();
+    let line = server.process.wait_line("a line about it", |line| {
+        let line: Value = serde_json::from_str(line).ok()?;
+        (line["response type"] == "/etcdserverpb.KV/Txn").then_some(line)
+    });
+    assert!(line["request size"] == 2000 && line["request content"] == "", "{line}");
+}

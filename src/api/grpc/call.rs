@@ -15,7 +15,6 @@ use tonic::{Code, Status};
 
 use super::Shared;
 use super::body::{Answer, Body, Encoded, refuse, respond};
-use super::decoded_size::decoded_size;
 use super::frame::Frames;
 use super::identity::CallCredentials;
 use super::meter::Meter;
@@ -190,15 +189,12 @@ where
 
     async fn only<Q: Message + Default>(&mut self) -> Result<Q, Status> {
         let message = self.frames.only().await?;
-        self.ticket.meter.received(message.len());
-        if self.ticket.meter.method.kind() == Kind::Unary {
-            self.ticket.meter.message = message.clone();
-        }
-        let most = self.ticket.shared.backend.limits.max_txn_ops;
-        let weight = decoded_size(self.ticket.meter.method, &message, most)?;
-        if weight > 0 {
-            self.frames.charge(message.len() + weight)?;
-        }
+        let Ticket { meter, shared, .. } = &mut self.ticket;
+        meter.received(message.len());
+        meter.request = message.len();
+        self.frames.charge_decoded(meter.method, &message, shared.backend.limits.max_txn_ops)?;
+        // Only now: the log decodes it, too.
+        meter.message = (meter.method.kind() == Kind::Unary).then(|| message.clone());
         Q::decode(message).map_err(|error| status::undecodable(&error))
     }
 }

@@ -10,8 +10,10 @@ use prost::Message;
 use tokio::time::timeout;
 use tonic::Status;
 
+use super::decoded_size::decoded_size;
 use crate::api::status;
 use crate::transport::{Account, Charge};
+use crate::types::method::Method;
 
 /// Bytes of a message that the call it belongs to was charged for already.
 const COVERED: usize = 1024;
@@ -47,6 +49,22 @@ impl<B: Body<Data = Bytes> + Unpin> Frames<B> {
             None => self.account.charge(bytes).map(|charge| self.charge = Some(charge)),
         };
         result.map_err(status::memory_full)
+    }
+
+    /// Charges what the message in hand takes once it is decoded, which nobody may do before.
+    ///
+    /// # Errors
+    /// As [`Self::charge`], and for a transaction with a list longer than `max_ops`.
+    pub(crate) fn charge_decoded(
+        &mut self,
+        method: Method,
+        message: &[u8],
+        max_ops: usize,
+    ) -> Result<(), Status> {
+        match decoded_size(method, message, max_ops)? {
+            0 => Ok(()),
+            weight => self.charge(message.len() + weight),
+        }
     }
 
     /// The next message, `None` at the end of the body. A message never shares memory with the

@@ -19,8 +19,9 @@ pub(super) struct Meter {
     audited: Option<Audited>,
     began: Option<Instant>,
     /// What a unary call asked, for the log if it takes long; shares its memory with the request itself.
-    pub(super) message: Bytes,
-    /// Bytes of its answer.
+    pub(super) message: Option<Bytes>,
+    /// Bytes of its request and of its answer.
+    pub(super) request: usize,
     answer: usize,
     finished: bool,
 }
@@ -35,8 +36,16 @@ impl Meter {
         let timed = method.kind() == Kind::Unary
             || counters.is_some_and(|counters| counters.seconds.is_some());
         let began = timed.then(|| shared.clock.now());
-        let message = Bytes::new();
-        Self { shared, method, audited, began, message, answer: 0, finished: false }
+        Self {
+            shared,
+            method,
+            audited,
+            began,
+            message: None,
+            request: 0,
+            answer: 0,
+            finished: false,
+        }
     }
 
     pub(super) fn received(&self, bytes: usize) {
@@ -70,8 +79,8 @@ impl Meter {
         if self.method.kind() != Kind::Unary || self.method.waits_for_others() {
             return;
         }
-        let (method, message, answer) = (self.method, &self.message, self.answer);
-        let ended = Ended { method, message, answer, code, took };
+        let Self { method, request, answer, .. } = *self;
+        let ended = Ended { method, message: self.message.as_ref(), request, answer, code, took };
         let limits = &self.shared.backend.limits;
         if ended.is_slow(limits) && ended.tell(limits) {
             self.shared.metrics.slow_applies.inc();

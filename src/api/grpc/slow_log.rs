@@ -17,9 +17,10 @@ use crate::types::method::Method;
 /// A call that is over.
 pub(super) struct Ended<'a> {
     pub(super) method: Method,
-    /// What the client sent.
-    pub(super) message: &'a Bytes,
-    /// Bytes of the answer.
+    /// What the client sent, unless it was refused before it was decoded.
+    pub(super) message: Option<&'a Bytes>,
+    /// Bytes of the request and of the answer.
+    pub(super) request: usize,
     pub(super) answer: usize,
     pub(super) code: Code,
     pub(super) took: Duration,
@@ -37,7 +38,7 @@ impl Ended<'_> {
             tracing::warn!(
                 "time spent" = ?self.took,
                 "response type" = format!("/{}/{}", self.method.service(), self.method.name()),
-                "request size" = self.message.len(),
+                "request size" = self.request,
                 "response size" = self.answer,
                 "request content" = self.content(),
                 code = code_label(self.code),
@@ -61,7 +62,7 @@ impl Ended<'_> {
 
     /// What a read asked for. Slow writes are logged where they are applied.
     fn read(&self) -> Option<(&'static str, String)> {
-        let message = self.message.clone();
+        let message = self.message?.clone();
         match self.method {
             Method::Range => {
                 let request = RangeRequest::decode(message).ok()?;
@@ -77,7 +78,7 @@ impl Ended<'_> {
 
     /// What a request to keys asked for.
     fn content(&self) -> String {
-        content(self.method, self.message)
+        self.message.map(|message| content(self.method, message)).unwrap_or_default()
     }
 }
 

@@ -2,7 +2,7 @@
 
 use etcd::proto::etcdserverpb::{
     CompactionRequest, DeleteRangeRequest, LeaseGrantRequest, LeaseKeepAliveRequest,
-    LeaseRevokeRequest, MemberListRequest, RangeRequest, StatusRequest, TxnRequest,
+    LeaseRevokeRequest, MemberListRequest, RangeRequest, RequestOp, StatusRequest, TxnRequest,
 };
 use etcd::proto::v3electionpb::{CampaignRequest, LeaderRequest};
 use etcd::proto::v3lockpb::{LockRequest, UnlockRequest};
@@ -155,4 +155,13 @@ async fn with_ordering_a_member_that_is_behind_is_not_believed() {
         refused.message().contains("no cluster members have a revision higher").then_some(())
     })
     .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_transaction_that_would_fill_its_memory_is_not_decoded() {
+    let server = Server::start(&Kind::Ours);
+    let proxy = Proxy::before(&server);
+    let txn = TxnRequest { success: vec![RequestOp::default(); 750_000], ..TxnRequest::default() };
+    let refused = proxy.client().await.kv().txn(txn).await.unwrap_err();
+    assert_eq!(refused.code(), Code::ResourceExhausted, "{refused}");
 }
