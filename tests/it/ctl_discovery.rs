@@ -1,7 +1,10 @@
 //! `--discovery-srv` of the original and of ours, with a DNS server of the test's own.
 
+use etcd::certs::Purpose;
+
 use crate::discovery::name_server;
 use crate::support::own_network;
+use crate::support::pki::{Pki, valid};
 use crate::support::reference;
 use crate::support::server::Kind;
 
@@ -12,6 +15,7 @@ cat > zone <<'ZONE'
 _etcd-client._tcp.example.org SRV 2379 localhost
 _etcd-client-other._tcp.example.org SRV 2379 localhost
 _etcd-client-ssl._tcp.dead.example.org SRV 1 localhost
+_etcd-client-ssl._tcp.secure.example.org SRV 3379 localhost
 localhost A 127.0.0.1
 ZONE
 NAME_SERVER
@@ -50,6 +54,17 @@ for proxy in gateway grpc-proxy; do
 done
 ";
 
+/// A member with a certificate for its domain, and gateways that trust its authority and another one.
+const TRUST: &str = r"
+./etcd --data-dir secure --listen-peer-urls http://127.0.0.1:3380 --cert-file $PKI/domain.crt --key-file $PKI/domain.key \
+  --listen-client-urls https://127.0.0.1:3379 --advertise-client-urls https://localhost:3379 > secure.log 2>&1 &
+until grep -q 'ready to serve client requests' secure.log 2>/dev/null; do kill -0 $! || exit 1; done
+say ./etcd gateway start --discovery-srv secure.example.org --trusted-ca-file $PKI/stranger.crt
+./etcd gateway start --discovery-srv secure.example.org --trusted-ca-file $PKI/ca.crt > gateway.log 2>&1 &
+until grep -q 'ready to proxy' gateway.log 2>/dev/null; do kill -0 $! || exit 1; done
+say ./etcdctl --endpoints=https://localhost:23790 --cacert $PKI/ca.crt put through trusted
+";
+
 fn play(program: &Kind, script: &str) -> Option<String> {
     let programs = [("etcd", Kind::Ours.program("etcd")), ("etcdctl", program.program("etcdctl"))];
     own_network::run(&script.replace("NAME_SERVER", &name_server::start()), &programs)
@@ -83,4 +98,14 @@ fn the_gateway_and_the_proxy_find_servers_by_their_records() {
     for proxy in ["gateway", "grpc-proxy"] {
         assert!(said.contains(&format!("put through {proxy}\nOK\n=> 0\n")), "{said}");
     }
+}
+
+#[test]
+fn the_gateway_takes_only_servers_of_its_authority_from_the_records() {
+    let pki = Pki::new();
+    pki.issue("domain", Purpose::Server, &["secure.example.org", "localhost"], valid());
+    let script = format!("PKI='{}'\n{SCRIPT}{TRUST}", pki.file("").display());
+    let Some(said) = play(&Kind::Ours, &script) else { return };
+    assert!(said.contains("no endpoints found\n=> 1\n"), "{said}");
+    assert!(said.ends_with("put through trusted\nOK\n=> 0\n"), "{said}");
 }

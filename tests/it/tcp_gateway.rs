@@ -71,3 +71,19 @@ fn what_cannot_be_passed_on_is_told() {
         assert!(output.contains(told), "{flags:?}: {output}");
     }
 }
+
+#[test]
+fn it_may_open_as_many_files_as_the_system_allows() {
+    let mut command = Command::new("sh");
+    command
+        .args(["-c", "ulimit -Sn 64; exec \"$0\" gateway start --listen-addr=127.0.0.1:0 \"$1\""]);
+    command.arg(Kind::Ours.program("etcd")).arg(format!("--endpoints={}", address::reserve()));
+    let mut gateway = Process::start(&mut command);
+    address_in(&mut gateway, READY);
+    let limits = std::fs::read_to_string(format!("/proc/{}/limits", gateway.pid())).unwrap();
+    let files = limits.lines().find_map(|line| line.strip_prefix("Max open files")).unwrap();
+    let [soft, hard, _] = files.split_whitespace().collect::<Vec<_>>()[..] else {
+        panic!("{files}")
+    };
+    assert_eq!(soft, hard);
+}

@@ -340,6 +340,20 @@ mod tests {
         }
     }
 
+    #[tokio::test]
+    async fn members_are_pinged_between_calls_only_if_that_is_asked_for() {
+        let (permit, time) = ("--permit-without-stream", "--dial-keepalive-time=10s");
+        for (flags, is_pinged) in
+            [(&[permit, time][..], true), (&[permit], false), (&[time], false)]
+        {
+            assert_eq!(
+                cluster(&values(flags)).await.unwrap().keepalive_idle,
+                is_pinged,
+                "{flags:?}"
+            );
+        }
+    }
+
     #[test]
     fn a_proxy_registers_with_both_flags_or_none() {
         assert_eq!(registered(&[]), Ok(None));

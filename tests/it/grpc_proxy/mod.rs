@@ -1,6 +1,7 @@
 //! `etcd grpc-proxy start`: our proxy before our server and before a real one.
 
 mod calls;
+mod connections;
 mod face;
 mod keys;
 mod owned;

@@ -2,6 +2,7 @@
 //! for, a place to find real etcd.
 
 pub(crate) mod allowed;
+pub(crate) mod bare_http2;
 pub(crate) mod clock;
 pub(crate) mod cluster;
 pub(crate) mod http;
