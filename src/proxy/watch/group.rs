@@ -4,6 +4,7 @@
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::task::Waker;
 
 use bytes::Bytes;
 use futures::task::AtomicWaker;
@@ -72,11 +73,6 @@ impl Notifier {
     pub(super) fn take(&self) -> Vec<i64> {
         std::mem::take(&mut *self.notified.lock())
     }
-
-    pub(super) fn notify(&self, watcher: i64) {
-        self.notified.lock().push(watcher);
-        self.stream.wake();
-    }
 }
 
 /// Why a watch at the cluster has ended.
@@ -110,10 +106,15 @@ impl Subscriber {
         }
     }
 
-    fn notify(&self) {
-        if !self.notified.swap(true, Ordering::AcqRel) {
-            self.notifier.notify(self.watcher);
+    /// Says that there is news for it. Returns the waker of its stream, unless somebody else has that.
+    fn notify(&self) -> Option<Waker> {
+        if self.notified.swap(true, Ordering::AcqRel) {
+            return None;
         }
+        let mut notified = self.notifier.notified.lock();
+        notified.push(self.watcher);
+        // Whoever came first has it.
+        (notified.len() == 1).then(|| self.notifier.stream.take())?
     }
 
     /// The client's stream reads the log, and is notified of entries after that.
@@ -123,7 +124,7 @@ impl Subscriber {
 
     pub(super) fn end(&self, ending: WatchEnd) {
         *self.ending.lock() = Some(ending);
-        self.notify();
+        self.notify().into_iter().for_each(Waker::wake);
     }
 
     pub(super) fn ending(&self) -> Option<WatchEnd> {
@@ -239,7 +240,9 @@ impl Group {
         }
         drop(log);
         let subscribers = self.subscribers.lock();
-        subscribers.values().for_each(|subscriber| subscriber.notify());
+        // Afterwards, so that each stream and connection sends for all its watchers at once.
+        let streams: Vec<Waker> = subscribers.values().filter_map(|it| it.notify()).collect();
+        streams.into_iter().for_each(Waker::wake);
         subscribers.len()
     }
 

@@ -44,37 +44,36 @@ impl SendBuffer {
 
     /// A response of the proxy's own.
     pub(super) fn write(&mut self, response: &WatchResponse) {
-        self.write_parts(&[response.encode_to_vec().into()]);
+        self.write_parts(0, &[&response.encode_to_vec().into()]);
     }
 
     /// An entry for one watcher, in pieces of at most `limit` bytes if there is a limit.
     pub(super) fn write_entry(&mut self, entry: &Entry, watcher: i64, limit: Option<usize>) {
-        let mut id = BytesMut::new();
-        if watcher != 0 {
-            int64::encode(WATCH_ID, &watcher, &mut id);
-        }
-        let id = id.freeze();
         match limit.filter(|limit| entry.encoded.len() > *limit) {
-            None => self.write_parts(&[id, entry.encoded.clone()]),
+            None => self.write_parts(watcher, &[&entry.encoded]),
             Some(limit) => {
                 let pieces = entry.pieces(limit);
                 let last = pieces.len() - 1;
-                for (number, [header, events]) in pieces.into_iter().enumerate() {
+                for (number, [header, events]) in pieces.iter().enumerate() {
                     let mark = if number < last { IS_FRAGMENT } else { &[] };
-                    self.write_parts(&[id.clone(), header, events, Bytes::from_static(mark)]);
+                    self.write_parts(watcher, &[header, events, &Bytes::from_static(mark)]);
                 }
             }
         }
     }
 
-    /// One message, of parts that follow each other.
-    fn write_parts(&mut self, parts: &[Bytes]) {
-        let length: usize = parts.iter().map(Bytes::len).sum();
+    /// One message: the ID of a watcher unless that is zero, and parts that follow each other.
+    fn write_parts(&mut self, watcher: i64, parts: &[&Bytes]) {
+        let id_length = if watcher == 0 { 0 } else { int64::encoded_len(WATCH_ID, &watcher) };
+        let length = id_length + parts.iter().map(|part| part.len()).sum::<usize>();
         self.bytes += 5 + length;
         self.gathered.put_u8(0);
         // What came from the cluster had such a length as well.
         self.gathered.put_u32(u32::try_from(length).unwrap_or(u32::MAX));
-        for part in parts {
+        if watcher != 0 {
+            int64::encode(WATCH_ID, &watcher, &mut self.gathered);
+        }
+        for &part in parts {
             if part.len() < LARGE {
                 self.gathered.put_slice(part);
             } else {
