@@ -83,7 +83,8 @@ impl Pool {
     }
 
     fn wake(&self) {
-        if self.waiting.swap(false, Ordering::SeqCst) {
+        // A look first: every call comes by here, and processors contend for what they write.
+        if self.waiting.load(Ordering::SeqCst) && self.waiting.swap(false, Ordering::SeqCst) {
             std::mem::take(&mut *self.waiters.lock()).into_iter().for_each(Waker::wake);
         }
     }
@@ -204,7 +205,7 @@ impl Inner {
         let more = self.pool.counted(after) - self.pool.counted(*held);
         let take = |free: usize| free.checked_sub(more);
         if more > 0
-            && self.pool.free.fetch_update(Ordering::AcqRel, Ordering::Acquire, take).is_err()
+            && self.pool.free.fetch_update(Ordering::SeqCst, Ordering::SeqCst, take).is_err()
         {
             return Err(Full::Total(limits.total));
         }
@@ -216,7 +217,9 @@ impl Inner {
         let mut held = self.held.lock();
         let after = held.saturating_sub(bytes);
         let less = self.pool.counted(*held) - self.pool.counted(after);
-        self.pool.free.fetch_add(less, Ordering::AcqRel);
+        if less > 0 {
+            self.pool.free.fetch_add(less, Ordering::SeqCst);
+        }
         *held = after;
         drop(held);
         self.pool.wake();

@@ -48,6 +48,14 @@ impl Frames {
             if bytes.is_empty() {
                 return;
             }
+            if self.have == 0
+                && let Some((head, rest)) = bytes.split_first_chunk()
+            {
+                let (head, length) = Head::read(head);
+                (self.skip, bytes) = (length, rest);
+                see(head);
+                continue;
+            }
             let wanted = self.head.len() - self.have;
             let (part, rest) = bytes.split_at(wanted.min(bytes.len()));
             bytes = rest;
