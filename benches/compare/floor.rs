@@ -4,10 +4,10 @@
 //! All of it runs on one thread, so nobody has to wake anybody. Puts that arrive together are synced together.
 
 use std::cell::{Cell, RefCell};
-use std::convert::Infallible;
 use std::fs::File;
-use std::future::{poll_fn, ready};
+use std::future::poll_fn;
 use std::os::unix::fs::FileExt;
+use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -15,15 +15,12 @@ use bytes::Bytes;
 use etcd::config::{Tls, TlsLimits};
 use etcd::proto::etcdserverpb::{PutResponse, RangeResponse, ResponseHeader, TxnResponse};
 use etcd::proto::mvccpb::KeyValue;
-use etcd::transport::{Material, gather};
+use etcd::transport::{Material, RequestBody, gather};
+use h2::RecvStream;
+use h2::server::{Builder, SendResponse};
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Response};
-use http_body_util::{BodyExt, Full};
-use hyper::body::{Body, Incoming};
-use hyper::rt::Executor;
-use hyper::server::conn::http2::Builder;
-use hyper::service::service_fn;
-use hyper_util::rt::TokioIo;
+use http_body_util::BodyExt;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::{LocalSet, spawn_local, yield_now};
@@ -31,12 +28,13 @@ use tokio_rustls::TlsAcceptor;
 
 use crate::Error;
 use crate::keys::VALUE_BYTES;
-use crate::wire::framed;
+use crate::wire::{CONNECTION_WINDOW, framed};
 
 /// The word with which the benchmark runs itself as this server.
 pub(crate) const WORD: &str = "floor";
 /// Bytes that are written over and over; they have their place on the disk, as in a log made ahead.
 const ROOM: usize = 16 << 20;
+const GRPC: HeaderValue = HeaderValue::from_static("application/grpc");
 const GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
 
 /// Serves until it is killed, and takes etcd's flags for its certificates.
@@ -70,7 +68,7 @@ async fn listen(acceptor: Option<TlsAcceptor>, disk: Rc<Disk>) -> Result<(), Err
     loop {
         let (socket, _) = listener.accept().await?;
         socket.set_nodelay(true)?;
-        Tasks.execute(greet(socket, acceptor.clone(), Rc::clone(&disk)));
+        drop(spawn_local(greet(socket, acceptor.clone(), Rc::clone(&disk))));
     }
 }
 
@@ -86,14 +84,19 @@ async fn greet(socket: TcpStream, acceptor: Option<TlsAcceptor>, disk: Rc<Disk>)
     }
 }
 
-async fn converse<S: AsyncRead + AsyncWrite + Unpin + 'static>(stream: S, disk: Rc<Disk>) {
+async fn converse<S: AsyncRead + AsyncWrite + Unpin>(stream: S, disk: Rc<Disk>) {
     let (stream, outbox) = gather(stream);
-    let service = service_fn(move |request| answer(request, Rc::clone(&disk)));
-    let mut builder = Builder::new(Tasks);
-    builder.max_concurrent_streams(1 << 15);
-    let mut connection = Box::pin(builder.serve_connection(TokioIo::new(stream), service));
+    let mut serving = pin!(async {
+        let mut builder = Builder::new();
+        builder.initial_connection_window_size(CONNECTION_WINDOW);
+        let mut connection = builder.handshake(stream).await?;
+        while let Some((request, stream)) = connection.accept().await.transpose()? {
+            drop(spawn_local(answer(request, stream, Rc::clone(&disk))));
+        }
+        Ok::<_, Error>(())
+    });
     let _broken = poll_fn(|context| {
-        let end = connection.as_mut().poll(context);
+        let end = serving.as_mut().poll(context);
         outbox.send(context);
         end
     })
@@ -101,11 +104,12 @@ async fn converse<S: AsyncRead + AsyncWrite + Unpin + 'static>(stream: S, disk: 
 }
 
 async fn answer(
-    request: Request<Incoming>,
+    request: Request<RecvStream>,
+    mut stream: SendResponse<Bytes>,
     disk: Rc<Disk>,
-) -> Result<Response<impl Body<Data = Bytes, Error = Infallible>>, Error> {
+) -> Result<(), Error> {
     let (head, body) = request.into_parts();
-    let body = body.collect().await?.to_bytes();
+    let body = RequestBody::Http2(body).collect().await?.to_bytes();
     let header = Some(ResponseHeader { revision: 1, ..ResponseHeader::default() });
     let framed = match head.uri.path() {
         "/etcdserverpb.KV/Range" => {
@@ -120,8 +124,10 @@ async fn answer(
         _ => framed(&TxnResponse { header, ..TxnResponse::default() })?,
     };
     let trailers = HeaderMap::from_iter([(GRPC_STATUS, HeaderValue::from_static("0"))]);
-    let body = Full::new(framed).with_trailers(ready(Some(Ok(trailers))));
-    Ok(Response::builder().header(CONTENT_TYPE, "application/grpc").body(body)?)
+    let head = Response::builder().header(CONTENT_TYPE, GRPC).body(())?;
+    let mut stream = stream.send_response(head, false)?;
+    stream.send_data(framed, false)?;
+    Ok(stream.send_trailers(trailers)?)
 }
 
 /// Where puts go.
@@ -157,14 +163,5 @@ impl Disk {
             self.synced.set(self.put.get());
         }
         Ok(())
-    }
-}
-
-#[derive(Clone)]
-struct Tasks;
-
-impl<F: Future<Output = ()> + 'static> Executor<F> for Tasks {
-    fn execute(&self, task: F) {
-        drop(spawn_local(task));
     }
 }

@@ -9,12 +9,11 @@ use axum::Router;
 use futures::future::BoxFuture;
 use http::header::{CONTENT_TYPE, DATE};
 use http::{Request, Response, StatusCode, Version};
-use hyper::body::Incoming;
 use tower::ServiceExt;
 use tower::util::Oneshot;
 
 use super::grpc::{Body, Grpc, Reply};
-use crate::transport::{Account, Charge, Full};
+use crate::transport::{Account, Charge, Full, RequestBody};
 use crate::types::clock::Clock;
 
 /// What a call of the HTTP face is charged to its connection: the largest answer, all metrics as text.
@@ -23,11 +22,11 @@ const HTTP_BYTES: usize = 256 << 10;
 /// What answers gRPC requests.
 pub trait GrpcHandler: Clone {
     /// Answers one request; an error is part of the response.
-    fn call(&self, request: Request<Incoming>) -> Reply;
+    fn call(&self, request: Request<RequestBody>) -> Reply;
 }
 
 impl GrpcHandler for Grpc {
-    fn call(&self, request: Request<Incoming>) -> Reply {
+    fn call(&self, request: Request<RequestBody>) -> Reply {
         Self::call(self, request)
     }
 }
@@ -59,7 +58,7 @@ fn is_grpc<B>(request: &Request<B>) -> bool {
         && content_type.is_some_and(|value| value.as_bytes().starts_with(b"application/grpc"))
 }
 
-impl<G: GrpcHandler> tower::Service<Request<Incoming>> for Service<G> {
+impl<G: GrpcHandler> tower::Service<Request<RequestBody>> for Service<G> {
     type Response = Response<Body>;
     type Error = Infallible;
     type Future = Answering;
@@ -68,7 +67,7 @@ impl<G: GrpcHandler> tower::Service<Request<Incoming>> for Service<G> {
         Poll::Ready(Ok(()))
     }
 
-    fn call(&mut self, request: Request<Incoming>) -> Self::Future {
+    fn call(&mut self, request: Request<RequestBody>) -> Self::Future {
         if let Some(grpc) = self.grpc.as_ref().filter(|_| is_grpc(&request)) {
             return Answering::Grpc(grpc.call(request));
         }

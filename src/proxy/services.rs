@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use http::{HeaderMap, Request, Response};
-use hyper::body::Incoming;
 use tonic::Status;
 
 use super::cache::Cache;
@@ -25,7 +24,7 @@ use crate::api::service;
 use crate::api::status;
 use crate::client::Client;
 use crate::tasks::Stop;
-use crate::transport::{Account, Charge, Memory};
+use crate::transport::{Account, Charge, Memory, RequestBody};
 use crate::types::method::{Kind, Method};
 
 /// How long a client may take to send a single request.
@@ -60,14 +59,14 @@ pub(super) struct Call {
     pub(super) shared: Arc<Shared>,
     pub(super) method: Method,
     pub(super) headers: HeaderMap,
-    pub(super) frames: Frames<Incoming>,
+    pub(super) frames: Frames<RequestBody>,
     pub(super) account: Account,
     /// Memory of the call.
     pub(super) charge: Charge,
 }
 
 impl service::GrpcHandler for Services {
-    fn call(&self, request: Request<Incoming>) -> Reply {
+    fn call(&self, request: Request<RequestBody>) -> Reply {
         let (mut head, body) = request.into_parts();
         let Some(method) = Method::find(head.uri.path()) else {
             let refused = refuse(&unknown(head.uri.path()));

@@ -1,7 +1,6 @@
 //! From an accepted socket to a stream that speaks HTTP: looks at the first bytes, encrypts,
 //! identifies the peer, and says what went wrong otherwise.
 
-use std::future::pending;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,7 +9,6 @@ use rustls::{
     AlertDescription, CertificateError, Error as RustlsError, PeerIncompatible, PeerMisbehaved,
 };
 use tokio::io::AsyncWriteExt;
-use tokio::sync::oneshot;
 use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::server::TlsStream;
 
@@ -92,14 +90,9 @@ pub(super) async fn greet(
     }
 }
 
-/// Waits for a client that does not begin to speak; for ever if it does.
-pub(super) async fn silent(patience: Duration, begun: oneshot::Receiver<()>) -> Rejected {
-    match tokio::time::timeout(patience, begun).await {
-        Ok(_) => pending().await,
-        Err(_) => {
-            Rejected::new("timeout", format!("no HTTP/2 within {patience:?} of the handshake"))
-        }
-    }
+/// A client that has not begun to speak.
+pub(super) fn silent(patience: Duration) -> Rejected {
+    Rejected::new("timeout", format!("no HTTP/2 within {patience:?} of the handshake"))
 }
 
 async fn greet_unhurried(

@@ -4,8 +4,8 @@
 //! The HTTP/2 library answers pings without telling, so this reads along in both directions: the nine
 //! bytes before each frame, never a payload.
 
-use std::collections::HashSet;
-use std::io::{self, IoSlice};
+use std::collections::BTreeSet;
+use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
@@ -120,25 +120,6 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Policed<S> {
         Poll::Ready(Ok(count))
     }
 
-    fn poll_write_vectored(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        slices: &[IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        if self.parting.is_some() {
-            let first = slices.iter().find(|slice| !slice.is_empty());
-            return self.poll_write(context, first.map(|slice| &**slice).unwrap_or_default());
-        }
-        let count = ready!(Pin::new(&mut self.inner).poll_write_vectored(context, slices))?;
-        let mut left = count;
-        for slice in slices {
-            let sent = left.min(slice.len());
-            self.note_sent(slice.get(..sent).unwrap_or_default());
-            left -= sent;
-        }
-        Poll::Ready(Ok(count))
-    }
-
     forward_ends!();
 }
 
@@ -159,14 +140,14 @@ struct Judge {
     /// Whether the server said something since the last ping: it has shown the client's interest.
     spoke: bool,
     /// Requests under way.
-    open: HashSet<u32>,
+    open: BTreeSet<u32>,
     /// The newest of all requests.
     newest: u32,
 }
 
 impl Judge {
     fn new(interval: Duration) -> Self {
-        let open = HashSet::new();
+        let open = BTreeSet::new();
         Self { interval, last: None, strikes: 0, spoke: false, open, newest: 0 }
     }
 

@@ -17,7 +17,9 @@ mod frames;
 #[cfg(any(test, fuzzing))]
 pub(crate) mod fuzz;
 mod handshake;
+mod http2_answer;
 mod http2_authority;
+mod http2_connection;
 mod http_upgrade;
 mod identity;
 mod inherited;
@@ -31,10 +33,10 @@ mod pem;
 mod pinned;
 mod probe;
 mod provider;
-mod request_tasks;
-mod revoked_stream;
+mod request_body;
 mod serve;
 mod server_name;
+mod server_pings;
 mod stream;
 mod system_roots;
 mod tls_files;
@@ -60,7 +62,11 @@ pub use probe::{
     ChainFault, Distrust, HandshakeFault, Seen, probe, speaks_plaintext, verify_chain,
 };
 pub use provider::{Sha256, random, sha256, signed_by};
+pub use request_body::RequestBody;
 pub use serve::{Serving, serve};
 pub use stream::Duplex;
 pub use tls_files::Material;
 pub use write_coalescing::{Gathered, Outbox, gather};
+
+/// Why a service or a body has failed.
+type BoxError = Box<dyn std::error::Error + Send + Sync>;

@@ -1,6 +1,5 @@
 //! Accepts connections and serves HTTP/1.1 and HTTP/2 on them until asked to stop.
 
-use std::error::Error as StdError;
 use std::future::pending;
 use std::io;
 use std::pin::pin;
@@ -11,44 +10,38 @@ use bytes::Bytes;
 use http::{Request, Response};
 
 use hyper::body::{Body, Incoming};
-use hyper::server::conn::{http1, http2};
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tower::Service;
-use tower::util::{Oneshot, ServiceExt};
+use tokio::time::timeout;
+use tower::{Service, ServiceExt};
 
-use super::client_departure::{Departure, DisconnectDetector};
+use super::BoxError;
+use super::client_departure::DisconnectDetector;
 use super::client_expiry::ClientEnd;
 use super::connection_memory::{Account, Memory};
 use super::credentials::Credentials;
 use super::error::BindError;
 use super::handshake::{Protocol, Ready, Rejected, Terms, greet, silent};
 use super::http_upgrade::{Lasting, Takeover};
-use super::http2_authority::AnyAuthority;
+use super::http2_connection::Http2Connection;
 use super::identity::Identity;
-use super::keepalive_pings::Policed;
 use super::limits::Limits;
 use super::listener::Bound;
 use super::metrics::Metrics;
-use super::request_tasks::{Arrivals, ConnectionTask};
-use super::revoked_stream::{Answer, Call, Cut};
-use super::stream::{Beginning, Stream};
-use super::write_coalescing::gather;
+use super::request_body::RequestBody;
+use super::stream::Stream;
 use crate::tasks::{Stage, Stop, Supervisor};
 use crate::telemetry::rate_limited_log::Quiet;
 use crate::types::clock::Clock;
 
 /// Pause after the system refused a connection for want of files or memory.
 const BREATHER: Duration = Duration::from_millis(100);
-/// Requests under way on one connection whatever the configuration allows: etcd's default is no limit
-/// at all, and its clients wait when there is one. Far above the thousand that busy ones have.
-const MOST_STREAMS: u32 = 32_768;
 /// How long a client whose certificate was revoked may take to hear why its streams end.
 const FAREWELL: Duration = Duration::from_secs(1);
 /// Shortest time a handshake gets when many are under way.
 const SHORT_PATIENCE: Duration = Duration::from_secs(2);
-
-type BoxError = Box<dyn StdError + Send + Sync>;
 
 /// What serving a socket needs besides the socket and the service.
 #[derive(Clone)]
@@ -82,13 +75,14 @@ struct Shared<S> {
 }
 
 /// Starts serving `service` on `bound`: gRPC and HTTP/1.1 on one port, distinguished by ALPN or by
-/// their first bytes. Every request carries the peer's [`Identity`] in its extensions.
+/// their first bytes. Every request carries the peer's [`Identity`] in its extensions. One over HTTP/2
+/// for which the service is not ready is refused.
 ///
 /// # Errors
 /// If the socket is for encrypted connections and there are no credentials.
 pub fn serve<S, B>(bound: Bound, serving: Serving, service: S) -> Result<(), BindError>
 where
-    S: Service<Request<Incoming>, Response = Response<B>> + Clone + Send + Sync + 'static,
+    S: Service<Request<RequestBody>, Response = Response<B>> + Clone + Send + Sync + 'static,
     S::Error: Into<BoxError>,
     S::Future: Send + 'static,
     B: Body<Data = Bytes> + Send + 'static,
@@ -115,7 +109,7 @@ where
 
 async fn accept_until_stopped<S, B>(bound: Bound, shared: Arc<Shared<S>>)
 where
-    S: Service<Request<Incoming>, Response = Response<B>> + Clone + Send + Sync + 'static,
+    S: Service<Request<RequestBody>, Response = Response<B>> + Clone + Send + Sync + 'static,
     S::Error: Into<BoxError>,
     S::Future: Send + 'static,
     B: Body<Data = Bytes> + Send + 'static,
@@ -161,7 +155,7 @@ fn start<S, B>(
     remote: Arc<str>,
     place: Option<OwnedSemaphorePermit>,
 ) where
-    S: Service<Request<Incoming>, Response = Response<B>> + Clone + Send + Sync + 'static,
+    S: Service<Request<RequestBody>, Response = Response<B>> + Clone + Send + Sync + 'static,
     S::Error: Into<BoxError>,
     S::Future: Send + 'static,
     B: Body<Data = Bytes> + Send + 'static,
@@ -202,7 +196,7 @@ fn start<S, B>(
                         .with_label_values(name)
                         .observe(seconds);
                 }
-                converse(&shared, ready).await;
+                shared.converse(ready).await;
             }
             Err(rejected) => shared.reject(&remote, &rejected),
         }
@@ -284,109 +278,114 @@ impl<S> Shared<S> {
     }
 }
 
-async fn converse<S, B>(shared: &Shared<S>, ready: Ready)
+/// What every request of a connection carries in its extensions.
+struct Origin {
+    identity: Identity,
+    account: Account,
+}
+
+impl Origin {
+    fn mark<B>(&self, mut request: Request<B>) -> Request<B> {
+        request.extensions_mut().insert(self.identity.clone());
+        request.extensions_mut().insert(self.account.clone());
+        request
+    }
+}
+
+impl<S, B> Shared<S>
 where
-    S: Service<Request<Incoming>, Response = Response<B>> + Clone + Send + 'static,
+    S: Service<Request<RequestBody>, Response = Response<B>> + Clone + Send + 'static,
     S::Error: Into<BoxError>,
     S::Future: Send + 'static,
     B: Body<Data = Bytes> + Send + 'static,
     B::Error: Into<BoxError>,
 {
-    let _open = shared.count(&ready);
-    let limits = &shared.serving.limits;
-    let remote = Arc::clone(&ready.identity.remote);
-    let account = shared.serving.memory.account();
-    let (service, identity, cut) = (shared.service.clone(), ready.identity, Cut::default());
-    let mut service = Identified { service, identity, account, cut: cut.clone(), http1: None };
-    let window = shared.serving.memory.window(limits.connection_window);
-    let mut revoked = pin!(shared.revoked(&ready.serials));
-    // The two branches differ only in types: hyper has no common one for its connections.
-    let result = match ready.protocol {
-        Protocol::Http2 => {
-            let exempt = ready.encrypted && limits.encrypted_ping_freely;
-            let interval = limits.ping_interval.filter(|_| !exempt);
-            let (stream, begun) = Beginning::of(ready.stream);
-            let (stream, outbox) = gather(AnyAuthority::of(stream));
-            let stream = TokioIo::new(Policed::new(stream, interval));
-            let mut silent = pin!(silent(limits.handshake_deadline, begun));
-            let arrivals = Arrivals::default();
-            let connection =
-                http2(limits, window.bytes(), arrivals.clone()).serve_connection(stream, service);
-            let mut together = ConnectionTask::new(connection, arrivals, outbox);
-            tokio::select! {
-                biased;
-                result = &mut together => result,
-                serial = &mut revoked => {
-                    shared.tell_cut(&remote, &serial);
-                    cut.make();
-                    together.wake_all();
-                    together.connection.as_mut().graceful_shutdown();
-                    within(FAREWELL, together).await
-                }
-                rejected = &mut silent => return shared.reject(&remote, &rejected),
-                () = shared.stop.stopped() => {
-                    together.connection.as_mut().graceful_shutdown();
-                    within(limits.drain, together).await
-                }
+    async fn converse(&self, ready: Ready) {
+        let _open = self.count(&ready);
+        let account = self.serving.memory.account();
+        let origin = Origin { identity: ready.identity.clone(), account };
+        let remote = Arc::clone(&origin.identity.remote);
+        let result = match ready.protocol {
+            Protocol::Http2 => self.speak_http2(ready, origin).await,
+            Protocol::Http1 => self.speak_http1(ready, origin).await,
+        };
+        if let Err(error) = result {
+            // Clients vanish all the time; errors that matter to them are in answers.
+            tracing::debug!("remote-addr" = &*remote, %error, "connection ended");
+        }
+    }
+
+    async fn speak_http2(&self, ready: Ready, origin: Origin) -> Result<(), BoxError> {
+        let (limits, remote) = (&self.serving.limits, &ready.identity.remote);
+        let window = self.serving.memory.window(limits.connection_window);
+        let exempt = ready.encrypted && limits.encrypted_ping_freely;
+        let ping_interval = limits.ping_interval.filter(|_| !exempt);
+        let opening = Http2Connection::open(ready.stream, limits, window.bytes(), ping_interval);
+        let opened = tokio::select! {
+            biased;
+            opened = timeout(limits.handshake_deadline, opening) => opened,
+            () = self.stop.stopped() => return Ok(()),
+        };
+        let Ok(opened) = opened else {
+            self.reject(remote, &silent(limits.handshake_deadline));
+            return Ok(());
+        };
+        let mut connection = opened?;
+        let mut service = self.service.clone().map_request(move |request| origin.mark(request));
+        let dead = connection.until_dead(limits);
+        let patience = tokio::select! {
+            biased;
+            // First: it may have been revoked while the client had not begun.
+            serial = self.revoked(&ready.serials) => {
+                self.tell_cut(remote, &serial);
+                connection.cut();
+                FAREWELL
+            }
+            result = connection.serve(&mut service) => return Ok(result?),
+            () = dead => return Err("the client has not answered a ping".into()),
+            () = self.stop.stopped() => {
+                connection.close();
+                limits.drain
+            }
+        };
+        within(patience, connection.serve(&mut service)).await
+    }
+
+    async fn speak_http1(&self, ready: Ready, origin: Origin) -> Result<(), BoxError> {
+        let (limits, service) = (&self.serving.limits, self.service.clone());
+        // Clients of HTTP/2 need neither: they reset each request that they give up, and never change the protocol.
+        let (stream, departure) = DisconnectDetector::of(ready.stream);
+        let takeover = Takeover::new(self.stop.clone());
+        let offered = takeover.clone();
+        let service = service_fn(move |request: Request<Incoming>| {
+            let mut request = origin.mark(request.map(RequestBody::Http1));
+            request.extensions_mut().insert(departure.clone());
+            request.extensions_mut().insert(offered.clone());
+            service.clone().oneshot(request)
+        });
+        let connection = http1(limits).serve_connection(TokioIo::new(stream), service);
+        let mut lasting = Lasting::new(connection.with_upgrades(), takeover);
+        tokio::select! {
+            biased;
+            result = &mut lasting => Ok(result?),
+            serial = self.revoked(&ready.serials) => {
+                self.tell_cut(&ready.identity.remote, &serial);
+                Ok(())
+            }
+            () = self.stop.stopped() => {
+                lasting.connection.as_mut().graceful_shutdown();
+                within(limits.drain, lasting).await
             }
         }
-        Protocol::Http1 => {
-            let (stream, departure) = DisconnectDetector::of(ready.stream);
-            let takeover = Takeover::new(shared.stop.clone());
-            service.http1 = Some((departure, takeover.clone()));
-            let stream = TokioIo::new(stream);
-            let connection = http1(limits).serve_connection(stream, service).with_upgrades();
-            let mut lasting = Lasting::new(connection, takeover);
-            tokio::select! {
-                biased;
-                result = &mut lasting => result,
-                serial = &mut revoked => return shared.tell_cut(&remote, &serial),
-                () = shared.stop.stopped() => {
-                    lasting.connection.as_mut().graceful_shutdown();
-                    within(limits.drain, lasting).await
-                }
-            }
-        }
-    };
-    if let Err(error) = result {
-        // Clients vanish all the time; errors that matter to them are in answers.
-        tracing::debug!("remote-addr" = &*remote, %error, "connection ended");
     }
 }
 
-async fn within(
+async fn within<E: Into<BoxError>>(
     drain: Duration,
-    connection: impl Future<Output = hyper::Result<()>>,
-) -> hyper::Result<()> {
+    connection: impl Future<Output = Result<(), E>>,
+) -> Result<(), BoxError> {
     // After the deadline the connection is dropped, and with it what is still under way.
-    tokio::time::timeout(drain, connection).await.unwrap_or(Ok(()))
-}
-
-/// How many frames may come for streams that are gone already. A client whose large requests are refused
-/// has its whole window under way for them, again and again until it has read of every refusal; what
-/// answering them takes, half a KiB each, stays below what the windows may take.
-fn late(window: u32) -> usize {
-    const FRAME: u32 = 1 << 10;
-    usize::try_from(window / FRAME).unwrap_or(usize::MAX)
-}
-
-fn http2(limits: &Limits, window: u32, arrivals: Arrivals) -> http2::Builder<Arrivals> {
-    let mut builder = http2::Builder::new(arrivals);
-    builder
-        .timer(TokioTimer::new())
-        // gRPC has no use for it; the HTTP face adds its own.
-        .auto_date_header(false)
-        .max_concurrent_streams(limits.max_concurrent_streams.min(MOST_STREAMS))
-        .initial_stream_window_size(limits.stream_window)
-        .initial_connection_window_size(window)
-        .max_frame_size(limits.max_frame)
-        .max_send_buf_size(limits.send_buffer)
-        .max_header_list_size(limits.max_headers)
-        .max_pending_accept_reset_streams(limits.max_pending_resets)
-        .max_local_error_reset_streams(limits.max_pending_resets.max(late(window)))
-        .keep_alive_interval(limits.keepalive_interval)
-        .keep_alive_timeout(limits.keepalive_timeout);
-    builder
+    timeout(drain, connection).await.unwrap_or(Ok(())).map_err(Into::into)
 }
 
 fn http1(limits: &Limits) -> http1::Builder {
@@ -405,34 +404,5 @@ struct Closed(prometheus::IntGauge);
 impl Drop for Closed {
     fn drop(&mut self) {
         self.0.dec();
-    }
-}
-
-/// Puts the identity and the account of the connection into each of its requests.
-struct Identified<S> {
-    service: S,
-    identity: Identity,
-    account: Account,
-    cut: Cut,
-    /// Over HTTP/1.1 alone: clients of HTTP/2 reset each request that they give up, and never change the protocol.
-    http1: Option<(Departure, Takeover)>,
-}
-
-impl<S, B> hyper::service::Service<Request<Incoming>> for Identified<S>
-where
-    S: Service<Request<Incoming>, Response = Response<B>> + Clone,
-{
-    type Response = Response<Answer<B>>;
-    type Error = S::Error;
-    type Future = Call<Oneshot<S, Request<Incoming>>>;
-
-    fn call(&self, mut request: Request<Incoming>) -> Self::Future {
-        request.extensions_mut().insert(self.identity.clone());
-        request.extensions_mut().insert(self.account.clone());
-        if let Some((departure, takeover)) = &self.http1 {
-            request.extensions_mut().insert(departure.clone());
-            request.extensions_mut().insert(takeover.clone());
-        }
-        self.cut.call(self.service.clone().oneshot(request))
     }
 }

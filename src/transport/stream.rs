@@ -3,14 +3,12 @@
 
 use std::io;
 use std::pin::Pin;
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
-use tokio::sync::oneshot;
 
 use super::forward::forward_writes;
-use super::frames::PREFACE;
 
 /// Any two-way byte stream. One virtual call per read or write is nothing beside the system call,
 /// and the protocol code above is compiled once instead of once per kind of socket.
@@ -80,47 +78,6 @@ impl<S: AsyncRead + Unpin> AsyncRead for Prefixed<S> {
 }
 
 impl<S: AsyncWrite + Unpin> AsyncWrite for Prefixed<S> {
-    forward_writes!();
-}
-
-/// The stream of an HTTP/2 client, with a signal for its first bytes. It cannot be waited for before
-/// it is answered: some clients first want to hear whether their certificate was taken.
-pub(super) struct Beginning<S> {
-    inner: S,
-    left: usize,
-    begun: Option<oneshot::Sender<()>>,
-}
-
-impl<S> Beginning<S> {
-    /// The stream, and a receiver that resolves once the client has begun.
-    pub(super) fn of(inner: S) -> (Self, oneshot::Receiver<()>) {
-        let (begun, told) = oneshot::channel();
-        (Self { inner, left: PREFACE, begun: Some(begun) }, told)
-    }
-}
-
-impl<S: AsyncRead + Unpin> AsyncRead for Beginning<S> {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        buffer: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        let before = buffer.filled().len();
-        ready!(Pin::new(&mut self.inner).poll_read(context, buffer))?;
-        if self.begun.is_some() {
-            self.left = self.left.saturating_sub(buffer.filled().len() - before);
-            if self.left == 0
-                && let Some(begun) = self.begun.take()
-            {
-                // The receiver is gone when the connection is just ending.
-                let _ = begun.send(());
-            }
-        }
-        Poll::Ready(Ok(()))
-    }
-}
-
-impl<S: AsyncWrite + Unpin> AsyncWrite for Beginning<S> {
     forward_writes!();
 }
 

@@ -1,6 +1,6 @@
 //! Sends what an HTTP/2 connection writes in one turn with one system call.
 //!
-//! The library above sends at once when a frame carries 256 bytes or more. The end of an answer would then be
+//! The library above sends at once when a frame carries a KiB or more. The end of an answer would then be
 //! an encrypted record, a system call and a packet of its own, and a hundred answers that are ready together
 //! would be two hundred. Here its flushes only note that there is something to send; the connection's task
 //! sends it when the connection has written everything.
@@ -19,7 +19,8 @@ const MOST: usize = 16 << 10;
 const KEPT: usize = 4 << 10;
 
 /// A stream whose writes wait until its [`Outbox`] sends them. Backpressure stays: once as many bytes
-/// wait as one TLS record holds, a write is done when the stream has taken it.
+/// wait as one TLS record holds, a write is done when the stream has taken it. It takes no vectored writes:
+/// for a stream that does, the library sends frames of 256 bytes by themselves.
 pub struct Gathered<S> {
     flow: Arc<Mutex<Flow<S>>>,
 }
@@ -37,7 +38,14 @@ impl<S> Clone for Outbox<S> {
 
 /// A stream that gathers, and what sends for it.
 pub fn gather<S: AsyncWrite + Unpin>(stream: S) -> (Gathered<S>, Outbox<S>) {
-    let flow = Flow { stream, waiting: Vec::new(), sent: 0, flushed: true, failed: None };
+    let flow = Flow {
+        stream,
+        waiting: Vec::new(),
+        sent: 0,
+        flushed: true,
+        is_drained: false,
+        failed: None,
+    };
     let flow = Arc::new(Mutex::new(flow));
     (Gathered { flow: Arc::clone(&flow) }, Outbox { flow })
 }
@@ -49,30 +57,26 @@ struct Flow<S> {
     sent: usize,
     /// Whether the stream has sent on everything it took.
     flushed: bool,
+    /// Whether a read has found nothing in this turn. The library asks again after every request; the task is woken
+    /// anyway when more comes.
+    is_drained: bool,
     /// Why sending failed, for the next use of the stream.
     failed: Option<io::Error>,
 }
 
 impl<S: AsyncWrite + Unpin> Flow<S> {
-    fn write(
-        &mut self,
-        context: &mut Context<'_>,
-        slices: &[IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
+    fn write(&mut self, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         if let Some(error) = self.failed.take() {
             return Poll::Ready(Err(error));
         }
-        let bytes: usize = slices.iter().map(|slice| slice.len()).sum();
-        if self.waiting.len() + bytes <= MOST {
-            self.make_room(bytes);
-            for slice in slices {
-                self.waiting.extend_from_slice(slice);
-            }
-            return Poll::Ready(Ok(bytes));
+        if self.waiting.len() + bytes.len() <= MOST {
+            self.make_room(bytes.len());
+            self.waiting.extend_from_slice(bytes);
+            return Poll::Ready(Ok(bytes.len()));
         }
         loop {
             let waiting = self.waiting.len() - self.sent;
-            let count = ready!(self.pass(context, slices))?;
+            let count = ready!(self.pass(context, bytes))?;
             if count == 0 || count > waiting {
                 return Poll::Ready(Ok(count.saturating_sub(waiting)));
             }
@@ -87,16 +91,11 @@ impl<S: AsyncWrite + Unpin> Flow<S> {
         }
     }
 
-    /// Gives the stream what waits, and `slices` behind it without a copy; returns how much it took.
-    fn pass(
-        &mut self,
-        context: &mut Context<'_>,
-        slices: &[IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
+    /// Gives the stream what waits, and `behind` without a copy; returns how much it took.
+    fn pass(&mut self, context: &mut Context<'_>, behind: &[u8]) -> Poll<io::Result<usize>> {
         let Self { stream, waiting, sent, .. } = self;
         let left = waiting.get(*sent..).unwrap_or_default();
-        let (behind, whole) = (slices.iter().map(|slice| IoSlice::new(slice)), left.len());
-        let all: Vec<_> = std::iter::once(IoSlice::new(left)).chain(behind).collect();
+        let (all, whole) = ([left, behind].map(IoSlice::new), left.len());
         let count = ready!(Pin::new(stream).poll_write_vectored(context, &all))?;
         self.flushed = false;
         self.sent += count.min(whole);
@@ -124,9 +123,10 @@ impl<S: AsyncWrite + Unpin> Flow<S> {
 }
 
 impl<S: AsyncWrite + Unpin> Outbox<S> {
-    /// Sends what waits, or has the task woken when it can go on. The stream returns the error of a failure.
+    /// Ends a turn: sends what waits, or has the task woken when it can go on. The stream returns the error of a failure.
     pub fn send(&self, context: &mut Context<'_>) {
         let mut flow = self.flow.lock();
+        flow.is_drained = false;
         if let Poll::Ready(Err(error)) = flow.send(context) {
             flow.waiting = Vec::new();
             flow.sent = 0;
@@ -145,7 +145,12 @@ impl<S: AsyncRead + Unpin> AsyncRead for Gathered<S> {
         let mut flow = self.flow.lock();
         match flow.failed.take() {
             Some(error) => Poll::Ready(Err(error)),
-            None => Pin::new(&mut flow.stream).poll_read(context, buffer),
+            None if flow.is_drained => Poll::Pending,
+            None => {
+                let read = Pin::new(&mut flow.stream).poll_read(context, buffer);
+                flow.is_drained = read.is_pending();
+                read
+            }
         }
     }
 }
@@ -156,19 +161,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Gathered<S> {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        self.flow.lock().write(context, &[IoSlice::new(bytes)])
-    }
-
-    fn poll_write_vectored(
-        self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        slices: &[IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        self.flow.lock().write(context, slices)
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        true
+        self.flow.lock().write(context, bytes)
     }
 
     /// Nothing: the [`Outbox`] sends.

@@ -10,7 +10,6 @@ use futures::future::{BoxFuture, ready};
 use futures::stream::{BoxStream, FuturesOrdered, SelectAll};
 use futures::{FutureExt, Stream, StreamExt};
 use http::Response;
-use hyper::body::Incoming;
 use prost::Message;
 use tonic::{Code, Status};
 
@@ -26,7 +25,7 @@ use crate::proto::etcdserverpb::{ResponseHeader, WatchCreateRequest, WatchReques
 use crate::proxy::answer;
 use crate::proxy::metadata::Caller;
 use crate::proxy::services::{Call, Shared};
-use crate::transport::Charge;
+use crate::transport::{Charge, RequestBody};
 use crate::types::range::UNBOUNDED;
 
 /// Requests of one stream that are checked at the same time.
@@ -74,7 +73,7 @@ struct ClientStream {
     shared: Arc<Shared>,
     caller: Caller,
     /// The client's requests. The stream goes on when they end.
-    frames: Option<Frames<Incoming>>,
+    frames: Option<Frames<RequestBody>>,
     /// Requests in the order they came, each with the cluster's permission once that is known.
     pending: FuturesOrdered<BoxFuture<'static, PendingRequest>>,
     watchers: HashMap<i64, Watcher>,

@@ -1,18 +1,8 @@
-use std::sync::atomic::{AtomicUsize, Ordering};
-
-use bytes::Bytes;
+use futures::FutureExt;
 use futures::task::noop_waker;
-use http::{HeaderMap, Request, Response};
-use http_body_util::{BodyExt, Empty, StreamBody};
-use hyper::body::Frame;
-use hyper::service::service_fn;
-use hyper_util::rt::{TokioExecutor, TokioIo};
-use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
-use tokio::task::JoinSet;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::*;
-use crate::transport::forward::forward_ends;
-use crate::transport::request_tasks::{Arrivals, ConnectionTask};
 
 /// Takes so many bytes per call, or none until there is room, and remembers its calls.
 #[derive(Default)]
@@ -105,10 +95,9 @@ async fn what_is_large_goes_out_at_once_behind_what_waits() {
     let (mut stream, outbox) = gather(Sink::default());
     stream.write_all(b"head").await.unwrap();
     let body = vec![7; MOST];
-    let parts = [IoSlice::new(b"frame"), IoSlice::new(&body)];
-    assert_eq!(stream.write_vectored(&parts).await.unwrap(), 5 + MOST);
+    assert_eq!(stream.write(&body).await.unwrap(), MOST);
     let flow = outbox.flow.lock();
-    assert_eq!(flow.stream.calls, [[b"headframe", &body[..]].concat()]);
+    assert_eq!(flow.stream.calls, [[b"head", &body[..]].concat()]);
     assert!(flow.waiting.is_empty());
 }
 
@@ -170,63 +159,13 @@ fn the_order_of_bytes_is_kept_however_little_is_taken_at_once() {
     }
 }
 
-/// A stream that counts what is written to it.
-struct Counted {
-    inner: DuplexStream,
-    writes: Arc<AtomicUsize>,
-}
-
-impl AsyncRead for Counted {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        buffer: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.inner).poll_read(context, buffer)
-    }
-}
-
-impl AsyncWrite for Counted {
-    fn poll_write(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        bytes: &[u8],
-    ) -> Poll<io::Result<usize>> {
-        self.writes.fetch_add(1, Ordering::Relaxed);
-        Pin::new(&mut self.inner).poll_write(context, bytes)
-    }
-
-    forward_ends!();
-}
-
 #[tokio::test]
-async fn an_answer_over_http2_with_its_end_is_one_write() {
-    let (near, far) = tokio::io::duplex(1 << 20);
-    let writes = Arc::new(AtomicUsize::new(0));
-    let (stream, outbox) = gather(Counted { inner: near, writes: Arc::clone(&writes) });
-    let arrivals = Arrivals::default();
-    let service = service_fn(|_| async {
-        let body = Frame::data(Bytes::from(vec![7; 1000]));
-        let parts = [Ok::<_, io::Error>(body), Ok(Frame::trailers(HeaderMap::new()))];
-        Ok::<_, io::Error>(Response::new(StreamBody::new(futures::stream::iter(parts))))
-    });
-    let connection = hyper::server::conn::http2::Builder::new(arrivals.clone())
-        .serve_connection(TokioIo::new(stream), service);
-    let mut tasks = JoinSet::new();
-    tasks.spawn(async { drop(ConnectionTask::new(connection, arrivals, outbox).await) });
-
-    let (mut client, connection) =
-        hyper::client::conn::http2::handshake(TokioExecutor::new(), TokioIo::new(far))
-            .await
-            .unwrap();
-    tasks.spawn(async { drop(connection.await) });
-    let mut ask = async || {
-        let request = Request::new(Empty::<Bytes>::new());
-        let answer = client.send_request(request).await.unwrap();
-        answer.into_body().collect().await.unwrap().to_bytes().len()
-    };
-    assert_eq!(ask().await, 1000);
-    let settled = writes.load(Ordering::Relaxed);
-    assert_eq!(ask().await, 1000);
-    assert_eq!(writes.load(Ordering::Relaxed) - settled, 1);
+async fn a_stream_that_has_nothing_is_asked_once_in_a_turn() {
+    let (near, mut far) = tokio::io::duplex(8);
+    let (mut stream, outbox) = gather(near);
+    assert!(stream.read_u8().now_or_never().is_none());
+    far.write_u8(7).await.unwrap();
+    assert!(stream.read_u8().now_or_never().is_none());
+    outbox.send(&mut Context::from_waker(&noop_waker()));
+    assert_eq!(stream.read_u8().await.unwrap(), 7);
 }

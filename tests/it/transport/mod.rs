@@ -17,12 +17,11 @@ use etcd::config::{Tls, TlsLimits, TlsVersion};
 use etcd::tasks::{Stage, Supervisor};
 use etcd::telemetry::metrics::Registry;
 use etcd::transport::{
-    BindOptions, Credentials, Identity, Limits, Material, Memory, Metrics, Serving, bind_all, dial,
-    dial_as, serve,
+    BindOptions, Credentials, Identity, Limits, Material, Memory, Metrics, RequestBody, Serving,
+    bind_all, dial, dial_as, serve,
 };
 use etcd::types::url::Url;
 use http_body_util::{BodyExt, Empty, Full};
-use hyper::body::Incoming;
 use hyper::{Request, Response};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -152,7 +151,7 @@ impl Server {
 }
 
 /// Says who asks and over which protocol, and repeats the body.
-async fn say_who(request: Request<Incoming>) -> Result<Response<Full<Bytes>>, Infallible> {
+async fn say_who(request: Request<RequestBody>) -> Result<Response<Full<Bytes>>, Infallible> {
     let version = request.version();
     let identity = request.extensions().get::<Identity>().cloned();
     let name = identity.as_ref().and_then(|identity| identity.certificate.clone());
