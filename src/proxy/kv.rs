@@ -12,7 +12,7 @@ use tonic::{Code, Status};
 use super::answer;
 use super::cache::{Cache, CacheKey, Lookup};
 use super::leasing::Leasing;
-use super::metadata::forwarded_metadata;
+use super::metadata::{Caller, forwarded_metadata};
 use super::services::{Call, Shared, ask, framed, message_of};
 use crate::api::grpc::Body;
 use crate::api::status;
@@ -28,11 +28,11 @@ use crate::types::range::KeyRange;
 /// How long the cluster may take for a range while there is an old answer.
 const PATIENCE: Duration = Duration::from_secs(1);
 
-/// The fresh answer to a range that was asked for before, unless the proxy may own its key.
-pub(super) fn cached(call: &Call, message: &Bytes) -> Option<Bytes> {
-    let caller = call.caller();
-    let may = call.method == Method::Range && !caller.needs_leader && call.shared.leasing.is_none();
-    may.then(|| call.shared.cache.fresh(&(caller.token, message.clone())))?
+/// The fresh answer to a range that was asked for before, unless the proxy may own its key or has to log the call.
+pub(super) fn cached(shared: &Shared, headers: &HeaderMap, message: &Bytes) -> Option<Bytes> {
+    let caller = Caller::of(headers);
+    let may = !caller.needs_leader && shared.leasing.is_none() && !shared.logs_calls;
+    may.then(|| shared.cache.fresh(&(caller.token, message.clone())))?
 }
 
 /// A range: from the cache if any member's answer will do.

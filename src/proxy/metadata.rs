@@ -5,6 +5,8 @@ use http::header::{
 };
 use http::{HeaderMap, HeaderName, HeaderValue};
 
+use crate::api::grpc::{Terms, token};
+
 /// Metadata about one connection or one encoding, which are others towards the cluster.
 const OWN: [&str; 3] = ["grpc-encoding", "grpc-accept-encoding", "keep-alive"];
 
@@ -19,10 +21,7 @@ pub(super) struct Caller {
 
 impl Caller {
     pub(super) fn of(headers: &HeaderMap) -> Self {
-        Self {
-            token: headers.get("token").or_else(|| headers.get("authorization")).cloned(),
-            needs_leader: headers.get("hasleader").is_some_and(|value| value == "true"),
-        }
+        Self { token: token(headers), needs_leader: Terms::of(headers).needs_leader }
     }
 
     /// The metadata of a call that the proxy makes for it.

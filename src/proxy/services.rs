@@ -1,6 +1,7 @@
 //! The gRPC services of the proxy: from a client's request to the module that answers it.
 
 use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
@@ -17,9 +18,7 @@ use super::ordering::HighestRevision;
 use super::upstream::{Upstream, call};
 use super::watch::Hub;
 use super::{answer, kv, log, readonly, stream, watch};
-use crate::api::grpc::{
-    Body, CALL_BYTES, Encoded, Frames, Reply, parse_timeout, refuse, respond, unknown,
-};
+use crate::api::grpc::{Body, CALL_BYTES, Encoded, Frames, Reply, Terms, refuse, respond, unknown};
 use crate::api::service;
 use crate::api::status;
 use crate::client::Client;
@@ -69,23 +68,32 @@ impl service::GrpcHandler for Services {
     fn call(&self, request: Request<RequestBody>) -> Reply {
         let (mut head, body) = request.into_parts();
         let Some(method) = Method::find(head.uri.path()) else {
-            let refused = refuse(&unknown(head.uri.path()));
-            return Box::pin(std::future::ready(refused));
+            return at_once(Err(unknown(head.uri.path())));
         };
         let account = head.extensions.remove().unwrap_or_else(|| Memory::default().account());
         let charge = match account.charge(CALL_BYTES) {
             Ok(charge) => charge,
-            Err(full) => {
-                let refused = refuse(&status::memory_full(full));
-                return Box::pin(std::future::ready(refused));
-            }
+            Err(full) => return at_once(Err(status::memory_full(full))),
         };
+        let mut frames = Frames::new(body, self.0.max_request_bytes, account.clone());
+        // A small request comes with its head. Answered from the cache here, it needs no timer and no state.
+        let mut arrived = None;
+        if method == Method::Range
+            && let Poll::Ready(message) = frames.poll_only(&mut Context::from_waker(Waker::noop()))
+        {
+            let cached =
+                message.as_ref().ok().and_then(|it| kv::cached(&self.0, &head.headers, it));
+            if let Some(answer) = cached {
+                return at_once(reply(answer, charge));
+            }
+            arrived = Some(message);
+        }
         let shared = Arc::clone(&self.0);
-        let frames = Frames::new(body, shared.max_request_bytes, account.clone());
         let call = Call { shared, method, headers: head.headers, frames, account, charge };
         Box::pin(async move {
             let logged = call.shared.logs_calls.then(|| CallLog::begin(method));
-            let answer = call.answer_in_time().await.unwrap_or_else(|status| refuse(&status));
+            let answer = call.answer_in_time(arrived).await;
+            let answer = answer.unwrap_or_else(|status| refuse(&status));
             match logged {
                 Some(logged) => logged.follow(answer),
                 None => answer,
@@ -94,27 +102,43 @@ impl service::GrpcHandler for Services {
     }
 }
 
+fn at_once(answer: Result<Response<Body>, Status>) -> Reply {
+    Box::pin(std::future::ready(answer.unwrap_or_else(|status| refuse(&status))))
+}
+
+/// Answers with a message that has its prefix.
+fn reply(framed: Bytes, charge: Charge) -> Result<Response<Body>, Status> {
+    Encoded::Small(framed).into_body(charge).map(respond)
+}
+
+/// The one message of a call, if it was read already.
+type Arrived = Option<Result<Bytes, Status>>;
+
 impl Call {
     /// The client's deadline also ends the wait for the rest of its request, and for a cluster that hangs.
-    async fn answer_in_time(self) -> Result<Response<Body>, Status> {
-        let timeout = self.headers.get("grpc-timeout").and_then(|text| text.to_str().ok());
-        let Some(limit) = timeout.and_then(parse_timeout) else { return self.answer().await };
+    async fn answer_in_time(self, arrived: Arrived) -> Result<Response<Body>, Status> {
+        let Some(limit) = Terms::of(&self.headers).deadline else {
+            return self.answer(arrived).await;
+        };
         tokio::select! {
             // First: the call to the cluster has the same deadline, and would call the cluster unavailable.
             biased;
             () = tokio::time::sleep(limit) => Err(status::deadline_exceeded()),
-            answer = self.answer() => answer,
+            answer = self.answer(arrived) => answer,
         }
     }
 
-    async fn answer(mut self) -> Result<Response<Body>, Status> {
+    async fn answer(mut self, arrived: Arrived) -> Result<Response<Body>, Status> {
         match self.method {
             Method::Watch => return Ok(watch::watch(self)),
             Method::LeaseKeepAlive if self.shared.is_readonly => return Err(readonly::refusal()),
             Method::LeaseKeepAlive => return Box::pin(stream::both_ways(self)).await,
             _ => {}
         }
-        let message = self.frames.only_within(PATIENCE).await?;
+        let message = match arrived {
+            Some(message) => message?,
+            None => self.frames.only_within(PATIENCE).await?,
+        };
         // How many operations are too many is for the cluster to say.
         self.frames.charge_decoded(self.method, &message, usize::MAX)?;
         if self.shared.is_readonly && readonly::changes(self.method, &message) {
@@ -123,11 +147,7 @@ impl Call {
         if self.shared.logs_calls {
             log::log_request(self.method, &message);
         }
-        if let Some(answer) = kv::cached(&self, &message) {
-            return self.reply(answer);
-        }
-        // Boxed, or each answer from the cache would copy the kilobytes that this future takes.
-        Box::pin(self.ask_cluster(message)).await
+        self.ask_cluster(message).await
     }
 
     async fn ask_cluster(self, message: Bytes) -> Result<Response<Body>, Status> {
@@ -168,7 +188,7 @@ impl Call {
                 .ask(&shared, method, &forwarded_metadata(headers), &message)
                 .await?;
             let received = shared.namespace.leave(method, message_of(&received))?;
-            return Encoded::Small(framed(&received)).into_body(charge).map(respond);
+            return reply(framed(&received), charge);
         }
         let stream_client = if many || method.waits_for_others() {
             Some(shared.upstream.stream_client()?)
@@ -184,12 +204,12 @@ impl Call {
         }
         let received = answer::whole(answered, shared.max_response_bytes).await?;
         let received = shared.namespace.leave(method, message_of(&received))?;
-        Encoded::Small(framed(&received)).into_body(charge).map(respond)
+        reply(framed(&received), charge)
     }
 
     /// Answers with a message that has its prefix.
     pub(super) fn reply(self, framed: Bytes) -> Result<Response<Body>, Status> {
-        Encoded::Small(framed).into_body(self.charge).map(respond)
+        reply(framed, self.charge)
     }
 
     pub(super) fn caller(&self) -> Caller {

@@ -2,12 +2,11 @@
 
 use std::future::Future;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::{Stream, TryStreamExt};
-use http::{HeaderMap, Response};
+use http::Response;
 use prost::Message;
 use tokio::sync::watch as channel;
 use tokio::time::{sleep, timeout};
@@ -17,46 +16,13 @@ use super::Shared;
 use super::body::{Answer, Body, Encoded, refuse, respond};
 use super::frame::Frames;
 use super::identity::CallCredentials;
+use super::metadata::Terms;
 use super::meter::Meter;
 use super::stream::{Messages, Room, Yield};
 use crate::api::status;
 use crate::state::Demand;
 use crate::transport::{Account, Charge};
 use crate::types::method::{Guard, Kind, Method, Source};
-
-/// What the metadata of a call asks for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Terms {
-    /// The client gives up after this time.
-    pub(super) deadline: Option<Duration>,
-    /// The call fails while no leader is known.
-    pub(super) needs_leader: bool,
-}
-
-impl Terms {
-    pub(super) fn of(headers: &HeaderMap) -> Self {
-        let deadline =
-            headers.get("grpc-timeout").and_then(|text| parse_timeout(text.to_str().ok()?));
-        let needs_leader = headers.get("hasleader").is_some_and(|value| value == "true");
-        Self { deadline, needs_leader }
-    }
-}
-
-/// Reads `grpc-timeout`: up to eight digits and a unit.
-pub(crate) fn parse_timeout(text: &str) -> Option<Duration> {
-    let (digits, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
-    let plain = digits.len() <= 8 && digits.bytes().all(|byte| byte.is_ascii_digit());
-    let number: u64 = digits.parse().ok().filter(|_| plain)?;
-    match unit {
-        "H" => Some(Duration::from_secs(number * 3600)),
-        "M" => Some(Duration::from_secs(number * 60)),
-        "S" => Some(Duration::from_secs(number)),
-        "m" => Some(Duration::from_millis(number)),
-        "u" => Some(Duration::from_micros(number)),
-        "n" => Some(Duration::from_nanos(number)),
-        _ => None,
-    }
-}
 
 /// A call that was admitted: what the client sends, and what is needed to answer.
 pub(super) struct Call<B> {
@@ -285,20 +251,5 @@ fn ending(shared: Arc<Shared>, method: Method, terms: Terms) -> BoxFuture<'stati
 async fn comes_true(matters: bool, mut fact: channel::Receiver<bool>) {
     if !matters || fact.wait_for(|there| *there).await.is_err() {
         std::future::pending::<()>().await;
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn timeouts_are_read_as_the_protocol_has_them() {
-        assert_eq!(parse_timeout("5S"), Some(Duration::from_secs(5)));
-        assert_eq!(parse_timeout("99999999m"), Some(Duration::from_millis(99_999_999)));
-        assert_eq!(parse_timeout("1H"), Some(Duration::from_secs(3600)));
-        for wrong in ["", "S", "5", "5s", "-5S", "123456789S", "5é"] {
-            assert_eq!(parse_timeout(wrong), None, "{wrong}");
-        }
     }
 }

@@ -30,12 +30,22 @@ pub(crate) struct Frames<B> {
     account: Account,
     /// For the message that comes in or was given out last.
     charge: Option<Charge>,
+    /// The one message of a call, until the end of the body has come behind it.
+    only: Option<(Bytes, Option<Charge>)>,
 }
 
 impl<B: Body<Data = Bytes> + Unpin> Frames<B> {
     /// Messages of at most `limit` bytes.
     pub(crate) fn new(body: B, limit: usize, account: Account) -> Self {
-        Self { body, buffer: BytesMut::new(), limit, ended: false, account, charge: None }
+        Self {
+            body,
+            buffer: BytesMut::new(),
+            limit,
+            ended: false,
+            account,
+            charge: None,
+            only: None,
+        }
     }
 
     /// Charges `bytes` for the message in hand.
@@ -121,17 +131,23 @@ impl<B: Body<Data = Bytes> + Unpin> Frames<B> {
     /// The one message of a call that has no more. Waits for the end of the body too: to answer
     /// before it came would reset the stream, and a client's late end of a stream that is gone
     /// counts as its fault, of which HTTP/2 forgives a connection only so many.
-    pub(crate) async fn only(&mut self) -> Result<Bytes, Status> {
-        let message = self.next().await.unwrap_or_else(|| Err(status::truncated()))?;
-        let charge = self.charge.take();
-        match self.next().await {
-            None => {
-                self.charge = charge;
-                Ok(message)
+    pub(crate) fn poll_only(&mut self, context: &mut Context<'_>) -> Poll<Result<Bytes, Status>> {
+        loop {
+            match (ready!(self.poll_next(context)?), self.only.take()) {
+                (Some(message), None) => self.only = Some((message, self.charge.take())),
+                (None, Some((message, charge))) => {
+                    self.charge = charge;
+                    return Poll::Ready(Ok(message));
+                }
+                (None, None) => return Poll::Ready(Err(status::truncated())),
+                (Some(_), Some(_)) => return Poll::Ready(Err(status::one_message_too_many())),
             }
-            Some(Ok(_)) => Err(status::one_message_too_many()),
-            Some(Err(error)) => Err(error),
         }
+    }
+
+    /// As [`Self::poll_only`], for callers that can wait.
+    pub(crate) async fn only(&mut self) -> Result<Bytes, Status> {
+        std::future::poll_fn(|context| self.poll_only(context)).await
     }
 
     /// As [`Self::only`], unless the body takes longer than `patience`.

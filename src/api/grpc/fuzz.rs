@@ -8,9 +8,9 @@ use futures::stream;
 use http::HeaderMap;
 use prost::Message;
 
-use super::call::Terms;
 use super::decoded_size::decoded_size;
 use super::frame::{self, Frames};
+use super::metadata::Terms;
 use crate::api::check;
 use crate::api::peer::HashQuestion;
 use crate::proto::etcdserverpb as pb;

@@ -40,7 +40,7 @@ impl CallCredentials {
         identity: Option<&Identity>,
         acted: Option<ActedAs>,
     ) -> Self {
-        let token = headers.get("token").or_else(|| headers.get("authorization")).cloned();
+        let token = super::token(headers);
         // What a gateway shows is its own certificate.
         let direct = !headers.contains_key("grpcgateway-accept");
         let certificate =

@@ -1,0 +1,63 @@
+//! What the metadata of a call says.
+
+use std::time::Duration;
+
+use http::{HeaderMap, HeaderName, HeaderValue};
+
+// As texts, they would be checked and put into lower case at every call.
+static TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
+static HAS_LEADER: HeaderName = HeaderName::from_static("hasleader");
+static TOKEN: HeaderName = HeaderName::from_static("token");
+
+/// What the metadata of a call asks for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Terms {
+    /// The client gives up after this time.
+    pub(crate) deadline: Option<Duration>,
+    /// The call fails while no leader is known.
+    pub(crate) needs_leader: bool,
+}
+
+impl Terms {
+    pub(crate) fn of(headers: &HeaderMap) -> Self {
+        let deadline = headers.get(&TIMEOUT).and_then(|text| parse_timeout(text.to_str().ok()?));
+        let needs_leader = headers.get(&HAS_LEADER).is_some_and(|value| value == "true");
+        Self { deadline, needs_leader }
+    }
+}
+
+/// The token that a call shows, under either of its names.
+pub(crate) fn token(headers: &HeaderMap) -> Option<HeaderValue> {
+    headers.get(&TOKEN).or_else(|| headers.get(http::header::AUTHORIZATION)).cloned()
+}
+
+/// Reads `grpc-timeout`: up to eight digits and a unit.
+pub(crate) fn parse_timeout(text: &str) -> Option<Duration> {
+    let (digits, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
+    let plain = digits.len() <= 8 && digits.bytes().all(|byte| byte.is_ascii_digit());
+    let number: u64 = digits.parse().ok().filter(|_| plain)?;
+    match unit {
+        "H" => Some(Duration::from_secs(number * 3600)),
+        "M" => Some(Duration::from_secs(number * 60)),
+        "S" => Some(Duration::from_secs(number)),
+        "m" => Some(Duration::from_millis(number)),
+        "u" => Some(Duration::from_micros(number)),
+        "n" => Some(Duration::from_nanos(number)),
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn timeouts_are_read_as_the_protocol_has_them() {
+        assert_eq!(parse_timeout("5S"), Some(Duration::from_secs(5)));
+        assert_eq!(parse_timeout("99999999m"), Some(Duration::from_millis(99_999_999)));
+        assert_eq!(parse_timeout("1H"), Some(Duration::from_secs(3600)));
+        for wrong in ["", "S", "5", "5s", "-5S", "123456789S", "5é"] {
+            assert_eq!(parse_timeout(wrong), None, "{wrong}");
+        }
+    }
+}
