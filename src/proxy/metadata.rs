@@ -5,7 +5,7 @@ use http::header::{
 };
 use http::{HeaderMap, HeaderName, HeaderValue};
 
-use crate::api::grpc::{Terms, token};
+use crate::api::grpc::{needs_leader, token};
 
 /// Metadata about one connection or one encoding, which are others towards the cluster.
 const OWN: [&str; 3] = ["grpc-encoding", "grpc-accept-encoding", "keep-alive"];
@@ -21,7 +21,7 @@ pub(super) struct Caller {
 
 impl Caller {
     pub(super) fn of(headers: &HeaderMap) -> Self {
-        Self { token: token(headers), needs_leader: Terms::of(headers).needs_leader }
+        Self { token: token(headers), needs_leader: needs_leader(headers) }
     }
 
     /// The metadata of a call that the proxy makes for it.

@@ -18,7 +18,9 @@ use super::ordering::HighestRevision;
 use super::upstream::{Upstream, call};
 use super::watch::Hub;
 use super::{answer, kv, log, readonly, stream, watch};
-use crate::api::grpc::{Body, CALL_BYTES, Encoded, Frames, Reply, Terms, refuse, respond, unknown};
+use crate::api::grpc::{
+    Body, CALL_BYTES, Encoded, Frames, Reply, deadline, refuse, respond, unknown,
+};
 use crate::api::service;
 use crate::api::status;
 use crate::client::Client;
@@ -117,7 +119,7 @@ type Arrived = Option<Result<Bytes, Status>>;
 impl Call {
     /// The client's deadline also ends the wait for the rest of its request, and for a cluster that hangs.
     async fn answer_in_time(self, arrived: Arrived) -> Result<Response<Body>, Status> {
-        let Some(limit) = Terms::of(&self.headers).deadline else {
+        let Some(limit) = deadline(&self.headers) else {
             return self.answer(arrived).await;
         };
         tokio::select! {
@@ -147,7 +149,8 @@ impl Call {
         if self.shared.logs_calls {
             log::log_request(self.method, &message);
         }
-        self.ask_cluster(message).await
+        // Boxed, or a call whose request stalls would hold the kilobytes that this future takes.
+        Box::pin(self.ask_cluster(message)).await
     }
 
     async fn ask_cluster(self, message: Bytes) -> Result<Response<Body>, Status> {

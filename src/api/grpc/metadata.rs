@@ -11,19 +11,27 @@ static TOKEN: HeaderName = HeaderName::from_static("token");
 
 /// What the metadata of a call asks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Terms {
+pub(super) struct Terms {
     /// The client gives up after this time.
-    pub(crate) deadline: Option<Duration>,
+    pub(super) deadline: Option<Duration>,
     /// The call fails while no leader is known.
-    pub(crate) needs_leader: bool,
+    pub(super) needs_leader: bool,
 }
 
 impl Terms {
-    pub(crate) fn of(headers: &HeaderMap) -> Self {
-        let deadline = headers.get(&TIMEOUT).and_then(|text| parse_timeout(text.to_str().ok()?));
-        let needs_leader = headers.get(&HAS_LEADER).is_some_and(|value| value == "true");
-        Self { deadline, needs_leader }
+    pub(super) fn of(headers: &HeaderMap) -> Self {
+        Self { deadline: deadline(headers), needs_leader: needs_leader(headers) }
     }
+}
+
+/// After how long the client gives up.
+pub(crate) fn deadline(headers: &HeaderMap) -> Option<Duration> {
+    parse_timeout(headers.get(&TIMEOUT)?.to_str().ok()?)
+}
+
+/// Whether the call is to fail while no leader is known.
+pub(crate) fn needs_leader(headers: &HeaderMap) -> bool {
+    headers.get(&HAS_LEADER).is_some_and(|value| value == "true")
 }
 
 /// The token that a call shows, under either of its names.

@@ -111,10 +111,8 @@ impl Subscriber {
         if self.notified.swap(true, Ordering::AcqRel) {
             return None;
         }
-        let mut notified = self.notifier.notified.lock();
-        notified.push(self.watcher);
-        // Whoever came first has it.
-        (notified.len() == 1).then(|| self.notifier.stream.take())?
+        self.notifier.notified.lock().push(self.watcher);
+        self.notifier.stream.take()
     }
 
     /// The client's stream reads the log, and is notified of entries after that.

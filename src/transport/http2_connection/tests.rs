@@ -186,6 +186,28 @@ async fn a_body_is_taken_only_as_fast_as_its_client_reads() {
 }
 
 #[tokio::test]
+async fn a_body_with_what_it_holds_stays_until_there_is_room_for_its_first_piece() {
+    let (mut pair, mut unread) = (Pair::usual().await, Vec::new());
+    // More than the 65,535 bytes of the connection's window.
+    for _ in 0..7 {
+        let (pieces, body) = pair.stream().await;
+        send(&pieces, WINDOW);
+        unread.push((pieces, body));
+    }
+    let (pieces, mut body) = pair.stream().await;
+    send(&pieces, 10);
+    pieces.unbounded_send(Ok(Frame::trailers(HeaderMap::new()))).unwrap();
+    let _turn = pair.stream().await;
+    assert!(
+        !pieces.is_closed(),
+        "the answer waits in the connection, where nobody is charged for it"
+    );
+    drop(unread);
+    assert_eq!(body.data().await.unwrap().unwrap().len(), 10);
+    until(|| pieces.is_closed()).await;
+}
+
+#[tokio::test]
 async fn what_its_client_gives_up_is_dropped_wherever_it_waits() {
     let mut pair = Pair::usual().await;
     let mut unanswered = pair.call().await;
