@@ -4,6 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
+use etcd::client::Options;
 use etcd::proto::etcdserverpb::request_op::Request;
 use etcd::proto::etcdserverpb::{RequestOp, TxnRequest};
 use tokio::task::block_in_place;
@@ -18,8 +19,9 @@ const KEYS: usize = 3_000;
 /// and so many times as many has the larger one.
 const TIMES: usize = 10;
 const TOGETHER: usize = 500;
-/// What ten times as much may take beyond the smaller one: far less than the larger one has more.
-const MARGIN: usize = 3 << 20;
+/// What ten times as much may take beyond the smaller one: twice what buffers and the allocator make of it, and
+/// less than the 8 MB of values that the larger one has more.
+const MARGIN: usize = 5 << 20;
 
 /// Runs a tool and tells the most memory that it had.
 fn peak(library: &Path, home: &Path, program: &str, words: &str) -> usize {
@@ -44,11 +46,17 @@ async fn fill(server: &Server, keys: usize) {
     }
 }
 
-/// The most memory that each tool has with a state of so many keys, which lies in `home`.
-fn peaks(library: &Path, home: &Path, server: &str) -> Vec<(&'static str, usize)> {
-    let save = format!("snapshot save s.db --endpoints={server}");
+/// Saves the state of a server as `s.db` in its home, and tells the most memory that this took.
+fn save(library: &Path, server: &Server) -> usize {
+    let words = format!("snapshot save s.db --endpoints={}", server.address());
+    peak(library, server.home(), "etcdctl", &words)
+}
+
+/// The most memory that each tool has with a snapshot of this server.
+fn peaks(library: &Path, server: &Server) -> Vec<(&'static str, usize)> {
+    save(library, server);
+    let home = server.home();
     let mut peaks = vec![
-        ("save", peak(library, home, "etcdctl", &save)),
         ("status", peak(library, home, "etcdutl", "snapshot status s.db")),
         ("restore", peak(library, home, "etcdutl", "snapshot restore s.db --data-dir=restored")),
     ];
@@ -73,7 +81,7 @@ async fn ten_times_as_much_takes_no_more_memory() {
     for keys in [KEYS, KEYS * TIMES] {
         let server = block_in_place(|| Server::start_with(&Kind::Ours, "http", &[&limit]));
         fill(&server, keys).await;
-        found.push(block_in_place(|| peaks(&library, server.home(), server.address())));
+        found.push(block_in_place(|| peaks(&library, &server)));
     }
     for ((tool, small), (_, large)) in found[0].iter().zip(&found[1]) {
         assert!(
@@ -81,4 +89,21 @@ async fn ten_times_as_much_takes_no_more_memory() {
             "{tool}: {small} bytes, and {large} for {TIMES} times as much"
         );
     }
+}
+
+/// While the disk is slower than the server, a download holds its window, in buffers that are not full. How much of that
+/// it does is chance, so the state is several times as large as all of it.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_download_takes_no_more_memory_than_its_window() {
+    const MOST: usize = 4 * Options::STREAM_WINDOW as usize;
+    let library = preload::build("download-peak", "support/peak.c");
+    let server = block_in_place(|| Server::start(&Kind::Ours));
+    let empty = block_in_place(|| save(&library, &server));
+    let mut session = Session::connect(&server.url()).await;
+    let value = "v".repeat(1 << 20);
+    for number in 0..3 * MOST / value.len() {
+        session.kv.put(put(&format!("key/{number}"), &value)).await.unwrap();
+    }
+    let full = block_in_place(|| save(&library, &server));
+    assert!(full < empty + MOST, "{empty} bytes without keys, and {full} with them");
 }
