@@ -115,7 +115,10 @@ impl Cache {
         let entry = state.answers.get_mut(cache_key)?;
         let (answer, at) = entry.answer.as_ref()?;
         let answer = (self.clock.now() - *at < FRESH).then(|| answer.clone())?;
-        entry.is_used = true;
+        // A write would take the entry out of the other processors' caches at every get.
+        if !entry.is_used {
+            entry.is_used = true;
+        }
         drop(state);
         self.hits.inc();
         Some(answer)

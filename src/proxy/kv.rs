@@ -29,10 +29,16 @@ use crate::types::range::KeyRange;
 const PATIENCE: Duration = Duration::from_secs(1);
 
 /// The fresh answer to a range that was asked for before, unless the proxy may own its key or has to log the call.
-pub(super) fn cached(shared: &Shared, headers: &HeaderMap, message: &Bytes) -> Option<Bytes> {
+///
+/// # Errors
+/// The message, if there is none.
+pub(super) fn cached(shared: &Shared, headers: &HeaderMap, message: Bytes) -> Result<Bytes, Bytes> {
     let caller = Caller::of(headers);
-    let may = !caller.needs_leader && shared.leasing.is_none() && !shared.logs_calls;
-    may.then(|| shared.cache.fresh(&(caller.token, message.clone())))?
+    if caller.needs_leader || shared.leasing.is_some() || shared.logs_calls {
+        return Err(message);
+    }
+    let asked = (caller.token, message);
+    shared.cache.fresh(&asked).ok_or(asked.1)
 }
 
 /// A range: from the cache if any member's answer will do.

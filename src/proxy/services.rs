@@ -83,12 +83,11 @@ impl service::GrpcHandler for Services {
         if method == Method::Range
             && let Poll::Ready(message) = frames.poll_only(&mut Context::from_waker(Waker::noop()))
         {
-            let cached =
-                message.as_ref().ok().and_then(|it| kv::cached(&self.0, &head.headers, it));
-            if let Some(answer) = cached {
-                return at_once(reply(answer, charge));
-            }
-            arrived = Some(message);
+            arrived = Some(match message.map(|it| kv::cached(&self.0, &head.headers, it)) {
+                Ok(Ok(answer)) => return at_once(reply(answer, charge)),
+                Ok(Err(message)) => Ok(message),
+                Err(status) => Err(status),
+            });
         }
         let shared = Arc::clone(&self.0);
         let call = Call { shared, method, headers: head.headers, frames, account, charge };
