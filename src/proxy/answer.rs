@@ -11,10 +11,10 @@ use hyper::body::{Body as HttpBody, Frame};
 use tonic::body::Body as Answer;
 use tonic::{Code, Status};
 
-use super::upstream::StreamClient;
-use crate::api::grpc::{Body, refuse, respond, trailers};
+use super::upstream::{STREAM_WINDOW, StreamClient};
+use crate::api::grpc::{Body, CALL_BYTES, charged, refuse, respond, trailers};
 use crate::api::status;
-use crate::transport::Charge;
+use crate::transport::{Charge, Full};
 
 /// Flag and length before each message.
 const PREFIX: usize = 5;
@@ -23,6 +23,14 @@ const PREFIX: usize = 5;
 fn broken(error: &Status) -> Status {
     let why = error.message();
     Status::unavailable(format!("the member of the cluster went away while it answered: {why}"))
+}
+
+/// Says that the cluster has answered: a write that it applied must not seem refused.
+fn no_room(full: Full) -> Status {
+    Status::resource_exhausted(format!(
+        "the cluster has answered, and the proxy dropped its response: {full}; \
+         send less at once and read the answers"
+    ))
 }
 
 /// The one message of an answer, with its prefix.
@@ -81,7 +89,8 @@ pub(super) fn pass(
             body,
             sizes,
             ended: false,
-            _held: (stream_client, charge),
+            charge,
+            _held: stream_client,
         }))
     })
 }
@@ -90,10 +99,21 @@ struct ForwardedBody {
     body: Answer,
     sizes: Sizes,
     ended: bool,
-    _held: (Option<StreamClient>, Charge),
+    /// For the call, and for what the cluster may send ahead of the message under way.
+    charge: Charge,
+    _held: Option<StreamClient>,
 }
 
 impl ForwardedBody {
+    /// The next piece of the answer, charged until the client's connection has written it.
+    fn admit(&mut self, piece: Bytes) -> Result<Bytes, Status> {
+        self.sizes.see(&piece)?;
+        let ahead = self.sizes.left.min(STREAM_WINDOW as usize);
+        self.charge.resize(CALL_BYTES + ahead + piece.len()).map_err(no_room)?;
+        let charge = self.charge.split(piece.len());
+        Ok(charged(piece, charge))
+    }
+
     fn end(&mut self, with: HeaderMap) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
         self.ended = true;
         // What is still under way need not come.
@@ -115,8 +135,8 @@ impl HttpBody for ForwardedBody {
         }
         match ready!(Pin::new(&mut self.body).poll_frame(context)) {
             Some(Ok(frame)) => match frame.into_data() {
-                Ok(data) => match self.sizes.see(&data) {
-                    Ok(()) => Poll::Ready(Some(Ok(Frame::data(data)))),
+                Ok(data) => match self.admit(data) {
+                    Ok(data) => Poll::Ready(Some(Ok(Frame::data(data)))),
                     Err(status) => self.end(trailers(&status)),
                 },
                 Err(frame) => {

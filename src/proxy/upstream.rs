@@ -15,7 +15,7 @@ use crate::client::{Client, ClientError, Options};
 /// Streams on one connection. HTTP/2 recommends that servers allow no fewer (RFC 9113, section 6.5.2).
 const STREAMS_PER_CONNECTION: usize = 100;
 /// What the proxy holds of one answer that its client reads slowly.
-const STREAM_WINDOW: u32 = 1 << 20;
+pub(super) const STREAM_WINDOW: u32 = 1 << 20;
 
 /// Connections to the members that are known at the moment.
 pub(super) struct Upstream {

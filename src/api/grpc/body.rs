@@ -12,7 +12,7 @@ use prost::Message;
 use tonic::Status;
 
 use super::frame;
-use super::memory_charge::{MemoryCharge, keep};
+use super::memory_charge::{MemoryCharge, charged, keep};
 use crate::api::large_answer_budget::Slot;
 use crate::api::status;
 use crate::transport::Charge;
@@ -100,7 +100,7 @@ impl Small {
         let piece = self.bytes.split_to(self.bytes.len().min(PIECE));
         let last = self.bytes.is_empty();
         let length = if last { usize::MAX } else { piece.len() };
-        (keep(piece, Some(MemoryCharge::Charge(self.charge.split(length)))), last)
+        (charged(piece, self.charge.split(length)), last)
     }
 }
 

@@ -7,7 +7,7 @@ use crate::transport::Charge;
 
 /// What bytes are accounted to.
 #[derive(Debug)]
-pub(in crate::api) enum MemoryCharge {
+pub(super) enum MemoryCharge {
     /// The connection.
     Charge(Charge),
     /// The budget of large answers.
@@ -26,9 +26,14 @@ impl AsRef<[u8]> for Held {
 }
 
 /// The same bytes; `hold` is given up when the last reference to them is.
-pub(in crate::api) fn keep(bytes: Bytes, hold: Option<MemoryCharge>) -> Bytes {
+pub(super) fn keep(bytes: Bytes, hold: Option<MemoryCharge>) -> Bytes {
     match hold {
         Some(hold) => Bytes::from_owner(Held { bytes, _hold: hold }),
         None => bytes,
     }
+}
+
+/// As [`keep`], for bytes that are accounted to their connection.
+pub(crate) fn charged(bytes: Bytes, charge: Charge) -> Bytes {
+    keep(bytes, Some(MemoryCharge::Charge(charge)))
 }

@@ -51,7 +51,7 @@ pub(crate) use call::Reply;
 use call::{Call, Ticket};
 pub(crate) use frame::Frames;
 use identity::CallCredentials;
-pub(super) use memory_charge::{MemoryCharge, keep};
+pub(crate) use memory_charge::charged;
 use metadata::Terms;
 pub(crate) use metadata::{deadline, needs_leader, parse_timeout, token};
 use meter::Meter;

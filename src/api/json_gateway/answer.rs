@@ -12,7 +12,7 @@ use super::error::last_line;
 use super::schema::Method;
 use super::texts::Fault;
 use super::writer::Writer;
-use crate::api::grpc::{Body, MemoryCharge, keep};
+use crate::api::grpc::{Body, charged};
 use crate::api::status;
 use crate::transport::{Account, DisconnectGuard};
 
@@ -126,6 +126,6 @@ impl HttpBody for Answer {
         let length = line.map_or(self.ready.len(), |end| end + 1);
         let charge = ready!(self.account.poll_charge(context, length));
         let piece = self.ready.split_to(length);
-        Poll::Ready(Some(Ok(Frame::data(keep(piece, Some(MemoryCharge::Charge(charge)))))))
+        Poll::Ready(Some(Ok(Frame::data(charged(piece, charge)))))
     }
 }
