@@ -8,6 +8,7 @@
 mod api_server;
 mod big;
 mod calls;
+mod cores;
 mod curves;
 mod failover;
 mod fanout;
@@ -41,6 +42,7 @@ mod workloads;
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
+use crate::cores::Cores;
 use crate::figures::Row;
 use crate::identity::Identity;
 use crate::options::Options;
@@ -59,12 +61,14 @@ fn main() -> Result<(), Error> {
         return floor::serve(&words);
     }
     let options = Options::read(words.into_iter())?;
+    // Before the client's thread is there.
+    let cores = options.proxy_apart.then(Cores::set_aside).transpose()?;
     let runtime =
         tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
-    runtime.block_on(compare(&options))
+    runtime.block_on(compare(&options, cores.as_ref()))
 }
 
-async fn compare(options: &Options) -> Result<(), Error> {
+async fn compare(options: &Options, cores: Option<&Cores>) -> Result<(), Error> {
     // Ten thousand connections are as many files.
     let files = getrlimit(Resource::Nofile);
     setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files })?;
@@ -79,6 +83,7 @@ async fn compare(options: &Options) -> Result<(), Error> {
         let identity = Identity::new(plain)?;
         let wanted = |workload: &&Workload| {
             options.wants(&workload.name, workload.in_flight)
+                && (cores.is_none() || workload.is_of_a_proxy)
                 && (!plain || !options.tls || workload.plain_too)
         };
         for workload in workloads(options).iter().filter(wanted) {
@@ -88,7 +93,7 @@ async fn compare(options: &Options) -> Result<(), Error> {
                 Beside::Floor => vec![&floor, &ours],
                 Beside::Nothing => vec![&ours],
             };
-            match alternate(workload, &programs, &identity, options).await {
+            match alternate(workload, &programs, &identity, options, cores).await {
                 Ok(fresh) => {
                     fresh.iter().for_each(table::print);
                     rows.extend(fresh);
@@ -115,6 +120,7 @@ async fn alternate(
     programs: &[&Program],
     identity: &Identity,
     options: &Options,
+    cores: Option<&Cores>,
 ) -> Result<Vec<Row>, Error> {
     let mut rows: Vec<Row> = Vec::new();
     // Plaintext is a look aside unless it is all that is asked for.
@@ -125,7 +131,11 @@ async fn alternate(
             let host = programs.first().filter(|_| is_aside).unwrap_or(program);
             let mut server = Server::start(host, identity, workload.members)?;
             if workload.is_of_a_proxy {
-                server = Server::proxy(program, identity, server)?;
+                let start = || Server::proxy(program, identity, server);
+                server = match cores {
+                    Some(cores) => cores.of_proxy(start)?,
+                    None => start()?,
+                };
             }
             let played = workload.play(program, &mut server, identity, options).await;
             let played = played

@@ -15,6 +15,7 @@ usage: cargo bench --bench compare -- [OPTIONS]
   --keys N,N         sizes of the big loads (1000000,5000000)
   --tls | --plain    only with mutual TLS, or only without; else both
   --brief            whether a change has helped, within five minutes beside one reference
+  --proxy-apart      only the workloads of the proxy, which has one core to itself
   --perf FOLDER      keep samples of ours by `perf record` there, as WORKLOAD/IN-FLIGHT.data
   --quick            everything once, short, small and by mutual TLS: that it runs, not how fast
   --markdown FILE    write the report there, and its plot beside it";
@@ -70,6 +71,8 @@ pub(crate) struct Options {
     pub(crate) plain: bool,
     /// Only the workloads of [`BRIEF`].
     brief: bool,
+    /// Only those of the proxy, on a core of its own.
+    pub(crate) proxy_apart: bool,
     pub(crate) perf: Option<PathBuf>,
     pub(crate) only: Vec<String>,
     pub(crate) markdown: Option<PathBuf>,
@@ -88,6 +91,7 @@ impl Options {
             tls: true,
             plain: true,
             brief: false,
+            proxy_apart: false,
             perf: None,
             only: Vec::new(),
             markdown: None,
@@ -144,6 +148,7 @@ impl Options {
                 "--tls" => options.plain = false,
                 "--plain" => options.tls = false,
                 "--brief" => options.shorten(),
+                "--proxy-apart" => options.proxy_apart = true,
                 "--perf" => options.perf = Some(absolute(&value()?)?),
                 "--quick" => options.shrink(),
                 "--markdown" => options.markdown = Some(PathBuf::from(value()?)),
