@@ -14,10 +14,16 @@ use tonic::{Code, Status};
 use super::upstream::{STREAM_WINDOW, StreamClient};
 use crate::api::grpc::{Body, CALL_BYTES, charged, refuse, respond, trailers};
 use crate::api::status;
-use crate::transport::{Charge, Full};
+use crate::transport::{Account, Charge, Full};
 
 /// Flag and length before each message.
 const PREFIX: usize = 5;
+/// Bytes of an answer that its call was charged for already. So that of a put, or of a lease that is kept alive,
+/// is never refused.
+const COVERED: usize = 1 << 10;
+/// The most that a piece of a stream is charged. A larger one is an event that all its watchers share, and would be
+/// counted once for each.
+const LARGEST_CHARGE: usize = 32 << 10;
 
 /// The connection broke after an answer had begun.
 fn broken(error: &Status) -> Status {
@@ -107,9 +113,18 @@ struct ForwardedBody {
 impl ForwardedBody {
     /// The next piece of the answer, charged until the client's connection has written it.
     fn admit(&mut self, piece: Bytes) -> Result<Bytes, Status> {
+        let begins = self.sizes.left == 0;
         self.sizes.see(&piece)?;
-        let ahead = self.sizes.left.min(STREAM_WINDOW as usize);
-        self.charge.resize(CALL_BYTES + ahead + piece.len()).map_err(no_room)?;
+        let held = self.sizes.left.min(STREAM_WINDOW as usize) + piece.len();
+        if begins && held <= COVERED {
+            return Ok(piece);
+        }
+        // Behind half a message clients would not hear why; it goes on with what it was granted.
+        if let Err(full) = self.charge.resize(CALL_BYTES + held)
+            && begins
+        {
+            return Err(no_room(full));
+        }
         let charge = self.charge.split(piece.len());
         Ok(charged(piece, charge))
     }
@@ -150,18 +165,23 @@ impl HttpBody for ForwardedBody {
     }
 }
 
-/// An answer of messages with their prefixes. It holds `held` as long as it lasts.
-pub(super) fn stream<S, H>(messages: S, held: H) -> Response<Body>
+/// An answer of messages with their prefixes. It goes on while there is room in `account` for what its client has
+/// not read, and holds `held` as long as it lasts.
+pub(super) fn stream<S, H>(messages: S, account: Account, held: H) -> Response<Body>
 where
     S: Stream<Item = Result<Bytes, Status>> + Send + Unpin + 'static,
     H: Send + Unpin + 'static,
 {
-    respond(Body::Stream(Box::pin(MessageBody { messages: Some(messages), _held: held })))
+    let body = MessageBody { messages: Some(messages), next: None, account, _held: held };
+    respond(Body::Stream(Box::pin(body)))
 }
 
 struct MessageBody<S, H> {
     /// Until they have ended.
     messages: Option<S>,
+    /// One that there is no room for yet.
+    next: Option<Bytes>,
+    account: Account,
     _held: H,
 }
 
@@ -177,9 +197,22 @@ where
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
-        let Some(messages) = &mut self.messages else { return Poll::Ready(None) };
-        let ended = match ready!(messages.poll_next_unpin(context)) {
-            Some(Ok(message)) => return Poll::Ready(Some(Ok(Frame::data(message)))),
+        let Self { messages: Some(messages), next, account, .. } = &mut *self else {
+            return Poll::Ready(None);
+        };
+        let message = match next.take() {
+            Some(message) => Some(Ok(message)),
+            None => ready!(messages.poll_next_unpin(context)),
+        };
+        let ended = match message {
+            Some(Ok(message)) => {
+                let bytes = message.len().min(LARGEST_CHARGE);
+                let Poll::Ready(charge) = account.poll_charge(context, bytes) else {
+                    *next = Some(message);
+                    return Poll::Pending;
+                };
+                return Poll::Ready(Some(Ok(Frame::data(charged(message, charge)))));
+            }
             Some(Err(status)) => status,
             None => Status::new(Code::Ok, ""),
         };
@@ -227,7 +260,26 @@ impl Sizes {
 
 #[cfg(test)]
 mod tests {
+    use std::task::Waker;
+
     use super::*;
+    use crate::transport::{Memory, MemoryLimits};
+
+    #[test]
+    fn a_stream_waits_while_what_was_not_written_fills_the_account() {
+        let limits = MemoryLimits { connection: 800, ..MemoryLimits::default() };
+        let messages = futures::stream::iter((0..10).map(|number| Ok(vec![number; 100].into())));
+        let mut body = stream(messages, Memory::new(limits).account(), ()).into_body();
+        let mut next =
+            || match Pin::new(&mut body).poll_frame(&mut Context::from_waker(Waker::noop())) {
+                Poll::Ready(frame) => frame.unwrap().unwrap().into_data().ok(),
+                Poll::Pending => None,
+            };
+        let mut unwritten: Vec<Bytes> = std::iter::from_fn(&mut next).collect();
+        assert_eq!(unwritten.len(), 9, "the account, and the eighth that is kept for streams");
+        unwritten.pop();
+        assert_eq!(next(), Some(vec![9; 100].into()));
+    }
 
     #[test]
     fn a_message_above_the_limit_is_seen_however_the_answer_is_cut() {

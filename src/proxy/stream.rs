@@ -32,7 +32,7 @@ pub(super) async fn translated(
     call: Call,
     message: bytes::Bytes,
 ) -> Result<Response<Body>, Status> {
-    let Call { shared, method, headers, charge, .. } = call;
+    let Call { shared, method, headers, account, charge, .. } = call;
     let stream_client = shared.upstream.stream_client()?;
     let undecodable = |error| status::undecodable(&error);
     let received = if method == Method::Observe {
@@ -46,7 +46,7 @@ pub(super) async fn translated(
     let received = received.map(move |message| {
         message.and_then(|message| Ok(framed(&shared.namespace.leave(method, message)?)))
     });
-    Ok(answer::stream(received, (stream_client, charge)))
+    Ok(answer::stream(received, account, (stream_client, charge)))
 }
 
 fn with<M>(headers: HeaderMap, message: M) -> Request<M> {

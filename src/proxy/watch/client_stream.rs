@@ -66,7 +66,7 @@ pub(in crate::proxy) fn watch(call: Call) -> Response<Body> {
         watcher_memory: watchers,
         stopped: async move { stop.stopped().await }.boxed(),
     };
-    answer::stream(client_stream, charge)
+    answer::stream(client_stream, account, charge)
 }
 
 struct ClientStream {
@@ -236,8 +236,9 @@ impl ClientStream {
     /// Gives a watcher a watch of its own at the cluster.
     fn start_catch_up(&mut self, id: i64) {
         let Some(watcher) = self.watchers.get_mut(&id) else { return };
-        let upstream = &self.shared.upstream;
-        let (received, guard) = watch_from(upstream, &self.caller, &watcher.spec, watcher.next);
+        let (upstream, places) = (&self.shared.upstream, &self.shared.hub.catch_ups);
+        let (received, guard) =
+            watch_from(upstream, places, &self.caller, &watcher.spec, watcher.next);
         self.catching_up.push(received.map(move |received| (id, received)).boxed());
         watcher.source = EventSource::CatchUp { _watch: guard };
         self.has_new_catch_up = true;

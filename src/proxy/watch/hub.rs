@@ -7,9 +7,11 @@ use std::sync::atomic::AtomicUsize;
 use parking_lot::Mutex;
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 
+use super::catch_up::MAX_CATCH_UPS;
 use super::group::{Group, Subscriber, WatchEnd, WatchSpec};
 use super::permission_check::PermissionChecker;
-use super::upstream_stream::{StreamCommand, UpstreamStream};
+use super::places::Places;
+use super::upstream_stream::{StreamCommand, UpstreamStream, WatchStream};
 use crate::proto::etcdserverpb::ResponseHeader;
 use crate::proxy::metadata::Caller;
 use crate::proxy::namespace::Namespace;
@@ -25,6 +27,8 @@ pub(in crate::proxy) struct Hub {
     pub(super) upstream: Arc<Upstream>,
     pub(super) permissions: Arc<PermissionChecker>,
     pub(super) namespace: Namespace,
+    /// The watches of those that are behind their groups.
+    pub(super) catch_ups: Arc<Places<WatchStream>>,
     supervisor: Supervisor,
     state: Mutex<State>,
     /// What the logs of all groups hold.
@@ -74,6 +78,7 @@ impl Hub {
             upstream: Arc::clone(upstream),
             permissions: PermissionChecker::new(Arc::clone(upstream)),
             namespace,
+            catch_ups: Places::new(MAX_CATCH_UPS),
             supervisor,
             state: Mutex::default(),
             total_bytes: Arc::default(),

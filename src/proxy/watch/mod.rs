@@ -5,7 +5,8 @@
 //! the [group of all watchers](group) of the same range. A group has one watch at the cluster, on an
 //! [upstream stream](upstream_stream) that it shares with other groups, and a short log of encoded responses. Every
 //! watcher reads the log at the pace of its client. One that begins in the past, or falls behind the beginning of the
-//! log, [catches up](catch_up) by a watch of its own and joins the group again.
+//! log, [catches up](catch_up) by a watch of its own, once there is a [place](places) for it, and joins the
+//! group again.
 
 mod catch_up;
 mod client_stream;
@@ -13,6 +14,7 @@ mod entry;
 mod group;
 mod hub;
 mod permission_check;
+mod places;
 mod send_buffer;
 mod upstream_stream;
 mod watcher;
@@ -28,6 +30,7 @@ use self::catch_up::{AbortOnDrop, watch_from};
 pub(super) use self::client_stream::watch;
 use self::group::WatchSpec;
 pub(super) use self::hub::Hub;
+use self::places::Places;
 use super::metadata::Caller;
 use super::upstream::Upstream;
 use crate::proto::etcdserverpb::{WatchCreateRequest, WatchResponse};
@@ -41,6 +44,9 @@ pub(super) fn changes(
 ) -> (BoxStream<'static, Result<WatchResponse, Status>>, AbortOnDrop) {
     let request = WatchCreateRequest { key, range_end, ..WatchCreateRequest::default() };
     let caller = Caller::default();
-    let (received, guard) = watch_from(upstream, &caller, &WatchSpec::of(&request, &caller), next);
+    // It lasts, and is always read: it competes with no client's watcher.
+    let own = Places::new(1);
+    let (received, guard) =
+        watch_from(upstream, &own, &caller, &WatchSpec::of(&request, &caller), next);
     (received.boxed(), guard)
 }

@@ -1,14 +1,11 @@
 //! Whatever a client asks for.
 
-use bytes::Bytes;
 use etcd::proto::etcdserverpb::{
     CompactionRequest, DeleteRangeRequest, LeaseGrantRequest, LeaseKeepAliveRequest,
     LeaseRevokeRequest, MemberListRequest, RangeRequest, RequestOp, StatusRequest, TxnRequest,
 };
 use etcd::proto::v3electionpb::{CampaignRequest, LeaderRequest};
 use etcd::proto::v3lockpb::{LockRequest, UnlockRequest};
-use etcd::transport::MemoryLimits;
-use prost::Message;
 use tonic::Code;
 
 use super::{Proxy, client, servers};
@@ -167,40 +164,4 @@ async fn a_transaction_that_would_fill_its_memory_is_not_decoded() {
     let txn = TxnRequest { success: vec![RequestOp::default(); 750_000], ..TxnRequest::default() };
     let refused = proxy.client().await.kv().txn(txn).await.unwrap_err();
     assert_eq!(refused.code(), Code::ResourceExhausted, "{refused}");
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_client_that_never_reads_holds_no_more_than_its_account() {
-    const VALUE_BYTES: usize = 1 << 20;
-    let server = Server::start(&Kind::Ours);
-    let proxy = Proxy::before(&server);
-    let neighbour = proxy.client().await;
-    neighbour.kv().put(put("k", &"v".repeat(VALUE_BYTES))).await.unwrap();
-    let socket = tokio::net::TcpStream::connect(&proxy.address).await.unwrap();
-    let mut builder = h2::client::Builder::new();
-    let handshake = builder.initial_window_size(1).handshake(socket);
-    let (mut sender, connection) = handshake.await.unwrap();
-    tokio::spawn(connection);
-    let message = get("k", false).encode_to_vec();
-    let framed = Bytes::from([&[0, 0, 0, 0, message.len() as u8][..], &message].concat());
-    let (room, mut unread) = (MemoryLimits::default().connection / VALUE_BYTES, Vec::new());
-    let refusal = loop {
-        let request = http::Request::post("http://proxy/etcdserverpb.KV/Range")
-            .header("content-type", "application/grpc");
-        sender = sender.ready().await.unwrap();
-        let (answer, mut body) = sender.send_request(request.body(()).unwrap(), false).unwrap();
-        body.send_data(framed.clone(), true).unwrap();
-        let mut answer = within("an answer", answer).await.unwrap().into_body();
-        if within("its first byte", answer.data()).await.is_none() {
-            break answer.trailers().await.unwrap().unwrap();
-        }
-        unread.push(answer);
-        assert!(unread.len() <= room, "{} answers are held", unread.len());
-    };
-    assert!(unread.len() > room * 9 / 10, "only {} answers are held", unread.len());
-    let refusal = tonic::Status::from_header_map(&refusal).unwrap();
-    assert_eq!(refusal.code(), Code::ResourceExhausted, "{refusal}");
-    assert!(refusal.message().starts_with("the cluster has answered"), "{refusal}");
-    let read = neighbour.kv().range(get("k", false)).await.unwrap().into_inner();
-    assert_eq!(read.kvs[0].value.len(), VALUE_BYTES);
 }

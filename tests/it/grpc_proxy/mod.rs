@@ -5,6 +5,7 @@ mod connections;
 mod face;
 mod keys;
 mod owned;
+mod unread;
 mod users;
 mod watches;
 

@@ -125,6 +125,28 @@ async fn who_comes_late_is_told_everything_once() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn more_late_watchers_than_may_catch_up_at_a_time_are_all_told() {
+    const LATE: usize = 1_500;
+    for kind in servers() {
+        let server = Server::start(&kind);
+        let proxy = Proxy::before(&server);
+        let client = proxy.client().await;
+        let first = write(&client, 0..2).await - 1;
+        let mut watch = watching(&client, all(0)).await;
+        for watch_id in 1..=LATE as i64 {
+            watch.send(opening(WatchCreateRequest { watch_id, ..all(first) })).await;
+        }
+        let mut seen = vec![Vec::new(); LATE];
+        while seen.iter().any(|seen| seen.len() < 2) {
+            let told = watch.next().await;
+            let versions = told.events.iter().map(|event| event.kv.as_ref().unwrap().version);
+            seen[usize::try_from(told.watch_id).unwrap() - 1].extend(versions);
+        }
+        assert!(seen.iter().all(|seen| *seen == [1, 2]), "{seen:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn who_reads_slowly_loses_nothing_and_holds_up_nobody() {
     let server = Server::start(&Kind::Ours);
     let proxy = Proxy::before(&server);
