@@ -10,5 +10,6 @@ mod membership;
 mod metrics;
 mod peer_port;
 mod peer_tls;
+mod production;
 mod tutorial;
 mod waiting;

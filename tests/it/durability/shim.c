@@ -9,7 +9,8 @@
  *     OPERATION PART-OF-PATH flip AFTER   the middle byte of what is read changes, after so many reads
  *     quota PART-OF-DEVICE left MIB       of each quota of 1 GiB so much is left
  *
- * with OPERATION one of open, write, truncate, sync, rename, unlink, read. Real calls are made as
+ * with OPERATION one of open, write, truncate, sync, rename, unlink, read. SHIM_SYNC_MS makes every
+ * sync take so much longer, whatever the rules say. Real calls are made as
  * system calls, so that nothing here comes back to itself.
  */
 #define _GNU_SOURCE
@@ -39,13 +40,15 @@ struct record {
 static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
 static char root[PATH_MAX], rules[PATH_MAX], home[PATH_MAX];
 static int trace = -1;
-static long reads;
+static long reads, sync_ms;
 
 __attribute__((constructor)) static void begin(void) {
     const char *text = getenv("SHIM_ROOT");
     if (text) snprintf(root, sizeof root, "%s", text);
     text = getenv("SHIM_RULES");
     if (text) snprintf(rules, sizeof rules, "%s", text);
+    text = getenv("SHIM_SYNC_MS");
+    if (text) sync_ms = atol(text);
     text = getenv("SHIM_TRACE");
     if (text) trace = syscall(SYS_openat, AT_FDCWD, text, O_WRONLY | O_CREAT | O_APPEND | O_CLOEXEC, 0600);
     if (syscall(SYS_getcwd, home, sizeof home) < 0) home[0] = 0;
@@ -271,6 +274,8 @@ static int sync_fd(int number, int fd) {
     char path[PATH_MAX];
     if (!path_of(fd, path)) return syscall(number, fd);
     if (ruled("sync", path, NULL, 0)) return -1;
+    struct timespec pause = {sync_ms / 1000, sync_ms % 1000 * 1000000};
+    if (sync_ms) syscall(SYS_nanosleep, &pause, NULL);
     pthread_mutex_lock(&lock);
     uint64_t position = trace_position();
     pthread_mutex_unlock(&lock);

@@ -116,9 +116,9 @@ impl Cluster {
     }
 
     /// The value of the first series of a member's metrics that begins so. Members with certificates for clients
-    /// tell none here.
+    /// tell none here, except in the production profile.
     pub(crate) fn metric(&self, member: usize, beginning: &str) -> Option<f64> {
-        let address = self.members[member].client_address();
+        let address = self.members[member].http_address();
         let text = http::request(&address, "GET", "/metrics").body;
         let line = text.lines().find(|line| line.starts_with(beginning))?;
         line.rsplit_once(' ')?.1.parse().ok()

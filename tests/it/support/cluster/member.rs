@@ -6,10 +6,10 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus};
 
 use etcd::client::Client;
+use etcd::config::Tls;
 
 use super::inside::Inside;
 use super::plan::Plan;
-use crate::support::pki::Pki;
 use crate::support::process::Process;
 use crate::support::server::Kind;
 
@@ -32,6 +32,8 @@ pub(super) struct Addresses {
     pub(super) peer: SocketAddr,
     /// Where other members are told to find it.
     pub(super) advertised: SocketAddr,
+    /// Where it serves health and metrics without TLS, if it has a port for that.
+    pub(super) metrics: Option<SocketAddr>,
 }
 
 /// A member of a cluster, or somebody who would like to be one.
@@ -62,7 +64,8 @@ impl Member {
         name: &str,
         home: PathBuf,
         plan: &Plan,
-        pki: Option<&Pki>,
+        tls_flags: Vec<String>,
+        client_tls: Option<Tls>,
         addresses: Addresses,
     ) -> Self {
         std::fs::create_dir(&home).unwrap();
@@ -73,9 +76,8 @@ impl Member {
             format!("--election-timeout={}", plan.election),
             "--logger=zap".to_owned(),
         ];
-        if let Some(pki) = pki {
-            flags.extend(pki.server_flags().into_iter().chain(pki.peer_flags()));
-        }
+        flags.extend(tls_flags);
+        flags.extend(addresses.metrics.map(|at| format!("--listen-metrics-urls=http://{at}")));
         flags.extend(plan.flags.iter().cloned());
         let folder = home.to_str().unwrap();
         let environment = plan
@@ -85,7 +87,7 @@ impl Member {
             .collect();
         Self {
             name: name.to_owned(),
-            client: super::client(&[format!("{scheme}://{}", addresses.client)], pki),
+            client: super::client(&[format!("{scheme}://{}", addresses.client)], client_tls),
             process: None,
             inside: None,
             by: Vec::new(),
@@ -118,6 +120,11 @@ impl Member {
     /// `host:port` for clients.
     pub(crate) fn client_address(&self) -> String {
         self.addresses.client.to_string()
+    }
+
+    /// `host:port` for plain HTTP requests to `/health`, `/readyz` and `/metrics`.
+    pub(crate) fn http_address(&self) -> String {
+        self.addresses.metrics.unwrap_or(self.addresses.client).to_string()
     }
 
     /// URL for other members.

@@ -2,11 +2,13 @@
 
 pub(crate) mod address;
 mod facts;
+pub(crate) mod impatient;
 mod inside;
 mod member;
 mod network;
 mod owner;
 mod plan;
+pub(crate) mod production;
 pub(crate) mod requests;
 
 use std::process::Command;
@@ -14,6 +16,7 @@ use std::time::Duration;
 
 use etcd::certs::Purpose;
 use etcd::client::{Client, Options};
+use etcd::config::Tls;
 use etcd::proto::etcdserverpb::{Member as Listed, MemberAddRequest, MemberAddResponse};
 use tempfile::TempDir;
 use tonic::Status;
@@ -28,6 +31,7 @@ use crate::support::process::Process;
 use crate::support::server::Kind;
 use crate::support::wait::comes_true;
 use member::Addresses;
+use production::Certificates;
 
 /// A member that does not even take a connection for so long is as good as away.
 const DIAL: Duration = Duration::from_secs(2);
@@ -38,6 +42,8 @@ pub(crate) struct Cluster {
     pub(crate) members: Vec<Member>,
     network: Option<Network>,
     pki: Option<Pki>,
+    /// In the production profile, these take the place of `pki`.
+    certificates: Option<Certificates>,
     plan: Plan,
     folder: TempDir,
 }
@@ -53,16 +59,20 @@ impl Cluster {
         for member in all {
             cluster.wait_ready(member).await;
         }
+        if cluster.plan.production {
+            cluster.enable_auth().await;
+        }
         cluster
     }
 
     /// The members of a cluster that was not started yet.
     pub(crate) fn found(plan: Plan) -> Self {
-        let pki = plan.tls.then(certificates);
-        let network = plan.proxied.then(Network::new);
+        let pki = (plan.tls && !plan.production).then(certificates);
+        let network = plan.proxied.then(|| Network::new(plan.path));
         let folder = tempfile::tempdir().unwrap();
+        let certificates = plan.production.then(|| Certificates::init(folder.path()));
         let size = plan.size;
-        let mut cluster = Self { members: Vec::new(), network, pki, plan, folder };
+        let mut cluster = Self { members: Vec::new(), network, pki, certificates, plan, folder };
         for _ in 0..size {
             cluster.prepare();
         }
@@ -88,10 +98,16 @@ impl Cluster {
             advertised = listener.local_addr().unwrap();
             network.attach(place, listener, peer);
         }
-        let addresses = Addresses { client: address::reserve(), peer, advertised };
+        let metrics = self.plan.production.then(address::reserve);
+        let addresses = Addresses { client: address::reserve(), peer, advertised, metrics };
         let name = format!("m{place}");
         let home = self.folder.path().join(&name);
-        let member = Member::new(&name, home, &self.plan, self.pki.as_ref(), addresses);
+        let tls_flags = match (&self.certificates, &self.pki) {
+            (Some(certificates), _) => certificates.issue_member(&name),
+            (None, Some(pki)) => [pki.server_flags(), pki.peer_flags()].concat(),
+            (None, None) => Vec::new(),
+        };
+        let member = Member::new(&name, home, &self.plan, tls_flags, self.client_tls(), addresses);
         self.members.push(member);
         place
     }
@@ -208,6 +224,20 @@ impl Cluster {
         self.pki.as_ref().unwrap()
     }
 
+    /// What clients trust and show. In the production profile the certificate makes them root.
+    fn client_tls(&self) -> Option<Tls> {
+        let root = self.certificates.as_ref().map(|all| all.client(production::ROOT));
+        root.or_else(|| self.pki.as_ref().map(|pki| pki.client("ca.crt", Some("client"))))
+    }
+
+    /// `--cacert`, `--cert` and `--key` for programs that connect as [`Self::client`] does.
+    pub(crate) fn client_flags(&self) -> Vec<String> {
+        let Some(tls) = self.client_tls() else { return Vec::new() };
+        let files =
+            [("cacert", tls.trusted_ca_file), ("cert", tls.cert_file), ("key", tls.key_file)];
+        files.map(|(flag, file)| format!("--{flag}={}", file.unwrap().display())).into()
+    }
+
     /// A client of one member.
     pub(crate) fn client(&self, member: usize) -> Client {
         self.members[member].client.clone()
@@ -215,7 +245,7 @@ impl Cluster {
 
     /// A client of a member with connections of its own.
     pub(crate) fn another_client(&self, member: usize) -> Client {
-        client(&[self.members[member].client_url()], self.pki.as_ref())
+        client(&[self.members[member].client_url()], self.client_tls())
     }
 
     /// What `etcdctl` prints that asks this member.
@@ -225,7 +255,7 @@ impl Cluster {
     pub(crate) fn etcdctl(&self, member: usize, words: &[&str]) -> String {
         let mut command = Command::new(Kind::Ours.program("etcdctl"));
         command.env_clear().arg("--endpoints").arg(self.members[member].client_url());
-        command.args(self.pki.iter().flat_map(|pki| pki.client_flags("client")));
+        command.args(self.client_flags());
         let ended = command.args(words).output().unwrap();
         assert!(ended.status.success(), "{words:?}: {ended:?}");
         String::from_utf8(ended.stdout).unwrap()
@@ -234,7 +264,7 @@ impl Cluster {
     /// How to reach all members, for clients that connect by themselves.
     pub(crate) fn options(&self) -> Options {
         let urls: Vec<String> = self.members.iter().map(Member::client_url).collect();
-        options(&urls, self.pki.as_ref())
+        options(&urls, self.client_tls())
     }
 
     /// The election timeout.
@@ -312,17 +342,12 @@ pub(crate) fn accepted<T>(answer: Result<T, Status>) -> Option<T> {
     }
 }
 
-fn client(urls: &[String], pki: Option<&Pki>) -> Client {
-    Client::lazy(&options(urls, pki)).unwrap()
+fn client(urls: &[String], tls: Option<Tls>) -> Client {
+    Client::lazy(&options(urls, tls)).unwrap()
 }
 
-fn options(urls: &[String], pki: Option<&Pki>) -> Options {
-    Options {
-        endpoints: urls.to_vec(),
-        tls: pki.map(|pki| pki.client("ca.crt", Some("client"))),
-        dial_timeout: DIAL,
-        ..Options::default()
-    }
+fn options(urls: &[String], tls: Option<Tls>) -> Options {
+    Options { endpoints: urls.to_vec(), tls, dial_timeout: DIAL, ..Options::default() }
 }
 
 /// Certificates for every place the members of a cluster are at.

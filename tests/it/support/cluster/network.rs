@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
-use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
+use tokio::net::tcp::{ReadHalf, WriteHalf};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -21,6 +21,8 @@ use super::owner::{self, Caller};
 use crate::support::random::Random;
 
 const CHUNK: usize = 64 << 10;
+/// On a slow link, connections take turns after so many bytes.
+const SLOW_CHUNK: usize = 16 << 10;
 /// Chunks under way in one direction of a connection.
 const IN_FLIGHT: usize = 64;
 /// The first retransmission of Linux; each further one takes twice as long.
@@ -40,7 +42,13 @@ pub(crate) struct Path {
     pub(crate) jitter: Duration,
     /// How many of a thousand packets are lost.
     pub(crate) loss: u64,
+    /// Bytes per second for all connections together.
+    pub(crate) bandwidth: Option<u32>,
 }
+
+type Processes = Arc<Mutex<BTreeMap<usize, u32>>>;
+/// Until when each path with a bandwidth is taken by what was sent before.
+type Busy = Arc<Mutex<BTreeMap<(usize, usize), Instant>>>;
 
 #[derive(Clone, Debug, Default)]
 struct Rules {
@@ -48,6 +56,8 @@ struct Rules {
     special: BTreeMap<(usize, usize), Path>,
     /// Who may not connect to whom.
     walls: BTreeSet<(usize, usize)>,
+    /// Members whose connections are reset and refused.
+    refused: BTreeSet<usize>,
 }
 
 impl Rules {
@@ -65,16 +75,20 @@ impl Rules {
 pub(crate) struct Network {
     rules: watch::Sender<Rules>,
     broken: watch::Sender<()>,
-    processes: Arc<Mutex<BTreeMap<usize, u32>>>,
+    processes: Processes,
+    busy: Busy,
+    healthy: Path,
     proxies: JoinSet<()>,
 }
 
 impl Network {
-    pub(super) fn new() -> Self {
+    pub(super) fn new(healthy: Path) -> Self {
         Self {
-            rules: watch::Sender::new(Rules::default()),
+            rules: watch::Sender::new(Rules { all: healthy, ..Rules::default() }),
             broken: watch::Sender::new(()),
             processes: Arc::default(),
+            busy: Arc::default(),
+            healthy,
             proxies: JoinSet::new(),
         }
     }
@@ -83,26 +97,9 @@ impl Network {
     pub(super) fn attach(&mut self, member: usize, listener: TcpListener, target: SocketAddr) {
         listener.set_nonblocking(true).unwrap();
         let listener = tokio::net::TcpListener::from_std(listener).unwrap();
-        let (rules, processes) = (self.rules.subscribe(), Arc::clone(&self.processes));
-        let broken = self.broken.clone();
-        self.proxies.spawn(async move {
-            let mut connections = JoinSet::new();
-            loop {
-                let accepted = tokio::select! {
-                    accepted = listener.accept() => accepted,
-                    Some(_ended) = connections.join_next() => continue,
-                };
-                let Ok((stream, _)) = accepted else { continue };
-                let link = Link { to: member, target, rules: rules.clone() };
-                let (mut broken, processes) = (broken.subscribe(), Arc::clone(&processes));
-                connections.spawn(async move {
-                    tokio::select! {
-                        () = link.serve(stream, processes) => {}
-                        _ = broken.changed() => {}
-                    }
-                });
-            }
-        });
+        let (rules, busy) = (self.rules.subscribe(), Arc::clone(&self.busy));
+        let link = Link { to: member, target, rules, busy };
+        self.proxies.spawn(link.listen(listener, self.broken.clone(), Arc::clone(&self.processes)));
     }
 
     /// Tells which process a member is now.
@@ -134,6 +131,23 @@ impl Network {
         self.set(from, to, |path| path.delay = delay);
     }
 
+    /// What `from` sends to `to`, on all connections together, flows at so many bytes per second.
+    pub(crate) fn limit(&self, from: usize, to: usize, bandwidth: u32) {
+        self.set(from, to, |path| path.bandwidth = Some(bandwidth));
+    }
+
+    /// Resets the peer connections from and to a member and refuses new ones for so long, as when its sidecar
+    /// proxy restarts. Its own attempts are reset at once, since only an accepted connection shows who made it.
+    pub(crate) async fn reset(&self, member: usize, duration: Duration) {
+        self.rules.send_modify(|rules| {
+            rules.refused.insert(member);
+        });
+        tokio::time::sleep(duration).await;
+        self.rules.send_modify(|rules| {
+            rules.refused.remove(&member);
+        });
+    }
+
     /// Cuts between every member of one side and every one of the other, both ways.
     pub(crate) fn part(&self, side: &[usize], other: &[usize]) {
         for (a, b) in side.iter().flat_map(|a| other.iter().map(move |b| (*a, *b))) {
@@ -152,9 +166,9 @@ impl Network {
         self.rules.send_modify(|rules| *rules = Rules { all: path, ..Rules::default() });
     }
 
-    /// Opens every path.
+    /// Makes every path what the plan says: open, and in the production profile with its delay.
     pub(crate) fn heal(&self) {
-        self.shape(Path::default());
+        self.shape(self.healthy);
     }
 
     fn set(&self, from: usize, to: usize, change: impl FnOnce(&mut Path)) {
@@ -171,12 +185,56 @@ struct Link {
     to: usize,
     target: SocketAddr,
     rules: watch::Receiver<Rules>,
+    busy: Busy,
 }
 
 impl Link {
-    async fn serve(mut self, stream: TcpStream, processes: Arc<Mutex<BTreeMap<usize, u32>>>) {
+    async fn listen(
+        mut self,
+        mut listener: tokio::net::TcpListener,
+        broken: watch::Sender<()>,
+        processes: Processes,
+    ) {
+        let (address, to) = (listener.local_addr().unwrap(), self.to);
+        let mut connections = JoinSet::new();
+        loop {
+            let accepted = tokio::select! {
+                accepted = listener.accept() => Some(accepted),
+                Some(_ended) = connections.join_next() => continue,
+                () = refusal(self.rules.clone(), [to, to]) => None,
+            };
+            let Some(accepted) = accepted else {
+                drop(listener);
+                if self.rules.wait_for(|rules| !rules.refused.contains(&to)).await.is_err() {
+                    return;
+                }
+                // Another test may hold the port for a moment, while it searches for a free one.
+                listener = loop {
+                    match tokio::net::TcpListener::bind(address).await {
+                        Ok(listener) => break listener,
+                        Err(_) => tokio::time::sleep(BETWEEN_LOOKS).await,
+                    }
+                };
+                continue;
+            };
+            let Ok((stream, _)) = accepted else { continue };
+            let (link, mut broken) = (self.clone(), broken.subscribe());
+            let processes = Arc::clone(&processes);
+            connections.spawn(async move {
+                tokio::select! {
+                    () = link.serve(stream, processes) => {}
+                    _ = broken.changed() => {}
+                }
+            });
+        }
+    }
+
+    async fn serve(mut self, mut stream: TcpStream, processes: Processes) {
         let Some(from) = caller(&stream, &processes).await else { return };
         let made = (from, self.to);
+        if [from, self.to].iter().any(|member| self.rules.borrow().refused.contains(member)) {
+            return reset_on_close(&stream);
+        }
         let both =
             |rules: &Rules| rules.open(from, self.to, made) && rules.open(self.to, from, made);
         if !both(&self.rules.borrow()) {
@@ -184,18 +242,34 @@ impl Link {
             let _ended = self.rules.wait_for(both).await;
             return;
         }
-        let Ok(target) = TcpStream::connect(self.target).await else { return };
+        let Ok(mut target) = TcpStream::connect(self.target).await else { return };
         let _ = (stream.set_nodelay(true), target.set_nodelay(true));
         let seed = u64::from(stream.peer_addr().map_or(0, |address| address.port()));
-        let (near_reader, near_writer) = stream.into_split();
-        let (far_reader, far_writer) = target.into_split();
-        let onwards = Way { from, to: self.to, made, rules: self.rules.clone() };
-        let back = Way { from: self.to, to: from, made, rules: self.rules };
-        let _ended = tokio::try_join!(
+        let (near_reader, near_writer) = stream.split();
+        let (far_reader, far_writer) = target.split();
+        let onwards = Way { from, to: self.to, made, rules: self.rules.clone(), busy: self.busy };
+        let back = Way { from: self.to, to: from, ..onwards.clone() };
+        let carried = futures::future::try_join(
             onwards.carry(near_reader, far_writer, Random::new(seed)),
             back.carry(far_reader, near_writer, Random::new(!seed)),
         );
+        tokio::select! {
+            _ended = carried => return,
+            () = refusal(self.rules, [from, self.to]) => {}
+        }
+        reset_on_close(&stream);
+        reset_on_close(&target);
     }
+}
+
+/// Returns when the connections of one of these members are to be reset.
+async fn refusal(mut rules: watch::Receiver<Rules>, members: [usize; 2]) {
+    let is_refused = |rules: &Rules| members.iter().any(|member| rules.refused.contains(member));
+    let _ended = rules.wait_for(is_refused).await;
+}
+
+fn reset_on_close(stream: &TcpStream) {
+    let _closed_already = rustix::net::sockopt::set_socket_linger(stream, Some(Duration::ZERO));
 }
 
 /// Who is at the other end.
@@ -213,46 +287,68 @@ async fn caller(stream: &TcpStream, processes: &Mutex<BTreeMap<usize, u32>>) -> 
 }
 
 /// One direction of one connection.
+#[derive(Clone)]
 struct Way {
     from: usize,
     to: usize,
     /// Who connected to whom.
     made: (usize, usize),
     rules: watch::Receiver<Rules>,
+    busy: Busy,
 }
 
 impl Way {
+    /// Waits until the path is free for so many bytes, and returns when the last of them has left.
+    async fn transmit(&self, length: usize) -> Instant {
+        let now = Instant::now();
+        let Some(bandwidth) = self.path().bandwidth else { return now };
+        let duration = Duration::from_secs(length as u64) / bandwidth;
+        let start = {
+            let mut busy = self.busy.lock().unwrap();
+            let until = busy.entry((self.from, self.to)).or_insert(now);
+            let start = now.max(*until);
+            *until = start + duration;
+            start
+        };
+        // Timers have steps of a millisecond, which would limit a fast link to one chunk in each.
+        if start > now + Duration::from_millis(2) {
+            tokio::time::sleep_until(start).await;
+        }
+        start + duration
+    }
+
     fn path(&self) -> Path {
         self.rules.borrow().path(self.from, self.to)
     }
 
     async fn carry(
         self,
-        reader: OwnedReadHalf,
-        writer: OwnedWriteHalf,
+        reader: ReadHalf<'_>,
+        writer: WriteHalf<'_>,
         random: Random,
     ) -> std::io::Result<()> {
         let (sender, receiver) = mpsc::channel(IN_FLIGHT);
-        let rules = self.rules.clone();
-        let reading = Self { rules, ..self }.take(reader, sender, random.clone());
+        let reading = self.clone().take(reader, sender, random.clone());
         let writing = self.deliver(writer, receiver, random);
         tokio::try_join!(reading, writing).map(drop)
     }
 
     async fn take(
         self,
-        mut reader: OwnedReadHalf,
+        mut reader: ReadHalf<'_>,
         sender: mpsc::Sender<(Instant, Vec<u8>)>,
         mut random: Random,
     ) -> std::io::Result<()> {
+        let mut buffer = vec![0; CHUNK];
         loop {
-            let mut chunk = vec![0; CHUNK];
-            let length = reader.read(&mut chunk).await?;
-            chunk.truncate(length);
+            let max = if self.path().bandwidth.is_some() { SLOW_CHUNK } else { CHUNK };
+            let length = reader.read(&mut buffer[..max]).await?;
+            let chunk = buffer[..length].to_vec();
+            let sent = self.transmit(length).await;
             let path = self.path();
             let jitter = u64::try_from(path.jitter.as_micros()).unwrap();
             let late = path.delay + Duration::from_micros(random.below(jitter + 1));
-            let ended = sender.send((Instant::now() + late, chunk)).await.is_err() || length == 0;
+            let ended = sender.send((sent + late, chunk)).await.is_err() || length == 0;
             if ended {
                 return Ok(());
             }
@@ -261,7 +357,7 @@ impl Way {
 
     async fn deliver(
         mut self,
-        mut writer: OwnedWriteHalf,
+        mut writer: WriteHalf<'_>,
         mut receiver: mpsc::Receiver<(Instant, Vec<u8>)>,
         mut random: Random,
     ) -> std::io::Result<()> {

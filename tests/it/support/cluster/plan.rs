@@ -1,5 +1,10 @@
 //! What a cluster is to be like.
 
+use std::time::Duration;
+
+use super::Path;
+use crate::durability::shim;
+
 /// Milliseconds until silence makes an election: half a second, or `ETCD_FAULT_ELECTION` where the machine
 /// has other things to do.
 fn election() -> u32 {
@@ -14,6 +19,9 @@ pub(crate) struct Plan {
     pub(super) tls: bool,
     pub(super) peer_tls: bool,
     pub(super) proxied: bool,
+    /// What the network is like when nothing is wrong with it.
+    pub(super) path: Path,
+    pub(super) production: bool,
     pub(super) inside: bool,
     pub(super) heartbeat: u32,
     pub(super) election: u32,
@@ -30,6 +38,8 @@ impl Plan {
             tls: false,
             peer_tls: false,
             proxied: false,
+            path: Path::default(),
+            production: false,
             inside: false,
             heartbeat: election() / 10,
             election: election(),
@@ -37,6 +47,28 @@ impl Plan {
             flags: Vec::new(),
             environment: Vec::new(),
         }
+    }
+
+    /// Three members as they are deployed: mutual TLS from `etcd cert`, authentication, default timers, 2 to 50 ms
+    /// each way between members, and syncs of 3 ms. The file `rules` in a member's folder adds faults to its disk.
+    pub(crate) fn production() -> Self {
+        let (delay, jitter) = (Duration::from_millis(2), Duration::from_millis(48));
+        let path = Path { delay, jitter, ..Path::default() };
+        Self { production: true, path, ..Self::of(3) }
+            .with_mutual_tls()
+            .on_a_network()
+            .paced(100, 1_000)
+            // The default cost takes a debug build longer than a client's deadline.
+            .flags(&["--bcrypt-cost=4"])
+            .variable("LD_PRELOAD", shim::library().to_str().unwrap())
+            .variable("SHIM_ROOT", "{home}/data")
+            .variable("SHIM_RULES", "{home}/rules")
+            .variable("SHIM_SYNC_MS", "3")
+    }
+
+    /// The same with another number of members.
+    pub(crate) fn members(self, size: usize) -> Self {
+        Self { size, ..self }
     }
 
     /// Certificates on both sides, for clients and between members.

@@ -1,0 +1,69 @@
+//! The production profile is what it claims to be, so that tests in it prove something.
+
+use std::time::Duration;
+
+use etcd::client::Client;
+use etcd::proto::etcdserverpb::AuthUserListRequest;
+use etcd::types::clock::Clock;
+
+use super::faults::others;
+use crate::support::cluster::requests::{get, put};
+use crate::support::cluster::{Cluster, Plan};
+use crate::support::wait::comes_true;
+use crate::support::{http, session};
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_impatient_client_is_a_user_and_outlasts_members_and_tokens() {
+    let mut cluster = Cluster::start(Plan::production()).await;
+    assert!(cluster.etcdctl(0, &["auth", "status"]).contains("Authentication Status: true"));
+    comes_true("good health", async || {
+        let address = cluster.members[0].http_address();
+        let is_good = |path: &&str| http::request(&address, "GET", path).status == 200;
+        ["/health", "/readyz"].iter().all(is_good).then_some(())
+    })
+    .await;
+    let mut client = cluster.impatient(0).with_timeout(Duration::from_secs(1));
+    let users =
+        |client: Client| async move { client.auth().user_list(AuthUserListRequest {}).await };
+    assert_eq!(client.call(users).await.unwrap_err().message(), "etcdserver: permission denied");
+    let lease = client.grant(600).await;
+    // Simple tokens are kept in memory only.
+    (0..3).for_each(|member| cluster.kill(member));
+    (1..3).for_each(|member| cluster.launch(member));
+    client.switch_to(0);
+    let write = |client: Client| async move { client.kv().put(session::put("a", "1")).await };
+    client.call(write).await.unwrap();
+    assert_ne!(client.member(), 0);
+    comes_true("the lock", async || client.try_lock("lock", lease).await.ok()).await;
+    comes_true("the office", async || client.try_campaign("office", lease, "a").await.ok()).await;
+    cluster.restart(0).await;
+    let added = cluster.add(0, true).await;
+    cluster.restart(added.place).await;
+    cluster.same_everywhere().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_network_limits_bandwidth_and_refuses_a_member() {
+    let cluster = Cluster::start(Plan::production().members(5).paced(100, 5_000)).await;
+    let (leader, follower) = (cluster.leader().await, cluster.follower().await);
+    for other in others(&cluster, leader) {
+        cluster.network().limit(leader, other, 200_000);
+    }
+    let began = Clock.now();
+    put(&cluster.client(leader), "large", &"v".repeat(200_000)).await;
+    assert!(began.elapsed() >= Duration::from_secs(1), "{:?}", began.elapsed());
+    cluster.network().heal();
+
+    let (began, outage) = (Clock.now(), Duration::from_secs(1));
+    let read = async {
+        let client = cluster.client(follower);
+        tokio::time::sleep(outage / 10).await;
+        let port = cluster.members[follower].peer_url().replace("https://", "");
+        let refused = async || tokio::net::TcpStream::connect(&port).await.err();
+        let error = comes_true("the peer port to close", refused).await;
+        assert_eq!(error.kind(), std::io::ErrorKind::ConnectionRefused);
+        assert!(get(&client, "large").await.is_some());
+        assert!(began.elapsed() >= outage, "a read without peers");
+    };
+    tokio::join!(cluster.network().reset(follower, outage), read);
+}

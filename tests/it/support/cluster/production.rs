@@ -1,0 +1,118 @@
+//! What the production profile adds to a cluster: certificates from `etcd cert`, and users.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use etcd::config::Tls;
+use etcd::proto::authpb::{Permission, permission};
+use etcd::proto::etcdserverpb::{
+    AuthEnableRequest, AuthRoleAddRequest, AuthRoleGrantPermissionRequest, AuthUserAddRequest,
+    AuthUserGrantRoleRequest,
+};
+use tonic::{Response, Status};
+
+use super::{Cluster, address, requests};
+use crate::support::server::Kind;
+use crate::support::wait::comes_true;
+
+/// Name and password of a user that may read and write every key, and is not root.
+pub(crate) const APPLICATION: (&str, &str) = ("app", "app-password");
+/// The client certificate that `etcd cert init` issues. No user has its name, so it only opens the connection.
+pub(super) const ANONYMOUS: &str = "admin";
+/// The client certificate whose common name makes its holder root, without a token.
+pub(super) const ROOT: &str = "root";
+
+/// A directory that `etcd cert` manages.
+pub(super) struct Certificates(PathBuf);
+
+impl Certificates {
+    pub(super) fn init(folder: &Path) -> Self {
+        let certificates = Self(folder.join("pki"));
+        certificates.run(&["init"]);
+        certificates.run(&["issue", "client", ROOT]);
+        certificates
+    }
+
+    /// Issues the certificates of a member and returns the flags that name them.
+    pub(super) fn issue_member(&self, name: &str) -> Vec<String> {
+        // Peer connections arrive from 127.0.0.1.
+        let hosts = format!("{},127.0.0.1", address::host());
+        for purpose in ["server", "peer"] {
+            self.run(&["issue", purpose, name, "--san", &hosts]);
+        }
+        let files = [
+            ("cert-file", "server.crt"),
+            ("key-file", "server.key"),
+            ("trusted-ca-file", "client-ca.crt"),
+            ("client-crl-file", "client.crl"),
+            ("peer-cert-file", "peer.crt"),
+            ("peer-key-file", "peer.key"),
+            ("peer-trusted-ca-file", "peer-ca.crt"),
+            ("peer-crl-file", "peer.crl"),
+        ];
+        let node = self.0.join("nodes").join(name);
+        let files = files.map(|(flag, file)| format!("--{flag}={}", node.join(file).display()));
+        let switches = ["--client-cert-auth", "--peer-client-cert-auth"].map(String::from);
+        files.into_iter().chain(switches).collect()
+    }
+
+    pub(super) fn client(&self, name: &str) -> Tls {
+        Tls {
+            trusted_ca_file: Some(self.0.join("ca.crt")),
+            cert_file: Some(self.0.join(format!("clients/{name}.crt"))),
+            key_file: Some(self.0.join(format!("clients/{name}.key"))),
+            ..Tls::default()
+        }
+    }
+
+    fn run(&self, words: &[&str]) {
+        let mut command = Command::new(Kind::Ours.program("etcd"));
+        command.env_clear().arg("cert").args(words).arg("--pki-dir").arg(&self.0);
+        let output = command.output().unwrap();
+        assert!(output.status.success(), "etcd cert {words:?}: {output:?}");
+    }
+}
+
+impl Cluster {
+    /// Adds root and [`APPLICATION`] and enables authentication. [`Cluster::start`] does so in the production profile.
+    pub(crate) async fn enable_auth(&self) {
+        let client = self.client(self.leader().await);
+        let (name, password) = APPLICATION;
+        let role = AuthRoleAddRequest { name: name.into() };
+        ensure(async || client.auth().role_add(role.clone()).await).await;
+        let everything = Permission {
+            perm_type: permission::Type::Readwrite.into(),
+            key: vec![0].into(),
+            range_end: vec![0].into(),
+        };
+        let grant = AuthRoleGrantPermissionRequest { name: name.into(), perm: Some(everything) };
+        ensure(async || client.auth().role_grant_permission(grant.clone()).await).await;
+        for (name, password) in [(ROOT, "root-password"), (name, password)] {
+            let user = AuthUserAddRequest {
+                name: name.into(),
+                password: password.into(),
+                ..AuthUserAddRequest::default()
+            };
+            ensure(async || client.auth().user_add(user.clone()).await).await;
+            let grant = AuthUserGrantRoleRequest { user: name.into(), role: name.into() };
+            ensure(async || client.auth().user_grant_role(grant.clone()).await).await;
+        }
+        ensure(async || client.auth().auth_enable(AuthEnableRequest {}).await).await;
+        // A linearizable read makes each member apply all of this before the test begins.
+        for member in self.running() {
+            let client = self.client(member);
+            comes_true("a read as root", async || requests::try_get(&client, "x").await.ok()).await;
+        }
+    }
+}
+
+/// Repeats a change until it has taken effect: a busy machine may cause an election at any time.
+async fn ensure<T>(change: impl AsyncFn() -> Result<Response<T>, Status>) {
+    comes_true("a change of users or roles", async || match change().await {
+        Ok(_) => Some(()),
+        Err(status) if status.message().ends_with("already exists") => Some(()),
+        Err(status) if super::impatient::is_transient(&status) => None,
+        Err(status) => panic!("the change was refused: {status}"),
+    })
+    .await;
+}
