@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use rustix::fs::{FallocateFlags, Mode, OFlags, fallocate, open, statvfs};
 use rustix::io::{Errno, retry_on_intr};
+use tokio::sync::watch;
 
 use super::filesystem_quota::{Left, Part, Quotas};
 
@@ -67,6 +68,7 @@ struct Inner {
     quota: AtomicBool,
     buffered: AtomicU64,
     log_is_short: AtomicBool,
+    log_is_stalled: watch::Sender<bool>,
 }
 
 /// A folder on a disk, and the quotas there.
@@ -132,6 +134,7 @@ impl Space {
             quota: AtomicBool::new(false),
             buffered: AtomicU64::new(0),
             log_is_short: AtomicBool::new(false),
+            log_is_stalled: watch::Sender::new(false),
         };
         Self { inner: Arc::new(inner) }
     }
@@ -177,6 +180,13 @@ impl Space {
         self.inner.log_is_short.store(short, Ordering::Relaxed);
     }
 
+    /// Says whether a write of the log waits for space.
+    pub fn set_log_stalled(&self, stalled: bool) {
+        self.inner
+            .log_is_stalled
+            .send_if_modified(|was| std::mem::replace(was, stalled) != stalled);
+    }
+
     /// Whether so many bytes more would leave enough free on the disk of the state database.
     pub fn takes(&self, bytes: u64) -> bool {
         let buffered = self.inner.buffered.load(Ordering::Relaxed);
@@ -205,6 +215,9 @@ impl Space {
         }
         if inner.log_is_short.load(Ordering::Relaxed) {
             room = room.min(Room::Low);
+        }
+        if *inner.log_is_stalled.borrow() {
+            room = Room::Full;
         }
         inner.free.store(least, Ordering::Relaxed);
         inner.quota.store(by_quota, Ordering::Relaxed);

@@ -39,6 +39,7 @@ pub struct DiskParts {
 #[derive(Clone)]
 pub struct DiskWatch {
     space: Space,
+    wal: Wal,
     slow: Arc<Mutex<Option<Slow>>>,
 }
 
@@ -51,7 +52,8 @@ struct Slow {
 impl DiskWatch {
     /// Starts watching.
     pub fn start(parts: DiskParts) -> Self {
-        let watch = Self { space: parts.space.clone(), slow: Arc::default() };
+        let (space, wal) = (parts.space.clone(), parts.wal.clone());
+        let watch = Self { space, wal, slow: Arc::default() };
         let (own, supervisor) = (watch.clone(), parts.supervisor.clone());
         let stop = supervisor.stop_token(Stage::Upkeep);
         supervisor.spawn("disk", Stage::Upkeep, async move {
@@ -63,9 +65,15 @@ impl DiskWatch {
         watch
     }
 
-    /// How much room there is; costs a load.
+    /// How much room there is; costs three loads.
     pub fn room(&self) -> Room {
-        self.space.room()
+        // Read from the log itself: a busy member fills the rest of a segment between two polls.
+        let log = match (self.wal.is_stalled(), self.wal.low_space()) {
+            (true, _) => Room::Full,
+            (false, true) => Room::Low,
+            (false, false) => Room::Ample,
+        };
+        self.space.room().min(log)
     }
 
     /// How long a sync of the log takes or took lately, if that is longer than the election timeout.
@@ -96,6 +104,7 @@ impl DiskWatch {
     fn look_at_space(&self, wal: &Wal, metrics: &Metrics) {
         let before = self.space.room();
         self.space.log_is_short(wal.low_space());
+        self.space.set_log_stalled(wal.is_stalled());
         let now = self.space.look();
         let (free, low) = (self.space.free(), now < Room::Ample);
         if low != (metrics.low.get() == 1) {

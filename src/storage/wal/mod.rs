@@ -14,7 +14,8 @@
 //! | `recover.rs`, `scan.rs`, `window.rs` | reading everything back, telling torn from damaged |
 //! | `disk.rs` | the seam to the file system |
 //!
-//! The first I/O error is final: every queued and later call gets it, nothing is tried again.
+//! A write that finds no space waits for some. Any other I/O error, and any failed sync of the log, is final: every
+//! queued and later call gets it, nothing is tried again.
 
 mod disk;
 mod error;
@@ -163,7 +164,9 @@ impl Wal {
         frames: Vec<Frame>,
         done: impl FnOnce(io::Result<()>) + Send + 'static,
     ) {
-        let Some(writer) = self.inner.writer.get() else { return self.append(frames, done) };
+        // On a full disk the write may wait for long, and the caller has other work.
+        let writer = self.inner.writer.get().filter(|_| !self.low_space());
+        let Some(writer) = writer else { return self.append(frames, done) };
         self.append_by(frames, Box::new(done), |shared, call, done, note| {
             if let Some(batch) = shared.submit_or_take(call, done, note) {
                 writer.lock().turn(Task::Write(batch));
@@ -312,6 +315,11 @@ impl Wal {
         self.inner.spares.low_space()
     }
 
+    /// Whether a write waits for space, and everything queued behind it.
+    pub fn is_stalled(&self) -> bool {
+        self.inner.spares.is_stalled()
+    }
+
     /// Writes and syncs what is queued and ends the log's threads; later calls fail. Returns the
     /// first error the log ever had.
     pub fn close(&self) -> io::Result<()> {
@@ -323,6 +331,7 @@ impl Inner {
     fn close(&self) -> io::Result<()> {
         let mut threads = self.threads.lock();
         self.shared.stop();
+        self.spares.cancel_retries();
         // The last handle may be dropped by a callback, which runs on the sync thread.
         let elsewhere = |handle: &JoinHandle<()>| handle.thread().id() != thread::current().id();
         let sync = threads.pop().filter(elsewhere).map_or(Ok(()), JoinHandle::join);

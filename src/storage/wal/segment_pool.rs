@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex, MutexGuard};
-use tracing::{error, warn};
+use tracing::{error, info, warn};
 
 use super::disk::{Disk, DiskFile};
 use super::map::Segment;
@@ -31,8 +31,8 @@ const PAUSE: Duration = Duration::from_millis(8);
 /// Bytes of a removed segment given back at a time, for the reason [`removal`](crate::storage::gradual_removal) tells: two
 /// milliseconds of the disk.
 const CUT: u64 = 2 << 20;
-/// After a failure, usually a full disk.
-const RETRY: Duration = Duration::from_secs(10);
+/// Between attempts on a full disk: writes resume this soon after space returns.
+const RETRY: Duration = Duration::from_millis(100);
 
 /// How many prepared segments there should be. A log that is hardly used needs none.
 pub(crate) fn wanted(unzeroed: bool, used: u64, size: u64) -> usize {
@@ -55,6 +55,8 @@ struct State {
     retired: VecDeque<Arc<Segment>>,
     /// What the disk did that is no lack of space; nothing is prepared or removed after it.
     fault: Option<Fault>,
+    /// The log is being closed: no write waits for space any more.
+    closing: bool,
     stopping: bool,
 }
 
@@ -69,6 +71,8 @@ pub(crate) struct Spares {
     /// The active segment is nearly full: no pauses.
     hurry: AtomicBool,
     low_space: AtomicBool,
+    /// A write of the log waits for space.
+    stalled: AtomicBool,
 }
 
 impl Spares {
@@ -89,12 +93,52 @@ impl Spares {
             published: Condvar::new(),
             hurry: AtomicBool::new(false),
             low_space: AtomicBool::new(false),
+            stalled: AtomicBool::new(false),
         }
     }
 
     /// Whether there was no space to prepare a segment that is still missing.
     pub(crate) fn low_space(&self) -> bool {
         self.low_space.load(Ordering::Relaxed)
+    }
+
+    /// Whether a write of the log waits for space.
+    pub(crate) fn is_stalled(&self) -> bool {
+        self.stalled.load(Ordering::Relaxed)
+    }
+
+    /// Repeats `attempt` for as long as it fails for lack of space and the log is open. It must not sync what an
+    /// earlier attempt wrote.
+    pub(crate) fn retry_while_full<T>(
+        &self,
+        mut attempt: impl FnMut() -> io::Result<T>,
+    ) -> io::Result<T> {
+        loop {
+            let error = match attempt() {
+                Err(error) if is_full(&error) => error,
+                result => {
+                    if self.is_stalled() {
+                        self.stalled.store(false, Ordering::Relaxed);
+                        info!(dir = %self.dir.display(), "the Raft log no longer waits for space");
+                    }
+                    return result;
+                }
+            };
+            if !self.stalled.swap(true, Ordering::Relaxed) {
+                error!(%error, "the disk is full; the Raft log waits for space");
+            }
+            let mut state = self.state.lock();
+            if state.closing {
+                return Err(error);
+            }
+            let _ = self.published.wait_for(&mut state, RETRY);
+        }
+    }
+
+    /// Lets a write that waits for space fail, so that the log can be closed.
+    pub(crate) fn cancel_retries(&self) {
+        self.state.lock().closing = true;
+        self.published.notify_all();
     }
 
     /// Whether a prepared segment is waiting.
@@ -125,8 +169,12 @@ impl Spares {
     }
 
     /// The next segment, of at least `min` bytes, and whether it is written with zeros. Takes a
-    /// prepared one, or reserves one now rather than wait for zeros.
+    /// prepared one, or reserves one now rather than wait for zeros. On a full disk it waits for space.
     pub(crate) fn next(&self, min: u64) -> io::Result<(Arc<Segment>, bool)> {
+        self.retry_while_full(|| self.try_next(min))
+    }
+
+    fn try_next(&self, min: u64) -> io::Result<(Arc<Segment>, bool)> {
         let mut state = self.state.lock();
         while state.publishing {
             self.published.wait(&mut state);
@@ -135,7 +183,11 @@ impl Spares {
             if spare.size >= min {
                 return Ok((spare, true));
             }
-            spare.file.allocate(min)?;
+            if let Err(error) = spare.file.allocate(min) {
+                // It has its number: without it the log would have a gap.
+                state.ready.push_front(spare);
+                return Err(error);
+            }
             let (path, file) = (spare.path.clone(), Arc::clone(&spare.file));
             return Ok((Arc::new(Segment { id: spare.id, path, size: min, file }), false));
         }
@@ -143,6 +195,10 @@ impl Spares {
         let id = state.next_id;
         let size = self.segment_bytes.max(min);
         let segment = create(self.disk.as_ref(), &self.dir, id, size, |_| Ok(()));
+        if segment.as_ref().is_err_and(is_full) {
+            // Gives back what was reserved, and the next attempt begins with a new file.
+            let _ = self.disk.remove(&self.dir.join(UNDER_CONSTRUCTION));
+        }
         let segment = segment.map_err(named("create a segment in", &self.dir))?;
         state.next_id += 1;
         Ok((segment, false))
@@ -291,7 +347,7 @@ impl Spares {
     }
 
     fn sync_dir(&self) -> io::Result<()> {
-        self.disk.sync_dir(&self.dir).map_err(named("fsync", &self.dir))
+        sync_dir(self.disk.as_ref(), &self.dir)
     }
 
     fn publish(&self, tmp: &Path, file: Arc<dyn DiskFile>) -> io::Result<()> {
@@ -323,6 +379,11 @@ pub(crate) fn named(what: &'static str, path: &Path) -> impl Fn(io::Error) -> io
     move |error| io::Error::new(error.kind(), format!("cannot {what} {}: {error}", path.display()))
 }
 
+/// A failed sync is final whatever its cause, so the error never has the kind of a full disk.
+fn sync_dir(disk: &dyn Disk, dir: &Path) -> io::Result<()> {
+    disk.sync_dir(dir).map_err(io::Error::other).map_err(named("fsync", dir))
+}
+
 /// Reserves a segment, lets `fill` write to it, and gives it its name.
 pub(crate) fn create(
     disk: &dyn Disk,
@@ -340,6 +401,6 @@ pub(crate) fn create(
     failpoint::hit(Point::SegmentUnnamed);
     disk.rename(&tmp, &path)?;
     failpoint::hit(Point::SegmentNamed);
-    disk.sync_dir(dir)?;
+    sync_dir(disk, dir)?;
     Ok(Arc::new(Segment { id, path, size, file }))
 }

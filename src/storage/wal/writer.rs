@@ -248,13 +248,17 @@ impl Writer {
         if self.buffer.is_empty() {
             return Ok(());
         }
-        if sync {
-            self.shared.sync_begins();
-        }
-        failpoint::hit(Point::WalUnwritten);
         let named = |what| named(what, &self.active.path);
-        let begun = Clock.now();
-        self.active.file.write(&self.buffer, self.offset).map_err(named("write"))?;
+        // A copy-on-write file system needs new space even where a segment is reserved.
+        let begun = self.spares.retry_while_full(|| {
+            if sync {
+                self.shared.sync_begins();
+            }
+            failpoint::hit(Point::WalUnwritten);
+            let begun = Clock.now();
+            self.active.file.write(&self.buffer, self.offset).map_err(named("write"))?;
+            Ok(begun)
+        })?;
         let written = Clock.now();
         failpoint::hit(Point::WalWritten);
         let bytes = self.buffer.len() as u64;

@@ -36,6 +36,11 @@ impl Plan {
         Self::new(Step::Sync, u64::MAX, false, 0)
     }
 
+    /// Nothing fails from now on.
+    pub(super) fn end(&self) {
+        self.countdown.store(u64::MAX, Ordering::SeqCst);
+    }
+
     fn check(&self, step: Step) -> io::Result<()> {
         if step != self.step {
             return Ok(());

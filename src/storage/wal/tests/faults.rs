@@ -4,6 +4,7 @@
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::mpsc::Receiver;
 use std::thread;
 use std::time::Duration;
 
@@ -88,27 +89,69 @@ fn calls_queued_behind_a_failure_fail_too() {
     }
 }
 
+/// Appends until a write waits for space; returns how many entries were acknowledged, and the result of the next.
+fn append_until_stalled(wal: &Wal, bytes: usize) -> (u64, Receiver<io::Result<()>>) {
+    let (start, mut held) = (Clock.now(), 0);
+    loop {
+        let (sender, result) = std::sync::mpsc::channel();
+        wal.append(vec![entry(held, 1, bytes)], move |outcome| sender.send(outcome).unwrap());
+        loop {
+            assert!(start.elapsed() < Duration::from_secs(30), "the log never waits");
+            match result.recv_timeout(Duration::from_millis(1)) {
+                Ok(outcome) => break outcome.unwrap(),
+                Err(_) if wal.is_stalled() => return (held, result),
+                Err(_) => {}
+            }
+        }
+        held += 1;
+    }
+}
+
 #[test]
-fn a_full_disk_is_told_early_and_does_not_prevent_reopening() {
+fn a_write_on_a_full_disk_waits_for_space() {
+    use Step::{Allocate, Create, Rename, Write};
+    // The larger entries need more than a segment.
+    for (step, after) in [(Create, 1), (Allocate, 1), (Allocate, 2), (Rename, 1), (Write, 4)] {
+        for bytes in [1000, 40_000] {
+            let dir = tempfile::tempdir().unwrap();
+            let plan = Plan::new(step, after, true, ENOSPC);
+            let wal = open_failing(dir.path(), &plan).unwrap();
+            let (held, result) = append_until_stalled(&wal, bytes);
+            plan.end();
+            result.recv().unwrap().unwrap();
+            assert!(!wal.is_stalled());
+            wal.close().unwrap();
+            let all: Vec<_> = (0..=held).map(|index| entry(index, 1, bytes)).collect();
+            assert!(open(dir.path()).0.read(0..held + 1).unwrap() == all, "{step:?} {after}");
+        }
+    }
+}
+
+#[test]
+fn a_full_disk_is_told_early_and_prevents_neither_closing_nor_reopening() {
     let dir = tempfile::tempdir().unwrap();
     let plan = Plan::new(Step::Allocate, 1, true, ENOSPC);
     let wal = open_failing(dir.path(), &plan).unwrap();
-    append(&wal, vec![entry(0, 1, 1000)]).unwrap();
+    let (held, result) = append_until_stalled(&wal, 1000);
+    assert!(held > 2);
     while !wal.low_space() {
         thread::yield_now();
     }
-    let mut held = 1;
-    let error = loop {
-        match append(&wal, vec![entry(held, 1, 1000)]) {
-            Ok(()) => held += 1,
-            Err(error) => break error,
-        }
-    };
-    assert_eq!(error.kind(), io::ErrorKind::StorageFull, "{error}");
-    assert!(held > 2);
     drop(wal);
+    let error = result.recv().unwrap().unwrap_err();
+    assert_eq!(error.kind(), io::ErrorKind::StorageFull, "{error}");
     let wal = open_failing(dir.path(), &plan).unwrap();
     assert_eq!(wal.read(0..held).unwrap().len() as u64, held);
+}
+
+#[test]
+fn a_sync_that_fails_for_lack_of_space_is_final_too() {
+    for step in [Step::Sync, Step::SyncDir] {
+        let dir = tempfile::tempdir().unwrap();
+        let wal = open_failing(dir.path(), &Plan::new(step, 1, false, ENOSPC)).unwrap();
+        let fails = |index| append(&wal, vec![entry(index, 1, 1000)]).is_err();
+        assert!((0..100).any(fails) || wal.fault().is_some(), "{step:?}");
+    }
 }
 
 #[test]
