@@ -47,6 +47,14 @@ pub enum JoinError {
         /// Why a name was not resolved, if one was not.
         reason: String,
     },
+    /// This node has no data, and the cluster knows it as one that has served. It would vote again in terms in which it
+    /// has voted.
+    #[error(
+        "member {0} has lost data: it has served in this cluster, and its data directory is empty. If --data-dir \
+         is wrong, correct it. {advice}",
+        advice = .0.replacement_advice()
+    )]
+    LostData(MemberId),
     /// The members work at a version this node does not speak.
     #[error("incompatible with current running cluster: it works at version {0}")]
     Version(String),
@@ -98,6 +106,9 @@ async fn join_listed_cluster(
         return Err(JoinError::Empty);
     }
     let own = matched(config, &cluster).await?;
+    if cluster.members.iter().any(|listed| listed.id == own.0 && listed.has_served()) {
+        return Err(JoinError::LostData(own));
+    }
     let name = &config.member.name;
     if let Some(other) = cluster.members.iter().find(|it| it.name == *name && it.id != own.0) {
         let other = MemberId(other.id);
@@ -153,7 +164,7 @@ async fn matched(config: &Config, cluster: &ListedCluster) -> Result<MemberId, J
     own.map(|(id, _)| MemberId(id)).ok_or_else(|| JoinError::Count { cluster: describe(cluster) })
 }
 
-fn is_written_alike(listed: &ListedMember, urls: &[Url]) -> bool {
+pub(super) fn is_written_alike(listed: &ListedMember, urls: &[Url]) -> bool {
     let mut written: Vec<String> = urls.iter().map(ToString::to_string).collect();
     let mut reached = listed.peer_urls.clone();
     written.sort_unstable();

@@ -93,7 +93,11 @@ pub enum PlanError {
     #[error("member exists with identical ID {0}")]
     SameId(MemberId),
     /// The other founders run already, and know this node as one that has served.
-    #[error("member {0} has already been bootstrapped")]
+    #[error(
+        "member {0} has already been bootstrapped, and its data directory is empty. If --data-dir is wrong, \
+         correct it. {advice}",
+        advice = .0.replacement_advice()
+    )]
     AlreadyBootstrapped(MemberId),
     /// The other first members are not found.
     #[error("failed to join discovery cluster ({0})")]
@@ -128,11 +132,24 @@ pub async fn plan(
         return Ok(Plan::Join { identity, peers });
     }
     let (identity, founders) = founders(config).await?;
-    let member = identity.member;
-    if probe::knows_as_started(config, member, credentials, is_new).await {
-        return Err(PlanError::AlreadyBootstrapped(member));
+    let running = probe::running_cluster(config, credentials, is_new).await;
+    let listed = running.as_ref().map_or(&[][..], |cluster| &cluster.members);
+    if listed.iter().any(|member| member.id == identity.member.0 && member.has_served()) {
+        return Err(PlanError::AlreadyBootstrapped(identity.member));
+    }
+    if running.is_some_and(|cluster| was_replaced(config, identity, &cluster)) {
+        let (identity, peers) = join::join(config, credentials).await?;
+        return Ok(Plan::Join { identity, peers });
     }
     Ok(Plan::Found { identity, founders })
+}
+
+/// Whether the cluster that this node once founded has another member at its peer URLs now. The pods of a StatefulSet
+/// share their flags, so one that was replaced still says `--initial-cluster-state=new`.
+fn was_replaced(config: &Config, founder: Identity, cluster: &probe::ListedCluster) -> bool {
+    let urls = &config.member.initial_advertise_peer_urls;
+    let mut others = cluster.members.iter().filter(|member| member.id != founder.member.0);
+    cluster.id == founder.cluster && others.any(|member| join::is_written_alike(member, urls))
 }
 
 /// Who this node becomes in the cluster that the flags describe, and all founding members. No other member is asked.

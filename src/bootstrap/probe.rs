@@ -16,7 +16,7 @@ use tokio::time::timeout;
 
 use crate::config::Config;
 use crate::transport::{Credentials, dial};
-use crate::types::ids::{ClusterId, MemberId};
+use crate::types::ids::ClusterId;
 use crate::types::url::Url;
 
 /// How long a member may take that is asked before a cluster is founded.
@@ -39,6 +39,13 @@ pub(super) struct ListedMember {
     pub(super) client_urls: Vec<String>,
     #[serde(default, rename = "isLearner")]
     pub(super) is_learner: bool,
+}
+
+impl ListedMember {
+    /// A member publishes its client URLs only after its own log has a vote.
+    pub(super) fn has_served(&self) -> bool {
+        !self.client_urls.is_empty()
+    }
 }
 
 /// A cluster and its members, as one of them answers.
@@ -66,24 +73,23 @@ pub(super) fn others(config: &Config) -> Vec<Url> {
     urls
 }
 
-/// Whether a running cluster knows this member as one that has served. Members that do not answer do not count: those
-/// that are about to found the cluster do not serve yet, and one that is new waits for them only briefly.
-pub(super) async fn knows_as_started(
+/// The cluster of the other founders, if it runs already. Members that do not answer do not count: those that are about
+/// to found the cluster do not serve yet, and one that is new waits for them only briefly.
+pub(super) async fn running_cluster(
     config: &Config,
-    member: MemberId,
     credentials: Option<&Credentials>,
     is_new: bool,
-) -> bool {
+) -> Option<ListedCluster> {
     let limit = if is_new { BRIEF } else { SHORT };
     let others = others(config);
     let asked = others.iter().map(|url| members_within(url, credentials, limit));
     let mut asked: FuturesUnordered<_> = asked.collect();
     while let Some(answer) = asked.next().await {
-        let Ok(cluster) = answer else { continue };
-        let own = cluster.members.iter().find(|listed| listed.id == member.0);
-        return own.is_some_and(|own| !own.client_urls.is_empty());
+        if let Ok(cluster) = answer {
+            return Some(cluster);
+        }
     }
-    false
+    None
 }
 
 /// The cluster of the first of `urls` that answers.

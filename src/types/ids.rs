@@ -37,6 +37,14 @@ impl fmt::Display for LeaseId {
 }
 
 impl MemberId {
+    /// What to do about a member that has lost data.
+    pub(crate) fn replacement_advice(self) -> String {
+        format!(
+            "A member cannot rejoin without all its data: stop it, run `etcdctl member replace {self} \
+             --peer-urls=URL` with its peer URL or a new one, and start it with an empty data directory"
+        )
+    }
+
     /// The id of a member with these peer URLs. `token` is the cluster token at bootstrap and empty
     /// when a member is added later, in which case `added_at` holds the Unix seconds of that moment.
     pub fn derive(peer_urls: &[String], token: &str, added_at: Option<i64>) -> Self {

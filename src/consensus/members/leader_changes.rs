@@ -51,14 +51,14 @@ impl Inner {
             self.voters(observed).await.may_add(is_learner)?;
         }
         let new = peer(String::new(), peer_urls);
-        let (next, id) = self.with_new(observed, new, is_learner)?;
+        let (next, id) = self.with_new(Next::from(observed), new, is_learner)?;
         self.append(observed, next, id).await
     }
 
     /// The members and a new one.
     pub(super) fn with_new(
         &self,
-        observed: &StoredMembership,
+        mut next: Next,
         new: Peer,
         is_learner: bool,
     ) -> Result<(Next, MemberId), ChangeError> {
@@ -67,7 +67,6 @@ impl Inner {
         if self.reader.members().is_removed(id) {
             return Err(ChangeError::NotFound);
         }
-        let mut next = Next::from(observed);
         if next.nodes.contains_key(&id.0) {
             return Err(ChangeError::IdExists);
         }

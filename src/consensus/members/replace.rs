@@ -7,6 +7,10 @@
 //! majorities that do not meet; therefore the step is two entries, of which the first needs a majority of
 //! both. The leader after the first writes the second. A leader that is replaced has another one lead before,
 //! who carries it on.
+//!
+//! Two members cannot share a peer URL. So a dead member whose URL the new one takes leaves at once, in the entry that
+//! adds the learner: that changes one voter, and costs nothing since it was not voting. The learner's record then
+//! names itself, and it is promoted as any learner once it has caught up.
 
 use openraft::EntryPayload;
 use openraft::raft::Precondition;
@@ -67,24 +71,58 @@ impl Inner {
         old: MemberId,
         peer_urls: &[String],
     ) -> Result<Changed, ChangeError> {
-        if observed.membership().get_node(&old.0).is_none() {
+        let Some(known) = observed.membership().get_node(&old.0) else {
             return Err(ChangeError::NotFound);
-        }
+        };
         if !observed.voter_ids().any(|id| id == old.0) {
             return Err(ChangeError::NotVoter);
+        }
+        if known.peer_urls.iter().any(|url| peer_urls.contains(url)) {
+            return self.replace_in_place(observed, old, peer_urls).await;
         }
         if self.rules.strict {
             self.voters(observed).await.may_replace(old)?;
         }
         let new = Peer { replaces: old.0, ..peer(String::new(), peer_urls) };
-        let (next, id) = self.with_new(observed, new, true)?;
+        let (next, id) = self.with_new(Next::from(observed), new, true)?;
+        self.append(observed, next, id).await
+    }
+
+    /// Removes a dead voter, and adds a learner at its URL.
+    async fn replace_in_place(
+        &self,
+        observed: &StoredMembership,
+        old: MemberId,
+        peer_urls: &[String],
+    ) -> Result<Changed, ChangeError> {
+        let voters = self.voters(observed).await;
+        if voters.present.contains(&old) {
+            return Err(ChangeError::UrlExists);
+        }
+        if self.rules.strict {
+            voters.may_replace(old)?;
+            voters.may_remove(old)?;
+        }
+        let mut rest = Next::from(observed);
+        rest.nodes.remove(&old.0);
+        rest.voters.remove(&old.0);
+        let (mut next, id) = self.with_new(rest, peer(String::new(), peer_urls), true)?;
+        // A new member must not get the id of the old one, as it would within a second of that one's addition.
+        if id == old {
+            return Err(ChangeError::IdExists);
+        }
+        next.nodes.entry(id.0).and_modify(|new| new.replaces = id.0);
         self.append(observed, next, id).await
     }
 
     /// A learner that can take its place now.
     fn due(&self, observed: &StoredMembership) -> Option<MemberId> {
         let learners = observed.membership().learner_ids().map(MemberId);
-        let mut replacing = learners.filter(|id| replaced(observed, *id).is_some());
+        let is_in_place = |id: MemberId| {
+            observed.membership().get_node(&id.0).is_some_and(|peer| peer.replaces == id.0)
+        };
+        let mut replacing =
+            learners.filter(|id| replaced(observed, *id).is_some() || is_in_place(*id));
         let newest = self.matched(self.id.0);
         replacing.find(|id| self.answers(*id) && self.matched(id.0) + NEAR >= newest)
     }

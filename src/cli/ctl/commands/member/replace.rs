@@ -10,6 +10,7 @@ use crate::cli::ctl::commands::command;
 use crate::cli::ctl::commands::member::{PEER_URLS, only_id, peer_urls, settings};
 use crate::cli::ctl::print::members::{self as print, Change};
 use crate::cli::ctl::session::{Environment, Session, block_on};
+use crate::proto::etcdserverpb::MemberListRequest;
 use crate::proto::members::ReplaceRequest;
 
 pub(in crate::cli::ctl) static COMMAND: Command = Command {
@@ -17,8 +18,8 @@ pub(in crate::cli::ctl) static COMMAND: Command = Command {
     run: Some(|_, parsed, environment| block_on(replace(parsed, environment))),
     description: "Adds a member that takes the place of another, which may be dead, as soon as it has\n\
                   caught up. Prints the settings to start it with.\n\
-                  Removing the new member cancels the replacement. The Go etcd does not have\n\
-                  this command.\n\n\
+                  Removing the new member cancels the replacement. A dead member may be replaced at\n\
+                  its own peer URL, and then leaves at once. The Go etcd does not have this command.\n\n\
                   Where `etcd cert serve` signs certificates, the new machine gets its own, and its\n\
                   configuration, with the same peer URL:\n\n    \
                   etcd cert token create --role member --name NAME      beside the issuer\n    \
@@ -32,6 +33,9 @@ async fn replace(parsed: &mut Parsed, environment: &Environment) -> Result<(), F
     let id = only_id(parsed)?;
     let peer_urls = peer_urls(parsed)?;
     let session = Session::open(&mut parsed.values, environment).await?;
+    // A member that is replaced at its own URL is not in the response any more.
+    let before =
+        session.ask(session.client.cluster().member_list(MemberListRequest::default())).await?;
     let request = ReplaceRequest { id, peer_urls };
     let answer = session.call(&session.client, session.client.members().replace(request)).await;
     let answer = answer.map_err(|status| match status.code() {
@@ -45,7 +49,7 @@ async fn replace(parsed: &mut Parsed, environment: &Environment) -> Result<(), F
     let (header, member) = (answer.header.as_ref(), answer.member.as_ref());
     let new = member.map_or(0, |member| member.id);
     // It takes the name of its own start; the old one's is the likely choice.
-    let name = answer.members.iter().find(|member| member.id == id);
+    let name = before.members.iter().find(|member| member.id == id);
     let name = name.map_or("", |member| member.name.as_str());
     let settings = settings(name, new, &answer.members, parsed.values.text("peer-urls"));
     let sentence = format!(
