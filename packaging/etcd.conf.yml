@@ -116,6 +116,9 @@ discovery-config:
 #initial-election-tick-advance: true
 #pre-vote: true
 
+# false where a proxy between the members restarts, and its absence would pass for the leader's death.
+#early-election: true
+
 # Entries of the log between two snapshots, or 64 MiB of them, and entries kept behind one, 32 MiB at most.
 #snapshot-count: 100000
 #snapshot-catchup-entries: 5000

@@ -62,6 +62,10 @@ impl Facts for Arc<Backend> {
         self.reader.range(&smallest).map(drop).map_err(|error| error.to_string())
     }
 
+    async fn commit(&self) -> Result<(), String> {
+        self.node.check_commit().await.map_err(|_| String::from("no write commits in time"))
+    }
+
     fn raft_status(&self) -> serde_json::Value {
         let status = self.node.status();
         let name = |id: Option<MemberId>| id.unwrap_or_default().to_string();

@@ -31,6 +31,8 @@ pub struct Cluster {
     pub token: String,
     /// Whether a candidate first asks whether it could win.
     pub pre_vote: bool,
+    /// Campaign before the election timeout when the leader refuses connections.
+    pub early_election: bool,
     /// Whether all other members are forgotten at this start.
     pub force_new: bool,
     /// Whether changes of members are refused that could cost the quorum.
@@ -49,6 +51,7 @@ impl Default for Cluster {
             initial_cluster_state: ClusterState::New,
             token: "etcd-cluster".into(),
             pre_vote: true,
+            early_election: true,
             force_new: false,
             strict_reconfig_check: true,
             max_learners: 1,

@@ -33,6 +33,8 @@ pub struct Settings {
     pub election: Duration,
     /// Whether to ask the others before standing for election.
     pub pre_vote: bool,
+    /// Whether to campaign before the election timeout when the leader refuses connections.
+    pub early_election: bool,
     /// How long a request may take beside a change of leader, for which two election timeouts are
     /// added.
     pub request_timeout: Duration,
@@ -55,6 +57,7 @@ impl Default for Settings {
             heartbeat: Duration::from_millis(100),
             election: Duration::from_secs(1),
             pre_vote: true,
+            early_election: true,
             request_timeout: Duration::from_secs(5),
             max_request_bytes: 1536 * 1024,
             snapshot_count: 100_000,

@@ -6,6 +6,7 @@
 //! means, except which of them make room.
 
 mod applying;
+mod commit_check;
 mod configuration;
 mod error;
 mod force_new_cluster;

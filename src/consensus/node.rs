@@ -17,6 +17,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use super::applying::apply::Apply;
 use super::applying::apply_thread::ApplyThread;
 use super::applying::state_machine::{Applier, Durable, Work, position};
+use super::commit_check::LastCommit;
 use super::error::{ConsensusError, ReadError};
 use super::member_parts::{Member, Parts};
 use super::members::Changes;
@@ -46,6 +47,7 @@ pub struct Node {
     /// To the apply thread, which ends when all senders are dropped.
     work: mpsc::WeakSender<Work>,
     pub(super) id: MemberId,
+    pub(super) last_commit: Arc<LastCommit>,
 }
 
 impl Node {
@@ -82,7 +84,7 @@ impl Node {
         let raft = RaftCoreParts {
             id,
             config: Arc::new(core_config(&parts.settings)?),
-            heartbeat: parts.settings.heartbeat,
+            settings: parts.settings,
             shared: Arc::clone(&shared),
             network,
             beginning: parts.beginning,
@@ -92,7 +94,7 @@ impl Node {
         let newest = log.newest();
         let core = raft.start(log, apply_queue, state).await?;
         let reader = LinearReader::new(Arc::clone(&shared), &core, links.clone(), newest);
-        raft.run_tasks(&core, &reader);
+        raft.run_tasks(&core, &reader, parts.reader.clone());
         let changes = Changes::new(
             core.clone(),
             Arc::clone(&shared),
@@ -109,7 +111,8 @@ impl Node {
             Host { links: links.clone(), reader: parts.reader, linear: reader.clone(), intake },
             supervisor,
         );
-        Ok(Self { shared, core, reader, changes, peers, links, removal, work, id })
+        let last_commit = Arc::default();
+        Ok(Self { shared, core, reader, changes, peers, links, removal, work, id, last_commit })
     }
 
     /// Waits until a leader is known and this member, if it leads, has caught up with its log.

@@ -240,6 +240,7 @@ fn settings(config: &Config) -> Settings {
         heartbeat: config.member.heartbeat_interval,
         election: config.member.election_timeout,
         pre_vote: config.cluster.pre_vote,
+        early_election: config.cluster.early_election,
         max_request_bytes: config.member.max_request_bytes,
         request_timeout: Settings::default().request_timeout,
         snapshot_count: config.member.snapshot_count,

@@ -191,7 +191,11 @@ impl<F: Facts> Checks<F> {
             }
             Check::DataCorruption => Ok(()),
             Check::SerializableRead => self.facts.read(false).await,
-            Check::LinearizableRead => self.facts.read(true).await,
+            // etcd's one check that needs a quorum, and so the one that probes exclude to do without.
+            Check::LinearizableRead => {
+                self.facts.read(true).await?;
+                self.facts.commit().await
+            }
             Check::NonLearner if self.facts.is_learner() => {
                 Err(String::from("not supported for learner"))
             }

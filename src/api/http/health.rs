@@ -37,8 +37,8 @@ impl<F: Facts> Health<F> {
         Router::new().route("/health", any(answer_health::<F>)).with_state(self)
     }
 
-    /// Alarms first, then the leader and the disk that keeps it in office, then a read: the first
-    /// that fails is the reason.
+    /// Alarms first, then the leader and the disk that keeps it in office, then a read and a write: the
+    /// first that fails is the reason.
     async fn verdict(&self, excluded: &[&str], serializable: bool) -> Result<(), String> {
         for alarm in self.facts.alarms() {
             let name = alarm.as_str_name();
@@ -63,7 +63,11 @@ impl<F: Facts> Health<F> {
         self.facts.read(!serializable).await.map_err(|error| {
             tracing::warn!(error, "serving /health false; Range fails");
             format!("RANGE ERROR:{error}")
-        })
+        })?;
+        if serializable {
+            return Ok(());
+        }
+        self.facts.commit().await.map_err(|error| format!("RAFT NO COMMIT: {error}"))
     }
 }
 

@@ -56,6 +56,12 @@ pub trait Facts: Clone + Send + Sync + 'static {
     /// The error a client would see, as text; a missing right to read is no error.
     fn read(&self, linearizable: bool) -> impl Future<Output = Result<(), String>> + Send;
 
+    /// Waits until an entry commits, within the time a request may take; follows a linearizable [`Self::read`].
+    ///
+    /// # Errors
+    /// Why none did, as text.
+    fn commit(&self) -> impl Future<Output = Result<(), String>> + Send;
+
     /// Why new certificate files are not used, as far as there are any; the last good ones are.
     fn refused_files(&self) -> Vec<String>;
 

@@ -44,6 +44,12 @@ pub(super) const SETTINGS: &[Setting] = &[
         "Run an additional election phase (pre-vote), so that a member that was away disturbs no leader.",
     ),
     Setting::new(
+        "early-election",
+        Kind::Bool,
+        "true",
+        "Elect a new leader before the election timeout when a quorum finds its connections to the leader closed and refused.",
+    ),
+    Setting::new(
         "auto-compaction-mode",
         Kind::Text,
         "periodic",

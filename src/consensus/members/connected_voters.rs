@@ -9,8 +9,6 @@ use futures::future::join_all;
 use super::Inner;
 use super::rules::Voters;
 use crate::consensus::raft::types::{Peer, StoredMembership};
-use crate::proto::peer::ProbeQuestion;
-use crate::proto::peer::raft_client::RaftClient;
 use crate::types::ids::MemberId;
 
 /// How long a member must have been connected without a break for the quorum to depend on it, as in etcd.
@@ -34,13 +32,7 @@ impl Inner {
 
     /// Whether a member answers within an election timeout.
     pub(super) async fn is_there(&self, id: MemberId) -> bool {
-        if id == self.id {
-            return true;
-        }
-        let Some(way) = self.links.to(id.0) else { return false };
-        let mut client = RaftClient::new(way);
-        let answer = client.probe(ProbeQuestion {});
-        matches!(tokio::time::timeout(self.shared.limits.election, answer).await, Ok(Ok(_)))
+        self.links.responds(id, self.shared.limits.election).await
     }
 
     fn is_steady(&self, id: MemberId) -> bool {

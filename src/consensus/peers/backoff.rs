@@ -26,10 +26,10 @@ struct Pause {
 }
 
 impl Backoff {
-    /// None yet, and never one of more than a quarter of an election timeout: a member that can be reached again is to
+    /// None yet, and never one of more than a tenth of an election timeout: a member that can be reached again is to
     /// hear of its leader before it stands for election.
     pub(super) fn new(election: Duration) -> Self {
-        Self { longest: (election / 4).clamp(FIRST, LONGEST), last: Mutex::default() }
+        Self { longest: (election / 10).clamp(FIRST, LONGEST), last: Mutex::default() }
     }
 
     /// Whether the member may be tried now.

@@ -34,7 +34,7 @@ pub struct PeerIdentity {
     pub member: MemberId,
     /// Certificates for `https` addresses.
     pub credentials: Option<Credentials>,
-    /// Longest time to make a connection, and to answer a ping on it.
+    /// Longest time to answer a ping; a connection may take twice as long to make.
     pub patience: Duration,
     /// Where the members are that a joining one was told of. Until the log says who belongs to the cluster, it
     /// hears from them alone whether it still does.
@@ -46,7 +46,7 @@ pub struct PeerIdentity {
 
 impl PeerIdentity {
     /// A member of a cluster, with certificates for `https` addresses if it has some. `patience` is the
-    /// longest time to make a connection, and to answer a ping on it.
+    /// longest time to answer a ping.
     pub fn new(
         cluster: ClusterId,
         member: MemberId,
@@ -207,8 +207,8 @@ impl Links {
 
     fn link(&self, id: u64, place: Arc<Place>) -> Link {
         let introduction = Introduction::new(&self.inner.identity, id);
-        let channel = || InterceptedService::new(place.channel(), introduction.clone());
-        let (channel, bulk) = (channel(), channel());
+        let channel = InterceptedService::new(place.channel(), introduction.clone());
+        let bulk = InterceptedService::new(place.bulk_channel(), introduction);
         let (_end, end) = oneshot::channel();
         // There is no receiver where no tunnels are kept.
         let _ = self.inner.news.send(NewLink { channel: channel.clone(), end });

@@ -30,6 +30,8 @@ use crate::types::url::Url;
 /// that a heartbeat behind it is not late.
 pub(super) const CONNECTION_WINDOW: u32 = 4 << 20;
 pub(super) const STREAM_WINDOW: u32 = 1 << 20;
+/// In election timeouts; by default enough for a stream window at 2 Mbit/s.
+const BULK_PING_TIMEOUT: u32 = 4;
 
 /// Where a member is reached.
 pub(super) struct Place {
@@ -117,6 +119,15 @@ impl Place {
 
     /// A channel that connects at its first call and again after every loss.
     pub(super) fn channel(self: &Arc<Self>) -> Channel {
+        self.channel_with(self.patience)
+    }
+
+    /// The same for snapshots. A ping waits behind a whole window of chunks there, which takes long on a slow link.
+    pub(super) fn bulk_channel(self: &Arc<Self>) -> Channel {
+        self.channel_with(BULK_PING_TIMEOUT * self.patience)
+    }
+
+    fn channel_with(self: &Arc<Self>, ping_timeout: Duration) -> Channel {
         let patience = self.patience;
         let place = Arc::clone(self);
         let connector = service_fn(move |_: Uri| {
@@ -129,7 +140,7 @@ impl Place {
             .initial_stream_window_size(STREAM_WINDOW)
             .initial_connection_window_size(CONNECTION_WINDOW)
             .http2_keep_alive_interval(patience)
-            .keep_alive_timeout(patience)
+            .keep_alive_timeout(ping_timeout)
             .keep_alive_while_idle(true)
             .connect_with_connector_lazy(connector)
     }
@@ -223,9 +234,11 @@ impl Place {
             return road.dial(url, self.patience).await;
         }
         let dialled = dial_with(url, self.credentials.as_ref());
-        match timeout(self.patience, dialled).await {
+        // TCP and TLS 1.2 take three round trips, where a call takes one.
+        let limit = 2 * self.patience;
+        match timeout(limit, dialled).await {
             Ok(result) => result.map_err(|error| error.to_string()),
-            Err(_) => Err(format!("dial {}: no connection within {:?}", url, self.patience)),
+            Err(_) => Err(format!("dial {url}: no connection within {limit:?}")),
         }
     }
 }

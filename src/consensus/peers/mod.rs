@@ -7,6 +7,7 @@ mod connector;
 mod counted_stream;
 #[cfg(any(test, fuzzing))]
 pub(crate) mod fuzz;
+mod log_reversion;
 mod metrics;
 mod network;
 mod probe;

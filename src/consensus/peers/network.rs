@@ -4,7 +4,8 @@
 //! through the one connection of the target, but for snapshots, which have their own.
 
 use std::future::Future;
-use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -23,13 +24,14 @@ use tonic::{Response, Status};
 
 use super::admission::{says_removed, says_stranger};
 use super::connections::{Links, PeerChannel};
+use super::log_reversion::{self, Acknowledged};
 use super::removal::Removal;
 use super::wire::{self, Malformed};
 use crate::consensus::applying::state_machine::{SnapshotHandle, Work, position};
 use crate::consensus::propose::proposer::Shared;
 use crate::consensus::raft::types::{Peer, TypeConfig, Vote};
-use crate::proto::peer::VoteAnswer;
 use crate::proto::peer::raft_client::RaftClient;
+use crate::proto::peer::{AppendRequest, VoteAnswer};
 use crate::telemetry::rate_limited_log::Quiet;
 use crate::types::ids::{MemberId, RequestIds};
 
@@ -52,6 +54,8 @@ pub(crate) struct Network {
     /// Numbers of transfers, different from those of earlier runs.
     transfers: Arc<RequestIds>,
     quiet: Arc<Quiet>,
+    acknowledged: Arc<Acknowledged>,
+    longer_log: Arc<AtomicBool>,
 }
 
 impl Network {
@@ -64,7 +68,17 @@ impl Network {
     ) -> Self {
         let started = shared.clock.unix().as_millis() as u64;
         let transfers = Arc::new(RequestIds::new(links.identity().member, started));
-        Self { links, removal, work, shared, transfers, quiet: Arc::default() }
+        let (quiet, acknowledged, longer_log) = Default::default();
+        Self { links, removal, work, shared, transfers, quiet, acknowledged, longer_log }
+    }
+
+    /// Whether a voter has refused this member with a longer log than its own, since [`Self::forget_longer_log`].
+    pub(crate) fn has_seen_longer_log(&self) -> bool {
+        self.longer_log.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn forget_longer_log(&self) {
+        self.longer_log.store(false, Ordering::Relaxed);
     }
 
     pub(super) fn next_transfer(&self) -> u64 {
@@ -150,11 +164,37 @@ impl ToPeer {
     /// The answer to either kind of vote.
     async fn voted(
         &self,
+        request: &VoteRequest<TypeConfig>,
         option: &RPCOption,
         asked: impl Future<Output = Result<Response<VoteAnswer>, Status>>,
     ) -> Result<VoteResponse<TypeConfig>, Failed> {
         let answer = self.within(RPCTypes::Vote, option.soft_ttl(), asked).await?;
-        wire::to_vote_answer(answer.get_ref()).map_err(|error| self.malformed(&error))
+        let response =
+            wire::to_vote_answer(answer.get_ref()).map_err(|error| self.malformed(&error))?;
+        if response.last_log_id > request.last_log_id {
+            self.network.longer_log.store(true, Ordering::Relaxed);
+        }
+        Ok(response)
+    }
+
+    /// Records what the member acknowledges in `term`. One that has lost what it had `acknowledged` counts as unreachable:
+    /// it is no part of a quorum, and openraft must not see a log go back.
+    fn check_appended(
+        &self,
+        response: StreamAppendResult<TypeConfig>,
+        (term, acknowledged): (u64, u64),
+    ) -> Appended {
+        if let Ok(Some(last)) = response {
+            self.network.acknowledged.record(term, self.target(), position(last));
+        }
+        if log_reversion::is_reverted(&response, acknowledged) {
+            let error = log_reversion::describe(self.target(), acknowledged);
+            self.network
+                .quiet
+                .say(|hidden| tracing::error!(error, hidden, "a member has lost data"));
+            return Err(self.unreachable(error));
+        }
+        Ok(response)
     }
 
     /// Waits for an answer for so long.
@@ -191,7 +231,12 @@ impl ToPeer {
         let mut client = self.client()?;
         let (session, input) = bound(input);
         let (shared, target) = (Arc::clone(&self.network.shared), self.target());
+        // The leader's term, and what the member had acknowledged in it before this stream.
+        let began = Arc::new(OnceLock::new());
+        let (first, all) = (Arc::clone(&began), Arc::clone(&self.network.acknowledged));
         let requests = input.map(move |request| {
+            let term = request.vote.leader_id.term;
+            let (_, acknowledged) = *first.get_or_init(|| (term, all.get(term, target)));
             if let Some(committed) = request.leader_commit {
                 // Noted before it can be acknowledged to a client: reads depend on it.
                 shared.progress.commit(position(committed), 0);
@@ -199,16 +244,16 @@ impl ToPeer {
             if !request.entries.is_empty() {
                 shared.metrics.peers.append_sent(target);
             }
-            wire::from_append(&request)
+            AppendRequest { acknowledged, ..wire::from_append(&request) }
         });
         let call = client.append(requests);
-        // Openraft would give up after a heartbeat's time, however far away the member is.
         let patience = self.network.links.identity().patience;
         let answers = self.within(RPCTypes::AppendEntries, patience, call).await?.into_inner();
         let answers = answers.map(move |answer| {
             let _bound = &session;
             let answer = answer.map_err(|status| self.failed(&status))?;
-            wire::to_appended(answer).map_err(|error| self.malformed(&error))
+            let response = wire::to_appended(answer).map_err(|error| self.malformed(&error))?;
+            self.check_appended(response, began.get().copied().unwrap_or_default())
         });
         Ok(answers.boxed())
     }
@@ -255,7 +300,7 @@ impl RaftNetworkV2<TypeConfig> for ToPeer {
     ) -> Result<VoteResponse<TypeConfig>, Failed> {
         let mut client = self.client()?;
         let asked = client.vote(wire::from_vote_request(&request));
-        self.voted(&option, asked).await
+        self.voted(&request, &option, asked).await
     }
 
     async fn pre_vote(
@@ -265,7 +310,7 @@ impl RaftNetworkV2<TypeConfig> for ToPeer {
     ) -> Result<VoteResponse<TypeConfig>, Failed> {
         let mut client = self.client()?;
         let asked = client.pre_vote(wire::from_vote_request(&request));
-        self.voted(&option, asked).await
+        self.voted(&request, &option, asked).await
     }
 
     async fn full_snapshot(

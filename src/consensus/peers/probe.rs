@@ -8,7 +8,7 @@ use openraft::raft::VoteResponse;
 use tokio::time::timeout;
 
 use super::admission::says_another;
-use super::connections::PeerChannel;
+use super::connections::{Links, PeerChannel};
 use super::network::Network;
 use super::wire;
 use crate::consensus::raft::types::TypeConfig;
@@ -19,6 +19,17 @@ use crate::types::ids::MemberId;
 
 /// How often, as in etcd.
 const EVERY: Duration = Duration::from_secs(4);
+
+impl Links {
+    /// Whether a member responds within `limit`; this one always does.
+    pub(crate) async fn responds(&self, id: MemberId, limit: Duration) -> bool {
+        if id == self.identity().member {
+            return true;
+        }
+        let Some(channel) = self.to(id.0) else { return false };
+        matches!(timeout(limit, RaftClient::new(channel).probe(ProbeQuestion {})).await, Ok(Ok(_)))
+    }
+}
 
 impl Network {
     /// Calls the member until asked to stop, and notes when it answers that this one was removed.

@@ -36,7 +36,7 @@ const ATTEMPTS: u32 = 10;
 const PAUSE: Duration = Duration::from_millis(300);
 /// Time a receiver gets to answer, for one piece, and for its verdict. An image that is kept costs memory and
 /// disk, so a receiver may keep it only while it fetches from it. A receiver that does not answer pings
-/// either has two election timeouts (`connector.rs`), and in both cases as many attempts as there are.
+/// either has five election timeouts (`connector.rs`), and in both cases as many attempts as there are.
 const PIECE: Duration = Duration::from_secs(60);
 const VERDICT: Duration = Duration::from_secs(600);
 

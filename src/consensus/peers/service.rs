@@ -4,6 +4,7 @@
 use std::future::ready;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use futures::{Stream, StreamExt, TryStreamExt};
 use openraft::errors::ClientWriteError;
@@ -19,7 +20,7 @@ use super::connections::Links;
 use super::metrics::PeerMetrics;
 use super::receive_snapshot::Arrivals;
 use super::tunnel::{self, Tunnel, open_tunnels};
-use super::wire;
+use super::{log_reversion, wire};
 use crate::consensus::applying::state_machine::position;
 use crate::consensus::members::{self, Change, Changes};
 use crate::consensus::node::Core;
@@ -137,15 +138,24 @@ impl Raft for PeerService {
         // A core that has stopped takes no message for an orderly end.
         let stop = self.supervisor.stop_token(Stage::Consensus);
         let messages = request.into_inner().take_until(async move { stop.stopped().await });
+        let acknowledged = Arc::new(AtomicU64::new(0));
+        let claimed = Arc::clone(&acknowledged);
+        let messages = messages
+            .inspect_ok(move |message| claimed.store(message.acknowledged, Ordering::Relaxed));
         // The stream ends with the first message that is lost or none; the sender begins another.
         let requests = messages.scan((), move |(), message| {
             let message = message.inspect_err(|status| tell_too_large(status, from)).ok();
             let message = message.inspect(|message| heard.received(message.encoded_len()));
             ready(message.and_then(|message| readable(message, &metrics, from)))
         });
-        let answers = self.core.stream_append(requests).map(|answer| match answer {
-            Ok(answer) => Ok(wire::from_appended(&answer)),
-            Err(error) => Err(gone(&error)),
+        let (supervisor, id) = (self.supervisor.clone(), self.links.identity().member);
+        let answers = self.core.stream_append(requests).map(move |answer| {
+            let answer = answer.map_err(|error| gone(&error))?;
+            let acknowledged = acknowledged.load(Ordering::Relaxed);
+            if log_reversion::is_reverted(&answer, acknowledged) {
+                supervisor.fail("consensus", log_reversion::describe(id, acknowledged));
+            }
+            Ok(wire::from_appended(&answer))
         });
         let answers = news(answers).inspect_ok(move |answer| traffic.sent(answer.encoded_len()));
         Ok(Response::new(Box::pin(answers)))

@@ -55,6 +55,7 @@ pub(crate) fn from_append(request: &AppendEntriesRequest<TypeConfig>) -> peer::A
         previous: request.prev_log_id.map(from_log_id),
         entries: request.entries.iter().map(entry).collect(),
         committed: request.leader_commit.map(from_log_id),
+        acknowledged: 0,
     }
 }
 

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use openraft::async_runtime::{Instant, WatchReceiver};
+use openraft::async_runtime::WatchReceiver;
 
 use crate::consensus::node::Core;
 use crate::consensus::peers::Links;
@@ -25,7 +25,7 @@ pub(crate) async fn beat(
     let mut next = tokio::time::interval(every);
     next.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut last = shared.clock.now();
-    let mut led_since = last;
+    let (mut heard_at, mut acked) = (last, None);
     loop {
         tokio::select! {
             () = stop.stopped() => return,
@@ -35,12 +35,12 @@ pub(crate) async fn beat(
         let unanswered = {
             let (now, metrics) = (shared.clock.now(), core.metrics());
             let metrics = metrics.borrow_watched();
-            if !metrics.state.is_leader() || metrics.membership_config.voter_ids().eq([metrics.id])
-            {
-                led_since = now;
+            let is_alone = metrics.membership_config.voter_ids().eq([metrics.id]);
+            // openraft dates a response by its request, which makes it a round trip older than it is.
+            if !metrics.state.is_leader() || is_alone || metrics.last_quorum_acked != acked {
+                (heard_at, acked) = (now, metrics.last_quorum_acked);
             }
-            let acked = metrics.last_quorum_acked.as_ref().map(|acked| acked.elapsed());
-            now.duration_since(led_since).min(acked.unwrap_or(Duration::MAX))
+            now.duration_since(heard_at)
         };
         if !send(&core, leads, speaks(unanswered, shared.limits.election)).await {
             // The leadership task reports why the core has ended.

@@ -1,12 +1,14 @@
 //! The Raft core: openraft with the runtime, the timers and the log that it works on.
 
 pub(crate) mod early_election;
+mod election_timer;
 pub(crate) mod heartbeats;
 pub(crate) mod leadership;
 pub(crate) mod leadership_transfer;
 pub(crate) mod log_retention;
 pub(crate) mod log_store;
 pub(crate) mod progress;
+mod quorum_warning;
 pub(crate) mod raft_core;
 pub(crate) mod runtime;
 mod snapshot_policy;

@@ -10,9 +10,11 @@ use openraft::storage::RaftLogStorage;
 use openraft::{Config, EntryPayload};
 
 use super::early_election::watch_leader;
+use super::election_timer::run_election_timer;
 use super::heartbeats::beat;
 use super::leadership::follow;
 use super::log_store::LogStore;
+use super::quorum_warning::QuorumWarning;
 use super::snapshot_policy::with_snapshots;
 use super::types::{LogEntry, LogId, Peer, Vote};
 use crate::consensus::applying::apply_thread::ApplyQueue;
@@ -24,6 +26,7 @@ use crate::consensus::peers::Network;
 use crate::consensus::propose::batcher::Batcher;
 use crate::consensus::propose::proposer::Shared;
 use crate::consensus::read::linearizable_reads::LinearReader;
+use crate::state::Reader;
 use crate::tasks::joined::FutureSet;
 use crate::tasks::{Stage, Stop, Supervisor};
 use crate::types::ids::MemberId;
@@ -32,8 +35,7 @@ use crate::types::ids::MemberId;
 pub(crate) struct RaftCoreParts {
     pub(crate) id: MemberId,
     pub(crate) config: Arc<Config>,
-    /// Time between the heartbeats of a leader.
-    pub(crate) heartbeat: Duration,
+    pub(crate) settings: Settings,
     pub(crate) shared: Arc<Shared>,
     pub(crate) network: Network,
     pub(crate) beginning: Beginning,
@@ -83,15 +85,26 @@ impl RaftCoreParts {
         Ok(core)
     }
 
-    pub(crate) fn run_tasks(&self, core: &Core, reader: &LinearReader) {
+    pub(crate) fn run_tasks(&self, core: &Core, reader: &LinearReader, state: Reader) {
         let stop = || self.supervisor.stop_token(Stage::Consensus);
         let shared = || Arc::clone(&self.shared);
         let links = self.network.links.clone();
         self.spawn("probe", self.network.clone().probe(stop()));
-        let beating = beat(core.clone(), shared(), links.clone(), self.heartbeat, stop());
+        let beating = beat(core.clone(), shared(), links.clone(), self.settings.heartbeat, stop());
         self.spawn("heartbeats", beating);
-        let (network, election) = (self.network.clone(), self.shared.limits.election);
-        self.spawn("early-election", watch_leader(core.clone(), network, election, stop()));
+        let (network, settings) = (|| self.network.clone(), self.settings);
+        self.spawn("election-timer", run_election_timer(core.clone(), network(), settings, stop()));
+        if settings.early_election {
+            let watch = watch_leader(core.clone(), network(), settings.election, stop());
+            self.spawn("early-election", watch);
+        }
+        let warning = QuorumWarning {
+            core: core.clone(),
+            shared: shared(),
+            links: links.clone(),
+            reader: state,
+        };
+        self.spawn("quorum-warning", warning.run(stop()));
         let batcher = Batcher::new(shared(), core.clone(), links.clone(), self.supervisor.clone());
         self.spawn("batcher", batcher.run(stop()));
         self.spawn("reads", reader.clone().run(stop()));
@@ -140,22 +153,17 @@ pub(crate) fn founder(member: &Member) -> (u64, Peer) {
 }
 
 pub(crate) fn core_config(settings: &Settings) -> Result<Config, ConsensusError> {
-    // Openraft waits for the lease of the leader to end, which is its longest timeout, and then for a
-    // timeout between the two. Together that is 1.05 to 1.25 times what was asked for: never sooner, and
-    // on the average sooner than etcd, which waits between one and two. The shortest is also the time
-    // a voter has to write its vote down.
-    let (shortest, longest) = (settings.election * 9 / 20, settings.election * 3 / 5);
-    // The time openraft gives an answer to a heartbeat, or it counts as none. Were that the interval itself,
-    // a cluster whose members are further apart would have a leader and believe it had lost it: etcd allows
-    // any interval from half the way there and back. So heartbeats are sent by `heartbeats.rs`.
-    let answered = settings.heartbeat.max(settings.election / 4);
+    // openraft's own timers are off: `election_timer.rs` and `heartbeats.rs` take their part. What is left of these
+    // three is how long a heartbeat and a vote may take, and how long a leader that was heard is not voted out. Each is
+    // the election timeout, but they must be ascending.
+    let election = millis(settings.election);
     let config = Config {
         cluster_name: "etcd".into(),
-        heartbeat_interval: millis(answered),
+        heartbeat_interval: election.saturating_sub(2),
+        election_timeout_min: election.saturating_sub(1),
+        election_timeout_max: election,
         enable_heartbeat: false,
-        election_timeout_min: millis(shortest),
-        election_timeout_max: millis(longest),
-        enable_pre_vote: Some(settings.pre_vote),
+        enable_elect: false,
         // A member that led before it stopped stands for election like any other: a term has one
         // leader, and clients see a new term after a restart, as with etcd.
         enable_leader_restore: Some(false),

@@ -171,9 +171,16 @@ impl Inner {
         let mut leadership = self.shared.leadership.subscribe();
         let committed = loop {
             leadership.borrow_and_update();
-            let asked = tokio::time::timeout(self.shared.limits.election, self.committed(terms));
-            if let Ok(Some(index)) = asked.await {
-                break index;
+            // Up to three round trips: to the leader, its round that is under way, and the next.
+            let limit = 2 * self.shared.limits.election;
+            tokio::select! {
+                biased;
+                result = tokio::time::timeout(limit, self.committed(terms)) => {
+                    if let Ok(Some(index)) = result {
+                        break index;
+                    }
+                }
+                Ok(()) = leadership.changed() => continue,
             }
             // A new leader may answer at once; without news it is asked again as etcd does.
             let _ = tokio::time::timeout(ASK_AGAIN, leadership.changed()).await;

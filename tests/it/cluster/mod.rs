@@ -3,7 +3,9 @@
 mod behaviour;
 mod checkpoints;
 mod corruption;
+mod elections;
 mod faults;
+mod health;
 mod leases;
 mod linearizability;
 mod membership;
@@ -12,4 +14,5 @@ mod peer_port;
 mod peer_tls;
 mod production;
 mod tutorial;
+mod upgrade;
 mod waiting;

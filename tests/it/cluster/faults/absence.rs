@@ -174,7 +174,7 @@ async fn a_large_state_is_sent_without_being_loaded() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_receiver_that_stands_still_is_given_up() {
     for _ in 0..rounds() {
-        // Each attempt ends after two election timeouts without an answer, and there are ten of them.
+        // Each attempt ends after five election timeouts without an answer, and there are ten of them.
         let mut trial = Trial::start(Plan::of(3).on_a_network().paced(50, 500).flags(&FLAGS)).await;
         trial
             .endures("paused-receiver", async |cluster, workload, _| {

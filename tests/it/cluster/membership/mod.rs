@@ -3,6 +3,7 @@
 mod beginnings;
 mod growing;
 mod learners;
+mod lost_data;
 mod quorum;
 mod recovery;
 mod refusals;

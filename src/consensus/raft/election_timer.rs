@@ -1,0 +1,108 @@
+//! Starts an election when the leader has been silent for the election timeout (Raft paper, section 5.2).
+//!
+//! openraft has such a timer, but it waits for its leader lease and then for its own timeout, and gives a heartbeat or
+//! a vote less than either. To elect after one election timeout that way, a response would have less than half of it,
+//! too little for members that are far apart. With the timer here, openraft's timeouts are a whole election timeout.
+
+use std::time::Duration;
+
+use openraft::async_runtime::Instant as _;
+use tokio::time::{Instant, sleep};
+
+use crate::consensus::member_parts::Settings;
+use crate::consensus::node::Core;
+use crate::consensus::peers::Network;
+use crate::tasks::Stop;
+
+/// Campaigns whenever the timeout passes, until `stop`.
+pub(crate) async fn run_election_timer(
+    core: Core,
+    network: Network,
+    settings: Settings,
+    stop: Stop,
+) {
+    tokio::select! {
+        () = stop.stopped() => {}
+        // The leadership task reports why the core has ended.
+        _ = campaign_on_silence(&core, &network, settings) => {}
+    }
+}
+
+/// Returns only when the core has ended.
+async fn campaign_on_silence(core: &Core, network: &Network, settings: Settings) -> Option<()> {
+    let election = settings.election;
+    let (mut last_campaign, mut failed, mut jitter) = (Instant::now(), 0, random_fraction());
+    loop {
+        let state = core.with_raft_state(|state| {
+            let silence = state.vote_last_modified().map(|heard| heard.elapsed());
+            (state.server_state.is_leader(), state.vote_ref().committed, silence)
+        });
+        let (leads, has_leader, silence) = state.await.ok()?;
+        if leads {
+            (last_campaign, failed) = (Instant::now(), 0);
+        }
+        let since_campaign = last_campaign.elapsed();
+        let silence = silence.filter(|silence| *silence < since_campaign);
+        let timeout = if has_leader && silence.is_some() {
+            failed = 0;
+            network.forget_longer_log();
+            first_timeout(election, jitter)
+        } else if network.has_seen_longer_log() {
+            // This member cannot win, and without pre-vote each campaign would outbid the one that can.
+            election + retry_timeout(election, failed, jitter)
+        } else {
+            retry_timeout(election, failed, jitter)
+        };
+        let left = timeout.saturating_sub(silence.unwrap_or(since_campaign));
+        if left.is_zero() {
+            network.forget_longer_log();
+            // openraft ignores it on a learner.
+            core.trigger().elect(settings.pre_vote).await.ok()?;
+            (last_campaign, jitter) = (Instant::now(), random_fraction());
+            failed = failed.saturating_add(1);
+        } else {
+            // A vote that comes meanwhile shortens the timeout, to half an election timeout at the least.
+            sleep(left.min(election / 2)).await;
+        }
+    }
+}
+
+/// After the leader's last message: never before the other voters' lease of that leader has ended, and on average sooner
+/// than etcd, which waits between one and two election timeouts.
+fn first_timeout(election: Duration, jitter: f64) -> Duration {
+    election.mul_f64(1.05 + 0.2 * jitter)
+}
+
+/// After the start, a campaign or a vote. Votes split when members campaign within a message's travel time of each
+/// other, so the spread doubles with each campaign that has `failed`.
+fn retry_timeout(election: Duration, failed: u32, jitter: f64) -> Duration {
+    let spread = (0.15 * f64::from(1 << failed.min(3))).min(1.0);
+    election.mul_f64(0.5 + spread * jitter)
+}
+
+/// From 0 to 1. Should the system have no random bytes, members still differ in when they last heard the leader.
+fn random_fraction() -> f64 {
+    f64::from(getrandom::u32().unwrap_or(u32::MAX / 2)) / f64::from(u32::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const ELECTION: Duration = Duration::from_secs(1);
+
+    #[test]
+    fn a_silent_leader_gets_the_whole_election_timeout() {
+        assert!(first_timeout(ELECTION, 0.0) > ELECTION);
+        assert!(first_timeout(ELECTION, 1.0) <= ELECTION * 5 / 4);
+    }
+
+    #[test]
+    fn failed_campaigns_spread_the_next_ones_up_to_an_election_timeout() {
+        let spread = |failed| {
+            let [min, max] = [0.0, 1.0].map(|jitter| retry_timeout(ELECTION, failed, jitter));
+            (max - min).as_millis()
+        };
+        assert_eq!([0, 1, 2, 3, u32::MAX].map(spread), [150, 300, 600, 1000, 1000]);
+    }
+}

@@ -1,0 +1,85 @@
+//! Warns, for as long as a member has no quorum, and names the voters that it cannot reach.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use openraft::async_runtime::WatchReceiver;
+use tokio::time::sleep;
+
+use crate::consensus::node::{Core, listed};
+use crate::consensus::peers::Links;
+use crate::consensus::propose::proposer::Shared;
+use crate::state::Reader;
+use crate::tasks::Stop;
+
+/// Election timeouts between two checks. An ordinary election is over before the second one.
+const CHECK_EVERY: u32 = 2;
+/// Between two warnings.
+const REPEAT_AFTER: Duration = Duration::from_secs(15);
+
+/// What the warning is made from.
+pub(crate) struct QuorumWarning {
+    pub(crate) core: Core,
+    pub(crate) shared: Arc<Shared>,
+    pub(crate) links: Links,
+    /// Has the names that members have published.
+    pub(crate) reader: Reader,
+}
+
+impl QuorumWarning {
+    pub(crate) async fn run(self, stop: Stop) {
+        tokio::select! {
+            () = stop.stopped() => {}
+            () = self.watch() => {}
+        }
+    }
+
+    async fn watch(&self) {
+        let (mut lost_at, mut warned_at) = (None, None);
+        loop {
+            sleep(CHECK_EVERY * self.shared.limits.election).await;
+            let Some(unreachable) = self.missing_quorum().await else {
+                (lost_at, warned_at) = (None, None);
+                continue;
+            };
+            let now = self.shared.clock.now();
+            let Some(since) = lost_at else {
+                lost_at = Some(now);
+                continue;
+            };
+            if warned_at.is_none_or(|warned| now - warned >= REPEAT_AFTER) {
+                warned_at = Some(now);
+                tracing::warn!(
+                    "local-member-id" = %self.links.identity().member,
+                    "unreachable-members" = unreachable.join(", "),
+                    "has-leader" = self.shared.leadership.borrow().leader.is_some(),
+                    duration = ?(now - since),
+                    "this member has no quorum; start the unreachable members, or repair the network to them"
+                );
+            }
+        }
+    }
+
+    /// The voters that do not respond, unless this member has a leader and reaches a quorum. A leader without a quorum
+    /// sends heartbeats in turns, so knowing one proves nothing.
+    async fn missing_quorum(&self) -> Option<Vec<String>> {
+        let mut voters = listed(&self.core.server_metrics().borrow_watched().membership_config);
+        voters.retain(|member| !member.is_learner);
+        let leadership = *self.shared.leadership.borrow();
+        let probes = voters.iter().map(async |voter| {
+            let responds = self.links.responds(voter.id, self.shared.limits.election).await;
+            (!responds).then_some(voter)
+        });
+        let unreachable: Vec<_> = join_all(probes).await.into_iter().flatten().collect();
+        if leadership.leader.is_some() && 2 * unreachable.len() < voters.len() {
+            return None;
+        }
+        let published = self.reader.members();
+        let described = unreachable.into_iter().map(|voter| {
+            let name = published.get(voter.id).map_or(&voter.name, |member| &member.name);
+            format!("{} ({name} at {})", voter.id, voter.peer_urls.join(","))
+        });
+        Some(described.collect())
+    }
+}

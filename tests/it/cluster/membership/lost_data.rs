@@ -1,0 +1,104 @@
+//! A member that has lost data says so and exits, and is replaced at its own address.
+
+use std::process::Command;
+
+use etcd::proto::members::ReplaceRequest;
+use tonic::Code;
+
+use super::{quiet, told};
+use crate::support::cluster::requests::{answer, put, refusal, try_get};
+use crate::support::cluster::{Cluster, Plan, accepted};
+use crate::support::wait::comes_true;
+
+/// Starts a member that must exit with the cause and the remedy.
+fn exits_with_remedy(cluster: &mut Cluster, member: usize, id: u64) {
+    cluster.launch(member);
+    let status = cluster.members[member].wait_end();
+    let output = cluster.members[member].output().join("\n");
+    assert_eq!(status.code(), Some(1), "{output}");
+    for words in [format!("member {id:x} has lost data"), format!("etcdctl member replace {id:x}")]
+    {
+        assert!(output.contains(&words), "no {words:?} in\n{output}");
+    }
+}
+
+/// Waits until a new member votes in the place of `old`, and shows it by killing another one.
+async fn takes_over(cluster: &mut Cluster, member: usize, old: u64) {
+    cluster.restart(member).await;
+    comes_true("the promotion", async || (!cluster.status(member).await.is_learner).then_some(()))
+        .await;
+    let listed = cluster.list(member).await;
+    assert!(
+        listed.len() == 3 && listed.iter().all(|it| it.id != old && !it.is_learner),
+        "{listed:?}"
+    );
+    cluster.same_everywhere().await;
+    cluster.kill((member + 1) % 3);
+    cluster.impatient(member).grant(60).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_whose_data_was_deleted_exits_and_is_replaced_at_its_own_url() {
+    let mut cluster = Cluster::start(Plan::production()).await;
+    let (leader, lost) = (cluster.leader().await, cluster.follower().await);
+    let (id, url) = (cluster.id(lost).await, cluster.members[lost].peer_url());
+    put(&cluster.members[leader].client, "kept", "1").await;
+    let request = ReplaceRequest { id, peer_urls: vec![url.clone()] };
+    let of_a_live_member = answer(cluster.client(leader).members().replace(request)).await;
+    let taken = told(Code::FailedPrecondition, "Peer URLs already exists");
+    assert_eq!(refusal(of_a_live_member), taken);
+
+    quiet(&cluster, leader).await;
+    cluster.kill(lost);
+    std::fs::remove_dir_all(cluster.members[lost].data()).unwrap();
+    let listed = cluster.list(leader).await;
+    cluster.joins(lost, &listed);
+    exits_with_remedy(&mut cluster, lost, id);
+
+    let words = ["member", "replace", &format!("{id:x}"), "--peer-urls", &url];
+    let printed = cluster.etcdctl(leader, &words);
+    assert!(printed.contains(&format!("ETCD_NAME=\"m{lost}\"")), "{printed}");
+    assert_eq!(printed.matches(&url).count(), 2, "in the cluster, and advertised: {printed}");
+    takes_over(&mut cluster, lost, id).await;
+    let client = cluster.client(lost);
+    let kept = comes_true("a read", async || try_get(&client, "kept").await.ok()).await;
+    assert_eq!(kept.as_deref(), Some("1"));
+}
+
+/// As a pod does, it comes back with the flags that founded the cluster.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_put_back_from_an_older_copy_exits_and_is_replaced_with_its_first_flags() {
+    // Only the leader that was acknowledged can tell, so a busy machine must not cause an election.
+    let mut cluster = Cluster::start(Plan::production().paced(100, 3_000)).await;
+    let (leader, lost) = (cluster.leader().await, cluster.follower().await);
+    let (id, data) = (cluster.id(lost).await, cluster.members[lost].data());
+    let copy = data.with_extension("copy");
+    cluster.stop(lost);
+    assert!(Command::new("cp").arg("-a").arg(&data).arg(&copy).status().unwrap().success());
+    cluster.restart(lost).await;
+    // The second write commits after the leader has the acknowledgement of the first.
+    let third = 3 - leader - lost;
+    cluster.pause(third);
+    for value in ["1", "2"] {
+        put(&cluster.members[lost].client, "forgotten", value).await;
+    }
+    cluster.resume(third);
+    cluster.kill(lost);
+    std::fs::remove_dir_all(&data).unwrap();
+    std::fs::rename(&copy, &data).unwrap();
+    exits_with_remedy(&mut cluster, lost, id);
+    let names_it = |line: &String| line.contains(&format!("member {id:x} has lost data"));
+    comes_true("the leader's log line", async || {
+        cluster.members[leader].output().into_iter().find(names_it)
+    })
+    .await;
+
+    std::fs::remove_dir_all(&data).unwrap();
+    let request = ReplaceRequest { id, peer_urls: vec![cluster.members[lost].peer_url()] };
+    let client = cluster.client(third);
+    comes_true("the replacement to be accepted", async || {
+        accepted(answer(client.members().replace(request.clone())).await)
+    })
+    .await;
+    takes_over(&mut cluster, lost, id).await;
+}
