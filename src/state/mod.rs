@@ -20,6 +20,7 @@ mod index_checkpoints;
 mod inline_apply;
 pub mod lease;
 mod load;
+pub mod lock_queue;
 pub mod machine;
 pub mod membership;
 mod metrics;

@@ -6,58 +6,31 @@ use tonic::Status;
 
 use super::Shared;
 use super::call::Patient;
-use super::conditional_write::{delete, either, when_created};
+use super::conditional_write::change;
 use super::identity::{CallCredentials, Lasting};
 use super::observe_leader::oldest;
-use super::propose::{decide, mismatch};
-use super::queue::{Place, keys_of, lease_or_new};
+use super::queue::{Place, lease_or_new};
 use crate::api::{header, status};
 use crate::proto::etcdserverpb::PutRequest;
-use crate::proto::etcdserverpb::request_op::Request;
-use crate::proto::internal::request::Op;
 use crate::proto::v3electionpb::{
     CampaignRequest, CampaignResponse, LeaderKey, LeaderRequest, LeaderResponse, ProclaimRequest,
     ProclaimResponse, ResignRequest, ResignResponse,
 };
-use crate::state::Response;
+use crate::state::lock_queue::{self, Claim, keys_of};
 
 pub(super) async fn campaign(
     caller: Patient,
     request: CampaignRequest,
 ) -> Result<CampaignResponse, Status> {
-    let (shared, credentials) = (Arc::clone(&caller.shared), caller.credentials.clone());
+    let shared = Arc::clone(&caller.shared);
     let CampaignRequest { name, lease, value } = request;
     // What it takes to enter is not held while waiting.
-    let entering = Box::pin(Place::take(caller, &name, value.clone(), lease));
+    let entering = Box::pin(Place::take(caller, &name, Some(value), lease));
     let mut place = entering.await.map_err(status::of_recipe)?;
-    if place.found.take().is_some_and(|found| found.value != value) {
-        let (key, lease) = (place.key.clone(), place.lease);
-        let put = PutRequest { key, value, lease, ..PutRequest::default() };
-        // A candidate whose campaign failed with an error must not lead.
-        place.give_up();
-        Box::pin(replace(&shared, &credentials, put, place.created())).await?;
-    }
     place.first().await.map_err(status::of_recipe)?.ok_or_else(status::not_elected)?;
-    let leader =
-        LeaderKey { name, key: place.key.clone(), rev: place.created(), lease: place.lease };
+    let Claim { key, lease, seen, .. } = place.claim.clone();
     let header = header::at(&shared.backend, place.entered);
-    Ok(CampaignResponse { header, leader: Some(leader) })
-}
-
-/// Gives a key another value if it is the one that was created at this revision. Returns the new revision.
-async fn replace(
-    shared: &Arc<Shared>,
-    credentials: &CallCredentials,
-    put: PutRequest,
-    created: i64,
-) -> Result<i64, Status> {
-    let compare = when_created(put.key.clone(), created);
-    match decide(shared, credentials, either(compare, Request::RequestPut(put), None)).await {
-        Ok((revision, Response::Txn(answer))) if answer.succeeded => Ok(revision),
-        Ok((_, Response::Txn(_))) => Err(status::not_elected()),
-        Ok(_) => Err(mismatch()),
-        Err(error) => Err(status::of_recipe(error)),
-    }
+    Ok(CampaignResponse { header, leader: Some(LeaderKey { name, key, rev: seen.created, lease }) })
 }
 
 pub(super) async fn proclaim(
@@ -70,7 +43,12 @@ pub(super) async fn proclaim(
         lease_or_new(&shared, &credentials, leader.lease).await.map_err(status::of_recipe)?;
     let value = request.value;
     let put = PutRequest { key: leader.key, value, lease, ..PutRequest::default() };
-    let revision = replace(&shared, &credentials, put, leader.rev).await?;
+    let update = |modified| lock_queue::update(put.clone(), modified);
+    let changed = change(&shared, &credentials, &put.key, |created| created == leader.rev, update);
+    let (revision, leads) = changed.await.map_err(status::of_recipe)?;
+    if !leads {
+        return Err(status::not_elected());
+    }
     Ok(ProclaimResponse { header: header::at(&shared.backend, revision) })
 }
 
@@ -80,9 +58,10 @@ pub(super) async fn resign(
     request: ResignRequest,
 ) -> Result<ResignResponse, Status> {
     let LeaderKey { key, rev, .. } = request.leader.ok_or_else(status::leader_key_missing)?;
-    let op: Op = delete(when_created(key.clone(), rev), key);
+    let delete = |modified| lock_queue::delete(&key, modified);
+    let changed = change(&shared, &credentials, &key, |created| created == rev, delete);
     // Who does not lead has nothing to give up.
-    let (revision, _) = decide(&shared, &credentials, op).await.map_err(status::of_recipe)?;
+    let (revision, _) = changed.await.map_err(status::of_recipe)?;
     Ok(ResignResponse { header: header::at(&shared.backend, revision) })
 }
 

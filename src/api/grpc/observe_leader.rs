@@ -11,7 +11,7 @@ use tonic::Status;
 use super::Shared;
 use super::call::Patient;
 use super::identity::Lasting;
-use super::queue::{FEW, WAITER_BYTES, bounds, keys_of, reading, watch};
+use super::queue::{FEW, WAITER_BYTES, reading, watch};
 use crate::api::{header, status};
 use crate::proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use crate::proto::etcdserverpb::watch_create_request::FilterType;
@@ -19,6 +19,7 @@ use crate::proto::etcdserverpb::{RangeRequest, WatchCreateRequest};
 use crate::proto::mvccpb::event::EventType;
 use crate::proto::mvccpb::{Event, KeyValue};
 use crate::proto::v3electionpb::{LeaderRequest, LeaderResponse};
+use crate::state::lock_queue::{bounds, keys_of};
 use crate::state::{ReadError, Reader};
 use crate::transport::Charge;
 use crate::types::range::KeyRange;
@@ -74,7 +75,7 @@ fn read_oldest(
 fn read_newest(reader: &Reader, queue: &KeyRange) -> Result<(i64, Option<KeyValue>), ReadError> {
     loop {
         let mut oldest: Option<(i64, Bytes)> = None;
-        let revision = reader.created(queue, |key, created| {
+        let revision = reader.created(queue, |key, created, _| {
             if oldest.as_ref().is_none_or(|(first, _)| created < *first) {
                 oldest = Some((created, Bytes::copy_from_slice(key)));
             }

@@ -3,6 +3,7 @@
 //!
 //! Who is not first watches two keys: the youngest of the older ones, so that few wake when one leaves, and
 //! the caller's own, which ends with its lease. All of that is a future in the task of the connection.
+//! [`crate::state::lock_queue`] has the transactions, and why they are safe however late they are applied.
 
 use std::sync::Arc;
 
@@ -11,24 +12,18 @@ use tokio::task::spawn_blocking;
 use tonic::Status;
 
 use super::Shared;
-use super::abandoned_waits::AbandonedWait;
+use super::abandoned_waits::{AbandonedWait, KeyUse, PendingWrite};
 use super::call::Patient;
-use super::conditional_write::{either, when_created};
+use super::conditional_write::{Arrival, attempt};
 use super::identity::{CallCredentials, Lasting};
 use super::lease;
-use super::propose::{mismatch, propose};
 use crate::api::status;
-use crate::proto::etcdserverpb::compare::CompareResult;
-use crate::proto::etcdserverpb::request_op::Request;
-use crate::proto::etcdserverpb::response_op;
 use crate::proto::etcdserverpb::watch_create_request::FilterType;
-use crate::proto::etcdserverpb::{LeaseGrantRequest, PutRequest, RangeRequest, WatchCreateRequest};
-use crate::proto::internal::request::Op;
-use crate::proto::mvccpb::KeyValue;
-use crate::state::{Demand, Reader, Response};
+use crate::proto::etcdserverpb::{LeaseGrantRequest, WatchCreateRequest};
+use crate::state::Demand;
+use crate::state::lock_queue::{Attempt, Claim, Position, bounds, keys_of};
 use crate::transport::Charge;
-use crate::types::ids::LeaseId;
-use crate::types::range::{KeyRange, UNBOUNDED};
+use crate::types::range::KeyRange;
 use crate::watch::{StreamOptions, WatchStream};
 
 /// Seconds that a key lasts whose caller brings no lease; its lease is not renewed, as in etcd.
@@ -39,20 +34,6 @@ pub(super) const FEW: u64 = 1_000;
 pub(super) const WAITER_BYTES: usize = 1 << 10;
 /// The copies of its key that a place holds: the key, and the prefix with its end.
 const COPIES: usize = 3;
-
-/// All keys of the queue of this name.
-pub(super) fn keys_of(name: &[u8]) -> KeyRange {
-    KeyRange::prefix([name, b"/"].concat().into())
-}
-
-/// The `key` and `range_end` of requests.
-pub(super) fn bounds(range: &KeyRange) -> (&[u8], &[u8]) {
-    match range {
-        KeyRange::Single(key) => (key, b""),
-        KeyRange::Between(key, range_end) => (key, range_end),
-        KeyRange::From(key) => (key, UNBOUNDED),
-    }
-}
 
 /// To read a range.
 pub(super) fn reading(range: &KeyRange) -> Demand<'_> {
@@ -73,128 +54,79 @@ pub(super) async fn lease_or_new(
     Ok(lease::grant(Arc::clone(shared), credentials.clone(), request).await?.id)
 }
 
-/// The key of who brings this lease.
-fn key_in(queue: &KeyRange, lease: i64) -> Bytes {
-    [queue.start(), LeaseId(lease).to_string().as_bytes()].concat().into()
-}
-
 /// A caller's place in a queue. Dropped before the caller has its answer that it is first, it is given up, and
-/// its key deleted.
+/// its key deleted unless another call relies on it.
 pub(super) struct Place {
     shared: Arc<Shared>,
     caller: Lasting,
-    queue: KeyRange,
-    pub(super) key: Bytes,
-    pub(super) lease: i64,
-    /// Which key is the caller's, by the revision of its creation.
-    created: (CompareResult, i64),
+    pub(super) claim: Claim,
     /// The revision of the transaction that found or made the key.
     pub(super) entered: i64,
-    /// The key as it was found, if it was there already.
-    pub(super) found: Option<KeyValue>,
-    is_kept: bool,
+    /// Kept here so that the cleanup learns its result if the caller goes away.
+    pending: Option<PendingWrite>,
+    key_use: Arc<KeyUse>,
+    is_settled: bool,
     charge: Charge,
 }
 
-/// What a caller sees when it looks around in its queue.
-#[derive(Debug, PartialEq, Eq)]
-struct View {
-    revision: i64,
-    /// Whether its own key is there.
-    is_in: bool,
-    /// The youngest of the older keys.
-    elder: Option<Bytes>,
-}
-
-impl View {
-    fn of(reader: &Reader, queue: &KeyRange, own: &[u8], created: i64) -> Self {
-        let (mut is_in, mut elder) = (false, None);
-        let revision = reader.created(queue, |key, revision| {
-            is_in |= revision == created && key == own;
-            let youngest = elder.as_ref().map_or(0, |(youngest, _)| *youngest);
-            if revision < created && revision > youngest {
-                elder = Some((revision, Bytes::copy_from_slice(key)));
-            }
-        });
-        Self { revision, is_in, elder: elder.map(|(_, key)| key) }
-    }
-}
-
 impl Place {
-    /// Puts a key with this value and lease, or finds the one that is there.
+    /// Puts a key with this lease, or takes over the one that is there. Only a campaign has a value.
     pub(super) async fn take(
         caller: Patient,
         name: &[u8],
-        value: Bytes,
+        value: Option<Bytes>,
         lease: i64,
     ) -> Result<Self, Status> {
         let Patient { shared, credentials, account } = caller;
         let queue = keys_of(name);
-        let (mut caller, backend) = (Lasting::new(credentials), Arc::clone(&shared.backend));
-        caller.admit(&backend, reading(&queue)).await?;
-        let lease = lease_or_new(&shared, caller.credentials(), lease).await?;
-        let key = key_in(&queue, lease);
-        let charge = account.charge(WAITER_BYTES + COPIES * key.len());
+        let mut caller = Lasting::new(credentials);
+        caller.admit(&shared.backend, reading(&queue)).await?;
+        let claim = Claim::new(queue, lease_or_new(&shared, caller.credentials(), lease).await?);
+        let charge = account.charge(WAITER_BYTES + COPIES * claim.key.len());
         let charge = charge.map_err(status::memory_full)?;
-        shared.abandoned.wait_for_deletion(&key, backend.limits.request_timeout()).await;
-
-        let put = PutRequest { key: key.clone(), value, lease, ..PutRequest::default() };
-        let get = RangeRequest { key: key.clone(), ..RangeRequest::default() };
-        let (put, get) = (Request::RequestPut(put), Request::RequestRange(get));
-        let op = either(when_created(key.clone(), 0), put, Some(get));
-        // What the transaction makes is younger than all there is.
-        let created = (CompareResult::Greater, backend.reader.revision());
         let mut place = Self {
+            key_use: Arc::new(shared.abandoned.use_key(claim.key.clone())),
             shared,
             caller,
-            queue,
-            key,
-            lease,
-            created,
+            claim,
             entered: 0,
-            found: None,
-            is_kept: false,
+            pending: None,
+            is_settled: false,
             charge,
         };
-        place.enter(op).await?;
+        place.enter(value).await?;
         Ok(place)
     }
 
-    async fn enter(&mut self, op: Op) -> Result<(), Status> {
-        let outcome = match propose(&self.shared.backend, self.caller.credentials(), op).await {
-            Ok(outcome) => outcome,
-            Err(error) => {
-                // Others were never proposed.
-                let may_come = [tonic::Code::Unavailable, tonic::Code::DeadlineExceeded];
-                self.is_kept = !may_come.contains(&error.code());
-                return Err(error);
+    async fn enter(&mut self, value: Option<Bytes>) -> Result<(), Status> {
+        let arrival = Arrival::now(&self.shared.backend, &self.claim.key);
+        loop {
+            let creates = self.claim.seen.created == 0;
+            let (revision, result) = self.write(value.clone()).await?;
+            if creates {
+                self.entered = revision;
             }
-        };
-        let answer = outcome.result.map_err(|error| {
-            self.is_kept = true;
-            status::of_apply(error)
-        })?;
-        let Response::Txn(answer) = answer else { return Err(mismatch()) };
-        self.entered = outcome.revision;
-        self.found = answer.responses.into_iter().find_map(|one| match one.response {
-            Some(response_op::Response::ResponseRange(range)) => range.kvs.into_iter().next(),
-            _ => None,
-        });
-        let created = self.found.as_ref().map_or(outcome.revision, |found| found.create_revision);
-        self.created = (CompareResult::Equal, created);
-        // A key that was there may be first already, and then another call relies on it.
-        self.is_kept = self.found.is_some();
-        Ok(())
+            let Attempt::Conflict(found) = result else { return Ok(()) };
+            if found.create_revision == 0 {
+                continue;
+            }
+            // The proposals of a lone member are applied in order, so there it need not write, like etcd.
+            let is_alone = self.shared.backend.node.members().len() == 1;
+            let has_value = value.as_ref().is_none_or(|value| *value == found.value);
+            if is_alone && has_value && self.key_use.is_only_user() {
+                self.claim.adopt();
+                return Ok(());
+            }
+            arrival.check(&self.shared.backend, self.claim.seen)?;
+        }
     }
 
-    /// The revision at which the key was created.
-    pub(super) fn created(&self) -> i64 {
-        self.created.1
-    }
-
-    /// Has the key deleted unless the caller becomes the first.
-    pub(super) fn give_up(&mut self) {
-        self.is_kept = false;
+    async fn write(&mut self, value: Option<Bytes>) -> Result<(i64, Attempt), Status> {
+        let (shared, credentials) = (Arc::clone(&self.shared), self.caller.credentials().clone());
+        let pending = Box::pin(attempt(shared, credentials, self.claim.write(value)));
+        let written = self.pending.insert(pending).await;
+        self.pending = None;
+        written.inspect(|(revision, result)| self.claim.record(*revision, result))
     }
 
     /// Waits until all older keys are gone. Returns a revision at which the caller's own was the first; `None` if
@@ -203,46 +135,50 @@ impl Place {
         // By the transaction, which was applied here.
         let mut is_current = true;
         loop {
-            let View { revision, is_in, elder } = self.look().await?;
-            if !is_in {
-                self.is_kept = true;
-                return Ok(None);
-            }
-            match elder {
-                Some(elder) => {
-                    self.give_up();
-                    self.outlast(elder, revision).await?;
+            let (position, revision) = self.position().await?;
+            match position {
+                Position::Behind(predecessor) => {
+                    self.outlast(predecessor, revision).await?;
                     is_current = false;
                 }
-                None if is_current => {
-                    self.is_kept = true;
-                    return Ok(Some(revision));
+                Position::Contested => {
+                    let created = self.claim.seen.created;
+                    self.write(None).await?;
+                    if self.claim.seen.created != created {
+                        return Ok(None);
+                    }
+                    is_current = true;
                 }
-                None => {
+                Position::First if !is_current => {
                     // This member may not know yet that the caller's lease has ended.
                     self.shared.backend.linear.read_index().await.map_err(status::of_linear)?;
                     is_current = true;
+                }
+                Position::First | Position::Gone => {
+                    self.is_settled = true;
+                    return Ok((position == Position::First).then_some(revision));
                 }
             }
         }
     }
 
-    async fn look(&mut self) -> Result<View, Status> {
+    async fn position(&mut self) -> Result<(Position, i64), Status> {
         let backend = &self.shared.backend;
-        self.caller.admit(backend, reading(&self.queue)).await?;
-        let created = self.created();
-        if backend.reader.count(&self.queue) <= FEW {
-            return Ok(View::of(&backend.reader, &self.queue, &self.key, created));
+        self.caller.admit(backend, reading(&self.claim.queue)).await?;
+        if backend.reader.count(&self.claim.queue) <= FEW {
+            return Ok(self.claim.position(&backend.reader));
         }
-        let (reader, queue, key) = (backend.reader.clone(), self.queue.clone(), self.key.clone());
-        let looked = spawn_blocking(move || View::of(&reader, &queue, &key, created)).await;
-        looked.map_err(|error| status::internal(&error))
+        let (reader, mut claim) = (backend.reader.clone(), self.claim.clone());
+        let found = spawn_blocking(move || (claim.position(&reader), claim)).await;
+        let (position, claim) = found.map_err(|error| status::internal(&error))?;
+        self.claim = claim;
+        Ok(position)
     }
 
     /// Waits until an older key, or the caller's own, has been deleted after `revision`, or may have been.
     async fn outlast(&mut self, elder: Bytes, revision: i64) -> Result<(), Status> {
         let mut stream = watch(&self.shared);
-        for key in [elder, self.key.clone()] {
+        for key in [elder, self.claim.key.clone()] {
             stream.create(&WatchCreateRequest {
                 key,
                 start_revision: revision + 1,
@@ -250,7 +186,7 @@ impl Place {
                 ..WatchCreateRequest::default()
             });
         }
-        let bytes = WAITER_BYTES + COPIES * self.key.len() + stream.bytes();
+        let bytes = WAITER_BYTES + COPIES * self.claim.key.len() + stream.bytes();
         self.charge.resize(bytes).map_err(status::memory_full)?;
         loop {
             let answer = stream.next().await.ok_or_else(status::stopped)?;
@@ -264,10 +200,12 @@ impl Place {
 
 impl Drop for Place {
     fn drop(&mut self) {
-        if !self.is_kept {
-            self.shared
-                .abandoned
-                .hand_in(AbandonedWait { key: self.key.clone(), created: self.created });
+        if !self.is_settled {
+            self.shared.abandoned.hand_in(AbandonedWait {
+                claim: self.claim.clone(),
+                pending: self.pending.take(),
+                key_use: Arc::clone(&self.key_use),
+            });
         }
     }
 }
@@ -279,17 +217,4 @@ pub(super) fn watch(shared: &Shared) -> WatchStream {
         fragment_bytes: limits.max_message_bytes(),
         progress_interval: limits.watch_progress_interval,
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn keys_are_named_as_clients_expect() {
-        let queue = keys_of(b"my\xff");
-        assert_eq!(key_in(&queue, 0x0123_4567_89ab_cdef), &b"my\xff/123456789abcdef"[..]);
-        assert_eq!(key_in(&queue, -3), &b"my\xff/-3"[..]);
-        assert_eq!(key_in(&keys_of(b""), 78), "/4e");
-    }
 }

@@ -10,6 +10,7 @@ mod leases;
 mod linearizability;
 mod membership;
 mod metrics;
+mod one_holder;
 mod peer_port;
 mod peer_tls;
 mod production;
