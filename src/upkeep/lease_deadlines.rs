@@ -8,6 +8,7 @@ use std::cmp::Reverse;
 use std::collections::{BinaryHeap, HashMap};
 use std::time::{Duration, Instant};
 
+use crate::state::lease::Lease;
 use crate::types::ids::LeaseId;
 
 /// The most that lease time advances between two looks at the clock; looks come every half second.
@@ -30,8 +31,10 @@ struct Held {
     checkpointed: i64,
     /// When it ends, in lease time.
     deadline: Duration,
-    /// Whether a revocation has been handed out since it ended.
+    /// Whether a revocation may be in the log of this term.
     revoking: bool,
+    /// Which grant of its ID it is.
+    generation: u64,
     /// When it is looked at next; other entries of the heap are leftovers.
     look: Duration,
 }
@@ -90,18 +93,29 @@ impl Deadlines {
         passed.saturating_sub(MAX_STEP)
     }
 
+    /// Adds a lease of the replicated table, unless this grant of its ID is known already.
+    pub(super) fn track(&mut self, lease: Lease, generation: u64) {
+        if self.leases.get(&lease.id).is_some_and(|held| held.generation == generation) {
+            return;
+        }
+        self.grant(lease.id, lease.ttl, lease.remaining);
+        self.leases.entry(lease.id).and_modify(|held| held.generation = generation);
+    }
+
     /// Adds a lease that lives for its whole time from now.
-    pub(super) fn grant(&mut self, id: LeaseId, ttl: i64, checkpointed: i64) {
+    fn grant(&mut self, id: LeaseId, ttl: i64, checkpointed: i64) {
         let deadline = self.elapsed + seconds(ttl);
-        let held = Held { ttl, checkpointed, deadline, revoking: false, look: deadline };
+        let held =
+            Held { ttl, checkpointed, deadline, revoking: false, generation: 0, look: deadline };
         self.leases.insert(id, held);
         self.schedule(id, deadline);
     }
 
     /// Removes a lease.
     pub(super) fn revoke(&mut self, id: LeaseId) {
-        self.leases.remove(&id);
-        self.tidy();
+        if self.leases.remove(&id).is_some() {
+            self.tidy();
+        }
     }
 
     /// Notes the remaining seconds that a checkpoint stored; zero takes an earlier one back.
@@ -122,9 +136,16 @@ impl Deadlines {
         Renewed::Alive(held.ttl, held.checkpointed > 0)
     }
 
-    /// Whether the lease is known.
-    pub(super) fn contains(&self, id: LeaseId) -> bool {
-        self.leases.contains_key(&id)
+    /// Whether a lease has expired. If so, nothing renews it for the rest of the term.
+    pub(super) fn begin_revoke(&mut self, id: LeaseId) -> bool {
+        let Some(held) = self.leases.get_mut(&id) else { return false };
+        held.revoking |= held.deadline <= self.elapsed;
+        held.revoking
+    }
+
+    /// Whether a checkpoint of the lease is stored or about to be.
+    pub(super) fn has_checkpoint(&self, id: LeaseId) -> bool {
+        self.leases.get(&id).is_some_and(|held| held.checkpointed > 0)
     }
 
     /// Whole seconds a lease has left, at least zero, and the seconds it was granted.
@@ -147,13 +168,25 @@ impl Deadlines {
     /// Starts every lease anew, as this member came to lead: it is unknown what was renewed with the previous
     /// leader. `extend` is added to each, for clients that have to find the new leader.
     pub(super) fn promote(&mut self, extend: Duration) {
+        for held in self.leases.values_mut() {
+            // The log of earlier terms is settled, so no revocation is under way.
+            held.revoking = false;
+            held.deadline = self.elapsed;
+        }
+        self.resume(extend);
+    }
+
+    /// As [`Self::promote`], for a leader that has its quorum back within its term. Its revocations may still commit,
+    /// so those leases stay expired.
+    pub(super) fn resume(&mut self, extend: Duration) {
         self.expiry.clear();
         self.checkpoints.clear();
-        let mut order: Vec<(Duration, LeaseId)> = self
-            .leases
-            .iter()
-            .map(|(id, held)| (self.elapsed + held.remaining_or_full() + extend, *id))
-            .collect();
+        let deadline = |held: &Held| {
+            let restarted = self.elapsed + held.remaining_or_full() + extend;
+            if held.revoking { held.deadline } else { held.deadline.max(restarted) }
+        };
+        let mut order: Vec<(Duration, LeaseId)> =
+            self.leases.iter().map(|(id, held)| (deadline(held), *id)).collect();
         if order.len() >= SPREAD_FROM {
             order.sort_unstable();
             spread(&mut order);
@@ -162,7 +195,6 @@ impl Deadlines {
             if let Some(held) = self.leases.get_mut(&id) {
                 held.deadline = deadline;
                 held.look = deadline;
-                held.revoking = false;
             }
             self.schedule(id, deadline);
         }
@@ -181,13 +213,17 @@ impl Deadlines {
                 // Renewed since it was scheduled.
                 held.look = held.deadline;
             } else {
-                held.revoking = true;
                 held.look = self.elapsed + RETRY;
                 due.push(id);
             }
             self.expiry.push(Reverse((held.look, id)));
         }
         due
+    }
+
+    /// Whether [`Self::due_checkpoints`] may return any.
+    pub(super) fn is_checkpoint_due(&self) -> bool {
+        self.checkpoints.peek().is_some_and(|Reverse((at, _))| *at <= self.elapsed)
     }
 
     /// Up to `limit` leases whose remaining seconds should be stored now.

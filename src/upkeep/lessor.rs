@@ -4,14 +4,15 @@
 //! can start at once, but only the leader answers renewals and revokes. What time it is for a
 //! lease, also after a pause of the process, is [`Deadlines`]' affair.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use futures::stream::{FuturesUnordered, StreamExt};
 use parking_lot::Mutex;
-use tokio::sync::broadcast::error::{RecvError, TryRecvError};
-use tokio::sync::{Notify, broadcast, watch};
+use tokio::sync::{Notify, RwLock, Semaphore, watch};
 
+mod expiry;
 mod remote;
 
 pub use remote::LeaseService;
@@ -22,24 +23,13 @@ use crate::consensus::{
     Leadership, LinearReader, Node, PeerChannel, PeerService, Proposer, ReadError,
 };
 use crate::failpoint::hurried;
-use crate::proto::etcdserverpb::{LeaseCheckpoint, LeaseCheckpointRequest, LeaseRevokeRequest};
-use crate::proto::internal::request::Op;
 use crate::proto::peer::lessor_server::LessorServer;
+use crate::state::Reader;
 use crate::state::lease::LeaseEvent;
-use crate::state::{ApplyError, Reader};
 use crate::tasks::{Stage, Supervisor};
 use crate::telemetry::metrics::Registry;
 use crate::types::clock::Clock;
 use crate::types::ids::LeaseId;
-
-/// How often ended leases are looked for.
-const ROUND: Duration = Duration::from_millis(500);
-/// Most leases revoked in one round: 1000 a second, as in etcd.
-const REVOKES_PER_ROUND: usize = 500;
-/// Revocations on the way at once.
-const REVOKES_IN_FLIGHT: usize = 16;
-/// Most checkpoints in one log entry.
-const CHECKPOINTS_PER_ENTRY: usize = 1000;
 
 /// What the lessor needs.
 pub struct LessorParts {
@@ -96,6 +86,15 @@ struct Inner {
     leads: watch::Sender<Option<u64>>,
     /// Told after leases are revoked.
     revoked: Notify,
+    /// The last term in which this member led.
+    last_term: AtomicU64,
+    /// Expired leases that a renewal waits for, and with it the rest of its stream. They are revoked out of turn.
+    urgent: Mutex<BTreeSet<LeaseId>>,
+    urgent_added: Notify,
+    /// Write-locked while checkpoints are stored, read-locked while some are cleared: neither overtakes the other.
+    checkpoint_order: RwLock<()>,
+    /// Limits the calls to a leader that renews only one lease in each.
+    single_renewals: Semaphore,
     reader: Reader,
     proposer: Proposer,
     linear: LinearReader,
@@ -116,6 +115,11 @@ impl Lessor {
             deadlines: Mutex::new(deadlines),
             leads: watch::Sender::new(None),
             revoked: Notify::new(),
+            last_term: AtomicU64::new(0),
+            urgent: Mutex::default(),
+            urgent_added: Notify::new(),
+            checkpoint_order: RwLock::default(),
+            single_renewals: Semaphore::new(remote::MAX_SINGLE_RENEWALS),
             reader: parts.reader,
             proposer: parts.proposer,
             linear: parts.linear,
@@ -139,16 +143,15 @@ impl Lessor {
         Self { inner }
     }
 
-    /// Renews a lease and returns the seconds it lives on; zero if there is no such lease. For one
-    /// that has just ended the answer comes once it is revoked. Asks the leader if another member is
-    /// it.
+    /// Renews leases with one confirmation of leadership, and returns the TTL of each; zero if there is no such
+    /// lease. If one has just expired, returns once it is revoked. Goes to the leader if another member is it.
     ///
     /// # Errors
     /// When there is no leader, or it cannot confirm its leadership.
-    pub async fn renew(&self, id: LeaseId) -> Result<i64, LessorError> {
+    pub async fn renew(&self, ids: &[LeaseId]) -> Result<Vec<i64>, LessorError> {
         match self.leader_elsewhere() {
-            Some(leader) => remote::renew(leader, id).await,
-            None => self.renew_here(id).await,
+            Some(leader) => remote::renew(leader, ids, &self.inner.single_renewals).await,
+            None => self.renew_here(ids).await,
         }
     }
 
@@ -180,30 +183,31 @@ impl Lessor {
         self.inner.node.peer(leader)
     }
 
-    async fn renew_here(&self, id: LeaseId) -> Result<i64, LessorError> {
+    async fn renew_here(&self, ids: &[LeaseId]) -> Result<Vec<i64>, LessorError> {
+        let inner = &self.inner;
+        // A renewal that arrives in time counts, however long its confirmation takes.
+        inner.with_deadlines(|deadlines| {
+            for id in ids {
+                deadlines.renew(*id);
+            }
+        });
         let term = self.confirm().await?;
+        let mut ttls = vec![0; ids.len()];
+        let mut pending: Vec<(&LeaseId, &mut i64)> = ids.iter().zip(&mut ttls).collect();
+        let mut is_first_pass = true;
         loop {
-            let revoked = self.inner.revoked.notified();
-            tokio::pin!(revoked);
-            // Listens from here on, so that a revocation during the look is not missed.
-            revoked.as_mut().enable();
-            if !self.inner.knows(id) {
-                return Ok(0);
+            // Subscribe before checking, so that no revocation falls between the two.
+            let revoked = inner.revoked.notified();
+            let checkpointed = inner.renew_unexpired(&mut pending);
+            if std::mem::take(&mut is_first_pass) && !pending.is_empty() {
+                inner.urgent.lock().extend(pending.iter().map(|(id, _)| **id));
+                inner.urgent_added.notify_one();
             }
-            let renewed = self.inner.with_deadlines(|deadlines| deadlines.renew(id));
-            match renewed {
-                Renewed::Alive(ttl, checkpointed) => {
-                    // The next leader would end it early.
-                    if checkpointed && !self.inner.take_back_checkpoint(id, term).await {
-                        return Err(LessorError::NotLeader);
-                    }
-                    self.inner.metrics.renewed.inc();
-                    return Ok(ttl);
-                }
-                Renewed::Unknown => return Ok(0),
-                Renewed::Ending => {}
+            inner.clear_checkpoints(&checkpointed, term).await?;
+            if pending.is_empty() {
+                return Ok(ttls);
             }
-            let mut leads = self.inner.leads.subscribe();
+            let mut leads = inner.leads.subscribe();
             tokio::select! {
                 () = revoked => {}
                 _ = leads.wait_for(|now| *now != Some(term)) => return Err(LessorError::NotLeader),
@@ -213,10 +217,10 @@ impl Lessor {
 
     async fn remaining_here(&self, id: LeaseId) -> Result<Option<TimeLeft>, LessorError> {
         self.confirm().await?;
-        if !self.inner.knows(id) {
-            return Ok(None);
-        }
-        let left = self.inner.with_deadlines(|deadlines| deadlines.remaining(id));
+        let left = self.inner.with_deadlines(|deadlines| {
+            self.inner.refresh(deadlines, id);
+            deadlines.remaining(id)
+        });
         Ok(left.map(|(seconds, granted)| TimeLeft { seconds, granted }))
     }
 
@@ -241,7 +245,9 @@ impl Lessor {
             }
             confirmed => confirmed?,
         }
-        (*self.inner.leads.borrow()).ok_or(LessorError::NotLeader)
+        // After a vote in a later term it was the successor that confirmed the read, and `leads` is out of date.
+        let term = self.inner.leading_term().filter(|term| *term == self.inner.linear.term());
+        term.ok_or(LessorError::NotLeader)
     }
 }
 
@@ -261,83 +267,49 @@ impl Inner {
         result
     }
 
-    /// Whether the lease exists, by the replicated table: events about it may still be on their
-    /// way here, so a lease that was granted this moment gets its deadline now.
-    fn knows(&self, id: LeaseId) -> bool {
-        let Some(lease) = self.reader.lease(id) else { return false };
+    fn leading_term(&self) -> Option<u64> {
+        *self.leads.borrow()
+    }
+
+    /// Brings one lease up to date with the replicated table; events about it may still be on their way here.
+    fn refresh(&self, deadlines: &mut Deadlines, id: LeaseId) {
+        match self.reader.lease_table().get_with_generation(id) {
+            Some((lease, generation)) => deadlines.track(lease, generation),
+            None => deadlines.revoke(id),
+        }
+    }
+
+    /// Fills in TTLs and leaves in `pending` the leases that have expired and are not revoked yet. Returns the renewed
+    /// leases that have a checkpoint.
+    fn renew_unexpired(&self, pending: &mut Vec<(&LeaseId, &mut i64)>) -> Vec<LeaseId> {
+        let (mut checkpointed, mut renewed) = (Vec::new(), 0);
         self.with_deadlines(|deadlines| {
-            if !deadlines.contains(id) {
-                deadlines.grant(id, lease.ttl, lease.remaining);
-            }
+            pending.retain_mut(|(id, ttl)| {
+                self.refresh(deadlines, **id);
+                let result = deadlines.renew(**id);
+                if let Renewed::Alive(granted, has_checkpoint) = result {
+                    **ttl = granted;
+                    renewed += 1;
+                    checkpointed.extend(has_checkpoint.then_some(**id));
+                }
+                result == Renewed::Ending
+            });
         });
-        true
-    }
-
-    async fn run(
-        &self,
-        mut events: broadcast::Receiver<LeaseEvent>,
-        mut leadership: watch::Receiver<Leadership>,
-    ) {
-        let mut round = tokio::time::interval(ROUND);
-        round.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-        let mut revokes = FuturesUnordered::new();
-        // One at most: a slow one must not hold up revocations.
-        let mut checkpoints = FuturesUnordered::new();
-        let mut waiting: Vec<LeaseId> = Vec::new();
-        loop {
-            tokio::select! {
-                changed = leadership.changed() => {
-                    if changed.is_err() {
-                        return;
-                    }
-                    // What was applied in the term before counts for the deadlines of this one.
-                    self.follow_all(&mut events);
-                    self.lead(*leadership.borrow_and_update());
-                    // The present leader decides which leases have expired: also the same member in the same
-                    // term may have given them their time again.
-                    waiting.clear();
-                    revokes.clear();
-                }
-                event = events.recv() => match event {
-                    Ok(event) => self.follow(event),
-                    Err(RecvError::Lagged(_)) => self.catch_up(),
-                    Err(RecvError::Closed) => return,
-                },
-                _ = round.tick() => {
-                    if waiting.is_empty() {
-                        waiting = self.due();
-                    }
-                    if checkpoints.is_empty() {
-                        checkpoints.push(self.checkpoint());
-                    }
-                }
-                Some(()) = revokes.next() => {}
-                Some(()) = checkpoints.next() => {}
-            }
-            while revokes.len() < REVOKES_IN_FLIGHT {
-                let (Some(term), Some(id)) = (*self.leads.borrow(), waiting.pop()) else { break };
-                revokes.push(self.revoke(id, term));
-            }
-        }
-    }
-
-    /// Follows what need not be waited for.
-    fn follow_all(&self, events: &mut broadcast::Receiver<LeaseEvent>) {
-        loop {
-            match events.try_recv() {
-                Ok(event) => self.follow(event),
-                Err(TryRecvError::Lagged(_)) => self.catch_up(),
-                Err(TryRecvError::Empty | TryRecvError::Closed) => return,
-            }
-        }
+        self.metrics.renewed.inc_by(renewed);
+        checkpointed
     }
 
     /// Starts or stops to answer for deadlines.
     fn lead(&self, now: Leadership) {
         let term = now.is_leader.then_some(now.term);
-        self.leads.send_if_modified(|leading| {
-            let changed = *leading != term;
-            if changed && term.is_some() {
+        if term == self.leading_term() {
+            return;
+        }
+        if let Some(term) = term {
+            self.catch_up();
+            if self.last_term.swap(term, Ordering::Relaxed) == term {
+                self.with_deadlines(|deadlines| deadlines.resume(self.election));
+            } else {
                 let leases = self.reader.leases();
                 self.with_deadlines(|deadlines| {
                     // What this member handed out as a leader before may never have been agreed on.
@@ -347,23 +319,21 @@ impl Inner {
                     deadlines.promote(self.election);
                 });
             }
-            *leading = term;
-            changed
-        });
+        }
+        self.leads.send_replace(term);
     }
 
     fn follow(&self, event: LeaseEvent) {
         match event {
-            LeaseEvent::Granted { id, ttl } => {
-                self.with_deadlines(|deadlines| deadlines.grant(id, ttl, 0));
+            LeaseEvent::Granted { id, .. } => {
+                self.with_deadlines(|deadlines| self.refresh(deadlines, id));
             }
             LeaseEvent::Revoked { id } => {
-                self.with_deadlines(|deadlines| deadlines.revoke(id));
+                self.with_deadlines(|deadlines| self.refresh(deadlines, id));
                 self.revoked.notify_waiters();
             }
-            LeaseEvent::Checkpointed { id, remaining } => {
-                self.with_deadlines(|deadlines| deadlines.checkpointed(id, remaining));
-            }
+            // A leader knows the checkpoints it made, and reads the others when its term begins.
+            LeaseEvent::Checkpointed { .. } => {}
             LeaseEvent::Replaced => self.catch_up(),
         }
     }
@@ -372,80 +342,12 @@ impl Inner {
     fn catch_up(&self) {
         let leases = self.reader.leases();
         self.with_deadlines(|deadlines| {
-            let mut gone: std::collections::HashSet<LeaseId> = deadlines.ids().collect();
-            for lease in leases {
-                gone.remove(&lease.id);
-                // One with another time to live was ended and granted again meanwhile.
-                let granted = deadlines.remaining(lease.id).map(|(_, granted)| granted);
-                if granted == Some(lease.ttl) {
-                    deadlines.checkpointed(lease.id, lease.remaining);
-                } else {
-                    deadlines.grant(lease.id, lease.ttl, lease.remaining);
-                }
-            }
-            for id in gone {
-                deadlines.revoke(id);
+            let known: Vec<LeaseId> = deadlines.ids().collect();
+            for id in known.into_iter().chain(leases.iter().map(|lease| lease.id)) {
+                self.refresh(deadlines, id);
             }
         });
         self.revoked.notify_waiters();
-    }
-
-    /// Leases to revoke in this round, the most urgent last.
-    fn due(&self) -> Vec<LeaseId> {
-        if self.leads.borrow().is_none() {
-            // Time passes for those that do not lead, too.
-            self.with_deadlines(|_| ());
-            return Vec::new();
-        }
-        let mut due = self.with_deadlines(|deadlines| deadlines.due(REVOKES_PER_ROUND));
-        due.reverse();
-        due
-    }
-
-    /// Ends a lease that ran out while this member led in `term`. With a leader after that its client may
-    /// have renewed it.
-    async fn revoke(&self, id: LeaseId, term: u64) {
-        self.metrics.expired.inc();
-        let request = LeaseRevokeRequest { id: id.0 };
-        match self.proposer.propose_in(term, Op::LeaseRevoke(request)).await {
-            Ok(outcome) => match outcome.result {
-                Ok(_) => {}
-                Err(ApplyError::LeaseNotFound) => {
-                    // Revoked by its client meanwhile.
-                    self.with_deadlines(|deadlines| deadlines.revoke(id));
-                    self.revoked.notify_waiters();
-                }
-                Err(error) => tracing::warn!(lease = %id, %error, "failed to revoke lease"),
-            },
-            Err(error) => tracing::warn!(lease = %id, %error, "failed to revoke lease"),
-        }
-    }
-
-    /// Replicates what long leases have left, so that a new leader does not start them anew.
-    async fn checkpoint(&self) {
-        let Some(term) = *self.leads.borrow() else { return };
-        let due = self.with_deadlines(|deadlines| deadlines.due_checkpoints(CHECKPOINTS_PER_ENTRY));
-        if !due.is_empty() {
-            self.propose_checkpoints(due, term).await;
-        }
-    }
-
-    async fn take_back_checkpoint(&self, id: LeaseId, term: u64) -> bool {
-        self.propose_checkpoints(vec![(id, 0)], term).await
-    }
-
-    /// Whether they are agreed on.
-    async fn propose_checkpoints(&self, due: Vec<(LeaseId, i64)>, term: u64) -> bool {
-        let checkpoints = due
-            .into_iter()
-            .map(|(id, remaining)| LeaseCheckpoint { id: id.0, remaining_ttl: remaining })
-            .collect();
-        let request = LeaseCheckpointRequest { checkpoints };
-        let proposed = self.proposer.propose_in(term, Op::LeaseCheckpoint(request)).await;
-        if let Err(error) = &proposed {
-            tracing::warn!(%error, "failed to checkpoint leases");
-        }
-        proposed.is_ok()
     }
 }
 

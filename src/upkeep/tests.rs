@@ -58,7 +58,7 @@ async fn a_lease_that_is_not_renewed_ends_and_takes_its_keys_along() {
         propose(&running, Op::Put(put)).await;
     }
     assert_eq!(lessor.list(), [LeaseId(7), LeaseId(8)]);
-    assert_eq!(lessor.renew(LeaseId(7)).await, Ok(2));
+    assert_eq!(lessor.renew(&[LeaseId(7), LeaseId(9), LeaseId(8)]).await, Ok(vec![2, 0, 100]));
     let left = lessor.remaining(LeaseId(8)).await.unwrap().unwrap();
     assert!(left.granted == 100 && left.seconds >= 98, "{left:?}");
     // Both keys go in one revision, the one after the two puts.
@@ -66,7 +66,7 @@ async fn a_lease_that_is_not_renewed_ends_and_takes_its_keys_along() {
     let all = RangeRequest { key: "a".into(), range_end: Bytes::from("z"), ..Default::default() };
     assert_eq!(running.reader.range(&all).unwrap().count, 0);
     assert_eq!(running.reader.revision(), 4);
-    assert_eq!(lessor.renew(LeaseId(7)).await, Ok(0));
+    assert_eq!(lessor.renew(&[LeaseId(7)]).await, Ok(vec![0]));
     assert_eq!(lessor.remaining(LeaseId(7)).await, Ok(None));
     assert_eq!(lessor.list(), [LeaseId(8)]);
     running.stop().await;
@@ -86,7 +86,7 @@ async fn a_renewal_of_an_ended_lease_is_answered_once_it_is_revoked() {
         tokio::task::yield_now().await;
     }
     // Within the last second it may still be renewed once; after that it ends for good.
-    while lessor.renew(LeaseId(7)).await.unwrap() != 0 {
+    while lessor.renew(&[LeaseId(7)]).await.unwrap() != [0] {
         reached(&running, 1).await;
         propose(&running, Op::LeaseRevoke(LeaseRevokeRequest { id: 7 })).await;
     }
@@ -122,6 +122,24 @@ async fn a_refusal_for_lack_of_space_raises_the_alarm_once() {
     let nothing = DeleteRangeRequest { key: "k".into(), ..Default::default() };
     propose(&running, Op::DeleteRange(nothing)).await;
     assert!(running.node.status().applied <= entries + 2, "the alarm was raised again");
+    running.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_fenced_grant_waits_while_other_requests_pass() {
+    let dir = TempDir::new().unwrap();
+    let running = Running::start(dir.path(), Settings::default()).await;
+    grant(&running, 7, 100).await;
+    let (proposer, term) = (running.node.proposer(), running.node.status().term);
+    let fence = proposer.fence_grants(term, vec![LeaseId(7)]).await.unwrap();
+    let mut again = Box::pin(grant(&running, 7, 50));
+    assert!(futures::poll!(&mut again).is_pending());
+    grant(&running, 8, 100).await;
+    propose(&running, Op::LeaseRevoke(LeaseRevokeRequest { id: 7 })).await;
+    assert!(running.reader.lease(LeaseId(7)).is_none());
+    drop(fence);
+    again.await;
+    assert_eq!(running.reader.lease(LeaseId(7)).unwrap().ttl, 50);
     running.stop().await;
 }
 

@@ -124,6 +124,7 @@ impl<B: Body<Data = Bytes> + Unpin> Frames<B> {
     }
 
     /// As [`Self::poll_next`], for callers that can wait.
+    #[cfg(any(test, fuzzing))]
     pub(crate) async fn next(&mut self) -> Option<Result<Bytes, Status>> {
         std::future::poll_fn(|context| self.poll_next(context)).await
     }

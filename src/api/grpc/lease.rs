@@ -3,27 +3,24 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures::stream;
-use prost::Message;
+use futures::FutureExt;
 use tokio::time::timeout;
 use tonic::Status;
 
 use super::Shared;
-use super::call::{Call, Reply};
-use super::frame::Frames;
 use super::identity::CallCredentials;
 use super::propose::{decide, mismatch};
 use crate::api::backend::Backend;
 use crate::api::{header, status};
+use crate::consensus::ReadError;
 use crate::proto::etcdserverpb::{
-    LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse,
-    LeaseLeasesRequest, LeaseLeasesResponse, LeaseRevokeRequest, LeaseRevokeResponse, LeaseStatus,
-    LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
+    LeaseGrantRequest, LeaseGrantResponse, LeaseLeasesRequest, LeaseLeasesResponse,
+    LeaseRevokeRequest, LeaseRevokeResponse, LeaseStatus, LeaseTimeToLiveRequest,
+    LeaseTimeToLiveResponse,
 };
 use crate::proto::internal::request::Op;
 use crate::state::{Demand, Response};
 use crate::types::ids::LeaseId;
-use crate::types::method::Method;
 use crate::upkeep::{LessorError, min_lease_ttl};
 
 pub(super) async fn grant(
@@ -55,19 +52,28 @@ pub(super) async fn revoke(
     Ok(LeaseRevokeResponse { header: header::at(&shared.backend, revision) })
 }
 
-/// Asks the lessor, and once more when this member leads if it does not yet.
-async fn ask<T, F>(backend: &Backend, ask: impl Fn() -> F) -> Result<T, LessorError>
+/// Calls the lessor until a leader responds or the request times out. A call to a leader that was replaced is given
+/// up: that member may never respond, while the successor's clock runs.
+pub(super) async fn at_leader<T, F>(
+    backend: &Backend,
+    call: impl Fn() -> F,
+) -> Result<T, LessorError>
 where
     F: Future<Output = Result<T, LessorError>>,
 {
-    let patience = backend.limits.request_timeout();
-    let asked = async {
+    let attempts = async {
         let mut leadership = backend.node.leadership();
         loop {
-            leadership.borrow_and_update();
-            match ask().await {
-                Err(LessorError::NotLeader) => {}
-                answer => return answer,
+            let leader = leadership.borrow_and_update().leader;
+            let replaced = leadership.wait_for(|now| now.leader.is_some() && now.leader != leader);
+            tokio::select! {
+                biased;
+                result = call() => match result {
+                    Err(LessorError::NotLeader) => {}
+                    Err(LessorError::Unconfirmed(error)) if error != ReadError::Stopped => {}
+                    result => return result,
+                },
+                true = replaced.map(|replaced| replaced.is_ok()) => continue,
             }
             // The lessor hears of a change when we do, so a short pause may be needed as well.
             let pause = backend.limits.election_timeout / 10;
@@ -76,45 +82,7 @@ where
             }
         }
     };
-    timeout(patience, asked).await.unwrap_or(Err(LessorError::NotLeader))
-}
-
-pub(super) fn keep_alive<B>(call: Call<B>) -> Reply
-where
-    B: hyper::body::Body<Data = Bytes> + Send + Unpin + 'static,
-{
-    let Call { frames, ticket } = call;
-    let shared = Arc::clone(&ticket.shared);
-    let credentials = ticket.credentials.clone();
-    let state = (shared, credentials, frames);
-    let answers = stream::unfold(state, |(shared, credentials, mut frames)| async move {
-        let answer = renew(&shared, &credentials, &mut frames).await.transpose()?;
-        Some((answer, (shared, credentials, frames)))
-    });
-    Box::pin(std::future::ready(ticket.stream(Box::pin(answers))))
-}
-
-/// Answers the next request of a stream; the stream ends with its requests.
-async fn renew<B>(
-    shared: &Shared,
-    credentials: &CallCredentials,
-    frames: &mut Frames<B>,
-) -> Result<Option<LeaseKeepAliveResponse>, Status>
-where
-    B: hyper::body::Body<Data = Bytes> + Send + Unpin,
-{
-    let Some(message) = frames.next().await.transpose()? else { return Ok(None) };
-    shared.metrics.received(Method::LeaseKeepAlive, message.len());
-    let request =
-        LeaseKeepAliveRequest::decode(message).map_err(|error| status::undecodable(&error))?;
-    let backend = &shared.backend;
-    // Taken before the renewal, as in etcd: the client may rely on nothing newer.
-    let header = header::now(backend);
-    let id = LeaseId(request.id);
-    let admitted = credentials.admit(shared, Demand::RenewLease(id)).await?;
-    admitted.still(backend)?;
-    let ttl = ask(backend, || backend.lessor.renew(id)).await.map_err(status::of_renewal)?;
-    Ok(Some(LeaseKeepAliveResponse { header, id: request.id, ttl }))
+    timeout(backend.limits.request_timeout(), attempts).await.unwrap_or(Err(LessorError::NotLeader))
 }
 
 /// The keys attached to a lease, if the caller may read all of them. Keys attached later are neither checked
@@ -140,7 +108,8 @@ pub(super) async fn time_to_live(
         // As in etcd, permission is checked before the lease is looked up.
         keys_on(&shared, &credentials, id).await?;
     }
-    let left = ask(backend, || backend.lessor.remaining(id)).await.map_err(status::of_lessor)?;
+    let left =
+        at_leader(backend, || backend.lessor.remaining(id)).await.map_err(status::of_lessor)?;
     let Some(left) = left else {
         return Ok(LeaseTimeToLiveResponse {
             header: header::now(backend),

@@ -15,6 +15,7 @@ mod frame;
 pub(crate) mod fuzz;
 mod health;
 mod identity;
+mod keep_alive;
 mod kv;
 mod large_answers;
 mod lease;
@@ -211,7 +212,7 @@ where
         Method::Watch => watch::watch(call),
         Method::LeaseGrant => call.unary(lease::grant),
         Method::LeaseRevoke => call.unary(lease::revoke),
-        Method::LeaseKeepAlive => lease::keep_alive(call),
+        Method::LeaseKeepAlive => keep_alive::keep_alive(call),
         Method::LeaseTimeToLive => call.unary(lease::time_to_live),
         Method::LeaseLeases => call.unary(lease::leases),
         Method::MemberAdd => call.unary(cluster::add),

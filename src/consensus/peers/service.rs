@@ -221,7 +221,9 @@ impl Raft for PeerService {
         self.shared.metrics.peers.heard(from, request.get_ref().encoded_len());
         let proposal = Proposal::read(request.into_inner().record)
             .map_err(|error| Status::invalid_argument(error.to_string()))?;
-        if !self.leads() {
+        // A follower sends a batch that was not taken again after a pause.
+        let admitted = self.shared.fenced.admit(&proposal.batch().requests).await;
+        if !self.leads() || admitted.is_none() {
             return Ok(Response::new(ProposeAnswer { not_leader: true, entry: 0 }));
         }
         let (done, committed) = oneshot::channel();
@@ -230,6 +232,7 @@ impl Raft for PeerService {
             let _ = done.send(result.map(|written| position(written.log_id)));
         });
         self.core.client_write_ff(proposal, Some(ticket)).await.map_err(|error| gone(&error))?;
+        drop(admitted);
         match committed.await {
             Ok(Ok(entry)) => Ok(Response::new(ProposeAnswer { not_leader: false, entry })),
             Ok(Err(ClientWriteError::LogEntryDiscarded(_))) => {

@@ -94,7 +94,7 @@ impl Batcher {
     /// Proposes what waits to the leader of `term`; `false` when nothing does.
     async fn propose_next(&self, leader: MemberId, term: u64) -> bool {
         let leads = leader == self.id;
-        let batch = self.shared.queue.take_batch(leads.then_some(term));
+        let batch = self.shared.queue.take_batch(leads.then_some(term), &self.shared.fenced);
         if batch.is_empty() {
             return false;
         }

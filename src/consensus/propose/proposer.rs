@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use prost::Message;
 use tokio::sync::watch;
 
+use super::grant_fence::{FencedIds, GrantFence};
 use super::request_queue::{Queue, Queued};
 use super::waiters::{Budget, Waiter, Waiters};
 use crate::consensus::error::ProposeError;
@@ -14,12 +15,13 @@ use crate::consensus::peers::Links;
 use crate::consensus::raft::log_retention::Retention;
 use crate::consensus::status::{Leadership, Progress};
 use crate::proto::etcdserverpb::request_op::Request as Inner;
-use crate::proto::etcdserverpb::{RequestOp, TxnRequest};
+use crate::proto::etcdserverpb::{LeaseCheckpointRequest, RequestOp, TxnRequest};
 use crate::proto::internal::Request;
 use crate::proto::internal::request::Op;
 use crate::state::auth::Caller;
 use crate::state::{Outcome, kind};
 use crate::types::clock::Clock;
+use crate::types::ids::LeaseId;
 
 /// What etcd's own envelope adds to a request: a header field with a 64-bit id. Counted so that
 /// the size limit falls on the same byte.
@@ -55,6 +57,7 @@ pub struct Proposer {
 pub(crate) struct Shared {
     pub(crate) queue: Queue,
     pub(crate) waiters: Waiters,
+    pub(crate) fenced: FencedIds,
     pub(crate) progress: Progress,
     pub(crate) leadership: watch::Sender<Leadership>,
     pub(crate) metrics: Metrics,
@@ -70,6 +73,7 @@ impl Shared {
         Self {
             queue: Queue::default(),
             waiters: Waiters::default(),
+            fenced: FencedIds::default(),
             progress: Progress::new(applied),
             leadership: watch::Sender::new(Leadership::default()),
             metrics,
@@ -149,6 +153,22 @@ impl Proposer {
     /// As [`Self::propose`], and [`ProposeError::LeaderChanged`] once that term is over.
     pub async fn propose_in(&self, term: u64, op: Op) -> Result<Outcome, ProposeError> {
         self.enter(&Caller::Member, op, Some(term)).await
+    }
+
+    /// Keeps grants of these IDs out of the log of the leader of `term`, and waits until all that the log held before
+    /// is applied. While the fence stands, each ID means the lease that the state has now, or none.
+    ///
+    /// # Errors
+    /// As [`Self::propose_in`].
+    pub async fn fence_grants(
+        &self,
+        term: u64,
+        ids: Vec<LeaseId>,
+    ) -> Result<GrantFence, ProposeError> {
+        let fence = GrantFence::raise(Arc::clone(&self.shared), ids).await;
+        // A checkpoint of no lease changes nothing, in any version.
+        self.propose_in(term, Op::LeaseCheckpoint(LeaseCheckpointRequest::default())).await?;
+        Ok(fence)
     }
 
     async fn enter(

@@ -6,6 +6,7 @@ use std::time::Instant;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+use super::grant_fence::FencedIds;
 use super::waiters::Waiter;
 use crate::consensus::error::ProposeError;
 use crate::proto::internal::Request;
@@ -67,21 +68,24 @@ impl Queue {
 
     /// The requests of the next entry, without those whose client went away. Empty when none waits.
     /// `leading` is the term in which this member leads; who waits for another one is told that it
-    /// is over.
-    pub(crate) fn take_batch(&self, leading: Option<u64>) -> Vec<Queued> {
+    /// is over. Grants of `fenced` IDs stay at the front.
+    pub(crate) fn take_batch(&self, leading: Option<u64>, fenced: &FencedIds) -> Vec<Queued> {
         let mut state = self.state.lock();
-        let mut over = Vec::new();
+        let (mut over, mut blocked) = (Vec::new(), Vec::new());
         let mut batch = Vec::with_capacity(state.requests.len().min(MAX_BATCH_REQUESTS));
         let mut bytes = 0;
         while batch.len() < MAX_BATCH_REQUESTS && bytes < MAX_BATCH_BYTES {
             let Some(queued) = state.requests.pop_front() else { break };
             if !queued.waiter.agrees(leading) {
                 over.push(queued.waiter);
+            } else if fenced.blocks(&queued.request) {
+                blocked.push(queued);
             } else if !queued.waiter.is_gone() {
                 bytes += queued.size;
                 batch.push(queued);
             }
         }
+        blocked.into_iter().rev().for_each(|queued| state.requests.push_front(queued));
         drop(state);
         for waiter in over {
             waiter.answer(Err(ProposeError::LeaderChanged));

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use parking_lot::RwLock;
@@ -72,6 +73,16 @@ pub enum LeaseEvent {
 struct Held {
     lease: Lease,
     keys: BTreeSet<Bytes>,
+    generation: u64,
+}
+
+impl Held {
+    fn new(lease: Lease) -> Self {
+        // One counter for the process, because a snapshot replaces one table with another.
+        static GENERATIONS: AtomicU64 = AtomicU64::new(1);
+        let generation = GENERATIONS.fetch_add(1, Ordering::Relaxed);
+        Self { lease, keys: BTreeSet::new(), generation }
+    }
 }
 
 /// All leases. Applying changes it, readers read it; the lock is held for one page at most.
@@ -92,6 +103,11 @@ impl Leases {
     /// The lease, if it exists.
     pub fn get(&self, id: LeaseId) -> Option<Lease> {
         self.held.read().get(&id).map(|held| held.lease)
+    }
+
+    /// The lease and a number that differs for every grant of its ID. The number is neither stored nor replicated.
+    pub fn get_with_generation(&self, id: LeaseId) -> Option<(Lease, u64)> {
+        self.held.read().get(&id).map(|held| (held.lease, held.generation))
     }
 
     /// How many leases there are.
@@ -137,7 +153,7 @@ impl Leases {
 
     /// Adds a lease read from storage.
     pub(in crate::state) fn restore(&self, lease: Lease) {
-        self.held.write().insert(lease.id, Held { lease, keys: BTreeSet::new() });
+        self.held.write().insert(lease.id, Held::new(lease));
     }
 
     /// Takes the place of all leases at once; keys are those of the others.
@@ -154,7 +170,7 @@ impl Leases {
         let mut held = self.held.write();
         match held.get_mut(&lease.id) {
             Some(known) => known.lease = lease,
-            None => drop(held.insert(lease.id, Held { lease, keys: BTreeSet::new() })),
+            None => drop(held.insert(lease.id, Held::new(lease))),
         }
     }
 

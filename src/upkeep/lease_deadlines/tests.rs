@@ -183,3 +183,33 @@ fn revoked_leases_leave_nothing_behind() {
     assert!(bench.table.expiry.len() <= SPREAD_FROM + 1, "{}", bench.table.expiry.len());
     assert!(bench.table.checkpoints.len() <= SPREAD_FROM + 1);
 }
+
+#[test]
+fn a_leader_that_resumes_its_term_renews_no_lease_whose_revocation_may_commit() {
+    let mut bench = Bench::new();
+    bench.table.grant(LeaseId(1), 2, 0);
+    bench.table.grant(LeaseId(2), 2, 0);
+    bench.pass(2 * SECOND);
+    assert_eq!(bench.due(), [1, 2]);
+    assert!(bench.table.begin_revoke(LeaseId(1)));
+    bench.table.resume(SECOND);
+    assert_eq!(bench.table.renew(LeaseId(1)), Renewed::Ending);
+    assert_eq!(bench.due(), [1]);
+    assert!(!bench.table.begin_revoke(LeaseId(2)));
+    assert_eq!(bench.table.renew(LeaseId(2)), Renewed::Alive(2, false));
+    bench.table.promote(SECOND);
+    assert_eq!(bench.table.renew(LeaseId(1)), Renewed::Alive(2, false));
+}
+
+#[test]
+fn a_lease_that_was_granted_again_unnoticed_inherits_nothing() {
+    let mut bench = Bench::new();
+    let lease = Lease { id: LeaseId(1), ttl: 2, remaining: 0 };
+    bench.table.track(lease, 1);
+    bench.pass(2 * SECOND);
+    bench.table.track(lease, 1);
+    assert!(bench.table.begin_revoke(lease.id));
+    bench.table.track(lease, 2);
+    assert!(!bench.table.begin_revoke(lease.id));
+    assert_eq!(bench.table.remaining(lease.id), Some((2, 2)));
+}

@@ -1,5 +1,12 @@
 //! Questions about leases from members that do not lead to the one that does.
 
+use std::iter::once;
+use std::pin::pin;
+
+use futures::future::BoxFuture;
+use futures::stream::FuturesOrdered;
+use futures::{FutureExt, StreamExt};
+use tokio::sync::Semaphore;
 use tonic::{Request, Response, Status};
 
 use super::{Lessor, LessorError, TimeLeft};
@@ -9,11 +16,47 @@ use crate::proto::peer::lessor_server;
 use crate::proto::peer::{LeaseAnswer, LeaseQuestion};
 use crate::types::ids::LeaseId;
 
-/// Asks the leader for [`Lessor::renew`].
-pub(super) async fn renew(leader: PeerChannel, id: LeaseId) -> Result<i64, LessorError> {
-    let question = LeaseQuestion { id: id.0 };
-    let answer = LessorClient::new(leader).renew(question).await.map_err(|status| lost(&status))?;
-    Ok(read(answer.into_inner())?.map_or(0, |left| left.seconds))
+/// Calls in flight to a leader that takes no batches. It confirms concurrent calls together.
+pub(super) const MAX_SINGLE_RENEWALS: usize = 512;
+
+/// Asks the leader for [`Lessor::renew`]. One of an older version renews only the first lease of a request; the others
+/// then get a call each, as many at once as `permits` allow.
+pub(super) async fn renew(
+    leader: PeerChannel,
+    ids: &[LeaseId],
+    permits: &Semaphore,
+) -> Result<Vec<i64>, LessorError> {
+    let Some((first, more)) = ids.split_first() else { return Ok(Vec::new()) };
+    let mut ttls = renew_batch(leader.clone(), *first, more).await?;
+    let mut calls = FuturesOrdered::<BoxFuture<'_, Result<Vec<i64>, LessorError>>>::new();
+    for id in ids.iter().skip(ttls.len()) {
+        // The permit comes first, so that only calls in flight take memory.
+        let mut acquire = pin!(permits.acquire());
+        let permit = loop {
+            tokio::select! {
+                permit = &mut acquire => break permit,
+                Some(ttl) = calls.next() => ttls.append(&mut ttl?),
+            }
+        };
+        let call = renew_batch(leader.clone(), *id, &[]);
+        calls.push_back(call.inspect(move |_| drop(permit)).boxed());
+    }
+    while let Some(ttl) = calls.next().await {
+        ttls.extend(ttl?);
+    }
+    Ok(ttls)
+}
+
+async fn renew_batch(
+    leader: PeerChannel,
+    first: LeaseId,
+    more: &[LeaseId],
+) -> Result<Vec<i64>, LessorError> {
+    let request = LeaseQuestion { id: first.0, more_ids: more.iter().map(|id| id.0).collect() };
+    let response = LessorClient::new(leader).renew(request).await;
+    let mut response = response.map_err(|status| lost(&status))?.into_inner();
+    let more = std::mem::take(&mut response.more_seconds);
+    Ok(once(read(&response)?.map_or(0, |left| left.seconds)).chain(more).collect())
 }
 
 /// Asks the leader for [`Lessor::remaining`].
@@ -21,9 +64,9 @@ pub(super) async fn remaining(
     leader: PeerChannel,
     id: LeaseId,
 ) -> Result<Option<TimeLeft>, LessorError> {
-    let question = LeaseQuestion { id: id.0 };
+    let question = LeaseQuestion { id: id.0, more_ids: Vec::new() };
     let asked = LessorClient::new(leader).time_left(question).await;
-    read(asked.map_err(|status| lost(&status))?.into_inner())
+    read(asked.map_err(|status| lost(&status))?.get_ref())
 }
 
 /// A leader that does not answer counts as none; the caller looks for the next.
@@ -32,7 +75,7 @@ fn lost(status: &Status) -> LessorError {
     LessorError::NotLeader
 }
 
-fn read(answer: LeaseAnswer) -> Result<Option<TimeLeft>, LessorError> {
+fn read(answer: &LeaseAnswer) -> Result<Option<TimeLeft>, LessorError> {
     if answer.not_leader {
         return Err(LessorError::NotLeader);
     }
@@ -66,9 +109,15 @@ impl lessor_server::Lessor for LeaseService {
         request: Request<LeaseQuestion>,
     ) -> Result<Response<LeaseAnswer>, Status> {
         self.peers.admit(&request)?;
-        let renewed = self.lessor.renew_here(LeaseId(request.get_ref().id)).await;
-        let left = |seconds| (seconds > 0).then_some(TimeLeft { seconds, granted: seconds });
-        Ok(Response::new(write(renewed.map(left))))
+        let LeaseQuestion { id, more_ids } = request.into_inner();
+        let ids: Vec<LeaseId> = once(id).chain(more_ids).map(LeaseId).collect();
+        let mut ttls = match self.lessor.renew_here(&ids).await {
+            Ok(ttls) => ttls.into_iter(),
+            Err(error) => return Ok(Response::new(write(Err(error)))),
+        };
+        let first = ttls.next().filter(|seconds| *seconds > 0);
+        let first = write(Ok(first.map(|seconds| TimeLeft { seconds, granted: seconds })));
+        Ok(Response::new(LeaseAnswer { more_seconds: ttls.collect(), ..first }))
     }
 
     async fn time_left(
@@ -94,7 +143,7 @@ mod tests {
             Err(LessorError::NotLeader),
             Err(LessorError::Unconfirmed(ReadError::Timeout)),
         ] {
-            assert_eq!(read(write(answer)), answer);
+            assert_eq!(read(&write(answer)), answer);
         }
     }
 }

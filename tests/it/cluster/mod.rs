@@ -14,6 +14,7 @@ mod one_holder;
 mod peer_port;
 mod peer_tls;
 mod production;
+pub(crate) mod renewals;
 mod tutorial;
 mod upgrade;
 mod waiting;

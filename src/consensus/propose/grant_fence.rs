@@ -1,0 +1,77 @@
+//! Keeps grants of certain lease IDs out of the leader's log for a moment.
+//!
+//! A revocation or a checkpoint in the log names a lease by its ID alone. If a client's revocation and a new grant of
+//! that ID got into the log first, it would hit the new lease. So the leader fences the ID, lets the log drain, checks
+//! that the lease is still the one it means, and only then proposes. Entries and their meaning stay as every version
+//! knows them.
+
+use std::collections::HashMap;
+use std::collections::hash_map::Entry;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use tokio::sync::{RwLock, RwLockReadGuard};
+
+use super::proposer::Shared;
+use crate::proto::internal::Request;
+use crate::proto::internal::request::Op;
+use crate::types::ids::LeaseId;
+
+/// The lease IDs that must not be granted at the moment.
+#[derive(Debug, Default)]
+pub(crate) struct FencedIds {
+    /// With the number of fences around each.
+    ids: Mutex<HashMap<LeaseId, usize>>,
+    /// Read-locked from the check of a forwarded batch until the Raft core has it.
+    forwarding: RwLock<()>,
+}
+
+impl FencedIds {
+    /// Whether a request has to wait.
+    pub(crate) fn blocks(&self, request: &Request) -> bool {
+        let Some(Op::LeaseGrant(grant)) = &request.op else { return false };
+        self.ids.lock().contains_key(&LeaseId(grant.id))
+    }
+
+    /// Lets a follower's batch pass, unless it has to wait. The guard must be held until the core has the batch.
+    pub(crate) async fn admit(&self, batch: &[Request]) -> Option<RwLockReadGuard<'_, ()>> {
+        let guard = self.forwarding.read().await;
+        (!batch.iter().any(|request| self.blocks(request))).then_some(guard)
+    }
+}
+
+/// While it exists, this member appends no grant of its IDs.
+#[must_use]
+pub struct GrantFence {
+    shared: Arc<Shared>,
+    ids: Vec<LeaseId>,
+}
+
+impl GrantFence {
+    /// Returns once every forwarded batch that passed before is ahead of any later proposal.
+    pub(super) async fn raise(shared: Arc<Shared>, ids: Vec<LeaseId>) -> Self {
+        {
+            let mut fenced = shared.fenced.ids.lock();
+            ids.iter().for_each(|id| *fenced.entry(*id).or_default() += 1);
+        }
+        let fence = Self { shared, ids };
+        drop(fence.shared.fenced.forwarding.write().await);
+        fence
+    }
+}
+
+impl Drop for GrantFence {
+    fn drop(&mut self) {
+        let mut fenced = self.shared.fenced.ids.lock();
+        for id in &self.ids {
+            if let Entry::Occupied(mut fences) = fenced.entry(*id) {
+                *fences.get_mut() -= 1;
+                if *fences.get() == 0 {
+                    fences.remove();
+                }
+            }
+        }
+        drop(fenced);
+        self.shared.queue.wake();
+    }
+}
