@@ -3,10 +3,14 @@
 
 use std::process::Command;
 
+use etcd::client::{Client, Options};
+use futures::future::join_all;
+
 use crate::compat::ctl::{four_ways, line, mask_errors, run, words};
+use crate::support::cluster::requests;
 use crate::support::process::Process;
 use crate::support::server::{Kind, Server};
-use crate::support::wait::eventually;
+use crate::support::wait::{comes_true, eventually};
 
 fn start(program: &Kind, server: &Server, text: &str) -> Process {
     let mut command = Command::new(program.program("etcdctl"));
@@ -108,4 +112,35 @@ fn checks_say_the_same() {
         record.push(held(&server));
         record
     });
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_mirror_copies_keys_and_a_backlog_in_few_transactions() {
+    const KEYS: i64 = 300;
+    let connect = |server: &Server| {
+        let endpoints = vec![server.address().to_owned()];
+        Client::lazy(&Options { endpoints, ..Options::default() }).unwrap()
+    };
+    let source = Server::start(&Kind::Ours);
+    let client = connect(&source);
+    let keys: Vec<String> = (0..KEYS).map(|number| format!("key-{number:03}")).collect();
+    join_all(keys.iter().map(|key| requests::put(&client, key, "first"))).await;
+    requests::put(&client, "key-000", "second").await;
+    requests::delete(&client, "key-000").await;
+    requests::put(&client, "last", "v").await;
+    let pairs = async |client: &Client| {
+        let kvs = requests::range(client, requests::prefix("key-")).await.kvs;
+        kvs.into_iter().map(|kv| (kv.key, kv.value)).collect::<Vec<_>>()
+    };
+    // A destination with a lower limit than the mirror was told of gets the changes one by one.
+    for (flags, limit) in [("", 128), ("--rev=1", 128), ("", 2)] {
+        let copy = Server::start_with(&Kind::Ours, "http", &[&format!("--max-txn-ops={limit}")]);
+        let _mirror =
+            start(&Kind::Ours, &source, &format!("make-mirror {flags} {}", copy.address()));
+        let copy = connect(&copy);
+        comes_true("the last key", async || requests::get(&copy, "last").await).await;
+        assert_eq!(pairs(&copy).await, pairs(&client).await, "{flags} {limit}");
+        let revision = requests::put(&copy, "after", "v").await;
+        assert_eq!(revision < KEYS / 10, limit == 128, "{flags} {limit}: revision {revision}");
+    }
 }

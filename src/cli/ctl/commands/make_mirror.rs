@@ -1,12 +1,15 @@
 //! `make-mirror`: copies all keys, and then every change, to another cluster.
 
+use std::collections::HashSet;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::StreamExt;
+use prost::Message;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::Status;
+use tonic::{Code, Status};
 
 use crate::cli::command::failure::{Exit, Failure, describe};
 use crate::cli::command::flags::{Flag, Kind, Parsed, Values};
@@ -29,6 +32,11 @@ use crate::proto::etcdserverpb::{
 use crate::proto::mvccpb::event::EventType;
 use crate::proto::mvccpb::{Event, KeyValue};
 use crate::types::range::{UNBOUNDED, next_key, prefix_end};
+
+/// Watch responses that have arrived and are copied together.
+const MAX_RESPONSES: usize = 1024;
+/// Well below the default of `--max-request-bytes`.
+const MAX_MERGED_BYTES: usize = 256 << 10;
 
 static FLAGS: &[Flag] = &[
     text("dest-cacert", "", "verify certificates of the destination with this CA bundle"),
@@ -93,6 +101,7 @@ async fn make_mirror(parsed: &mut Parsed, environment: &Environment) -> Result<(
         target,
         names,
         most: usize::try_from(values.number("max-txn-ops")).unwrap_or(1).max(1),
+        merges: true,
         total: 0,
         progress: Progress::new(),
     };
@@ -169,6 +178,8 @@ struct Mirror {
     names: Names,
     /// Most changes in one transaction.
     most: usize,
+    /// Whether revisions may share a transaction: until the destination refuses one for its limits.
+    merges: bool,
     total: u64,
     progress: Progress,
 }
@@ -203,12 +214,9 @@ impl Mirror {
                 revision = answer.header.map_or(0, |header| header.revision);
             }
             let after = answer.kvs.last().map(|last| next_key(&last.key));
-            for pair in answer.kvs {
-                let put = self.put(pair);
-                let put = self.target.kv().put(put).await;
-                put.map_err(|status| Self::failed(&self.target, &status))?;
-                self.count(1);
-            }
+            let puts = answer.kvs.into_iter().map(|pair| Request::RequestPut(self.put(pair)));
+            let puts: Vec<_> = puts.map(|put| vec![RequestOp { request: Some(put) }]).collect();
+            self.commit(&puts).await?;
             match after {
                 Some(next) if answer.more => key = next,
                 _ => return Ok(revision),
@@ -249,11 +257,11 @@ impl Mirror {
         // The channel is new and has room.
         let _ = requests
             .try_send(WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) });
-        let mut stream =
-            self.source.watch().watch(ReceiverStream::new(outgoing)).await?.into_inner();
+        let stream = self.source.watch().watch(ReceiverStream::new(outgoing)).await?.into_inner();
+        let mut stream = stream.ready_chunks(MAX_RESPONSES);
         loop {
-            let answer = tokio::select! {
-                answer = stream.message() => answer?,
+            let responses = tokio::select! {
+                responses = stream.next() => responses,
                 _ = report.tick() => {
                     if let Err(failure) = show(format!("{}\n", self.total).as_bytes()) {
                         return Ok(failure);
@@ -261,16 +269,26 @@ impl Mirror {
                     continue;
                 }
             };
-            let answer = answer.ok_or_else(|| Status::unavailable("the stream ended"))?;
-            if let Some(failure) = ended(&answer) {
-                return Ok(failure);
+            let responses = responses.ok_or_else(|| Status::unavailable("the stream ended"))?;
+            let (mut events, mut end) = (Vec::new(), Ok(None));
+            for response in responses {
+                end = response.map(|mut response| {
+                    events.append(&mut response.events);
+                    ended(&response)
+                });
+                if !matches!(end, Ok(None)) {
+                    break;
+                }
             }
-            if let Some(last) = answer.events.iter().filter_map(|event| event.kv.as_ref()).last() {
+            if let Some(last) = events.iter().rev().find_map(|event| event.kv.as_ref()) {
                 let next = last.mod_revision + 1;
-                if let Err(failure) = self.apply(answer.events).await {
+                if let Err(failure) = self.apply(events).await {
                     return Ok(failure);
                 }
                 *start = next;
+            }
+            if let Some(failure) = end? {
+                return Ok(failure);
             }
         }
     }
@@ -278,13 +296,13 @@ impl Mirror {
     /// Copies changes, those of one revision together as far as the limit allows.
     async fn apply(&mut self, events: Vec<Event>) -> Result<(), Failure> {
         let mut success: Vec<RequestOp> = Vec::new();
-        let mut revision = 0;
+        let (mut groups, mut revision) = (Vec::new(), 0);
         for event in events {
             let kind = event.r#type();
             let Some(pair) = event.kv else { continue };
             if !success.is_empty() && (pair.mod_revision != revision || success.len() == self.most)
             {
-                self.commit(std::mem::take(&mut success)).await?;
+                groups.push(std::mem::take(&mut success));
             }
             revision = pair.mod_revision;
             let request = match kind {
@@ -296,20 +314,46 @@ impl Mirror {
             };
             success.push(RequestOp { request: Some(request) });
         }
-        self.commit(success).await
+        groups.push(success);
+        self.commit(&groups).await
     }
 
-    async fn commit(&mut self, success: Vec<RequestOp>) -> Result<(), Failure> {
-        let changes = success.len();
-        if changes == 0 {
-            return Ok(());
+    /// Writes groups of changes in their order, each whole. With a round trip for each, a copy in another region would
+    /// fall behind for good.
+    async fn commit(&mut self, mut groups: &[Vec<RequestOp>]) -> Result<(), Failure> {
+        while !groups.is_empty() {
+            let count = if self.merges { mergeable(groups, self.most) } else { 1 };
+            let (merged, rest) = groups.split_at(count);
+            let success = merged.concat();
+            let changes = success.len();
+            match self.target.kv().txn(TxnRequest { success, ..TxnRequest::default() }).await {
+                Ok(_) => {
+                    self.count(changes);
+                    groups = rest;
+                }
+                Err(status) if count > 1 && status.code() == Code::InvalidArgument => {
+                    self.merges = false;
+                }
+                Err(status) => return Err(Self::failed(&self.target, &status)),
+            }
         }
-        let request = TxnRequest { success, ..TxnRequest::default() };
-        let answer = self.target.kv().txn(request).await;
-        answer.map_err(|status| Self::failed(&self.target, &status))?;
-        self.count(changes);
         Ok(())
     }
+}
+
+/// How many of the groups fit into one transaction, which may write a key only once. At least one.
+fn mergeable(groups: &[Vec<RequestOp>], max_ops: usize) -> usize {
+    let (mut keys, mut bytes) = (HashSet::new(), 0);
+    let mut fits = |op: &RequestOp| {
+        bytes += op.encoded_len();
+        let key = match &op.request {
+            Some(Request::RequestPut(put)) => put.key.clone(),
+            Some(Request::RequestDeleteRange(delete)) => delete.key.clone(),
+            _ => return false,
+        };
+        keys.insert(key) && keys.len() <= max_ops && bytes <= MAX_MERGED_BYTES
+    };
+    groups.iter().take_while(|group| group.iter().all(&mut fits)).count().max(1)
 }
 
 /// Whether the server ended the watch for good, and why.
