@@ -10,7 +10,7 @@ use tonic::Status;
 use super::connection::{ConnectionOptions, Line};
 use super::dialer::{Dialer, Failed};
 use super::login::Login;
-use super::{ClientError, Endpoint, Transport};
+use super::{Availability, ClientError, Endpoint, Transport};
 use crate::config::Tls;
 use crate::proto::etcdserverpb::auth_client::AuthClient;
 use crate::proto::etcdserverpb::cluster_client::ClusterClient;
@@ -138,7 +138,26 @@ impl Client {
     /// # Errors
     /// If the options cannot be used: no endpoints, unreadable TLS files.
     pub fn lazy(options: &Options) -> Result<Self, ClientError> {
-        let dialer = Arc::new(Dialer::new(options)?);
+        Ok(Self::with_dialer(Dialer::new(options)?, options))
+    }
+
+    /// As [`Self::lazy`], for a proxy: it follows `availability`, and leaves it to the proxy's own clients to repeat
+    /// a write that may have been applied.
+    ///
+    /// # Errors
+    /// As [`Self::lazy`].
+    pub(crate) fn for_proxy(
+        options: &Options,
+        availability: &Arc<Availability>,
+    ) -> Result<Self, ClientError> {
+        let mut dialer = Dialer::new(options)?;
+        dialer.availability = Some(Arc::clone(availability));
+        let mut client = Self::with_dialer(dialer, options);
+        client.transport.repeats_writes = false;
+        Ok(client)
+    }
+
+    fn with_dialer(dialer: Dialer, options: &Options) -> Self {
         let connection = ConnectionOptions {
             keepalive_time: options.keepalive_time,
             keepalive_timeout: options.keepalive_timeout,
@@ -147,12 +166,13 @@ impl Client {
         };
         let user = options.user.clone().filter(|_| options.token.is_none());
         let transport = Transport {
-            line: Arc::new(Line::new(dialer, connection)),
+            line: Arc::new(Line::new(Arc::new(dialer), connection)),
             login: Arc::new(Login::new(user, options.token.clone())),
             require_leader: options.require_leader,
             persistent: options.persistent,
+            repeats_writes: true,
         };
-        Ok(Self { transport, max_answer_bytes: options.max_answer_bytes })
+        Self { transport, max_answer_bytes: options.max_answer_bytes }
     }
 
     /// Fetches a token for the user of the options, if there is one, and sends it with every later call. A

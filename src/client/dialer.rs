@@ -10,7 +10,7 @@ use futures::stream::FuturesUnordered;
 use parking_lot::Mutex;
 use rustls::ClientConfig;
 
-use super::{ClientError, Endpoint, Options, parse_endpoints};
+use super::{Availability, ClientError, Endpoint, Options, parse_endpoints};
 use crate::config::TlsLimits;
 use crate::transport::{Connection, DialError, Material, dial_as, greet, random};
 
@@ -51,6 +51,7 @@ pub(super) struct Dialer {
     /// Where the last connection went: the one to try first.
     current: AtomicUsize,
     failed: Mutex<Vec<Failed>>,
+    pub(super) availability: Option<Arc<Availability>>,
 }
 
 impl Dialer {
@@ -77,6 +78,7 @@ impl Dialer {
             wait: options.wait_for_ready,
             current: AtomicUsize::new(chance),
             failed: Mutex::new(Vec::new()),
+            availability: None,
         })
     }
 
@@ -115,8 +117,12 @@ impl Dialer {
     /// one has failed, and beside one that keeps silent; the first that answers is taken.
     pub(super) async fn one_round(&self) -> Result<(usize, Connection), Vec<Failed>> {
         let (count, first) = (self.endpoints.len(), self.place());
-        let mut places =
-            self.endpoints.iter().enumerate().cycle().skip(first).take(count).peekable();
+        let mut order: Vec<_> =
+            self.endpoints.iter().enumerate().cycle().skip(first).take(count).collect();
+        if let Some(availability) = &self.availability {
+            order.sort_by_cached_key(|(_, endpoint)| availability.of(&endpoint.text).is_avoided());
+        }
+        let mut places = order.into_iter().peekable();
         let mut failed = Vec::new();
         let mut attempts = FuturesUnordered::new();
         attempts.extend(places.next().map(|(at, endpoint)| self.dial(at, endpoint)));
@@ -157,7 +163,10 @@ impl Dialer {
             }
         };
         let connection = result.map_err(|error| failed(Some(Arc::new(error))))?;
-        Ok((at, connection))
+        Ok(match &self.availability {
+            Some(availability) => (at, availability.of(&endpoint.text).register(connection)),
+            None => (at, connection),
+        })
     }
 }
 

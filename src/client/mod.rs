@@ -4,6 +4,7 @@
 //! that clients spread over all of them, and goes to the first that answers; when it breaks, another
 //! takes over. A call is made once, unless the options ask for persistence ([`Options::persistent`]).
 
+mod availability;
 mod channel;
 mod connection;
 mod dialer;
@@ -17,6 +18,7 @@ mod login;
 mod message;
 mod retry;
 
+pub(crate) use availability::Availability;
 pub use channel::{Client, Options};
 pub use dialer::Failed;
 pub use dns::Resolver;

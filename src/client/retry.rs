@@ -17,7 +17,7 @@ use tower::{Service, ServiceExt};
 use super::connection::Line;
 use super::login::Login;
 use crate::transport::random;
-use crate::types::method::{Method, Repeat};
+use crate::types::method::{Changes, Method, Repeat};
 
 /// For how long a call is made again: a change of leader takes less.
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -42,6 +42,8 @@ pub struct Transport {
     pub(super) require_leader: bool,
     /// Whether calls that failed are made again.
     pub(super) persistent: bool,
+    /// Whether that includes the writes that etcd's client repeats blindly, such as grants and revocations of leases.
+    pub(super) repeats_writes: bool,
 }
 
 type Answer = Result<Response<Body>, Error>;
@@ -49,6 +51,10 @@ type Answer = Result<Response<Body>, Error>;
 /// When a call may be made again; one that is not in the table only if it was refused.
 fn repeat(path: &str) -> Repeat {
     Method::find(path).map_or(Repeat::IfRefused, Method::repeat)
+}
+
+fn is_write(path: &str) -> bool {
+    Method::find(path).is_none_or(|method| method.changes() != Changes::Nothing)
 }
 
 /// What may help a call that failed.
@@ -182,6 +188,9 @@ impl Service<Request<Body>> for Transport {
                     transport.once(request, token).await
                 }
                 Repeat::Stream => transport.open(request).await,
+                Repeat::Always if !transport.repeats_writes && is_write(request.uri().path()) => {
+                    transport.insist(request, Repeat::IfRefused).await
+                }
                 call => transport.insist(request, call).await,
             }
         })

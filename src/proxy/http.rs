@@ -106,6 +106,6 @@ async fn health(State(state): State<HttpState>, method: Method) -> Response {
     }
 }
 
-fn is_refusal(code: Code) -> bool {
+pub(super) fn is_refusal(code: Code) -> bool {
     matches!(code, Code::PermissionDenied | Code::Unauthenticated | Code::InvalidArgument)
 }

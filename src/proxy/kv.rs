@@ -13,7 +13,7 @@ use super::answer;
 use super::cache::{Cache, CacheKey, Lookup};
 use super::leasing::Leasing;
 use super::metadata::{Caller, forwarded_metadata};
-use super::services::{Call, Shared, ask, framed, message_of};
+use super::services::{Call, Shared, framed, message_of};
 use crate::api::grpc::Body;
 use crate::api::status;
 use crate::proto::etcdserverpb::request_op::Request;
@@ -72,7 +72,8 @@ pub(super) async fn range(call: Call, message: Bytes) -> Result<Response<Body>, 
         let client = call.shared.upstream.client().once();
         let metadata = forwarded_metadata(call.headers.clone());
         let asked_for = async {
-            let received = ask(&client, Method::Range, metadata, &inside).await?;
+            let received =
+                call.shared.acknowledged.call(&client, Method::Range, metadata, &inside).await?;
             answer::whole(received, call.shared.max_response_bytes).await
         };
         let old = call.shared.cache.last(&asked);
@@ -144,6 +145,7 @@ pub(super) async fn leased(
     let touched = Touched::These(ranges.clone());
     let _written = Written { cache: Arc::clone(&shared.cache), touched };
     let (header, received) = leasing.write(&request, &ranges, &metadata).await?;
+    shared.acknowledged.record(header.map_or(0, |header| header.revision));
     let received = match received {
         Some(Answer::ResponsePut(received)) => PutResponse { header, ..received }.encode_to_vec(),
         Some(Answer::ResponseDeleteRange(received)) => {

@@ -6,6 +6,7 @@
 
 mod answer;
 mod cache;
+mod failover;
 mod http;
 mod http_forwarder;
 mod kv;
@@ -15,6 +16,7 @@ mod members;
 mod metadata;
 mod namespace;
 mod ordering;
+mod read_your_writes;
 mod readonly;
 mod refresh;
 mod services;
@@ -34,6 +36,7 @@ use self::leasing::Leasing;
 use self::members::Members;
 use self::namespace::Namespace;
 use self::ordering::HighestRevision;
+use self::read_your_writes::Acknowledged;
 use self::services::{Services, Shared};
 use self::upstream::Upstream;
 use self::watch::Hub;
@@ -114,6 +117,8 @@ pub fn start(
     }
     let refreshing = refresh::keep_fresh(services.0, supervisor.stop_token(Stage::Upkeep));
     supervisor.spawn("refresh the cache", Stage::Upkeep, refreshing);
+    let monitor = failover::monitor(Arc::clone(&upstream), supervisor.stop_token(Stage::Upkeep));
+    supervisor.spawn("probe the members", Stage::Upkeep, monitor);
     if !settings.sync_interval.is_zero() {
         let stop = supervisor.stop_token(Stage::Upkeep);
         let following = sync::follow_members(Arc::clone(&upstream), settings.sync_interval, stop);
@@ -153,6 +158,7 @@ fn shared(
         leasing,
         is_readonly: settings.is_readonly,
         highest_revision: settings.ordering.then(HighestRevision::default),
+        acknowledged: Acknowledged::default(),
         logs_calls: settings.logs_calls,
         cache: Cache::new(registry),
         hub: Hub::new(upstream, namespace.clone(), supervisor.clone(), registry),

@@ -9,7 +9,7 @@ use prost::Message;
 use tonic::Status;
 
 use super::answer;
-use super::services::{Shared, ask, message_of};
+use super::services::{Shared, message_of};
 use crate::proto::etcdserverpb::CompactionResponse;
 use crate::types::method::{Changes, Method};
 
@@ -40,7 +40,8 @@ impl HighestRevision {
         let client = shared.upstream.client();
         for _ in 0..ROUNDS * client.endpoints().len() {
             let seen = self.0.load(Ordering::Acquire);
-            let received = ask(&client, method, metadata.clone(), message).await?;
+            let received =
+                shared.acknowledged.call(&client, method, metadata.clone(), message).await?;
             let received = answer::whole(received, shared.max_response_bytes).await?;
             // Every answer begins with its header, and this one is nothing else.
             let header =

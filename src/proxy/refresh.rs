@@ -13,7 +13,7 @@ use tokio::time::{sleep, timeout};
 use super::answer;
 use super::cache::{Due, FRESH, MAX_ANSWER_BYTES};
 use super::metadata::Caller;
-use super::services::{Shared, ask, framed, message_of};
+use super::services::{Shared, framed, message_of};
 use crate::proto::etcdserverpb::request_op::Request;
 use crate::proto::etcdserverpb::response_op::Response;
 use crate::proto::etcdserverpb::{RangeRequest, RangeResponse, RequestOp, TxnRequest, TxnResponse};
@@ -59,7 +59,8 @@ async fn refresh(shared: &Shared, due: &[Due]) -> Option<()> {
     let txn = shared.namespace.enter(Method::Txn, txn.encode_to_vec().into()).ok()?;
     let caller = Caller { token: due.first()?.cache_key.0.clone(), needs_leader: false };
     let client = shared.upstream.client().once();
-    let received = ask(&client, Method::Txn, caller.metadata(), &txn).await.ok()?;
+    let received =
+        shared.acknowledged.call(&client, Method::Txn, caller.metadata(), &txn).await.ok()?;
     let limit = shared.max_response_bytes.min(MAX_ANSWER_BYTES);
     let received = answer::whole(received, limit).await.ok()?;
     let received = shared.namespace.leave(Method::Txn, message_of(&received)).ok()?;

@@ -15,6 +15,7 @@ use super::members::Members;
 use super::metadata::{Caller, forwarded_metadata};
 use super::namespace::Namespace;
 use super::ordering::HighestRevision;
+use super::read_your_writes::Acknowledged;
 use super::upstream::{Upstream, call};
 use super::watch::Hub;
 use super::{answer, kv, log, readonly, stream, watch};
@@ -45,6 +46,7 @@ pub(super) struct Shared {
     pub(super) leasing: Option<Arc<Leasing>>,
     /// The highest revision in an answer, if later answers must not be older.
     pub(super) highest_revision: Option<HighestRevision>,
+    pub(super) acknowledged: Acknowledged,
     pub(super) logs_calls: bool,
     /// Whether writes are refused.
     pub(super) is_readonly: bool,
@@ -198,7 +200,8 @@ impl Call {
             None
         };
         let client = stream_client.clone().unwrap_or_else(|| shared.upstream.client());
-        let answered = ask(&client, method, forwarded_metadata(headers), &message).await?;
+        let metadata = forwarded_metadata(headers);
+        let answered = shared.acknowledged.call(&client, method, metadata, &message).await?;
         // Frees the memory of the request for the answer.
         drop((frames, message));
         if !shared.namespace.changes_answers(method) {

@@ -40,6 +40,8 @@ pub(super) async fn translated(
         encoded(stream_client.election().observe(with(headers, request)).await?.into_inner())
             .boxed()
     } else {
+        let metadata = forwarded_metadata(headers.clone());
+        shared.acknowledged.prepare_stream(&stream_client, &metadata, &message).await?;
         let request = RangeRequest::decode(message).map_err(undecodable)?;
         encoded(stream_client.kv().range_stream(with(headers, request)).await?.into_inner()).boxed()
     };

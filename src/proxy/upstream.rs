@@ -10,7 +10,7 @@ use tonic::Status;
 use tonic::body::Body;
 use tower::Service;
 
-use crate::client::{Client, ClientError, Options};
+use crate::client::{Availability, Client, ClientError, Options};
 
 /// Streams on one connection. HTTP/2 recommends that servers allow no fewer (RFC 9113, section 6.5.2).
 const STREAMS_PER_CONNECTION: usize = 100;
@@ -23,6 +23,7 @@ pub(super) struct Upstream {
     current: ArcSwap<Client>,
     /// Each with one reference for each of its streams.
     stream_clients: Mutex<Vec<Arc<Client>>>,
+    pub(super) availability: Arc<Availability>,
 }
 
 /// A client with room for one stream, as long as this reference is held.
@@ -35,8 +36,14 @@ impl Upstream {
     /// If the options cannot be used.
     pub(super) fn new(options: Options) -> Result<Self, ClientError> {
         let options = Options { stream_window: STREAM_WINDOW, ..options };
-        let current = ArcSwap::from_pointee(Client::lazy(&options)?);
-        Ok(Self { options: Mutex::new(options), current, stream_clients: Mutex::default() })
+        let availability = Arc::default();
+        let current = ArcSwap::from_pointee(Client::for_proxy(&options, &availability)?);
+        Ok(Self {
+            options: Mutex::new(options),
+            current,
+            stream_clients: Mutex::default(),
+            availability,
+        })
     }
 
     /// For calls that are answered at once.
@@ -56,10 +63,23 @@ impl Upstream {
         {
             return Ok(Arc::clone(free));
         }
-        let made = Client::lazy(&self.options.lock()).map_err(|error| unusable(&error))?;
-        let made = Arc::new(made);
+        let made = Client::for_proxy(&self.options.lock(), &self.availability);
+        let made = Arc::new(made.map_err(|error| unusable(&error))?);
         stream_clients.push(Arc::clone(&made));
         Ok(made)
+    }
+
+    /// A client of one endpoint alone, whose connection does not count as a use of it.
+    ///
+    /// # Errors
+    /// If the files for TLS cannot be read any more.
+    pub(super) fn probe_client(&self, endpoint: &str) -> Result<Client, ClientError> {
+        let options = self.options.lock().clone();
+        Client::lazy(&Options {
+            endpoints: vec![endpoint.to_owned()],
+            persistent: false,
+            ..options
+        })
     }
 
     /// The members that are asked, as they were given.
@@ -74,7 +94,7 @@ impl Upstream {
     pub(super) fn set_endpoints(&self, endpoints: Vec<String>) -> Result<(), ClientError> {
         let mut options = self.options.lock();
         let changed = Options { endpoints, ..options.clone() };
-        self.current.store(Arc::new(Client::lazy(&changed)?));
+        self.current.store(Arc::new(Client::for_proxy(&changed, &self.availability)?));
         *options = changed;
         self.stream_clients.lock().clear();
         Ok(())

@@ -3,6 +3,7 @@
 mod calls;
 mod connections;
 mod face;
+mod failover;
 mod keys;
 mod owned;
 mod unread;

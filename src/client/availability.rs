@@ -1,0 +1,136 @@
+//! Which endpoints a group of clients avoids, and the means to end their connections to one.
+
+use std::collections::HashMap;
+use std::io;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Poll};
+
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use parking_lot::Mutex;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::sync::watch;
+
+use crate::transport::Connection;
+
+/// The endpoints by their text.
+#[derive(Default)]
+pub(crate) struct Availability(Mutex<HashMap<String, Arc<EndpointState>>>);
+
+impl Availability {
+    pub(crate) fn of(&self, endpoint: &str) -> Arc<EndpointState> {
+        Arc::clone(self.0.lock().entry(endpoint.to_owned()).or_default())
+    }
+
+    pub(crate) fn forget(&self, endpoint: &str) {
+        self.0.lock().remove(endpoint);
+    }
+}
+
+#[derive(Default)]
+pub(crate) struct EndpointState {
+    is_avoided: AtomicBool,
+    /// Each open connection holds a receiver.
+    close: watch::Sender<()>,
+}
+
+impl EndpointState {
+    pub(crate) fn is_in_use(&self) -> bool {
+        self.close.receiver_count() > 0
+    }
+
+    /// Whether it is dialled only after all others.
+    pub(crate) fn is_avoided(&self) -> bool {
+        self.is_avoided.load(Ordering::Acquire)
+    }
+
+    /// Avoids it and breaks its connections. Their calls fail as they would if the member had crashed.
+    pub(crate) fn leave(&self) {
+        self.is_avoided.store(true, Ordering::Release);
+        self.close.send_replace(());
+    }
+
+    /// Returns whether it was avoided.
+    pub(crate) fn restore(&self) -> bool {
+        self.is_avoided.swap(false, Ordering::AcqRel)
+    }
+
+    /// Makes a connection end with the next [`Self::leave`].
+    pub(super) fn register(&self, inner: Connection) -> Connection {
+        let mut close = self.close.subscribe();
+        let left = async move {
+            if close.changed().await.is_err() {
+                std::future::pending::<()>().await;
+            }
+        };
+        Box::new(Registered { inner, left: Some(left.boxed()) })
+    }
+}
+
+struct Registered {
+    inner: Connection,
+    /// `None` once it has resolved.
+    left: Option<BoxFuture<'static, ()>>,
+}
+
+impl Registered {
+    /// Polls the socket. Whatever waits for it also waits for the end of the connection.
+    fn poll<T>(
+        &mut self,
+        context: &mut Context<'_>,
+        operation: impl FnOnce(Pin<&mut Connection>, &mut Context<'_>) -> Poll<io::Result<T>>,
+    ) -> Poll<io::Result<T>> {
+        if let Some(left) = &mut self.left {
+            let result = operation(Pin::new(&mut self.inner), context);
+            if result.is_ready() || left.poll_unpin(context).is_pending() {
+                return result;
+            }
+            self.left = None;
+        }
+        let why =
+            "the member in use cannot serve; a write that was sent to it may still be applied";
+        Poll::Ready(Err(io::Error::new(io::ErrorKind::ConnectionAborted, why)))
+    }
+}
+
+impl AsyncRead for Registered {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        self.poll(context, |inner, context| inner.poll_read(context, buffer))
+    }
+}
+
+impl AsyncWrite for Registered {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        self.poll(context, |inner, context| inner.poll_write(context, bytes))
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        slices: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        self.poll(context, |inner, context| inner.poll_write_vectored(context, slices))
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.inner.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.poll(context, |inner, context| inner.poll_flush(context))
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.poll(context, |inner, context| inner.poll_shutdown(context))
+    }
+}

@@ -1,0 +1,210 @@
+//! No read through the proxy is older than a write that the proxy has acknowledged.
+//!
+//! Reads and writes may go to different members, and any member may answer a serializable read from its own state. So
+//! the proxy remembers the highest revision it has acknowledged. If a response is older, a linearizable read makes the
+//! member catch up, and the request is sent again.
+
+use std::collections::VecDeque;
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::sync::atomic::{AtomicI64, Ordering};
+use std::task::{Context, Poll};
+
+use bytes::Bytes;
+use http::{HeaderMap, Response};
+use hyper::body::{Body as HttpBody, Frame};
+use prost::Message;
+use tonic::Status;
+use tonic::body::Body;
+
+use super::kv::written_by;
+use super::services::ask;
+use crate::client::Client;
+use crate::proto::etcdserverpb::request_op::Request;
+use crate::proto::etcdserverpb::{RangeRequest, ResponseHeader, TxnRequest};
+use crate::types::method::{Changes, Method};
+
+/// More than one repetition is needed only if the connection moves to another member in between.
+const MAX_ATTEMPTS: usize = 4;
+/// The gRPC prefix and the largest response header fit in this.
+const HEAD_BYTES: usize = 64;
+
+/// The highest revision in a response to a write.
+#[derive(Debug, Default)]
+pub(super) struct Acknowledged(AtomicI64);
+
+impl Acknowledged {
+    /// Must come before the cache forgets the written keys, which comes before the client's response.
+    pub(super) fn record(&self, revision: i64) {
+        self.0.fetch_max(revision, Ordering::AcqRel);
+    }
+
+    /// As [`ask`]. Records the revision of a write, and repeats a read whose response is too old.
+    ///
+    /// # Errors
+    /// If no member responds that has caught up.
+    pub(super) async fn call(
+        &self,
+        client: &Client,
+        method: Method,
+        metadata: HeaderMap,
+        message: &Bytes,
+    ) -> Result<Response<Body>, Status> {
+        match method {
+            Method::Range | Method::Txn => self.read(client, method, &metadata, message).await,
+            Method::RangeStream => {
+                self.prepare_stream(client, &metadata, message).await?;
+                ask(client, method, metadata, message).await
+            }
+            _ if matches!(method.changes(), Changes::Keys | Changes::AnyRead) => {
+                let (revision, response) =
+                    peek(ask(client, method, metadata, message).await?).await;
+                self.record(revision.unwrap_or(0));
+                Ok(response)
+            }
+            _ => ask(client, method, metadata, message).await,
+        }
+    }
+
+    /// A streamed range shows its revision too late, so a small range tests the member first.
+    ///
+    /// # Errors
+    /// As [`Self::call`].
+    pub(super) async fn prepare_stream(
+        &self,
+        client: &Client,
+        metadata: &HeaderMap,
+        message: &Bytes,
+    ) -> Result<(), Status> {
+        let request = RangeRequest::decode(message.clone()).unwrap_or_default();
+        if request.serializable {
+            self.read(client, Method::Range, metadata, &count(request.key, true)).await?;
+        }
+        Ok(())
+    }
+
+    async fn read(
+        &self,
+        client: &Client,
+        method: Method,
+        metadata: &HeaderMap,
+        message: &Bytes,
+    ) -> Result<Response<Body>, Status> {
+        let mut required = self.0.load(Ordering::Acquire);
+        for attempt in 0..MAX_ATTEMPTS {
+            let response = ask(client, method, metadata.clone(), message).await?;
+            let (revision, response) = peek(response).await;
+            let is_behind = match revision {
+                Some(revision) => revision < required,
+                None => attempt == 0 && is_future_revision(&response),
+            };
+            let Some(key) = is_behind.then(|| key_if_read_only(method, message)).flatten() else {
+                if method == Method::Txn {
+                    self.record(revision.unwrap_or(0));
+                }
+                return Ok(response);
+            };
+            drop(response);
+            let barrier = ask(client, Method::Range, metadata.clone(), &count(key, false)).await?;
+            let (current, barrier) = peek(barrier).await;
+            let Some(current) = current else { return Ok(barrier) };
+            if current < required {
+                // Only a restore from a backup lowers the revision of a cluster.
+                let _ =
+                    self.0.compare_exchange(required, current, Ordering::AcqRel, Ordering::Acquire);
+                required = current;
+            }
+        }
+        Err(Status::unavailable("no member has caught up with the writes through this proxy"))
+    }
+}
+
+fn count(key: Bytes, serializable: bool) -> Bytes {
+    let request = RangeRequest { key, serializable, count_only: true, ..RangeRequest::default() };
+    request.encode_to_vec().into()
+}
+
+fn is_future_revision(response: &Response<Body>) -> bool {
+    let status = Status::from_header_map(response.headers());
+    status.is_some_and(|status| status.message().ends_with("is a future revision"))
+}
+
+/// A key that the request reads, so that its caller may read it too. `None` if the request may write.
+fn key_if_read_only(method: Method, message: &Bytes) -> Option<Bytes> {
+    if method == Method::Range {
+        return RangeRequest::decode(message.clone()).ok().map(|range| range.key);
+    }
+    let txn = TxnRequest::decode(message.clone()).ok()?;
+    let key = txn.success.iter().chain(&txn.failure).find_map(|op| match &op.request {
+        Some(Request::RequestRange(range)) => Some(range.key.clone()),
+        _ => None,
+    });
+    let key = key.or_else(|| txn.compare.first().map(|compare| compare.key.clone()));
+    key.filter(|_| written_by(txn).is_empty())
+}
+
+/// The revision of a response, unless it is an error, and the response as it came. Only its beginning is waited for.
+async fn peek(response: Response<Body>) -> (Option<i64>, Response<Body>) {
+    let (parts, mut rest) = response.into_parts();
+    let (mut frames, mut head, mut revision) = (VecDeque::new(), Vec::new(), None);
+    while revision.is_none() && head.len() < HEAD_BYTES {
+        let Some(frame) = poll_fn(|context| Pin::new(&mut rest).poll_frame(context)).await else {
+            break;
+        };
+        let data = frame.as_ref().ok().and_then(Frame::data_ref).cloned();
+        frames.push_back(frame);
+        let Some(data) = data else { break };
+        head.extend(data.iter().take(HEAD_BYTES));
+        revision = revision_of(&head);
+    }
+    (revision, Response::from_parts(parts, Body::new(Peeked { frames, rest })))
+}
+
+/// Every response has its header as field 1, which encoders write first.
+fn revision_of(framed: &[u8]) -> Option<i64> {
+    let [_, _, _, _, _, 0x0a, header @ ..] = framed else { return None };
+    ResponseHeader::decode_length_delimited(header).ok().map(|header| header.revision)
+}
+
+struct Peeked {
+    frames: VecDeque<Result<Frame<Bytes>, Status>>,
+    rest: Body,
+}
+
+impl HttpBody for Peeked {
+    type Data = Bytes;
+    type Error = Status;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+        match self.frames.pop_front() {
+            Some(frame) => Poll::Ready(Some(frame)),
+            None => Pin::new(&mut self.rest).poll_frame(context),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::proto::etcdserverpb::RangeResponse;
+    use crate::proxy::services::framed;
+
+    #[tokio::test]
+    async fn the_revision_is_found_however_the_response_is_cut() {
+        let (id, revision) = (u64::MAX, i64::MAX);
+        let header = ResponseHeader { cluster_id: id, member_id: id, revision, raft_term: id };
+        let response = RangeResponse { header: Some(header), count: 7, ..RangeResponse::default() };
+        let bytes = framed(&response.encode_to_vec());
+        for size in 1..=bytes.len() {
+            let chunks: Vec<_> =
+                bytes.chunks(size).map(|chunk| Ok::<_, Status>(chunk.to_vec())).collect();
+            let body = Body::new(axum::body::Body::from_stream(futures::stream::iter(chunks)));
+            let (found, response) = peek(Response::new(body)).await;
+            let body = axum::body::to_bytes(axum::body::Body::new(response.into_body()), 100).await;
+            assert_eq!((found, body.unwrap()), (Some(revision), bytes.clone()), "{size}");
+        }
+    }
+}
