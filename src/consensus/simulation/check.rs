@@ -88,12 +88,12 @@ fn is_there(written: &Acknowledged, history: &[Event]) -> Result<(), String> {
     Err(format!("lost: {written:?}, at its revision there is {event:?}"))
 }
 
-/// Everything that was ever written to a member.
+/// Everything that was ever written to the registers of a member.
 fn history(member: &Running) -> Vec<Event> {
     let reader = &member.reader;
     let (mut events, mut next) = (Vec::new(), 2);
     while next <= reader.revision() {
-        let range = KeyRange::From(Bytes::new());
+        let range = KeyRange::prefix(Bytes::from_static(b"key"));
         let page = reader.history(&range, next, reader.revision(), Limits::default()).unwrap();
         next = page.next;
         for revision in page.revisions {

@@ -78,7 +78,7 @@ impl Clients {
         self.moments.fetch_add(1, Ordering::Relaxed)
     }
 
-    fn member(&self) -> Option<Arc<Running>> {
+    pub(super) fn member(&self) -> Option<Arc<Running>> {
         let members = self.members.lock();
         let all: Vec<&Arc<Running>> = members.values().collect();
         (!all.is_empty()).then(|| Arc::clone(all[self.world.below(all.len())]))

@@ -12,6 +12,7 @@
 //! | `network.rs` | connections |
 //! | `member.rs` | one member: start, work, death |
 //! | `client.rs` | what clients do and are told |
+//! | `locks.rs` | clients of a lock, of which one at most may hold it |
 //! | `faults.rs` | what goes wrong |
 //! | `script.rs`, `scenarios` | scenarios written by hand |
 //! | `cuts.rs` | every way in which a network can be cut in parts |
@@ -32,6 +33,7 @@ mod disk;
 mod durable;
 mod exchange;
 mod faults;
+mod locks;
 mod member;
 mod network;
 mod replacement;

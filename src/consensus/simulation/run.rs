@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 use super::check;
 use super::client::{Clients, Members, PATIENCE};
 use super::exchange::Exchange;
+use super::locks::{self, Lock};
 use super::member::{Death, ELECTION, Running, Slot, founder};
 use super::network::Network;
 use super::script::Script;
@@ -68,12 +69,17 @@ async fn rounds(world: &Arc<World>, folder: &Path) -> Result<(), String> {
     cluster.start_all().await;
     cluster.has_leader().await?;
     let clients = Arc::new(Clients::new(world, &cluster.members));
+    locks::grant_leases(&clients).await;
+    let lock = Lock::new(&clients, &cluster.owner);
     for client in 0..CLIENTS {
         cluster.owner.spawn("client", Stage::Serving, Arc::clone(&clients).work(client));
     }
     match script {
-        Some(script) => script.play(&mut cluster).await?,
+        Some(script) => script.play(&mut cluster, &lock).await?,
         None => {
+            for lease in locks::LEASES {
+                cluster.owner.spawn("locker", Stage::Serving, Arc::clone(&lock).work(lease));
+            }
             for _ in 0..1 + world.below(3) {
                 cluster.pause(0, 500).await;
                 cluster.trouble().await;

@@ -10,6 +10,8 @@
 //! | `slow disk 2` | syncs take up to 0.9 s |
 //! | `heal` | the network and all disks are well again |
 //! | `move leader to 2` | leadership is transferred |
+//! | `lock 1 at 2 for 100 ms` | the client with lease 1, 2 or 3 calls Lock at member 2, and gives up after that time |
+//! | `expect lock 1 at 2` | it repeats the call until it is granted; two holders are a failure |
 //! | `wait 500 ms` | |
 //! | `expect leader`, `expect leader 2`, `expect no leader` | within ten election timeouts |
 //!
@@ -19,7 +21,8 @@
 use std::path::Path;
 use std::time::Duration;
 
-use super::member::{Death, DiskLatency};
+use super::locks::{LEASES, Lock};
+use super::member::{Death, DiskLatency, ELECTION};
 use super::run::{Cluster, LEADER};
 
 const SLOW: DiskLatency = DiskLatency { usual: (5, 60), stalls: 100, stall: (200, 900) };
@@ -50,11 +53,11 @@ impl Script {
     ///
     /// # Errors
     /// A step that means nothing, or what was expected and did not happen.
-    pub(super) async fn play(&self, cluster: &mut Cluster) -> Result<(), String> {
+    pub(super) async fn play(&self, cluster: &mut Cluster, lock: &Lock) -> Result<(), String> {
         for (line, step) in &self.steps {
             cluster.world.note(format_args!("step: {step}"));
             let words: Vec<&str> = step.split_whitespace().collect();
-            let played = cluster.step(&words).await;
+            let played = cluster.step(&words, lock).await;
             played.map_err(|what| format!("line {line}, `{step}`: {what}"))?;
         }
         cluster.heal();
@@ -63,8 +66,12 @@ impl Script {
     }
 }
 
+fn millis(text: &str) -> Result<Duration, &'static str> {
+    text.parse().map(Duration::from_millis).map_err(|_| "no number of milliseconds")
+}
+
 impl Cluster {
-    async fn step(&mut self, words: &[&str]) -> Result<(), String> {
+    async fn step(&mut self, words: &[&str], lock: &Lock) -> Result<(), String> {
         match words {
             ["kill", who] => self.crash(self.place(who)?, Death::Process),
             ["unplug", who] => self.crash(self.place(who)?, Death::Power),
@@ -78,9 +85,17 @@ impl Cluster {
             ["move", "leader", "to", who] => {
                 self.move_leader(self.place("leader")?, self.place(who)?).await;
             }
-            ["wait", time, "ms"] => {
-                let time = time.parse().map_err(|_| "no number of milliseconds")?;
-                tokio::time::sleep(Duration::from_millis(time)).await;
+            ["wait", time, "ms"] => tokio::time::sleep(millis(time)?).await,
+            ["lock", lease, "at", who, "for", time, "ms"] => {
+                self.lock(lock, lease, who, millis(time)?).await?;
+            }
+            ["expect", "lock", lease, "at", who] => {
+                let end = self.world.now() + LEADER;
+                while !self.lock(lock, lease, who, ELECTION).await? {
+                    if self.world.now() > end {
+                        return Err(format!("not granted within {LEADER:?}"));
+                    }
+                }
             }
             ["expect", "leader"] => self.has_leader().await?,
             ["expect", "leader", who] => {
@@ -91,6 +106,18 @@ impl Cluster {
             _ => return Err("no such step; script.rs lists them".to_owned()),
         }
         Ok(())
+    }
+
+    async fn lock(
+        &self,
+        lock: &Lock,
+        lease: &str,
+        who: &str,
+        time: Duration,
+    ) -> Result<bool, String> {
+        let lease = lease.parse().ok().filter(|id| LEASES.contains(id)).ok_or("no such lease")?;
+        let member = self.running(self.place(who)?).ok_or("the member does not run")?;
+        Ok(lock.lock(member, lease, time).await)
     }
 
     fn place(&self, who: &str) -> Result<usize, String> {

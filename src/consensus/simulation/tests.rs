@@ -93,9 +93,22 @@ fn scenarios_written_by_hand_go_well() {
 }
 
 #[test]
+fn the_lock_scenario_finds_a_cleanup_that_deletes_the_key_of_a_later_call() {
+    let script = concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/src/consensus/simulation/scenarios/lock-is-abandoned-at-a-partitioned-member.txt"
+    );
+    let said = play_steps(1, "cleanups", Path::new(script)).unwrap_err();
+    assert!(said.contains("two holders"), "{said}");
+}
+
+#[test]
 fn promises_that_are_broken_are_found_out() {
-    let signs: [(&str, &[&str]); 2] =
-        [("answers", &["lost:", "no register", "does not start"]), ("reads", &["no register"])];
+    let signs: [(&str, &[&str]); 3] = [
+        ("answers", &["lost:", "no register", "does not start"]),
+        ("reads", &["no register"]),
+        ("cleanups", &["two holders"]),
+    ];
     for (broken, signs) in signs {
         let found = (1..=30).find_map(|seed| {
             let said = play_broken(seed, broken).err()?;
