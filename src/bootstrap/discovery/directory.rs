@@ -144,7 +144,7 @@ impl Place for Directory<'_> {
     }
 
     async fn withdraw(&self, own: &Own) {
-        let below = format!("/{}", own.id);
+        let below = format!("/{}?prevValue={}", own.id, encoded(&own.value));
         let asked = self.service.ask(Method::DELETE, &below, None, Some(LIMIT)).await;
         if !asked.is_ok_and(|answer| answer.status.is_success()) {
             tracing::warn!(

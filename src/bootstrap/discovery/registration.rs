@@ -16,7 +16,8 @@ pub(super) trait Place {
     /// Who has registered, and the index of that state.
     async fn registered(&self) -> Result<(Registered, i64), DiscoveryError>;
     async fn register(&self, own: &Own) -> Result<(), DiscoveryError>;
-    /// Removes a member; whether that succeeds is not waited for.
+    /// Removes a member; whether that succeeds is not waited for. The next start has the same id, so an entry with
+    /// another value stays, however late the request arrives.
     async fn withdraw(&self, own: &Own);
     /// Waits until something has changed since an index, or the service has had enough.
     async fn change_after(&self, index: i64);

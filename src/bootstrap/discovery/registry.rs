@@ -1,15 +1,19 @@
 //! Keys of another etcd, as `--discovery-endpoints` and `--discovery-token` name them.
 
+use bytes::Bytes;
 use tokio_stream::StreamExt;
 
 use super::DiscoveryError;
 use super::registration::{self, Backoff, Met, Other, Own, Place, Registered, size};
 use crate::client::{Client, Options};
 use crate::config::{Config, Registry};
+use crate::proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use crate::proto::etcdserverpb::range_request::{SortOrder, SortTarget};
+use crate::proto::etcdserverpb::request_op::Request;
 use crate::proto::etcdserverpb::watch_request::RequestUnion;
 use crate::proto::etcdserverpb::{
-    DeleteRangeRequest, PutRequest, RangeRequest, WatchCreateRequest, WatchRequest,
+    Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest,
+    WatchCreateRequest, WatchRequest,
 };
 use crate::types::range::prefix_end;
 
@@ -71,6 +75,14 @@ impl Keys<'_> {
     }
 }
 
+/// A transaction that does one thing if a field of a key has a value.
+fn only_if(key: Bytes, (target, value): (CompareTarget, TargetUnion), then: Request) -> TxnRequest {
+    let (result, target) = (CompareResult::Equal.into(), target.into());
+    let compare = Compare { key, result, target, target_union: Some(value), ..Compare::default() };
+    let success = vec![RequestOp { request: Some(then) }];
+    TxnRequest { compare: vec![compare], success, failure: Vec::new() }
+}
+
 impl Place for Keys<'_> {
     async fn registered(&self) -> Result<(Registered, i64), DiscoveryError> {
         let wanted = self.key("_config/size");
@@ -106,21 +118,27 @@ impl Place for Keys<'_> {
     }
 
     async fn register(&self, own: &Own) -> Result<(), DiscoveryError> {
-        let request = PutRequest {
-            key: self.key(&format!("members/{}", own.id)).into(),
+        let key = Bytes::from(self.key(&format!("members/{}", own.id)));
+        let put = PutRequest {
+            key: key.clone(),
             value: own.value.clone().into(),
             ..PutRequest::default()
         };
-        self.insist(async || self.client.kv().put(request.clone()).await).await;
+        // An attempt that timed out must not overwrite what the next start has registered.
+        let absent = (CompareTarget::Create, TargetUnion::CreateRevision(0));
+        let request = only_if(key, absent, Request::RequestPut(put));
+        self.insist(async || self.client.kv().txn(request.clone()).await).await;
         tracing::info!("register member itself successfully");
         Ok(())
     }
 
     async fn withdraw(&self, own: &Own) {
-        let key = self.key(&format!("members/{}", own.id)).into();
-        let request = DeleteRangeRequest { key, ..DeleteRangeRequest::default() };
+        let key = Bytes::from(self.key(&format!("members/{}", own.id)));
+        let delete = DeleteRangeRequest { key: key.clone(), ..DeleteRangeRequest::default() };
+        let is_own = (CompareTarget::Value, TargetUnion::Value(own.value.clone().into()));
+        let request = only_if(key, is_own, Request::RequestDeleteRange(delete));
         let mut kv = self.client.kv();
-        let asked = tokio::time::timeout(self.registry.request_timeout, kv.delete_range(request));
+        let asked = tokio::time::timeout(self.registry.request_timeout, kv.txn(request));
         if !asked.await.is_ok_and(|answer| answer.is_ok()) {
             tracing::warn!(
                 "remove-it-with" = self.removal(&own.id),

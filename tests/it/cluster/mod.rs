@@ -6,6 +6,7 @@ mod corruption;
 mod elections;
 mod faults;
 mod health;
+mod late_cleanups;
 mod leases;
 mod linearizability;
 mod membership;

@@ -140,9 +140,7 @@ async fn make_at(store: &Store, place: &Path, size: usize) -> Result<(), Fault> 
     for node in old.take(SWEPT) {
         let place = Path::parse(&node.record.value);
         // One with a name may have been made anew.
-        if stage(store, &place)? == Stage::Ended {
-            write::remove(store, &place).await?;
-        }
+        remove_if_ended(store, &place, stage(store, &place)?).await?;
         write::remove(store, &node.path).await?;
     }
     let expires = u64::try_from(Clock.unix().saturating_add(LIFE).as_nanos()).unwrap_or(u64::MAX);
@@ -160,18 +158,25 @@ fn size_of(directory: &Path) -> Path {
 }
 
 /// Whether members can meet at a place.
-#[derive(PartialEq, Eq)]
+#[derive(Clone, Copy)]
 enum Stage {
     Missing,
     Open,
-    Ended,
+    /// With the revision at which its size was written.
+    Ended(i64),
 }
 
 fn stage(store: &Store, place: &Path) -> Result<Stage, Fault> {
     let Some(size) = store.look(&size_of(place))?.node else { return Ok(Stage::Missing) };
     let expires = size.record.expires;
     let has_ended = expires != 0 && Duration::from_nanos(expires) <= Clock.unix();
-    Ok(if has_ended { Stage::Ended } else { Stage::Open })
+    Ok(if has_ended { Stage::Ended(size.modified) } else { Stage::Open })
+}
+
+/// Members that start together all find an old directory ended; none may remove the one that the first makes anew.
+async fn remove_if_ended(store: &Store, place: &Path, stage: Stage) -> Result<(), Fault> {
+    let Stage::Ended(modified) = stage else { return Ok(()) };
+    write::remove_unless_changed(store, place, &size_of(place), modified).await
 }
 
 async fn named(
@@ -205,9 +210,7 @@ async fn below_named(
             if let Some(response) = spend(&service.rate_limit, &request, TOKEN) {
                 return response;
             }
-            if stage == Stage::Ended {
-                let _gone = write::remove(&service.store, &place).await;
-            }
+            let _gone = remove_if_ended(&service.store, &place, stage).await;
             make_at(&service.store, &place, size).await
         }
         Err(fault) => Err(fault),

@@ -65,6 +65,19 @@ pub(super) async fn remove(store: &Store, path: &Path) -> Result<(), Fault> {
     }
 }
 
+/// Removes a directory with all that is in it, unless `witness` was changed after the revision `modified`.
+pub(super) async fn remove_unless_changed(
+    store: &Store,
+    dir: &Path,
+    witness: &Path,
+    modified: i64,
+) -> Result<(), Fault> {
+    let deletions = [(dir.key(), Bytes::new()), dir.below()].map(|(key, range_end)| {
+        op(Request::RequestDeleteRange(DeleteRangeRequest { key, range_end, ..Default::default() }))
+    });
+    store.commit(vec![unchanged(witness.key(), modified)], deletions.into()).await.map(drop)
+}
+
 /// Creates a node whose name is its index, so that names are in the order of their creation.
 pub(super) async fn post(store: &Store, dir: &Path, form: &Form) -> Result<Outcome, Fault> {
     with_lease(store, form.ttl, async |lease| {
@@ -95,7 +108,10 @@ async fn with_lease(
         None => 0,
     };
     let done = work(lease).await;
-    if done.is_err() && lease != 0 {
+    // A write that timed out may be applied, and then its node must last as long as its TTL says.
+    let may_be_applied =
+        |fault: &Fault| matches!(fault.code, Code::RaftInternal | Code::DuringElection);
+    if lease != 0 && done.as_ref().is_err_and(|fault| !may_be_applied(fault)) {
         store.forget(lease).await;
     }
     done

@@ -14,6 +14,9 @@ use crate::proto::etcdserverpb::{LeaseKeepAliveRequest, LeaseKeepAliveResponse};
 /// Longest time of a lease, as etcd has it; what a server says beyond it is not believed.
 const LONGEST: Duration = Duration::from_secs(9_000_000_000);
 
+/// A member gets at least this long for a renewal before the next one is tried.
+const MIN_ATTEMPT: Duration = Duration::from_secs(1);
+
 /// Renews a lease each third of its time.
 pub(in crate::cli::ctl) struct Keeper {
     client: Client,
@@ -55,12 +58,17 @@ impl Keeper {
     ) -> Result<Option<LeaseKeepAliveResponse>, Status> {
         sleep_until(self.due).await;
         loop {
-            match timeout_at(self.deadline, self.renew()).await {
+            let sent = Instant::now();
+            // A member that hangs gets half of the time that is left, so that others can still renew.
+            let half = self.deadline.saturating_duration_since(sent) / 2;
+            let give_up = self.deadline.min(sent + half.max(MIN_ATTEMPT));
+            match timeout_at(give_up, self.renew()).await {
+                Err(_) if give_up < self.deadline => self.client = self.client.elsewhere(),
                 Ok(Ok(answer)) if answer.ttl <= 0 => return Ok(None),
                 Ok(Ok(answer)) => {
-                    let now = Instant::now();
                     let ttl = Duration::from_secs(answer.ttl.unsigned_abs()).min(LONGEST);
-                    (self.due, self.deadline) = (now + ttl / 3, now + ttl);
+                    // From the request: the lease has been running while the response was under way.
+                    (self.due, self.deadline) = (sent + ttl / 3, sent + ttl);
                     self.renewed = true;
                     return Ok(Some(answer));
                 }

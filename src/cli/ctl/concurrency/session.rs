@@ -53,6 +53,11 @@ impl Claim {
         };
         let time = Duration::from_secs(granted.ttl.unsigned_abs());
         let mut keeper = Keeper::new(session.client.clone(), granted.id, time);
+        // Only a renewal shows how long the lease has left: the response to the grant may have been slow.
+        tokio::select! {
+            renewed = keeper.next() => renewed.ok().flatten().ok_or_else(|| failed(expired))?,
+            _ = signals.next() => return Err(interrupted()),
+        };
         let mut keeping = JoinSet::new();
         keeping.spawn(async move { while let Ok(Some(_)) = keeper.next().await {} });
         Ok(Self { session, lease: granted.id, keeping, lost: false, signals, expired, limit })
