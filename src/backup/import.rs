@@ -150,7 +150,7 @@ pub fn import(old: Old<'_>, new: NewDataDir, stop: &AtomicBool) -> Result<Import
     if !later.is_empty() {
         built.revision = apply(&new, &later)?;
     }
-    origin.begin_log(&new.wal(), identity.member)?;
+    origin.begin_log(&new.wal(), log.last.0, identity.member)?;
     new.finish(identity.to_text().as_bytes())?;
     let newest = (origin.term, origin.position);
     Ok(Imported { identity, members: origin.members, newest, built })

@@ -12,9 +12,6 @@ use crate::storage::engine::{self, Engine};
 use crate::storage::new_data_dir::NewDataDir;
 use crate::types::identity::Identity;
 
-/// The term in which the members of a restored cluster are said to have been added, as in etcd.
-pub(super) const FIRST_TERM: u64 = 1;
-
 /// Bytes of blocks that are kept of the new state.
 const CACHE: u64 = 1 << 20;
 
@@ -43,10 +40,11 @@ pub fn restore(
 ) -> Result<Built, BackupError> {
     let contents = Contents::open(snapshot.path, snapshot.check_hash)?;
     contents.check_is_etcds(snapshot.path)?;
-    let origin = Origin { term: FIRST_TERM, position: members.len() as u64, members };
+    let (term, index) = contents.applied()?;
+    let origin = Origin::after(index, members);
     let metadata = StateMetadata { bump: snapshot.bump, ..metadata(&contents, &origin)? };
     let built = fill(&new, &contents, &metadata, stop)?;
-    origin.begin_new_log(&new.wal())?;
+    origin.begin_log(&new.wal(), term, identity.member)?;
     new.finish(identity.to_text().as_bytes())?;
     Ok(built)
 }

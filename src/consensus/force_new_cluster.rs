@@ -7,8 +7,10 @@ use openraft::storage::RaftLogStorage;
 use openraft::{EntryPayload, RaftLogReader};
 
 use super::applying::state_machine::Durable;
+use super::origin::term_after;
 use super::raft::log_store::LogStore;
-use super::raft::types::{LogEntry, LogId, Membership, Peer, StoredMembership};
+use super::raft::types::{LogEntry, LogId, Membership, Peer, StoredMembership, Vote};
+use crate::types::clock::Clock;
 use crate::types::ids::MemberId;
 
 /// Where a member is said to be reached whose addresses are not known: etcd's words for it.
@@ -44,6 +46,9 @@ pub(super) async fn forget_others(
     let voters = vec![BTreeSet::from([id.0])];
     let membership =
         Membership::new(voters, BTreeMap::from([(id.0, peer)])).map_err(io::Error::other)?;
+    // The others may have gone through terms that this member never heard of.
+    let voted = log.newest().term().max(term);
+    log.save_vote(&Vote::new(term_after(voted, Clock), id.0)).await?;
     tracing::info!(member = %id, index = log_id.index + 1, "forcing restart member");
     log.append_durably(LogEntry { log_id, payload: EntryPayload::Membership(membership) }).await
 }

@@ -31,7 +31,7 @@ pub use error::{ConsensusError, MoveError, ProposeError, ReadError};
 pub use member_parts::{Beginning, Member, Parts, Settings};
 pub use members::{Change, ChangeError, Rules};
 pub use node::Node;
-pub use origin::Origin;
+pub use origin::{Origin, epoch_of};
 pub use peers::{PeerChannel, PeerIdentity, PeerService, PeerStatistics};
 pub use propose::proposer::Proposer;
 pub use read::linearizable_reads::LinearReader;

@@ -12,7 +12,7 @@ use crate::types::fuzz::Seed;
 pub(crate) fn shown(bytes: &[u8]) {
     let text = String::from_utf8_lossy(bytes);
     let simple = Provider::Simple(Arc::new(SimpleTokens::new(Duration::from_secs(1))));
-    let _ = simple.whose(&text);
+    let _ = simple.whose(&text, 0);
     jwt::fuzz(&text, bytes);
 }
 

@@ -44,6 +44,9 @@ struct Claims {
     /// When it begins.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     nbf: Option<Number>,
+    /// How many restores the signer's cluster had behind it; etcd has no such claim.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    etcd_epoch: Option<u64>,
 }
 
 /// Keys that follow their files.
@@ -100,7 +103,7 @@ impl Jwts {
     ///
     /// # Errors
     /// There is no key to sign with.
-    pub fn sign(&self, user: &str, revision: u64) -> Result<String, SignError> {
+    pub fn sign(&self, user: &str, revision: u64, epoch: u64) -> Result<String, SignError> {
         let keys = self.live.load();
         let signer = keys.signer.as_ref().ok_or(SignError::VerifyOnly)?;
         let exp = self.clock.unix().saturating_add(self.options.ttl).as_secs();
@@ -109,13 +112,20 @@ impl Jwts {
             revision: revision.into(),
             exp: Some(exp.into()),
             nbf: None,
+            etcd_epoch: Some(epoch),
         };
         encode(&Header::new(keys.algorithm), &claims, signer).map_err(|_| SignError::Failed)
     }
 
     /// Whose token it is, and at which auth revision it was signed.
-    pub fn verify(&self, token: &str) -> Option<(Arc<str>, u64)> {
-        let claims = self.live.load().claims(token)?;
+    pub fn verify(&self, token: &str, epoch: u64) -> Option<(Arc<str>, u64)> {
+        let keys = self.live.load();
+        let claims = keys.claims(token)?;
+        // A restore takes users and the auth revision back, so the name may be another user's by now. A member
+        // that cannot sign takes the tokens of a cluster with a history of its own.
+        if keys.signer.is_some() && claims.etcd_epoch.is_some_and(|signed| signed < epoch) {
+            return None;
+        }
         let now = self.clock.unix().as_secs_f64();
         // Fractions of a second do not count, as in etcd.
         let has_come = |time: &Number| time.as_f64().is_some_and(|time| time.floor() <= now);
@@ -208,7 +218,13 @@ pub(super) fn fuzz(text: &str, bytes: &[u8]) {
 /// A token of the secret above.
 #[cfg(any(test, fuzzing))]
 pub(super) fn signed() -> String {
-    let claims = Claims { username: "alice".to_owned(), revision: 7.into(), exp: None, nbf: None };
+    let claims = Claims {
+        username: "alice".to_owned(),
+        revision: 7.into(),
+        exp: None,
+        nbf: None,
+        etcd_epoch: None,
+    };
     let keys = Keys::secret(b"a secret");
     let signed = keys.signer.map(|signer| encode(&Header::new(keys.algorithm), &claims, &signer));
     signed.and_then(Result::ok).unwrap_or_default()

@@ -34,11 +34,11 @@ pub enum Provider {
 }
 
 impl Provider {
-    /// Whose token it is.
-    pub fn whose(&self, token: &str) -> TokenOwner {
+    /// Whose token it is, in a cluster that was restored `epoch` times.
+    pub fn whose(&self, token: &str, epoch: u64) -> TokenOwner {
         match self {
             Self::Nothing => TokenOwner::Nobodys,
-            Self::Jwt(keys) => match keys.verify(token) {
+            Self::Jwt(keys) => match keys.verify(token, epoch) {
                 Some((name, revision)) => TokenOwner::User { name, revision: Some(revision) },
                 None => TokenOwner::Nobodys,
             },

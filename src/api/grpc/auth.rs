@@ -10,6 +10,7 @@ use super::kv::wait_until_current;
 use super::propose::decide;
 use crate::api::backend::Backend;
 use crate::api::{header, status as wire};
+use crate::consensus::epoch_of;
 use crate::proto::etcdserverpb::{
     AuthDisableRequest, AuthDisableResponse, AuthEnableRequest, AuthEnableResponse,
     AuthRoleAddRequest, AuthRoleAddResponse, AuthRoleDeleteRequest, AuthRoleDeleteResponse,
@@ -193,7 +194,8 @@ pub(super) async fn authenticate(
         let (revision, token) = match &backend.provider {
             Provider::Nothing => return Err(wire::auth_failed()),
             Provider::Jwt(keys) => {
-                let token = keys.sign(&request.name, auth.revision());
+                let epoch = epoch_of(backend.reader.applied_index());
+                let token = keys.sign(&request.name, auth.revision(), epoch);
                 (backend.reader.revision(), token.map_err(|error| wire::of_signing(&error))?)
             }
             Provider::Simple(_) => issue(&shared, &request.name).await?,

@@ -14,6 +14,7 @@ use tonic::Status;
 use super::Shared;
 use crate::api::backend::Backend;
 use crate::api::status;
+use crate::consensus::{ReadError, epoch_of};
 use crate::state::auth::Caller;
 use crate::state::{ApplyError, Demand};
 use crate::tokens::TokenOwner;
@@ -69,7 +70,7 @@ impl CallCredentials {
                 // that is issued meanwhile is looked for again.
                 let present = backend.reader.auth().revision();
                 let applied = backend.reader.applied_index();
-                match backend.provider.whose(token) {
+                match backend.provider.whose(token, epoch_of(applied)) {
                     TokenOwner::User { name, revision } => {
                         Caller::User { name, revision: revision.unwrap_or(present) }
                     }
@@ -109,9 +110,19 @@ impl CallCredentials {
             Ok(caller) => Ok(caller),
             Err(Unknown::Invalid) => Err(invalid()),
             Err(Unknown::Until(index)) => {
-                let patience = backend.limits.request_timeout();
+                // The login was acknowledged before this call, so a token that is still ahead after a ReadIndex
+                // round is of another log, as after a restore. A change of leader only interrupts the round.
+                let current = async {
+                    while backend.linear.read_index().await == Err(ReadError::LeaderChanged) {}
+                };
+                let known = async {
+                    tokio::select! {
+                        () = backend.node.applied(index) => {}
+                        () = current => {}
+                    }
+                };
                 // Whatever came of it, the token is looked for once more.
-                let _ = timeout(patience, backend.node.applied(index)).await;
+                let _ = timeout(backend.limits.request_timeout(), Box::pin(known)).await;
                 self.caller(backend).map_err(|_| invalid())
             }
         }

@@ -15,14 +15,14 @@ use tokio::task::spawn_blocking;
 
 use super::contents::Contents;
 use super::error::BackupError;
-use super::restore::{FIRST_TERM, fill};
+use super::restore::fill;
 use crate::client::Client;
 use crate::consensus::{Member, Origin};
 use crate::proto::authpb::{Role, User};
 use crate::state::StateMetadata;
 use crate::storage::new_data_dir::NewDataDir;
 use crate::types::identity::Identity;
-use crate::types::ids::ClusterId;
+use crate::types::ids::{ClusterId, MemberId};
 use journal::Journal;
 use old_cluster::OldCluster;
 use replay::Replay;
@@ -123,7 +123,7 @@ pub async fn follow(
     };
     let following = async {
         let (replay, users) = follower.follow_until_frozen().await?;
-        follower.complete(replay, users, members).await
+        follower.complete(replay, users, identity.member, members).await
     };
     let followed = tokio::select! {
         followed = following => followed?,
@@ -248,6 +248,7 @@ impl<T: FnMut(Step)> Follower<'_, T> {
         &mut self,
         mut replay: Replay,
         users: Users,
+        member: MemberId,
         members: Vec<Member>,
     ) -> Result<Followed, BackupError> {
         (self.told)(Step::Completes);
@@ -256,9 +257,8 @@ impl<T: FnMut(Step)> Follower<'_, T> {
         let (compacted, leases) = tokio::try_join!(self.old.compacted(), self.old.leases())?;
         let revision = replay.revision();
         let followed = Followed { revision, leases: leases.len(), users: users.len() };
-        // The same for all members, whenever each of them has begun.
-        let position = members.len() as u64 + u64::try_from(revision).unwrap_or_default();
-        let origin = Origin { term: FIRST_TERM, position, members };
+        let (term, index) = self.old.term_and_index().await?;
+        let origin = Origin::after(index, members);
         let metadata = StateMetadata {
             log_id: origin.log_id(),
             applied: origin.position,
@@ -275,7 +275,7 @@ impl<T: FnMut(Step)> Follower<'_, T> {
         blocking(move || {
             replay.compact(compacted)?;
             replay.finalize(&metadata)?;
-            origin.begin_new_log(&new.wal())?;
+            origin.begin_log(&new.wal(), term, member)?;
             Ok(followed)
         })
         .await

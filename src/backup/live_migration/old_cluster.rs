@@ -101,6 +101,13 @@ impl OldCluster {
         Ok(Standing { revision, is_frozen: false })
     }
 
+    /// The Raft term and index of one member.
+    pub(super) async fn term_and_index(&self) -> Result<(u64, u64), BackupError> {
+        let response = self.client.maintenance().status(StatusRequest {}).await;
+        let status = answered("ask for the status", response)?;
+        Ok((status.raft_term, status.raft_index))
+    }
+
     /// Writes a snapshot into a file.
     pub(super) async fn snapshot(
         &self,

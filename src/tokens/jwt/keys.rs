@@ -195,7 +195,13 @@ impl Keys {
     /// Whether what is signed is verified.
     fn works(&self) -> bool {
         let Some(signer) = &self.signer else { return true };
-        let claims = Claims { username: String::new(), revision: 0.into(), exp: None, nbf: None };
+        let claims = Claims {
+            username: String::new(),
+            revision: 0.into(),
+            exp: None,
+            nbf: None,
+            etcd_epoch: None,
+        };
         encode(&Header::new(self.algorithm), &claims, signer)
             .is_ok_and(|token| self.claims(&token).is_some())
     }

@@ -54,24 +54,24 @@ fn what_is_signed_is_verified_by_who_has_the_public_key_and_by_no_other() {
     let all = options(dir.path());
     for options in &all {
         let keys = open(options).unwrap();
-        let token = keys.sign("alice", 7).unwrap();
-        assert_eq!(keys.verify(&token), Some(("alice".into(), 7)), "{}", options.method);
+        let token = keys.sign("alice", 7, 0).unwrap();
+        assert_eq!(keys.verify(&token, 0), Some(("alice".into(), 7)), "{}", options.method);
         let mut other = token.clone();
         other.replace_range(0..3, "AAA");
-        assert_eq!(keys.verify(&other), None, "{}", options.method);
+        assert_eq!(keys.verify(&other, 0), None, "{}", options.method);
         let (signed, signature) = token.rsplit_once('.').unwrap();
-        assert_eq!(keys.verify(&format!("{signed}.{}", signature.to_lowercase())), None);
+        assert_eq!(keys.verify(&format!("{signed}.{}", signature.to_lowercase()), 0), None);
         if options.public_key.is_some() {
             let verifier = open(&Jwt { private_key: None, ..options.clone() }).unwrap();
-            assert_eq!(verifier.verify(&token), Some(("alice".into(), 7)));
-            assert_eq!(verifier.sign("alice", 7), Err(SignError::VerifyOnly));
+            assert_eq!(verifier.verify(&token, 0), Some(("alice".into(), 7)));
+            assert_eq!(verifier.sign("alice", 7, 0), Err(SignError::VerifyOnly));
             // The public key follows from the private one.
             let signer = open(&Jwt { public_key: None, ..options.clone() }).unwrap();
-            assert!(verifier.verify(&signer.sign("bob", 1).unwrap()).is_some());
+            assert!(verifier.verify(&signer.sign("bob", 1, 0).unwrap(), 0).is_some());
         }
         for foreign in all.iter().filter(|foreign| foreign.method != options.method) {
             let foreign = open(foreign).unwrap();
-            assert_eq!(foreign.verify(&token), None, "another method and another key");
+            assert_eq!(foreign.verify(&token, 0), None, "another method and another key");
         }
     }
 }
@@ -82,7 +82,7 @@ fn a_token_holds_for_its_time() {
     let mut options = options(dir.path()).remove(0);
     options.ttl = Duration::ZERO;
     let keys = open(&options).unwrap();
-    assert_eq!(keys.verify(&keys.sign("alice", 1).unwrap()), None);
+    assert_eq!(keys.verify(&keys.sign("alice", 1, 0).unwrap(), 0), None);
 }
 
 #[test]
@@ -96,7 +96,7 @@ fn a_token_of_others_may_count_fractions_of_seconds_and_begin_later() {
         });
         let live = keys.live.load();
         let signer = live.signer.as_ref().unwrap();
-        keys.verify(&encode(&Header::new(live.algorithm), &claims, signer).unwrap()).is_some()
+        keys.verify(&encode(&Header::new(live.algorithm), &claims, signer).unwrap(), 0).is_some()
     };
     assert!(holds(0.0, 300.5) && holds(-300.5, 300.5));
     assert!(!holds(-300.5, -0.5), "it is over");
@@ -136,13 +136,16 @@ fn bad_files_never_replace_good_keys_and_good_ones_do() {
     let dir = TempDir::new().unwrap();
     let options = options(dir.path()).remove(0);
     let keys = open(&options).unwrap();
-    let token = keys.sign("alice", 1).unwrap();
+    let token = keys.sign("alice", 1, 0).unwrap();
     let key = options.private_key.as_ref().unwrap();
     let whole = fs::read(key).unwrap();
     write(key, &whole[..40]);
     assert!(keys.reload().is_err());
     assert!(keys.fault().unwrap().contains("half of one"));
-    assert!(keys.verify(&token).is_some() && keys.sign("bob", 1).is_ok(), "the old ones hold");
+    assert!(
+        keys.verify(&token, 0).is_some() && keys.sign("bob", 1, 0).is_ok(),
+        "the old ones hold"
+    );
     // The new pair comes one file after the other.
     let new = pair(dir.path(), "new", &rcgen::PKCS_ECDSA_P256_SHA256);
     fs::rename(new.private_key.unwrap(), key).unwrap();
@@ -150,6 +153,6 @@ fn bad_files_never_replace_good_keys_and_good_ones_do() {
     assert!(keys.fault().unwrap().contains("do not belong together"));
     fs::rename(new.public_key.unwrap(), options.public_key.as_ref().unwrap()).unwrap();
     keys.reload().unwrap();
-    assert_eq!((keys.fault(), keys.verify(&token)), (None, None));
-    assert!(keys.verify(&keys.sign("alice", 2).unwrap()).is_some());
+    assert_eq!((keys.fault(), keys.verify(&token, 0)), (None, None));
+    assert!(keys.verify(&keys.sign("alice", 2, 0).unwrap(), 0).is_some());
 }

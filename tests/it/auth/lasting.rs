@@ -19,12 +19,12 @@ use crate::support::session;
 use crate::support::wait::{comes_true, within};
 
 /// A client without a name.
-pub(super) fn stranger(url: &str) -> Client {
+pub(crate) fn stranger(url: &str) -> Client {
     Client::lazy(&Options { endpoints: vec![url.to_owned()], ..Options::default() }).unwrap()
 }
 
 /// A client that has logged in.
-pub(super) async fn login(url: &str, name: &str, password: &str) -> Client {
+pub(crate) async fn login(url: &str, name: &str, password: &str) -> Client {
     try_login(url, name, password).await.unwrap()
 }
 
@@ -34,7 +34,7 @@ pub(super) async fn try_login(url: &str, name: &str, password: &str) -> Result<C
     within("a login", Client::connect(&options)).await.map_err(|error| error.to_string())
 }
 
-pub(super) async fn add_user(client: &Client, name: &str, password: &str) -> Result<(), Status> {
+pub(crate) async fn add_user(client: &Client, name: &str, password: &str) -> Result<(), Status> {
     let request = AuthUserAddRequest {
         name: name.into(),
         password: password.into(),
@@ -43,7 +43,7 @@ pub(super) async fn add_user(client: &Client, name: &str, password: &str) -> Res
     answer(client.auth().user_add(request)).await.map(drop)
 }
 
-pub(super) async fn grant_role(client: &Client, user: &str, role: &str) -> Result<(), Status> {
+pub(crate) async fn grant_role(client: &Client, user: &str, role: &str) -> Result<(), Status> {
     let request = AuthUserGrantRoleRequest { user: user.into(), role: role.into() };
     answer(client.auth().user_grant_role(request)).await.map(drop)
 }
@@ -62,7 +62,7 @@ pub(super) async fn add_role(client: &Client, role: &str) {
 }
 
 /// Users `root` and `alice`, who has the keys that begin with `a`; then everybody is asked.
-pub(super) async fn begin(client: &Client) {
+pub(crate) async fn begin(client: &Client) {
     add_user(client, "root", "rootpw").await.unwrap();
     grant_role(client, "root", "root").await.unwrap();
     add_role(client, "a").await;

@@ -5,7 +5,7 @@ mod ask;
 mod certificate;
 mod cluster;
 mod jwt;
-mod lasting;
+pub(crate) mod lasting;
 mod rights;
 mod rules;
 mod stricter;

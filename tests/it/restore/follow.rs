@@ -18,7 +18,7 @@ use crate::support::process::Process;
 use crate::support::session::{Session, opening, put};
 use crate::support::wait::{comes_true, eventually_for};
 
-fn follow(source: &str, home: &std::path::Path, more: &[&str]) -> Process {
+pub(super) fn follow(source: &str, home: &std::path::Path, more: &[&str]) -> Process {
     let mut command = Command::new(Kind::Ours.program("etcdctl"));
     let endpoints = format!("--endpoints={source}");
     // Where there are no users the name has no effect.

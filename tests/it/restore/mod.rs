@@ -5,6 +5,7 @@ mod files;
 mod follow;
 mod import;
 mod memory;
+mod running_clients;
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};

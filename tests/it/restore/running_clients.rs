@@ -1,0 +1,216 @@
+//! What a client that keeps running sees when its cluster is restored or replaced: term and index do not fall, and
+//! its token is refused at once.
+
+use std::fs;
+use std::path::Path;
+
+use etcd::client::Client;
+use etcd::proto::etcdserverpb::StatusRequest;
+use etcd::types::clock::Clock;
+use tempfile::TempDir;
+use tokio::task::block_in_place;
+
+use super::follow::follow;
+use super::{ALONE, Cluster, Kind, Plan, Server, err, etcdutl, references, run, save, start};
+use crate::auth::lasting::{add_user, begin, grant_role, login, stranger};
+use crate::support::cluster::requests::{answer, get, move_leader, put, refusal, try_get};
+use crate::support::http;
+use crate::support::wait::comes_true;
+
+async fn term_and_index(client: &Client) -> (u64, u64) {
+    let status = answer(client.maintenance().status(StatusRequest {})).await.unwrap();
+    (status.raft_term, status.raft_index)
+}
+
+/// Lets a server go through more terms and entries than a new one has.
+async fn age(server: &mut Server) -> (u64, u64) {
+    for _ in 0..2 {
+        server.restart();
+    }
+    let client = stranger(&server.url());
+    for _ in 0..20 {
+        put(&client, "k", "old").await;
+    }
+    term_and_index(&client).await
+}
+
+async fn assert_above(server: &Server, (term, index): (u64, u64)) {
+    let client = stranger(&server.url());
+    assert!(get(&client, "k").await.is_some());
+    let now = term_and_index(&client).await;
+    assert!(now.0 > term && now.1 > index, "{now:?} after {:?}", (term, index));
+}
+
+fn alone() -> [String; 2] {
+    [format!("--initial-cluster=default={ALONE}"), format!("--initial-advertise-peer-urls={ALONE}")]
+}
+
+fn restore(kind: &Kind, file: &Path, flags: &[&str]) -> Server {
+    let home = TempDir::new().unwrap();
+    let data = format!("--data-dir={}", home.path().join("data").display());
+    let [cluster, urls] = alone();
+    let words = ["snapshot", "restore", file.to_str().unwrap(), &data, &cluster, &urls];
+    let restored = run(kind, "etcdutl", &words);
+    assert!(restored.status.success(), "{}", err(&restored));
+    Server::start_on(kind, home, flags)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn term_and_index_do_not_fall_after_a_restore() {
+    for kind in references().into_iter().chain([Kind::Ours]) {
+        let mut source = start(&kind);
+        let file = source.home().join("s.db");
+        put(&stranger(&source.url()), "k", "saved").await;
+        save(&Kind::Ours, source.address(), &file);
+        // Clients have seen more than the snapshot knows.
+        let seen = age(&mut source).await;
+        let mut restored = restore(&Kind::Ours, &file, &[]);
+        assert_above(&restored, seen).await;
+
+        // The same with a snapshot of the restored cluster, which real etcd restores too.
+        save(&Kind::Ours, restored.address(), &file);
+        let saved = term_and_index(&stranger(&restored.url())).await;
+        restored.process.kill();
+        assert_above(&restore(&Kind::Ours, &file, &[]), saved).await;
+        let back = restore(&kind, &file, &[]);
+        assert_eq!(get(&stranger(&back.url()), "k").await.as_deref(), Some("saved"));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn term_and_index_do_not_fall_after_follow_or_import() {
+    for real in references() {
+        let mut source = start(&real);
+        age(&mut source).await;
+        let client = stranger(&source.url());
+        // Entries that make no revision.
+        for number in 0..20 {
+            add_user(&client, &format!("user{number}"), "pw").await.unwrap();
+        }
+        let home = TempDir::new().unwrap();
+        let mut follower = follow(source.address(), home.path(), &alone().each_ref().map(|s| &**s));
+        follower.wait_line("the same history", |line| line.contains("hands over").then_some(()));
+        let freeze = run(&Kind::Ours, "etcdctl", &["freeze", "--endpoints", source.address()]);
+        assert!(freeze.status.success(), "{}", err(&freeze));
+        assert!(follower.wait_end().success(), "{}", follower.output().join("\n"));
+        assert_above(&Server::start_on(&Kind::Ours, home, &[]), term_and_index(&client).await)
+            .await;
+
+        let disarm = ["alarm", "disarm", "--endpoints", source.address()];
+        assert!(run(&Kind::Ours, "etcdctl", &disarm).status.success());
+        let (term, index) = term_and_index(&client).await;
+        source.process.kill();
+        let (home, from) = (TempDir::new().unwrap(), source.home().join("data"));
+        let words = ["import", "--from", from.to_str().unwrap(), "--data-dir=data"];
+        let imported = etcdutl(home.path(), &words);
+        assert!(imported.status.success(), "{}", err(&imported));
+        // Members that are stopped one by one hold elections which the first one's directory does not show.
+        assert_above(&Server::start_on(&Kind::Ours, home, &[]), (term + 3, index)).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_term_does_not_fall_when_a_member_that_lagged_is_forced_into_a_new_cluster() {
+    let mut cluster = Cluster::start(Plan::of(3)).await;
+    cluster.kill(0);
+    let term = cluster.term().await + 3;
+    comes_true("three elections", async || {
+        let leader = cluster.leader().await;
+        let _ = move_leader(&cluster.client(leader), cluster.id(3 - leader).await).await;
+        (cluster.term().await >= term).then_some(())
+    })
+    .await;
+    let seen = cluster.term().await;
+    (1..3).for_each(|member| cluster.kill(member));
+    cluster.launch_with(0, &["--force-new-cluster"]);
+    cluster.wait_ready(0).await;
+    assert!(cluster.term().await > seen);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_that_is_restored_last_from_a_later_snapshot_keeps_what_the_others_wrote() {
+    let mut cluster = Cluster::start(Plan::production()).await;
+    let file = |member: usize| cluster.members[member].home().join("s.db").display().to_string();
+    let files = [0, 1, 2].map(file);
+    for (member, file) in files.iter().enumerate() {
+        // Another entry, with the same keys.
+        comes_true("a login", async || cluster.impatient(member).attempt(status).await.ok()).await;
+        block_in_place(|| cluster.etcdctl(member, &["snapshot", "save", file]));
+    }
+    let seen = cluster.term().await;
+    (0..3).for_each(|member| cluster.kill(member));
+    let everybody = format!("--initial-cluster={}", cluster.entries(0..3));
+    for place in 0..3 {
+        let member = &cluster.members[place];
+        fs::remove_dir_all(member.data()).unwrap();
+        let name = format!("--name={}", member.name);
+        let urls = format!("--initial-advertise-peer-urls={}", member.peer_url());
+        let own = [&*everybody, "--initial-cluster-token=test-cluster", &name, &urls];
+        let words = [&["snapshot", "restore", "s.db", "--data-dir=data"][..], &own].concat();
+        let restored = block_in_place(|| etcdutl(member.home(), &words));
+        assert!(restored.status.success(), "{}", err(&restored));
+        cluster.launch(place);
+        if place == 1 {
+            cluster.wait_ready(place).await;
+            put(&cluster.client(place), "k", "new").await;
+        }
+    }
+    cluster.wait_ready(2).await;
+    let read = comes_true("a read", async || try_get(&cluster.client(2), "k").await.ok()).await;
+    assert_eq!(read.as_deref(), Some("new"));
+    assert!(cluster.term().await > seen);
+}
+
+async fn status(client: Client) -> Result<tonic::Response<()>, tonic::Status> {
+    Ok(client.maintenance().status(StatusRequest {}).await?.map(drop))
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_token_that_ends_in_an_index_beyond_the_log_is_refused_at_once() {
+    let cluster = Cluster::start(Plan::production()).await;
+    for member in 0..3 {
+        let mut request = tonic::Request::new(crate::support::cluster::requests::one("k"));
+        request.metadata_mut().insert("token", "abcdefghijklmnop.999999".parse().unwrap());
+        let began = Clock.now();
+        let refused = refusal(answer(cluster.client(member).kv().range(request)).await);
+        assert_eq!(refused.1, "etcdserver: invalid auth token");
+        // The request timeout is seven seconds.
+        assert!(began.elapsed().as_secs() < 5, "{:?}", began.elapsed());
+    }
+    let server = start(&Kind::Ours);
+    begin(&stranger(&server.url())).await;
+    let (began, token) = (Clock.now(), [("authorization", "abcdefghijklmnop.999999")]);
+    let refused = http::post(server.address(), "/v3/kv/range", &token, r#"{"key":"aw=="}"#);
+    assert_eq!(refused.status, 401);
+    assert!(began.elapsed().as_secs() < 5, "{:?}", began.elapsed());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_token_from_before_a_restore_is_not_that_of_a_new_user_with_the_same_name() {
+    let folder = TempDir::new().unwrap();
+    let (key, file) = (folder.path().join("jwt.key"), folder.path().join("s.db"));
+    fs::write(&key, "a secret").unwrap();
+    fs::set_permissions(&key, std::os::unix::fs::PermissionsExt::from_mode(0o600)).unwrap();
+    let signed = format!("--auth-token=jwt,sign-method=HS256,priv-key={}", key.display());
+    for tokens in [&*signed, "--auth-token=simple"] {
+        let flags = ["--bcrypt-cost=4", tokens];
+        let add_bob = async |server: &Server, password| {
+            let root = login(&server.url(), "root", "rootpw").await;
+            add_user(&root, "bob", password).await.unwrap();
+            grant_role(&root, "bob", "a").await.unwrap();
+            login(&server.url(), "bob", password).await
+        };
+        let source = Server::start_with(&Kind::Ours, "http", &flags);
+        begin(&stranger(&source.url())).await;
+        let words =
+            ["snapshot", "save", file.to_str().unwrap(), "--user=root:rootpw", "--endpoints"];
+        let saved = run(&Kind::Ours, "etcdctl", &[&words[..], &[source.address()]].concat());
+        assert!(saved.status.success(), "{}", err(&saved));
+        let old = add_bob(&source, "old").await;
+
+        let restored = restore(&Kind::Ours, &file, &flags);
+        put(&add_bob(&restored, "new").await, "a", "private").await;
+        let old = stranger(&restored.url()).with_token_of(&old);
+        assert_eq!(refusal(try_get(&old, "a").await).1, "etcdserver: invalid auth token");
+    }
+}
