@@ -92,8 +92,8 @@ struct Scene {
 }
 
 impl Scene {
-    async fn start(plan: Plan) -> Self {
-        let cluster = Cluster::start(plan).await;
+    async fn start() -> Self {
+        let cluster = Cluster::start(Plan::production()).await;
         let leader = cluster.leader().await;
         let [a, b] = [1, 2].map(|next| cluster.client((leader + next) % 3));
         let leases = [grant(&a, 600).await, grant(&a, 600).await];
@@ -140,16 +140,23 @@ impl Scene {
     }
 }
 
-fn plan() -> Plan {
-    Plan::production()
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_call_abandoned_while_the_leader_is_stopped_leaves_one_holder() {
-    let mut scene = Scene::start(plan()).await;
+    let mut scene = Scene::start().await;
+    let failed = |scene: &Scene| {
+        scene.cluster.metric((scene.leader + 1) % 3, "etcd_server_proposals_failed_total").unwrap()
+    };
+    flush(&scene.a).await;
+    let failed_before = failed(&scene);
     scene.cluster.pause(scene.leader);
     scene.abandon_at_a().await;
     scene.acquire_at_b().await;
+    comes_true("A's proposals to time out", async || {
+        (failed(&scene) > failed_before).then_some(())
+    })
+    .await;
+    // A cleanup that was proposed when the client gave up times out that much later, and is then repeated.
+    tokio::time::sleep(2 * GIVE_UP).await;
     scene.cluster.resume(scene.leader);
     flush(&scene.cluster.client(scene.leader)).await;
     flush(&scene.a).await;
@@ -158,7 +165,7 @@ async fn a_call_abandoned_while_the_leader_is_stopped_leaves_one_holder() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_call_abandoned_at_a_partitioned_member_leaves_one_holder() {
-    let scene = Scene::start(plan()).await;
+    let scene = Scene::start().await;
     scene.partition_a().await;
     scene.abandon_at_a().await;
     scene.acquire_at_b().await;
@@ -168,7 +175,7 @@ async fn a_call_abandoned_at_a_partitioned_member_leaves_one_holder() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_late_cleanup_deletes_only_keys_that_no_later_call_took_over() {
-    let scene = Scene::start(plan()).await;
+    let scene = Scene::start().await;
     let (b, [holder, waiter]) = (&scene.b, scene.leases);
     let (mut abandoned, mut retried) = (JoinSet::new(), JoinSet::new());
     for name in ["granted", "waiting", "left"] {
@@ -196,7 +203,7 @@ async fn a_late_cleanup_deletes_only_keys_that_no_later_call_took_over() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_call_abandoned_before_its_key_is_written_does_not_block_the_queue() {
-    let scene = Scene::start(plan()).await;
+    let scene = Scene::start().await;
     scene.partition_a().await;
     scene.abandon_at_a().await;
     scene.heal().await;
@@ -210,7 +217,7 @@ const DELAYED: [&str; 5] = ["x/unlock", "x/relock", "x/resign", "x/proclaim", "x
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_delayed_unlock_resign_proclaim_or_campaign_leaves_a_later_grant_alone() {
-    let scene = Scene::start(plan()).await;
+    let scene = Scene::start().await;
     let (a, b, lease) = (&scene.a, &scene.b, scene.leases[0]);
     let mut harmed = Vec::new();
     for name in DELAYED {
