@@ -156,3 +156,20 @@ async fn a_member_that_stops_sends_its_waiters_away() {
     let session = Session::connect(&server.url()).await;
     assert_eq!(keys(&session, "n").await, ["n/1"]);
 }
+
+/// The value is more than is read while entries are applied.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_repeated_campaign_finds_a_key_with_a_large_value() {
+    let server = Server::start_with(&Kind::Ours, "http", &["--max-request-bytes=6000000"]);
+    let mut session = Session::connect(&server.url()).await;
+    grant(&mut session, [1]).await;
+    let mut client = ElectionClient::new(session.channel());
+    let mut leaders = Vec::new();
+    for value in [vec![0; 5 << 20], vec![1]] {
+        let request = CampaignRequest { name: "e".into(), lease: 1, value: value.into() };
+        leaders.push(
+            within("a campaign", client.campaign(request)).await.unwrap().into_inner().leader,
+        );
+    }
+    assert_eq!(leaders[0], leaders[1]);
+}

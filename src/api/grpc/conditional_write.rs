@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 use tonic::Status;
 
@@ -14,6 +15,7 @@ use crate::api::backend::Backend;
 use crate::api::status;
 use crate::consensus::ProposeError;
 use crate::proto::internal::request::Op;
+use crate::state::Outcome;
 use crate::state::lock_queue::{Attempt, Revisions};
 
 /// When a call arrived, and what this member knew of its key then.
@@ -46,8 +48,16 @@ pub(super) async fn attempt(
     op: Op,
 ) -> Result<(i64, Attempt), Status> {
     let outcome = propose(&shared.backend, &credentials, op).await?;
-    let response = outcome.result.map_err(status::of_apply)?;
-    Ok((outcome.revision, Attempt::of(response).ok_or_else(mismatch)?))
+    let Outcome { revision, result, late, .. } = outcome;
+    let mut response = result.map_err(status::of_apply)?;
+    if !late.is_empty() {
+        // Left out, the key would pass for deleted. It is one key, no larger than the request that wrote it.
+        let reader = shared.backend.reader.clone();
+        let read = spawn_blocking(move || reader.complete(&response, &late, usize::MAX)).await;
+        let read = read.map_err(|error| status::internal(&error))?;
+        response = read.map_err(|error| status::of_read(&error))?;
+    }
+    Ok((revision, Attempt::of(response).ok_or_else(mismatch)?))
 }
 
 /// A mod revision that no key has: a write that expects it only reads the key.
