@@ -129,7 +129,7 @@ pub(super) const GATES: &[Setting] = &[
     gate(
         "CompactHashCheck",
         Stage::Alpha,
-        "Compare the hashes that members keep of all they apply: costs next to nothing, needs no compaction.",
+        "Compare the hashes that members keep of all they apply, and their stored records after each compaction.",
     )
     .old(&["experimental-compact-hash-check-enabled"]),
     gate("SetMemberLocalAddr", Stage::Alpha, "Dial members from the advertised address.")

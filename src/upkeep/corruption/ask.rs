@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use tokio::task::spawn_blocking;
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep, timeout};
 use tonic::{Response, Status};
 
 use super::quorum_verdict::{Held, Verdict, judge};
@@ -19,6 +19,9 @@ use crate::types::ids::MemberId;
 const AT_HAND: Duration = Duration::from_secs(2);
 /// Longest time for a hash over everything: enough to read the largest store etcd recommends.
 const READING: Duration = Duration::from_secs(120);
+
+/// Between polls of members that have yet to apply an entry.
+const CATCH_UP_POLL: Duration = Duration::from_millis(50);
 
 /// What each of the others said, or why it said nothing.
 type Answers<T> = Vec<(MemberId, Result<T, String>)>;
@@ -41,6 +44,8 @@ pub(super) enum Compared {
     Applied(u64),
     /// The hashes over all keys, at this revision.
     Keys(i64),
+    /// The revisions that members have reached at this entry.
+    Revisions(u64),
 }
 
 impl std::fmt::Display for Compared {
@@ -48,6 +53,7 @@ impl std::fmt::Display for Compared {
         match self {
             Self::Applied(index) => write!(f, "everything applied up to entry {index}"),
             Self::Keys(revision) => write!(f, "all keys at revision {revision}"),
+            Self::Revisions(index) => write!(f, "the revision after entry {index}"),
         }
     }
 }
@@ -120,6 +126,19 @@ impl HashPeers {
         let newest = self.applied_hashes(0).await;
         let oldest = self.reader.compacted().max(1);
         let at = meeting(self.reader.revision(), oldest, &newest, |told| told.revision);
+        self.keys_at(at).await
+    }
+
+    /// Compares the records that the last compaction kept. Those that were overwritten since are still served, but
+    /// are in no hash of a later revision.
+    ///
+    /// # Errors
+    /// Why this member has no hash itself.
+    pub(super) async fn compacted_keys(&self) -> Result<Round, String> {
+        self.keys_at(self.reader.compacted()).await
+    }
+
+    async fn keys_at(&self, at: i64) -> Result<Round, String> {
         let reader = self.reader.clone();
         let question = KvHashQuestion { revision: at };
         let (ours, told) = tokio::join!(
@@ -133,6 +152,43 @@ impl HashPeers {
             round.enter(member, told.and_then(|told| comparable_keys(&ours, &told)));
         }
         Ok(round)
+    }
+
+    /// Compares the revisions of members that rest at the same entry. Hashes are taken at a revision that all have, so
+    /// they miss a member whose history is only shorter or longer.
+    pub(super) async fn revisions(&self) -> Round {
+        let (index, revision) = (self.reader.applied_hash().applied, self.reader.revision());
+        // A member reads its index before its revision: only a second response shows that the two belong together.
+        let (first, second) = (self.applied_hashes(0).await, self.applied_hashes(0).await);
+        let what = Compared::Revisions(index);
+        let mut round = Round { what, held: Vec::new(), skipped: Vec::new() };
+        let moving = || "it does not rest at this entry".to_owned();
+        let rests = self.reader.applied_hash().applied == index;
+        round.enter(self.node.id(), rests.then_some(revision.cast_unsigned()).ok_or_else(moving));
+        for (member, response) in first {
+            let is_at_index = |response: &AppliedHashAnswer| response.index == index;
+            let rests = second
+                .iter()
+                .any(|(id, again)| *id == member && again.as_ref().is_ok_and(is_at_index));
+            let response = response.ok().filter(|response| rests && is_at_index(response));
+            round.enter(member, response.map(|it| it.revision.cast_unsigned()).ok_or_else(moving));
+        }
+        round
+    }
+
+    /// The other members that have applied what this one has by now. Waits a moment for those that respond and lag,
+    /// since without them a quorum may be missing that could name a wrong member.
+    pub(super) async fn caught_up(&self) -> Vec<MemberId> {
+        let (index, deadline) = (self.reader.applied_hash().applied, Instant::now() + AT_HAND);
+        loop {
+            let responses = self.applied_hashes(0).await.into_iter();
+            let indexes = responses.filter_map(|(id, response)| Some((id, response.ok()?.index)));
+            let (level, behind): (Vec<_>, Vec<_>) = indexes.partition(|(_, has)| *has >= index);
+            if behind.is_empty() || Instant::now() >= deadline {
+                return level.into_iter().map(|(id, _)| id).collect();
+            }
+            sleep(CATCH_UP_POLL).await;
+        }
     }
 
     async fn applied_hashes(&self, index: u64) -> Answers<AppliedHashAnswer> {

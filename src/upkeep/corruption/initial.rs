@@ -78,8 +78,18 @@ impl Comparing {
             "starting initial corruption check"
         );
         let mut end = pin!(sleep(limit));
-        self.compare_until_clear(false, end.as_mut()).await?;
-        self.compare_until_clear(true, end).await?;
+        let peers = &self.asker;
+        self.compare_until_clear(|| async { Ok(peers.applied().await) }, end.as_mut()).await?;
+        self.compare_until_clear(|| peers.keys(), end.as_mut()).await?;
+        if peers.reader.compacted() > 0 {
+            self.compare_until_clear(|| peers.compacted_keys(), end).await?;
+        }
+        // Only once: members that are busy never rest at one entry.
+        let revisions = peers.revisions().await;
+        if Opinion::of(&revisions, id) == Opinion::Wrong {
+            let (what, held) = (revisions.what, revisions.to_string());
+            return Err(Differs { member: id, what, held, advice: Opinion::Wrong.advice() });
+        }
         tracing::info!(
             "local-member-id" = %id,
             "initial corruption checking passed; no corruption"
@@ -88,14 +98,14 @@ impl Comparing {
     }
 
     /// Compares until it is clear whether this member is right, at the latest when time is up.
-    async fn compare_until_clear(
+    async fn compare_until_clear<F: Future<Output = Result<Round, String>>>(
         &self,
-        keys: bool,
+        compare: impl Fn() -> F,
         mut end: Pin<&mut Sleep>,
     ) -> Result<(), Differs> {
         let member = self.asker.node.id();
         loop {
-            let round = if keys { self.asker.keys().await } else { Ok(self.asker.applied().await) };
+            let round = compare().await;
             let is_last = end.is_elapsed();
             match round.as_ref().map(|round| (Opinion::of(round, member), round)) {
                 Ok((Opinion::Right, round)) => {

@@ -3,14 +3,16 @@
 //!
 //! Two things can be compared. The hash over everything applied (`state::rolling`) is kept anyway, covers
 //! leases, alarms and members too, and finds a member that went another way; it knows nothing of what
-//! happened to a record since. The hash over all keys (`HashKV`) is read from the records, which takes
-//! as long as reading them all, and finds that too.
+//! happened to a record since, nor of what a restore put there. The hash over all keys (`HashKV`) is read from the
+//! records, which takes as long as reading them all, and finds that too. Every check reads them; the compact hash check
+//! does so once for each compaction.
 
 mod ask;
 mod initial;
 mod quorum_verdict;
 mod remote;
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::alarm;
@@ -32,6 +34,7 @@ const NOBODY: MemberId = MemberId(0);
 
 /// What the log says after a comparison.
 const CHECKED: &str = "finished corruption check";
+const COMPACTION_CHECKED: &str = "finished compaction hash check";
 
 /// What comparing needs.
 pub struct ComparisonParts {
@@ -50,10 +53,17 @@ pub struct ComparisonParts {
 /// How much is compared.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum What {
-    /// The hashes that are kept.
+    /// The hashes that are kept, and the records after each compaction.
     Kept,
     /// These, and those over all keys.
     Everything,
+}
+
+/// The members whose records were compared since the compaction at `revision`.
+#[derive(Default)]
+struct CheckedCompaction {
+    revision: i64,
+    members: BTreeSet<MemberId>,
 }
 
 /// Compares what members hold. Clones share nothing that changes.
@@ -100,24 +110,76 @@ impl Comparing {
             compares = ?what,
             "enabled corruption checking"
         );
+        let mut checked = CheckedCompaction::default();
         loop {
             tokio::time::sleep(pause).await;
-            if self.asker.node.status().is_leader {
-                self.compare(what).await;
+            if !self.asker.node.status().is_leader {
+                continue;
+            }
+            match what {
+                What::Kept => {
+                    self.compare_positions(COMPACTION_CHECKED).await;
+                    self.compare_compaction(&mut checked).await;
+                }
+                What::Everything => {
+                    self.compare_positions(CHECKED).await;
+                    self.compare_records().await;
+                }
             }
         }
     }
 
-    async fn compare(&self, what: What) {
-        let check = match what {
-            What::Kept => "finished compaction hash check",
-            What::Everything => CHECKED,
-        };
+    /// Compares what members know without reading a record.
+    async fn compare_positions(&self, check: &str) {
         self.conclude(&self.asker.applied().await, check).await;
-        if what == What::Everything {
-            match self.asker.keys().await {
-                Ok(round) => self.conclude(&round, CHECKED).await,
-                Err(error) => tracing::warn!(error, "failed to check hash KV"),
+        let revisions = self.asker.revisions().await;
+        // Busy members cannot be compared this way, which is not worth a warning: their rolling hashes cover revisions.
+        let differ = match revisions.verdict() {
+            Verdict::Same => false,
+            Verdict::Apart(_) => true,
+            Verdict::Unclear => revisions.skipped.is_empty(),
+        };
+        if differ {
+            self.conclude(&revisions, check).await;
+        }
+    }
+
+    async fn compare_records(&self) {
+        self.asker.caught_up().await;
+        self.conclude_records(self.asker.keys().await, CHECKED).await;
+        if self.asker.reader.compacted() > 0 {
+            self.conclude_records(self.asker.compacted_keys().await, CHECKED).await;
+        }
+    }
+
+    /// Compares the records that the last compaction kept, and again when a member that missed that is back.
+    async fn compare_compaction(&self, checked: &mut CheckedCompaction) {
+        let revision = self.asker.reader.compacted();
+        if revision < 1 || !self.asker.reader.alarms().list(AlarmType::Corrupt).is_empty() {
+            return;
+        }
+        if checked.revision != revision {
+            *checked = CheckedCompaction { revision, members: BTreeSet::new() };
+        }
+        let members = self.asker.caught_up().await;
+        if members.iter().all(|member| checked.members.contains(member)) {
+            return;
+        }
+        if self.conclude_records(self.asker.compacted_keys().await, COMPACTION_CHECKED).await {
+            checked.members.extend(members);
+        }
+    }
+
+    /// Returns whether the records were compared and are equal.
+    async fn conclude_records(&self, round: Result<Round, String>, check: &str) -> bool {
+        match round {
+            Ok(round) => {
+                self.conclude(&round, check).await;
+                round.verdict() == Verdict::Same
+            }
+            Err(error) => {
+                tracing::warn!(error, "failed to check hash KV");
+                false
             }
         }
     }

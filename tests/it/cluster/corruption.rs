@@ -20,23 +20,23 @@ use crate::support::wait::comes_true;
 
 /// The words of a cluster, or a member, that may hold the wrong data.
 const CORRUPT: (Code, &str) = (Code::DataLoss, "etcdserver: corrupt cluster");
-const KEPT: [&str; 2] =
+pub(super) const KEPT: [&str; 2] =
     ["--feature-gates=CompactHashCheck=true", "--compact-hash-check-time=100ms"];
-const EVERYTHING: [&str; 1] = ["--corrupt-check-time=100ms"];
+pub(super) const EVERYTHING: [&str; 1] = ["--corrupt-check-time=100ms"];
 
 /// Asks for alarms, or changes them.
-async fn alarms(client: &Client, action: i32, member_id: u64) -> Vec<AlarmMember> {
+pub(super) async fn alarms(client: &Client, action: i32, member_id: u64) -> Vec<AlarmMember> {
     let alarm = if action == 0 { AlarmType::None } else { AlarmType::Corrupt } as i32;
     let request = AlarmRequest { action, member_id, alarm };
     answer(client.maintenance().alarm(request)).await.unwrap().alarms
 }
 
-fn corrupt(member_id: u64) -> AlarmMember {
+pub(super) fn corrupt(member_id: u64) -> AlarmMember {
     AlarmMember { member_id, alarm: AlarmType::Corrupt as i32 }
 }
 
 /// Waits until a member knows of exactly these alarms.
-async fn alarmed(client: &Client, expected: &[AlarmMember]) {
+pub(super) async fn alarmed(client: &Client, expected: &[AlarmMember]) {
     comes_true("the alarm", async || {
         let raised = alarms(client, 0, 0).await;
         assert!(raised.iter().all(|alarm| expected.contains(alarm)), "{raised:?}");
@@ -73,7 +73,7 @@ fn tamper(cluster: &Cluster, member: usize, from: &[u8], to: &[u8]) {
 }
 
 /// Has a member start, and it must refuse to, saying why.
-fn does_not_start(cluster: &mut Cluster, member: usize, flag: &str, said: &[&str]) {
+pub(super) fn does_not_start(cluster: &mut Cluster, member: usize, flag: &str, said: &[&str]) {
     cluster.launch_with(member, &[flag]);
     let member = &mut cluster.members[member];
     let status = member.wait_end();

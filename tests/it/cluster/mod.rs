@@ -2,6 +2,7 @@
 
 mod behaviour;
 mod checkpoints;
+mod corrupt_records;
 mod corruption;
 mod elections;
 mod faults;
