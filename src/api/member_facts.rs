@@ -24,8 +24,12 @@ impl Facts for Arc<Backend> {
 
     fn alarms(&self) -> Vec<AlarmType> {
         let raised = self.reader.alarms().list(AlarmType::None);
-        let full = (self.disk.room() < Room::Ample).then_some(AlarmType::Nospace);
+        let full = self.lacks_disk_space().then_some(AlarmType::Nospace);
         full.into_iter().chain(raised.iter().map(|alarm| alarm.alarm())).collect()
+    }
+
+    fn lacks_disk_space(&self) -> bool {
+        self.disk.room() < Room::Ample
     }
 
     fn slow_disk(&self) -> Option<Duration> {

@@ -1,6 +1,6 @@
 //! Room on the disks: what must be free so that nothing accepted fails for lack of it.
 //!
-//! The state database takes no more writes once one has failed, and what it holds in memory must still find
+//! The state database has to be reopened once a write has failed, and what it holds in memory must still find
 //! its way to disk. So writes stop while there is room for all of that: first new ones are refused at the
 //! door, and if another program fills the disk all the same, writers wait. Both end by themselves when space
 //! returns; reads need none.
@@ -29,7 +29,7 @@ const FILES: u64 = 512;
 /// Below this part of the margin nothing is given to the state database.
 const LAST: u64 = 8;
 /// How often waiting looks again.
-const STEP: Duration = Duration::from_millis(100);
+pub(super) const STEP: Duration = Duration::from_millis(100);
 
 /// How much room there is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -69,6 +69,7 @@ struct Inner {
     buffered: AtomicU64,
     log_is_short: AtomicBool,
     log_is_stalled: watch::Sender<bool>,
+    state_is_stalled: AtomicBool,
 }
 
 /// A folder on a disk, and the quotas there.
@@ -135,6 +136,7 @@ impl Space {
             buffered: AtomicU64::new(0),
             log_is_short: AtomicBool::new(false),
             log_is_stalled: watch::Sender::new(false),
+            state_is_stalled: AtomicBool::new(false),
         };
         Self { inner: Arc::new(inner) }
     }
@@ -187,6 +189,22 @@ impl Space {
             .send_if_modified(|was| std::mem::replace(was, stalled) != stalled);
     }
 
+    /// Follows whether a write of the log waits for space.
+    pub(crate) fn log_stalls(&self) -> watch::Receiver<bool> {
+        self.inner.log_is_stalled.subscribe()
+    }
+
+    /// Says whether the state database cannot be written, whatever the file system reports as free.
+    pub(super) fn set_state_stalled(&self, stalled: bool) {
+        self.inner.state_is_stalled.store(stalled, Ordering::Relaxed);
+        self.look();
+    }
+
+    /// Whether these are the disks of a member, which waits for space where a tool gives up.
+    pub(super) fn is_watched(&self) -> bool {
+        !self.inner.places.is_empty()
+    }
+
     /// Whether so many bytes more would leave enough free on the disk of the state database.
     pub fn takes(&self, bytes: u64) -> bool {
         let buffered = self.inner.buffered.load(Ordering::Relaxed);
@@ -199,6 +217,13 @@ impl Space {
 
     /// Asks the file systems.
     pub fn look(&self) -> Room {
+        self.poll_disks();
+        self.room()
+    }
+
+    /// As [`Self::look`], but returns what the file systems alone say: the log and the state database must not wait
+    /// for each other.
+    pub(super) fn poll_disks(&self) -> Room {
         let inner = &*self.inner;
         let buffered = inner.buffered.load(Ordering::Relaxed);
         let was_ample = self.room() == Room::Ample;
@@ -213,22 +238,23 @@ impl Space {
                 }
             }
         }
+        let on_disks = room;
         if inner.log_is_short.load(Ordering::Relaxed) {
             room = room.min(Room::Low);
         }
-        if *inner.log_is_stalled.borrow() {
+        if *inner.log_is_stalled.borrow() || inner.state_is_stalled.load(Ordering::Relaxed) {
             room = Room::Full;
         }
         inner.free.store(least, Ordering::Relaxed);
         inner.quota.store(by_quota, Ordering::Relaxed);
         inner.room.store(room as u8, Ordering::Relaxed);
-        room
+        on_disks
     }
 
     /// Waits until something may be written, while `buffered` bytes wait in memory for the disk.
     pub(crate) fn wait(&self, buffered: u64) {
         self.inner.buffered.store(buffered, Ordering::Relaxed);
-        if self.look() > Room::Full {
+        if self.poll_disks() > Room::Full {
             return;
         }
         let dir = self.inner.places.first().map(|place| place.folder.display().to_string());
@@ -240,7 +266,7 @@ impl Space {
             "by-quota" = self.is_by_quota(),
             "the disk is full; the state waits for space"
         );
-        while self.look() == Room::Full {
+        while self.poll_disks() == Room::Full {
             thread::park_timeout(STEP);
         }
         tracing::warn!(

@@ -12,21 +12,22 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use fjall::{AbstractTree, Database, Keyspace};
+use fjall::Keyspace;
+use parking_lot::RwLock;
 
 use super::buffer_release::Buffers;
 use super::disk_space::Space as DiskSpace;
 pub use super::engine_snapshot::{Scan, View};
 use super::error::StorageError;
 use super::gradual_removal;
-use super::journal::Cut;
 use super::journal_repair;
 pub use super::keyspace::Space;
 use super::pending_writes::{Changes, Pending};
 use super::verify::{self, is_damage};
-use super::write_stall;
 use super::writeback::Writeback;
 use crate::failpoint::{self, Point, scaled};
+pub(super) use database::Database;
+use database::check_cut;
 
 /// Items per internal batch of [`Engine::delete_many`]: bounds how long readers' views see it half
 /// done to a millisecond.
@@ -61,11 +62,11 @@ pub struct Engine {
 }
 
 struct Inner {
-    db: Database,
-    spaces: [Keyspace; 6],
+    /// None once reopening has failed.
+    database: RwLock<Option<Arc<Database>>>,
     buffers: Buffers,
     pending: Pending,
-    room: DiskSpace,
+    options: Options,
     /// Whether all tables of a space are being merged.
     merges: AtomicBool,
     /// Whether a failure is ignored: its data is not needed any more.
@@ -80,35 +81,28 @@ impl Engine {
     pub fn open(dir: &Path, options: &Options) -> Result<Self, StorageError> {
         verify::manifests(dir)?;
         let cut = journal_repair::repair(dir)?;
-        let db = Database::builder(dir)
-            .cache_size(options.cache_bytes)
-            .worker_threads(options.worker_threads.max(1))
-            // What journals wait for is sealed here: fjall would do it at any time.
-            .max_journaling_size(u64::MAX)
-            .open()
-            .map_err(StorageError::engine("open", dir))?;
-        let open = |space: Space| {
-            let opened = db.keyspace(space.name(), || space.tuning());
-            opened.map_err(StorageError::engine("open", dir))
-        };
-        let [a, b, c, d, e, f] = Space::ALL;
-        let spaces = [open(a)?, open(b)?, open(c)?, open(d)?, open(e)?, open(f)?];
+        let database = Database::open(dir, options)?;
         if let Some(cut) = cut {
-            check_cut(&cut, &spaces)?;
+            // A journal is synced before anything in it goes into a table. So whatever a table holds was on
+            // disk in the journal too, and was no unfinished end.
+            check_cut(&cut, database.newest_in_tables())?;
             journal_repair::passed(dir)?;
         }
-        for (space, keyspace) in Space::ALL.into_iter().zip(&spaces) {
-            write_stall::flush_recovered(&db, space, keyspace)?;
-        }
+        let tables = database.space(Space::Records).path().join("tables");
+        let inner = Inner {
+            database: RwLock::new(Some(Arc::new(database))),
+            buffers: Buffers::default(),
+            pending: Pending::default(),
+            options: options.clone(),
+            merges: AtomicBool::new(false),
+            expendable: AtomicBool::new(false),
+            dir: dir.to_path_buf(),
+            _writeback: Writeback::of(&[dir.to_path_buf(), tables]),
+        };
+        let engine = Self { inner: Arc::new(inner) };
+        engine.retry_while_full(reopen::flush_recovered)?;
         failpoint::hit(Point::StartState);
-        let (buffers, room) = (Buffers::default(), options.space.clone());
-        let records = spaces[Space::Records.slot()].path();
-        let _writeback = Writeback::of(&[dir.to_path_buf(), records.join("tables")]);
-        let (dir, pending) = (dir.to_path_buf(), Pending::default());
-        let (merges, expendable) = (AtomicBool::new(false), AtomicBool::new(false));
-        let inner =
-            Inner { db, spaces, buffers, pending, room, merges, expendable, dir, _writeback };
-        Ok(Self { inner: Arc::new(inner) })
+        Ok(engine)
     }
 
     /// Gives the database everything that was left for it, as one batch, which a killed process does not
@@ -119,7 +113,7 @@ impl Engine {
     pub fn commit_pending(&self) -> Result<(), StorageError> {
         self.inner.pending.commit_pending(|changes| {
             failpoint::hit(Point::ApplyUncommitted);
-            self.write(changes)?;
+            self.write(changes).inspect_err(|_| self.give_up())?;
             failpoint::hit(Point::ApplyCommitted);
             Ok(())
         })
@@ -142,21 +136,23 @@ impl Engine {
         self.inner.pending.waiting() < scaled(MOST_LEFT) / 2
     }
 
-    pub(super) fn space(&self, space: Space) -> &Keyspace {
-        let [records, leases, meta, members, alarms, auth] = &self.inner.spaces;
-        match space {
-            Space::Records => records,
-            Space::Leases => leases,
-            Space::Meta => meta,
-            Space::Members => members,
-            Space::Alarms => alarms,
-            Space::Auth => auth,
-        }
+    /// The open database; waits while it is being reopened.
+    pub(super) fn database(&self) -> Result<Arc<Database>, StorageError> {
+        self.inner.database.read().clone().ok_or_else(|| self.closed())
+    }
+
+    pub(super) fn closed(&self) -> StorageError {
+        StorageError::Closed { dir: self.inner.dir.clone() }
     }
 
     /// The error of a read; of damage it names the file.
-    pub(super) fn unread(&self, what: &'static str, error: fjall::Error) -> StorageError {
-        match is_damage(&error).then(|| verify::damaged_table(&self.inner.spaces)).flatten() {
+    pub(super) fn unread(
+        &self,
+        database: &Database,
+        what: &'static str,
+        error: fjall::Error,
+    ) -> StorageError {
+        match is_damage(&error).then(|| verify::damaged_table(&database.spaces)).flatten() {
             Some(path) => StorageError::Damaged { path, why: error.to_string() },
             None => StorageError::engine(what, &self.inner.dir)(error),
         }
@@ -168,19 +164,18 @@ impl Engine {
         self.inner.expendable.store(expendable, Ordering::Release);
     }
 
+    fn is_expendable(&self) -> bool {
+        self.inner.expendable.load(Ordering::Acquire)
+    }
+
     /// A write has failed. That ends the process, and until then the database must not be closed: that would
     /// write and sync once more what has failed.
     fn give_up(&self) {
-        if self.inner.expendable.load(Ordering::Acquire) {
+        if self.is_expendable() {
             return;
         }
         std::mem::forget(self.clone());
         journal_repair::doubt(&self.inner.dir);
-    }
-
-    fn unwritten(&self, what: &'static str, error: fjall::Error) -> StorageError {
-        self.give_up();
-        StorageError::engine(what, &self.inner.dir)(error)
     }
 
     /// The newest value of `key`. It may share memory with a cached block of a few KiB.
@@ -188,8 +183,9 @@ impl Engine {
         if let Some(value) = self.inner.pending.get(space, key) {
             return Ok(value);
         }
-        let value = self.space(space).get(key).map_err(|error| self.unread("read", error))?;
-        Ok(value.map(Bytes::from))
+        let database = self.database()?;
+        let value = database.space(space).get(key);
+        Ok(value.map_err(|error| self.unread(&database, "read", error))?.map(Bytes::from))
     }
 
     /// Starts an empty batch.
@@ -206,8 +202,10 @@ impl Engine {
     /// moment or came since is given up: merged and deleted tables stay on disk, and memory buffers
     /// written out since stay in memory too. Keep one no longer than it takes to read it.
     pub fn view(&self) -> View {
-        let (pending, snapshot) = self.inner.pending.with(|| self.inner.db.snapshot());
-        View::new(self.clone(), snapshot, pending)
+        let database = self.database().ok();
+        let snapshot = || database.map(|database| (database.db.snapshot(), database));
+        let (pending, stored) = self.inner.pending.with(snapshot);
+        View::new(self.clone(), stored, pending)
     }
 
     /// Deletes many keys, in several batches: not atomic as a whole, but bounded in memory.
@@ -235,8 +233,9 @@ impl Engine {
         pairs: impl IntoIterator<Item = Result<(Bytes, Bytes), E>>,
     ) -> Result<u64, E> {
         let failed = || StorageError::engine("bulk load", &self.inner.dir);
+        let database = self.database()?;
         let mut ingestion =
-            self.space(space).start_ingestion().map_err(|e| E::from(failed()(e)))?;
+            database.space(space).start_ingestion().map_err(|e| E::from(failed()(e)))?;
         let (mut count, mut last): (u64, Option<Bytes>) = (0, None);
         for pair in pairs {
             let (key, value) = pair?;
@@ -271,25 +270,9 @@ impl Engine {
     /// Bytes of all tables plus the buffers not yet written as tables. Journals are not counted:
     /// their size on disk is preallocated and says nothing about the data.
     pub fn disk_bytes(&self) -> u64 {
-        let tables: u64 = self.inner.spaces.iter().map(Keyspace::disk_space).sum();
-        tables.saturating_add(self.inner.db.write_buffer_size())
-    }
-}
-
-/// A journal is synced before anything in it goes into a table. So whatever a table holds was on
-/// disk in the journal too, and was no unfinished end.
-fn check_cut(cut: &Cut, spaces: &[Keyspace]) -> Result<(), StorageError> {
-    let in_tables =
-        spaces.iter().filter_map(|space| space.tree.get_highest_persisted_seqno()).max();
-    match (cut.seqno, in_tables) {
-        (Some(cut_from), Some(newest)) if newest >= cut_from => Err(StorageError::Damaged {
-            path: cut.path.clone(),
-            why: format!(
-                "batch {cut_from} at byte {} is not whole, although batch {newest} was safely on disk",
-                cut.offset
-            ),
-        }),
-        _ => Ok(()),
+        let Ok(database) = self.database() else { return 0 };
+        let tables: u64 = database.spaces.iter().map(Keyspace::disk_space).sum();
+        tables.saturating_add(database.db.write_buffer_size())
     }
 }
 
@@ -345,6 +328,8 @@ impl Batch {
     }
 }
 
+mod database;
+mod reopen;
 mod writing;
 
 #[cfg(test)]

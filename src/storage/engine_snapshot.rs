@@ -3,26 +3,32 @@
 use std::collections::btree_map;
 use std::iter::Peekable;
 use std::ops::Bound;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use fjall::{Readable, Snapshot};
 
-use super::engine::Engine;
+use super::engine::{Database, Engine};
 use super::error::StorageError;
 use super::keyspace::Space;
 use super::pending_writes::Layers;
 
+/// In this order: the database is reopened as soon as its last holder is gone.
+type Stored = (Snapshot, Arc<Database>);
+
 /// The whole database at one moment. Clones share the moment.
 #[derive(Clone)]
 pub struct View {
-    engine: Engine,
-    snapshot: Snapshot,
+    /// None if the database could not be reopened: every read fails then.
+    stored: Option<Stored>,
     pending: Layers,
+    // Last, so that the database is free once the engine has no other handle.
+    engine: Engine,
 }
 
 impl View {
-    pub(super) fn new(engine: Engine, snapshot: Snapshot, pending: Layers) -> Self {
-        Self { engine, snapshot, pending }
+    pub(super) fn new(engine: Engine, stored: Option<Stored>, pending: Layers) -> Self {
+        Self { stored, pending, engine }
     }
 
     /// The value of `key` at the moment of the view.
@@ -30,20 +36,24 @@ impl View {
         if let Some(value) = self.pending.get(space, key) {
             return Ok(value);
         }
-        let value = self.snapshot.get(self.engine.space(space), key);
-        Ok(value.map_err(|error| self.engine.unread("read", error))?.map(Bytes::from))
+        let (snapshot, database) = self.stored.as_ref().ok_or_else(|| self.engine.closed())?;
+        let value = snapshot.get(database.space(space), key);
+        Ok(value.map_err(|error| self.engine.unread(database, "read", error))?.map(Bytes::from))
     }
 
     /// The pairs with keys between the bounds, in key order, at the moment of the view.
     pub fn scan(&self, space: Space, from: Bound<&[u8]>, to: Bound<&[u8]>) -> Scan {
         let (mut stored, mut pending) = (None, btree_map::BTreeMap::new());
-        if !is_empty_range(from, to) {
-            let range = (from, to);
-            stored = Some(self.snapshot.range::<&[u8], _>(self.engine.space(space), range));
+        if let Some((snapshot, database)) = &self.stored
+            && !is_empty_range(from, to)
+        {
+            let pairs = snapshot.range::<&[u8], _>(database.space(space), (from, to));
+            stored = Some((pairs, Arc::clone(database)));
             pending = self.pending.range(space, from, to);
         }
         let pending = pending.into_iter().peekable();
-        Scan { engine: self.engine.clone(), stored, ahead: None, pending }
+        let is_closed = self.stored.is_none();
+        Scan { stored, is_closed, ahead: None, pending, engine: self.engine.clone() }
     }
 }
 
@@ -64,11 +74,13 @@ type Pair = (Bytes, Bytes);
 
 /// Pairs in key order.
 pub struct Scan {
-    engine: Engine,
-    stored: Option<fjall::Iter>,
+    // Fields are dropped in the same order as those of a view.
+    stored: Option<(fjall::Iter, Arc<Database>)>,
+    is_closed: bool,
     /// The next stored pair, while a pending one may come before it.
     ahead: Option<Pair>,
     pending: Peekable<btree_map::IntoIter<Bytes, Option<Bytes>>>,
+    engine: Engine,
 }
 
 impl Scan {
@@ -76,11 +88,16 @@ impl Scan {
         if let Some(pair) = self.ahead.take() {
             return Ok(Some(pair));
         }
-        let Some(guard) = self.stored.as_mut().and_then(Iterator::next) else {
+        if std::mem::take(&mut self.is_closed) {
+            return Err(self.engine.closed());
+        }
+        let Some((pairs, database)) = &mut self.stored else { return Ok(None) };
+        let Some(guard) = pairs.next() else {
             self.stored = None;
             return Ok(None);
         };
-        let (key, value) = guard.into_inner().map_err(|error| self.engine.unread("scan", error))?;
+        let (key, value) =
+            guard.into_inner().map_err(|error| self.engine.unread(database, "scan", error))?;
         Ok(Some((key.into(), value.into())))
     }
 

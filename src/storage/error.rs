@@ -3,6 +3,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use super::disk_space::is_full;
 use super::go_etcd_data::KEEP_KEYS;
 use super::verify::is_damage;
 
@@ -127,6 +128,15 @@ pub enum StorageError {
         /// Sorted runs waiting to be merged.
         runs: usize,
     },
+    /// The state database was closed after a write had found no space, and could not be opened again.
+    #[error("state database {}: cannot reopen it after the disk was full: the lines before tell why", dir.display())]
+    Closed {
+        /// Its folder.
+        dir: PathBuf,
+    },
+    /// The disk ran full while all tables were merged. The database is as it was before.
+    #[error("state database: no space to merge its tables")]
+    NoSpaceToMerge,
     /// Bulk loading got keys out of order.
     #[error("state database: bulk load of {space} got key number {position} out of order")]
     Unsorted {
@@ -142,6 +152,20 @@ impl StorageError {
     pub(crate) fn io(what: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Self {
         let path = path.to_path_buf();
         move |source| Self::Io { what, path, source }
+    }
+
+    /// Whether a write found no space, and may be repeated. A failed sync may not, whatever its cause.
+    pub(crate) fn is_no_space(&self) -> bool {
+        use fjall::Error::{Io, Storage};
+        match self {
+            Self::Io { what, source, .. }
+            | Self::Engine {
+                what,
+                source: Io(source) | Storage(fjall::LsmError::Io(source)),
+                ..
+            } => *what != "fsync" && is_full(source),
+            _ => false,
+        }
     }
 
     /// An engine error with what was being done in which folder, for `map_err`.

@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 use tracing::warn;
 
 use super::datadir::{create_private, list};
+use super::disk_space;
 use super::error::StorageError;
 use super::format;
 
@@ -107,7 +108,13 @@ impl Generations {
         // The folder's own name must be durable before anything names it.
         format::sync_dir(&self.inner.states)?;
         let current = self.inner.states.join(CURRENT);
-        format::write_atomically(&current, current_text(number).as_bytes())?;
+        // Consensus has decided on this state, so a full disk is waited out.
+        while let Err(error) = format::write_atomically(&current, current_text(number).as_bytes()) {
+            if !error.is_no_space() {
+                return Err(error);
+            }
+            std::thread::park_timeout(disk_space::STEP);
+        }
         numbers.valid = number;
         Ok(())
     }

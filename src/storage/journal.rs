@@ -93,7 +93,26 @@ impl Cut {
 
 /// Checks the journals in `dir`, and returns which end of the newest one is not finished.
 pub(crate) fn unfinished(dir: &Path) -> Result<Option<Cut>, StorageError> {
+    unfinished_among(dir, list(dir)?)
+}
+
+/// The same for a database that this process closed after a failed write. fjall may have begun another journal behind
+/// the batch that failed, and has written nothing to it.
+pub(crate) fn failed_batch(dir: &Path) -> Result<Option<Cut>, StorageError> {
     let mut journals = list(dir)?;
+    if let [_, .., (_, newest)] = journals.as_slice() {
+        let first = Journal::open(newest)?.bytes();
+        if matches!(first, Ok([0]) | Err(Broken::Short)) {
+            journals.pop();
+        }
+    }
+    unfinished_among(dir, journals)
+}
+
+fn unfinished_among(
+    dir: &Path,
+    mut journals: Vec<(u64, PathBuf)>,
+) -> Result<Option<Cut>, StorageError> {
     let Some((_, newest)) = journals.pop() else { return missing(dir) };
     let mut last = None;
     for (_, path) in journals {

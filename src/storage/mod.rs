@@ -2,8 +2,8 @@
 //!
 //! This room knows no protobuf, no Raft and none of etcd's rules: keys, values, log ids and votes
 //! are opaque bytes to it. Any error it returns from a write is fatal for the process, because
-//! what reached the disk is then unknown; nothing here retries a failed write or
-//! fsync. The next start writes the journals again (`journal_repair.rs`).
+//! what reached the disk is then unknown. A write that finds no space waits for some; no other failed
+//! write is retried, and no fsync. The next start writes the journals again (`journal_repair.rs`).
 
 pub mod bbolt;
 mod buffer_release;

@@ -141,7 +141,7 @@ mod tests {
         batch.put(Space::Records, b"k", b"v");
         batch.commit().unwrap();
         engine.flush().unwrap();
-        let tables = engine.space(Space::Records).path().join("tables");
+        let tables = engine.database().unwrap().space(Space::Records).path().join("tables");
         fs::read_dir(tables).unwrap().next().unwrap().unwrap().path()
     }
 

@@ -5,6 +5,7 @@
 //! [`mod@panic`] gives a crash its last words, [`profile`] shows where the processor time goes,
 //! [`rate_limited_log`] limits repeated lines that strangers cause.
 
+pub(crate) mod engine_errors;
 pub mod logging;
 pub mod metrics;
 pub mod panic;

@@ -199,7 +199,7 @@ impl Defragmenter {
         let merged = self.reader.defragment();
         self.under_way.set(0);
         if let Err(error) = merged {
-            return refusal(error).map(Err);
+            return refusal(error, before).map(Err);
         }
         let took = Clock.now().duration_since(begun);
         self.took.observe(took.as_secs_f64());
@@ -215,9 +215,12 @@ impl Defragmenter {
 }
 
 /// The client's error for a failed merge, unless the process must stop for it.
-fn refusal(error: StateError) -> Result<DefragmentError, StateError> {
+fn refusal(error: StateError, sizes: Sizes) -> Result<DefragmentError, StateError> {
     match error {
         StateError::Storage(StorageError::Stalled { .. }) => Ok(DefragmentError::Busy),
+        StateError::Storage(StorageError::NoSpaceToMerge) => {
+            Ok(DefragmentError::NoSpace { needed: sizes.in_use })
+        }
         error => Err(error),
     }
 }
@@ -267,6 +270,7 @@ mod tests {
     #[test]
     fn a_disk_that_cannot_keep_up_is_busy_and_other_failures_end_the_process() {
         let stalled = StorageError::Stalled { space: "records", seconds: 61, sealed: 1, runs: 0 };
+        let refusal = |error| refusal(error, Sizes { allocated: 9, in_use: 7, freed: 0 });
         assert!(matches!(refusal(stalled.into()), Ok(DefragmentError::Busy)));
         assert!(refusal(StateError::Incomplete("a lease is gone".to_owned())).is_err());
     }

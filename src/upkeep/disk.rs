@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
+use super::disk_handover;
 use crate::consensus::Node;
 use crate::storage::disk_space::{Room, Space};
 use crate::storage::wal::Wal;
@@ -59,7 +60,8 @@ impl DiskWatch {
         supervisor.spawn("disk", Stage::Upkeep, async move {
             tokio::select! {
                 () = stop.stopped() => {}
-                () = own.run(parts) => {}
+                () = own.run(&parts) => {}
+                () = own.step_back_while_low(&parts) => {}
             }
         });
         watch
@@ -81,7 +83,17 @@ impl DiskWatch {
         self.slow.lock().map(|slow| slow.took)
     }
 
-    async fn run(&self, parts: DiskParts) {
+    /// Not just once: this member may be elected again, and another one may get space.
+    async fn step_back_while_low(&self, parts: &DiskParts) {
+        loop {
+            tokio::time::sleep(INTERVAL).await;
+            if self.room() < Room::Ample && parts.node.status().is_leader {
+                disk_handover::hand_over(&parts.node, parts.election).await;
+            }
+        }
+    }
+
+    async fn run(&self, parts: &DiskParts) {
         let metrics = Metrics::new(&parts.registry);
         let mut interval = tokio::time::interval(INTERVAL.min(parts.election / 4));
         interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -92,7 +104,7 @@ impl DiskWatch {
                 return;
             }
             self.look_at_space(&parts.wal, &metrics);
-            if self.look_at_pace(&parts, &metrics) && parts.node.status().is_leader {
+            if self.look_at_pace(parts, &metrics) && parts.node.status().is_leader {
                 let node = parts.node.clone();
                 parts.supervisor.spawn("hand-over", Stage::Upkeep, async move {
                     node.hand_over().await;

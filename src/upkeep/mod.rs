@@ -9,6 +9,7 @@ mod corruption;
 mod crl_exchange;
 mod defragment;
 pub mod disk;
+mod disk_handover;
 mod lease_deadlines;
 mod lessor;
 mod metrics;

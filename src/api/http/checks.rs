@@ -13,6 +13,9 @@ use super::{Facts, answer};
 use crate::proto::etcdserverpb::AlarmType;
 use crate::telemetry::metrics::{IntCounterVec, IntGaugeVec};
 
+/// A check of `/readyz` that etcd lacks. It is listed only while it fails, so that the usual output stays etcd's.
+const DISK_SPACE: &str = "disk_space";
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Check {
     DataCorruption,
@@ -136,7 +139,8 @@ impl<F: Facts> Checks<F> {
         }
         let pairs = query.map(|Query(pairs)| pairs).unwrap_or_default();
         let excluded = excluded(&pairs);
-        let missing: Vec<_> = excluded.iter().filter(|name| known(name).is_none()).collect();
+        let missing: Vec<_> =
+            excluded.iter().filter(|name| known(name).is_none() && **name != DISK_SPACE).collect();
         if !missing.is_empty() {
             tracing::warn!("missing-health-checks" = ?missing, "some health checks cannot be excluded");
         }
@@ -147,8 +151,12 @@ impl<F: Facts> Checks<F> {
             only.map_or_else(|| !excluded.contains(&check.name()), |only| only == *check)
         };
         let checks: Vec<Check> = kind.checks().iter().copied().filter(chosen).collect();
-        let (mut lines, good) = self.run(kind, &checks).await;
+        let (mut lines, mut good) = self.run(kind, &checks).await;
         if kind == Kind::Ready && only.is_none() {
+            if self.facts.lacks_disk_space() && !excluded.contains(&DISK_SPACE) {
+                lines += "[-]disk_space failed: writes are refused until there is space\n";
+                good = false;
+            }
             // What was in use goes on, so it is no reason to send traffic elsewhere.
             for fault in self.facts.refused_files() {
                 // Writing to a string cannot fail.

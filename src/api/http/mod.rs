@@ -44,6 +44,11 @@ pub trait Facts: Clone + Send + Sync + 'static {
     /// How long the disk takes for a sync of the log, if that is longer than the election timeout.
     fn slow_disk(&self) -> Option<Duration>;
 
+    /// Whether this member refuses writes for lack of disk space.
+    fn lacks_disk_space(&self) -> bool {
+        false
+    }
+
     /// Whether this member knows a leader.
     fn has_leader(&self) -> bool;
 

@@ -5,6 +5,7 @@ mod backoff;
 mod connections;
 mod connector;
 mod counted_stream;
+mod full_disk;
 #[cfg(any(test, fuzzing))]
 pub(crate) mod fuzz;
 mod log_reversion;

@@ -17,6 +17,7 @@ use tonic::{Code, Request, Response, Status, Streaming};
 
 use super::admission::Guard;
 use super::connections::Links;
+use super::full_disk;
 use super::metrics::PeerMetrics;
 use super::receive_snapshot::Arrivals;
 use super::tunnel::{self, Tunnel, open_tunnels};
@@ -37,6 +38,7 @@ use crate::proto::peer::{
     VoteAnswer, VoteRequest,
 };
 use crate::state::{Intake, Reader};
+use crate::storage::disk_space::{Room, Space};
 use crate::tasks::{Stage, Supervisor};
 use crate::types::ids::MemberId;
 
@@ -55,6 +57,7 @@ pub struct PeerService {
     linear: LinearReader,
     arrivals: Arrivals,
     guard: Guard,
+    space: Space,
     supervisor: Supervisor,
 }
 
@@ -79,10 +82,11 @@ impl PeerService {
         supervisor: Supervisor,
     ) -> Self {
         let Host { links, reader, linear, intake } = host;
+        let space = intake.as_ref().map_or_else(Space::unlimited, |it| it.engine.space.clone());
         let arrivals =
             Arrivals::new(core.clone(), intake, shared.metrics.peers.clone(), shared.clock);
         let guard = Guard::new(links.identity().clone(), reader);
-        Self { core, shared, changes, links, linear, arrivals, guard, supervisor }
+        Self { core, shared, changes, links, linear, arrivals, guard, space, supervisor }
     }
 
     /// Whether another member is sending its state.
@@ -142,6 +146,7 @@ impl Raft for PeerService {
         let claimed = Arc::clone(&acknowledged);
         let messages = messages
             .inspect_ok(move |message| claimed.store(message.acknowledged, Ordering::Relaxed));
+        let messages = full_disk::hold_entries(messages, &self.space);
         // The stream ends with the first message that is lost or none; the sender begins another.
         let requests = messages.scan((), move |(), message| {
             let message = message.inspect_err(|status| tell_too_large(status, from)).ok();
@@ -157,6 +162,7 @@ impl Raft for PeerService {
             }
             Ok(wire::from_appended(&answer))
         });
+        let answers = full_disk::fail_when_stalled(answers, &self.space);
         let answers = news(answers).inspect_ok(move |answer| traffic.sent(answer.encoded_len()));
         Ok(Response::new(Box::pin(answers)))
     }
@@ -278,7 +284,7 @@ impl Raft for PeerService {
     ) -> Result<Response<ProbeAnswer>, Status> {
         // A member that starts first asks all others.
         self.links.heard(self.admit(&request)?);
-        Ok(Response::new(ProbeAnswer {}))
+        Ok(Response::new(ProbeAnswer { low_on_space: self.space.room() < Room::Ample }))
     }
 
     async fn tunnel(

@@ -65,12 +65,12 @@ fn what_was_flushed_is_not_replayed() {
     let dir = tempfile::tempdir().unwrap();
     let engine = open(dir.path());
     fill(&engine, &["a", "b"]);
-    assert!(engine.inner.db.write_buffer_size() > 0);
+    assert!(engine.database().unwrap().db.write_buffer_size() > 0);
     engine.persist().unwrap();
     engine.flush().unwrap();
     drop(engine);
     let engine = open(dir.path());
-    assert_eq!(engine.inner.db.write_buffer_size(), 0);
+    assert_eq!(engine.database().unwrap().db.write_buffer_size(), 0);
     assert_eq!(keys(&engine, Bound::Unbounded, Bound::Unbounded), ["a", "b"]);
 }
 
@@ -110,7 +110,8 @@ fn buffers_that_were_written_out_are_freed() {
     let dir = tempfile::tempdir().unwrap();
     let engine = open(dir.path());
     fill(&engine, &["a", "b"]);
-    let buffer = Arc::downgrade(&engine.space(Space::Records).tree.active_memtable());
+    let buffer =
+        Arc::downgrade(&engine.database().unwrap().space(Space::Records).tree.active_memtable());
     for _ in 0..3 {
         engine.flush().unwrap();
         fill(&engine, &["a", "b"]);
@@ -201,7 +202,10 @@ fn a_killed_database_is_whole_and_writable() {
         batch.commit().unwrap();
     }
     // A copy is what a kill leaves only while no buffer is being written out.
-    assert_eq!(engine.space(Space::Records).tree.active_memtable().len(), 10_000);
+    assert_eq!(
+        engine.database().unwrap().space(Space::Records).tree.active_memtable().len(),
+        10_000
+    );
     copy_tree(dir.path(), copy.path());
     drop(engine);
     let engine = open(copy.path());
@@ -327,10 +331,10 @@ fn too_much_that_is_left_is_committed_at_once() {
     let dir = tempfile::tempdir().unwrap();
     let engine = open(dir.path());
     for number in 0..MOST_LEFT >> 20 {
-        assert_eq!(engine.inner.db.write_buffer_size(), 0);
+        assert_eq!(engine.database().unwrap().db.write_buffer_size(), 0);
         let mut batch = engine.batch();
         batch.put(Space::Records, &number.to_be_bytes(), &vec![7; 1 << 20]);
         batch.leave().unwrap();
     }
-    assert!(engine.inner.db.write_buffer_size() > MOST_LEFT);
+    assert!(engine.database().unwrap().db.write_buffer_size() > MOST_LEFT);
 }

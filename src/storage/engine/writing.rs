@@ -7,7 +7,7 @@
 
 use fjall::{AbstractTree, PersistMode};
 
-use super::{Engine, Inner, StorageError};
+use super::{Database, Engine, StorageError};
 use crate::failpoint::{self, Point};
 use crate::storage::disk_space::Room;
 use crate::storage::keyspace::Space;
@@ -22,12 +22,16 @@ const NO_KEY: &[u8] = b"\0";
 impl Engine {
     /// Gives fjall changes as one batch. Only one thread may do so at a time.
     pub(super) fn write(&self, changes: &Changes) -> Result<(), StorageError> {
-        let Inner { db, buffers, room, .. } = &*self.inner;
-        room.wait(db.write_buffer_size());
-        self.make_room(changes)?;
-        let mut batch = db.batch();
+        let buffered = self.database()?.db.write_buffer_size();
+        self.inner.options.space.wait(buffered);
+        self.retry_while_full(|database| self.commit(database, changes))
+    }
+
+    fn commit(&self, database: &Database, changes: &Changes) -> Result<(), StorageError> {
+        self.make_room(database, changes)?;
+        let mut batch = database.db.batch();
         for (space, keys) in changes.spaces() {
-            let keyspace = self.space(space);
+            let keyspace = database.space(space);
             for (key, value) in keys {
                 match value {
                     Some(value) => batch.insert(keyspace, key.clone(), value.clone()),
@@ -39,69 +43,72 @@ impl Engine {
         let too_large =
             changes.spaces().filter(|(space, keys)| size_of(keys) > space.buffer_bytes());
         let unwritten: Vec<_> =
-            too_large.map(|(space, _)| self.space(space).tree.get_flush_lock()).collect();
-        batch.commit().map_err(|error| self.unwritten("commit", error))?;
+            too_large.map(|(space, _)| database.space(space).tree.get_flush_lock()).collect();
+        batch.commit().map_err(self.failed("commit"))?;
         if !unwritten.is_empty() {
-            self.sync()?;
+            self.sync(database)?;
         }
         drop(unwritten);
         for (space, _) in changes.spaces() {
-            buffers.hold(space, self.space(space));
+            self.inner.buffers.hold(space, database.space(space));
         }
         Ok(())
     }
 
     /// Seals the buffers that `changes` do not fit into, and waits until each keyspace can take them.
-    fn make_room(&self, changes: &Changes) -> Result<(), StorageError> {
+    fn make_room(&self, database: &Database, changes: &Changes) -> Result<(), StorageError> {
         let is_full = |space: Space, bytes: u64| {
-            let keyspace = self.space(space);
+            let keyspace = database.space(space);
             let buffered = keyspace.tree.active_memtable().size();
             buffered > 0 && buffered + bytes > space.flush_bytes(keyspace.disk_space())
         };
         let full = changes.spaces().filter(|(space, keys)| is_full(*space, size_of(keys)));
         let full: Vec<Space> = full.map(|(space, _)| space).collect();
         if !full.is_empty() {
-            self.seal(&full)?;
+            self.seal(database, &full)?;
         }
         for (space, _) in changes.spaces() {
-            let keyspace = self.space(space);
-            write_stall::wait_for_room(&self.inner.db, space, keyspace, || self.is_merging())
-                .inspect_err(|_| self.give_up())?;
+            let keyspace = database.space(space);
+            write_stall::wait_for_room(&database.db, space, keyspace, || self.is_merging())?;
         }
         Ok(())
     }
 
     /// Has the buffers of these keyspaces written into tables, and of all others too where a journal waits for them.
     /// The caller makes sure that no commit is under way.
-    fn seal(&self, spaces: &[Space]) -> Result<(), StorageError> {
-        let journals = self.inner.db.journal_count();
+    fn seal(&self, database: &Database, spaces: &[Space]) -> Result<(), StorageError> {
+        let journals = database.db.journal_count();
         if journals > MOST_JOURNALS {
-            self.write_to_idle_keyspaces()?;
+            self.write_to_idle_keyspaces(database)?;
         }
-        self.sync()?;
+        self.sync(database)?;
         let spaces = if journals > 1 { &Space::ALL[..] } else { spaces };
         for space in spaces {
-            let sealed = self.space(*space).rotate_memtable();
-            sealed.map_err(|error| self.unwritten("seal a buffer", error))?;
+            let sealed = database.space(*space).rotate_memtable();
+            sealed.map_err(self.failed("seal a buffer"))?;
         }
         Ok(())
     }
 
     /// A journal is removed once each keyspace has a table that reaches its newest change there. Where that was a
     /// deletion and is merged away, no table does, until something newer is written.
-    fn write_to_idle_keyspaces(&self) -> Result<(), StorageError> {
-        let mut batch = self.inner.db.batch();
-        for keyspace in &self.inner.spaces {
+    fn write_to_idle_keyspaces(&self, database: &Database) -> Result<(), StorageError> {
+        let mut batch = database.db.batch();
+        for keyspace in &database.spaces {
             if keyspace.tree.get_highest_memtable_seqno().is_none() {
                 batch.remove(keyspace, NO_KEY);
             }
         }
-        batch.commit().map_err(|error| self.unwritten("commit", error))
+        batch.commit().map_err(self.failed("commit"))
     }
 
-    fn sync(&self) -> Result<(), StorageError> {
-        let done = self.inner.db.persist(PersistMode::SyncAll);
-        done.map_err(|error| self.unwritten("fsync", error))
+    fn failed(&self, what: &'static str) -> impl FnOnce(fjall::Error) -> StorageError {
+        move |error| StorageError::engine(what, &self.inner.dir)(error)
+    }
+
+    fn sync(&self, database: &Database) -> Result<(), StorageError> {
+        let done = database.db.persist(PersistMode::SyncAll);
+        done.map_err(self.failed("fsync"))
     }
 
     /// Makes everything committed before this call survive a power cut.
@@ -110,7 +117,7 @@ impl Engine {
     /// As [`Self::commit_pending`].
     pub fn persist(&self) -> Result<(), StorageError> {
         self.commit_pending()?;
-        self.sync()
+        self.retry_beside_commits(|database| self.sync(database)).inspect_err(|_| self.give_up())
     }
 
     /// Writes everything committed so far into tables, so that the next start has little to replay.
@@ -119,7 +126,7 @@ impl Engine {
     /// # Errors
     /// The disk failed, or is too slow. What [`Self::persist`] made durable stays so.
     pub fn flush(&self) -> Result<(), StorageError> {
-        if self.inner.room.look() != Room::Ample {
+        if self.inner.options.space.look() != Room::Ample {
             return Ok(());
         }
         self.write_out(&Space::ALL)
@@ -127,10 +134,13 @@ impl Engine {
 
     fn write_out(&self, spaces: &[Space]) -> Result<(), StorageError> {
         self.commit_pending()?;
-        self.inner.pending.alone(|| self.seal(spaces))?;
-        let mut spaces = spaces.iter();
-        spaces.try_for_each(|space| {
-            write_stall::written_out(&self.inner.db, *space, self.space(*space))
+        let seal = || self.retry_while_full(|database| self.seal(database, spaces));
+        self.inner.pending.alone(seal).inspect_err(|_| self.give_up())?;
+        self.retry_beside_commits(|database| {
+            let wait = |space: &Space| {
+                write_stall::written_out(&database.db, *space, database.space(*space))
+            };
+            spaces.iter().try_for_each(wait)
         })
     }
 
@@ -139,14 +149,29 @@ impl Engine {
     /// nothing else meanwhile: when gigabytes are written before it is done, writes wait for the end.
     ///
     /// # Errors
-    /// As [`Self::commit_pending`].
+    /// As [`Self::commit_pending`]; but the database goes on after [`StorageError::NoSpaceToMerge`].
     pub fn merge(&self, space: Space) -> Result<(), StorageError> {
         self.write_out(&[space])?;
+        let database = self.database()?;
         self.inner.merges.store(true, std::sync::atomic::Ordering::Release);
         failpoint::hit(Point::MergeBefore);
-        let merged = self.space(space).major_compact();
+        let merged = database.space(space).major_compact();
         self.inner.merges.store(false, std::sync::atomic::Ordering::Release);
-        merged.map_err(|error| self.unwritten("merge", error))?;
+        if let Err(error) = merged.map_err(self.failed("merge")) {
+            if !self.can_reopen(&database, &error) {
+                self.give_up();
+                return Err(error);
+            }
+            drop(database);
+            // Only reopening removes the unfinished tables.
+            let reopen = || {
+                self.reopen(&error, false)?;
+                self.inner.options.space.set_state_stalled(false);
+                Ok(())
+            };
+            self.inner.pending.alone(reopen).inspect_err(|_: &StorageError| self.give_up())?;
+            return Err(StorageError::NoSpaceToMerge);
+        }
         failpoint::hit(Point::MergeAfter);
         Ok(())
     }

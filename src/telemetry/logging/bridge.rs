@@ -7,6 +7,7 @@ use log::{Level, LevelFilter, Log, Metadata, Record};
 use super::line::Content;
 use super::severity::Severity;
 use super::subscriber::Emitter;
+use crate::telemetry::engine_errors;
 
 struct Bridge {
     emitter: Arc<Emitter>,
@@ -46,6 +47,7 @@ impl Log for Bridge {
     }
 
     fn log(&self, record: &Record<'_>) {
+        engine_errors::count(record);
         if self.enabled(record.metadata()) {
             let content = Content { message: record.args().to_string(), ..Content::default() };
             self.emitter.emit(severity(record.metadata()), record.file(), record.line(), &content);

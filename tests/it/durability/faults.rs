@@ -19,14 +19,14 @@ const FAILURES: [(&str, &str, [&str; 2]); 12] = [
     ("sync .wal 5", SMALL, ["fsync", ".wal"]),
     ("write .wal 5", SMALL, ["write", ".wal"]),
     ("write .jnl 5", SMALL, ["state database", "commit"]),
-    // There was room when it was looked for, and somebody else took it.
-    ("write .jnl 28", SMALL, ["state database", "No space left"]),
+    // A failed sync is final also when its cause is a full disk.
+    ("sync .wal 28", SMALL, ["fsync", "No space left"]),
+    ("sync .jnl 28", SMALL, ["state database", "No space left"]),
     ("sync .jnl 5", SMALL, ["state database", "fsync"]),
     ("sync spare.tmp 5", SMALL, ["fsync", "spare.tmp"]),
     ("rename spare.tmp 5", SMALL, ["rename", "spare.tmp"]),
     ("sync /tables/ 5", SMALLEST, ["state database", "the lines before tell"]),
     ("write /tables/ 5", SMALLEST, ["state database", "the lines before tell"]),
-    ("write /tables/ 28", SMALLEST, ["state database", "the lines before tell"]),
     ("write checkpoint-1 5", SMALLEST, ["write the index checkpoint", "checkpoint-1.tmp"]),
     ("sync checkpoint-1 5", SMALLEST, ["write the index checkpoint", "checkpoint-1.tmp"]),
 ];
@@ -60,7 +60,7 @@ async fn fill_until_refused(
     panic!("the member takes everything");
 }
 
-async fn count(session: &mut Session) -> usize {
+pub(super) async fn count(session: &mut Session) -> usize {
     let request = RangeRequest {
         key: "key/".into(),
         range_end: "key0".into(),

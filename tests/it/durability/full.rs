@@ -2,11 +2,11 @@
 
 use std::fs::{self, File};
 use std::io::Write;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use etcd::proto::etcdserverpb::RangeRequest;
-use rustix::fs::{major, stat, statvfs};
+use rustix::fs::{FallocateFlags, fallocate, major, stat, statvfs};
 use tokio::task::JoinSet;
 use tonic::Code;
 
@@ -26,28 +26,29 @@ const NEARLY_FULL: u64 = 16 << 20;
 const FILES: u64 = 4000;
 
 /// A file system of 200 MiB at the data directory, in a namespace that lives as long as this.
-struct SmallDisk {
+pub(super) struct SmallDisk {
     holder: Process,
     data: PathBuf,
 }
 
 impl SmallDisk {
     /// `None` where the system does not allow it.
-    fn mount(subject: &Subject) -> Option<Self> {
+    pub(super) fn mount(home: &Path) -> Option<Self> {
         if !own_disk() {
             return None;
         }
-        fs::create_dir(subject.data()).unwrap();
+        let data = home.join("data");
+        fs::create_dir(&data).unwrap();
         let mut command = Command::new("unshare");
         let script = format!(
             "mount -t tmpfs -o size=200m,nr_inodes={FILES},mode=700 full data && echo mounted && \
              exec sleep infinity"
         );
-        command.current_dir(subject.home()).args(["--mount", "sh", "-c", &script]);
+        command.current_dir(home).args(["--mount", "sh", "-c", &script]);
         let mut holder = Process::start(&mut command);
         holder.wait_line("the small disk", |line| (line == "mounted").then_some(()));
         let root = PathBuf::from(format!("/proc/{}/root", holder.pid()));
-        let data = root.join(subject.data().strip_prefix("/").unwrap());
+        let data = root.join(data.strip_prefix("/").unwrap());
         Some(Self { holder, data })
     }
 
@@ -56,9 +57,28 @@ impl SmallDisk {
     }
 
     fn command(&self, subject: &Subject) -> Command {
-        let (pid, home) = (self.holder.pid().to_string(), subject.home().to_str().unwrap());
-        let enter = ["nsenter", "-t", &pid, "-m", "sh", "-c", "cd $0 && exec \"$@\"", home];
-        subject.command(&enter, &SMALL)
+        let enter = self.enter(subject.home());
+        subject.command(&enter.iter().map(String::as_str).collect::<Vec<_>>(), &SMALL)
+    }
+
+    /// The words before a program that is to run in `home` and see this disk.
+    pub(super) fn enter(&self, home: &Path) -> Vec<String> {
+        let (pid, home) = (self.holder.pid().to_string(), home.to_str().unwrap());
+        let words = ["nsenter", "-t", &pid, "-m", "sh", "-c", "cd $0 && exec \"$@\"", home];
+        words.map(str::to_owned).into()
+    }
+
+    /// Takes every free byte as fast as the system allows; returns the file that has them.
+    pub(super) fn fill_at_once(&self) -> PathBuf {
+        let path = self.data.join("ballast");
+        let file = File::create(&path).unwrap();
+        let mut size = 0;
+        for step in [32 << 20, 1 << 20, 4096] {
+            while fallocate(&file, FallocateFlags::empty(), size, step).is_ok() {
+                size += step;
+            }
+        }
+        path
     }
 
     /// Starts a daemon that does not serve before it has said `words` and `then` is done.
@@ -112,7 +132,7 @@ async fn write_until_full(url: String) -> usize {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_full_disk_stops_writes_and_nothing_else_until_space_returns() {
     let subject = Subject::new(&[]);
-    let Some(disk) = SmallDisk::mount(&subject) else { return };
+    let Some(disk) = SmallDisk::mount(subject.home()) else { return };
     let (mut process, url) = disk.start(&subject);
     let mut session = Session::connect(&url).await;
     within("a put", session.kv.put(put("key/before", "v"))).await.unwrap();
@@ -156,7 +176,7 @@ async fn a_full_disk_stops_writes_and_nothing_else_until_space_returns() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_disk_without_room_for_another_file_is_a_full_one() {
     let subject = Subject::new(&[]);
-    let Some(disk) = SmallDisk::mount(&subject) else { return };
+    let Some(disk) = SmallDisk::mount(subject.home()) else { return };
     let (mut process, url) = disk.start(&subject);
     let mut session = Session::connect(&url).await;
     within("a put", session.kv.put(put("key/before", "v"))).await.unwrap();

@@ -6,6 +6,8 @@ mod damage;
 mod decay;
 mod faults;
 mod full;
+mod full_at_once;
+mod full_in_a_cluster;
 mod history;
 mod killed;
 mod power;

@@ -78,6 +78,11 @@ impl Subject {
 
     /// Starts a daemon on the shim, which follows the rules of this home.
     pub(super) fn start_on_shim(&self, environment: &[(&str, &str)]) -> Start {
+        self.start_on_shim_by(&[], environment)
+    }
+
+    /// The same by way of another program and its arguments.
+    pub(super) fn start_on_shim_by(&self, by: &[&str], environment: &[(&str, &str)]) -> Start {
         let (root, rules) = (self.data(), self.rules());
         let mut all = vec![
             ("LD_PRELOAD", shim::library().to_str().unwrap()),
@@ -87,7 +92,7 @@ impl Subject {
             ("ETCD_HARDEN_PROCESS", "false"),
         ];
         all.extend_from_slice(environment);
-        self.start(&all)
+        settle(Process::start(&mut self.command(by, &all)))
     }
 
     /// Starts a daemon and waits until it serves or ends.

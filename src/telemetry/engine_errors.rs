@@ -1,0 +1,60 @@
+//! Counts the errors that fjall logs, by cause.
+//!
+//! When a background thread of fjall fails, callers only learn that the database is poisoned. The log line is the one
+//! place that has the cause, and a full disk must be told from a broken one.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use log::{Level, Record};
+
+static NO_SPACE: AtomicU64 = AtomicU64::new(0);
+static OTHER: AtomicU64 = AtomicU64::new(0);
+
+/// Errors of all databases of this process so far.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct EngineErrors {
+    /// Writes that found no space.
+    pub(crate) no_space: u64,
+    /// All others, and failed syncs whatever their cause.
+    pub(crate) other: u64,
+}
+
+impl EngineErrors {
+    pub(crate) fn now() -> Self {
+        Self { no_space: NO_SPACE.load(Ordering::SeqCst), other: OTHER.load(Ordering::SeqCst) }
+    }
+}
+
+/// Counts `record` if it is an error of fjall, which logs before it poisons the database.
+pub(super) fn count(record: &Record<'_>) {
+    if record.level() == Level::Error && record.target().starts_with("fjall") {
+        let counter = if is_no_space(&record.args().to_string()) { &NO_SPACE } else { &OTHER };
+        counter.fetch_add(1, Ordering::SeqCst);
+    }
+}
+
+fn is_no_space(message: &str) -> bool {
+    let kinds = ["kind: StorageFull", "kind: QuotaExceeded"];
+    kinds.iter().any(|kind| message.contains(kind)) && !message.starts_with("Failed to fsync")
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io;
+
+    use super::*;
+
+    #[test]
+    fn only_a_write_that_found_no_space_counts_as_a_full_disk() {
+        let (eio, enospc, edquot) = (5, 28, 122);
+        for (text, errno, expected) in [
+            ("Worker #1 crashed", enospc, true),
+            ("Worker #1 crashed", edquot, true),
+            ("Worker #1 crashed", eio, false),
+            ("Failed to fsync journal file at 0.jnl", enospc, false),
+        ] {
+            let error = io::Error::from_raw_os_error(errno);
+            assert_eq!(is_no_space(&format!("{text}: Io({error:?})")), expected, "{text} {errno}");
+        }
+    }
+}

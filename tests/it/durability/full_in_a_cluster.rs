@@ -1,0 +1,112 @@
+//! One member's disk is full: the others go on without it, and it joins in again by itself.
+
+use std::fs;
+
+use tonic::Code;
+
+use super::full::SmallDisk;
+use crate::support::cluster::requests::{move_leader, put, try_put};
+use crate::support::cluster::{Cluster, Plan};
+use crate::support::wait::comes_true;
+use crate::support::{http, session};
+
+async fn logs(cluster: &Cluster, member: usize, words: &str) {
+    let has = || cluster.members[member].output().iter().any(|line| line.contains(words));
+    comes_true(words, async || has().then_some(())).await;
+}
+
+async fn accepts(cluster: &Cluster, member: usize, key: &str, value: &str) {
+    let client = cluster.client(member);
+    comes_true("a put", async || try_put(&client, session::put(key, value)).await.ok()).await;
+}
+
+async fn make_leader(cluster: &Cluster, member: usize) {
+    let (leader, id) = (cluster.leader().await, cluster.id(member).await);
+    move_leader(&cluster.client(leader), id).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_whose_disk_is_filled_steps_back_stays_up_and_resumes() {
+    let mut cluster = Cluster::found(Plan::production().variable("STORAGE_SCALE", "16"));
+    let Some(disk) = SmallDisk::mount(cluster.members[0].home()) else { return };
+    cluster.members[0].by = disk.enter(cluster.members[0].home());
+    cluster.launch(0);
+    cluster.launch(1);
+    cluster.restart(2).await;
+    cluster.wait_ready(0).await;
+    make_leader(&cluster, 0).await;
+
+    let ballast = disk.fill_at_once();
+    // More than the segments that the log can have prepared.
+    let value = "v".repeat(200_000);
+    for number in 0..20 {
+        accepts(&cluster, 1, &format!("key/{number}"), &value).await;
+    }
+    cluster.leader_of(&[1, 2]).await;
+    logs(&cluster, 0, "the Raft log waits for space").await;
+    let refusal = try_put(&cluster.client(0), session::put("key", "v")).await.unwrap_err();
+    assert_eq!(refusal.code(), Code::ResourceExhausted, "{refusal}");
+    let get = |path| http::request(&cluster.members[0].http_address(), "GET", path);
+    assert!(get("/health").body.contains("ALARM NOSPACE"));
+    let ready = get("/readyz?exclude=linearizable_read");
+    assert_eq!((ready.status, ready.body.contains("[-]disk_space")), (503, true), "{}", ready.body);
+    assert_eq!(get("/readyz?exclude=linearizable_read&exclude=disk_space").status, 200);
+    assert_eq!(get("/livez").status, 200);
+
+    fs::remove_file(ballast).unwrap();
+    let freed = tokio::time::Instant::now();
+    accepts(&cluster, 0, "key/after", "v").await;
+    eprintln!("the member took a write {:?} after space returned", freed.elapsed());
+    assert_eq!(get("/readyz").status, 200);
+    cluster.same_everywhere().await;
+}
+
+/// Members on the shim, whose logs have segments of 64 KiB.
+fn plan() -> Plan {
+    Plan::production().variable("STORAGE_SCALE", "256").variable("ETCD_HARDEN_PROCESS", "false")
+}
+
+fn set_rules(cluster: &Cluster, member: usize, rules: &str) {
+    fs::write(cluster.members[member].home().join("rules"), rules).unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn leadership_goes_only_to_a_member_with_space() {
+    let cluster = Cluster::start(plan()).await;
+    make_leader(&cluster, 0).await;
+    // Of the two followers this one would be chosen if both had space and the same log.
+    let (full, roomy) = if cluster.id(1).await > cluster.id(2).await { (1, 2) } else { (2, 1) };
+    for member in [full, 0] {
+        set_rules(&cluster, member, "write spare.tmp 28");
+        comes_true("the member to be low on space", async || {
+            let _ = try_put(&cluster.client(roomy), session::put("key", &"v".repeat(10_000))).await;
+            (cluster.metric(member, "etcd_rs_disk_space_low") == Some(1.0)).then_some(())
+        })
+        .await;
+    }
+    comes_true("a leader with space", async || (cluster.leader().await == roomy).then_some(()))
+        .await;
+    let has_led = |line: &String| line.contains("handing leadership over");
+    assert!(!cluster.members[full].output().iter().any(has_led));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_received_snapshot_is_installed_once_there_is_space() {
+    let flags = ["--snapshot-count=5", "--snapshot-catchup-entries=1"];
+    let mut cluster = Cluster::start(plan().flags(&flags)).await;
+    let (leader, behind) = (cluster.leader().await, cluster.follower().await);
+    cluster.stop(behind);
+    for number in 0..20 {
+        put(&cluster.client(leader), &format!("key/{number}"), &"v".repeat(50_000)).await;
+    }
+    set_rules(&cluster, behind, "write CURRENT.tmp 28");
+    cluster.launch(behind);
+    let refusals = cluster.members[behind].home().join("rules.log");
+    comes_true("a second attempt to install the snapshot", async || {
+        (fs::read_to_string(&refusals).ok()?.lines().count() > 1).then_some(())
+    })
+    .await;
+    set_rules(&cluster, behind, "");
+    cluster.wait_ready(behind).await;
+    cluster.same_everywhere().await;
+}
