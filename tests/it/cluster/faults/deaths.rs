@@ -15,7 +15,7 @@ const MEANWHILE: usize = 40;
 /// Ten election timeouts must be enough for members to start in, too, on a disk that others use.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn killed_members_cost_nothing_that_was_acknowledged() {
-    let mut trial = Trial::start(Plan::of(3).paced(150, 1_500)).await;
+    let mut trial = Trial::checked(Plan::production().paced(150, 1_500)).await;
     for _ in 0..rounds() {
         trial
             .endures("kill-follower", async |cluster, workload, _| {
@@ -51,11 +51,12 @@ async fn killed_members_cost_nothing_that_was_acknowledged() {
             })
             .await;
     }
+    trial.finish().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn members_restarted_one_after_the_other_interrupt_nobody_for_long() {
-    let mut trial = Trial::start(Plan::of(3).with_mutual_tls()).await;
+    let mut trial = Trial::checked(Plan::production()).await;
     for _ in 0..rounds() {
         trial
             .endures("rolling-restart", async |cluster, workload, _| {
@@ -67,6 +68,7 @@ async fn members_restarted_one_after_the_other_interrupt_nobody_for_long() {
             })
             .await;
     }
+    trial.finish().await;
 }
 
 /// The last heartbeat may have come one interval before the pause. The rest is for a machine that is late with it.
@@ -96,7 +98,7 @@ async fn a_killed_leader_is_replaced_by_an_early_election() {
 /// A leader that hands over, as one does that stops, is missed by nobody.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leadership_that_moves_interrupts_nobody_for_long() {
-    let mut trial = Trial::start(Plan::of(3)).await;
+    let mut trial = Trial::checked(Plan::production()).await;
     for _ in 0..rounds() {
         trial
             .endures("move-leader", async |cluster, workload, _| {
@@ -113,4 +115,5 @@ async fn leadership_that_moves_interrupts_nobody_for_long() {
             })
             .await;
     }
+    trial.finish().await;
 }

@@ -5,7 +5,7 @@ use std::io::Write;
 use std::path::PathBuf;
 use std::process::Command;
 
-use super::{Trial, others, rounds};
+use super::{Trial, last, others, rounds};
 use crate::durability::shim;
 use crate::support::allowed::own_disk;
 use crate::support::cluster::requests::put;
@@ -102,6 +102,27 @@ async fn a_leader_whose_disk_hangs_holds_up_nobody_else() {
             })
             .await;
     }
+}
+
+/// The leader still hears both of them, but nothing commits. The health checker judges what the members say.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_member_is_healthy_while_the_disks_of_all_followers_hang() {
+    const STALL: u64 = 9_000;
+    // A leader that stepped down soon would be unhealthy for that reason alone.
+    let mut trial = Trial::checked(Plan::production().paced(100, 5_000)).await;
+    for _ in 0..rounds() {
+        trial
+            .endures("hanging-followers", async |cluster, _, _| {
+                let followers = others(cluster, cluster.leader().await);
+                let rules = || followers.iter().map(|m| cluster.members[*m].home().join("rules"));
+                let rule = format!("sync .wal slow {STALL}");
+                rules().for_each(|file| std::fs::write(file, &rule).unwrap());
+                last(STALL - 1_000).await;
+                rules().for_each(|file| std::fs::remove_file(file).unwrap());
+            })
+            .await;
+    }
+    trial.finish().await;
 }
 
 /// A small file system at the data directory of a member, in a namespace that lives as long as this.

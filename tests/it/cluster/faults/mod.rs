@@ -1,20 +1,24 @@
 //! Faults while clients write and watch. After each of them the cluster must have one leader soon,
-//! every write it acknowledged, one history, and the same state everywhere.
+//! every write it acknowledged, one history, and the same state everywhere. In the production profile,
+//! locks, leases and health are checked as well.
 
 mod absence;
 mod calm;
 mod deaths;
 mod disk;
 mod handover;
+mod lost_data;
 mod network;
 mod pauses;
 mod replacement;
+mod soak;
 
 use std::time::Duration;
 
 use etcd::types::clock::Clock;
 
-use super::linearizability::Workload;
+use super::checkers::{Exclusion, Health, Leases};
+use super::linearizability::{PACE, Workload};
 use crate::support::cluster::{Cluster, Plan};
 use crate::support::random::Random;
 
@@ -22,6 +26,8 @@ use crate::support::random::Random;
 const AROUND: usize = 30;
 /// A leader must be there after so many election timeouts.
 const ELECTIONS: u32 = 10;
+/// Between the operations of a client, when the clients of all other checkers need time on the machine too.
+const CHECKED_PACE: Duration = Duration::from_millis(50);
 
 /// How often each fault is played: `ETCD_FAULT_ROUNDS`, once by default.
 fn rounds() -> usize {
@@ -37,8 +43,11 @@ fn number(name: &str) -> Option<u64> {
 struct Trial {
     cluster: Cluster,
     random: Random,
-    seed: u64,
     played: usize,
+    /// Between the operations of one client.
+    pace: Duration,
+    /// Present when all checkers run.
+    leases: Option<Leases>,
 }
 
 impl Trial {
@@ -47,12 +56,25 @@ impl Trial {
         Self::of(Cluster::start(plan).await)
     }
 
+    /// The same under all checkers, for a plan of the production profile. It ends with [`Self::finish`].
+    async fn checked(plan: Plan) -> Self {
+        let mut trial = Self::start(plan).await;
+        trial.pace = CHECKED_PACE;
+        trial.leases = Some(Leases::start(&trial.cluster).await);
+        trial
+    }
+
+    /// Checks the leases that outlast the last fault.
+    async fn finish(self) {
+        self.leases.unwrap().finish(&self.cluster).await;
+    }
+
     /// The same with a cluster that serves already.
     fn of(cluster: Cluster) -> Self {
         let fresh = || u64::try_from(Clock.unix().as_micros()).unwrap();
         let seed = number("ETCD_FAULT_SEED").unwrap_or_else(fresh);
         eprintln!("ETCD_FAULT_SEED={seed}");
-        Self { cluster, random: Random::new(seed), seed, played: 0 }
+        Self { cluster, random: Random::new(seed), played: 0, pace: PACE, leases: None }
     }
 
     /// Plays a fault and looks at what it left. It must be over at the moment when `fault` returns: whoever was
@@ -65,15 +87,25 @@ impl Trial {
         self.played += 1;
         let began = Clock.now();
         let prefix = format!("{}-{name}", self.played);
-        let workload = Workload::start(&self.cluster, &prefix, self.seed).await;
+        let seed = self.random.next();
+        let workload = Workload::paced(&self.cluster, &prefix, seed, self.pace).await;
+        let start = |cluster| (Health::start(cluster), Exclusion::start(cluster, &prefix, seed));
+        let checkers = self.leases.is_some().then(|| start(&self.cluster));
         workload.progress(AROUND).await;
         fault(&mut self.cluster, &workload, &mut self.random).await;
         let (leader, took) = leader_soon(&self.cluster, &self.cluster.running(), name).await;
-        workload.progress(AROUND).await;
+        let mut grants = 0;
+        if let (Some((health, exclusion)), Some(leases)) = (checkers, &mut self.leases) {
+            let (health, leases) = (health.finish(&self.cluster), leases.verify(&self.cluster));
+            (grants, ..) =
+                tokio::join!(exclusion.finish(), health, leases, workload.progress(AROUND));
+        } else {
+            workload.progress(AROUND).await;
+        }
         let operations = workload.finish(&self.cluster).await;
         let all = began.elapsed();
         eprintln!(
-            "{name}: member {leader} leads after {took:?}; {operations} operations in {all:?}"
+            "{name}: member {leader} leads after {took:?}; {operations} operations, {grants} grants in {all:?}"
         );
     }
 }

@@ -15,7 +15,7 @@ const MEANWHILE: usize = 40;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_cut_off_both_ways_is_done_without() {
-    let mut trial = Trial::start(Plan::of(3).on_a_network()).await;
+    let mut trial = Trial::checked(Plan::production()).await;
     for _ in 0..rounds() {
         trial
             .endures("isolate-leader", async |cluster, workload, _| {
@@ -43,11 +43,12 @@ async fn a_member_cut_off_both_ways_is_done_without() {
             })
             .await;
     }
+    trial.finish().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_heard_or_hearing_only_one_way_is_replaced() {
-    let mut trial = Trial::start(Plan::of(3).on_a_network()).await;
+    let mut trial = Trial::checked(Plan::production()).await;
     for _ in 0..rounds() {
         trial
             .endures("mute-leader", async |cluster, workload, _| {
@@ -78,6 +79,7 @@ async fn a_leader_heard_or_hearing_only_one_way_is_replaced() {
             })
             .await;
     }
+    trial.finish().await;
 }
 
 /// Elections for which a client of a connected majority may wait: a connection that says nothing is given up after two.
@@ -145,7 +147,7 @@ async fn whoever_alone_reaches_a_majority_leads() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn connections_that_break_are_made_again() {
-    let mut trial = Trial::start(Plan::of(3).on_a_network().with_mutual_tls()).await;
+    let mut trial = Trial::checked(Plan::production()).await;
     for _ in 0..rounds() {
         trial
             .endures("broken-connections", async |cluster, workload, random| {
@@ -156,7 +158,14 @@ async fn connections_that_break_are_made_again() {
                 }
             })
             .await;
+        trial
+            .endures("reset-leader", async |cluster, _, random| {
+                let (leader, length) = (cluster.leader().await, 300 + random.below(300));
+                cluster.network().reset(leader, Duration::from_millis(length)).await;
+            })
+            .await;
     }
+    trial.finish().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -21,7 +21,7 @@ async fn pause(cluster: &mut Cluster, places: &[usize], milliseconds: u64) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_that_stood_still_tells_nothing_old() {
-    let mut trial = Trial::start(Plan::of(3)).await;
+    let mut trial = Trial::checked(Plan::production()).await;
     for _ in 0..rounds() {
         trial
             .endures("pause-leader", async |cluster, _, random| {
@@ -46,4 +46,5 @@ async fn a_leader_that_stood_still_tells_nothing_old() {
             })
             .await;
     }
+    trial.finish().await;
 }

@@ -11,14 +11,13 @@ use tonic::{Response, Status};
 
 use super::operation::{Action, Operation, Outcome, Value};
 use super::workload::{KEYS, Shared};
+use crate::support::cluster::impatient::Impatient;
 use crate::support::cluster::requests::{one, put_op};
 use crate::support::random::Random;
 use crate::support::session::put;
 
 /// After so long a client asks somebody else.
 const PATIENCE: Duration = Duration::from_millis(1500);
-/// Between operations, so that histories stay short and the machine has time for the members.
-const PACE: Duration = Duration::from_millis(8);
 /// After a refusal, which comes quickly from a member that is away.
 const AFTER_FAILURE: Duration = Duration::from_millis(60);
 
@@ -47,7 +46,7 @@ struct Seen {
 pub(super) struct Worker {
     pub(super) number: usize,
     /// The members it asks: one, or all in turn.
-    pub(super) members: Vec<Client>,
+    pub(super) members: Vec<usize>,
     pub(super) shared: Arc<Shared>,
     pub(super) random: Random,
 }
@@ -56,27 +55,31 @@ pub(super) struct Worker {
 type Answer = (Outcome, i64, Option<Option<Value>>);
 
 impl Worker {
-    pub(super) async fn work(mut self) -> Told {
+    pub(super) async fn work(mut self, client: Impatient) -> Told {
+        let mut client = client.with_timeout(PATIENCE);
         let (mut told, mut newest) = (Told::default(), 0);
         let mut seen = [Seen::default(); KEYS];
         while !self.shared.stopping() {
             let key = usize::try_from(self.random.below(KEYS as u64)).unwrap();
             let action = self.choose(seen[key]);
-            let client = self.random.pick(&self.members);
+            client.switch_to(self.random.pick(&self.members));
             let called = self.shared.now();
-            let asked = self.ask(&client, key, action, &mut seen[key]);
-            let answer = tokio::time::timeout(PATIENCE, asked).await;
+            let (worker, seen) = (&self, &mut seen[key]);
+            let call = |client| async move {
+                worker.ask(&client, key, action, seen).await.map(Response::new)
+            };
+            let answer = client.attempt(call).await;
             let returned = self.shared.now();
-            let (outcome, pause) = if let Ok(Ok((outcome, revision, written))) = answer {
+            let (outcome, pause) = if let Ok((outcome, revision, written)) = answer {
                 assert!(revision >= newest, "revision {revision} after {newest} was told");
                 newest = revision;
                 if let Some(value) = written {
                     told.acknowledged.push(Acknowledged { key, value, revision });
                     self.shared.acknowledged.fetch_add(1, Ordering::Relaxed);
                 }
-                (outcome, PACE)
+                (outcome, self.shared.pace)
             } else {
-                (Outcome::Unknown, AFTER_FAILURE)
+                (Outcome::Unknown, AFTER_FAILURE.max(self.shared.pace))
             };
             // A read that was not answered says nothing.
             if outcome != Outcome::Unknown || action != Action::Get {

@@ -7,7 +7,7 @@ mod report;
 mod watcher;
 mod workload;
 
-pub(super) use workload::Workload;
+pub(super) use workload::{PACE, Workload};
 
 use crate::support::cluster::{Cluster, Plan};
 

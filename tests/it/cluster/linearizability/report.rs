@@ -74,3 +74,22 @@ impl Report {
         }
     }
 }
+
+#[test]
+fn events_that_are_missing_repeated_reordered_or_altered_are_found() {
+    let event = |revision, value| Event { revision, key: "k".into(), value: Some(value) };
+    let passes = |seen: [&[Event]; 2]| {
+        let acknowledged = vec![Acknowledged { key: 0, value: Some(2), revision: 6 }];
+        let told = vec![Told { operations: Vec::new(), acknowledged }];
+        let report = Report { told, seen: seen.map(<[_]>::to_vec).into(), keys: vec!["k".into()] };
+        std::panic::catch_unwind(|| report.check()).is_ok()
+    };
+    let good = [event(5, 1), event(6, 2)];
+    assert!(passes([&good, &good]));
+    assert!(!passes([&good, &good[1..]]));
+    assert!(!passes([&good, &[event(5, 1), event(6, 2), event(6, 2)]]));
+    assert!(!passes([&good, &[event(6, 2), event(5, 1)]]));
+    assert!(!passes([&good, &[event(5, 9), event(6, 2)]]));
+    // All watchers agree, but an acknowledged write is missing.
+    assert!(!passes([&good[..1], &good[..1]]));
+}

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use etcd::types::clock::Clock;
 use tokio::task::JoinSet;
@@ -20,12 +20,15 @@ use crate::support::wait::{comes_true, within};
 pub(super) const KEYS: usize = 6;
 /// Clients that keep to one member; as many again as there are members ask whomever.
 const LOYAL: usize = 2;
+/// Between operations, so that histories stay short and the machine has time for the members.
+pub(crate) const PACE: Duration = Duration::from_millis(8);
 
 /// What clients and watchers of a workload share.
 pub(super) struct Shared {
     pub(super) prefix: String,
     pub(super) values: AtomicU64,
     pub(super) acknowledged: AtomicUsize,
+    pub(super) pace: Duration,
     began: Instant,
     stop: AtomicBool,
 }
@@ -59,10 +62,16 @@ pub(crate) struct Workload {
 impl Workload {
     /// Starts clients and watchers at all members. Keys of a name are used once in a cluster.
     pub(crate) async fn start(cluster: &Cluster, name: &str, seed: u64) -> Self {
+        Self::paced(cluster, name, seed, PACE).await
+    }
+
+    /// The same with another pause between the operations of a client.
+    pub(crate) async fn paced(cluster: &Cluster, name: &str, seed: u64, pace: Duration) -> Self {
         let shared = Arc::new(Shared {
             prefix: format!("{name}/"),
             values: AtomicU64::new(0),
             acknowledged: AtomicUsize::new(0),
+            pace,
             began: Clock.now(),
             stop: AtomicBool::new(false),
         });
@@ -70,21 +79,21 @@ impl Workload {
         let newest =
             range(&cluster.members[leader].client, one("x")).await.header.unwrap().revision;
         let members: Vec<usize> = cluster.running();
-        let everybody: Vec<_> =
-            members.iter().map(|place| cluster.another_client(*place)).collect();
         let (mut clients, mut watchers) = (JoinSet::new(), JoinSet::new());
         let loyal = members.iter().flat_map(|place| [*place; LOYAL]);
-        let loyal = loyal.map(|place| vec![cluster.another_client(place)]);
-        let roaming = members.iter().map(|_| everybody.clone());
+        let loyal = loyal.map(|place| vec![place]);
+        let roaming = members.iter().map(|_| members.clone());
         for (number, asked) in loyal.chain(roaming).enumerate() {
             let random = Random::new(seed.wrapping_add(number as u64));
             let shared = Arc::clone(&shared);
-            clients.spawn(Worker { number, members: asked, shared, random }.work());
+            let client = cluster.impatient(asked[0]);
+            clients.spawn(Worker { number, members: asked, shared, random }.work(client));
         }
         for place in members {
             let client = cluster.another_client(place);
             watchers.spawn(watcher::collect(client, Arc::clone(&shared), newest));
         }
+        watchers.spawn(watcher::roam(cluster.impatient(leader), Arc::clone(&shared), newest));
         Self { shared, clients, watchers }
     }
 

@@ -14,6 +14,11 @@ use super::production::{ANONYMOUS, APPLICATION};
 use crate::support::wait::within;
 
 const TIMEOUT: Duration = Duration::from_millis(500);
+/// After so many timeouts in a row, each further attempt gets more time. On an overloaded machine a fixed deadline
+/// would let no request finish, and the retries would keep it overloaded.
+const FIXED_ATTEMPTS: u32 = 3;
+/// Up to so many times the deadline.
+const MAX_STRETCH: u32 = 4;
 /// Keeps a client from spinning when every endpoint fails at once.
 const BACKOFF: Duration = Duration::from_millis(25);
 const TOKEN_ERRORS: [&str; 3] =
@@ -25,6 +30,8 @@ pub(crate) struct Impatient {
     endpoints: Vec<Client>,
     current: usize,
     timeout: Duration,
+    /// Timeouts since the last success.
+    timeouts: u32,
     needs_login: bool,
 }
 
@@ -42,7 +49,13 @@ impl Cluster {
         let login = connect(&options.endpoints[first]);
         let endpoints = options.endpoints.iter().map(|url| connect(url).with_token_of(&login));
         let needs_login = options.user.is_some();
-        Impatient { endpoints: endpoints.collect(), current: first, timeout: TIMEOUT, needs_login }
+        Impatient {
+            endpoints: endpoints.collect(),
+            current: first,
+            timeout: TIMEOUT,
+            timeouts: 0,
+            needs_login,
+        }
     }
 }
 
@@ -71,16 +84,22 @@ impl Impatient {
         F: Future<Output = Result<Response<T>, Status>>,
     {
         let client = self.endpoints[self.current].clone();
+        let stretch = (self.timeouts + 2).saturating_sub(FIXED_ATTEMPTS).clamp(1, MAX_STRETCH);
+        let timeout = self.timeout * stretch;
         let result = async {
             if self.needs_login {
-                deadline(self.timeout, client.log_in()).await?;
+                deadline(timeout, client.log_in()).await?;
                 self.needs_login = false;
             }
-            deadline(self.timeout, call(client)).await
+            deadline(timeout, call(client)).await
         }
         .await;
-        if let Err(status) = &result {
-            self.failed(status);
+        match &result {
+            Ok(_) => self.timeouts = 0,
+            Err(status) => {
+                self.timeouts += u32::from(status.code() == Code::DeadlineExceeded);
+                self.failed(status);
+            }
         }
         result.map(Response::into_inner)
     }

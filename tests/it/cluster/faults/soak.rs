@@ -1,0 +1,180 @@
+//! Random faults, one after the other, under all checkers and for as long as `ETCD_SOAK_SECONDS` says.
+//!
+//! Each fault has a history of its own, which is checked and dropped before the next, and the store is compacted
+//! in between. So memory and the time to check do not grow with the length of the run.
+
+use std::time::Duration;
+
+use etcd::proto::etcdserverpb::{CompactionRequest, DeleteRangeRequest};
+use etcd::types::clock::Clock;
+
+use super::replacement::{remove_and_add, replace_in_place};
+use super::{Trial, last, number, others};
+use crate::support::cluster::requests::{answer, end, move_leader};
+use crate::support::cluster::{Cluster, Path, Plan};
+use crate::support::random::Random;
+
+/// A member that is away for some seconds then needs a snapshot.
+const FLAGS: [&str; 2] = ["--snapshot-count=500", "--experimental-snapshot-catchup-entries=100"];
+const DEFAULT_SECONDS: u64 = 10;
+/// Between the operations of one client, so that a soak leaves room on a small machine.
+const PACE: Duration = Duration::from_millis(150);
+
+#[derive(Clone, Copy, Debug)]
+enum Fault {
+    Kill,
+    Stop,
+    Pause,
+    Partition,
+    OneWayCuts,
+    Reset,
+    BadNetwork,
+    SlowDisk,
+    MoveLeader,
+    RemoveAndAdd,
+    Replace,
+}
+
+const WEIGHTS: [(u64, Fault); 11] = [
+    (4, Fault::Kill),
+    (1, Fault::Stop),
+    (4, Fault::Pause),
+    (4, Fault::Partition),
+    (3, Fault::OneWayCuts),
+    (3, Fault::Reset),
+    (1, Fault::BadNetwork),
+    (1, Fault::SlowDisk),
+    (2, Fault::MoveLeader),
+    (1, Fault::RemoveAndAdd),
+    (1, Fault::Replace),
+];
+
+/// Mostly a minority, sometimes more; every other time the leader is the first of them.
+async fn victims(cluster: &Cluster, random: &mut Random) -> Vec<usize> {
+    let (leader, size) = (cluster.leader().await, cluster.members.len());
+    let max = if random.chance(200) { size } else { size / 2 };
+    let mut members = others(cluster, leader);
+    members.sort_by_cached_key(|_| random.next());
+    members.insert(if random.chance(500) { 0 } else { size - 1 }, leader);
+    members.truncate(1 + usize::try_from(random.below(max as u64)).unwrap());
+    members
+}
+
+/// Starts members and waits until they listen to their peers, so that the time allowed for an election is not spent on
+/// starting several debug builds at once.
+fn launch(cluster: &mut Cluster, members: &[usize]) {
+    members.iter().for_each(|member| cluster.launch(*member));
+    for member in members {
+        let process = cluster.members[*member].process.as_mut().unwrap();
+        process
+            .wait_line("the peer port", |line| line.contains("serving peer traffic").then_some(()));
+    }
+}
+
+async fn play(fault: Fault, cluster: &mut Cluster, random: &mut Random) {
+    let victims = victims(cluster, random).await;
+    let rest: Vec<usize> = (0..cluster.members.len()).filter(|m| !victims.contains(m)).collect();
+    // Long ones outlast the grace of the health checker on both sides.
+    let length =
+        if random.chance(250) { 7_000 + random.below(3_000) } else { 200 + random.below(3_000) };
+    eprintln!("{fault:?} of {victims:?} for {length} ms; member {} leads", cluster.leader().await);
+    match fault {
+        Fault::Kill => {
+            victims.iter().for_each(|member| cluster.kill(*member));
+            last(length).await;
+            launch(cluster, &victims);
+        }
+        Fault::Stop => {
+            cluster.stop(victims[0]);
+            last(length).await;
+            launch(cluster, &victims[..1]);
+        }
+        Fault::Pause => {
+            victims.iter().for_each(|member| cluster.pause(*member));
+            last(length).await;
+            victims.iter().for_each(|member| cluster.resume(*member));
+        }
+        Fault::Reset => {
+            let length = Duration::from_millis(length / 4);
+            let resets = victims.iter().map(|member| cluster.network().reset(*member, length));
+            futures::future::join_all(resets).await;
+        }
+        Fault::SlowDisk => {
+            let rules = cluster.members[victims[0]].home().join("rules");
+            std::fs::write(&rules, format!("sync .wal slow {}", 50 + random.below(1_500))).unwrap();
+            last(length).await;
+            std::fs::remove_file(rules).unwrap();
+        }
+        Fault::MoveLeader => {
+            let (leader, target) = (cluster.leader().await, cluster.id(victims[0]).await);
+            // It may be refused; the checkers judge what follows either way.
+            let moved = move_leader(&cluster.client(leader), target).await;
+            eprintln!("the leader responds {moved:?}");
+        }
+        Fault::Replace => {
+            let id = cluster.id(victims[0]).await;
+            cluster.kill(victims[0]);
+            last(length).await;
+            replace_in_place(cluster, victims[0], id).await;
+        }
+        Fault::RemoveAndAdd => {
+            remove_and_add(cluster, victims[0], async || last(length).await).await
+        }
+        Fault::Partition | Fault::OneWayCuts | Fault::BadNetwork => {
+            disturb(fault, cluster, (&victims, &rest), random);
+            last(length).await;
+            cluster.network().heal();
+        }
+    }
+}
+
+fn disturb(fault: Fault, cluster: &Cluster, sides: (&[usize], &[usize]), random: &mut Random) {
+    let (network, (victims, rest)) = (cluster.network(), sides);
+    match fault {
+        Fault::Partition if rest.is_empty() => network.shape(Path { cut: true, ..Path::default() }),
+        Fault::Partition => network.part(victims, rest),
+        Fault::OneWayCuts => {
+            let is_outbound = random.chance(500);
+            for &victim in victims {
+                for other in others(cluster, victim).into_iter().filter(|_| random.chance(750)) {
+                    let (from, to) = if is_outbound { (victim, other) } else { (other, victim) };
+                    eprintln!("cut from {from} to {to}");
+                    network.cut(from, to);
+                }
+            }
+        }
+        _ => {
+            let delay = Duration::from_millis(random.below(100));
+            network.shape(Path { delay, jitter: delay, loss: random.below(30), ..Path::default() });
+        }
+    }
+}
+
+/// Deletes the keys of past rounds, which begin with the round's number, and their history.
+async fn clean_up(cluster: &Cluster) {
+    let mut kv = cluster.client(cluster.leader().await).kv();
+    let request = DeleteRangeRequest {
+        key: "0".into(),
+        range_end: end("9"),
+        ..DeleteRangeRequest::default()
+    };
+    let revision = answer(kv.delete_range(request)).await.unwrap().header.unwrap().revision;
+    answer(kv.compact(CompactionRequest { revision, physical: false })).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn random_faults_break_no_guarantee() {
+    let length = Duration::from_secs(number("ETCD_SOAK_SECONDS").unwrap_or(DEFAULT_SECONDS));
+    let members = usize::try_from(number("ETCD_SOAK_MEMBERS").unwrap_or(3)).unwrap();
+    let mut trial = Trial::checked(Plan::production().members(members).flags(&FLAGS)).await;
+    trial.pace = PACE;
+    let began = Clock.now();
+    while began.elapsed() < length {
+        let fault = trial.random.weighted(&WEIGHTS);
+        let name = format!("{fault:?}");
+        trial.endures(&name, async |cluster, _, random| play(fault, cluster, random).await).await;
+        clean_up(&trial.cluster).await;
+    }
+    eprintln!("{} faults in {:?}", trial.played, began.elapsed());
+    trial.finish().await;
+}
