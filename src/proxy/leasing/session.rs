@@ -10,6 +10,7 @@ use tokio::time::{sleep, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
+use super::write::MAX_IN_FLIGHT;
 use super::{Leasing, REVOKE};
 use crate::proto::etcdserverpb::{LeaseGrantRequest, LeaseKeepAliveRequest, LeaseRevokeRequest};
 use crate::proto::mvccpb::event::EventType;
@@ -95,20 +96,25 @@ impl Leasing {
         let (mut key, mut range_end) =
             (self.leasing_key(b""), prefix_end(&self.prefix).unwrap_or_default());
         self.namespace.span(&mut key, &mut range_end);
-        let (mut responses, _guard) = changes(&self.upstream, key, range_end, next);
-        while let Some(response) = responses.next().await {
-            let mut response = response?;
-            self.namespace.events(&mut response.events);
-            for event in response.events {
+        let (responses, _guard) = changes(&self.upstream, key, range_end, next);
+        let mut batches = responses.ready_chunks(MAX_IN_FLIGHT);
+        while let Some(batch) = batches.next().await {
+            let (mut events, mut revoked) = (Vec::new(), Vec::new());
+            for response in batch {
+                events.append(&mut response?.events);
+            }
+            self.namespace.events(&mut events);
+            for event in events {
                 let is_gone = event.r#type() == EventType::Delete;
                 let Some(leasing_key) = event.kv else { continue };
                 let key = leasing_key.key.slice(self.prefix.len()..);
                 if is_gone {
                     self.owned_keys.lock().forget(&key, leasing_key.mod_revision);
                 } else if leasing_key.value == REVOKE && leasing_key.lease == lease {
-                    self.release(&key, leasing_key.create_revision).await?;
+                    revoked.push((key, leasing_key.create_revision));
                 }
             }
+            self.release_all(&revoked).await?;
         }
         Ok(())
     }

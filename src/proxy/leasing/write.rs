@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::try_join_all;
 use http::HeaderMap;
 use tokio::time::sleep;
 use tonic::Status;
@@ -22,6 +23,8 @@ use crate::types::range::{KeyRange, UNBOUNDED, prefix_end};
 /// Pauses while other proxies release their keys.
 const FIRST_PAUSE: Duration = Duration::from_millis(5);
 const LONGEST_PAUSE: Duration = Duration::from_millis(200);
+/// Transactions in flight while many keys are revoked or released, so that they share round trips.
+pub(super) const MAX_IN_FLIGHT: usize = 128;
 
 impl Leasing {
     /// Carries out a request that writes `touched`, once no other proxy owns any of these keys.
@@ -45,9 +48,7 @@ impl Leasing {
                     writes.extend(own);
                 } else {
                     let owned = self.owned_keys.lock().owned(|key| range.contains(key));
-                    for (key, since) in owned {
-                        self.release(&key, since).await?;
-                    }
+                    self.release_all(&owned).await?;
                     let (key, range_end) = self.leasing_keys(range);
                     compare.push(has_none(key, range_end));
                 }
@@ -76,19 +77,18 @@ impl Leasing {
 
     /// Asks the owners of keys to release them.
     async fn revoke(&self, leasing_keys: &[KeyValue], metadata: &HeaderMap) -> Result<(), Status> {
-        for leasing_key in leasing_keys.iter().filter(|leasing_key| leasing_key.value != REVOKE) {
-            let revoke = PutRequest {
-                key: leasing_key.key.clone(),
-                value: Bytes::from_static(REVOKE),
-                ignore_lease: true,
-                ..PutRequest::default()
-            };
-            let txn = TxnRequest {
-                compare: vec![is_made_at(leasing_key.key.clone(), leasing_key.create_revision)],
-                success: vec![operation(Request::RequestPut(revoke))],
-                failure: Vec::new(),
-            };
-            self.txn(&txn, metadata).await?;
+        for chunk in leasing_keys.chunks(MAX_IN_FLIGHT) {
+            let held = chunk.iter().filter(|leasing_key| leasing_key.value != REVOKE);
+            let txns: Vec<TxnRequest> = held.map(revocation).collect();
+            try_join_all(txns.iter().map(|txn| self.txn(txn, metadata))).await?;
+        }
+        Ok(())
+    }
+
+    /// Releases keys, each with the revision since which it is owned.
+    pub(super) async fn release_all(&self, keys: &[(Bytes, i64)]) -> Result<(), Status> {
+        for chunk in keys.chunks(MAX_IN_FLIGHT) {
+            try_join_all(chunk.iter().map(|(key, since)| self.release(key, *since))).await?;
         }
         Ok(())
     }
@@ -116,6 +116,21 @@ impl Leasing {
             }
         };
         (self.leasing_key(range.start()), end)
+    }
+}
+
+/// Marks a leasing key as revoked, unless it has another owner by now.
+fn revocation(leasing_key: &KeyValue) -> TxnRequest {
+    let revoke = PutRequest {
+        key: leasing_key.key.clone(),
+        value: Bytes::from_static(REVOKE),
+        ignore_lease: true,
+        ..PutRequest::default()
+    };
+    TxnRequest {
+        compare: vec![is_made_at(leasing_key.key.clone(), leasing_key.create_revision)],
+        success: vec![operation(Request::RequestPut(revoke))],
+        failure: Vec::new(),
     }
 }
 

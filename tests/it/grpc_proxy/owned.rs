@@ -6,8 +6,11 @@ use etcd::proto::etcdserverpb::{
     DeleteRangeRequest, LeaseGrantRequest, LeaseRevokeRequest, PutRequest, RangeRequest, RequestOp,
     ResponseHeader, TxnRequest,
 };
+use futures::future::join_all;
 
 use super::{Proxy, client, servers};
+use crate::cluster::renewals::distant;
+use crate::support::cluster::Plan;
 use crate::support::process::Process;
 use crate::support::reference;
 use crate::support::server::{Kind, Server};
@@ -135,5 +138,26 @@ async fn every_call_is_logged_if_that_is_asked_for() {
             let is_meant = line["msg"] == message && line["method"].as_str()?.ends_with(method);
             is_meant.then_some(())
         });
+    }
+}
+
+/// A member puts the requests that wait into one log entry, so the entries count the round trips.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn many_owned_keys_are_given_up_in_few_round_trips() {
+    const KEYS: u64 = 200;
+    let cluster = distant(Plan::of(3)).await;
+    let leader = cluster.leader().await;
+    let (url, far) = (cluster.members[leader].client_url(), cluster.client(leader));
+    let proxies = [(); 2].map(|()| Proxy::start(&url, &[FLAG]));
+    let [owner, other] = [proxies[0].client().await, proxies[1].client().await];
+    for (prefix, writer) in [("a", &owner), ("b", &other)] {
+        let keys: Vec<String> = (0..KEYS).map(|number| format!("{prefix}/{number}")).collect();
+        join_all(keys.iter().map(|key| own(&owner, &far, key))).await;
+        let before = cluster.status(leader).await.raft_index;
+        let (key, range_end) = (format!("{prefix}/").into(), format!("{prefix}0").into());
+        let delete = DeleteRangeRequest { key, range_end, ..DeleteRangeRequest::default() };
+        within("a delete", writer.kv().delete_range(delete)).await.unwrap();
+        let entries = cluster.status(leader).await.raft_index - before;
+        assert!(entries < KEYS / 2, "{entries} entries for {KEYS} keys");
     }
 }
