@@ -177,7 +177,9 @@ impl Call {
 
     /// A cleanup that is wrong on purpose: the key may be that of a later call.
     fn delete_if_created_since_arrival(&self) -> Op {
-        let Op::Txn(mut txn) = lock_queue::delete(&self.claim.key, 0) else { unreachable!() };
+        let Op::Txn(mut txn) = lock_queue::delete(&self.claim.key, 0) else {
+            panic!("no transaction")
+        };
         let compare = &mut txn.compare[0];
         compare.result = CompareResult::Greater.into();
         compare.target = CompareTarget::Create.into();

@@ -67,7 +67,7 @@ impl KeepAlive {
                 assert_eq!(self.next().await, (*id, TTL));
             }
         };
-        timeout(LIFETIME, responses).await.expect("renewals took longer than their TTL");
+        assert!(timeout(LIFETIME, responses).await.is_ok(), "renewals took longer than their TTL");
     }
 }
 

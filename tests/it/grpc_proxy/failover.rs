@@ -63,7 +63,9 @@ impl Writer {
                 self.client.kv().put(session::put(&key, "v")).await.ok()?.into_inner().header;
             Some((key, self.member(header.unwrap().member_id)))
         });
-        timeout(FAILOVER, put).await.expect("the proxy stays with a member that cannot serve")
+        timeout(FAILOVER, put)
+            .await
+            .unwrap_or_else(|_| panic!("the proxy stays with a member that cannot serve"))
     }
 
     fn member(&self, id: u64) -> usize {
