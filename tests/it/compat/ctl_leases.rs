@@ -389,15 +389,14 @@ fn a_command_under_a_lock_is_told_to_stop_and_of_the_loss_of_the_lock() {
     running.signal("TERM");
     assert_eq!(running.wait_end().code(), Some(7), "{:?}", running.output());
     assert!(keys(&server, "l/").is_empty());
-    let script = "lock l --ttl=2 -- /bin/sh -c \
-                  'trap \"echo stopped; exit\" TERM; echo ready; for n in $(seq 600); do sleep 0.1; done'";
+    let script = "lock l --ttl=2 -- /bin/sh -c 'while [ ! -e done ]; do sleep 0.1; done'";
     let mut running = start(&Kind::Ours, &server, script);
-    running.wait_line("the command", |line| (line == "ready").then_some(()));
+    wait_for_keys(&server, "l/", 1);
     let key = keys(&server, "l/").remove(0);
     assert!(
         start(&Kind::Ours, &server, &format!("lease revoke {}", &key[2..])).wait_end().success()
     );
     running.wait_line("the warning", |line| line.contains("the lock was lost").then_some(()));
-    running.wait_line("the end of the command", |line| (line == "stopped").then_some(()));
-    assert_eq!(running.wait_end().code(), Some(1), "{:?}", running.output());
+    std::fs::write(server.home().join("done"), "").unwrap();
+    assert_eq!(running.wait_end().code(), Some(0), "{:?}", running.output());
 }

@@ -17,8 +17,6 @@ use crate::cli::ctl::concurrency::waiters::Place;
 use crate::cli::ctl::session::{Environment, block_on};
 use crate::tasks::Signal;
 
-const EXPIRED: &str = "session expired";
-
 static FLAGS: &[Flag] = &[Flag {
     name: "ttl",
     short: None,
@@ -33,8 +31,7 @@ pub(in crate::cli::ctl) static COMMAND: Command = Command {
     description: "Waits for the lock. With a command it runs that while it holds the lock, and has its exit\n\
                   code; without one it prints the key of the lock and holds it until it is stopped.\n\
                   The command finds the key in ETCD_LOCK_KEY and in ETCD_LOCK_REV the revision from\n\
-                  which on it holds the lock. Flags of the command go behind two dashes.\n\
-                  If the lock is lost, the command gets SIGTERM and the exit code is 1.",
+                  which on it holds the lock. Flags of the command go behind two dashes.",
     example: "lock backup -- sh -c 'tar -cf /backup/data.tar /data'",
     ..command("lock", "<lockname> [exec-command arg1 arg2 ...] [flags]", "Acquires a named lock")
 };
@@ -49,7 +46,7 @@ async fn lock(parsed: &mut Parsed, environment: &Environment) -> Result<(), Fail
         ttl if ttl > 0 => ttl,
         _ => SESSION_TTL,
     };
-    let mut claim = Claim::begin(parsed, environment, ttl, EXPIRED).await?;
+    let mut claim = Claim::begin(parsed, environment, ttl, "session expired").await?;
     let outcome = locked(&mut claim, &name, &command).await;
     claim.end(outcome).await
 }
@@ -82,28 +79,22 @@ async fn run(
         started.map_err(|error| failed(exec_command::start_fault(program, &error)))?;
     let pid = i32::try_from(running.id()).ok().and_then(Pid::from_raw);
     let mut waiting = tokio::task::spawn_blocking(move || running.wait());
-    let mut is_lost = false;
     let status: ExitStatus = loop {
         tokio::select! {
             ended = &mut waiting => {
                 let status = ended.map_err(|error| failed(error.to_string()))?;
                 break status.map_err(|error| failed(error.to_string()))?;
             }
-            signal = claim.next() => {
-                if signal.is_none() {
-                    eprintln!("the lock was lost; sending SIGTERM to the command");
-                    is_lost = true;
-                }
-                if let (None | Some(Signal::Terminate), Some(pid)) = (signal, pid) {
+            signal = claim.next() => match (signal, pid) {
+                (Some(Signal::Terminate), Some(pid)) => {
                     // It may have ended this very moment.
                     let _ = kill_process(pid, Raw::TERM);
                 }
-            }
+                (Some(_), _) => {}
+                (None, _) => eprintln!("the lock was lost while the command still runs"),
+            },
         }
     };
-    if is_lost {
-        return Err(failed(EXPIRED));
-    }
     match exec_command::end_fault(status) {
         None => Ok(()),
         Some(fault) => Err(Failure::new(Exit::Child(exec_command::code(status)), fault)),
