@@ -28,6 +28,7 @@ use crate::types::method::{Changes, Method};
 const MAX_ATTEMPTS: usize = 4;
 /// The gRPC prefix and the largest response header fit in this.
 const HEAD_BYTES: usize = 64;
+const NOT_CAUGHT_UP: &str = "no member has caught up with the writes through this proxy";
 
 /// The highest revision in a response to a write.
 #[derive(Debug, Default)]
@@ -78,7 +79,13 @@ impl Acknowledged {
     ) -> Result<(), Status> {
         let request = RangeRequest::decode(message.clone()).unwrap_or_default();
         if request.serializable {
-            self.read(client, Method::Range, metadata, &count(request.key, true)).await?;
+            let test =
+                self.read(client, Method::Range, metadata, &count(request.key, true)).await?;
+            // An error, such as the timeout of a member without a quorum, shows nothing about its revision.
+            if let (None, failed) = peek(test).await {
+                let status = Status::from_header_map(failed.headers());
+                return Err(status.unwrap_or_else(|| Status::unavailable(NOT_CAUGHT_UP)));
+            }
         }
         Ok(())
     }
@@ -115,7 +122,7 @@ impl Acknowledged {
                 required = current;
             }
         }
-        Err(Status::unavailable("no member has caught up with the writes through this proxy"))
+        Err(Status::unavailable(NOT_CAUGHT_UP))
     }
 }
 
