@@ -9,11 +9,11 @@ use std::ops::Bound;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use fjall::Keyspace;
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 
 use super::buffer_release::Buffers;
 use super::disk_space::Space as DiskSpace;
@@ -64,6 +64,7 @@ pub struct Engine {
 struct Inner {
     /// None once reopening has failed.
     database: RwLock<Option<Arc<Database>>>,
+    reopened_at: Mutex<Option<Instant>>,
     buffers: Buffers,
     pending: Pending,
     options: Options,
@@ -91,6 +92,7 @@ impl Engine {
         let tables = database.space(Space::Records).path().join("tables");
         let inner = Inner {
             database: RwLock::new(Some(Arc::new(database))),
+            reopened_at: Mutex::new(None),
             buffers: Buffers::default(),
             pending: Pending::default(),
             options: options.clone(),

@@ -16,11 +16,14 @@ use crate::storage::disk_space::Room;
 use crate::storage::keyspace::Space;
 use crate::storage::{journal, write_stall};
 use crate::telemetry::engine_errors::EngineErrors;
+use crate::types::clock::Clock;
 
 /// Between attempts, so that readers get their turn.
 const PAUSE: Duration = Duration::from_millis(100);
 /// Pauses after which a write that failed again is repeated although space is still low.
 const PAUSES_WHILE_LOW: u32 = 100;
+/// A write that fails so soon after reopening shows that space has not returned.
+const SAME_SHORTAGE: Duration = Duration::from_secs(5);
 /// New readers are held back for so many milliseconds, so that those under way can finish.
 const DRAIN_MILLIS: u32 = 20;
 
@@ -41,7 +44,12 @@ impl Engine {
             match flushed.and_then(|()| work(&database)) {
                 Err(error) if self.can_reopen(&database, &error) => {
                     drop(database);
-                    self.reopen(&error, is_retry)?;
+                    // A flush may begin, and fail again, only after the repeated write has succeeded.
+                    let reopened_at = *self.inner.reopened_at.lock();
+                    let fails_again =
+                        reopened_at.is_some_and(|at| Clock.now() - at < SAME_SHORTAGE);
+                    self.reopen(&error, is_retry || fails_again)?;
+                    *self.inner.reopened_at.lock() = Some(Clock.now());
                     is_retry = true;
                 }
                 result => {
