@@ -23,6 +23,7 @@ mod machine;
 mod measure;
 mod member;
 mod options;
+mod page;
 mod plot;
 mod process;
 mod report;

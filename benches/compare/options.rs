@@ -18,7 +18,8 @@ usage: cargo bench --bench compare -- [OPTIONS]
   --proxy-apart      only the workloads of the proxy, which has one core to itself
   --perf FOLDER      keep samples of ours by `perf record` there, as WORKLOAD/IN-FLIGHT.data
   --quick            everything once, short, small and by mutual TLS: that it runs, not how fast
-  --markdown FILE    write the report there, and its plot beside it";
+  --markdown FILE    write a summary into the section \"Results\" of this page, and the plots beside
+                     it; the full tables go to standard output";
 
 /// The workloads of `--brief`.
 const BRIEF: [&str; 6] = [

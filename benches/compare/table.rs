@@ -3,14 +3,14 @@
 use crate::figures::{Figure, Row};
 
 /// A client busier than this on its one thread may be what limits the rate.
-pub(crate) const CLIENT_BOUND: f64 = 0.9;
+const CLIENT_BOUND: f64 = 0.9;
 
 /// The columns of the table of requests behind the rates.
 const COLUMNS: [Figure; 6] =
     [Figure::P50, Figure::P99, Figure::P999, Figure::Cpu, Figure::Peak, Figure::ClientBusy];
 
 /// A table of rows that have rates and latencies.
-pub(crate) fn requests(rows: &[&Row]) -> String {
+fn requests(rows: &[&Row]) -> String {
     let names = COLUMNS.map(Figure::name).join(" | ");
     let (rate, rule) = (Figure::Rate.name(), "--:|".repeat(COLUMNS.len() + 3));
     let head = format!("| workload | in flight | {rate} | ratio | {names} |\n|---|{rule}\n");
@@ -26,7 +26,7 @@ fn request(row: &Row) -> String {
 }
 
 /// A table of other rows, with a line for each figure.
-pub(crate) fn facts(rows: &[&Row]) -> String {
+fn facts(rows: &[&Row]) -> String {
     let head = "| | etcd → ours | ours / etcd |\n|---|--:|--:|\n".to_owned();
     let lines = rows.iter().flat_map(|row| row.figures().into_iter().map(|one| fact(row, one)));
     lines.fold(head, |text, line| text + &line)
@@ -46,7 +46,7 @@ fn cell(row: &Row, figure: Figure) -> String {
 }
 
 /// Our figure divided by that of each rival.
-pub(crate) fn ratios(row: &Row, figure: Figure) -> String {
+fn ratios(row: &Row, figure: Figure) -> String {
     let shown: Vec<_> = row.ratios(figure).iter().map(|ratio| format!("{ratio:.2}x")).collect();
     shown.join(", ")
 }

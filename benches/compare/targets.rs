@@ -1,7 +1,6 @@
 //! What we promise ourselves, and whether a run keeps it.
 
 use crate::figures::{Figure, Row};
-use crate::table;
 use crate::workloads::{Beside, ECHO};
 
 /// How far a figure may go.
@@ -63,7 +62,7 @@ const TARGETS: &[(&str, Option<usize>, Figure, Bound)] = &[
     ("proxy: watch fan-out", None, Figure::Cpu, AtMost(0.34)),
     ("etcdctl", None, Figure::RunTook, AtMost(0.5)),
     ("etcdctl", None, Figure::RunCpu, AtMost(0.5)),
-    ("etcdctl", None, Figure::ProgramSize, AtMost(0.5)),
+    ("etcdctl get", None, Figure::ProgramSize, AtMost(0.5)),
     ("snapshot", None, Figure::SnapshotTook, AtMost(1.0)),
     ("snapshot", None, Figure::SnapshotWait, Never(50.0)),
     ("snapshot", None, Figure::SnapshotGrowth, Never(67.0)),
@@ -83,10 +82,11 @@ pub(crate) struct Verdict {
     pub(crate) kept: bool,
 }
 
-/// Every promise that these rows speak of; only those with mutual TLS do.
+/// Every promise that these rows speak of; only those with mutual TLS do. A figure with several bounds is one
+/// target, which is missed if any of them is.
 pub(crate) fn verdicts(rows: &[Row]) -> Vec<Verdict> {
     let echo = rows.iter().find(|row| row.name == ECHO && row.in_flight > 1);
-    let mut verdicts = Vec::new();
+    let mut verdicts: Vec<Verdict> = Vec::new();
     for (name, in_flight, figure, bound) in TARGETS {
         let of = |row: &&Row| {
             row.wire == "mutual TLS"
@@ -95,13 +95,21 @@ pub(crate) fn verdicts(rows: &[Row]) -> Vec<Verdict> {
                 && in_flight.is_none_or(|many| many == row.in_flight)
                 && row.figures().contains(figure)
         };
-        verdicts.extend(rows.iter().filter(of).map(|row| judge(row, *figure, *bound, echo)));
+        for verdict in rows.iter().filter(of).map(|row| judge(row, *figure, *bound, echo)) {
+            match verdicts.iter_mut().find(|earlier| earlier.what == verdict.what) {
+                Some(earlier) if earlier.kept => *earlier = verdict,
+                Some(_) => {}
+                None => verdicts.push(verdict),
+            }
+        }
     }
     verdicts
 }
 
 fn judge(row: &Row, figure: Figure, bound: Bound, echo: Option<&Row>) -> Verdict {
-    let (ours, ratios, shown) = (row.ours(figure), row.ratios(figure), table::ratios(row, figure));
+    let (ours, ratios) = (row.ours(figure), row.ratios(figure));
+    let worse = if figure.more_is_better() { f64::min } else { f64::max };
+    let shown = format!("{:.2}x", ratios.iter().copied().fold(f64::NAN, worse));
     let (wanted, measured, kept) = match bound {
         AtLeast(times) => (format!("≥ {times}x"), shown, ratios.iter().all(|one| *one >= times)),
         AtMost(times) => (format!("≤ {times}x"), shown, ratios.iter().all(|one| *one <= times)),
