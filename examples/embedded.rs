@@ -1,4 +1,5 @@
-//! A node inside another program, and a client that talks to it.
+//! A member inside another program, and a client that talks to it. `docs/embedding.md` quotes this file, and
+//! `tests/it/offered.rs` runs it.
 //!
 //!     cargo run --example embedded
 //!
@@ -12,12 +13,15 @@ use etcd::proto::etcdserverpb::{PutRequest, RangeRequest};
 use etcd::server::Embedded;
 
 #[tokio::main]
-async fn main() -> Result<(), Box<dyn Error>> {
-    // Flags as on the command line; the second argument would be variables.
-    let folder = std::env::temp_dir().join(format!("embedded-{}.etcd", std::process::id()));
-    let (client_url, peer_url) = ("http://127.0.0.1:12379", "http://127.0.0.1:12380");
+pub(crate) async fn main() -> Result<(), Box<dyn Error>> {
+    let folder = std::env::temp_dir().join(format!("embedded-{}", std::process::id()));
+    std::fs::create_dir(&folder)?;
+
+    // Unix sockets need no free port; `http://127.0.0.1:2379` works as well.
+    let client_url = format!("unix://{}/client", folder.display());
+    let peer_url = format!("unix://{}/peer", folder.display());
     let flags = [
-        format!("--data-dir={}", folder.display()),
+        format!("--data-dir={}/data", folder.display()),
         format!("--listen-client-urls={client_url}"),
         format!("--advertise-client-urls={client_url}"),
         format!("--listen-peer-urls={peer_url}"),
@@ -27,7 +31,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let loaded = etcd::config::load(&flags.map(OsString::from), []).map_err(|exit| exit.stderr)?;
     let node = Embedded::start(&loaded).await?;
 
-    let endpoints = vec![client_url.to_owned()];
+    let endpoints = vec![client_url];
     let client = Client::connect(&Options { endpoints, ..Options::default() }).await?;
     let put = PutRequest { key: "foo".into(), value: "bar".into(), ..PutRequest::default() };
     client.kv().put(put).await?;

@@ -1,13 +1,22 @@
 //! What other programs may rely on: a node of their own, the client, and the messages. Types are written out, so that
 //! another path or signature does not compile here.
 
+#[path = "../../examples/client.rs"]
+#[expect(dead_code, reason = "its main reads the command line")]
+mod client_example;
+#[path = "../../examples/embedded.rs"]
+mod embedded_example;
+
 use std::ffi::OsString;
+use std::process::Command;
 
 use etcd::client::{Client, Options};
 use etcd::config::{self, Exit, Loaded};
 use etcd::proto::etcdserverpb::{PutRequest, RangeRequest, RangeResponse};
 use etcd::server::{Embedded, ServerError};
 use tempfile::TempDir;
+
+use crate::support::server::{Kind, Server};
 
 async fn start(flags: &[OsString]) -> Result<Embedded, ServerError> {
     let loaded: Result<Loaded, Exit> = config::load(flags, []);
@@ -40,4 +49,44 @@ async fn a_program_has_a_node_of_its_own_and_a_client() {
     let answer: RangeResponse = client.kv().range(range).await.unwrap().into_inner();
     assert_eq!(answer.kvs[0].value, "bar");
     node.stop().await;
+}
+
+#[test]
+fn the_example_of_an_embedded_member_runs() {
+    embedded_example::main().unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_example_of_a_client_watches_over_mutual_tls() {
+    let folder = TempDir::new().unwrap();
+    let pki = folder.path().join("pki");
+    let mut init = Command::new(Kind::Ours.program("etcd"));
+    let made = init.env_clear().args(["cert", "init", "--pki-dir"]).arg(&pki).output().unwrap();
+    assert!(made.status.success(), "{made:?}");
+    let file = |flag: &str, name: &str| format!("--{flag}={}", pki.join(name).display());
+    let flags = [
+        &file("cert-file", "server.crt"),
+        &file("key-file", "server.key"),
+        &file("trusted-ca-file", "client-ca.crt"),
+        "--client-cert-auth",
+    ];
+    let server = Server::start_with(&Kind::Ours, "https", &flags);
+
+    let client = client_example::connect(vec![server.url()], &pki).await.unwrap();
+    let events = client_example::put_and_watch(&client).await.unwrap();
+    assert_eq!(events[0].kv.as_ref().unwrap().value, "bar");
+}
+
+#[test]
+fn the_manual_quotes_the_examples() {
+    let unindented = |text: &str| text.lines().map(str::trim).collect::<Vec<_>>().join("\n");
+    let examples =
+        [include_str!("../../examples/embedded.rs"), include_str!("../../examples/client.rs")];
+    let examples = unindented(&examples.concat());
+    let blocks: Vec<_> = include_str!("../../docs/embedding.md").split("```rust\n").collect();
+    assert!(blocks.len() > 1);
+    for block in &blocks[1..] {
+        let (code, _) = block.split_once("```").unwrap();
+        assert!(examples.contains(&unindented(code)), "in no example:\n{code}");
+    }
 }
