@@ -12,7 +12,7 @@ build_binaries() { # FOLDER
   local built=${BINARIES:-} target=${CARGO_TARGET_DIR:-$source/target} name
   if [[ -z $built ]]; then
     compile "$target"
-    built=$target/x86_64-unknown-linux-gnu/release
+    built=$target/x86_64-unknown-linux-gnu/dist
   fi
   mkdir -p "$1"
   for name in "${programs[@]}"; do
@@ -31,18 +31,26 @@ compile() { # TARGET
   (
     with_zig "$1"
     cd "$source"
-    cargo zigbuild --locked --release --bins --target "x86_64-unknown-linux-gnu.$glibc"
+    # What dist sets itself it would not inherit from these.
+    for variable in "${!CARGO_PROFILE_RELEASE_@}"; do
+      [[ -v ${variable/RELEASE/DIST} ]] || export "${variable/RELEASE/DIST}=${!variable}"
+    done
+    cargo zigbuild --locked --profile dist --bins --target "x86_64-unknown-linux-gnu.$glibc"
   )
 }
 
 # Puts Zig and cargo-zigbuild into the way of this shell.
 with_zig() { # TARGET
   local tools=$1/packaging/zig-$ziglang-$zigbuild
-  if [[ ! -x $tools/bin/cargo-zigbuild ]]; then
+  mkdir -p "$1/packaging"
+  # Another build may be installing them.
+  (
+    flock 9
+    [[ ! -x $tools/bin/cargo-zigbuild ]] || exit 0
     python3 -m venv "$tools"
     twice "$tools/bin/pip" install --quiet --disable-pip-version-check "ziglang==$ziglang" \
       "cargo-zigbuild==$zigbuild" || fail "pip cannot install ziglang $ziglang and cargo-zigbuild $zigbuild from PyPI"
-  fi
+  ) 9>"$tools.lock"
   export PATH=$tools/bin:$PATH ZIG_GLOBAL_CACHE_DIR=$1/packaging/zig-cache XDG_CACHE_HOME=$1/packaging/cache
 }
 

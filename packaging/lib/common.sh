@@ -9,15 +9,22 @@ fail() {
 
 key=${SIGNING_KEY:-}
 release=${PACKAGE_RELEASE:-1}
+compress=${COMPRESS:-yes}
+# COMMAND:DEBIAN-PACKAGE
+needed=(rpmbuild:rpm createrepo_c:createrepo-c apt-ftparchive:apt-utils gpg:gnupg objdump:binutils xz:xz-utils
+  python3:python3-venv)
 
 # Every tool by its Debian package; all of them are asked for at once.
 need_tools() {
   local missing=() tool
-  for tool in rpmbuild:rpm rpmsign:rpm createrepo_c:createrepo-c apt-ftparchive:apt-utils dpkg-deb:dpkg \
-    gpg:gnupg objdump:binutils python3:python3 xz:xz-utils; do
+  for tool in "${needed[@]}"; do
     command -v "${tool%%:*}" >/dev/null || missing+=("${tool##*:}")
   done
-  [[ ${#missing[@]} == 0 ]] || fail "these Debian packages are missing: ${missing[*]}"
+  if command -v python3 >/dev/null && ! python3 -c 'import ensurepip' 2>/dev/null; then missing+=(python3-venv); fi
+  [[ ${#missing[@]} == 0 ]] || fail "tools are missing; on Debian or Ubuntu: apt-get install ${missing[*]}"
+  python3 -c 'import tomllib' 2>/dev/null || fail "Python 3.11 or later is needed, as in Debian 12 and Ubuntu 24.04"
+  command -v cargo >/dev/null || fail "cargo is missing; install a Rust toolchain"
+  [[ $compress =~ ^(yes|no)$ ]] || fail "COMPRESS is yes or no, not '$compress'"
   [[ $release =~ ^[1-9][0-9]*$ ]] || fail "PACKAGE_RELEASE is a number from 1 on, not '$release'"
   [[ -z $key ]] || gpg --batch --list-secret-keys "$key" >/dev/null 2>&1 ||
     fail "SIGNING_KEY is '$key', but GnuPG's keyring has no secret key of that name"

@@ -1,6 +1,12 @@
 # From the files to tar.gz, rpm and deb.
 # shellcheck shell=bash
 
+if [[ $compress == yes ]]; then
+  tar_level=9 rpm_level=6 deb_compression=(-Zxz)
+else
+  tar_level=1 rpm_level=0 deb_compression=(-Zgzip -z1)
+fi
+
 clocked() { find "$1" -exec touch --no-dereference --date="@$SOURCE_DATE_EPOCH" {} +; }
 
 make_tar() {
@@ -16,7 +22,7 @@ make_tar() {
   put 644 "$out/$bill" "$folder/etcd.cdx.json"
   cp -r "$work/completions" "$work/man" "$folder"
   tar -C "$work/tar" --sort=name --owner=0 --group=0 --numeric-owner --mtime="@$SOURCE_DATE_EPOCH" \
-    -cf - "$name" | gzip -9n >"$out/$name.tar.gz"
+    -cf - "$name" | gzip "-${tar_level}n" >"$out/$name.tar.gz"
 }
 
 # gzip and nothing newer: rpm 4.11 knows neither zstd nor rich dependencies. Build ids would put links
@@ -34,7 +40,7 @@ make_rpm() {
     --define "_topdir $work/rpm/top" --define "tree $tree" \
     --define "package_version $version" --define "package_release $release" \
     --define "package_date $(LC_ALL=C date -u -d "@$SOURCE_DATE_EPOCH" '+%a %b %d %Y')" \
-    --define "_binary_payload w6.gzdio" --define "_binary_filedigest_algorithm 8" \
+    --define "_binary_payload w$rpm_level.gzdio" --define "_binary_filedigest_algorithm 8" \
     --define "_build_id_links none" --define "__strip /bin/true" --define "debug_package %{nil}" \
     --define "__os_install_post %{nil}" \
     --define "_buildhost localhost" --define "use_source_date_epoch_as_buildtime 1" \
@@ -70,7 +76,7 @@ make_deb() {
   (cd "$tree" && find etc usr -type f -print0 | sort -z | xargs -0 md5sum) >"$tree/DEBIAN/md5sums"
   clocked "$tree"
   deb_file=etcd_$version-${release}_amd64.deb
-  dpkg-deb --root-owner-group -Zxz --build "$tree" "$out/$deb_file" >/dev/null
+  dpkg-deb --root-owner-group "${deb_compression[@]}" --build "$tree" "$out/$deb_file" >/dev/null
 }
 
 # What changed is in CHANGELOG.md; this says which package it is.

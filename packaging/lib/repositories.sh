@@ -36,3 +36,12 @@ make_apt_repository() {
     public_key etcd.asc
   )
 }
+
+# So that etcd-*.rpm and etcd_*.deb name one file each. Only what a repository holds a copy of is removed.
+remove_earlier_packages() {
+  local file name
+  for file in "$out"/yum/etcd-*.rpm "$out"/apt/pool/etcd_*.deb; do
+    name=$(basename "$file")
+    [[ $name == "$rpm_file" || $name == "$deb_file" ]] || rm -f "$out/$name"
+  done
+}
