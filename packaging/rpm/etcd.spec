@@ -55,6 +55,25 @@ find usr/share/doc -type f -printf '%%%%doc /%%p\n' >>%{_topdir}/completions
 %attr(0700,etcd,etcd) %dir /var/lib/etcd
 
 %pre
+# CentOS 7's Go etcd has this package's name, so any yum update comes here. This program cannot open its data or join
+# its cluster. When this scriptlet fails, rpm leaves the old package as it is.
+pid=0
+if [ -d /run/systemd/system ]; then
+  pid=$(systemctl show --property MainPID etcd.service 2>/dev/null | cut -d= -f2)
+fi
+# Every Go program has a section of this name.
+if grep -qsF .gopclntab /usr/bin/etcd "/proc/$pid/exe"; then
+  cat >&2 <<'TEXT'
+etcd: not installed, because this machine has the Go etcd, which stays as it is.
+This package is another program: it cannot open that data or join that cluster. To move to it:
+  1. save its settings, then: systemctl stop etcd
+  2. yum remove etcd && yum install etcd
+  3. etcdutl import --from OLD-DATA-DIR --data-dir NEW-DATA-DIR, and set ETCD_DATA_DIR
+docs/backup.md, "Replace the distribution's package", has every command.
+To keep the Go etcd and update everything else: yum update --exclude=etcd
+TEXT
+  exit 1
+fi
 getent group etcd >/dev/null || groupadd -r etcd
 getent passwd etcd >/dev/null ||
   useradd -r -g etcd -d /var/lib/etcd -s /sbin/nologin -c "etcd key-value store" etcd
