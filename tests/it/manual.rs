@@ -1,7 +1,6 @@
 //! The manual keeps its promises: its commands run as they stand, its links lead somewhere, and its error
 //! messages are those of the programs.
 
-use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 use std::{fs, thread};
@@ -11,8 +10,8 @@ use crate::support::server::Kind;
 
 /// The folder of the source.
 pub(crate) const SOURCE: &str = env!("CARGO_MANIFEST_DIR");
-/// The hosts of the examples.
-const HOSTS: [(&str, &str); 3] = [("db1", "10.0.0.5"), ("db2", "10.0.0.6"), ("db3", "10.0.0.7")];
+/// The commands of `etcd` that serve until they are stopped, as it does without a command.
+const SERVERS: [&str; 4] = ["cert serve", "discovery serve", "gateway start", "grpc-proxy start"];
 
 /// A fenced block: the words behind the fence, and what it holds.
 struct Block {
@@ -38,7 +37,7 @@ fn blocks(page: &str) -> Vec<Block> {
     let mut blocks = Vec::new();
     let mut open: Option<Block> = None;
     for line in page.lines() {
-        match (line.strip_prefix("```"), &mut open) {
+        match (line.trim_start().strip_prefix("```"), &mut open) {
             (Some(info), None) => open = Some(Block { info: info.to_owned(), text: String::new() }),
             (Some(_), Some(_)) => blocks.extend(open.take()),
             (None, Some(block)) => {
@@ -51,41 +50,109 @@ fn blocks(page: &str) -> Vec<Block> {
     blocks
 }
 
+/// The commands of a block: continued lines joined, comments left out, lists split.
+fn commands(text: &str) -> Vec<String> {
+    let text = text.replace("\\\n", " ");
+    let lines = text.lines().map(|line| line.split(" #").next().unwrap_or(line));
+    let commands = lines.flat_map(|line| line.split("&&")).flat_map(|part| part.split(';'));
+    let commands = commands.map(str::trim).filter(|one| !one.is_empty() && !one.starts_with('#'));
+    commands.map(str::to_owned).collect()
+}
+
+/// Whether a command starts a server that keeps its terminal.
+fn serves_in_foreground(command: &str) -> bool {
+    let words = command.split_whitespace().skip_while(|word| word.contains('=') || *word == "do");
+    let words: Vec<&str> = words.collect();
+    let after_dashes = words.iter().position(|word| *word == "--").map(|at| &words[at + 1..]);
+    let arguments = match words.as_slice() {
+        [.., "&"] => return false,
+        ["cargo", "run", ..] if !words.contains(&"--bin") && !words.contains(&"--example") => {
+            after_dashes.unwrap_or_default()
+        }
+        ["runuser", ..] => {
+            return serves_in_foreground(&after_dashes.unwrap_or_default().join(" "));
+        }
+        [program, arguments @ ..] if program.rsplit('/').next() == Some("etcd") => arguments,
+        _ => return false,
+    };
+    match arguments {
+        ["--version" | "--help", ..] => false,
+        [first, ..] if first.starts_with(char::is_alphabetic) => {
+            SERVERS.iter().any(|server| arguments.join(" ").starts_with(server))
+        }
+        _ => true,
+    }
+}
+
+/// A server in the foreground that is followed by more commands, which a reader's shell would never reach.
+fn blocking_command(text: &str) -> Option<String> {
+    let mut commands = commands(text);
+    commands.pop();
+    commands.into_iter().find(|command| serves_in_foreground(command))
+}
+
+#[test]
+fn no_block_goes_on_after_a_server_in_the_foreground() {
+    let mut faults = Vec::new();
+    for (path, page) in pages() {
+        let shell =
+            blocks(&page).into_iter().filter(|block| block.info.split(' ').next() == Some("sh"));
+        let blocking = shell.filter_map(|block| blocking_command(&block.text));
+        faults.extend(blocking.map(|command| format!("{}: {command}", path.display())));
+    }
+    assert!(faults.is_empty(), "{faults:#?}");
+}
+
+#[test]
+fn a_server_in_the_foreground_is_recognised() {
+    for server in [
+        "etcd",
+        "etcd --name a \\\n  --data-dir b # a comment",
+        "ETCD_NAME=a ./etcd",
+        "etcd cert init && etcd cert serve",
+        "for n in 1 2; do etcd --name $n; done",
+        "cargo run --release --locked",
+        "cargo run --release --locked -- --config-file etcd.conf.yml",
+        "runuser -u etcd -- etcd gateway start",
+    ] {
+        assert!(blocking_command(&format!("{server}\netcdctl get a\n")).is_some(), "{server}");
+    }
+    for other in [
+        "etcd --name a \\\n  --data-dir b &",
+        "etcd --version",
+        "systemctl start etcd",
+        "cargo run --release --locked -- cert init",
+        "cargo run --release --locked --bin etcdctl -- get a",
+    ] {
+        assert_eq!(blocking_command(&format!("{other}\netcd\n")), None);
+    }
+}
+
 /// The shell script that runs a page's commands on its hosts, if it has any for this test.
 fn script(page: &str) -> Option<String> {
     let mut script = include_str!("manual.sh").to_owned();
-    let (mut known, mut here) = (BTreeSet::new(), 0);
-    for (number, block) in blocks(page).into_iter().enumerate() {
-        let (host, address) = match block.info.as_str() {
-            "sh" => (format!("here{here}"), ""),
-            "sh fresh" => {
-                here += 1;
-                (format!("here{here}"), "")
+    let mut has_host = false;
+    for (number, Block { info, text }) in blocks(page).into_iter().enumerate() {
+        match info.as_str() {
+            "sh" if has_host => {}
+            "sh" | "sh fresh" => {
+                has_host = true;
+                let _ = writeln!(script, "new_host host{number}");
             }
             // Those are run by tests/packages and by .ci/run.
-            "sh packages" | "ini packages" | "sh ci" => continue,
-            // Configuration of other programs.
-            "yaml" => continue,
-            "sh host" => ("service".to_owned(), ""),
-            other => {
-                let host = HOSTS.iter().find(|(name, _)| other == format!("sh {name}"));
-                let (name, address) = host.unwrap_or_else(|| panic!("who runs `{other}`?"));
-                ((*name).to_owned(), *address)
-            }
-        };
-        if known.insert(host.clone()) {
-            let _ = writeln!(script, "host {host} {address}");
-            if host == "service" {
-                script.push_str("service\n");
-            }
+            "sh host" | "sh db1" | "sh db2" | "sh db3" | "sh packages" | "ini packages"
+            | "sh ci" => continue,
+            // Input of other programs.
+            "yaml" | "toml" | "rust" => continue,
+            other => panic!("who runs `{other}`?"),
         }
-        let text = block.text.replace("TOKEN", "$(cat \"$top/token\")");
-        let _ = writeln!(
-            script,
-            "cat > block{number} <<'BLOCK'\n{text}BLOCK\nblock {host} $top/block{number}"
-        );
+        assert_eq!(blocking_command(&text), None, "the block would not end");
+        let serves = commands(&text).last().is_some_and(|last| serves_in_foreground(last));
+        let play = if serves { "play_server" } else { "play" };
+        let _ =
+            writeln!(script, "cat > block{number} <<'BLOCK'\n{text}BLOCK\n{play} block{number}");
     }
-    (!known.is_empty()).then_some(script)
+    has_host.then_some(script)
 }
 
 #[test]

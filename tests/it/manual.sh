@@ -1,109 +1,73 @@
-# The hosts on which the manual's commands run, and what stands in for a reader with several terminals.
+# shellcheck shell=sh
+# The hosts and terminals in which the manual's blocks run. The programs are the real ones; only cargo has a stand-in.
 # own_network.rs begins a shell with this in a folder that holds the programs.
 top=$PWD
 # Processes are found by the numbers they have here.
 mount -t proc proc /proc
-mkdir "$top/started"
-ip link add wire type bridge 2>/dev/null && ip link set wire up
+# Seconds until a block that neither ends nor serves is a failure.
+timeout=300
 
-# A host with a network, /etc and /var/lib of its own.
-host() { # NAME [ADDRESS]
-  mkdir -p "$top/$1/etc/etcd" "$top/$1/lib" "$top/$1/home"
-  cp /etc/passwd /etc/group /etc/nsswitch.conf "$top/$1/etc/" 2>/dev/null || true
-  echo "127.0.0.1 localhost $(hostname)" > "$top/$1/etc/hosts"
+# Cargo's programs are those that the tests have built.
+cat > cargo <<'CARGO'
+#!/bin/sh -eu
+[ "$1" = run ] || { echo "cargo $1 belongs into a block marked 'sh ci'" >&2; exit 1; }
+shift
+program=etcd
+while [ $# != 0 ]; do
+  case $1 in
+  --release | --locked) shift ;;
+  --bin) program=$2; shift 2 ;;
+  --) shift; break ;;
+  *) echo "the stand-in for cargo does not know $1" >&2; exit 1 ;;
+  esac
+done
+exec "$program" "$@"
+CARGO
+chmod 755 cargo
+
+# A host with a network, /etc and /var/lib of its own, and no package. The following blocks run there.
+new_host() { # NAME
+  host=$top/$1
+  mkdir -p "$host/etc" "$host/lib" "$host/home"
+  cp /etc/passwd /etc/group /etc/nsswitch.conf "$host/etc/" 2>/dev/null || true
+  echo "127.0.0.1 localhost $(hostname)" > "$host/etc/hosts"
   unshare --net --mount sh -euc "
-    mount --bind '$top/$1/etc' /etc; mount --bind '$top/$1/lib' /var/lib; ip link set lo up
-    touch '$top/$1/up'; exec sleep infinity" &
-  echo $! > "$top/$1/pid"
-  until [ -e "$top/$1/up" ]; do kill -0 $!; done
-  [ $# = 1 ] && return
-  ip link add "$1" type veth peer name eth0 netns "$(cat "$top/$1/pid")"
-  ip link set "$1" master wire up
-  in_host "$1" "ip addr add $2/24 dev eth0; ip link set eth0 up; ip route add default via $2"
+    mount --bind '$host/etc' /etc; mount --bind '$host/lib' /var/lib; ip link set lo up
+    touch '$host/up'; exec sleep infinity" &
+  host_pid=$!
+  until [ -e "$host/up" ]; do kill -0 "$host_pid"; done
 }
 
-in_host() { # NAME SCRIPT
-  nsenter --target "$(cat "$top/$1/pid")" --net --mount sh -euc "$2"
-}
-
-# Runs a block of the manual; variables that it exports are there in the host's next one.
-block() { # HOST FILE
-  in_host "$1" "
-    top='$top'; cd '$top/$1/home'; export HOME=\$PWD PATH='$top':\$PATH
+# Variables that a block exports are there in the next one.
+terminal() { # BLOCK [PREFIX...]
+  block=$1
+  shift
+  "$@" nsenter --target "$host_pid" --net --mount sh -euc "
+    cd '$host/home'; export HOME=\$PWD PATH='$top':\$PATH
     # Unoptimised servers on a busy machine take seconds to check a password.
     export ETCDCTL_DIAL_TIMEOUT=1m ETCDCTL_COMMAND_TIMEOUT=1m
     [ ! -e ../variables ] || . ../variables
-    . '$top/reader.sh'; . '$2'; export -p > ../variables"
+    . '$top/$block'; export -p > ../variables" >> "$top/$block.log" 2>&1
 }
 
-# What the package and its first start make of a host: a member that serves, and an issuer.
-service() {
-  in_host service "ip addr add 10.0.0.5/24 dev lo"
-  cat > "$top/first-start" <<'BLOCK'
-etcd cert init --name db1 --config-out /etc/etcd/etcd.conf.yml --data-dir /var/lib/etcd/db1.etcd \
-  --listen-client-urls https://0.0.0.0:2379 --advertise-client-urls https://10.0.0.5:2379 \
-  --listen-peer-urls https://10.0.0.5:2380 --initial-advertise-peer-urls https://10.0.0.5:2380
-mkdir -p /var/lib/etcd
-systemctl start etcd
-etcd cert serve
-started
-BLOCK
-  block service "$top/first-start"
+failed() { # BLOCK HOW
+  { echo "this block $2:"; cat "$top/$1"; tail -n 30 "$top/$1.log" "$host"/home/*.log; } >&2
+  exit 1
 }
 
-cat > "$top/reader.sh" <<'READER'
-# A reader starts servers in terminals of their own, and goes on once they serve.
-start() { # WORDS-THAT-SAY-IT-SERVES PROGRAM ARGUMENT...
-  ready=$1; shift
-  name=$(mktemp "$top/started/XXXXXX")
-  # Not this shell's own job, see below.
-  (command "$@" > "$name" 2>&1 & echo "$! $name $ready" >> ../servers)
+play() { # BLOCK
+  terminal "$1" timeout --foreground "$timeout" || failed "$1" "ended with $?"
 }
-started() {
-  # What the reader has started with `&` is written down when this returns.
-  wait
-  [ -e ../servers ] || return 0
-  while read -r pid log ready; do
-    until grep -q "$ready" "$log"; do
-      kill -0 "$pid" 2>/dev/null || { cat "$log" >&2; exit 1; }
-      sleep 0.05
-    done
-  done < ../servers
+
+# A block that ends with a server in the foreground. The reader goes on once it serves, in a new terminal.
+play_server() { # BLOCK
+  : > "$top/$1.log"
+  terminal "$1" &
+  deadline=$(($(date +%s) + timeout))
+  until grep -qE 'ready to (serve|proxy) client requests|started gRPC proxy|serving certificates' "$top/$1.log"; do
+    kill -0 $! 2>/dev/null || failed "$1" "ended instead of serving"
+    [ "$(date +%s)" -lt "$deadline" ] || failed "$1" "does not serve"
+    sleep 0.05
+  done
+  rm -f "$host/variables"
 }
-etcd() {
-  case "${1:-} ${2:-}" in
-  "cert serve") started; start 'serving certificates' etcd "$@" ;;
-  "cert token") started; command etcd "$@" > "$top/token"; cat "$top/token" ;;
-  "cert "* | "config "* | --version* | --help*) command etcd "$@" ;;
-  "gateway "*) started; start 'ready to proxy client requests' etcd "$@" ;;
-  "grpc-proxy "*) started; start 'started gRPC proxy' etcd "$@" ;;
-  *) start 'ready to serve client requests' etcd "$@" ;;
-  esac
-}
-# The service manager, for the one service there is.
-systemctl() {
-  case $1 in
-  stop)
-    read -r pid log ready < ../service
-    kill "$pid"
-    while kill -0 "$pid" 2>/dev/null; do sleep 0.05; done
-    ;;
-  restart) systemctl stop; systemctl start ;;
-  start)
-    [ ! -e /etc/etcd/etcd.conf ] || { set -a; . /etc/etcd/etcd.conf; set +a; }
-    etcd --config-file /etc/etcd/etcd.conf.yml
-    tail -n 1 ../servers > ../service
-    ;;
-  esac
-}
-etcdctl() { started; command etcdctl "$@"; }
-curl() { started; command curl "$@"; }
-# Cargo's programs are those that the tests have built.
-cargo() { # run --release [--bin PROGRAM] [-- ARGUMENT...]
-  shift 2
-  program=etcd
-  [ "${1:-}" != --bin ] || { program=$2; shift 2; }
-  [ "${1:-}" != -- ] || shift
-  "$program" "$@"
-}
-READER
