@@ -37,13 +37,6 @@ check_image() {
   images umount "$container" >/dev/null
 }
 
-fetch_validator() {
-  [[ ! -x $validator/bin/kubernetes-validate ]] || return 0
-  python3 -m venv "$validator"
-  twice "$validator/bin/pip" install --quiet --disable-pip-version-check "kubernetes-validate==${validator##*-}" ||
-    fail "pip cannot install kubernetes-validate ${validator##*-} from PyPI"
-}
-
 check_manifests() {
   local folder=$work/kubernetes
   check "Kubernetes' schema knows the manifests" \

@@ -43,6 +43,9 @@ check_contents() {
     "$(rpm -qp --qf '%{NAME} %{ARCH}' "$rpm" 2>/dev/null) $(dpkg-deb --show --showformat '${Package} ${Architecture}' "$deb")" = \
     "etcd x86_64 etcd amd64"
   check_old_systems
+  check "a later build leaves one rpm and one deb beside the repositories" \
+    test "$(cd "$second" && echo etcd-*.rpm etcd_*.deb)" = "etcd-$version-2.x86_64.rpm etcd_$version-2_amd64.deb"
+  check "the repositories keep the earlier ones" ls "$second/yum/${rpm##*/}" "$second/apt/pool/${deb##*/}"
   check_repositories
   check_tar
 }
@@ -128,7 +131,7 @@ check_refusals() {
 # The same programs packaged once more, without a key.
 check_unsigned() {
   local third=$work/third name
-  check "an unsigned build says so" grep -q '^packaging/build: UNSIGNED: ' "$work/the unsigned build.log"
+  check "an unsigned build says so" grep -q '^packaging/build: UNSIGNED: ' "$work/job-unsigned.log"
   check "it has no signature" test -z "$(find "$third" -name '*.asc' -o -name InRelease -o -name Release.gpg)"
   check "its rpm has none" test "$(rpm -qp --qf '%{SIGPGP}%{RSAHEADER}' "$third"/*.rpm 2>/dev/null)" = "(none)(none)"
   for name in "$(basename "$deb")" "etcd-v$version-linux-amd64.tar.gz" "etcd-v$version.cdx.json"; do

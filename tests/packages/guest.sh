@@ -6,7 +6,7 @@ ended() {
   echo "FAILED after the last line that says ok"
   journalctl --sync
   systemctl status --no-pager --full --lines=0 etcd
-  journalctl --no-pager --lines=40 --output=cat --unit=etcd
+  journalctl --no-pager --lines=25 --output=cat --unit=etcd
 }
 trap 'ended $?' EXIT
 
@@ -47,13 +47,13 @@ starts() {
   refused systemctl is-enabled etcd
   refused systemctl is-active etcd
   ok "installing enabled and started nothing"
-  bash -e /guest/start
+  bash -e /guest/blocks/start
   is ActiveState active
   is User etcd
   [ "$(stat -c %U "/proc/$(shows MainPID)")" = etcd ]
   [ "$(stat -c '%a %U %G' /var/lib/etcd)" = "700 etcd etcd" ]
   ok "systemctl enable --now: active, as user etcd"
-  [ "$(bare bash -e /guest/use)" = OK ]
+  [ "$(bare bash -e /guest/blocks/use)" = OK ]
   holds foo bar
   refused env -u ETCDCTL_CERT -u ETCDCTL_KEY etcdctl get foo
   ok "etcdctl puts and gets with its certificate, and not without"
@@ -266,7 +266,7 @@ survives() {
 
 # README's commands; the repository lies where they say, or somewhere else.
 apt_install() { # FOLDER
-  sed "s|/srv/etcd|$1|g" /guest/install | bash -e >/dev/null
+  sed "s|/srv/etcd|$1|g" /guest/blocks/apt-install | bash -e >/dev/null
 }
 
 upgrades() {
@@ -323,84 +323,8 @@ leaves() {
   ok "installed once more, it serves the data that stayed"
 }
 
-# Debian's own etcd serves, and has data that nobody wants to lose.
-theirs() {
-  dpkg -i /srv/theirs/*.deb >/dev/null
-  systemctl enable --quiet --now etcd
-  [ "$(plain put of-old theirs)" = OK ]
-  # By dpkg alone, which removes the old package after it has unpacked the new one.
-  dpkg -i /srv/etcd/apt/pool/etcd_*.deb >/guest/dpkg
-  cat /guest/dpkg
-  grep -q 'took the place of' /guest/dpkg
-  grep -q 'etcdutl import --from /var/lib/etcd/default ' /guest/dpkg
-  [ "$(dpkg-query -W -f '${db:Status-Status}' etcd-server)" = config-files ]
-  test -f /usr/lib/systemd/system/etcd.service
-  [ -z "$(dpkg-divert --list '*etcd.service')" ]
-  ok "ours took the place of Debian's etcd"
-}
-
-# Nobody is to find an empty store where the keys were.
-refuses_to_begin() {
-  refused systemctl start etcd
-  systemctl stop etcd
-  journal '/var/lib/etcd/default holds the data of a Go etcd'
-  journal 'ETCD_DATA_DIR=/var/lib/etcd/default.etcd'
-  [ -z "$(find /var/lib/etcd/default.etcd -type f)" ]
-  ok "it does not begin an empty store beside the full one"
-}
-
-# What the journal and docs/backup.md say to do.
-brings_keys_over() {
-  local mirror
-  echo 'ETCD_DATA_DIR="/var/lib/etcd/default.etcd"' >>/etc/etcd/etcd.conf
-  systemctl enable --quiet --now etcd
-  [ "$(etcdctl put foo bar)" = OK ]
-  # A group of its own, so that the old server ends with it.
-  setsid env -u ETCDCTL_ENDPOINTS -u ETCDCTL_CACERT -u ETCDCTL_CERT -u ETCDCTL_KEY \
-    bash -e /guest/mirror >/guest/old 2>&1 &
-  mirror=$!
-  eventually holds of-old theirs
-  kill -- "-$mirror"
-  wait "$mirror" || true
-  ok "the keys of the old store are copied over"
-}
-
-both_are_there() {
-  holds foo bar
-  holds of-old theirs
-  [ "$(cat /var/lib/etcd/old.cksum)" = "$(their_data)" ] || { echo "the data of Debian's etcd is not what it was"; return 1; }
-  getent passwd etcd >/dev/null
-  systemctl --quiet is-enabled etcd
-}
-their_data() { find /var/lib/etcd/default -type f -exec cksum {} + | sort; }
-
-is_gone() { [ "$(dpkg-query -W -f '${db:Status-Status}' "$1")" = not-installed ]; }
-outlives_purge() {
-  local pid
-  their_data >/var/lib/etcd/old.cksum
-  pid=$(shows MainPID)
-  "$@" >/dev/null
-  is MainPID "$pid"
-  both_are_there
-  is_gone etcd-server
-  refused test -e /etc/default/etcd
-  ok "$*: ours goes on, and both data sets are there"
-}
-
-# Back to Debian's, and to ours again in the way that purges at once.
-there_and_back() {
-  systemctl stop etcd
-  apt-get -qq install /srv/theirs/*.deb >/dev/null
-  refused test -e /usr/lib/systemd/system/etcd-renew.service
-  [ "$(plain get --print-value-only of-old)" = theirs ]
-  systemctl stop etcd
-  their_data >/var/lib/etcd/old.cksum
-  apt-get -qq install --purge etcd >/dev/null
-  is_gone etcd-server
-  systemctl start etcd
-  both_are_there
-  ok "apt-get install --purge: both data sets are there"
-}
+. /guest/guest_manual.sh
+. /guest/guest_go_etcd.sh
 
 case $1 in
 rpm) made_anew; unresolved; starts; survives ;;
@@ -414,14 +338,9 @@ deb)
   upgrades
   ;;
 deb-again) back; leaves ;;
-theirs)
-  theirs
-  refuses_to_begin
-  brings_keys_over
-  outlives_purge apt-get -qq purge '~c'
-  upgrades
-  both_are_there
-  ;;
-theirs-again) back; both_are_there; there_and_back ;;
+manual) plays_the_manual ;;
+go-rpm) replaces_centos_etcd ;;
+go-deb) replaces_debian_etcd ;;
+go-deb-again) back; both_are_there; there_and_back ;;
 esac
 touch /guest/passed

@@ -2,8 +2,9 @@
 # network namespace on one wire. They form a cluster by a token each; then the wire of the leader is pulled.
 # shellcheck shell=bash
 
-wire=etcd-packages-$$
-subnet=192.0.2
+wire=etcd-packages-$$-wire
+# Host N has the manual's address 10.0.0.(4+N).
+address() { echo "10.0.0.$((4 + $1))"; }
 booted=()
 
 host_root() { echo "$work/hosts/$1"; }
@@ -16,20 +17,20 @@ client() {
     --cert "$pki/clients/admin.crt" --key "$pki/clients/admin.key" "$@"
 }
 at() { # NUMBER COMMAND...
-  client --endpoints "https://$subnet.$1:2379" "${@:2}"
+  client --endpoints "https://$(address "$1"):2379" "${@:2}"
 }
 
 lay_wire() {
   ip netns add "$wire"
   ip -n "$wire" link add wire type bridge
-  ip -n "$wire" addr add "$subnet.254/24" dev wire
+  ip -n "$wire" addr add 10.0.0.254/24 dev wire
   ip -n "$wire" link set wire up
   ip -n "$wire" link set lo up
 }
 
-# One that is like the others, plugged in and booted. A systemd wants a control group of its own.
+# One that is like the others, plugged in and booted.
 start_host() { # NUMBER
-  local number=$1 space=$wire-$1 root group
+  local number=$1 space=$wire-$1 root
   root=$(host_root "$number")
   cp -a "$work/hosts/installed" "$root"
   echo "db$number" >"$root/etc/hostname"
@@ -37,14 +38,10 @@ start_host() { # NUMBER
   ip -n "$wire" link add "host$number" type veth peer name host0 netns "$space"
   ip -n "$wire" link set "host$number" master wire up
   ip -n "$space" link set lo up
-  ip -n "$space" addr add "$subnet.$number/24" dev host0
+  ip -n "$space" addr add "$(address "$number")/24" dev host0
   ip -n "$space" link set host0 up
-  for group in $(groups_of "$space"); do mkdir -p "$group"; done
-  (
-    for group in $(groups_of "$space"); do echo "$BASHPID" >"$group/cgroup.procs"; done
-    exec timeout --kill-after=5 300 systemd-nspawn --quiet --directory="$root" --register=no --keep-unit --boot \
-      --network-namespace-path="/run/netns/$space" --system-call-filter="$landlock" --console=pipe
-  ) </dev/null >"$work/host$number.console" 2>&1 &
+  container "$space" --directory="$root" --boot --network-namespace-path="/run/netns/$space" \
+    >"$work/host$number.console" 2>&1 &
   booted[number]=$!
 }
 
@@ -81,7 +78,6 @@ says() { # NUMBER PATTERN
   status=$(status_of "$1")
   [[ $status == $2 ]] || { echo "host $1 says: $status"; return 1; }
 }
-issues() { on 1 journalctl --unit=issuer --output=cat | grep --quiet 'serving certificates'; }
 holds() { [[ $(at "$1" get --print-value-only "$2") == "$3" ]]; }
 leading() {
   local number
@@ -95,25 +91,19 @@ three_voters() {
   members=$(at 1 member list) && [[ $(grep -c 'started.*false$' <<<"$members") == 3 ]] || { echo "$members"; return 1; }
 }
 
-# As README tells it: the first makes the authority, the others need one string each.
+# The manual's blocks for db1, db2 and db3, in their order; TOKEN is what the block before has printed.
 form_cluster() {
-  local number token
-  check "db1 makes the authority" on 1 etcd cert init --name db1 --config-out /etc/etcd/etcd.conf.yml \
-    --listen-client-urls "https://0.0.0.0:2379" --advertise-client-urls "https://$subnet.1:2379" \
-    --listen-peer-urls "https://$subnet.1:2380" --initial-advertise-peer-urls "https://$subnet.1:2380"
-  check "db1 serves" on 1 systemctl enable --quiet --now etcd
-  # As root, whose the keys of the authority are.
-  check "db1 starts an issuer" on 1 systemd-run --quiet --unit=issuer \
-    etcd cert serve --endpoints "https://$subnet.1:2379"
-  eventually "it issues certificates" issues
-  for number in 2 3; do
-    token=$(on 1 etcd cert token create --role member --name "db$number" --issuer "https://$subnet.1:2382" 2>/dev/null)
-    check "db$number joins" on "$number" etcd cert join "$token"
-    check "db$number serves" on "$number" systemctl enable --quiet --now etcd
+  local block number printed=""
+  for block in "$blocks"/cluster/*; do
+    number=${block##*db}
+    sed "s|TOKEN|$printed|" "$block" >"$(host_root "$number")/guest/${block##*/}"
+    printed=$(on "$number" bash /guest/play.sh "/guest/${block##*/}") || { tell_hosts; fail "docs/clusters.md on db$number"; }
+    printed=${printed%%$'\n'*}
+    say "ok: on db$number: $(head -n 1 "$block" | cut -c 1-60)"
   done
   eventually "all three are voters" three_voters
   refused "nobody is served without a certificate" ip netns exec "$wire" env -i "$programs/etcdctl" \
-    --command-timeout=2s --endpoints "https://$subnet.2:2379" --cacert "$(host_root 1)/etc/etcd/pki/ca.crt" get foo
+    --command-timeout=2s --endpoints "https://$(address 2):2379" --cacert "$(host_root 1)/etc/etcd/pki/ca.crt" get foo
 }
 
 pull_wire() {
@@ -134,12 +124,25 @@ pull_wire() {
   for number in 1 2 3; do check "a put through db$number" at "$number" put "through$number" yes; done
 }
 
-end_hosts() {
+# The manual's way out, on the one host that is left.
+lose_quorum() {
   local number
-  for number in 1 2 3; do check "db$number stops cleanly" stops_cleanly "$number"; done
-  for number in 1 2 3; do on "$number" systemctl --no-block poweroff; done
-  for number in 1 2 3; do wait "${booted[$number]}" || fail "db$number does not power off"; done
-  booted=()
+  for number in 1 2; do end_host "$number"; done
+  eventually "db3 has no quorum" says 3 "waiting for quorum: 1 of 3 members reachable*"
+  check "db3 makes a new cluster, as the manual says" on 3 bash /guest/play.sh /guest/blocks/lost-quorum
+  check "it is the only member" test "$(at 3 member list | cut -d, -f3)" = " db3"
+  check "it has its data" holds 3 cut after
+  check "it takes writes" at 3 put alone yes
+  check "its data is the service's" test -z "$(on 3 find /var/lib/etcd -not -user etcd)"
+  refused "the next start would not do it again" on 3 grep -q FORCE_NEW /etc/etcd/etcd.conf
+  end_host 3
+}
+
+end_host() { # NUMBER
+  check "db$1 stops cleanly" stops_cleanly "$1"
+  on "$1" systemctl --no-block poweroff
+  wait "${booted[$1]}" || fail "db$1 does not power off"
+  unset "booted[$1]"
 }
 stops_cleanly() { # NUMBER
   on "$1" systemctl stop etcd && [[ $(on "$1" systemctl show --value --property Result etcd) == success ]]
@@ -148,22 +151,24 @@ stops_cleanly() { # NUMBER
 # README's commands; the key comes by another way, as ever.
 apt_from_web() { # ROOT
   install -D -m 644 "$first/etcd.asc" "$1/srv/etcd/apt/etcd.asc"
-  readme 'apt-get install' | sed "s|file:/srv/etcd|$at/first|" >"$1/install"
+  sed "s|file:/srv/etcd|$at/first|" "$blocks/apt-install" >"$1/install"
   grep -q "] $at/first/apt stable main" "$1/install" &&
     chroot "$1" env -i PATH=/usr/sbin:/usr/bin:/sbin:/bin DEBIAN_FRONTEND=noninteractive bash -e /install
 }
 
 serve_from_three_hosts() {
   local number
+  trap clean_hosts EXIT
   mkdir "$work/hosts"
   cp -a "$base" "$work/hosts/installed"
   check "apt installs from a web server, for three hosts" apt_from_web "$work/hosts/installed"
+  copy_guest_scripts "$work/hosts/installed"
   lay_wire
   for number in 1 2 3; do start_host "$number"; done
   for number in 1 2 3; do eventually "db$number is up" on "$number" systemctl is-active multi-user.target; done
   form_cluster
   pull_wire
-  end_hosts
+  lose_quorum
 }
 
 # Also after a failure in the middle of it.
@@ -174,4 +179,5 @@ clean_hosts() {
     if [[ -e /run/netns/$space ]]; then ip netns delete "$space"; fi
     remove_groups "$space"
   done
+  rm -rf --one-file-system "$work/hosts"
 }

@@ -27,6 +27,13 @@ start
 [[ $("${inside[@]}" /usr/bin/etcdctl put foo bar) == OK ]]
 [[ $("${inside[@]}" /usr/bin/etcdctl get foo | xargs) == "foo bar" ]]
 "${inside[@]}" /usr/bin/etcdctl endpoint health
+# The client's certificate is what lets it in.
+mv "$root/etc/etcd/pki/clients" "$root/clients"
+if "${inside[@]}" /usr/bin/etcdctl --endpoints https://localhost:2379 --cacert /etc/etcd/pki/ca.crt --command-timeout 1s get foo; then
+  echo "a client without a certificate was served"
+  exit 1
+fi
+mv "$root/clients" "$root/etc/etcd/pki/clients"
 kill -KILL "$etcd"
 wait "$etcd" || true
 start

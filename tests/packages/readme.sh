@@ -1,34 +1,70 @@
-# The commands and settings of docs for packages: the tests run what stands there, as it stands there.
+# The commands and settings of the manual that need a package: the tests run what stands there, as it stands there.
 # shellcheck shell=bash
 
-# Its blocks for this test, those with WORDS alone, and a line of its own behind each.
-blocks() { # WORDS
-  awk -v words="$1" '
-    /^```/ && inside { if (words == "" || index(block, words)) print block "----"; inside = 0; next }
-    /^```[a-z]+ packages$/ { inside = 1; block = ""; next }
-    inside { block = block $0 "\n" }' "$source"/docs/*.md
+# Each block of the manual that is marked for this test, into a file of its own: all/PAGE/LINE-MARK.
+extract_blocks() {
+  local page
+  for page in "$source"/{README.md,docs/*.md}; do
+    mkdir -p "$blocks/all/${page##*/}"
+    awk -v folder="$blocks/all/${page##*/}" '
+      /^```/ && file { file = ""; next }
+      /^```[a-z]+ (packages|host|db[1-3])$/ { file = sprintf("%s/%04d-%s", folder, NR, $2); next }
+      file { print >file }' "$page"
+  done
 }
-# The one block that says WORDS.
-readme() { # WORDS
+
+# The one block of a page that says WORDS gets a name, by which a test plays it.
+name_block() { # NAME PAGE MARK WORDS
   local found
-  found=$(blocks "$1")
-  [[ $(grep -c '^----$' <<<"$found") == 1 ]] || fail "docs: not one block for packages says '$1'"
-  sed '/^----$/d; /^$/d' <<<"$found"
+  found=$(grep -lF -- "$4" "$blocks/all/$2"/*-"$3") && [[ -f $found ]] || fail "docs/$2: not one block says '$4'"
+  mv "$found" "$blocks/$1"
 }
 
-# What is not asked for below is not tried.
-check_readme() {
-  local words
-  for words in '[etcd]' 'yum install' 'apt-get install' 'systemctl enable' 'etcdctl put' 'make-mirror'; do blocks "$words"; done >"$work/blocks"
-  [[ $(grep -c '^----$' "$work/blocks") == $(blocks "" | grep -c '^----$') ]] || fail "docs: a block for packages that no test runs"
-  say "ok: every block of the installation manual is one that is run"
+# The one command between backticks in README's section Install that begins with WORDS.
+name_install_line() { # NAME WORDS
+  sed -n '/^## Install$/,/^## /p' "$source/README.md" | grep -oE "\`$2[^\`]*\`" | tr -d '`' | sort -u >"$blocks/$1" || true
+  [[ $(wc -l <"$blocks/$1") == 1 ]] || fail "README.md, Install: not one command begins with '$2'"
 }
 
-# The parts that a booted system plays.
-readme_parts() { # FOLDER
-  readme 'apt-get install' >"$1/install"
-  readme 'systemctl enable' >"$1/start"
-  readme 'etcdctl put' >"$1/use"
-  # The old package lies here already.
-  readme 'make-mirror' | sed 's|apt-get download etcd-server|cd /srv/theirs|' >"$1/mirror"
+# They build into the folder from which the tests play the other lines, with every tool that the build asks for.
+check_build_lines() {
+  local tools
+  name_install_line readme-build packaging/build
+  check "README builds into target/packages" test "$(cat "$blocks/readme-build")" = "packaging/build target/packages"
+  name_install_line readme-tools 'apt-get install [a-z]'
+  tools=$(. "$source/packaging/lib/common.sh" && echo "${needed[*]##*:}")
+  check "README names the tools of the build" test "$(cat "$blocks/readme-tools")" = "apt-get install $tools"
+}
+
+read_manual() {
+  local page left
+  blocks=$work/blocks
+  extract_blocks
+  name_block repository installing.md packages '[etcd]'
+  name_block yum-install installing.md packages 'yum install'
+  name_block apt-install installing.md packages 'apt-get install'
+  name_block start installing.md packages 'systemctl enable'
+  name_block use installing.md packages 'etcdctl put'
+  name_block stop-go-etcd backup.md packages 'systemctl stop'
+  name_block yum-replace backup.md packages 'yum remove'
+  name_block apt-replace backup.md packages 'apt-get remove'
+  name_block import backup.md packages 'etcdutl import'
+  name_block mirror backup.md packages make-mirror
+  name_install_line readme-yum 'yum install'
+  name_install_line readme-apt 'apt-get install \./'
+  check_build_lines
+
+  mkdir "$blocks"/{cluster,host}
+  mv "$blocks"/all/clusters.md/*-db? "$blocks/cluster/"
+  for page in "$blocks"/all/*; do
+    compgen -G "$page/*-host" >/dev/null || continue
+    mkdir "$blocks/host/${page##*/}"
+    mv "$page"/*-host "$blocks/host/${page##*/}/"
+  done
+  # Played on a single member like the others, and in a cluster as well.
+  cp "$(grep -l FORCE_NEW_CLUSTER "$blocks"/host/clusters.md/*)" "$blocks/lost-quorum"
+
+  left=$(find "$blocks/all" -type f -printf '%P\n')
+  [[ -z $left ]] || fail "no test plays these blocks of the manual (PAGE/LINE-MARK): $left"
+  say "ok: every block of the manual that needs a package is one that is played"
 }

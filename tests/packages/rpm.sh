@@ -7,34 +7,20 @@ dnf_in_root() {
     --setopt=cachedir="$work/dnf" --setopt=keepcache=False --setopt=logdir="$work" "$@"
 }
 
-# The base system of CentOS 7, as far as packages ask for it, and its old etcd.
+# The base system of CentOS 7, as far as packages ask for it, and its etcd.
 make_stand_ins() {
-  local top=$work/stand-ins name
+  local top=$work/stand-ins spec specs
   mkdir -p "$top"
   {
     printf 'Name: centos7-base\nVersion: 7\nRelease: 1\nSummary: s\nLicense: none\nBuildArch: noarch\n'
     grep -vE '^#|^rpmlib|^/' "$here/centos7.provides" | sed 's/^/Provides: /'
     printf 'Provides: /bin/sh\n%%description\ns\n%%files\n'
   } >"$top/base.spec"
-  cat >"$top/old.spec" <<'SPEC'
-Name: etcd
-Version: 3.3.11
-Release: 2.el7
-Summary: s
-License: none
-BuildArch: x86_64
-%description
-s
-%install
-mkdir -p %{buildroot}/etc/etcd %{buildroot}/var/lib/etcd
-echo 'ETCD_NAME="default"' >%{buildroot}/etc/etcd/etcd.conf
-%files
-%config(noreplace) /etc/etcd/etcd.conf
-%dir /var/lib/etcd
-SPEC
-  for name in base old; do
-    rpmbuild -bb --quiet --nodeps --target x86_64-linux --define "_topdir $top" "$top/$name.spec" >"$work/stand-ins.log" 2>&1 ||
-      fail "rpmbuild: $(cat "$work/stand-ins.log")"
+  specs=("$top/base.spec")
+  if fetched "$centos_etcd"; then specs+=("$here/centos7-etcd.spec"); fi
+  for spec in "${specs[@]}"; do
+    rpmbuild -bb --quiet --nodeps --target x86_64-linux --define "_topdir $top" --define "programs $centos_etcd/bin" \
+      "$spec" >/dev/null
   done
   createrepo_c --quiet "$top/RPMS"
 }
@@ -43,35 +29,29 @@ SPEC
 use_repository() { # URL [KEY]
   mkdir -p "$work/repos"
   printf '[base]\nname=base\nbaseurl=file://%s\ngpgcheck=0\n' "$work/stand-ins/RPMS" >"$work/repos/base.repo"
-  readme '[etcd]' | sed -e "s|file:///srv/etcd|$1|" -e "s|^gpgkey=.*|gpgkey=${2:-$1/yum/etcd.asc}|" \
+  sed -e "s|file:///srv/etcd|$1|" -e "s|^gpgkey=.*|gpgkey=${2:-$1/yum/etcd.asc}|" "$blocks/repository" \
     >"$work/repos/etcd.repo"
 }
 
-# README's command; yum is called dnf today.
-yum_install() {
-  local words
-  read -ra words <<<"$(readme 'yum install')"
-  [[ ${words[0]} == yum ]] && dnf_in_root "${words[@]:1}"
-}
+# A command of the manual, in a checkout that has built the packages; yum is called dnf today.
+with_yum() ( # BLOCK
+  yum() { dnf_in_root "$@"; }
+  mkdir -p "$work/checkout/target"
+  ln -sfn "$second" "$work/checkout/target/packages"
+  cd "$work/checkout" && . "$blocks/$1"
+)
 
 state_is_kept() { in_root sh -c 'test "$(cat /var/lib/etcd/kept)" = data && test "$(cat /etc/etcd/pki/kept)" = key'; }
 
 install_by_dnf() {
   root=$work/rpm-root
   cp -a "$base" "$root"
-  make_stand_ins
   use_repository "file://$work/third" "file://$first/etcd.asc"
   refused "dnf refuses packages without a signature" dnf_in_root install 'etcd > 3.5'
   use_repository "file://$first" "file://$work/stranger.asc"
   refused "dnf refuses packages of a stranger's key" dnf_in_root install 'etcd > 3.5'
-  # An upgrade of CentOS's old package, whose configuration somebody has changed.
   use_repository "file://$first"
-  check "dnf installs CentOS 7's etcd" dnf_in_root install etcd-3.3.11
-  echo '#changed' >>"$root/etc/etcd/etcd.conf"
-  check "dnf upgrades it to ours" dnf_in_root upgrade etcd
-  check "the changed configuration is kept" grep -q changed "$root/etc/etcd/etcd.conf"
-  check "dnf erases ours" dnf_in_root remove etcd
-  check "dnf installs ours" yum_install
+  check "dnf installs ours" with_yum yum-install
   check "the program runs" in_root etcd --version
   check "the user is made" in_root sh -c 'test "$(getent passwd etcd | cut -d: -f6,7)" = /var/lib/etcd:/sbin/nologin'
   check "data is the user's" test "$(in_root stat -c '%a %U %G' /var/lib/etcd)" = "700 etcd etcd"
@@ -93,5 +73,6 @@ install_by_dnf() {
   check "data and certificates stay" state_is_kept
   refused "it is not enabled any more" test -e "$root/etc/systemd/system/multi-user.target.wants/etcd.service"
   rm "$root/var/lib/etcd/kept" "$root/etc/etcd/pki/kept"
-  check "dnf installs it again" dnf_in_root install etcd
+  check "README's line installs it again" with_yum readme-yum
+  check "it is the last build's" test "$(rpm --root "$root" -q --qf '%{VERSION}-%{RELEASE}' etcd)" = "$version-2"
 }

@@ -1,22 +1,23 @@
-# A real systemd boots in a container, and guest.sh asks it for what README promises.
+# A real systemd boots in a container, and guest.sh asks it for what the manual promises.
 # shellcheck shell=bash
 
-# What the daemon walls itself in with; machines allow it, and containers of this kind do not by themselves.
-landlock="landlock_create_ruleset landlock_add_rule landlock_restrict_self"
+copy_guest_scripts() { # ROOT
+  local script
+  rm -rf "$1/guest"
+  mkdir "$1/guest"
+  cp -r "$here"/{guest*.sh,play.sh} "$blocks" "$1/guest/"
+  for script in POSTIN PREUN POSTUN; do rpm -qp --qf "%{$script}" "$rpm" >"$1/guest/$script" 2>/dev/null; done
+}
 
 boot() { # ROOT PART OPTION-OF-SYSTEMD-NSPAWN...
-  local root=$1 part=$2 code=0 script
-  rm -rf "$root/guest"
-  mkdir -p "$root/guest"
-  cp "$here/guest.sh" "$root/guest/"
-  readme_parts "$root/guest"
-  for script in POSTIN PREUN POSTUN; do rpm -qp --qf "%{$script}" "$rpm" >"$root/guest/$script" 2>/dev/null; done
+  local root=$1 part=$2 code=0 group=etcd-packages-$$-$2
+  copy_guest_scripts "$root"
   cat >"$root/etc/systemd/system/guest.service" <<UNIT
 [Unit]
 After=multi-user.target
 [Service]
 Type=oneshot
-TimeoutStartSec=240
+TimeoutStartSec=840
 ExecStart=/bin/bash /guest/guest.sh $part
 StandardOutput=append:/guest/log
 StandardError=append:/guest/log
@@ -26,39 +27,34 @@ WantedBy=graphical.target
 UNIT
   mkdir -p "$root/etc/systemd/system/graphical.target.wants"
   ln -sfn ../guest.service "$root/etc/systemd/system/graphical.target.wants/guest.service"
-  timeout --kill-after=5 300 systemd-nspawn --quiet --directory="$root" --register=no --keep-unit --boot \
-    --private-network --console=pipe --system-call-filter="$landlock" --bind-ro="$first:/srv/etcd" --bind-ro="$second:/srv/next" \
-    "${@:3}" \
-    </dev/null >"$work/$part.console" 2>&1 &
-  started=$!
-  wait "$started" || code=$?
-  started=""
+  (container "$group" --directory="$root" --boot --private-network --bind-ro="$first:/srv/etcd" \
+    --bind-ro="$second:/srv/next" "${@:3}") >"$work/$part.console" 2>&1 || code=$?
+  remove_groups "$group"
   sed 's/^/    /' "$root/guest/log" || true
   [[ -e $root/guest/passed ]] ||
     fail "$part in a booted system (systemd-nspawn ended with $code)"$'\n'"$(tail -n 30 "$work/$part.console")"
   say "ok: $part in a booted system"
 }
 
+# A new machine, booted once for each part.
+boot_new() { # FOLDER-OF-THEIR-PACKAGES PART...
+  local root=$work/$2-root part
+  cp -a "$base" "$root"
+  for part in "${@:2}"; do boot "$root" "$part" ${1:+"--bind-ro=$1:/srv/theirs"}; done
+  rm -rf --one-file-system "$root"
+}
+
 serve_from_rpm() {
   boot "$work/rpm-root" rpm
   boot "$work/rpm-root" rpm-again
 }
-
-serve_from_deb() {
-  local root=$work/deb-root
-  cp -a "$base" "$root"
-  boot "$root" deb
-  boot "$root" deb-again
-}
-
-# Debian's own etcd, with data in it, in whose place ours is put.
-serve_after_debian() {
-  local root=$work/debian-root theirs=--bind-ro=$cache/debian-etcd:/srv/theirs
-  if [[ ! -e $cache/debian-etcd/complete ]]; then
-    say "SKIPPED: Debian's own etcd cannot be had, and its place not be taken"
+serve_from_deb() { boot_new "" deb deb-again; }
+serve_the_manual() { boot_new "" manual; }
+serve_after_debian() { boot_new "$debian_etcd" go-deb go-deb-again; }
+serve_after_centos() {
+  if ! fetched "$centos_etcd"; then
+    skipped "yum update beside a running etcd 3.3.11, which micromamba fetches"
     return
   fi
-  cp -a "$base" "$root"
-  boot "$root" theirs "$theirs"
-  boot "$root" theirs-again "$theirs"
+  boot_new "$work/stand-ins/RPMS" go-rpm
 }

@@ -1,4 +1,4 @@
-# Words, tools, the key and the root file system that the tests share.
+# Words, tools, the key and the containers that the tests share.
 # shellcheck shell=bash
 
 say() { printf 'packages: %s\n' "$*"; }
@@ -23,8 +23,9 @@ contains() { # TEXT LINE
   grep -qxF -- "$2" <<<"$1" || { printf 'no line "%s" in:\n%s\n' "$2" "$1"; return 1; }
 }
 
+skipped() { printf 'SKIPPED: packages: %s\n' "$*"; }
 skip() {
-  say "SKIPPED: the packages are neither built nor installed; $*"
+  skipped "neither built nor installed; $*"
   exit 0
 }
 
@@ -41,19 +42,10 @@ need_machine() {
     if [[ ${CI:-} == true ]] && command -v apt-get >/dev/null; then fail "CI needs: ${missing[*]}"; fi
     skip "missing: ${missing[*]}"
   fi
-  systemd-nspawn --quiet --directory=/ --volatile=yes --register=no --keep-unit --private-network \
-    --console=pipe /bin/true </dev/null >/dev/null 2>&1 || skip "this system lets nobody boot another in a container"
-}
-
-declare -A begun=()
-begin() { # WHAT COMMAND...
-  "${@:2}" >"$work/$1.log" 2>&1 &
-  begun[$1]=$!
-}
-finish() { # WHAT
-  wait "${begun[$1]}" || fail "$1: $(tail -n 20 "$work/$1.log")"
-  unset "begun[$1]"
-  say "ok: $1"
+  local group=etcd-packages-$$ boots=yes
+  (container "$group" --directory=/ --volatile=yes --private-network /bin/true) >/dev/null 2>&1 || boots=""
+  remove_groups "$group"
+  [[ -n $boots ]] || skip "this system lets nobody boot another in a container"
 }
 
 # What the builds made, as any web server would have it.
@@ -62,7 +54,7 @@ serve_web() {
   ln -s "$first" "$second" "$work/web/"
   python3 -u -m http.server 0 --bind 127.0.0.1 --directory "$work/web" >"$work/web.log" 2>&1 &
   web=$!
-  for _ in $(seq 100); do
+  for _ in $(seq 600); do
     at=$(sed -n 's|^Serving.*(\(http://[^)]*\)/).*|\1|p' "$work/web.log")
     if [[ -n $at ]]; then return; fi
     sleep 0.1
@@ -87,38 +79,6 @@ make_key() {
   export GNUPGHOME=$work/gnupg
 }
 
-bootstrap() { # SUITE FOLDER MIRROR
-  rm -rf --one-file-system "$2"
-  mkdir -p "$2"
-  debootstrap --variant=minbase --include=systemd,systemd-sysv,dbus,libpam-systemd,passwd,adduser "$@"
-}
-
-debian_suite() { sed -n 's/^VERSION_CODENAME=//p' /etc/os-release; }
-# Where this machine has its Debian from.
-debian_mirror() {
-  apt-get indextargets --format '$(REPO_URI)' 'Identifier: Packages' "Codename: $(debian_suite)" | head -n 1
-}
-
-# A small Debian with systemd, made once: the suite and the mirror are those of this machine.
-make_base() {
-  local suite mirror
-  [[ -e $base/complete ]] && return
-  suite=$(debian_suite)
-  mirror=$(debian_mirror)
-  twice bootstrap "$suite" "$base" "$mirror" || fail "debootstrap cannot make $suite from $mirror"
-  # A copy is another machine; and CentOS enables nothing that an administrator did not ask for.
-  rm -f "$base/etc/machine-id" "$base"/var/cache/apt/archives/*.deb
-  mkdir -p "$base/etc/systemd/system-preset"
-  echo 'disable *' >"$base/etc/systemd/system-preset/99-default-disable.preset"
-  # A container without a network has nothing to wait for; and what an installer of Debian writes.
-  ln -sf /dev/null "$base/etc/systemd/system/systemd-networkd-wait-online.service"
-  printf '127.0.0.1 localhost\n::1 localhost\n' >"$base/etc/hosts"
-  # Packages come from the test's repository alone, and nobody is there to say yes.
-  rm -f "$base/etc/apt/sources.list"
-  echo 'APT::Get::Assume-Yes "true";' >"$base/etc/apt/apt.conf.d/99yes"
-  touch "$base/complete"
-}
-
 # Where systemd keeps track of processes: one tree, or two where the older kind is mounted as well.
 groups_of() { # NAME
   local tree found=()
@@ -136,6 +96,18 @@ remove_groups() { # NAME...
   done
 }
 
+# Replaces this shell. A systemd wants a control group of its own.
+container() { # GROUP OPTION-OF-SYSTEMD-NSPAWN...
+  local group
+  for group in $(groups_of "$1"); do
+    mkdir -p "$group"
+    echo "$BASHPID" >"$group/cgroup.procs"
+  done
+  # What the daemon walls itself in with; machines allow it, and containers of this kind do not by themselves.
+  exec timeout --kill-after=5 900 systemd-nspawn --quiet --register=no --keep-unit --console=pipe \
+    --system-call-filter="landlock_create_ruleset landlock_add_rule landlock_restrict_self" "${@:2}" </dev/null
+}
+
 # The first process inside takes everything with it; without systemd-nspawn it would go on alone.
 first_process() { # PROCESS-OF-TIMEOUT
   local nspawn
@@ -149,13 +121,9 @@ end_container() { # PROCESS-OF-TIMEOUT
 
 clean() {
   local folder
-  # debootstrap is not to be stopped half-way: it has mounted things.
+  # No job is stopped half-way: each cleans up after itself, and debootstrap has mounted things.
   if [[ ${#begun[@]} != 0 ]]; then wait "${begun[@]}" || true; fi
-  if [[ -n ${started:-} ]]; then end_container "$started"; fi
   if [[ -n ${web:-} ]]; then kill "$web" && wait "$web" || true; fi
-  clean_hosts
-  # What systemd-nspawn leaves behind when nobody registers the container.
-  remove_groups payload supervisor
   # An agent ends once its socket is gone, which may be in either of two places: /run/user, where the sockets are if
   # it is there, may have come meanwhile. Until then the socket keeps the mount busy.
   for folder in "$work"/{gnupg,stranger} "$work"/dnf/*/pubring; do
