@@ -17,6 +17,8 @@ use crate::types::clock::Clock;
 const INTERVAL: Duration = Duration::from_millis(250);
 /// How long a slow sync is remembered: a disk that was slow once will be again.
 const REMEMBERED: Duration = Duration::from_secs(10);
+/// Election timeouts after which a write to the log counts as hung.
+const HUNG: u32 = 4;
 
 /// What the watch over the disks needs.
 pub struct DiskParts {
@@ -62,6 +64,7 @@ impl DiskWatch {
                 () = stop.stopped() => {}
                 () = own.run(&parts) => {}
                 () = own.step_back_while_low(&parts) => {}
+                () = own.step_back_while_hung(&parts) => {}
             }
         });
         watch
@@ -89,6 +92,18 @@ impl DiskWatch {
             tokio::time::sleep(INTERVAL).await;
             if self.room() < Room::Ample && parts.node.status().is_leader {
                 disk_handover::hand_over(&parts.node, parts.election).await;
+            }
+        }
+    }
+
+    /// A leader with a hung disk commits nothing, yet its heartbeats keep the others from electing. The one handover
+    /// at the start of a slow period may have failed, or have come before this member was elected.
+    async fn step_back_while_hung(&self, parts: &DiskParts) {
+        loop {
+            tokio::time::sleep(parts.election).await;
+            // A write that waits for space is the case of `step_back_while_low`.
+            if self.wal.at_work() > HUNG * parts.election && !self.wal.is_stalled() {
+                parts.node.hand_over().await;
             }
         }
     }
