@@ -18,6 +18,7 @@ use super::identity::serials;
 use super::probe::{FIRST_WORDS, HandshakeFault, explain};
 use super::server_name;
 use super::stream::{Duplex, Prefixed};
+use crate::types::go_formats;
 use crate::types::url::Url;
 
 /// A frame's head, and the type in it that a server's first frame has (RFC 9113, sections 3.4 and 4.1).
@@ -28,7 +29,7 @@ const SETTINGS: u8 = 4;
 #[derive(Debug, thiserror::Error)]
 pub enum DialError {
     /// No process answers there.
-    #[error("dial {network} {address}: connect: {source}")]
+    #[error("dial {network} {address}: connect: {}", go_formats::io_error(source))]
     Connect {
         /// `tcp` or `unix`.
         network: &'static str,
