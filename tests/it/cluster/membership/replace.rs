@@ -188,18 +188,21 @@ async fn replacements_that_make_no_sense_are_refused() {
     let mut cluster = Cluster::start(Plan::of(3)).await;
     let (leader, follower) = (cluster.leader().await, cluster.follower().await);
     let client = cluster.client(leader);
-    let (id, own) = (cluster.id(follower).await, cluster.members[0].peer_url());
+    let (id, leaders) = (cluster.id(follower).await, cluster.members[leader].peer_url());
     let free = "http://127.0.0.1:1";
     let unknown = told(Code::NotFound, "member not found");
     assert_eq!(refusal(replace(&client, 1, free).await), unknown);
     let bad = told(Code::InvalidArgument, "given member URLs are invalid");
     assert_eq!(refusal(replace(&client, id, "127.0.0.1:1").await), bad);
     let taken = comes_true("the cluster to be quiet", async || {
-        let refused = refusal(replace(&client, id, &own).await);
+        let refused = refusal(replace(&client, id, &leaders).await);
         (refused.1 != "etcdserver: unhealthy cluster").then_some(refused)
     })
     .await;
     assert_eq!(taken, told(Code::FailedPrecondition, "Peer URLs already exists"));
+    // Only a dead member gives up its own URL.
+    let own = cluster.members[follower].peer_url();
+    assert_eq!(refusal(replace(&client, id, &own).await), taken);
 
     let learner = cluster.add(leader, true).await;
     let voteless = told(Code::FailedPrecondition, "can only replace a voting member");
@@ -212,7 +215,7 @@ async fn replacements_that_make_no_sense_are_refused() {
     let third = (0..3).find(|place| ![leader, follower].contains(place)).unwrap();
     cluster.kill(third);
     comes_true("its absence to be noticed", async || {
-        let refused = refusal(replace(&client, id, &own).await);
+        let refused = refusal(replace(&client, id, &leaders).await);
         (refused == told(Code::Unavailable, "unhealthy cluster")).then_some(())
     })
     .await;
