@@ -4,6 +4,10 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::Path;
 
+use rustix::net::{AddressFamily, RecvFlags, SendFlags, SocketType, netlink, recv, send, socket};
+
+const SOCK_DIAG_BY_FAMILY: u16 = 20;
+
 /// Whom a connection comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Caller {
@@ -32,20 +36,49 @@ pub(super) fn of_connection(
     holder.map_or(Caller::Stranger, |(member, _)| Caller::Member(*member))
 }
 
-/// The number of the socket at the far end, which has none once it is closed.
-fn inode(near: SocketAddr, far: SocketAddr) -> Option<u64> {
-    let table = std::fs::read_to_string("/proc/net/tcp").ok()?;
-    let ends = format!(": {} {} ", in_table(far)?, in_table(near)?);
-    let line = table.lines().find(|line| line.contains(&ends))?;
-    let inode = line.split_ascii_whitespace().nth(9)?.parse().ok()?;
-    (inode != 0).then_some(inode)
+/// The inode of the socket at the far end, which has none once it is closed. See sock_diag(7): one lookup, where
+/// `/proc/net/tcp` walks every socket of the machine.
+fn inode(near: SocketAddr, far: SocketAddr) -> Option<u32> {
+    /// Of `idiag_inode` in an `nlmsghdr` followed by an `inet_diag_msg`.
+    const INODE_OFFSET: usize = 16 + 68;
+    let diag = socket(AddressFamily::NETLINK, SocketType::DGRAM, Some(netlink::SOCK_DIAG)).unwrap();
+    send(&diag, &request(far, near)?, SendFlags::empty()).unwrap();
+    let mut response = [0; 512];
+    recv(&diag, &mut response, RecvFlags::empty()).unwrap();
+    // Any other type is an error: there is no such socket.
+    let is_found = response[4..6] == SOCK_DIAG_BY_FAMILY.to_ne_bytes();
+    let inode = u32::from_ne_bytes(response[INODE_OFFSET..][..4].try_into().unwrap());
+    (is_found && inode != 0).then_some(inode)
 }
 
-/// An address as the kernel's table spells it.
-fn in_table(address: SocketAddr) -> Option<String> {
-    let SocketAddr::V4(address) = address else { return None };
-    let host = u32::from_ne_bytes(address.ip().octets());
-    Some(format!("{host:08X}:{:04X}", address.port()))
+/// An `nlmsghdr` and an `inet_diag_req_v2` for one TCP socket over IPv4.
+fn request(source: SocketAddr, destination: SocketAddr) -> Option<Vec<u8>> {
+    const LENGTH: u32 = 72;
+    const NLM_F_REQUEST: u16 = 1;
+    const AF_INET: u8 = 2;
+    const IPPROTO_TCP: u8 = 6;
+    const ALL_STATES: [u8; 4] = [0xff; 4];
+    const NO_COOKIE: [u8; 8] = [0xff; 8];
+    let (SocketAddr::V4(source), SocketAddr::V4(destination)) = (source, destination) else {
+        return None;
+    };
+    let fields: [&[u8]; 14] = [
+        &LENGTH.to_ne_bytes(),
+        &SOCK_DIAG_BY_FAMILY.to_ne_bytes(),
+        &NLM_F_REQUEST.to_ne_bytes(),
+        &[0; 8],
+        &[AF_INET, IPPROTO_TCP, 0, 0],
+        &ALL_STATES,
+        &source.port().to_be_bytes(),
+        &destination.port().to_be_bytes(),
+        &source.ip().octets(),
+        &[0; 12],
+        &destination.ip().octets(),
+        &[0; 12],
+        &[0; 4],
+        &NO_COOKIE,
+    ];
+    Some(fields.concat())
 }
 
 #[cfg(test)]
