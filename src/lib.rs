@@ -1,7 +1,8 @@
 //! A drop-in etcd: the daemon `etcd`, the tools `etcdctl` and `etcdutl`.
 //!
 //! Other programs may rely on [`config::load`], [`server::Embedded`] and [`server::ServerError`] for a node of their
-//! own, on [`client`], and on the messages in [`proto`]; `examples/embedded.rs` uses them. Everything else may change.
+//! own, on [`client`] with [`config::Tls`], and on the messages in [`proto`]; `examples/` uses them. Everything else may
+//! change.
 //!
 //! The layers, from top to bottom. Imports only go down (`tests/layers.rs` checks it):
 //!

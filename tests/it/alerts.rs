@@ -7,7 +7,7 @@ use etcd::certs::Purpose;
 
 use crate::support::http;
 use crate::support::pki::{Pki, valid};
-use crate::support::reference::promtool;
+use crate::support::reference;
 use crate::support::server::{Kind, Server};
 use crate::support::wait::eventually;
 
@@ -64,8 +64,9 @@ fn no_alert_waits_for_a_count_to_fall_to_none() {
 }
 
 #[test]
+#[ignore = "needs promtool"]
 fn alerts_fire_when_they_should() {
-    let Some(promtool) = promtool() else { return };
+    let promtool = reference::tool("promtool");
     let cases = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/it/alerts.yml");
     let done = Command::new(promtool).args(["test", "rules", cases]).output().unwrap();
     let said = [done.stdout, done.stderr].concat();

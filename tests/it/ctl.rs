@@ -24,7 +24,7 @@ struct Ended {
 
 /// Ours, and the original where there is one.
 fn programs() -> Vec<Kind> {
-    [Kind::Ours].into_iter().chain(reference::folder().map(Kind::Reference)).collect()
+    [Kind::Ours].into_iter().chain(reference::optional().map(Kind::Reference)).collect()
 }
 
 fn etcdctl(endpoint: &str) -> Command {
@@ -109,7 +109,7 @@ fn exit_codes_tell_what_was_wrong() {
     assert_eq!(none.code, Some(2), "{none:?}");
     let late = run(etcdctl(dead).args(["--command-timeout=200ms", "get", "a"]));
     assert_eq!(late.code, Some(1));
-    assert!(late.err.contains("onnection refused"), "the reason is told: {late:?}");
+    assert!(late.err.contains("connect: connection refused"), "the reason is told: {late:?}");
     let sick = run(etcdctl(dead).args(["--command-timeout=200ms", "endpoint", "health"]));
     assert_eq!(sick.code, Some(1));
     assert!(sick.err.ends_with("Error: unhealthy cluster\n"), "{sick:?}");

@@ -240,7 +240,7 @@ fn whoever_asks_for_no_verification_need_not_ask_for_tls_too() {
     let plain = format!("--endpoints={}", server.address());
     let words = [&limits[..2], &[&plain, "--insecure-skip-tls-verify", "put", "a", "b"]].concat();
     assert_eq!(ended(&mut etcdctl(&words)).0, Some(1));
-    let Some(folder) = reference::folder() else { return };
+    let Some(folder) = reference::optional() else { return };
     let mut theirs = Command::new(folder.join("etcdctl"));
     let words = [&limits[..], &["--insecure-skip-tls-verify", "put", "a", "b"]].concat();
     assert_eq!(ended(theirs.env_clear().args(words)).0, Some(1), "mended meanwhile?");
@@ -248,8 +248,9 @@ fn whoever_asks_for_no_verification_need_not_ask_for_tls_too() {
 
 /// The certificates that etcd makes for itself lie on P-521; whoever has one trusts it.
 #[test]
+#[ignore = "needs real etcd"]
 fn a_server_with_automatic_certificates_is_explained_and_reached() {
-    let Some(folder) = reference::folder() else { return };
+    let folder = reference::folder();
     let server = Server::start_with(&Kind::Reference(folder), "https", &["--auto-tls"]);
     let flags = vec!["--insecure-transport=false".to_owned()];
     is_explained(&server.url(), &flags, "--cacert");

@@ -88,7 +88,7 @@ $ ./etcdctl --discovery-srv example.org --endpoints=127.0.0.1:1 endpoint health 
 => 0
 ";
     assert_eq!(more, expected);
-    let Some(folder) = reference::folder() else { return };
+    let Some(folder) = reference::optional() else { return };
     assert_eq!(play(&Kind::Reference(folder), SCRIPT).unwrap(), ours);
 }
 

@@ -38,8 +38,9 @@ fn value(server: &Server, key: &str) -> String {
 }
 
 #[test]
+#[ignore = "needs real etcd"]
 fn a_snapshot_of_a_real_server_is_whole_private_and_what_etcdutl_reads() {
-    let Some(folder) = reference::folder() else { return };
+    let folder = reference::folder();
     let server = Server::start(&Kind::Reference(folder.clone()));
     assert!(run(&server, &["put", "a", &"x".repeat(100_000)]).status.success());
     let saved = run(&server, &["snapshot", "save", "s.db"]);
@@ -65,8 +66,9 @@ fn a_snapshot_of_a_real_server_is_whole_private_and_what_etcdutl_reads() {
 }
 
 #[test]
+#[ignore = "needs real etcd"]
 fn an_interrupted_snapshot_leaves_no_file() {
-    let Some(folder) = reference::folder() else { return };
+    let folder = reference::folder();
     let server = Server::start(&Kind::Reference(folder));
     server.process.signal("STOP");
     let mut saving = Process::start(etcdctl(&server).args(["snapshot", "save", "s.db"]));
@@ -80,8 +82,9 @@ fn an_interrupted_snapshot_leaves_no_file() {
 }
 
 #[test]
+#[ignore = "needs real etcd"]
 fn a_mirror_follows_puts_and_deletes() {
-    let Some(folder) = reference::folder() else { return };
+    let folder = reference::folder();
     let (source, copy) = (Server::start(&Kind::Reference(folder)), Server::start(&Kind::Ours));
     for (key, value) in [("a/1", "one"), ("a/a/2", "two"), ("b", "elsewhere")] {
         assert!(run(&source, &["put", key, value]).status.success());
@@ -180,7 +183,7 @@ fn a_mirror_splits_large_transactions() {
     eventually("the changes from there on", || (others() == 301).then_some(()));
     assert!(!mirror.has_ended());
     // The original knows no such limit, and fails.
-    let Some(folder) = reference::folder() else { return };
+    let Some(folder) = reference::optional() else { return };
     let other = Server::start(&Kind::Ours);
     let mut command = Command::new(folder.join("etcdctl"));
     command.env_clear().args(["--endpoints", source.address(), "make-mirror", other.address()]);
@@ -244,7 +247,7 @@ fn a_member_is_replaced_in_one_step_where_the_server_can() {
     assert!(text.contains(&format!("will take the place of {id} ")), "{text}");
     assert!(text.contains("ETCD_INITIAL_CLUSTER_STATE=\"existing\"\n"), "{text}");
     assert!(out(&run(&server, &["member", "list"])).contains(", unstarted, "));
-    let Some(folder) = reference::folder() else { return };
+    let Some(folder) = reference::optional() else { return };
     let real = Server::start(&Kind::Reference(folder));
     let refused = run(&real, &["member", "replace", "1", "--peer-urls=http://127.0.0.1:1"]);
     assert_eq!(refused.status.code(), Some(4), "{refused:?}");
@@ -252,8 +255,9 @@ fn a_member_is_replaced_in_one_step_where_the_server_can() {
 }
 
 #[test]
+#[ignore = "needs real etcd"]
 fn a_downgrade_is_asked_for_in_the_words_of_later_releases() {
-    let Some(folder) = reference::folder() else { return };
+    let folder = reference::folder();
     let real = Server::start(&Kind::Reference(folder));
     for (words, code, text) in [
         ("validate 3.4", 0, "Downgrade validate success, cluster version 3.5.0\n"),
@@ -312,8 +316,9 @@ fn a_cluster_is_marked_for_a_downgrade() {
 }
 
 #[test]
+#[ignore = "needs real etcd"]
 fn a_password_is_asked_for_twice_and_never_shown() {
-    let Some(folder) = reference::folder() else { return };
+    let folder = reference::folder();
     let server = Server::start(&Kind::Reference(folder));
     let program = Kind::Ours.program("etcdctl");
     let line = format!("{} --endpoints={} user add bob", program.display(), server.address());

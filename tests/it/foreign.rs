@@ -6,13 +6,14 @@ use std::process::Command;
 
 use tempfile::TempDir;
 
+use crate::support::allowed::skip;
 use crate::support::server::{Kind, Server};
 
 /// A folder in which `openssl` has run these lines; none if there is no such program.
 fn made(script: &str) -> Option<TempDir> {
     let home = tempfile::tempdir().unwrap();
     if Command::new("openssl").arg("version").output().is_err() {
-        eprintln!("skipped: there is no openssl");
+        skip("there is no openssl");
         return None;
     }
     let script = format!("set -e\nexec 2>&1\n{script}");

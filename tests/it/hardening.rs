@@ -8,6 +8,7 @@ use std::process::Command;
 
 use etcd::certs::Purpose;
 
+use crate::support::allowed::skip;
 use crate::support::http;
 use crate::support::pki::{Pki, valid};
 use crate::support::process::Process;
@@ -59,7 +60,7 @@ fn files_are_written_only_where_they_must_be() {
     let walls = probe.process.output().iter().any(|line| line.contains("writes only below"));
     drop(probe);
     if !walls {
-        eprintln!("skipped: this kernel has no landlock");
+        skip("this kernel has no landlock");
         return;
     }
     for (on, written) in [("true", false), ("false", true)] {
@@ -193,7 +194,7 @@ fn a_place_where_nothing_may_be_written_is_told_whole_and_with_the_flag_that_cha
     let home = tempfile::tempdir().unwrap();
     chmod(home.path(), 0o755);
     if fs::metadata("/proc/self").unwrap().uid() != 0 {
-        eprintln!("skipped: only root starts others");
+        skip("only root starts others");
         return;
     }
     let whole = home.path().canonicalize().unwrap();

@@ -8,7 +8,7 @@ use crate::support::server::{Kind, Server};
 
 /// Ours, and real etcd where there is one.
 fn both() -> Vec<Kind> {
-    std::iter::once(Kind::Ours).chain(reference::folder().map(Kind::Reference)).collect()
+    std::iter::once(Kind::Ours).chain(reference::optional().map(Kind::Reference)).collect()
 }
 
 const TOO_MANY: &str = "code 11 too_many_pings";

@@ -1,7 +1,7 @@
 //! Stores that released versions wrote open whole, with all that was in them.
 //!
-//! They lie beside the checkout, packed, in a folder for each version. What each holds is noted below; one that is not
-//! noted yet has to open all the same.
+//! They are in `tests/released`, packed, in a folder for each commit, and what each holds is noted below. Stores in
+//! `../shared/released`, if that folder exists, have to open as well.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -15,7 +15,8 @@ use etcd::telemetry::metrics::Registry;
 use crate::support::process::Process;
 use crate::support::server::{ALONE, Kind};
 
-const STORES: &str = "../shared/released";
+const STORES: &str = "tests/released";
+const MORE_STORES: &str = "../shared/released";
 
 const ONE: &str = "revision 166 compacted at 60, 102 keys with hash 56839531; leases \
                    [\"619fa29f2bd04201 of 86400 s with 1 keys\", \"619fa29f2bd04202 of 864000000 s with 0 keys\"]; \
@@ -80,14 +81,19 @@ fn held(data: &Path) -> String {
 
 #[test]
 fn stores_of_released_versions_open_whole() {
-    let stores = Path::new(env!("CARGO_MANIFEST_DIR")).join(STORES);
-    if !stores.is_dir() {
-        let required = std::env::var("ETCD_RELEASED_REQUIRED").is_ok_and(|value| value == "1");
-        assert!(!required, "ETCD_RELEASED_REQUIRED=1, but there is no {}", stores.display());
-        eprintln!("SKIPPED: there are no stores of released versions in {}", stores.display());
-        return;
+    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let own = root.join(STORES);
+    for (name, _) in NOTES {
+        assert!(own.join(name).is_file(), "{name} is missing");
     }
-    let packed: Vec<_> = listed(&stores).iter().flat_map(|version| listed(version)).collect();
+    open_all(&own);
+    if root.join(MORE_STORES).is_dir() {
+        open_all(&root.join(MORE_STORES));
+    }
+}
+
+fn open_all(stores: &Path) {
+    let packed: Vec<_> = listed(stores).iter().flat_map(|version| listed(version)).collect();
     assert!(!packed.is_empty(), "{} is empty", stores.display());
     for store in packed {
         let unpacked = tempfile::tempdir().unwrap();
@@ -96,7 +102,7 @@ fn stores_of_released_versions_open_whole() {
         assert!(tar.status().unwrap().success(), "{}", store.display());
         let members = data_dirs(unpacked.path());
         assert!(!members.is_empty(), "{} holds no data directory", store.display());
-        let name = store.strip_prefix(&stores).unwrap();
+        let name = store.strip_prefix(stores).unwrap();
         let note = NOTES.iter().find(|(noted, _)| Path::new(noted) == name);
         for member in &members {
             let held = if members.len() == 1 { held(&served(member)) } else { held(member) };

@@ -39,8 +39,9 @@ fn one_node_without_arguments() {
 }
 
 #[test]
+#[ignore = "needs real etcd"]
 fn one_node_driven_by_the_real_etcdctl() {
-    let Some(folder) = reference::folder() else { return };
+    let folder = reference::folder();
     let programs = [("etcd", Kind::Ours), ("etcdctl", Kind::Reference(folder))];
     let Some(printed) = in_own_network(ONE_NODE, &programs) else { return };
     assert_eq!(printed, ONE_NODE_PRINTS);

@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
+use crate::support::allowed::skip;
 use crate::support::cluster::address;
 use crate::support::server::{Kind, Server};
 
@@ -25,13 +26,12 @@ fn unit() -> PathBuf {
     folder().join("etcd.service")
 }
 
-/// `None` where there is no systemd-analyze, which CI must have.
+/// `None` where there is no systemd-analyze.
 fn analyze(words: &[&str]) -> Option<Output> {
     match Command::new("systemd-analyze").args(words).env("PAGER", "cat").output() {
         Ok(output) => Some(output),
         Err(error) => {
-            assert_ne!(std::env::var("CI").as_deref(), Ok("true"), "systemd-analyze: {error}");
-            eprintln!("SKIPPED: systemd-analyze cannot be run: {error}");
+            skip(&format!("systemd-analyze cannot be run: {error}"));
             None
         }
     }

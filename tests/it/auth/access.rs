@@ -135,8 +135,9 @@ async fn who_may_call_what() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs real etcd"]
 async fn who_may_call_what_is_as_in_etcd() {
-    let Some(folder) = reference::patched() else { return };
+    let folder = reference::patched();
     assert_eq!(faults(&Kind::Reference(folder)).await, Vec::<String>::new());
 }
 

@@ -96,8 +96,9 @@ async fn who_has_only_the_public_key_verifies_and_does_not_sign() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs real etcd"]
 async fn etcd_takes_our_tokens_and_we_take_etcds() {
-    let Some(reference) = reference::folder() else { return };
+    let reference = reference::folder();
     let folder = TempDir::new().unwrap();
     for (method, kind) in [
         ("RS256", None),

@@ -21,7 +21,7 @@ const DAY: Duration = Duration::from_secs(86_400);
 
 /// The real etcdctl, or ours where there is none.
 fn etcdctl() -> PathBuf {
-    reference::folder()
+    reference::optional()
         .map_or_else(|| Kind::Ours.program("etcdctl"), |folder| folder.join("etcdctl"))
 }
 
@@ -140,8 +140,9 @@ fn through_the_gateway(desk: &Desk, url: &str) -> String {
 }
 
 #[test]
+#[ignore = "needs real etcd"]
 fn real_etcd_serves_with_the_same_files() {
-    let Some(folder) = reference::folder() else { return };
+    let folder = reference::folder();
     let (desk, stranger) = (Desk::ready(), Desk::ready());
     // Its gateway calls the address it was told, so that the system cannot choose the port.
     let place = address::reserve();
@@ -184,7 +185,7 @@ fn a_certificate_is_no_login_for_the_gateway() {
     };
     let ours = play(&Kind::Ours);
     assert!(ours[0] == "true" && ours[1].starts_with("CommonName of client"), "{ours:?}");
-    let Some(folder) = reference::folder() else { return };
+    let Some(folder) = reference::optional() else { return };
     assert_eq!(play(&Kind::Reference(folder)), ours);
 }
 

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use etcd::certs::{Facts, own_names};
 
 use crate::cert::Desk;
+use crate::support::allowed::skip;
 
 /// The curve P-256 as a key names it (RFC 5480, section 2.1.1.1).
 const P256: [u8; 10] = [0x06, 0x08, 0x2a, 0x86, 0x48, 0xce, 0x3d, 0x03, 0x01, 0x07];
@@ -201,7 +202,7 @@ fn of_others(dir: &Path, user: u32) -> Vec<PathBuf> {
 fn files_belong_to_whom_the_directory_belongs() {
     use std::os::unix::fs::MetadataExt;
     if !rustix::process::geteuid().is_root() {
-        eprintln!("SKIPPED: only root gives files away");
+        skip("only root gives files away");
         return;
     }
     let desk = Desk::new();

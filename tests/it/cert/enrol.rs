@@ -62,7 +62,7 @@ pub(super) fn start(home: &Path) -> Process {
 }
 
 pub(super) fn etcdctl(desk: &Desk, at: SocketAddr, words: &[&str]) -> Answer {
-    let program = reference::folder()
+    let program = reference::optional()
         .map_or_else(|| Kind::Ours.program("etcdctl"), |folder| folder.join("etcdctl"));
     let mut command = Command::new(program);
     command.env_clear().args(["--dial-timeout=2s", "--command-timeout=4s"]);

@@ -55,7 +55,7 @@ fn the_watches_of_a_revoked_client_end_and_others_go_on() {
     desk.run(&["issue", "client", "app"]).good();
     let server = desk.server();
     let address = server.address();
-    let real = reference::folder().map(Kind::Reference);
+    let real = reference::optional().map(Kind::Reference);
     let kinds: Vec<Kind> = [Kind::Ours].into_iter().chain(real).collect();
     let mut doomed: Vec<Process> =
         kinds.iter().map(|kind| watch(kind, &desk, address, "app")).collect();

@@ -191,7 +191,7 @@ fn a_client_with_the_first_root_gets_in_after_two_replacements_that_went_as_prin
     point_at(&desk, &issuer);
     let root = keep(&desk).join("ca.crt");
     let put = |value: &str| {
-        let folder = reference::folder();
+        let folder = reference::optional();
         for kind in [Some(Kind::Ours), folder.map(Kind::Reference)].into_iter().flatten() {
             let mut command = Command::new(kind.program("etcdctl"));
             command.env_clear().arg(format!("--endpoints={}", url(place.0)));

@@ -78,8 +78,8 @@ fn programs(etcdctl: &Kind) -> Vec<(&'static str, PathBuf)> {
     vec![("etcd", Kind::Ours.program("etcd")), ("etcdctl", etcdctl.program("etcdctl"))]
 }
 
-fn real_etcdctl() -> Option<Vec<(&'static str, PathBuf)>> {
-    Some(programs(&Kind::Reference(reference::folder()?)))
+fn real_etcdctl() -> Vec<(&'static str, PathBuf)> {
+    programs(&Kind::Reference(reference::folder()))
 }
 
 fn expected() -> String {
@@ -87,10 +87,10 @@ fn expected() -> String {
 }
 
 #[test]
+#[ignore = "needs real etcd"]
 fn goreman_starts_three_members() {
-    let Some(mut programs) = real_etcdctl() else { return };
-    let Some(goreman) = reference::goreman() else { return };
-    programs.push(("goreman", goreman));
+    let mut programs = real_etcdctl();
+    programs.push(("goreman", reference::tool("goreman")));
     // The tutorial's word order: `goreman -f FILE start`.
     let lines =
         THREE_MEMBERS.replace("$RUN etcd_cluster_procfile", "$RUN etcd_cluster_procfile start");
@@ -99,16 +99,18 @@ fn goreman_starts_three_members() {
 }
 
 #[test]
+#[ignore = "needs real etcd"]
 fn the_procfile_makes_three_members() {
-    let Some(programs) = real_etcdctl() else { return };
+    let programs = real_etcdctl();
     let script = script("by_shell", THREE_MEMBERS);
     let Some(printed) = own_network::run(&script, &programs) else { return };
     assert_eq!(printed, expected());
 }
 
 #[test]
+#[ignore = "needs real etcd"]
 fn another_token_makes_another_cluster() {
-    let Some(programs) = real_etcdctl() else { return };
+    let programs = real_etcdctl();
     let lines = THREE_MEMBERS.replace("etcd_cluster_procfile", "other_procfile");
     let Some(printed) = own_network::run(&script("by_shell", &lines), &programs) else { return };
     let ids: Vec<&str> = printed.lines().take(3).map(|line| &line[..16]).collect();
@@ -118,8 +120,9 @@ fn another_token_makes_another_cluster() {
 }
 
 #[test]
+#[ignore = "needs real etcd"]
 fn a_member_with_another_token_stays_outside() {
-    let Some(programs) = real_etcdctl() else { return };
+    let programs = real_etcdctl();
     let Some(printed) = own_network::run(&script("by_shell", MIXED), &programs) else { return };
     // Its place in the first cluster stays empty: there it has a name from the list, but never told
     // where clients find it.

@@ -16,26 +16,31 @@ const LIMIT: Duration = Duration::from_secs(150);
 const LEAST: usize = 50;
 
 #[test]
+#[ignore = "needs real etcd and this client"]
 fn the_go_client_3_5_notices_nothing() {
     notices_nothing("go-3.5");
 }
 
 #[test]
+#[ignore = "needs real etcd and this client"]
 fn the_go_client_3_6_notices_nothing() {
     notices_nothing("go-3.6");
 }
 
 #[test]
+#[ignore = "needs real etcd and this client"]
 fn the_python_client_notices_nothing() {
     notices_nothing("python");
 }
 
 #[test]
+#[ignore = "needs real etcd and this client"]
 fn the_node_client_notices_nothing() {
     notices_nothing("node");
 }
 
 #[test]
+#[ignore = "needs real etcd and this client"]
 fn the_java_client_notices_nothing() {
     notices_nothing("java");
 }
@@ -43,8 +48,8 @@ fn the_java_client_notices_nothing() {
 /// The program's record of its conversation with real etcd and with ours, in plaintext and with
 /// certificates on both sides, is the same.
 fn notices_nothing(name: &str) {
-    let Some(folder) = reference::folder() else { return };
-    let Some(program) = reference::client(name) else { return };
+    let folder = reference::folder();
+    let program = reference::client(name);
     let real = Kind::Reference(folder);
     let plain = |kind: &Kind| {
         let server = Server::start(kind);

@@ -145,13 +145,14 @@ fn selectors_of_later_releases_work_with_every_server() {
     assert_eq!(seen(5), "b\n2\n");
     assert!(seen(9).contains("Error: getMinModRev(=4) > getMaxModRev(=3)"), "{}", seen(9));
     assert!(ours[9].contains("Some(4)"), "{}", ours[9]);
-    let Some(folder) = reference::folder() else { return };
+    let Some(folder) = reference::optional() else { return };
     assert_same(&play(&Kind::Ours, &Kind::Reference(folder), SELECTORS), &ours);
 }
 
 #[test]
+#[ignore = "needs real etcd"]
 fn protobuf_answers_are_the_same_bytes() {
-    let Some(folder) = reference::folder() else { return };
+    let folder = reference::folder();
     let real = Kind::Reference(folder);
     for kind in [&real, &Kind::Ours] {
         let server = Server::start(kind);
@@ -187,7 +188,7 @@ fn a_range_in_pieces_is_the_range_where_the_server_has_them() {
     }
     let sorted = run("get key --prefix --stream --order descend");
     assert!(sorted.contains("RangeStream does not support custom sort orders"), "{sorted}");
-    let Some(folder) = reference::folder() else { return };
+    let Some(folder) = reference::optional() else { return };
     let older = Server::start(&Kind::Reference(folder));
     let refused = self::run(&Kind::Ours, &older, &[], &line("get key --stream"));
     assert!(refused.contains("unknown method RangeStream"), "{refused}");
@@ -219,8 +220,9 @@ const MENDED: &[(Line, &str, &str)] = &[
 ];
 
 #[test]
+#[ignore = "needs real etcd"]
 fn faults_of_transactions_that_nobody_depends_on_are_mended() {
-    let Some(folder) = reference::folder() else { return };
+    let folder = reference::folder();
     let real = Kind::Reference(folder);
     let server = Server::start(&real);
     run(&real, &server, &[], &line("put foo bar"));

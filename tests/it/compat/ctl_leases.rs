@@ -168,13 +168,15 @@ fn play(program: &Kind, server: &Kind, lines: &[Line]) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "needs real etcd"]
 fn commands_run_under_locks_alike() {
     four_ways(|program, server| play(program, server, LOCKS));
 }
 
 #[test]
+#[ignore = "needs real etcd"]
 fn protobuf_of_leases_is_the_same_bytes() {
-    let Some(folder) = reference::folder() else { return };
+    let folder = reference::folder();
     let real = Kind::Reference(folder);
     for kind in [&real, &Kind::Ours] {
         let server = Server::start(kind);
@@ -288,7 +290,7 @@ fn elect(leader: &Kind, other: &Kind, server: &Kind) -> Vec<String> {
 }
 
 fn together(play: impl Fn(&Kind, &Kind, &Kind) -> Vec<String>) {
-    let Some(folder) = reference::folder() else { return };
+    let folder = reference::folder();
     let real = Kind::Reference(folder);
     let expected = play(&real, &real, &real);
     for server in [&real, &Kind::Ours] {
@@ -300,16 +302,19 @@ fn together(play: impl Fn(&Kind, &Kind, &Kind) -> Vec<String>) {
 }
 
 #[test]
+#[ignore = "needs real etcd"]
 fn both_programs_wait_for_the_same_lock() {
     together(queue_for_a_lock);
 }
 
 #[test]
+#[ignore = "needs real etcd"]
 fn both_programs_stand_for_the_same_election() {
     together(elect);
 }
 
 #[test]
+#[ignore = "needs real etcd"]
 fn leases_are_kept_alive_until_they_are_revoked() {
     four_ways(|program, server| {
         let server = Server::start(server);
@@ -332,8 +337,9 @@ fn leases_are_kept_alive_until_they_are_revoked() {
 /// `keep-alive` ends with 0 when its lease is gone and `timetolive` when there is none, commands
 /// under a lock have nothing to read, an observed election counts no keys.
 #[test]
+#[ignore = "needs real etcd"]
 fn faults_of_leases_that_nobody_depends_on_are_mended() {
-    let Some(folder) = reference::folder() else { return };
+    let folder = reference::folder();
     let real = Kind::Reference(folder);
     let server = Server::start(&real);
     let leases = || {
@@ -372,7 +378,7 @@ fn faults_of_leases_that_nobody_depends_on_are_mended() {
     assert_eq!(output.status.code(), Some(2), "{output:?}");
     let errors = String::from_utf8_lossy(&output.stderr);
     assert!(errors.ends_with("Error: context deadline exceeded\n"), "{errors}");
-    assert!(errors.contains("onnection refused"), "the reason is told: {errors}");
+    assert!(errors.contains("connect: connection refused"), "the reason is told: {errors}");
 }
 
 fn run_owned(program: &Kind, server: &Server, text: &str) -> String {

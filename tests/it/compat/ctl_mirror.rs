@@ -32,6 +32,7 @@ fn held(server: &Server) -> String {
 }
 
 #[test]
+#[ignore = "needs real etcd"]
 fn mirrors_are_alike() {
     four_ways(|program, server| {
         let mut record = Vec::new();
@@ -95,6 +96,7 @@ fn wait_for_writes(server: &Server, prefix: &'static str) {
 }
 
 #[test]
+#[ignore = "needs real etcd"]
 fn checks_say_the_same() {
     four_ways(|program, server| {
         let server = Server::start(server);

@@ -35,8 +35,9 @@ fn dialogue(program: &Kind, server: &Server, words: &str, steps: &[(&str, &str)]
 }
 
 #[test]
+#[ignore = "needs real etcd"]
 fn secrets_are_asked_for_alike() {
-    let Some(folder) = reference::folder() else { return };
+    let folder = reference::folder();
     let real = Kind::Reference(folder);
     let server = Server::start(&real);
     play(&server, &["user add root:rootpw", "auth enable"]);
@@ -85,7 +86,7 @@ fn long_work_shows_how_far_it_is_to_people_only() {
         let record = run(&Kind::Ours, &server, &[], &line(text));
         assert!(!record.contains('\r') && !record.contains("(1 of "), "{record}");
     }
-    let Some(folder) = reference::folder() else { return };
+    let Some(folder) = reference::optional() else { return };
     let real = Server::start(&Kind::Reference(folder));
     let (shown, code) = start(&Kind::Ours, &real, "snapshot save s.db").end();
     assert_eq!(code, Some(0), "{shown}");

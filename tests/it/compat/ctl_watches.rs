@@ -46,6 +46,7 @@ fn ended(mut watch: Process, server: &Server) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "needs real etcd"]
 fn typed_watches_are_alike() {
     four_ways(|program, server| {
         let server = with_history(server);
@@ -84,6 +85,7 @@ const FORMS: [(&str, [usize; 5]); 6] = [
 ];
 
 #[test]
+#[ignore = "needs real etcd"]
 fn watches_follow_until_they_are_interrupted() {
     four_ways(|program, server| {
         let mut record = Vec::new();

@@ -182,24 +182,26 @@ fn play(kind: &Kind) -> Vec<String> {
     record
 }
 
-fn compare(folder: Option<PathBuf>) {
-    let Some(folder) = folder else { return };
+fn compare(folder: PathBuf) {
     assert_same(&play(&Kind::Reference(folder)), &play(&Kind::Ours));
 }
 
 #[test]
+#[ignore = "needs real etcd"]
 fn requests_are_answered_as_by_the_gateway_of_etcd_3_5() {
     compare(reference::patched());
 }
 
 #[test]
+#[ignore = "needs real etcd"]
 fn requests_are_answered_as_by_the_gateway_of_etcd_3_6() {
     compare(reference::folder());
 }
 
 #[test]
+#[ignore = "needs real etcd"]
 fn a_watch_tells_each_event_in_a_line() {
-    let Some(folder) = reference::folder() else { return };
+    let folder = reference::folder();
     let play = |kind: &Kind| -> Vec<String> {
         let server = server(kind, &[]);
         let address = server.address();

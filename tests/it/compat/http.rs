@@ -52,8 +52,9 @@ fn write_down(method: &str, path: &str, answer: &Answer) -> String {
 }
 
 #[test]
+#[ignore = "needs real etcd"]
 fn the_client_port_answers_http_like_etcd() {
-    let Some(folder) = reference::folder() else { return };
+    let folder = reference::folder();
     let play = |kind: &Kind| -> Vec<String> {
         let server = Server::start(kind);
         // etcd agrees on it through its log, a moment after it is ready.
@@ -88,8 +89,9 @@ const BROWSERS: &[Ask] = &[
 ];
 
 #[test]
+#[ignore = "needs real etcd"]
 fn browsers_are_let_in_and_kept_out_like_by_etcd() {
-    let Some(folder) = reference::folder() else { return };
+    let folder = reference::folder();
     let play = |kind: &Kind| -> Vec<String> {
         let flags = ["--cors=http://good.example:80", "--host-whitelist=known.example,127.0.0.1"];
         let server = Server::start_with(kind, "http", &flags);
@@ -119,8 +121,9 @@ fn browsers_are_let_in_and_kept_out_like_by_etcd() {
 }
 
 #[test]
+#[ignore = "needs real etcd"]
 fn metrics_are_compressed_for_those_who_take_it_and_variables_have_etcds_names() {
-    let Some(folder) = reference::folder() else { return };
+    let folder = reference::folder();
     let play = |kind: &Kind| -> Vec<String> {
         let server = Server::start(kind);
         let address = server.address();

@@ -221,21 +221,24 @@ fn scripts(kind: &Kind) -> Vec<String> {
 }
 
 fn compare(play: fn(&Kind) -> Vec<String>) {
-    let Some(folder) = reference::patched() else { return };
+    let folder = reference::patched();
     assert_same(&play(&Kind::Reference(folder)), &play(&Kind::Ours));
 }
 
 #[test]
+#[ignore = "needs real etcd"]
 fn patroni_is_told_the_same() {
     compare(patroni);
 }
 
 #[test]
+#[ignore = "needs real etcd"]
 fn apisix_is_told_the_same() {
     compare(apisix);
 }
 
 #[test]
+#[ignore = "needs real etcd"]
 fn scripts_with_locks_and_elections_are_told_the_same() {
     compare(scripts);
 }

@@ -238,8 +238,9 @@ fn labels(text: &str) -> BTreeMap<&str, BTreeSet<Vec<&str>>> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs real etcd"]
 async fn metrics_are_etcds_in_name_type_labels_and_what_they_count() {
-    let Some(folder) = reference::folder() else { return };
+    let folder = reference::folder();
     let theirs = scraped(&Kind::Reference(folder)).await;
     let ours = scraped(&Kind::Ours).await;
     let mut faults = Vec::new();

@@ -97,18 +97,18 @@ async fn facts(server: &Server) -> Vec<String> {
     facts
 }
 
-/// Every release of real etcd that is here serves what our daemon does.
+/// Real etcd serves what our daemon does.
 async fn compare(server: &Server) {
     let expected = facts(server).await;
     tell(server, "snapshot save s.db");
-    let real = [reference::folder(), reference::patched()].into_iter().flatten();
-    for kind in real.map(Kind::Reference) {
+    for kind in [reference::folder(), reference::patched()].map(Kind::Reference) {
         let other = tokio::task::block_in_place(|| restored(&kind, &server.home().join("s.db")));
         assert_eq!(facts(&other).await, expected, "{kind:?}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs real etcd"]
 async fn real_etcd_serves_any_history() {
     for seed in 1..=2 {
         let server = server_with_history(seed, 400).await;
@@ -120,10 +120,9 @@ async fn real_etcd_serves_any_history() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs real etcd"]
 async fn any_history_of_real_etcd_is_served_here_and_there_again() {
-    for (seed, real) in
-        (11..).zip([reference::folder(), reference::patched()].into_iter().flatten())
-    {
+    for (seed, real) in (11..).zip([reference::folder(), reference::patched()]) {
         let source = Server::start(&Kind::Reference(real));
         go_on(&source, seed, 1000).await;
         let expected = facts(&source).await;
@@ -150,7 +149,7 @@ fn follow(source: &Server, home: &Path) -> Process {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_server_that_is_written_to_is_taken_over_to_the_last_write() {
-    let real = [reference::folder(), reference::patched()].into_iter().flatten();
+    let real = reference::available().into_iter();
     for (seed, kind) in (21..).zip(real.map(Kind::Reference).chain([Kind::Ours])) {
         let source = Server::start(&kind);
         go_on(&source, seed, 600).await;
@@ -186,7 +185,7 @@ async fn a_server_that_is_written_to_is_taken_over_to_the_last_write() {
 
 #[test]
 fn a_server_that_is_compacted_at_its_newest_revision_is_followed() {
-    let real = [reference::folder(), reference::patched()].into_iter().flatten();
+    let real = reference::available().into_iter();
     for kind in real.map(Kind::Reference).chain([Kind::Ours]) {
         let source = Server::start(&kind);
         for line in ["put a 1", "put a 2", "compaction 3 --physical"] {
@@ -199,6 +198,7 @@ fn a_server_that_is_compacted_at_its_newest_revision_is_followed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs real etcd"]
 async fn real_etcd_serves_an_empty_store_and_then_large_and_many_keys() {
     let server = Server::start_with(&Kind::Ours, "http", &["--max-txn-ops=5000"]);
     compare(&server).await;
@@ -221,6 +221,7 @@ async fn real_etcd_serves_an_empty_store_and_then_large_and_many_keys() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs real etcd"]
 async fn users_log_in_at_real_etcd_as_before() {
     let server = Server::start_with(&Kind::Ours, "http", &["--bcrypt-cost=4"]);
     for words in [
@@ -245,7 +246,7 @@ async fn users_log_in_at_real_etcd_as_before() {
         );
     }
     tell(&server, "--user=root:secret snapshot save auth.db");
-    let Some(folder) = reference::folder() else { return };
+    let Some(folder) = reference::optional() else { return };
     let theirs = restored(&Kind::Reference(folder), &server.home().join("auth.db"));
     let mut answers = Vec::new();
     for server in [&server, &theirs] {

@@ -96,8 +96,9 @@ fn release(real: &Kind) -> String {
 }
 
 #[test]
+#[ignore = "needs real etcd"]
 fn wrong_lines_of_etcdutl_end_as_in_every_release() {
-    let folders = reference::folder().into_iter().chain(reference::patched());
+    let folders = [reference::folder(), reference::patched()].into_iter();
     let releases: Vec<(Kind, String)> = folders
         .chain(reference::others())
         // It came with etcd 3.5.

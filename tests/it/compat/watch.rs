@@ -218,7 +218,8 @@ async fn play_progress(session: &mut Session) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn idle_watchers_are_told_progress_if_they_want_it() {
     let flags = ["--experimental-watch-progress-notify-interval=150ms"];
-    for kind in [Some(Kind::Ours), reference::folder().map(Kind::Reference)].into_iter().flatten() {
+    for kind in [Some(Kind::Ours), reference::optional().map(Kind::Reference)].into_iter().flatten()
+    {
         let server = Server::start_with(&kind, "http", &flags);
         let mut session = Session::connect(&server.url()).await;
         let mut watch = session.watch();

@@ -41,8 +41,9 @@ fn play(address: &str, (path, headers, said, answers): &Talk<'_>) -> String {
 }
 
 #[test]
+#[ignore = "needs real etcd"]
 fn streams_are_heard_message_by_message() {
-    let Some(folder) = reference::folder() else { return };
+    let folder = reference::folder();
     let record = |kind: &Kind| -> Vec<String> {
         let server = server(kind, &["--cors=http://known:80"]);
         let address = server.address();
@@ -56,8 +57,9 @@ fn streams_are_heard_message_by_message() {
 }
 
 #[test]
+#[ignore = "needs real etcd"]
 fn a_page_shows_its_token_as_a_sub_protocol_or_a_cookie() {
-    let Some(folder) = reference::patched() else { return };
+    let folder = reference::patched();
     let record = |kind: &Kind| -> Vec<String> {
         let server = server(kind, &[]);
         let address = server.address();
@@ -97,10 +99,9 @@ fn a_page_shows_its_token_as_a_sub_protocol_or_a_cookie() {
 }
 
 #[test]
+#[ignore = "needs real etcd and Chromium"]
 fn a_browser_watches_and_keeps_a_lease_alive() {
-    let (Some(folder), Some(browser)) = (reference::folder(), reference::client("browser")) else {
-        return;
-    };
+    let (folder, browser) = (reference::folder(), reference::client("browser"));
     let record = |kind: &Kind| -> Vec<String> {
         let (server, home) = (server(kind, &[]), tempfile::tempdir().unwrap());
         let page = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/clients/browser/page.html");

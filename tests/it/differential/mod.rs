@@ -29,8 +29,9 @@ use crate::support::server::{Kind, Server};
 use crate::support::session::Session;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[ignore = "needs real etcd"]
 async fn random_sequences_read_the_same() {
-    let Some(folder) = reference::folder() else { return };
+    let folder = reference::folder();
     let kinds = (Kind::Reference(folder), Kind::Ours);
     match std::env::var_os("ETCD_DIFFERENTIAL_REPLAY") {
         Some(path) => replay(&kinds, Path::new(&path)).await,

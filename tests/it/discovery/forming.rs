@@ -45,7 +45,7 @@ fn a_cluster_is_there_soon_after_its_last_member() {
     let ours = median(&Kind::Ours);
     let Some(limit) = limit else { return };
     assert!(ours <= limit, "{ours} ms, more than {limit}");
-    if let Some(folder) = reference::folder() {
+    if let Some(folder) = reference::optional() {
         median(&Kind::Reference(folder));
     }
 }

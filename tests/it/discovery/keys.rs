@@ -106,8 +106,9 @@ fn play(kind: &Kind) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "needs real etcd"]
 fn keys_are_changed_as_in_etcd() {
-    let Some(folder) = reference::folder() else { return };
+    let folder = reference::folder();
     crate::compat::assert_same(&play(&Kind::Reference(folder)), &play(&Kind::Ours));
 }
 

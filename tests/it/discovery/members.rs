@@ -106,8 +106,9 @@ async fn members_meet_at_an_etcd_with_version_2() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs real etcd"]
 async fn members_of_either_program_meet_at_the_other() {
-    let Some(folder) = reference::folder() else { return };
+    let folder = reference::folder();
     meet(&Kind::Reference(folder.clone()), &Kind::Ours, true).await;
     meet(&Kind::Ours, &Kind::Reference(folder), true).await;
 }

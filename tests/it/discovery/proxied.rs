@@ -66,8 +66,9 @@ async fn one_beyond_the_size_serves_clients_as_a_proxy() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs real etcd"]
 async fn one_beyond_the_size_of_a_real_cluster_serves_clients_as_a_proxy() {
-    let Some(folder) = reference::folder() else { return };
+    let folder = reference::folder();
     beyond(&Kind::Reference(folder)).await;
 }
 

@@ -80,7 +80,7 @@ fn requests_go_through_the_proxy_in_plaintext_and_encrypted() {
         let ending = if kind == "cert" { "crt" } else { "key" };
         format!("--{kind}-file={}", pki.file(&format!("server.{ending}")).display())
     });
-    let members = [Some(Kind::Ours), reference::folder().map(Kind::Reference)];
+    let members = [Some(Kind::Ours), reference::optional().map(Kind::Reference)];
     for scheme in ["http", "https"] {
         let files: Vec<&str> =
             files.iter().map(String::as_str).filter(|_| scheme == "https").collect();

@@ -13,8 +13,9 @@ fn get(address: &str, path: &str) -> Value {
 }
 
 #[test]
+#[ignore = "needs real etcd"]
 fn members_and_statistics_have_the_fields_of_etcd() {
-    let Some(folder) = reference::folder() else { return };
+    let folder = reference::folder();
     let record = |kind: &Kind| {
         let server = Server::start_with(kind, "http", &["--enable-v2"]);
         let address = server.address();

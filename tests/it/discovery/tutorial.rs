@@ -116,7 +116,7 @@ fn play(way: &str, service: &Kind, members: &Kind) -> Option<String> {
         ("etcd", members.program("etcd")),
         ("etcdctl", members.program("etcdctl")),
     ];
-    own_network::run(&format!("{}{HOSTS}{way}", include_str!("../manual.sh")), &programs)
+    own_network::run(&format!("{}{HOSTS}{way}", include_str!("hosts.sh")), &programs)
 }
 
 /// Both lists are as the tutorial shows them; returns the ids.
@@ -153,7 +153,7 @@ fn members_meet_at_the_public_service() {
 fn members_meet_at_an_etcd_of_ones_own() {
     let Some(printed) = play(OWN_ETCD, &Kind::Ours, &Kind::Ours) else { return };
     let ids = assert_as_in_the_tutorial(&printed);
-    let Some(folder) = reference::folder() else { return };
+    let Some(folder) = reference::optional() else { return };
     let real = Kind::Reference(folder);
     for (service, members) in [(&real, &Kind::Ours), (&Kind::Ours, &real), (&real, &real)] {
         let printed = play(OWN_ETCD, service, members).unwrap();
@@ -167,7 +167,7 @@ fn members_are_found_by_their_records() {
     let Some(printed) = play(&way, &Kind::Ours, &Kind::Ours) else { return };
     let lists = |printed: &str| assert_as_in_the_tutorial(printed.strip_suffix("OK\n").unwrap());
     let ids = lists(&printed);
-    let Some(folder) = reference::folder() else { return };
+    let Some(folder) = reference::optional() else { return };
     let real = Kind::Reference(folder);
     assert_eq!(lists(&play(&way, &real, &real).unwrap()), ids);
 }

@@ -11,7 +11,7 @@ use tokio::task::JoinSet;
 use tonic::Code;
 
 use super::subject::{self, Subject};
-use crate::support::allowed::own_disk;
+use crate::support::allowed::{own_disk, skip};
 use crate::support::http;
 use crate::support::process::Process;
 use crate::support::session::{Session, put};
@@ -206,7 +206,7 @@ async fn a_disk_without_room_for_another_file_is_a_full_one() {
 async fn a_quota_that_is_used_up_is_a_full_disk() {
     let subject = Subject::new(&[]);
     if major(stat(subject.home()).unwrap().st_dev) == 0 {
-        eprintln!("skipped: {} is on no device", subject.home().display());
+        skip(&format!("{} is on no device", subject.home().display()));
         return;
     }
     subject.set_rules("quota / left 900");

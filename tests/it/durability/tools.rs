@@ -1,7 +1,7 @@
 //! A power cut or a full disk while the tools write files: what was there before, or all of the new, and the same
 //! command works when it is run again.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 use std::{fs, iter};
 
@@ -52,10 +52,10 @@ fn saved() -> Server {
 }
 
 /// A stopped server of the Go etcd; it has the newest keys in its log alone.
-fn go_etcd() -> Option<Server> {
-    let mut server = source(&Kind::Reference(reference::folder()?));
+fn go_etcd(folder: PathBuf) -> Server {
+    let mut server = source(&Kind::Reference(folder));
     server.process.kill();
-    Some(server)
+    server
 }
 
 /// Lets a tool write into the folder `disk` and cuts the power at many moments, among them behind each of the `last`
@@ -123,8 +123,9 @@ fn a_power_cut_leaves_a_restored_member_or_room_for_one() {
 }
 
 #[test]
+#[ignore = "needs real etcd"]
 fn a_power_cut_leaves_an_imported_member_or_room_for_one() {
-    let Some(source) = go_etcd() else { return };
+    let source = go_etcd(reference::folder());
     cut_power_of_new_member(source.home(), "import --from=data");
 }
 
@@ -177,7 +178,7 @@ fn a_full_disk_leaves_nothing_of_a_new_member() {
     if !own_disk() {
         return;
     }
-    let (saved, imported) = (saved(), go_etcd());
+    let (saved, imported) = (saved(), reference::optional().map(go_etcd));
     let restore = (saved.home(), "snapshot restore ../s.db --data-dir data");
     let import = imported.as_ref().map(|old| (old.home(), "import --from ../data --data-dir data"));
     for (home, words) in iter::once(restore).chain(import) {

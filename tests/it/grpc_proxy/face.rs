@@ -149,8 +149,9 @@ fn without_words(text: &str) -> String {
 }
 
 #[test]
+#[ignore = "needs real etcd"]
 fn help_has_the_flags_of_etcd_and_faults_its_words() {
-    let Some(folder) = reference::patched() else { return };
+    let folder = reference::patched();
     for words in [
         &[][..],
         &["--help"],

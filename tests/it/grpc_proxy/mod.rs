@@ -29,7 +29,7 @@ struct Proxy {
 
 /// The programs whose servers our proxy is tried with.
 fn servers() -> Vec<Kind> {
-    [Kind::Ours].into_iter().chain(reference::folder().map(Kind::Reference)).collect()
+    [Kind::Ours].into_iter().chain(reference::optional().map(Kind::Reference)).collect()
 }
 
 fn command(flags: &[&str]) -> (Command, TempDir) {

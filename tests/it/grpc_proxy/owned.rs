@@ -97,8 +97,9 @@ async fn an_owned_key_goes_with_its_lease() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs real etcd"]
 async fn keys_change_hands_between_our_proxy_and_etcds() {
-    let Some(folder) = reference::folder() else { return };
+    let folder = reference::folder();
     let server = Server::start(&Kind::Reference(folder.clone()));
     let own_address = crate::support::cluster::address::reserve().to_string();
     let mut command = std::process::Command::new(folder.join("etcd"));

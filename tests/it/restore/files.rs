@@ -19,6 +19,7 @@ fn names(folder: &Path) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "needs real etcd"]
 fn a_file_is_described_as_etcds_own_tool_does_it() {
     for real in references() {
         let (mut source, home) = (start(&real), tempfile::tempdir().unwrap());
@@ -45,8 +46,9 @@ fn a_file_is_described_as_etcds_own_tool_does_it() {
 }
 
 #[test]
+#[ignore = "needs real etcd"]
 fn what_cannot_be_restored_gets_one_line_and_leaves_nothing() {
-    let Some((_, whole)) = snapshot() else { return };
+    let (_, whole) = snapshot();
     let home = tempfile::tempdir().unwrap();
     let path = home.path();
     fs::create_dir(path.join("mounted")).unwrap();
@@ -99,8 +101,9 @@ fn what_cannot_be_restored_gets_one_line_and_leaves_nothing() {
 }
 
 #[test]
+#[ignore = "needs real etcd"]
 fn a_bare_file_is_restored_into_a_mount_point_if_that_is_asked_for() {
-    let Some((real, whole)) = snapshot() else { return };
+    let (real, whole) = snapshot();
     let home = tempfile::tempdir().unwrap();
     fs::write(home.path().join("bare"), &whole[..whole.len() - 32]).unwrap();
     fs::create_dir_all(home.path().join("data/lost+found")).unwrap();
@@ -115,8 +118,9 @@ fn a_bare_file_is_restored_into_a_mount_point_if_that_is_asked_for() {
 }
 
 #[test]
+#[ignore = "needs real etcd"]
 fn the_stub_of_snapshot_save_and_wrong_lines_end_as_in_etcd() {
-    let Some(folder) = reference::folder() else { return };
+    let folder = reference::folder();
     let real = Kind::Reference(folder);
     for line in [
         "snapshot save x",

@@ -15,6 +15,7 @@ use super::{
 };
 use crate::support::cluster::address::reserve;
 use crate::support::process::Process;
+use crate::support::reference;
 use crate::support::session::{Session, opening, put};
 use crate::support::wait::{comes_true, eventually_for};
 
@@ -51,6 +52,7 @@ fn tell(server: &str, line: &str) {
 }
 
 #[test]
+#[ignore = "needs real etcd"]
 fn users_that_change_while_a_server_is_followed_are_taken_over() {
     for real in references() {
         let source = start(&real);
@@ -86,8 +88,9 @@ fn users_that_change_while_a_server_is_followed_are_taken_over() {
 }
 
 #[test]
+#[ignore = "needs real etcd"]
 fn each_member_of_a_new_cluster_follows_on_its_own() {
-    let Some(real) = references().pop() else { return };
+    let real = Kind::Reference(reference::patched());
     let source = start(&real);
     live_through(&real, source.address());
     let mut cluster = Cluster::found(Plan::of(3));
@@ -148,8 +151,9 @@ const MEGABYTE: usize = 1 << 20;
 
 /// Writes and watches at one address while the server there is exchanged. `ETCD_TAKEOVER_MEGABYTES` says how much it holds.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs real etcd"]
 async fn clients_pause_for_seconds_and_watches_go_on() {
-    let Some(real) = references().into_iter().next() else { return };
+    let real = Kind::Reference(reference::folder());
     let megabytes =
         std::env::var("ETCD_TAKEOVER_MEGABYTES").map_or(4, |text| text.parse().unwrap());
     let address = reserve();

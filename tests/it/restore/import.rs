@@ -10,6 +10,7 @@ use super::{
 use crate::support::reference;
 
 #[test]
+#[ignore = "needs real etcd"]
 fn an_imported_server_goes_on_where_the_old_one_stopped() {
     for real in references().into_iter().chain(reference::others().into_iter().map(Kind::Reference))
     {
@@ -45,8 +46,9 @@ fn an_imported_server_goes_on_where_the_old_one_stopped() {
 }
 
 #[test]
+#[ignore = "needs real etcd"]
 fn a_cluster_is_imported_from_the_directory_of_one_member() {
-    let Some(folder) = reference::folder() else { return };
+    let folder = reference::folder();
     let daemon = folder.join("etcd").display().to_string();
     let real = Kind::Reference(folder);
     let mut cluster = Cluster::found(Plan::of(3));

@@ -60,7 +60,7 @@ fn peaks(library: &Path, server: &Server) -> Vec<(&'static str, usize)> {
         ("status", peak(library, home, "etcdutl", "snapshot status s.db")),
         ("restore", peak(library, home, "etcdutl", "snapshot restore s.db --data-dir=restored")),
     ];
-    if let Some(folder) = reference::folder() {
+    if let Some(folder) = reference::optional() {
         let [from, to] = ["s.db", "old"].map(|name| home.join(name).display().to_string());
         let words = ["snapshot", "restore", &from, "--data-dir", &to];
         let made = run(&Kind::Reference(folder), "etcdutl", &words);

@@ -7,7 +7,7 @@ mod import;
 mod memory;
 mod running_clients;
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Command, Output};
 use std::sync::OnceLock;
 use std::{fs, thread};
@@ -21,10 +21,7 @@ use crate::support::wait::eventually;
 
 /// Real etcd in the versions there are.
 fn references() -> Vec<Kind> {
-    let mut all: Vec<PathBuf> =
-        reference::folder().into_iter().chain(reference::patched()).collect();
-    all.dedup();
-    all.into_iter().map(Kind::Reference).collect()
+    [reference::folder(), reference::patched()].map(Kind::Reference).into()
 }
 
 fn run(kind: &Kind, program: &str, words: &[&str]) -> Output {
@@ -112,9 +109,9 @@ fn save(tool: &Kind, server: &str, path: &Path) {
 }
 
 /// A snapshot of real etcd, made once for all tests that need no more than the file.
-fn snapshot() -> Option<(Kind, &'static [u8])> {
+fn snapshot() -> (Kind, &'static [u8]) {
     static SAVED: OnceLock<Vec<u8>> = OnceLock::new();
-    let real = Kind::Reference(reference::folder()?);
+    let real = Kind::Reference(reference::folder());
     let saved = SAVED.get_or_init(|| {
         let (source, home) = (start(&real), tempfile::tempdir().unwrap());
         let path = home.path().join("s.db");
@@ -122,7 +119,7 @@ fn snapshot() -> Option<(Kind, &'static [u8])> {
         save(&real, source.address(), &path);
         fs::read(path).unwrap()
     });
-    Some((real, saved))
+    (real, saved)
 }
 
 /// Whether two servers have the same history, leases, users and roles.
@@ -172,6 +169,7 @@ fn compare(tool: &Kind, source: &str, ours: &str) {
 }
 
 #[test]
+#[ignore = "needs real etcd"]
 fn a_restored_server_answers_as_the_one_that_was_saved() {
     for real in references() {
         let (source, home) = (start(&real), tempfile::tempdir().unwrap());
@@ -202,8 +200,9 @@ fn a_restored_server_answers_as_the_one_that_was_saved() {
 }
 
 #[test]
+#[ignore = "needs real etcd"]
 fn a_restored_cluster_of_three_serves() {
-    let Some((real, saved)) = snapshot() else { return };
+    let (real, saved) = snapshot();
     let mut cluster = Cluster::found(Plan::of(3));
     let everybody = cluster.entries(0..3);
     let mut newest = 0;

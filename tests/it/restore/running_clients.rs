@@ -15,6 +15,7 @@ use super::{ALONE, Cluster, Kind, Plan, Server, err, etcdutl, references, run, s
 use crate::auth::lasting::{add_user, begin, grant_role, login, stranger};
 use crate::support::cluster::requests::{answer, get, move_leader, put, refusal, try_get};
 use crate::support::http;
+use crate::support::reference;
 use crate::support::wait::comes_true;
 
 async fn term_and_index(client: &Client) -> (u64, u64) {
@@ -57,7 +58,7 @@ fn restore(kind: &Kind, file: &Path, flags: &[&str]) -> Server {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn term_and_index_do_not_fall_after_a_restore() {
-    for kind in references().into_iter().chain([Kind::Ours]) {
+    for kind in reference::available().into_iter().map(Kind::Reference).chain([Kind::Ours]) {
         let mut source = start(&kind);
         let file = source.home().join("s.db");
         put(&stranger(&source.url()), "k", "saved").await;
@@ -78,6 +79,7 @@ async fn term_and_index_do_not_fall_after_a_restore() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs real etcd"]
 async fn term_and_index_do_not_fall_after_follow_or_import() {
     for real in references() {
         let mut source = start(&real);

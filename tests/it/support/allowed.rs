@@ -1,18 +1,22 @@
-//! What the system may refuse to tests: namespaces and mounts.
+//! What a machine may refuse to tests, such as namespaces and mounts, and how a test says so.
 
+use std::io::Write;
 use std::process::{Command, ExitStatus, Stdio};
 
-/// Whether `attempt` works here; what needs it is left out otherwise, and that is said.
-///
-/// # Panics
-/// When it must work (`ETCD_NAMESPACES_REQUIRED=1`) and does not.
+/// Reports a check that cannot run on this machine. The line bypasses libtest's capture, so that people see it and
+/// `.ci/run` counts it.
+pub(crate) fn skip(what: &str) {
+    let thread = std::thread::current();
+    let line = format!("\nSKIPPED: {}: {what}\n", thread.name().unwrap_or("a test"));
+    std::io::stderr().write_all(line.as_bytes()).unwrap();
+}
+
+/// Whether `attempt` works here; if not, `what` is reported as skipped.
 pub(crate) fn allowed(attempt: &mut Command, what: &str) -> bool {
     let ended = attempt.stdout(Stdio::null()).stderr(Stdio::null()).status();
     let works = ended.as_ref().is_ok_and(ExitStatus::success);
-    let required = std::env::var("ETCD_NAMESPACES_REQUIRED").is_ok_and(|value| value == "1");
-    assert!(works || !required, "ETCD_NAMESPACES_REQUIRED=1 but {attempt:?} fails: {ended:?}");
     if !works {
-        eprintln!("SKIPPED: {what}; {attempt:?} fails here: {ended:?}");
+        skip(&format!("{what}: this user cannot run {}", attempt.get_program().display()));
     }
     works
 }

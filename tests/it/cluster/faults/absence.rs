@@ -58,6 +58,7 @@ async fn half_received(cluster: &mut Cluster, workload: &Workload) -> (usize, us
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long: .ci/run faults"]
 async fn a_member_that_missed_too_much_gets_a_snapshot() {
     for _ in 0..rounds() {
         let mut trial = Trial::start(Plan::of(3).flags(&FLAGS)).await;
@@ -80,6 +81,7 @@ async fn a_member_that_missed_too_much_gets_a_snapshot() {
 /// What the state holds at least is promised before the receiver is asked for it. By the time it answers, the
 /// log can be cut behind the promise; such a state would have to be sent again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long: .ci/run faults"]
 async fn a_state_is_sent_once_though_the_log_is_cut_meanwhile() {
     for _ in 0..rounds() {
         let often = ["--snapshot-count=10", "--experimental-snapshot-catchup-entries=5"];
@@ -111,6 +113,7 @@ async fn a_state_is_sent_once_though_the_log_is_cut_meanwhile() {
 
 /// From the beginning it would be what had come before, and all of it once more.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long: .ci/run faults"]
 async fn a_state_whose_connection_breaks_goes_on_where_it_was() {
     for _ in 0..rounds() {
         let mut trial =
@@ -144,6 +147,7 @@ async fn a_state_whose_connection_breaks_goes_on_where_it_was() {
 
 /// Whoever loaded it would have at least its size in memory.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long: .ci/run faults"]
 async fn a_large_state_is_sent_without_being_loaded() {
     const MEGABYTES: usize = 256;
     let mut cluster = Cluster::start(Plan::of(1).flags(&FLAGS)).await;
@@ -172,6 +176,7 @@ async fn a_large_state_is_sent_without_being_loaded() {
 
 /// The others go on meanwhile, and the state is not kept for it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long: .ci/run faults"]
 async fn a_receiver_that_stands_still_is_given_up() {
     for _ in 0..rounds() {
         // Each attempt ends after five election timeouts without an answer, and there are ten of them.
@@ -207,6 +212,7 @@ async fn a_receiver_that_stands_still_is_given_up() {
 
 /// Without the state the new leader would have no majority.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long: .ci/run faults"]
 async fn a_sender_that_stands_still_is_done_without() {
     for _ in 0..rounds() {
         let mut trial = Trial::start(Plan::of(3).on_a_network().flags(&FLAGS)).await;
@@ -224,6 +230,7 @@ async fn a_sender_that_stands_still_is_done_without() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long: .ci/run faults"]
 async fn a_member_that_dies_as_it_takes_over_a_state_starts_again() {
     let points = ["adopt-before", "adopt-switched"];
     for point in points.into_iter().cycle().take(2 * rounds()) {

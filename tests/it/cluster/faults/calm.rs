@@ -23,6 +23,7 @@ async fn reign(cluster: &Cluster) -> (u64, usize) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long: .ci/run faults"]
 async fn a_follower_that_comes_back_makes_no_election() {
     let mut trial = Trial::start(Plan::of(3).on_a_network().paced(100, ELECTION)).await;
     let before = reign(&trial.cluster).await;
@@ -50,6 +51,7 @@ async fn a_follower_that_comes_back_makes_no_election() {
 
 /// A follower that is cut off long enough to want an election, or nearly so, again and again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long: .ci/run faults"]
 async fn a_follower_that_comes_and_goes_makes_no_election() {
     let mut trial = Trial::start(Plan::of(3).on_a_network().paced(100, ELECTION)).await;
     let before = reign(&trial.cluster).await;
@@ -72,6 +74,7 @@ async fn a_follower_that_comes_and_goes_makes_no_election() {
 
 /// It hears no leader, and everybody hears it; or the leader does not hear it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long: .ci/run faults"]
 async fn a_follower_cut_off_one_way_makes_no_election() {
     let mut trial = Trial::start(Plan::of(3).on_a_network().paced(100, ELECTION)).await;
     let before = reign(&trial.cluster).await;
@@ -91,6 +94,7 @@ async fn a_follower_cut_off_one_way_makes_no_election() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long: .ci/run faults"]
 async fn a_follower_on_a_slow_disk_makes_no_election() {
     let Some(plan) = on_slow_disks(Plan::of(3).paced(100, ELECTION)) else { return };
     let mut trial = Trial::start(plan).await;
@@ -126,6 +130,7 @@ async fn taken(cluster: &Cluster, members: &[usize]) -> [Duration; 2] {
 
 /// Whoever waited for the third would wait for as long as it takes to give a connection up.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long: .ci/run faults"]
 async fn a_member_that_is_dead_or_silent_delays_nobody() {
     let mut cluster = Cluster::start(Plan::of(3).on_a_network().paced(HEARTBEAT, PATIENT)).await;
     let silent = cluster.follower().await;

@@ -14,6 +14,7 @@ const MEANWHILE: usize = 40;
 
 /// Ten election timeouts must be enough for members to start in, too, on a disk that others use.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long: .ci/run faults"]
 async fn killed_members_cost_nothing_that_was_acknowledged() {
     let mut trial = Trial::checked(Plan::production().paced(150, 1_500)).await;
     for _ in 0..rounds() {
@@ -55,6 +56,7 @@ async fn killed_members_cost_nothing_that_was_acknowledged() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long: .ci/run faults"]
 async fn members_restarted_one_after_the_other_interrupt_nobody_for_long() {
     let mut trial = Trial::checked(Plan::production()).await;
     for _ in 0..rounds() {
@@ -73,6 +75,7 @@ async fn members_restarted_one_after_the_other_interrupt_nobody_for_long() {
 
 /// The last heartbeat may have come one interval before the pause. The rest is for a machine that is late with it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long: .ci/run faults"]
 async fn a_silent_leader_is_given_the_whole_election_timeout() {
     let mut cluster = Cluster::start(Plan::of(3).paced(100, 3_000)).await;
     let leader = cluster.leader().await;
@@ -85,6 +88,7 @@ async fn a_silent_leader_is_given_the_whole_election_timeout() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long: .ci/run faults"]
 async fn a_killed_leader_is_replaced_by_an_early_election() {
     let mut cluster = Cluster::start(Plan::of(3).paced(100, 5_000)).await;
     let leader = cluster.leader().await;
@@ -97,6 +101,7 @@ async fn a_killed_leader_is_replaced_by_an_early_election() {
 
 /// A leader that hands over, as one does that stops, is missed by nobody.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long: .ci/run faults"]
 async fn leadership_that_moves_interrupts_nobody_for_long() {
     let mut trial = Trial::checked(Plan::production()).await;
     for _ in 0..rounds() {

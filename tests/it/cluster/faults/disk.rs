@@ -7,7 +7,7 @@ use std::process::Command;
 
 use super::{Trial, last, others, rounds};
 use crate::durability::shim;
-use crate::support::allowed::own_disk;
+use crate::support::allowed::{own_disk, skip};
 use crate::support::cluster::requests::put;
 use crate::support::cluster::{Cluster, Plan};
 use crate::support::http;
@@ -19,7 +19,7 @@ use crate::support::wait::eventually;
 /// `None` for programs that do without the C library, which stands between them and the disk.
 pub(super) fn on_slow_disks(plan: Plan) -> Option<Plan> {
     if !syncs_by_name(&std::fs::read(Kind::Ours.program("etcd")).unwrap()) {
-        eprintln!("SKIPPED: slow disks; this daemon does without the C library");
+        skip("slow disks; this daemon does without the C library");
         return None;
     }
     let plan = plan.variable("LD_PRELOAD", shim::library().to_str().unwrap());
@@ -33,6 +33,7 @@ fn syncs_by_name(program: &[u8]) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long: .ci/run faults"]
 async fn slow_disks_lose_nothing() {
     let Some(plan) = on_slow_disks(Plan::of(3)) else { return };
     let mut trial = Trial::start(plan).await;
@@ -53,6 +54,7 @@ async fn slow_disks_lose_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long: .ci/run faults"]
 async fn a_leader_whose_disk_stalls_is_replaced_and_says_so() {
     let Some(plan) = on_slow_disks(Plan::of(3)) else { return };
     let mut trial = Trial::start(plan).await;
@@ -78,10 +80,42 @@ async fn a_leader_whose_disk_stalls_is_replaced_and_says_so() {
     }
 }
 
+/// Milliseconds of a sync that outlasts the test.
+const FOR_GOOD: u32 = 3_600_000;
+
+/// Each member has then been slow already, and whoever led has made its attempt to hand over.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long: .ci/run faults"]
+async fn a_leader_whose_disk_hangs_after_all_disks_were_slow_is_replaced() {
+    let Some(plan) = on_slow_disks(Plan::of(3)) else { return };
+    let mut trial = Trial::start(plan).await;
+    trial
+        .endures("slow-then-hanging", async |cluster, workload, _| {
+            let rules: Vec<_> = cluster.members.iter().map(|m| m.home().join("rules")).collect();
+            let slow = format!("sync .wal slow {}", 3 * cluster.election_timeout().as_millis() / 2);
+            rules.iter().for_each(|file| std::fs::write(file, &slow).unwrap());
+            for member in 0..3 {
+                eventually("a slow disk to be noticed", || {
+                    cluster.metric(member, "etcd_rs_disk_slow_total").filter(|count| *count > 0.0)
+                });
+            }
+            rules.iter().for_each(|file| std::fs::remove_file(file).unwrap());
+            workload.progress(20).await;
+            let stuck = cluster.leader().await;
+            std::fs::write(&rules[stuck], format!("sync .wal slow {FOR_GOOD}")).unwrap();
+            cluster.leader_of(&others(cluster, stuck)).await;
+            workload.progress(20).await;
+            cluster.kill(stuck);
+            std::fs::remove_file(&rules[stuck]).unwrap();
+            cluster.restart(stuck).await;
+        })
+        .await;
+}
+
 /// The others hear nothing more of what they had handed on to it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long: .ci/run faults"]
 async fn a_leader_whose_disk_hangs_holds_up_nobody_else() {
-    const FOR_GOOD: u32 = 3_600_000;
     let Some(plan) = on_slow_disks(Plan::of(3)) else { return };
     let mut trial = Trial::start(plan).await;
     for _ in 0..rounds() {
@@ -106,6 +140,7 @@ async fn a_leader_whose_disk_hangs_holds_up_nobody_else() {
 
 /// The leader still hears both of them, but nothing commits. The health checker judges what the members say.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long: .ci/run faults"]
 async fn no_member_is_healthy_while_the_disks_of_all_followers_hang() {
     const STALL: u64 = 9_000;
     // A leader that stepped down soon would be unhealthy for that reason alone.
@@ -169,6 +204,7 @@ impl SmallDisk {
 
 /// The member may end or wait for space; the others go on, and with space it catches up.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long: .ci/run faults"]
 async fn a_full_disk_of_one_member_stops_nobody_else() {
     let plan = Plan::of(3).variable("STORAGE_SCALE", "16");
     let mut cluster = Cluster::found(plan);

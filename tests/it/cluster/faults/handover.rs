@@ -36,6 +36,7 @@ async fn successor(
 
 /// Clients notice nothing that their second attempt does not cover.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long: .ci/run faults"]
 async fn leaders_that_stop_or_are_told_to_hand_over_and_no_write_fails_twice() {
     let mut cluster = Cluster::start(Plan::of(3).with_mutual_tls().paced(100, ELECTION)).await;
     let options = cluster.options();

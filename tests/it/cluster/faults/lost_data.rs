@@ -78,11 +78,13 @@ async fn endure_lost_data(keeps_copy: bool) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long: .ci/run faults"]
 async fn a_follower_without_its_data_exits_keeps_nobody_healthy_and_is_replaced() {
     endure_lost_data(false).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long: .ci/run faults"]
 async fn a_follower_with_an_older_copy_exits_keeps_nobody_healthy_and_is_replaced() {
     endure_lost_data(true).await;
 }

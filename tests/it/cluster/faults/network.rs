@@ -14,6 +14,7 @@ use crate::support::wait::comes_true;
 const MEANWHILE: usize = 40;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long: .ci/run faults"]
 async fn a_member_cut_off_both_ways_is_done_without() {
     let mut trial = Trial::checked(Plan::production()).await;
     for _ in 0..rounds() {
@@ -47,6 +48,7 @@ async fn a_member_cut_off_both_ways_is_done_without() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long: .ci/run faults"]
 async fn a_leader_heard_or_hearing_only_one_way_is_replaced() {
     let mut trial = Trial::checked(Plan::production()).await;
     for _ in 0..rounds() {
@@ -102,6 +104,7 @@ async fn serve_soon(cluster: &Cluster, members: &[usize]) {
 
 /// One wrong rule of a firewall: the others cannot connect to the leader, and it still can to them.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long: .ci/run faults"]
 async fn a_leader_whose_peer_port_cannot_be_reached_serves_all() {
     let plan = Plan::of(3).on_a_network().with_mutual_tls().paced(100, 1000);
     let cluster = Cluster::start(plan).await;
@@ -127,6 +130,7 @@ async fn a_leader_whose_peer_port_cannot_be_reached_serves_all() {
 
 /// Nobody but one member is connected with a majority, and that one hears a leader that is not.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long: .ci/run faults"]
 async fn whoever_alone_reaches_a_majority_leads() {
     let cluster = Cluster::start(Plan::of(5).on_a_network().paced(100, 1000)).await;
     let leader = cluster.leader().await;
@@ -146,6 +150,7 @@ async fn whoever_alone_reaches_a_majority_leads() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long: .ci/run faults"]
 async fn connections_that_break_are_made_again() {
     let mut trial = Trial::checked(Plan::production()).await;
     for _ in 0..rounds() {
@@ -169,6 +174,7 @@ async fn connections_that_break_are_made_again() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long: .ci/run faults"]
 async fn delay_and_loss_make_it_slow_and_nothing_else() {
     let mut trial = Trial::start(Plan::of(3).on_a_network()).await;
     let delay = Path {
@@ -196,6 +202,7 @@ async fn delay_and_loss_make_it_slow_and_nothing_else() {
 
 /// etcd allows heartbeats from half a round trip on, and a handshake takes several.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long: .ci/run faults"]
 async fn members_further_apart_than_a_heartbeat_serve() {
     let plan = Plan::of(3).on_a_network().with_mutual_tls().paced(50, 3000);
     let cluster = Cluster::start(plan).await;

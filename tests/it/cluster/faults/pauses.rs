@@ -20,6 +20,7 @@ async fn pause(cluster: &mut Cluster, places: &[usize], milliseconds: u64) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long: .ci/run faults"]
 async fn a_leader_that_stood_still_tells_nothing_old() {
     let mut trial = Trial::checked(Plan::production()).await;
     for _ in 0..rounds() {

@@ -53,6 +53,7 @@ pub(super) async fn replace_in_place(cluster: &mut Cluster, dead: usize, id: u64
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long: .ci/run faults"]
 async fn a_member_is_replaced_under_load() {
     let mut trial = Trial::checked(Plan::production()).await;
     for _ in 0..rounds() {

@@ -163,6 +163,7 @@ async fn clean_up(cluster: &Cluster) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long: .ci/run faults"]
 async fn random_faults_break_no_guarantee() {
     let length = Duration::from_secs(number("ETCD_SOAK_SECONDS").unwrap_or(DEFAULT_SECONDS));
     let members = usize::try_from(number("ETCD_SOAK_MEMBERS").unwrap_or(3)).unwrap();

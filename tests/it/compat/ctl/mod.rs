@@ -52,7 +52,7 @@ pub(super) fn run(program: &Kind, server: &Server, flags: &[String], line: &Line
 
 /// The original on its server against the three other pairs.
 pub(super) fn four_ways(play: impl Fn(&Kind, &Kind) -> Vec<String>) {
-    let Some(folder) = reference::folder() else { return };
+    let folder = reference::folder();
     let real = Kind::Reference(folder);
     let expected = play(&real, &real);
     for (program, server) in
@@ -68,8 +68,9 @@ fn assert_alike(parted: &[String]) {
 }
 
 #[test]
+#[ignore = "needs real etcd"]
 fn scripts_cannot_tell_programs_and_servers_apart() {
-    let Some(folder) = reference::folder() else { return };
+    let folder = reference::folder();
     let (real, ours) = (Kind::Reference(folder), Kind::Ours);
     let pairs = [(&real, &real), (&ours, &real), (&real, &ours), (&ours, &ours)];
     let (mut parts, mut met) = (Vec::new(), Vec::new());
@@ -102,8 +103,9 @@ fn scripts_cannot_tell_programs_and_servers_apart() {
 }
 
 #[test]
+#[ignore = "needs real etcd"]
 fn members_without_room_are_shown_alike() {
-    let Some(folder) = reference::folder() else { return };
+    let folder = reference::folder();
     let (real, ours) = (Kind::Reference(folder), Kind::Ours);
     let pairs = [(&real, &real), (&ours, &real), (&real, &ours), (&ours, &ours)];
     let start = |kind: &Kind| Server::start_with(kind, "http", &["--quota-backend-bytes=1"]);
@@ -126,8 +128,9 @@ fn members_without_room_are_shown_alike() {
 const IMPATIENT: [&str; 2] = ["--dial-timeout=1s", "--command-timeout=2s"];
 
 #[test]
+#[ignore = "needs real etcd"]
 fn over_mutual_tls_everything_is_the_same() {
-    let Some(folder) = reference::folder() else { return };
+    let folder = reference::folder();
     let real = Kind::Reference(folder);
     let pki = Pki::new();
     let flags = pki.server_flags();

@@ -16,8 +16,9 @@ fn parted(printed: &str) -> (Vec<&str>, Vec<&str>) {
 }
 
 #[test]
+#[ignore = "needs real etcd"]
 fn three_members_are_asked_alike() {
-    let Some(folder) = reference::folder() else { return };
+    let folder = reference::folder();
     let (real, ours) = (Kind::Reference(folder), Kind::Ours);
     let Some(expected) = play(&real, &real) else { return };
     for part in ["Leadership transferred from LEADER to FOLLOWER\n", "\nmoved\n"] {

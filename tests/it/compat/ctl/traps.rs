@@ -89,8 +89,9 @@ fn every_trap_is_decided_and_shown() {
 }
 
 #[test]
+#[ignore = "needs real etcd"]
 fn what_was_mended_is_still_broken_in_the_original() {
-    let Some(folder) = reference::folder() else { return };
+    let folder = reference::folder();
     let real = Kind::Reference(folder);
     let server = Server::start(&real);
     for trap in ALL.iter().copied().flatten() {
