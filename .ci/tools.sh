@@ -142,12 +142,12 @@ get_packaging() {
   apt_install rpmbuild:rpm dnf:dnf createrepo_c:createrepo-c apt-ftparchive:apt-utils gpg:gnupg \
     debootstrap:debootstrap systemd-nspawn:systemd-container lintian:lintian rpmlint:rpmlint buildah:buildah \
     ip:iproute2 nsenter:util-linux objdump:binutils xz:xz-utils python3:python3 "${venv[@]}" &&
-    tests/packages/run --prepare
+    have apt_lists && tests/packages/run --prepare
 }
 
 get_kubernetes() {
   [[ -n ${KUBERNETES_DIR:-} || -x $tools/kubernetes/bin/kubeadm ]] ||
-    twice micromamba create --yes --quiet --prefix "$tools/kubernetes" --channel conda-forge \
+    twice micromamba create --yes --quiet --prefix "$tools/kubernetes" --override-channels --channel conda-forge \
       kubernetes-server=1.34.3 kubernetes-client=1.34.3
 }
 
