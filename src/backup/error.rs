@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use tonic::Status;
 
 use super::download::DownloadError;
+use super::go_v2::V2Content;
 use crate::consensus::ConsensusError;
 use crate::state::{ReadError, StateError};
 use crate::storage::StorageError;
@@ -118,6 +119,17 @@ pub enum BackupError {
         applied: u64,
         /// The newest entry in the log.
         last: u64,
+    },
+    /// It has content of API version 2.
+    #[error(
+        "{data_dir} holds {content}, which cannot be imported: read them with the old server and write them again \
+         afterwards, or do without them; then import with --drop-v2", data_dir = data_dir.display()
+    )]
+    V2 {
+        /// The old data directory.
+        data_dir: PathBuf,
+        /// What would be lost.
+        content: V2Content,
     },
     /// No member has the name or id that was asked for.
     #[error("{wanted} is not among the members of the cluster: {members}")]

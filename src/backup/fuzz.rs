@@ -4,7 +4,9 @@ use bytes::Bytes;
 use prost::Message;
 
 use super::go_log::{CRC, ENTRY, Entry, GoLog, METADATA, Metadata, Record};
-use super::go_members::{Change, Checked, Written, written_down};
+use super::go_members::{Change, GoMembers, members_in};
+use super::go_snapshot::{self, Checked, Written};
+use super::go_v2::V2Content;
 use super::import::payload;
 use crate::proto::etcdserverpb::PutRequest;
 use crate::types::fuzz::{Seed, in_folder};
@@ -20,8 +22,13 @@ pub(crate) fn log(bytes: &[u8]) {
                 assert!(entry.index <= log.last.1, "{entry:?} is beyond the newest one");
                 let _ = payload(entry);
             }
+            let _ = V2Content::of(None, &log).to_string();
         }
     });
+}
+
+fn written_down(bytes: &[u8]) -> Result<GoMembers, String> {
+    members_in(&go_snapshot::decode(bytes)?)
 }
 
 /// The file with the members.
@@ -86,6 +93,27 @@ mod tests {
         let place = damaged.len() / 2;
         damaged[place] ^= 1;
         assert!(read(&damaged).unwrap_err().to_string().contains("is damaged at byte "));
+    }
+
+    #[test]
+    fn a_last_record_that_is_zero_from_a_sector_of_the_file_on_is_an_unfinished_write() {
+        let mut segment = seeds().remove(0).bytes;
+        segment.truncate(segment.len() - 16);
+        let data = Entry { kind: 0, term: 1, index: 3, data: vec![7; 440].into() }.encode_to_vec();
+        let record = Record { kind: ENTRY, crc: 1, data: Some(data.into()) }.encode_to_vec();
+        segment.extend((record.len() as u64).to_le_bytes());
+        let start = segment.len();
+        segment.extend(record);
+        assert!(start < 512 && segment.len() > 512 && segment.len() - start < 512);
+        let last = |bytes: &[u8]| {
+            in_folder(|folder| {
+                std::fs::write(folder.join("0-0.wal"), bytes).unwrap();
+                GoLog::read(folder, 0).map(|log| log.last.1).ok()
+            })
+        };
+        assert_eq!(last(&segment), None, "its checksum is wrong");
+        segment[512..].fill(0);
+        assert_eq!(last(&segment), Some(2));
     }
 
     #[test]

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use prost::Message;
 
 use super::error::BackupError;
+use super::go_v2;
 use crate::types::ids::{ClusterId, MemberId};
 
 /// Zeros in which a torn write ends: a disk writes sectors whole.
@@ -76,7 +77,7 @@ impl Entry {
 pub(super) struct GoLog {
     pub(super) member: MemberId,
     pub(super) cluster: ClusterId,
-    /// Changes of members, and all entries behind the one asked for.
+    /// Changes of members, writes of API version 2, and all entries behind the one asked for.
     pub(super) entries: BTreeMap<u64, Entry>,
     /// The term of the entry asked for, if the log still has it.
     pub(super) applied_term: u64,
@@ -87,7 +88,8 @@ pub(super) struct GoLog {
 }
 
 impl GoLog {
-    /// Reads the segments in a folder. Entries up to `applied` are left out unless they change the members.
+    /// Reads the segments in a folder. Entries up to `applied` are left out unless they change the members
+    /// or keys of version 2.
     ///
     /// # Errors
     /// There is no log, or it is damaged before its end.
@@ -116,8 +118,9 @@ impl GoLog {
                     Frame::Whole(record) => record,
                 };
                 // Nothing follows the last write.
-                let torn =
-                    place == newest && is_torn(&record) && frames.is_at_end().map_err(failed)?;
+                let torn = place == newest
+                    && is_torn(&record, at)
+                    && frames.is_at_end().map_err(failed)?;
                 let Ok(record) = Record::decode(record) else {
                     if torn {
                         break;
@@ -159,7 +162,8 @@ impl GoLog {
                 }
                 // A new leader has replaced those from here on.
                 drop(self.entries.split_off(&entry.index));
-                if entry.index > applied || entry.is_change_of_members() {
+                if entry.index > applied || entry.is_change_of_members() || go_v2::is_write(&entry)
+                {
                     self.entries.insert(entry.index, entry);
                 }
             }
@@ -234,7 +238,9 @@ impl Frames {
     }
 }
 
-/// Whether a sector of a record was never written.
-fn is_torn(record: &[u8]) -> bool {
-    record.chunks(SECTOR).any(|sector| sector.iter().all(|byte| *byte == 0))
+/// Whether a sector of the file was never written, for the record whose frame begins at byte `at`.
+fn is_torn(record: &[u8], at: u64) -> bool {
+    let offset = usize::try_from((at + 8) % SECTOR as u64).unwrap_or_default();
+    let (first, rest) = record.split_at((SECTOR - offset).min(record.len()));
+    std::iter::once(first).chain(rest.chunks(SECTOR)).any(|part| part.iter().all(|byte| *byte == 0))
 }

@@ -2,8 +2,6 @@
 //! the log, and then changed by entries of the log. The rows in the database are not kept up to date before 3.5.20.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs;
-use std::path::Path;
 
 use bytes::Bytes;
 use prost::Message;
@@ -12,7 +10,8 @@ use serde_json::Value;
 
 use super::contents::Contents;
 use super::error::BackupError;
-use super::go_log::GoLog;
+use super::go_log::{Entry, GoLog};
+use super::go_snapshot::GoSnapshot;
 use crate::consensus::Member;
 use crate::types::ids::MemberId;
 
@@ -45,21 +44,6 @@ struct MemberAttributes {
     is_promote: bool,
 }
 
-/// A file with the membership: a checksum and a snapshot of Raft.
-#[derive(Clone, PartialEq, Message)]
-pub(super) struct Checked {
-    #[prost(uint32, tag = "1")]
-    pub(super) crc: u32,
-    #[prost(bytes = "bytes", tag = "2")]
-    pub(super) data: Bytes,
-}
-
-#[derive(Clone, PartialEq, Message)]
-pub(super) struct Written {
-    #[prost(bytes = "bytes", tag = "1")]
-    pub(super) data: Bytes,
-}
-
 /// Present and removed members.
 #[derive(Debug, Default)]
 pub(super) struct GoMembers {
@@ -68,75 +52,80 @@ pub(super) struct GoMembers {
 }
 
 impl GoMembers {
-    /// Reads them. `folder` is where the member keeps its database.
+    /// Reads them.
     ///
     /// # Errors
-    /// A file or an entry is damaged.
+    /// The snapshot file or an entry is damaged.
     pub(super) fn read(
-        folder: &Path,
+        snapshot: Option<&GoSnapshot>,
         contents: &Contents,
         log: &GoLog,
     ) -> Result<Self, BackupError> {
-        let mut marks = log.marks.clone();
-        marks.sort_unstable();
-        let (mut members, mut from) = (Self::default(), 0);
-        for (term, index) in marks.into_iter().rev().filter(|(_, index)| *index > 0) {
-            let path = folder.join(format!("{term:016x}-{index:016x}.snap"));
-            // The mark is written first, and what it names may never have come to be.
-            let Ok(bytes) = fs::read(&path) else { continue };
-            members = written_down(&bytes).map_err(|why| BackupError::File { path, why })?;
-            from = index;
-            break;
-        }
-        for row in contents.members()? {
-            if from == 0 {
-                members.present.insert(row.id.0, row);
-            } else if let Some(member) = members.present.get_mut(&row.id.0)
-                && member.name.is_empty()
-            {
-                // Restored, and never started since: the member has not published its name yet.
-                member.name = row.name;
+        let (rows, removed) = (contents.members()?, contents.removed_members()?);
+        let removed: BTreeSet<u64> = removed.iter().map(|id| id.0).collect();
+        let mut members = match snapshot {
+            Some(GoSnapshot { path, tree, .. }) => {
+                members_in(tree).map_err(|why| BackupError::File { path: path.clone(), why })?
             }
-        }
-        members.removed.extend(contents.removed_members()?.iter().map(|id| id.0));
-        for entry in log.entries.values().filter(|entry| entry.is_change_of_members()) {
-            if entry.index > from {
+            // The log has every change since the cluster began.
+            None if log.entries.get(&1).is_some_and(Entry::is_change_of_members) => Self::default(),
+            None => Self {
+                present: rows.iter().map(|row| (row.id.0, row.clone())).collect(),
+                removed: removed.clone(),
+            },
+        };
+        let ever_added = rows.iter().map(|row| row.id.0).chain(removed.iter().copied()).collect();
+        let from = snapshot.map_or(0, |snapshot| snapshot.index);
+        for entry in log.entries.values() {
+            if entry.is_change_of_members() && entry.index > from {
                 let damaged = |why: String| BackupError::Entry {
                     bucket: "the log",
                     key: entry.index.to_string(),
                     why,
                 };
-                members.apply(entry.data.clone()).map_err(damaged)?;
+                members.apply(entry.data.clone(), &ever_added).map_err(damaged)?;
             }
         }
-        let Self { present, removed } = &mut members;
-        present.retain(|id, _| !removed.contains(id));
+        // Members publish their names in other entries, which the rows reflect.
+        for row in rows.into_iter().filter(|row| !row.name.is_empty()) {
+            if let Some(member) = members.present.get_mut(&row.id.0)
+                && (snapshot.is_none() || member.name.is_empty())
+            {
+                member.name = row.name;
+            }
+        }
+        members.present.retain(|id, _| !removed.contains(id));
+        members.removed.extend(removed);
         Ok(members)
     }
 
-    fn apply(&mut self, change: Bytes) -> Result<(), String> {
+    /// The log also holds the changes that etcd refused: it validates them when it applies them, as this does.
+    /// `ever_added` are the members that the database knows.
+    fn apply(&mut self, change: Bytes, ever_added: &BTreeSet<u64>) -> Result<(), String> {
         let Change { kind, node, context } =
             Change::decode(change).map_err(|error| error.to_string())?;
         if kind == REMOVE {
-            self.present.remove(&node);
-            self.removed.insert(node);
+            self.removed.extend(self.present.remove(&node).map(|_| node));
             return Ok(());
         }
-        let attributes: MemberAttributes =
+        let MemberAttributes { peer_urls, name, is_promote, .. } =
             serde_json::from_slice(&context).map_err(|error| error.to_string())?;
-        let member = self.present.entry(node).or_insert_with(|| Member {
-            id: MemberId(node),
-            name: attributes.name.clone(),
-            peer_urls: Vec::new(),
-            is_learner: kind == ADD_LEARNER,
-        });
-        match kind {
-            ADD if attributes.is_promote => member.is_learner = false,
-            ADD | ADD_LEARNER => {
-                (member.peer_urls, member.is_learner) = (attributes.peer_urls, kind == ADD_LEARNER);
+        let others = || self.present.values().filter(|other| other.id.0 != node);
+        let is_url_taken = others().flat_map(|it| &it.peer_urls).any(|url| peer_urls.contains(url));
+        // The limit is one learner, unless a flag raised it; then the database has the member.
+        let is_learner = kind == ADD_LEARNER;
+        let is_learner_too_many =
+            is_learner && others().any(|other| other.is_learner) && !ever_added.contains(&node);
+        let is_refused = is_url_taken || is_learner_too_many || self.removed.contains(&node);
+        match (kind, self.present.get_mut(&node)) {
+            (ADD | ADD_LEARNER, Some(member)) if is_promote => member.is_learner = false,
+            (ADD | ADD_LEARNER, None) if !is_promote && !is_refused => {
+                self.present
+                    .insert(node, Member { id: MemberId(node), name, peer_urls, is_learner });
             }
-            UPDATE => member.peer_urls = attributes.peer_urls,
-            other => return Err(format!("unknown change of members {other}")),
+            (UPDATE, Some(member)) if !is_url_taken => member.peer_urls = peer_urls,
+            (ADD | ADD_LEARNER | UPDATE, _) => {}
+            (other, _) => return Err(format!("unknown change of members {other}")),
         }
         Ok(())
     }
@@ -152,16 +141,8 @@ impl GoMembers {
     }
 }
 
-/// Reads the tree in which etcd writes them down.
-pub(super) fn written_down(bytes: &[u8]) -> Result<GoMembers, String> {
-    let failed = |error: prost::DecodeError| error.to_string();
-    let Checked { crc, data } = Checked::decode(bytes).map_err(failed)?;
-    let got = crc32c::crc32c(&data);
-    if crc != got {
-        return Err(format!("its checksum is {got:08x}, expected {crc:08x}"));
-    }
-    let tree = Written::decode(data).map_err(failed)?.data;
-    let tree: Value = serde_json::from_slice(&tree).map_err(|error| error.to_string())?;
+/// Reads the tree of a snapshot file.
+pub(super) fn members_in(tree: &Value) -> Result<GoMembers, String> {
     let below = |name: &str| {
         tree.pointer(&format!("/Root/Children/0/Children/{name}/Children"))
             .and_then(Value::as_object)

@@ -15,6 +15,8 @@ use super::contents::{Contents, database};
 use super::error::BackupError;
 use super::go_log::{Entry, GoLog};
 use super::go_members::GoMembers;
+use super::go_snapshot::GoSnapshot;
+use super::go_v2::V2Content;
 use super::restore::{fill, metadata, open};
 use crate::consensus::{Member, Origin};
 use crate::proto::etcdserverpb as rpc;
@@ -37,6 +39,8 @@ pub struct Old<'a> {
     pub wal_dir: Option<&'a Path>,
     /// The member that the new directory is for, by name or id; that of the old one if not given.
     pub member: Option<&'a str>,
+    /// Whether keys, users and roles of API version 2 may be left behind.
+    pub drop_v2: bool,
 }
 
 /// What was taken over.
@@ -50,6 +54,8 @@ pub struct Imported {
     pub newest: (u64, u64),
     /// The state.
     pub built: Built,
+    /// What [`Old::drop_v2`] left behind.
+    pub dropped: V2Content,
 }
 
 /// What an entry of the Go etcd asks for. Those fields that change what is stored; `v2` and `range` are there so that
@@ -132,7 +138,12 @@ pub fn import(old: Old<'_>, new: NewDataDir, stop: &AtomicBool) -> Result<Import
         let (data_dir, last) = (old.data_dir.to_path_buf(), log.last.1);
         return Err(BackupError::Apart { data_dir, applied, last });
     }
-    let members = GoMembers::read(&member_dir.join("snap"), &contents, &log)?;
+    let snapshot = GoSnapshot::newest(&member_dir.join("snap"), &log)?;
+    let dropped = V2Content::of(snapshot.as_ref(), &log);
+    if !dropped.is_empty() && !old.drop_v2 {
+        return Err(BackupError::V2 { data_dir: old.data_dir.to_path_buf(), content: dropped });
+    }
+    let members = GoMembers::read(snapshot.as_ref(), &contents, &log)?;
     let all = members.present();
     let identity = identity(&log, &all, old.member)?;
     // The first entry of all adds a member and leaves no trace in the database.
@@ -153,7 +164,7 @@ pub fn import(old: Old<'_>, new: NewDataDir, stop: &AtomicBool) -> Result<Import
     origin.begin_log(&new.wal(), log.last.0, identity.member)?;
     new.finish(identity.to_text().as_bytes())?;
     let newest = (origin.term, origin.position);
-    Ok(Imported { identity, members: origin.members, newest, built })
+    Ok(Imported { identity, members: origin.members, newest, built, dropped })
 }
 
 /// Whose directory the new one will be.

@@ -9,6 +9,8 @@ pub mod export;
 pub(crate) mod fuzz;
 mod go_log;
 mod go_members;
+mod go_snapshot;
+pub mod go_v2;
 pub mod import;
 pub mod live_migration;
 pub mod own_data;

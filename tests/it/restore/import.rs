@@ -7,6 +7,7 @@ use super::{
     Cluster, Kind, Plan, Server, ask, compare, err, etcdutl, live_through, references, run, start,
     start_all,
 };
+use crate::support::http::send_form;
 use crate::support::reference;
 
 #[test]
@@ -82,5 +83,78 @@ fn a_cluster_is_imported_from_the_directory_of_one_member() {
         let address = member.client_address();
         let got = ["endpoint hashkv", "member list"].map(|question| ask(&real, &address, question));
         assert_eq!(got, expected);
+    }
+}
+
+/// Imports the directory of a server that has ended; returns whether that succeeded, and what was said.
+fn import(source: &Server, more: &[&str]) -> (bool, String) {
+    let (home, from) = (tempfile::tempdir().unwrap(), source.home().join("data"));
+    let words = ["import", "--data-dir=data", "--from", from.to_str().unwrap()];
+    let ended = etcdutl(home.path(), &[&words[..], more].concat());
+    assert_eq!(home.path().join("data").exists(), ended.status.success(), "{}", err(&ended));
+    (ended.status.success(), err(&ended))
+}
+
+#[test]
+#[ignore = "needs real etcd"]
+fn keys_of_version_2_are_not_dropped_in_silence() {
+    let real = Kind::Reference(reference::patched());
+    // In the log alone, and in a snapshot file alone.
+    for snapshots in ["--snapshot-count=100000", "--snapshot-count=3"] {
+        let mut source = Server::start_with(&real, "http", &["--enable-v2", snapshots]);
+        let check =
+            |source: &Server| etcdutl(source.home(), &["check", "v2store", "--data-dir=data"]);
+        assert!(check(&source).status.success());
+        for (method, key) in [("PUT", "dir/a"), ("PUT", "b"), ("PUT", "gone"), ("DELETE", "gone")] {
+            let response =
+                send_form(source.address(), method, &format!("/v2/keys/{key}"), "value=1");
+            assert!(response.status < 300, "{}", response.body);
+        }
+        for _ in 0..10 {
+            let put = run(&real, "etcdctl", &["put", "k", "v", "--endpoints", source.address()]);
+            assert!(put.status.success(), "{}", err(&put));
+        }
+        // Its database must not lag behind the last snapshot file.
+        source.process.signal("TERM");
+        source.process.wait_end();
+        let content = "up to 2 keys of API version 2, such as \"/b\"";
+        let checked = check(&source);
+        assert!(!checked.status.success() && err(&checked).contains(content), "{}", err(&checked));
+        let (done, said) = import(&source, &[]);
+        assert!(!done && said.contains(content) && said.contains("--drop-v2"), "{said}");
+        let (done, said) = import(&source, &["--drop-v2"]);
+        assert!(done && said.contains(&format!("left behind: {content}")), "{said}");
+        assert!(said.contains("imported revision 11 "), "{said}");
+    }
+}
+
+#[test]
+#[ignore = "needs real etcd"]
+fn changes_of_members_that_were_refused_stay_refused() {
+    for real in references() {
+        let mut source = Server::start_with(&real, "http", &["--strict-reconfig-check=false"]);
+        let own = ask(&real, source.address(), "member list")["members"][0].clone();
+        let (name, url) = (own["name"].as_str().unwrap(), own["peerURLs"][0].as_str().unwrap());
+        for (line, is_taken) in [
+            (format!("add twin --peer-urls={url}"), false),
+            ("update 1234 --peer-urls=http://127.0.0.1:3".to_owned(), false),
+            ("add first --learner --peer-urls=http://127.0.0.1:4".to_owned(), true),
+            ("add second --learner --peer-urls=http://127.0.0.1:5".to_owned(), false),
+            ("add third --peer-urls=http://127.0.0.1:4".to_owned(), false),
+        ] {
+            let line = format!("member {line} --endpoints={}", source.address());
+            let ended = run(&real, "etcdctl", &line.split(' ').collect::<Vec<_>>());
+            assert_eq!(ended.status.success(), is_taken, "{line}: {}", err(&ended));
+        }
+        source.process.kill();
+        let (done, said) = import(&source, &["--name", name]);
+        assert!(done, "{said}");
+        let members = said.split_once("members: ").unwrap().1;
+        assert_eq!(members.matches("=http").count(), 2, "{said}");
+        assert!(members.contains(&format!("{name}={url} ")), "{said}");
+        assert!(
+            members.contains("=http://127.0.0.1:4 ") && members.contains(", learner)"),
+            "{said}"
+        );
     }
 }

@@ -3,7 +3,7 @@
 use crate::backup::import::{self, Old};
 use crate::cli::command::failure::{Exit, Failure};
 use crate::cli::command::flags::{Flag, Parsed};
-use crate::cli::command::{Arguments, Command, text};
+use crate::cli::command::{Arguments, Command, switch, text};
 use crate::cli::utl::commands::command;
 use crate::cli::utl::data_dir::path;
 use crate::cli::utl::offline::{perform, refused, stop};
@@ -11,6 +11,7 @@ use crate::storage::new_data_dir::NewDataDir;
 
 static FLAGS: &[Flag] = &[
     text("data-dir", "", "new data directory (required)"),
+    switch("drop-v2", "leave keys, users and roles of API version 2 behind instead of refusing"),
     text("from", "", "data directory of the Go etcd, which is only read (required)"),
     text("from-wal-dir", "", "WAL directory, if it is not in the data directory"),
     text(
@@ -42,8 +43,12 @@ fn import(parsed: &Parsed) -> Result<(), Failure> {
     let stop = stop()?;
     let new = NewDataDir::begin(&data_dir, wal.as_deref());
     let new = new.map_err(|error| Failure::new(Exit::Error, error.to_string()))?;
-    let old = Old { data_dir: &from, wal_dir: from_wal.as_deref(), member: name };
+    let drop_v2 = parsed.values.on("drop-v2");
+    let old = Old { data_dir: &from, wal_dir: from_wal.as_deref(), member: name, drop_v2 };
     let imported = import::import(old, new, &stop).map_err(refused)?;
+    if !imported.dropped.is_empty() {
+        eprintln!("left behind: {}", imported.dropped);
+    }
     let (identity, built) = (imported.identity, imported.built);
     let members = imported.members.iter().map(|member| {
         let kind = if member.is_learner { ", learner" } else { "" };
