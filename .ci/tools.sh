@@ -111,9 +111,10 @@ get_goreman() {
   [[ -x $tools/goreman ]] || twice go -C tests/goreman build -o "$tools/goreman" github.com/mattn/goreman
 }
 
+# Fills the cache of Go, from which tests/e2e/run only has to link them.
 get_e2e() {
   have goreman
-  twice tests/e2e/run --sample --list
+  twice go -C tests/e2e test -c -o "$run/e2e.test" go.etcd.io/etcd/tests/v3/e2e
 }
 
 get_promtool() {

@@ -10,8 +10,8 @@ use crate::types::clock::Clock;
 
 /// How the line of a seed begins that went well.
 const RIGHT: &str = "all is right: ";
-/// Seeds of a usual run.
-const SEEDS: u64 = 200;
+/// Seeds of a usual run; `.ci/run faults` plays more.
+const SEEDS: u64 = 40;
 
 fn variable(name: &str) -> Option<u64> {
     let text = std::env::var(name).ok()?;
