@@ -130,7 +130,8 @@ fn a_server_in_the_foreground_is_recognised() {
 
 /// The shell script that runs a page's commands on its hosts, if it has any for this test.
 fn script(page: &str) -> Option<String> {
-    let mut script = include_str!("manual.sh").to_owned();
+    let mut script =
+        concat!(include_str!("support/new_host.sh"), include_str!("manual.sh")).to_owned();
     let mut has_host = false;
     for (number, Block { info, text }) in blocks(page).into_iter().enumerate() {
         match info.as_str() {

@@ -1,4 +1,4 @@
-# shellcheck shell=sh
+# shellcheck shell=sh disable=SC2154 # new_host.sh sets host and host_pid
 # The hosts and terminals in which the manual's blocks run. The programs are the real ones; only cargo has a stand-in.
 # own_network.rs begins a shell with this in a folder that holds the programs.
 top=$PWD
@@ -24,19 +24,6 @@ done
 exec "$program" "$@"
 CARGO
 chmod 755 cargo
-
-# A host with a network, /etc and /var/lib of its own, and no package. The following blocks run there.
-new_host() { # NAME
-  host=$top/$1
-  mkdir -p "$host/etc" "$host/lib" "$host/home"
-  cp /etc/passwd /etc/group /etc/nsswitch.conf "$host/etc/" 2>/dev/null || true
-  echo "127.0.0.1 localhost $(hostname)" > "$host/etc/hosts"
-  unshare --net --mount sh -euc "
-    mount --bind '$host/etc' /etc; mount --bind '$host/lib' /var/lib; ip link set lo up
-    touch '$host/up'; exec sleep infinity" &
-  host_pid=$!
-  until [ -e "$host/up" ]; do kill -0 "$host_pid"; done
-}
 
 # Variables that a block exports are there in the next one.
 terminal() { # BLOCK [PREFIX...]

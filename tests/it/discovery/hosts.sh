@@ -1,4 +1,4 @@
-# shellcheck shell=sh
+# shellcheck shell=sh disable=SC2154 # new_host.sh sets host and host_pid
 # Hosts on one network, on which each member that a script starts runs in the background.
 # own_network.rs begins a shell with this in a folder that holds the programs.
 top=$PWD
@@ -7,16 +7,11 @@ mount -t proc proc /proc
 mkdir "$top/started"
 ip link add wire type bridge 2>/dev/null && ip link set wire up
 
-# A host with a network, /etc and /var/lib of its own.
+# A new host, on the shared network if it has an address.
 host() { # NAME [ADDRESS]
-  mkdir -p "$top/$1/etc/etcd" "$top/$1/lib" "$top/$1/home"
-  cp /etc/passwd /etc/group /etc/nsswitch.conf "$top/$1/etc/" 2>/dev/null || true
-  echo "127.0.0.1 localhost $(hostname)" > "$top/$1/etc/hosts"
-  unshare --net --mount sh -euc "
-    mount --bind '$top/$1/etc' /etc; mount --bind '$top/$1/lib' /var/lib; ip link set lo up
-    touch '$top/$1/up'; exec sleep infinity" &
-  echo $! > "$top/$1/pid"
-  until [ -e "$top/$1/up" ]; do kill -0 $!; done
+  new_host "$1"
+  mkdir "$host/etc/etcd"
+  echo "$host_pid" > "$host/pid"
   [ $# = 1 ] && return
   ip link add "$1" type veth peer name eth0 netns "$(cat "$top/$1/pid")"
   ip link set "$1" master wire up

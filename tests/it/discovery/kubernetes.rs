@@ -27,7 +27,7 @@ fn environment(part: &str, pod: &str) -> String {
 }
 
 fn play(size: usize) -> Option<String> {
-    let mut script = include_str!("hosts.sh").to_owned();
+    let mut script = super::HOSTS_SH.to_owned();
     let mut names = "10.244.1.1 etcd-discovery\n".to_owned();
     let pods: Vec<String> = (0..size).map(|number| format!("etcd-{number}")).collect();
     for (number, pod) in (1..).zip(&pods) {

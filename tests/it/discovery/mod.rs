@@ -10,3 +10,6 @@ mod proxy;
 mod refusals;
 mod stats;
 mod tutorial;
+
+/// Shell functions for hosts on one network.
+const HOSTS_SH: &str = concat!(include_str!("../support/new_host.sh"), include_str!("hosts.sh"));

@@ -116,7 +116,7 @@ fn play(way: &str, service: &Kind, members: &Kind) -> Option<String> {
         ("etcd", members.program("etcd")),
         ("etcdctl", members.program("etcdctl")),
     ];
-    own_network::run(&format!("{}{HOSTS}{way}", include_str!("hosts.sh")), &programs)
+    own_network::run(&format!("{}{HOSTS}{way}", super::HOSTS_SH), &programs)
 }
 
 /// Both lists are as the tutorial shows them; returns the ids.

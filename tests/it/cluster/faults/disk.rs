@@ -87,8 +87,7 @@ const FOR_GOOD: u32 = 3_600_000;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "takes long: .ci/run faults"]
 async fn a_leader_whose_disk_hangs_after_all_disks_were_slow_is_replaced() {
-    let Some(plan) = on_slow_disks(Plan::of(3)) else { return };
-    let mut trial = Trial::start(plan).await;
+    let mut trial = Trial::start(Plan::production()).await;
     trial
         .endures("slow-then-hanging", async |cluster, workload, _| {
             let rules: Vec<_> = cluster.members.iter().map(|m| m.home().join("rules")).collect();

@@ -80,11 +80,15 @@ impl Member {
         flags.extend(addresses.metrics.map(|at| format!("--listen-metrics-urls=http://{at}")));
         flags.extend(plan.flags.iter().cloned());
         let folder = home.to_str().unwrap();
-        let environment = plan
+        let mut environment: Vec<(String, String)> = plan
             .environment
             .iter()
             .map(|(name, value)| (name.clone(), value.replace("{home}", folder)))
             .collect();
+        // The network tells members apart by `/proc/PID/fd`, which only root may read of a hardened process.
+        if plan.proxied && !rustix::process::geteuid().is_root() {
+            environment.push(("ETCD_HARDEN_PROCESS".to_owned(), "false".to_owned()));
+        }
         Self {
             name: name.to_owned(),
             client: super::client(&[format!("{scheme}://{}", addresses.client)], client_tls),
