@@ -222,6 +222,11 @@ impl Claim {
         (position, revision)
     }
 
+    /// The mod revision at which the key is this call's.
+    pub fn owned(&self) -> i64 {
+        self.owned
+    }
+
     /// What to propose if the call ends without being granted. It is safe at any later time, and more than once.
     pub fn cleanup(&self) -> Option<Op> {
         self.is_exclusive.then(|| delete(&self.key, self.owned))

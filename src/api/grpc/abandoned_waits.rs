@@ -13,6 +13,7 @@ use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::Status;
 
 use crate::consensus::{ProposeError, Proposer};
+use crate::proto::internal::request::Op;
 use crate::state::lock_queue::{Attempt, Claim};
 use crate::tasks::{Stage, Supervisor};
 
@@ -27,8 +28,18 @@ const LAST: Duration = Duration::from_secs(1);
 /// A proposed [`Claim::write`]; it yields the revision at which it was applied, and its result.
 pub(super) type PendingWrite = BoxFuture<'static, Result<(i64, Attempt), Status>>;
 
-/// How many calls and cleanups of this member use each key.
-type Users = Arc<watch::Sender<HashMap<Bytes, usize>>>;
+type Users = Arc<watch::Sender<HashMap<Bytes, Usage>>>;
+
+/// The use of one key at this member.
+#[derive(Default)]
+struct Usage {
+    /// Calls and their cleanups.
+    users: usize,
+    /// Calls that have not ended.
+    calls: usize,
+    /// The newest deletion that an abandoned call left, with the mod revision it is for. Older ones are void.
+    cleanup: Option<(i64, Op)>,
+}
 
 /// Counts a call as a user of its key until it is granted or cleaned up.
 pub(super) struct KeyUse {
@@ -38,14 +49,41 @@ pub(super) struct KeyUse {
 
 impl KeyUse {
     pub(super) fn is_only_user(&self) -> bool {
-        self.users.borrow().get(&self.key) == Some(&1)
+        let users = self.users.borrow();
+        users.get(&self.key).is_some_and(|usage| usage.users == 1 && usage.cleanup.is_none())
+    }
+
+    pub(super) fn end_call(&self) {
+        self.update(|usage| usage.calls -= 1);
+    }
+
+    /// The deletion to propose for an abandoned call. While another call waits on the key, it is left to the cleanup
+    /// of that one: calls that overlap write the key in any order, so the abandoned one may have written last.
+    fn cleanup(&self, claim: &Claim) -> Option<Op> {
+        let mut due = None;
+        self.update(|usage| {
+            let own = claim.cleanup().map(|op| (claim.owned(), op));
+            usage.cleanup = usage.cleanup.take().into_iter().chain(own).max_by_key(|(at, _)| *at);
+            if usage.calls == 0 {
+                due = usage.cleanup.take().map(|(_, op)| op);
+            }
+        });
+        due
+    }
+
+    fn update(&self, change: impl FnOnce(&mut Usage)) {
+        self.users.send_modify(|users| {
+            if let Some(usage) = users.get_mut(&self.key) {
+                change(usage);
+            }
+        });
     }
 }
 
 impl Drop for KeyUse {
     fn drop(&mut self) {
         self.users.send_modify(|users| match users.get_mut(&self.key) {
-            Some(count) if *count > 1 => *count -= 1,
+            Some(usage) if usage.users > 1 => usage.users -= 1,
             _ => drop(users.remove(&self.key)),
         });
     }
@@ -87,7 +125,11 @@ impl AbandonedWaits {
     }
 
     pub(super) fn use_key(&self, key: Bytes) -> KeyUse {
-        self.users.send_modify(|users| *users.entry(key.clone()).or_default() += 1);
+        self.users.send_modify(|users| {
+            let usage = users.entry(key.clone()).or_default();
+            usage.users += 1;
+            usage.calls += 1;
+        });
         KeyUse { users: Arc::clone(&self.users), key }
     }
 
@@ -99,14 +141,14 @@ impl AbandonedWaits {
 }
 
 async fn clean_up(proposer: &Proposer, wait: AbandonedWait) {
-    let AbandonedWait { mut claim, pending, key_use: _key_use } = wait;
+    let AbandonedWait { mut claim, pending, key_use } = wait;
     // If the result stays unknown, the key cannot be told from that of a later call. It ends with its lease.
     if let Some(pending) = pending
         && let Ok((revision, attempt)) = pending.await
     {
         claim.record(revision, &attempt);
     }
-    let Some(op) = claim.cleanup() else { return };
+    let Some(op) = key_use.cleanup(&claim) else { return };
     // The member's own account: the caller's login may be over, and it put the key itself.
     while let Err(error) = proposer.propose(op.clone()).await {
         if error == ProposeError::Stopped {

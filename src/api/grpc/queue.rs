@@ -200,6 +200,7 @@ impl Place {
 
 impl Drop for Place {
     fn drop(&mut self) {
+        self.key_use.end_call();
         if !self.is_settled {
             self.shared.abandoned.hand_in(AbandonedWait {
                 claim: self.claim.clone(),
