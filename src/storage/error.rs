@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use super::disk_space::is_full;
 use super::go_etcd_data::KEEP_KEYS;
 use super::verify::is_damage;
+use crate::telemetry::engine_errors::failed_journal_sync;
 
 /// A fault of the data directory or of the state database.
 #[derive(Debug, thiserror::Error)]
@@ -186,12 +187,15 @@ fn cause(source: &fjall::Error) -> String {
 }
 
 /// What happened or what to do about it, where the error itself does not tell.
-fn advice(source: &fjall::Error) -> &'static str {
-    if matches!(source, fjall::Error::Poisoned) {
-        "; a table could not be written in the background: the lines before tell why"
+fn advice(source: &fjall::Error) -> String {
+    let advice = if matches!(source, fjall::Error::Poisoned) {
+        // Another thread may meet the poisoned database before the one that synced has reported.
+        failed_journal_sync()
+            .unwrap_or("a table could not be written in the background: the lines before tell why")
     } else if is_damage(source) {
-        "; a file of it is damaged or missing: restore the data directory from a backup, or replace this member"
+        "a file of it is damaged or missing: restore the data directory from a backup, or replace this member"
     } else {
-        ""
-    }
+        return String::new();
+    };
+    format!("; {advice}")
 }

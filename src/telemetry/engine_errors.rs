@@ -3,12 +3,14 @@
 //! When a background thread of fjall fails, callers only learn that the database is poisoned. The log line is the one
 //! place that has the cause, and a full disk must be told from a broken one.
 
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use log::{Level, Record};
 
 static NO_SPACE: AtomicU64 = AtomicU64::new(0);
 static OTHER: AtomicU64 = AtomicU64::new(0);
+static JOURNAL_SYNC: OnceLock<String> = OnceLock::new();
 
 /// Errors of all databases of this process so far.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,9 +30,18 @@ impl EngineErrors {
 /// Counts `record` if it is an error of fjall, which logs before it poisons the database.
 pub(super) fn count(record: &Record<'_>) {
     if record.level() == Level::Error && record.target().starts_with("fjall") {
-        let counter = if is_no_space(&record.args().to_string()) { &NO_SPACE } else { &OTHER };
+        let message = record.args().to_string();
+        let counter = if is_no_space(&message) { &NO_SPACE } else { &OTHER };
         counter.fetch_add(1, Ordering::SeqCst);
+        if message.starts_with("Failed to fsync journal") {
+            JOURNAL_SYNC.get_or_init(|| message);
+        }
     }
+}
+
+/// What fjall logged if a sync of its journal has failed, which is final.
+pub(crate) fn failed_journal_sync() -> Option<&'static str> {
+    JOURNAL_SYNC.get().map(String::as_str)
 }
 
 fn is_no_space(message: &str) -> bool {
