@@ -30,6 +30,7 @@ mod log_lines;
 mod manual;
 mod mentions;
 mod offered;
+mod operators;
 mod pings;
 mod predecessor;
 mod recipes;

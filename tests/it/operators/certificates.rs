@@ -1,0 +1,1 @@
+//! Certificates together with users.

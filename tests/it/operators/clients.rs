@@ -1,0 +1,1 @@
+//! What clients and start scripts rely on.

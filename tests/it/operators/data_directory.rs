@@ -1,0 +1,1 @@
+//! Recipes that move, copy and remove `member/`.

@@ -1,0 +1,1 @@
+//! API version 2: its quota and its commands.
