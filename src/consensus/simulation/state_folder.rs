@@ -1,9 +1,12 @@
 //! The folder of a member's state as a crash leaves it.
 
+use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fs::{self, File};
-use std::io::{Read, Seek, SeekFrom};
+use std::io::{self, Read, Seek, SeekFrom};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 
 use super::world::World;
 
@@ -16,9 +19,12 @@ pub(super) struct Safe {
 
 /// What is safe if everything in the state database in `state` is now.
 pub(super) fn safe(state: &Path) -> Safe {
-    let journal = newest_journal(state);
-    let bytes = journal.as_deref().map_or(0, used);
-    Safe { journal: journal.as_deref().and_then(name), bytes }
+    let Some(journal) = newest_journal(state) else { return Safe::default() };
+    match used(&journal) {
+        // fjall has begun the next journal and removed this one.
+        Err(error) if error.kind() == io::ErrorKind::NotFound => safe(state),
+        bytes => Safe { journal: name(&journal), bytes: bytes.unwrap() },
+    }
 }
 
 fn newest_journal(state: &Path) -> Option<PathBuf> {
@@ -32,42 +38,82 @@ fn name(path: &Path) -> Option<OsString> {
 }
 
 /// Bytes up to the last that is not zero: the space behind is reserved.
-fn used(path: &Path) -> u64 {
-    let mut bytes = data(path);
+fn used(path: &Path) -> io::Result<u64> {
+    let mut bytes = data(path)?;
     while bytes.last() == Some(&0) {
         bytes.pop();
     }
-    bytes.len() as u64
+    Ok(bytes.len() as u64)
 }
 
-/// What a file holds before its first hole.
-fn data(path: &Path) -> Vec<u8> {
-    let mut file = File::open(path).unwrap();
+/// What a file holds before its first hole: to read the zeros that journals reserve takes long.
+fn data(path: &Path) -> io::Result<Vec<u8>> {
+    let mut file = File::open(path)?;
     let end = rustix::fs::seek(&file, rustix::fs::SeekFrom::Hole(0)).unwrap_or(0);
-    file.seek(SeekFrom::Start(0)).unwrap();
+    file.seek(SeekFrom::Start(0))?;
     let mut bytes = Vec::new();
-    file.take(end).read_to_end(&mut bytes).unwrap();
-    bytes
+    file.take(end).read_to_end(&mut bytes)?;
+    Ok(bytes)
 }
 
-/// Copies a folder, without the space that journals reserve: reading its zeros takes long.
+/// Copies a folder as it is at one moment. fjall's threads flush and compact outside the simulation's time,
+/// so a copy during which any file changed is made again.
 pub(super) fn copy(from: &Path, to: &Path) {
-    fs::create_dir(to).unwrap();
-    for entry in fs::read_dir(from).unwrap() {
-        let entry = entry.unwrap();
-        let (path, copied) = (entry.path(), to.join(entry.file_name()));
-        if path.is_dir() {
-            copy(&path, &copied);
-        } else {
-            fs::write(&copied, data(&path)).unwrap();
+    copy_with(from, to, data);
+}
+
+fn copy_with(from: &Path, to: &Path, mut read: impl FnMut(&Path) -> io::Result<Vec<u8>>) {
+    assert!(from.is_dir(), "{} is no folder", from.display());
+    loop {
+        fs::create_dir(to).unwrap();
+        match copy_once(from, to, &mut read) {
+            Ok(true) => return,
+            Err(error) if error.kind() != io::ErrorKind::NotFound => panic!("{error}"),
+            _ => fs::remove_dir_all(to).unwrap(),
         }
     }
+}
+
+/// Returns whether `from` stayed the same meanwhile.
+fn copy_once(
+    from: &Path,
+    to: &Path,
+    read: &mut impl FnMut(&Path) -> io::Result<Vec<u8>>,
+) -> io::Result<bool> {
+    let before = list(from)?;
+    for (path, file) in &before {
+        let copied = to.join(path.strip_prefix(from).unwrap());
+        match file {
+            Some(_) => fs::write(copied, read(path)?)?,
+            None => fs::create_dir(copied)?,
+        }
+    }
+    Ok(before == list(from)?)
+}
+
+/// Inode, size and time of the last change.
+type Version = (u64, u64, SystemTime);
+
+/// All paths below `folder`, parents first; those of files with their version.
+fn list(folder: &Path) -> io::Result<BTreeMap<PathBuf, Option<Version>>> {
+    let mut paths = BTreeMap::new();
+    for entry in fs::read_dir(folder)? {
+        let path = entry?.path();
+        let about = fs::metadata(&path)?;
+        if about.is_dir() {
+            paths.extend(list(&path)?);
+            paths.insert(path, None);
+        } else {
+            paths.insert(path, Some((about.ino(), about.len(), about.modified()?)));
+        }
+    }
+    Ok(paths)
 }
 
 /// Cuts off an end of the newest journal in the folder `state` that was not safe.
 pub(super) fn cut(world: &World, state: &Path, safe: &Safe) {
     let Some(journal) = newest_journal(state) else { return };
-    let bytes = used(&journal);
+    let bytes = used(&journal).unwrap();
     // Before a journal is begun, the one before it is synced.
     let kept = if safe.journal == name(&journal) { safe.bytes.min(bytes) } else { 0 };
     let lost = usize::try_from(bytes - kept).unwrap();
@@ -78,4 +124,26 @@ pub(super) fn cut(world: &World, state: &Path, safe: &Safe) {
     file.set_len(left).unwrap();
     // What was reserved stays, as zeros.
     file.set_len(size).unwrap();
+}
+
+#[test]
+fn a_copy_that_a_compaction_overtakes_is_made_again() {
+    let home = tempfile::tempdir().unwrap();
+    let (from, to) = (home.path().join("from"), home.path().join("to"));
+    let tables = from.join("tables");
+    fs::create_dir_all(&tables).unwrap();
+    fs::write(tables.join("1"), "a").unwrap();
+    fs::write(tables.join("2"), "b").unwrap();
+    copy_with(&from, &to, |path| {
+        let bytes = data(path);
+        if path.ends_with("1") {
+            fs::write(tables.join("3"), "ab").unwrap();
+            fs::remove_file(tables.join("1")).unwrap();
+            fs::remove_file(tables.join("2")).unwrap();
+        }
+        bytes
+    });
+    let copied: Vec<PathBuf> = list(&to.join("tables")).unwrap().into_keys().collect();
+    assert_eq!(copied, [to.join("tables/3")]);
+    assert_eq!(fs::read(&copied[0]).unwrap(), b"ab");
 }
