@@ -1,6 +1,6 @@
 //! Looks up SRV records (RFC 2782), which the system's resolver does not: one question to the servers
 //! `/etc/resolv.conf` names, by UDP and, if the answer is too long for that, by TCP (RFC 1035,
-//! RFC 7766). Names are completed by its `search` lines as Go's library does it. Nothing is cached: the tools ask once.
+//! RFC 7766). Its `search` and `options` lines count as in Go's resolver. Nothing is cached: the tools ask once.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV6};
@@ -13,13 +13,9 @@ use tokio::net::{TcpStream, UdpSocket};
 use super::message::{self, Answer, Fault, Service};
 use crate::transport::random;
 
-/// How long one server may take unless an option says otherwise, and how often all of them are asked, as resolvers
-/// usually do.
-const PATIENCE: Duration = Duration::from_secs(5);
-const MOST_SECONDS: u64 = 30;
-const ROUNDS: usize = 2;
-/// The most dots that an option may ask for, as resolvers have it.
-const MOST_DOTS: usize = 15;
+/// The longest timeout and the most dots that options may ask for, as in glibc.
+const MAX_SECONDS: u64 = 30;
+const MAX_DOTS: usize = 15;
 /// Longest answer taken by UDP.
 const DATAGRAM: usize = 4096;
 
@@ -31,41 +27,66 @@ pub struct Resolver {
     search: Vec<String>,
     /// A name with so many dots is first looked up as it is.
     dots: usize,
-    patience: Duration,
+    /// For one exchange with one server.
+    timeout: Duration,
+    /// How often all servers are asked for a name.
+    attempts: usize,
+    is_tcp_only: bool,
+}
+
+impl Default for Resolver {
+    /// What holds unless the file says otherwise.
+    fn default() -> Self {
+        let local: [IpAddr; 2] = [Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()];
+        Self {
+            servers: local.map(|address| SocketAddr::new(address, 53)).into(),
+            search: own_domain(),
+            dots: 1,
+            timeout: Duration::from_secs(5),
+            attempts: 2,
+            is_tcp_only: false,
+        }
+    }
 }
 
 impl Resolver {
     /// The servers that a file such as `/etc/resolv.conf` names; this machine's if it names none.
     pub fn read(path: &Path) -> Self {
-        let text = std::fs::read_to_string(path).unwrap_or_default();
-        let (mut servers, mut search, mut dots) = (Vec::new(), own_domain(), 1);
-        let mut patience = PATIENCE;
-        for line in text.lines() {
+        let bytes = std::fs::read(path).unwrap_or_default();
+        let (mut resolver, mut servers, mut search) = (Self::default(), Vec::new(), Vec::new());
+        for line in String::from_utf8_lossy(&bytes).lines() {
             let mut words = line.split_whitespace();
             match words.next() {
                 Some("nameserver") => servers.extend(words.next().and_then(server)),
                 // The last of these lines holds.
                 Some("domain") => search = words.take(1).map(str::to_owned).collect(),
                 Some("search") => search = words.map(str::to_owned).collect(),
-                Some("options") => {
-                    for (name, number) in words.filter_map(|word| word.split_once(':')) {
-                        match (name, number.parse::<u16>()) {
-                            ("ndots", Ok(number)) => dots = MOST_DOTS.min(number.into()),
-                            ("timeout", Ok(number)) => {
-                                let seconds = u64::from(number).clamp(1, MOST_SECONDS);
-                                patience = Duration::from_secs(seconds);
-                            }
-                            _ => {}
-                        }
-                    }
-                }
+                Some("options") => words.for_each(|option| resolver.set(option)),
                 _ => {}
             }
         }
-        if servers.is_empty() {
-            servers.push(SocketAddr::new(Ipv4Addr::LOCALHOST.into(), 53));
+        if !servers.is_empty() {
+            resolver.servers = servers;
         }
-        Self { servers, search, dots, patience }
+        if !search.is_empty() {
+            resolver.search = search;
+        }
+        resolver
+    }
+
+    /// Takes one word of an `options` line.
+    fn set(&mut self, option: &str) {
+        let (name, value) = option.split_once(':').unwrap_or((option, ""));
+        match (name, value.parse::<u16>()) {
+            ("ndots", Ok(dots)) => self.dots = MAX_DOTS.min(dots.into()),
+            ("timeout", Ok(seconds)) => {
+                self.timeout = Duration::from_secs(u64::from(seconds).clamp(1, MAX_SECONDS));
+            }
+            ("attempts", Ok(attempts)) => self.attempts = attempts.max(1).into(),
+            // The spellings of glibc, FreeBSD and OpenBSD.
+            ("use-vc" | "usevc" | "tcp", _) => self.is_tcp_only = true,
+            _ => {}
+        }
     }
 
     /// Every name that a name may stand for, in the order to try them; one that ends with a dot is whole.
@@ -103,37 +124,33 @@ impl Resolver {
     /// # Errors
     /// Why there is none, in Go's words, with the server that said so.
     pub async fn services(&self, name: &str) -> Result<Vec<Service>, String> {
-        let mut first = None;
+        let mut failure = (Fault::NoSuchHost, None);
         for candidate in self.candidates(name) {
             match self.services_of(&candidate).await {
                 Ok(services) => return Ok(services),
-                Err((fault, text)) => {
-                    first.get_or_insert(text);
-                    // Servers that say nothing are not asked for every other name as well.
-                    if matches!(fault, Fault::Silent) {
-                        break;
-                    }
-                }
+                // That another name is absent must not hide a failure which asking again may cure.
+                Err(next) if is_final(&failure.0) => failure = next,
+                Err(_) => {}
             }
         }
-        Err(first.unwrap_or_default())
+        Err(match failure {
+            (fault, Some(server)) => format!("lookup {name} on {server}: {fault}"),
+            (fault, None) => format!("lookup {name}: {fault}"),
+        })
     }
 
     /// The same of a whole name.
-    async fn services_of(&self, name: &str) -> Result<Vec<Service>, (Fault, String)> {
-        let mut last = (Fault::Silent, String::new());
-        for server in self.servers.iter().cycle().take(self.servers.len() * ROUNDS) {
-            let fault = match self.ask(name, *server).await {
+    async fn services_of(&self, name: &str) -> Result<Vec<Service>, (Fault, Option<SocketAddr>)> {
+        let mut last = (Fault::Silent, None);
+        for server in self.servers.iter().cycle().take(self.servers.len() * self.attempts) {
+            match self.ask(name, *server).await {
                 Ok(mut services) => {
                     services.sort_by_key(|service| service.priority);
                     return Ok(services);
                 }
-                Err(fault) => fault,
-            };
-            let is_final = matches!(fault, Fault::NoSuchHost | Fault::Name);
-            let text = format!("lookup {name} on {server}: {fault}");
-            last = (fault, text);
-            if is_final {
+                Err(fault) => last = (fault, Some(*server)),
+            }
+            if is_final(&last.0) {
                 break;
             }
         }
@@ -143,17 +160,28 @@ impl Resolver {
     async fn ask(&self, name: &str, server: SocketAddr) -> Result<Vec<Service>, Fault> {
         let id = u16::from_ne_bytes(random().map_err(|error| Fault::Io(error.to_string()))?);
         let question = message::question(id, name)?;
-        let asking = async {
-            match by_udp(&question, server).await? {
-                Answer::Services(services) => Ok(services),
-                Answer::TooLong => match by_tcp(&question, server).await? {
-                    Answer::Services(services) => Ok(services),
-                    Answer::TooLong => Err(Fault::Malformed),
-                },
-            }
-        };
-        tokio::time::timeout(self.patience, asking).await.unwrap_or(Err(Fault::Silent))
+        if !self.is_tcp_only
+            && let Answer::Services(services) = self.in_time(by_udp(&question, server)).await?
+        {
+            return Ok(services);
+        }
+        match self.in_time(by_tcp(&question, server)).await? {
+            Answer::Services(services) => Ok(services),
+            Answer::TooLong => Err(Fault::Malformed),
+        }
     }
+
+    async fn in_time(
+        &self,
+        exchange: impl Future<Output = Result<Answer, Fault>>,
+    ) -> Result<Answer, Fault> {
+        tokio::time::timeout(self.timeout, exchange).await.unwrap_or(Err(Fault::Silent))
+    }
+}
+
+/// Whether no other server would say anything else.
+fn is_final(fault: &Fault) -> bool {
+    matches!(fault, Fault::NoSuchHost | Fault::Name)
 }
 
 /// The address behind `nameserver`; that of a link (`fe80::1%eth0`) says by which interface it is reached.

@@ -10,6 +10,9 @@ const HEADER: usize = 12;
 const IS_ANSWER: u16 = 0x8000;
 const IS_CUT: u16 = 0x0200;
 const ASK_OTHERS: u16 = 0x0100;
+/// Flags of which a server sets one if its word counts: it has the zone, or it asks others.
+const IS_AUTHORITATIVE: u16 = 0x0400;
+const RECURSION_AVAILABLE: u16 = 0x0080;
 const CODE: u16 = 0x000f;
 const NO_SUCH_NAME: u16 = 3;
 /// Longest label and longest name.
@@ -45,6 +48,8 @@ pub(super) enum Fault {
     NoSuchHost,
     /// The server could not or would not.
     Refused,
+    /// The server neither has the zone nor asks others.
+    LameReferral,
     Malformed,
     /// The answer is to another question.
     Stranger,
@@ -58,6 +63,7 @@ impl fmt::Display for Fault {
         out.write_str(match self {
             Self::Name | Self::NoSuchHost => "no such host",
             Self::Refused => "server misbehaving",
+            Self::LameReferral => "lame referral",
             Self::Malformed => "cannot unmarshal DNS message",
             Self::Stranger => "the answer is to another question",
             Self::Silent => "i/o timeout",
@@ -96,11 +102,14 @@ pub(super) fn question(id: u16, name: &str) -> Result<Vec<u8>, Fault> {
 /// # Errors
 /// If it is no answer to it, or one without a service.
 pub(super) fn answer(question: &[u8], bytes: &[u8]) -> Result<Answer, Fault> {
-    let mut reader = Reader { bytes, at: 0 };
-    let same_id = bytes.get(..2) == question.get(..2);
-    reader.skip(2)?;
-    let flags = reader.word()?;
-    if !same_id || flags & IS_ANSWER == 0 {
+    if bytes.len() < HEADER || bytes.get(..2) != question.get(..2) {
+        return Err(Fault::Stranger);
+    }
+    let mut reader = Reader { bytes, at: 2 };
+    let (flags, questions, answers) = (reader.word()?, reader.word()?, reader.word()?);
+    let (_authorities, additionals) = (reader.word()?, reader.word()?);
+    // Refusals may come without the question.
+    if flags & IS_ANSWER == 0 || (questions > 0 && !repeats(question, bytes)) {
         return Err(Fault::Stranger);
     }
     if flags & IS_CUT != 0 {
@@ -111,8 +120,9 @@ pub(super) fn answer(question: &[u8], bytes: &[u8]) -> Result<Answer, Fault> {
         NO_SUCH_NAME => return Err(Fault::NoSuchHost),
         _ => return Err(Fault::Refused),
     }
-    let (questions, answers) = (reader.word()?, reader.word()?);
-    reader.skip(4)?;
+    if answers == 0 && additionals == 0 && flags & (IS_AUTHORITATIVE | RECURSION_AVAILABLE) == 0 {
+        return Err(Fault::LameReferral);
+    }
     for _ in 0..questions {
         reader.name()?;
         reader.skip(4)?;
@@ -122,6 +132,12 @@ pub(super) fn answer(question: &[u8], bytes: &[u8]) -> Result<Answer, Fault> {
         services.extend(reader.record()?);
     }
     if services.is_empty() { Err(Fault::NoSuchHost) } else { Ok(Answer::Services(services)) }
+}
+
+/// Whether a response begins with the name, type and class of `question`; servers may change the case of the name.
+fn repeats(question: &[u8], response: &[u8]) -> bool {
+    let both = question.get(HEADER..).zip(response.get(HEADER..question.len()));
+    both.is_some_and(|(asked, repeated)| asked.eq_ignore_ascii_case(repeated))
 }
 
 struct Reader<'a> {

@@ -67,6 +67,8 @@ fn what_is_no_answer_is_told_apart() {
         (0x8183, &[][..], Fault::NoSuchHost),
         (0x8180, &[], Fault::NoSuchHost),
         (0x8180, &[(33, &none[..])], Fault::NoSuchHost),
+        (0x8500, &[], Fault::NoSuchHost),
+        (0x8100, &[], Fault::LameReferral),
         (0x8182, &[], Fault::Refused),
         (0x0180, &[], Fault::Stranger),
         (0x8180, &[(33, &endless[..])], Fault::Malformed),
@@ -88,8 +90,8 @@ fn resolver(servers: &[SocketAddr]) -> Resolver {
     Resolver {
         servers: servers.to_vec(),
         search: Vec::new(),
-        dots: 1,
-        patience: Duration::from_secs(1),
+        timeout: Duration::from_secs(1),
+        ..Resolver::default()
     }
 }
 
@@ -169,7 +171,7 @@ fn servers_are_those_of_the_file() {
         servers.iter().map(ToString::to_string).collect::<Vec<_>>()
     };
     assert_eq!(texts(&path), ["10.0.0.1:53", "[::1]:53"]);
-    assert_eq!(texts(&folder.path().join("missing")), ["127.0.0.1:53"]);
+    assert_eq!(texts(&folder.path().join("missing")), ["127.0.0.1:53", "[::1]:53"]);
 }
 
 #[test]
@@ -183,7 +185,7 @@ fn names_are_completed_and_servers_reached_as_the_file_says() {
     let servers: Vec<String> = resolver.servers.iter().map(ToString::to_string).collect();
     assert_eq!(servers, ["[fe80::1%1]:53", "[fe80::2%7]:53", "10.0.0.1:53"]);
     let all = |names: &[&str]| names.iter().map(ToString::to_string).collect::<Vec<_>>();
-    assert_eq!(resolver.patience, Duration::from_secs(1));
+    assert_eq!(resolver.timeout, Duration::from_secs(1));
     assert_eq!(resolver.candidates("x.y."), all(&["x.y."]));
     assert_eq!(resolver.candidates("x.y"), all(&["x.y.a.example", "x.y.b.example", "x.y"]));
     assert_eq!(resolver.candidates("x.y.z"), all(&["x.y.z", "x.y.z.a.example", "x.y.z.b.example"]));
@@ -205,6 +207,92 @@ async fn a_name_that_is_not_there_is_looked_for_in_the_domains_of_the_file() {
     let resolver = Resolver { search: vec!["example.org".to_owned()], ..resolver(&[address]) };
     let (found, ()) = tokio::join!(resolver.services("_etcd-client._tcp"), answering);
     assert_eq!(found.unwrap()[0].host, "a.example.org");
+}
+
+/// A resolver with the settings of a file, and servers of the test.
+fn configured(text: &str, servers: &[SocketAddr]) -> Resolver {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, text).unwrap();
+    Resolver { servers: servers.to_vec(), ..Resolver::read(file.path()) }
+}
+
+fn found(question: &[u8]) -> Vec<u8> {
+    reply(question, 0x8180, &[(33, &record(1, 2379, "a"))])
+}
+
+fn is_about(question: &[u8], label: &[u8]) -> bool {
+    question.windows(label.len()).any(|window| window == label)
+}
+
+#[tokio::test]
+async fn a_server_that_does_not_recurse_is_passed_over() {
+    let lame = server(|question, _| reply(question, 0x8100, &[])).await;
+    let good = server(|question, _| found(question)).await;
+    let services = configured("", &[lame, good]).services(NAME).await;
+    assert_eq!(services.unwrap()[0].host, "a.example.org");
+    let error = configured("search .", &[lame]).services(NAME).await.unwrap_err();
+    assert_eq!(error, format!("lookup {NAME} on {lame}: lame referral"));
+}
+
+#[tokio::test]
+async fn a_search_domain_that_times_out_is_passed_over() {
+    // An empty datagram is no response.
+    let address =
+        server(|asked, _| if is_about(asked, b"cluster") { vec![] } else { found(asked) }).await;
+    let resolver = configured("search cluster.test\noptions ndots:5 timeout:1", &[address]);
+    assert_eq!(resolver.services(NAME).await.unwrap()[0].host, "a.example.org");
+}
+
+#[tokio::test]
+async fn a_failure_is_not_hidden_by_an_absent_name_in_a_search_domain() {
+    let code = |asked: &[u8], _| {
+        reply(asked, if is_about(asked, b"cluster") { 0x8183 } else { 0x8182 }, &[])
+    };
+    let address = server(code).await;
+    for dots in [1, 5] {
+        let resolver =
+            configured(&format!("search cluster.test\noptions ndots:{dots}"), &[address]);
+        let error = resolver.services(NAME).await.unwrap_err();
+        assert_eq!(error, format!("lookup {NAME} on {address}: server misbehaving"));
+    }
+}
+
+#[tokio::test]
+async fn options_ask_for_tcp_alone() {
+    let address =
+        server(|asked, is_tcp| if is_tcp { found(asked) } else { reply(asked, 0x8183, &[]) }).await;
+    assert!(configured("", &[address]).services(NAME).await.is_err());
+    for option in ["use-vc", "usevc", "tcp"] {
+        let resolver = configured(&format!("options edns0 {option}"), &[address]);
+        assert_eq!(resolver.services(NAME).await.unwrap()[0].host, "a.example.org", "{option}");
+    }
+}
+
+#[tokio::test]
+async fn a_server_is_asked_as_often_as_the_options_say() {
+    let (udp, _tcp) = sockets().await;
+    let resolver = configured("options attempts:4 timeout:30", &[udp.local_addr().unwrap()]);
+    let answering = async {
+        let mut bytes = [0; 512];
+        for attempt in 1..=4 {
+            let (length, client) = udp.recv_from(&mut bytes).await.unwrap();
+            let asked = &bytes[..length];
+            let response = if attempt < 4 { reply(asked, 0x8182, &[]) } else { found(asked) };
+            udp.send_to(&response, client).await.unwrap();
+        }
+    };
+    let name = format!("{NAME}.");
+    let asking = async { resolver.services(&name).await.unwrap() };
+    assert_eq!(tokio::join!(asking, answering).0[0].host, "a.example.org");
+}
+
+#[test]
+fn a_response_must_repeat_its_question_in_any_case() {
+    let question = message::question(7, NAME).unwrap();
+    let other = message::question(7, "_etcd-server._tcp.example.org").unwrap();
+    assert_eq!(services(&question, &found(&other)).unwrap_err(), Fault::Stranger);
+    let capitals = message::question(7, &NAME.to_uppercase()).unwrap();
+    assert_eq!(services(&question, &found(&capitals)).unwrap(), ["1 a.EXAMPLE.ORG:2379"]);
 }
 
 #[test]
