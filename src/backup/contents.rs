@@ -8,6 +8,7 @@ use prost::Message;
 use serde::Deserialize;
 
 use super::error::BackupError;
+use super::schema::V2_TRIMMED;
 use crate::consensus::Member;
 use crate::proto::authpb::{Role, User};
 use crate::proto::etcdserverpb::{AlarmMember, AlarmType};
@@ -148,6 +149,14 @@ impl Contents {
         };
         let finished = mark("finishedCompactRev")?;
         Ok((mark("scheduledCompactRev")?.max(finished), finished))
+    }
+
+    /// The revision up to which the history of API version 2 was trimmed, zero for none.
+    ///
+    /// # Errors
+    /// It is damaged.
+    pub fn v2_trimmed(&self) -> Result<i64, BackupError> {
+        self.number("meta", V2_TRIMMED).map(u64::cast_signed)
     }
 
     /// The version of its layout; etcd 3.5 writes none.

@@ -8,6 +8,7 @@ use prost::Message;
 use serde::Serialize;
 
 use super::export::ExportError;
+use super::live_migration::TAKEOVER;
 use crate::consensus::{Configuration, term_of};
 use crate::proto::etcdserverpb::AlarmType;
 use crate::state::Contents;
@@ -17,6 +18,10 @@ use crate::types::revision::Revision;
 
 /// The history of the keys.
 pub(super) const KEY: &str = "key";
+
+/// A key of our own in the bucket `meta`, which the Go etcd keeps and ignores: revisions up to this one may have no
+/// records, because the history of API version 2 was trimmed.
+pub(super) const V2_TRIMMED: &str = "v2TrimmedRev";
 
 /// A row of the bucket `members`.
 #[derive(Serialize)]
@@ -59,8 +64,10 @@ where
     let revision = auth.revision().to_be_bytes().to_vec();
     let enabled = vec![u8::from(auth.is_enabled())];
     file.bucket("auth", [row("authEnabled", enabled), row("authRevision", revision)])?;
-    let alarms: BTreeSet<_> =
-        contents.alarms.list(AlarmType::None).iter().map(Message::encode_to_vec).collect();
+    // A cluster that is restored from the snapshot of a frozen one takes writes.
+    let alarms = contents.alarms.list(AlarmType::None);
+    let alarms = alarms.iter().filter(|alarm| alarm.member_id != TAKEOVER);
+    let alarms: BTreeSet<_> = alarms.map(Message::encode_to_vec).collect();
     file.bucket("alarm", alarms.into_iter().map(|alarm| row(alarm, Vec::new())))?;
     file.bucket(
         "members",
@@ -123,12 +130,14 @@ fn meta(
     ];
     let marks = marks.into_iter().filter(|(_, at)| *at >= 0);
     let marks = marks.map(|(key, at)| (key, Revision::new(at, 0).to_bytes().to_vec()));
+    let trimmed = (contents.v2_trimmed > 0).then(|| contents.v2_trimmed.to_be_bytes().to_vec());
     Ok(iter::once(("confState", json(&state)?))
         .chain(
             [("consistent_index", contents.applied), ("term", term)]
                 .map(|(key, number)| (key, number.to_be_bytes().to_vec())),
         )
         .chain(marks)
+        .chain(trimmed.map(|revision| (V2_TRIMMED, revision)))
         .collect())
 }
 

@@ -20,7 +20,7 @@ use super::mvcc::rebuild_index;
 use super::mvcc::record::Records;
 use super::mvcc::write::{Start, Writer};
 use super::progress;
-use super::progress::{Compactions, Progress};
+use super::progress::{Compactions, Progress, V2Trim};
 use super::rolling_hash::Rolling;
 use crate::storage::engine::{Engine, Space, View};
 use crate::types::ids::LeaseId;
@@ -47,6 +47,7 @@ pub(super) struct Loaded {
     /// Records read for the index.
     pub(super) replayed: u64,
     compactions: Compactions,
+    v2_trim: V2Trim,
     /// Bytes of all records that compactions have deleted.
     freed: u64,
     index: Index,
@@ -67,7 +68,8 @@ impl Loaded {
         let started = stored.is_some();
         let progress = stored.unwrap_or_default();
         let mut compactions = Compactions::load(&view)?;
-        let reopened = rebuild_index::reopen(engine, checkpoint, &progress, compactions)?;
+        let v2_trim = V2Trim::load(&view)?;
+        let reopened = rebuild_index::reopen(engine, checkpoint, &progress, compactions, v2_trim)?;
         if let Some(stamp) = reopened.stamp {
             // An older sweep than the store's: the index still holds what the store has deleted.
             compactions.finished = compactions.finished.min(stamp.compacted);
@@ -86,6 +88,7 @@ impl Loaded {
             stamp: reopened.stamp,
             replayed: reopened.replayed,
             compactions,
+            v2_trim,
             freed: progress::freed(&view)?,
             index: reopened.index,
             leases,
@@ -121,6 +124,7 @@ impl Loaded {
             members: Arc::new(self.members),
             auth: Arc::new(self.auth),
             compactions: self.compactions,
+            v2_trim: self.v2_trim,
             lease_events: Vec::new(),
             token_events: Vec::new(),
             waiters: Vec::new(),

@@ -16,7 +16,7 @@ use super::error::StateError;
 use super::index_checkpoints::Checkpoints;
 use super::load::{Facts, Loaded};
 use super::metrics::{Disk, Metrics};
-use super::mvcc::compaction::{CompactionThrottle, Step, Sweep};
+use super::mvcc::compaction::{CompactionThrottle, Scope, Step, Sweep};
 use super::mvcc::read::Meter;
 use super::mvcc::recent_events::Recent;
 use super::options::Options;
@@ -276,16 +276,21 @@ impl Machine {
     pub fn maintain(&mut self) -> Result<Upkeep, StateError> {
         let marks = self.tables.compactions;
         let now = self.clock.now();
-        let unfinished = marks.finished < marks.scheduled;
-        let sweep = self
-            .sweep
-            .take()
-            .or_else(|| unfinished.then(|| Sweep::new(marks.scheduled, now, self.pace)));
-        if let Some(sweep) = sweep {
+        if let Some(sweep) = self.sweep.take().or_else(|| self.due_sweep(now)) {
             return self.sweep(sweep, now);
         }
         self.checkpoints.consider(&self.engine, &self.tables.writer, marks)?;
         Ok(self.retired.tidy().map_or(Upkeep::Done, |wait| Upkeep::Rest(now + wait)))
+    }
+
+    fn due_sweep(&self, now: Instant) -> Option<Sweep> {
+        let (marks, trim) = (self.tables.compactions, self.tables.v2_trim);
+        if marks.finished < marks.scheduled {
+            return Some(Sweep::new(Scope::All, marks.scheduled, now, self.pace));
+        }
+        // A trim is small, and writes may wait for the room that it makes: no pauses.
+        let pace = CompactionThrottle::default();
+        trim.is_unfinished().then(|| Sweep::new(Scope::V2, trim.revision, now, pace))
     }
 
     /// Whether [`Self::maintain`] has nothing to do, nor is anything done that it began, and the database
@@ -295,6 +300,7 @@ impl Machine {
         self.engine.takes_more()
             && self.sweep.is_none()
             && marks.finished >= marks.scheduled
+            && !self.tables.v2_trim.is_unfinished()
             && self.checkpoints.is_at_rest(&self.tables.writer, marks)
             && self.retired.is_empty()
     }
@@ -309,7 +315,10 @@ impl Machine {
             }
             Step::Deleted => self.publish(),
             Step::Complete => {
-                self.finish(&sweep)?;
+                match sweep.scope {
+                    Scope::All => self.finish(&sweep)?,
+                    Scope::V2 => self.tables.v2_trim.finished = sweep.at,
+                }
                 self.publish();
                 return Ok(Upkeep::More);
             }
@@ -415,6 +424,7 @@ fn snapshot(tables: &Tables, facts: &Facts) -> Published {
         root: tables.writer.root(),
         revision: progress.revision,
         compacted: tables.writer.compacted(),
+        v2_trim: tables.v2_trim,
         applied: progress.applied,
         hash: facts.rolling.at(progress.applied),
         live: tables.writer.live(),

@@ -33,9 +33,13 @@ pub struct Members {
     removed: BTreeSet<MemberId>,
 }
 
-/// What this version understands of the log: users and roles. An entry of a level that a member does not
-/// understand would leave it with another state than the others, so none is proposed before all do.
-pub const LEVEL: u32 = 1;
+/// What this version understands of the log. An entry of a level that a member does not understand would leave it
+/// with another state than the others, so none is proposed before all do.
+pub const LEVEL: u32 = TRIM_V2_LEVEL;
+/// The level of entries about users and roles.
+pub const AUTH_LEVEL: u32 = 1;
+/// The level of entries that trim the history of API version 2.
+pub const TRIM_V2_LEVEL: u32 = 2;
 
 /// Where the cluster version is stored; kept beside the 8-byte member ids.
 const VERSION_KEY: &[u8] = b"cluster_version";

@@ -40,6 +40,17 @@ impl Default for Compactions {
     }
 }
 
+/// How far the history of API version 2 is trimmed: up to there its keys are as after a compaction, and revisions
+/// may have no records.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct V2Trim {
+    /// Zero before the first trim.
+    pub(super) revision: i64,
+    /// The newest trim whose records are deleted. Not stored: every start sweeps these few keys again.
+    pub(super) finished: i64,
+}
+
+const V2_TRIMMED: &[u8] = b"v2_trimmed";
 const PROGRESS: &[u8] = b"progress";
 const COMPACTIONS: &[u8] = b"compactions";
 const FREED: &[u8] = b"freed";
@@ -99,6 +110,26 @@ impl Compactions {
         let finished = <[u8; 8]>::try_from(rest).ok()?;
         let [scheduled, finished] = [*scheduled, finished].map(i64::from_be_bytes);
         Some(Self { scheduled, finished })
+    }
+}
+
+impl V2Trim {
+    pub(super) fn load(view: &View) -> Result<Self, StateError> {
+        let Some(bytes) = view.get(Space::Meta, V2_TRIMMED)? else { return Ok(Self::default()) };
+        let revision = <[u8; 8]>::try_from(&*bytes).map(i64::from_be_bytes);
+        let revision =
+            revision.map_err(|_| damaged("the trimmed revision of version 2", &bytes))?;
+        Ok(Self { revision, finished: 0 })
+    }
+
+    pub(super) fn store(self, batch: &mut Batch) {
+        if self.revision > 0 {
+            batch.put(Space::Meta, V2_TRIMMED, &self.revision.to_be_bytes());
+        }
+    }
+
+    pub(super) fn is_unfinished(self) -> bool {
+        self.finished < self.revision
     }
 }
 

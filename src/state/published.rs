@@ -15,6 +15,7 @@ use super::mvcc::index::Root;
 use super::mvcc::read::View;
 use super::mvcc::recent_events::Recent;
 use super::mvcc::record::Records;
+use super::progress::V2Trim;
 use super::recent_hashes::RecentHashes;
 use super::rolling_hash::AppliedHash;
 use crate::tokens::SimpleTokens;
@@ -26,6 +27,7 @@ pub(super) struct Published {
     pub(super) root: Root,
     pub(super) revision: i64,
     pub(super) compacted: i64,
+    pub(super) v2_trim: V2Trim,
     pub(super) applied: u64,
     pub(super) hash: AppliedHash,
     /// Bytes of all records, as the quota counts them.
@@ -42,6 +44,14 @@ pub(super) struct Published {
 impl Published {
     pub(super) fn view(&self) -> View<'_> {
         View { root: &self.root, revision: self.revision, compacted: self.compacted }
+    }
+
+    /// Whether a record that a read found in the index of `earlier` may have been deleted since.
+    pub(super) fn has_deleted_since(&self, earlier: &Self) -> bool {
+        // Reads below a trim are not refused, so they can meet what its sweep is about to delete.
+        self.compacted > earlier.compacted
+            || self.v2_trim != earlier.v2_trim
+            || (earlier.v2_trim.is_unfinished() && !std::ptr::eq(self, earlier))
     }
 }
 

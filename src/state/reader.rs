@@ -75,7 +75,7 @@ impl Reader {
             let state = self.shared.published.load();
             match read(&state) {
                 Err(ReadError::State(StateError::MissingRecord(_)))
-                    if self.shared.published.load().compacted > state.compacted => {}
+                    if self.shared.published.load().has_deleted_since(&state) => {}
                 result => return result,
             }
         }
@@ -182,7 +182,8 @@ impl Reader {
         deferred_reads::complete(&state.records, response, late, limit).map_err(|error| {
             let compacted = self.compacted();
             let taken = late.iter().any(|part| part.is_compacted(&error, compacted));
-            if taken { ReadError::Compacted } else { error }
+            let is_trimmed = matches!(&error, ReadError::State(error) if self.is_trimmed(error));
+            if taken || is_trimmed { ReadError::Compacted } else { error }
         })
     }
 
@@ -194,6 +195,17 @@ impl Reader {
     /// The compacted revision, -1 for none.
     pub fn compacted(&self) -> i64 {
         self.shared.published.load().compacted
+    }
+
+    /// The revision up to which the history of API version 2 is trimmed, zero for none. Reads and watches below it
+    /// are not refused, and lack what was overwritten or deleted of those keys by then.
+    pub fn v2_trimmed(&self) -> i64 {
+        self.shared.published.load().v2_trim.revision
+    }
+
+    /// Whether an error is about a record that a trim may have deleted.
+    fn is_trimmed(&self, error: &StateError) -> bool {
+        matches!(error, StateError::MissingRecord(at) if at.main < self.v2_trimmed())
     }
 
     /// The index of the newest log entry whose effects can be read.
@@ -267,7 +279,10 @@ impl Reader {
             if modified - 1 < state.compacted {
                 return Ok(None);
             }
-            Ok(Some(state.records.fetch_kv(at)?))
+            match state.records.fetch_kv(at) {
+                Err(error) if self.is_trimmed(&error) => Ok(None),
+                fetched => Ok(Some(fetched?)),
+            }
         })
     }
 
@@ -395,9 +410,10 @@ impl Reader {
         Sizes { allocated, in_use, freed: state.freed }
     }
 
-    /// Whether records that a compaction has dropped are still to be deleted.
+    /// Whether records that a compaction or a trim has dropped are still to be deleted.
     pub fn is_compacting(&self) -> bool {
-        self.shared.published.load().compacting
+        let state = self.shared.published.load();
+        state.compacting || state.v2_trim.is_unfinished()
     }
 
     /// Whether the disk is being defragmented.

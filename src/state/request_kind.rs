@@ -3,7 +3,7 @@
 use crate::proto::internal::request::Op;
 
 /// How many there are.
-pub const KINDS: usize = 22;
+pub const KINDS: usize = 23;
 
 /// A place among the kinds and etcd's word for it.
 pub const fn kind(op: &Op) -> (usize, &'static str) {
@@ -30,5 +30,6 @@ pub const fn kind(op: &Op) -> (usize, &'static str) {
         Op::RoleDelete(_) => (19, "AuthRoleDelete"),
         Op::RoleGrantPermission(_) => (20, "AuthRoleGrantPermission"),
         Op::RoleRevokePermission(_) => (21, "AuthRoleRevokePermission"),
+        Op::TrimV2(_) => (22, "TrimV2"),
     }
 }

@@ -16,6 +16,9 @@ pub enum KeyRange {
 /// The `range_end` that means "no upper bound".
 pub const UNBOUNDED: &[u8] = b"\0";
 
+/// What the keys of API version 2 begin with.
+pub const V2_PREFIX: &[u8] = b"/_etcd/v2/";
+
 impl KeyRange {
     /// Reads the `key` and `range_end` of a request. The caller has refused an empty key.
     pub fn new(key: Bytes, range_end: Bytes) -> Self {

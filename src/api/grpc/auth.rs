@@ -26,7 +26,7 @@ use crate::proto::etcdserverpb::{
 use crate::proto::internal::Authenticate;
 use crate::proto::internal::request::Op;
 use crate::state::auth::{Auth, Caller, has_no_password};
-use crate::state::membership::LEVEL;
+use crate::state::membership::AUTH_LEVEL;
 use crate::state::{Demand, Response};
 use crate::tokens::{Provider, prefix};
 
@@ -36,7 +36,7 @@ async fn change(
     credentials: &CallCredentials,
     op: Op,
 ) -> Result<Option<ResponseHeader>, Status> {
-    if !shared.backend.reader.members().all_understand(LEVEL) {
+    if !shared.backend.reader.members().all_understand(AUTH_LEVEL) {
         return Err(wire::not_capable());
     }
     let (revision, _) = decide(shared, credentials, op).await?;

@@ -239,6 +239,7 @@ fn makes_room(op: &Op) -> bool {
         Op::LeaseRevoke(_)
             | Op::LeaseCheckpoint(_)
             | Op::Compaction(_)
+            | Op::TrimV2(_)
             | Op::Alarm(_)
             | Op::MemberAttributes(_)
             | Op::ClusterVersion(_)

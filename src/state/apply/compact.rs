@@ -7,6 +7,7 @@ use crate::proto::etcdserverpb::CompactionRequest;
 use crate::state::error::ApplyError;
 use crate::state::metrics::Work;
 use crate::state::rolling_hash::Change;
+use crate::types::range::V2_PREFIX;
 
 impl Apply<'_> {
     /// Accepts a compaction. Gives something to wait on if the request wants to wait for the
@@ -34,5 +35,16 @@ impl Apply<'_> {
             self.tables.waiters.push(Waiter { at, done });
             wait
         }))
+    }
+
+    /// Accepts a trim of the history of API version 2. Members propose them independently, so one that comes too late
+    /// is no error.
+    pub(super) fn trim_v2(&mut self, at: i64) {
+        if at <= self.tables.v2_trim.revision || at >= self.tables.writer.visible() {
+            return;
+        }
+        self.tables.v2_trim.revision = at;
+        self.tables.v2_trim.store(self.changes.apart());
+        self.changes.rolling.add(Change::Compaction, &at.to_be_bytes(), V2_PREFIX);
     }
 }

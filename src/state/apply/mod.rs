@@ -29,7 +29,7 @@ use super::mvcc::read::Meter;
 use super::mvcc::record::Records;
 use super::mvcc::write::Writer;
 use super::outcome::{Outcome, Response};
-use super::progress::Compactions;
+use super::progress::{Compactions, V2Trim};
 use crate::proto::etcdserverpb::{DeleteRangeResponse, PutResponse, TxnResponse};
 use crate::proto::internal::Request;
 use crate::proto::internal::request::Op;
@@ -52,6 +52,7 @@ pub(super) struct Tables {
     pub(super) members: Arc<Members>,
     pub(super) auth: Arc<Auth>,
     pub(super) compactions: Compactions,
+    pub(super) v2_trim: V2Trim,
     /// To be announced once the batch is committed.
     pub(super) lease_events: Vec<LeaseEvent>,
     pub(super) token_events: Vec<TokenEvent>,
@@ -138,6 +139,10 @@ impl Apply<'_> {
             Op::Compaction(compaction) => {
                 *physical = self.compact(*compaction)?;
                 Ok(Response::Compact)
+            }
+            Op::TrimV2(trim) => {
+                self.trim_v2(trim.revision);
+                Ok(Response::Done)
             }
             Op::LeaseGrant(grant) => self.lease_grant(*grant).map(Response::LeaseGrant),
             Op::LeaseRevoke(revoke) => self.lease_revoke(*revoke).map(|()| Response::LeaseRevoke),

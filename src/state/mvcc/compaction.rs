@@ -12,6 +12,7 @@ use super::index::Dropped;
 use super::write::Writer;
 use crate::state::error::StateError;
 use crate::state::write_behind::{PendingDeletes, WriteBehind};
+use crate::types::range::{KeyRange, V2_PREFIX};
 
 /// Leaves of the index swept in one step.
 const LEAVES: usize = 8;
@@ -38,10 +39,28 @@ impl Default for CompactionThrottle {
     }
 }
 
+/// The keys that a sweep compacts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::state) enum Scope {
+    All,
+    /// Those of API version 2, after a trim.
+    V2,
+}
+
+impl Scope {
+    fn range(self) -> KeyRange {
+        match self {
+            Self::All => KeyRange::From(Bytes::new()),
+            Self::V2 => KeyRange::prefix(Bytes::from_static(V2_PREFIX)),
+        }
+    }
+}
+
 /// A compaction being carried out.
 pub(in crate::state) struct Sweep {
     /// The compacted revision.
     pub(in crate::state) at: i64,
+    pub(in crate::state) scope: Scope,
     from: Option<Bytes>,
     swept: bool,
     /// Dropped from the index but not yet from the records.
@@ -82,10 +101,16 @@ pub(in crate::state) enum Step {
 }
 
 impl Sweep {
-    pub(in crate::state) fn new(at: i64, begun: Instant, pace: CompactionThrottle) -> Self {
+    pub(in crate::state) fn new(
+        scope: Scope,
+        at: i64,
+        begun: Instant,
+        pace: CompactionThrottle,
+    ) -> Self {
         let pace = CompactionThrottle { batch: pace.batch.max(1), ..pace };
         Self {
             at,
+            scope,
             from: None,
             swept: false,
             dropped: Dropped::default(),
@@ -158,7 +183,7 @@ impl Sweep {
             if self.swept {
                 return false;
             }
-            let step = writer.sweep(self.at, self.from.take(), LEAVES);
+            let step = writer.sweep(&self.scope.range(), self.at, self.from.take(), LEAVES);
             self.dropped = step.dropped;
             self.swept = step.next.is_none();
             self.from = step.next;

@@ -11,7 +11,7 @@ use super::index::{Index, KeyMeta};
 use super::record;
 use crate::state::error::StateError;
 use crate::state::lease::Leases;
-use crate::state::progress::{Compactions, Progress};
+use crate::state::progress::{Compactions, Progress, V2Trim};
 use crate::storage::engine::{Engine, Space};
 use crate::types::ids::LeaseId;
 use crate::types::revision::Revision;
@@ -31,14 +31,16 @@ pub(in crate::state) fn reopen(
     path: Option<&Path>,
     progress: &Progress,
     compactions: Compactions,
+    v2_trim: V2Trim,
 ) -> Result<Reopened, StateError> {
-    let loaded = path.and_then(|path| usable(path, progress, compactions));
+    let dense_from = compactions.scheduled.max(v2_trim.revision);
+    let loaded = path.and_then(|path| usable(path, progress, compactions, dense_from));
     let (mut index, stamp) = match loaded {
         Some((index, stamp)) => (index, Some(stamp)),
         None => (Index::new(), None),
     };
     let from = Revision::new(stamp.map_or(0, |stamp| stamp.revision + 1), 0).to_bytes();
-    let kept_from = stamp.map_or(1, |stamp| stamp.revision).max(compactions.scheduled);
+    let kept_from = stamp.map_or(1, |stamp| stamp.revision).max(dense_from);
     let mut history = History { kept_from, newest: kept_from, end: progress.revision };
     let mut replayed = 0;
     for pair in engine.scan(Space::Records, Bound::Included(&from), Bound::Unbounded) {
@@ -56,8 +58,9 @@ pub(in crate::state) fn lost_leases(
     leases: &Leases,
     progress: &Progress,
     compactions: Compactions,
+    v2_trim: V2Trim,
 ) -> Result<BTreeSet<LeaseId>, StateError> {
-    let kept_from = compactions.scheduled.max(1);
+    let kept_from = compactions.scheduled.max(v2_trim.revision).max(1);
     let mut history = History { kept_from, newest: kept_from, end: progress.revision };
     // Those of a lease that has ended were deleted later on.
     let mut attached = BTreeMap::new();
@@ -113,8 +116,13 @@ impl History {
     }
 }
 
-/// A checkpoint that the records can complete, if there is one.
-fn usable(path: &Path, progress: &Progress, compactions: Compactions) -> Option<(Index, Stamp)> {
+/// A checkpoint that the records can complete, if there is one. No record above `dense_from` was deleted.
+fn usable(
+    path: &Path,
+    progress: &Progress,
+    compactions: Compactions,
+    dense_from: i64,
+) -> Option<(Index, Stamp)> {
     let loaded = match checkpoint::load(path) {
         Ok(loaded) => loaded?,
         Err(error) => {
@@ -127,7 +135,7 @@ fn usable(path: &Path, progress: &Progress, compactions: Compactions) -> Option<
     // may be gone, and with them what happened to their keys. Swept further than the store: records would be
     // left that the index does not know.
     let fits = stamp.revision <= progress.revision
-        && stamp.revision >= compactions.scheduled
+        && stamp.revision >= dense_from
         && stamp.compacted <= compactions.finished;
     if !fits {
         tracing::info!(

@@ -176,14 +176,15 @@ impl Writer {
         self.compacted = at;
     }
 
-    /// One step of a sweep; see [`Index::compact_step`].
+    /// One step of a sweep; see [`Index::compact_range_step`].
     pub(in crate::state) fn sweep(
         &mut self,
+        range: &KeyRange,
         at: i64,
         from: Option<Bytes>,
         leaves: usize,
     ) -> super::index::Step {
-        self.index.compact_step(at, from, leaves)
+        self.index.compact_range_step(range, at, from, leaves)
     }
 
     /// Accounts for records that a compaction deleted.

@@ -11,7 +11,7 @@ use crate::state::mvcc::index::{Index, Root};
 use crate::state::mvcc::{rebuild_index, record};
 use crate::state::published::Shared;
 use crate::storage::engine::Space;
-use crate::types::range::KeyRange;
+use crate::types::range::{KeyRange, V2_PREFIX};
 use crate::types::revision::Revision;
 
 /// A hash with what it covers.
@@ -21,6 +21,8 @@ pub struct Hash {
     pub hash: u32,
     /// The compacted revision that decided which records count, -1 for none.
     pub compacted: i64,
+    /// The same for the records of API version 2, zero for none.
+    pub v2_trimmed: i64,
     /// The revision up to which records were hashed.
     pub revision: i64,
     /// The store's revision when the hash was begun; for the header.
@@ -52,7 +54,7 @@ pub(in crate::state) fn hash_kv(shared: &Shared, asked: i64) -> Result<Hash, Rea
             }
             return Err(ReadError::Compacted);
         }
-        let (root, compacted) = (&state.root, state.compacted);
+        let (root, compacted, v2_trimmed) = (&state.root, state.compacted, state.v2_trim.revision);
         // The bytes of a negative revision would sort above all others.
         let (from, end) = [revision, revision.saturating_add(1)]
             .map(|main| Revision::new(main.max(0), 0).to_bytes())
@@ -62,12 +64,12 @@ pub(in crate::state) fn hash_kv(shared: &Shared, asked: i64) -> Result<Hash, Rea
             let (key, value) = pair.map_err(StateError::from)?;
             deleted.extend(deleted_key(&key, value)?);
         }
-        let mut hasher = Hasher::new(root, compacted, revision, deleted);
+        let mut hasher = Hasher::new(root, compacted, v2_trimmed, revision, deleted);
         for pair in view.scan(Space::Records, Bound::Unbounded, Bound::Excluded(&end)) {
             let (key, value) = pair.map_err(StateError::from)?;
             hasher.add(&key, &value)?;
         }
-        return Ok(Hash { hash: hasher.hash, compacted, revision, current });
+        return Ok(Hash { hash: hasher.hash, compacted, v2_trimmed, revision, current });
     }
 }
 
@@ -102,7 +104,7 @@ pub fn hash_history<E: From<ReadError>, I: Iterator<Item = Result<(Bytes, Bytes)
         return Err(ReadError::Compacted.into());
     }
     let root = index.root();
-    let mut hasher = Hasher::new(&root, compacted, revision, deleted);
+    let mut hasher = Hasher::new(&root, compacted, 0, revision, deleted);
     for pair in records()? {
         let (key, value) = pair?;
         if record::read_key(&key).map_err(failed)?.0.main > revision {
@@ -110,7 +112,7 @@ pub fn hash_history<E: From<ReadError>, I: Iterator<Item = Result<(Bytes, Bytes)
         }
         hasher.add(&key, &value).map_err(failed)?;
     }
-    Ok(Hash { hash: hasher.hash, compacted, revision, current })
+    Ok(Hash { hash: hasher.hash, compacted, v2_trimmed: 0, revision, current })
 }
 
 /// The key that a record deletes, if it does.
@@ -125,18 +127,44 @@ struct Hasher<'a> {
     /// Of compacted records only those count that this revision would keep. When it would keep
     /// none, those that the compaction itself kept: etcd has a hole there and skips nothing.
     keep_at: i64,
+    /// Zero unless a trim goes beyond the compaction.
+    v2_trimmed: i64,
     hash: u32,
 }
 
 impl<'a> Hasher<'a> {
     /// `deleted` are the keys that the transaction of `revision` deleted.
-    fn new(root: &'a Root, compacted: i64, revision: i64, deleted: Vec<Bytes>) -> Self {
-        let keep_at = if keeps_any(root, revision, deleted) { revision } else { compacted };
-        Self { root, compacted, keep_at, hash: crc32c::crc32c(PREFIX) }
+    fn new(
+        root: &'a Root,
+        compacted: i64,
+        v2_trimmed: i64,
+        revision: i64,
+        deleted: Vec<Bytes>,
+    ) -> Self {
+        let v2_trimmed = if v2_trimmed > compacted { v2_trimmed } else { 0 };
+        // Below a trim, what the index says of version 2 depends on how far the sweep has come.
+        let is_below_trim = v2_trimmed > 0 && revision < v2_trimmed;
+        let keeps = is_below_trim || keeps_any(root, revision, deleted);
+        let keep_at = if keeps { revision } else { compacted };
+        Self { root, compacted, keep_at, v2_trimmed, hash: crc32c::crc32c(PREFIX) }
+    }
+
+    /// Whether the trim drops a record at or below its revision, be it deleted yet or not.
+    fn is_trimmed(&self, key: &[u8], at: Revision, tombstone: bool) -> bool {
+        let stays = || match tombstone {
+            true => at.main == self.v2_trimmed && self.root.get_at(key, at.main).is_none(),
+            false => self.root.get_at(key, self.v2_trimmed) == Some(at),
+        };
+        key.starts_with(V2_PREFIX) && !stays()
     }
 
     fn add(&mut self, stored_key: &[u8], value: &Bytes) -> Result<(), StateError> {
         let (at, tombstone) = record::read_key(stored_key)?;
+        if at.main <= self.v2_trimmed
+            && self.is_trimmed(&record::decode(at, value.clone())?.key, at, tombstone)
+        {
+            return Ok(());
+        }
         if at.main <= self.compacted {
             let hash_skips = tombstone || {
                 let kv = record::decode(at, value.clone())?;

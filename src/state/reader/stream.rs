@@ -89,7 +89,7 @@ impl RangeStream {
             let (found, resume) = self.find(state.view(), range)?;
             match self.load(&state.records, &found) {
                 Err(StateError::MissingRecord(_))
-                    if self.shared.published.load().compacted > state.compacted => {}
+                    if self.shared.published.load().has_deleted_since(&state) => {}
                 kvs => {
                     let kvs = kvs?;
                     // Fewer than were found when they are larger than those before.

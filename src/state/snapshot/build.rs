@@ -14,7 +14,7 @@ use crate::state::error::StateError;
 use crate::state::lease::{Lease, Leases};
 use crate::state::membership::Members;
 use crate::state::mvcc::{rebuild_index, record};
-use crate::state::progress::{self, Compactions, Progress};
+use crate::state::progress::{self, Compactions, Progress, V2Trim};
 use crate::state::rolling_hash::Rolling;
 use crate::storage::StorageError;
 use crate::storage::engine::{Batch, Engine, Space};
@@ -42,6 +42,8 @@ pub struct StateMetadata {
     pub compacted: i64,
     /// The newest compaction that was carried out, -1 for none.
     pub swept: i64,
+    /// The revision up to which the history of API version 2 is trimmed, zero for none.
+    pub v2_trimmed: i64,
     /// Revisions to leave out after the newest one, zero for none: everything up to there counts as compacted.
     pub bump: i64,
     /// Leases.
@@ -112,8 +114,9 @@ fn finish(
     for lease in &metadata.leases {
         leases.store(*lease, &mut changes);
     }
+    let v2_trim = V2Trim { revision: metadata.v2_trimmed, finished: 0 };
     // Reading the whole history also verifies it.
-    for id in rebuild_index::lost_leases(engine, &leases, progress, compactions)? {
+    for id in rebuild_index::lost_leases(engine, &leases, progress, compactions, v2_trim)? {
         tracing::warn!(lease = %id, "a lease that has keys is missing; it is granted anew");
         leases.store(Lease { id, ttl: LOST_LEASE_TTL, remaining: 0 }, &mut changes);
     }
@@ -121,6 +124,7 @@ fn finish(
     let mut batch = lay(metadata, changes)?;
     progress.store(&mut batch);
     compactions.store(&mut batch);
+    v2_trim.store(&mut batch);
     batch.commit()?;
     engine.persist()?;
     Ok(())

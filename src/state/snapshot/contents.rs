@@ -17,7 +17,7 @@ use crate::state::load;
 use crate::state::membership::Members;
 use crate::state::metrics::Disk;
 use crate::state::mvcc::record::Records;
-use crate::state::progress::{self, Compactions, Progress};
+use crate::state::progress::{self, Compactions, Progress, V2Trim};
 use crate::state::reader::Reader;
 use crate::storage::engine::{Space, View};
 use crate::types::clock::Clock;
@@ -63,6 +63,8 @@ pub struct Contents {
     pub compacted: i64,
     /// The newest compaction that has deleted all it was to delete, -1 for none.
     pub finished_compaction: i64,
+    /// The revision up to which the history of API version 2 is trimmed, zero for none.
+    pub v2_trimmed: i64,
     /// What members published about themselves, who was removed, and the cluster version.
     pub members: Members,
     /// The active alarms.
@@ -90,6 +92,7 @@ impl Kept {
             revision,
             compacted: compactions.scheduled,
             finished_compaction: compactions.finished,
+            v2_trimmed: V2Trim::load(&view)?.revision,
             members: load::members(&view)?,
             alarms: load::alarms(&view)?,
             auth: load::auth(&view)?,

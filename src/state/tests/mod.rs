@@ -20,4 +20,5 @@ mod rolling;
 mod support;
 mod transfer;
 mod txn;
+mod v2_history;
 mod write_behind;

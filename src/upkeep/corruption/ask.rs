@@ -253,6 +253,10 @@ fn comparable_keys(ours: &Hash, told: &KvHashAnswer) -> Result<u64, String> {
         let (theirs, ours) = (told.compacted, ours.compacted);
         return Err(format!("it is compacted at revision {theirs}, this member at {ours}"));
     }
+    if told.v2_trimmed != ours.v2_trimmed {
+        let (theirs, ours) = (told.v2_trimmed, ours.v2_trimmed);
+        return Err(format!("its v2 history begins at revision {theirs}, this member's at {ours}"));
+    }
     Ok(u64::from(told.hash))
 }
 
@@ -282,10 +286,11 @@ mod tests {
         assert!(comparable(&ours, &AppliedHashAnswer { since: 0, ..told }).is_err());
         assert!(comparable(&ours, &AppliedHashAnswer { unknown: true, ..told }).is_err());
         assert!(comparable(&ours, &AppliedHashAnswer { index: 8, ..told }).is_err());
-        let ours = Hash { hash: 5, compacted: 2, revision: 7, current: 8 };
-        let told = KvHashAnswer { unknown: false, hash: 6, compacted: 2 };
+        let ours = Hash { hash: 5, compacted: 2, v2_trimmed: 0, revision: 7, current: 8 };
+        let told = KvHashAnswer { unknown: false, hash: 6, compacted: 2, v2_trimmed: 0 };
         assert_eq!(comparable_keys(&ours, &told), Ok(6));
         assert!(comparable_keys(&ours, &KvHashAnswer { compacted: -1, ..told }).is_err());
+        assert!(comparable_keys(&ours, &KvHashAnswer { v2_trimmed: 4, ..told }).is_err());
         assert!(comparable_keys(&ours, &KvHashAnswer { unknown: true, ..told }).is_err());
     }
 }

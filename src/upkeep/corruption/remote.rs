@@ -9,7 +9,7 @@ use tonic::{Request, Response, Status};
 use crate::consensus::PeerService;
 use crate::proto::peer::checks_server;
 use crate::proto::peer::{AppliedHashAnswer, AppliedHashQuestion, KvHashAnswer, KvHashQuestion};
-use crate::state::{AppliedHash, ReadError, Reader};
+use crate::state::{AppliedHash, Hash, ReadError, Reader};
 
 /// Answers the other members.
 pub struct CheckService {
@@ -62,8 +62,8 @@ impl checks_server::Checks for CheckService {
         let unknown = KvHashAnswer { unknown: true, ..KvHashAnswer::default() };
         match hashed.await.map_err(|error| Status::internal(error.to_string()))? {
             Ok(hashed) => {
-                let (hash, compacted) = (hashed.hash, hashed.compacted);
-                Ok(Response::new(KvHashAnswer { unknown: false, hash, compacted }))
+                let Hash { hash, compacted, v2_trimmed, .. } = hashed;
+                Ok(Response::new(KvHashAnswer { unknown: false, hash, compacted, v2_trimmed }))
             }
             Err(ReadError::FutureRevision | ReadError::Compacted) => Ok(Response::new(unknown)),
             Err(error) => Err(Status::internal(error.to_string())),

@@ -6,10 +6,11 @@ use axum::Router;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Response;
-use axum::routing::{any, get};
+use axum::routing::{any, get, put};
 use serde::Serialize;
 use serde_json::json;
 
+use super::members::{add, remove, update};
 use crate::api::backend::Backend;
 use crate::api::http::answer;
 use crate::proto::etcdserverpb::Member;
@@ -18,8 +19,9 @@ type Node = State<Arc<Backend>>;
 
 pub(super) fn router(backend: &Arc<Backend>) -> Router {
     Router::new()
-        .route("/v2/members", get(members))
-        .route("/v2/members/", get(members))
+        .route("/v2/members", get(members).post(add))
+        .route("/v2/members/", get(members).post(add))
+        .route("/v2/members/{id}", put(update).delete(remove))
         .route("/v2/members/leader", get(leader))
         .route("/v2/machines", get(machines))
         .route("/v2/auth/{*rest}", any(auth))
@@ -28,7 +30,7 @@ pub(super) fn router(backend: &Arc<Backend>) -> Router {
 
 /// A member in the order and with the names of version 2.
 #[derive(Serialize)]
-struct V2Member {
+pub(super) struct V2Member {
     id: String,
     name: String,
     #[serde(rename = "peerURLs")]

@@ -2,12 +2,15 @@
 //! with `--discovery`.
 //!
 //! Its keys are kept as version 3 keys below `/_etcd/v2`, so that they are replicated, stored and backed up like all
-//! others. An index is the revision of a change, a time to live is a lease, and a long poll is a watcher.
+//! others. An index is the revision of a change, a time to live is a lease, and a long poll is a watcher. Their old
+//! values are trimmed without a compaction, so that the history of other keys stays.
 
 mod cluster;
 mod event;
 mod fault;
 mod form;
+mod history;
+mod members;
 mod path;
 mod rate_limit;
 mod read;
@@ -28,7 +31,7 @@ use axum::response::Response;
 use axum::routing::any;
 
 use self::event::Event;
-use self::fault::Fault;
+use self::fault::{Code, Fault};
 use self::form::Form;
 use self::path::Path;
 use self::store::Store;
@@ -93,18 +96,24 @@ async fn serve(store: &Store, path: Path, request: Request) -> Response {
         Ok(form) => form,
         Err(fault) => return refused(store, &fault),
     };
-    let answered = match method {
-        Method::GET | Method::HEAD if form.wait => {
-            let polled = wait::wait(store, &path, &form, departure.as_ref());
-            return polled.unwrap_or_else(|fault| refused(store, &fault));
-        }
-        Method::GET | Method::HEAD => read::get(store, &path, &form).await,
-        Method::PUT => write::put(store, &path, &form).await,
-        Method::POST => write::post(store, &path, &form).await,
-        Method::DELETE => write::delete(store, &path, &form).await,
-        _ => {
-            let allow = [(ALLOW, HeaderValue::from_static(METHODS))];
-            return answer::with(StatusCode::METHOD_NOT_ALLOWED, allow, "Method Not Allowed\n");
+    let answered = loop {
+        let answered = match method {
+            Method::GET | Method::HEAD if form.wait => {
+                let polled = wait::wait(store, &path, &form, departure.as_ref());
+                return polled.unwrap_or_else(|fault| refused(store, &fault));
+            }
+            Method::GET | Method::HEAD => read::get(store, &path, &form).await,
+            Method::PUT => write::put(store, &path, &form).await,
+            Method::POST => write::post(store, &path, &form).await,
+            Method::DELETE => write::delete(store, &path, &form).await,
+            _ => {
+                let allow = [(ALLOW, HeaderValue::from_static(METHODS))];
+                return answer::with(StatusCode::METHOD_NOT_ALLOWED, allow, "Method Not Allowed\n");
+            }
+        };
+        // A trim overtook a read. Requests read before they write, so this one can begin again.
+        if !answered.as_ref().is_err_and(|fault| fault.code == Code::EventsCleared) {
+            break answered;
         }
     };
     store.stats.count(&method, &form, answered.is_ok());
@@ -123,7 +132,7 @@ async fn serve(store: &Store, path: Path, request: Request) -> Response {
 
 fn refused(store: &Store, fault: &Fault) -> Response {
     // A malformed request is refused without a look at the state.
-    let index = if fault.code.is_of_form() { 0 } else { store.revision() };
+    let index = if fault.code.is_of_form() { 0 } else { store.numbering().index(store.revision()) };
     let mut response = answer::json_line(&fault.told(index));
     *response.status_mut() = fault.code.status();
     let headers = response.headers_mut();

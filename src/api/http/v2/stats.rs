@@ -61,7 +61,7 @@ pub(super) fn router() -> Router<Store> {
         .route("/v2/stats/store", get(requests))
 }
 
-async fn member(State(Store { backend, stats }): State<Store>) -> Response {
+async fn member(State(Store { backend, stats, .. }): State<Store>) -> Response {
     let (leadership, raft) = (*backend.node.leadership().borrow(), backend.node.statistics());
     let own = backend.members().into_iter().find(|member| member.id == backend.member.0);
     let uptime = leadership.since.map_or(Duration::ZERO, |since| Clock.now() - since);
@@ -106,7 +106,7 @@ async fn leader(State(Store { backend, .. }): State<Store>) -> Response {
     answer::json_line(&json!({ "leader": backend.member.to_string(), "followers": followers }))
 }
 
-async fn requests(State(Store { backend, stats }): State<Store>) -> Response {
+async fn requests(State(Store { backend, stats, .. }): State<Store>) -> Response {
     let mut counters = BTreeMap::from([
         ("watchers".to_owned(), Arc::strong_count(&stats.polls) as u64 - 1),
         ("expireCount".to_owned(), backend.lessor.expired()),

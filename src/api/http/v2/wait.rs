@@ -17,6 +17,8 @@ use super::store::Store;
 use crate::proto::etcdserverpb::{WatchCreateRequest, WatchResponse};
 use crate::proto::mvccpb;
 use crate::proto::mvccpb::event::EventType;
+use crate::state::Reader;
+use crate::state::v2::Numbering;
 use crate::transport::{Departure, DisconnectGuard};
 use crate::types::clock::Clock;
 use crate::watch::{StreamOptions, WatchStream};
@@ -25,12 +27,14 @@ use crate::watch::{StreamOptions, WatchStream};
 struct Watched {
     path: Path,
     recursive: bool,
+    numbering: Numbering,
 }
 
 /// A poll under way: the watcher, what it has found and not told yet, and whether it goes on after that.
 struct Poll {
     watched: Watched,
     stream: WatchStream,
+    reader: Reader,
     found: VecDeque<Event>,
     goes_on: bool,
     is_done: bool,
@@ -50,12 +54,14 @@ pub(super) fn wait(
     departure: Option<&Departure>,
 ) -> Result<Response, Fault> {
     let backend = &store.backend;
-    let (now, compacted) = (store.revision(), backend.reader.compacted());
-    let from = if form.wait_index > 0 { form.wait_index } else { now + 1 };
-    if from <= compacted {
-        let cause = format!("the requested history has been cleared [{}/{from}]", compacted + 1);
+    let compacted = backend.reader.compacted().max(backend.reader.v2_trimmed());
+    let (now, numbering, index) = (store.revision(), store.numbering(), form.wait_index);
+    let from = if index > 0 { numbering.revision(index) } else { Some(now + 1) };
+    let Some(from) = from.filter(|from| *from > compacted) else {
+        let oldest = numbering.index(compacted).max(numbering.imported_index) + 1;
+        let cause = format!("the requested history has been cleared [{oldest}/{index}]");
         return Err(Fault::new(Code::EventsCleared, cause));
-    }
+    };
     let mut stream = backend.hub.stream(StreamOptions {
         fragment_bytes: backend.limits.max_message_bytes(),
         progress_interval: backend.limits.watch_progress_interval,
@@ -69,10 +75,11 @@ pub(super) fn wait(
         prev_kv: true,
         ..WatchCreateRequest::default()
     });
-    let watched = Watched { path: path.clone(), recursive: form.recursive };
+    let watched = Watched { path: path.clone(), recursive: form.recursive, numbering };
     let poll = Poll {
         watched,
         stream,
+        reader: backend.reader.clone(),
         found: VecDeque::new(),
         goes_on: form.stream,
         is_done: false,
@@ -96,6 +103,11 @@ async fn next(mut poll: Poll) -> Option<(Result<Bytes, Infallible>, Poll)> {
             return Some((Ok(Bytes::from(line)), poll));
         }
         let response = poll.stream.next().await.filter(|response| !response.canceled)?;
+        // Behind a trim events may be missing. The client polls again, and learns that its index is cleared.
+        let oldest = response.events.first().and_then(|event| event.kv.as_ref());
+        if oldest.is_some_and(|kv| kv.mod_revision <= poll.reader.v2_trimmed()) {
+            return None;
+        }
         poll.found.extend(poll.watched.told(&response));
     }
 }
@@ -127,7 +139,8 @@ impl Watched {
         if !is_shown {
             return None;
         }
-        let before = change.prev_kv.as_ref().and_then(Stored::of);
+        let stored = |kv| Stored::of(kv).map(|node| node.numbered(self.numbering));
+        let before = change.prev_kv.as_ref().and_then(stored);
         let event = if change.r#type() == EventType::Delete {
             let before = before?;
             let ends = Duration::from_nanos(before.record.expires);
@@ -136,7 +149,7 @@ impl Watched {
             let (node, prev) = (before.deleted(kv.mod_revision), before.told());
             Event { action: action.into(), node: Some(node), prev: Some(prev) }
         } else {
-            let node = Stored::of(kv)?;
+            let node = stored(kv)?;
             if [IMPLIED, REFRESH].contains(&node.record.action.as_str()) {
                 return None;
             }

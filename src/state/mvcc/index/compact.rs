@@ -1,16 +1,20 @@
 //! Compaction: leaf by leaf, in the order of keys, so that it can stop anywhere and go on later.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use super::compacted_records::Dropped;
 use super::keys::Keys;
 use super::node::{Child, Inner, Leaf, Limits, Node};
 use super::shared_leaf::Patched;
+use crate::types::range::KeyRange;
 
 /// One step of a compaction.
 #[derive(Debug)]
 pub(super) struct Sweep {
     at: i64,
+    /// The keys that are compacted.
+    range: KeyRange,
     limits: Limits,
     /// Records given up.
     pub(super) dropped: Dropped,
@@ -21,8 +25,18 @@ pub(super) struct Sweep {
 }
 
 impl Sweep {
-    pub(super) fn new(at: i64, limits: Limits) -> Self {
-        Self { at, limits, dropped: Dropped::default(), keys: 0, key_bytes: 0 }
+    pub(super) fn new(at: i64, range: KeyRange, limits: Limits) -> Self {
+        Self { at, range, limits, dropped: Dropped::default(), keys: 0, key_bytes: 0 }
+    }
+
+    /// The slots of a leaf that lie in the range.
+    fn slots(&self, keys: &Keys) -> Range<usize> {
+        let end = match &self.range {
+            KeyRange::Single(key) => keys.up_to(key),
+            KeyRange::Between(_, end) => keys.below(end),
+            KeyRange::From(_) => keys.len(),
+        };
+        keys.below(self.range.start())..end
     }
 
     /// Sweeps the leaf that `key` would be in. Returns the key its right neighbour begins at.
@@ -41,7 +55,8 @@ impl Sweep {
         loop {
             match &**node {
                 Node::Leaf(leaf) => {
-                    return (leaf.slots(0..leaf.len()).any(|slot| slot.is_stale(self.at)), upper);
+                    let mut slots = leaf.slots(self.slots(leaf.keys()));
+                    return (slots.any(|slot| slot.is_stale(self.at)), upper);
                 }
                 Node::Inner(inner) => {
                     let at = inner.child_of(key);
@@ -70,7 +85,7 @@ impl Sweep {
     }
 
     fn leaf(&mut self, leaf: &mut Leaf) {
-        for at in (0..leaf.slots.len()).rev() {
+        for at in self.slots(&leaf.keys).rev() {
             let slot = &mut leaf.slots[at];
             if slot.is_stale(self.at) && !slot.compact(self.at, &mut self.dropped) {
                 self.keys += 1;

@@ -6,6 +6,7 @@ use super::key_entry::Write;
 use super::node::{Child, Inner, Limits, Node};
 use super::root::{Root, Totals};
 use super::{KeyMeta, Step, compact};
+use crate::types::range::KeyRange;
 use crate::types::revision::Revision;
 
 /// Records copied after which a step of a compaction ends, however few leaves that took.
@@ -92,12 +93,23 @@ impl Index {
     /// stays what is newer than `at` and the newest record that is not, unless that is a tombstone
     /// older than `at`.
     pub fn compact_step(&mut self, at: i64, from: Option<Bytes>, max_leaves: usize) -> Step {
-        let mut sweep = compact::Sweep::new(at, self.limits);
-        let mut next = from.unwrap_or_default();
+        self.compact_range_step(&KeyRange::From(Bytes::new()), at, from, max_leaves)
+    }
+
+    /// As [`Self::compact_step`], for the keys of a range alone.
+    pub fn compact_range_step(
+        &mut self,
+        range: &KeyRange,
+        at: i64,
+        from: Option<Bytes>,
+        max_leaves: usize,
+    ) -> Step {
+        let mut sweep = compact::Sweep::new(at, range.clone(), self.limits);
+        let mut next = from.unwrap_or_else(|| range.start().clone());
         for _ in 0..max_leaves.max(1) {
             match sweep.leaf_of(&mut self.root.node, &next) {
-                Some(upper) => next = upper.into(),
-                None => return self.swept(sweep, None),
+                Some(upper) if !range.ends_before(&upper) => next = upper.into(),
+                _ => return self.swept(sweep, None),
             }
             if sweep.dropped.gathered() > ENOUGH {
                 break;

@@ -1,0 +1,151 @@
+//! Adding, updating and removing members by API version 2.
+
+use std::sync::Arc;
+
+use axum::body::Bytes;
+use axum::extract::{Path, State};
+use axum::http::header::CONTENT_TYPE;
+use axum::http::{Extensions, HeaderMap, StatusCode};
+use axum::response::{IntoResponse, Response};
+use serde::Deserialize;
+use serde_json::json;
+
+use super::cluster::V2Member;
+use crate::api::backend::Backend;
+use crate::api::http::answer;
+use crate::api::status;
+use crate::consensus::{Change, ChangeError};
+use crate::proto::etcdserverpb::Member;
+use crate::transport::Identity;
+use crate::types::ids::MemberId;
+use crate::types::url::Url;
+
+/// A refused request: its status and message.
+pub(super) struct Refusal(StatusCode, String);
+
+impl IntoResponse for Refusal {
+    fn into_response(self) -> Response {
+        (self.0, answer::json_line(&json!({ "message": self.1 }))).into_response()
+    }
+}
+
+pub(super) async fn add(
+    State(backend): State<Arc<Backend>>,
+    extensions: Extensions,
+    headers: HeaderMap,
+    body: Bytes,
+) -> Result<Response, Refusal> {
+    let peer_urls = peer_urls(&headers, &body)?;
+    let added = Change::Add { peer_urls: peer_urls.clone(), is_learner: false };
+    let id = change(&backend, &extensions, added, "").await?;
+    let member = Member { id: id.0, peer_ur_ls: peer_urls, ..Member::default() };
+    Ok((StatusCode::CREATED, answer::json_line(&V2Member::from(member))).into_response())
+}
+
+pub(super) async fn update(
+    State(backend): State<Arc<Backend>>,
+    Path(id): Path<String>,
+    extensions: Extensions,
+    headers: HeaderMap,
+    body: Bytes,
+) -> Result<StatusCode, Refusal> {
+    let updated = Change::Update { id: member_id(&id)?, peer_urls: peer_urls(&headers, &body)? };
+    change(&backend, &extensions, updated, &id).await.map(|_| StatusCode::NO_CONTENT)
+}
+
+pub(super) async fn remove(
+    State(backend): State<Arc<Backend>>,
+    Path(id): Path<String>,
+    extensions: Extensions,
+) -> Result<StatusCode, Refusal> {
+    let member = member_id(&id)?;
+    if backend.reader.members().is_removed(member) {
+        return Err(Refusal(StatusCode::GONE, format!("Member permanently removed: {id}")));
+    }
+    change(&backend, &extensions, Change::Remove(member), &id).await.map(|_| StatusCode::NO_CONTENT)
+}
+
+/// Makes a change and logs who asked for it. `id` is the member as the request names it.
+async fn change(
+    backend: &Backend,
+    extensions: &Extensions,
+    change: Change,
+    id: &str,
+) -> Result<MemberId, Refusal> {
+    let described = format!("{change:?}");
+    let changed = match check_unguarded(backend).await {
+        Ok(()) => backend.node.changes().change(change).await.map_err(|error| refusal(error, id)),
+        Err(refusal) => Err(refusal),
+    };
+    let caller = extensions.get::<Identity>();
+    let certificate = caller.and_then(|caller| caller.certificate.as_deref());
+    tracing::info!(
+        logger = "audit",
+        method = "/v2/members",
+        change = described,
+        error = changed.as_ref().err().map_or("", |refusal| &refusal.1),
+        "common-name" = certificate.map_or("", |shown| &shown.common_name),
+        "remote-addr" = caller.map_or("", |caller| &caller.remote),
+        "administrative call"
+    );
+    // The list that the client asks for next must show the change.
+    let changed = changed?;
+    backend.members_now().await.map_err(|status| failed(&status))?;
+    Ok(changed)
+}
+
+/// Requests of version 2 have no user, so with authentication on they change no members, as in etcd.
+async fn check_unguarded(backend: &Backend) -> Result<(), Refusal> {
+    backend.linear.read_index().await.map_err(|error| failed(&status::of_linear(error)))?;
+    if backend.reader.is_auth_enabled() {
+        let why = "authentication is on: change members with API version 3, as root";
+        return Err(Refusal(StatusCode::UNAUTHORIZED, why.to_owned()));
+    }
+    Ok(())
+}
+
+fn refusal(error: ChangeError, id: &str) -> Refusal {
+    match error {
+        ChangeError::NotFound => not_found(id),
+        ChangeError::IdExists => Refusal(StatusCode::CONFLICT, "membership: ID exists".into()),
+        ChangeError::UrlExists => {
+            Refusal(StatusCode::CONFLICT, "membership: peerURL exists".into())
+        }
+        other => failed(&status::of_change(other)),
+    }
+}
+
+fn failed(status: &tonic::Status) -> Refusal {
+    Refusal(StatusCode::INTERNAL_SERVER_ERROR, status.message().to_owned())
+}
+
+fn not_found(id: &str) -> Refusal {
+    Refusal(StatusCode::NOT_FOUND, format!("No such member: {id}"))
+}
+
+fn member_id(text: &str) -> Result<MemberId, Refusal> {
+    u64::from_str_radix(text, 16).map(MemberId).map_err(|_| not_found(text))
+}
+
+/// Reads the body of a request. Demanding JSON's content type keeps web pages from posting one without a preflight.
+fn peer_urls(headers: &HeaderMap, body: &[u8]) -> Result<Vec<String>, Refusal> {
+    #[derive(Deserialize)]
+    struct Body {
+        #[serde(default, rename = "peerURLs", alias = "peerUrls", alias = "PeerURLs")]
+        peer_urls: Vec<String>,
+    }
+    let kind = headers.get(CONTENT_TYPE).and_then(|kind| kind.to_str().ok()).unwrap_or_default();
+    if !kind
+        .split(';')
+        .next()
+        .is_some_and(|kind| kind.trim().eq_ignore_ascii_case("application/json"))
+    {
+        let why = format!("Bad Content-Type {kind}, accept application/json");
+        return Err(Refusal(StatusCode::UNSUPPORTED_MEDIA_TYPE, why));
+    }
+    let invalid = |why: String| Refusal(StatusCode::BAD_REQUEST, why);
+    let body: Body = serde_json::from_slice(body).map_err(|error| invalid(error.to_string()))?;
+    let urls =
+        Url::parse_list(&body.peer_urls.join(",")).map_err(|error| invalid(error.to_string()))?;
+    Ok(urls.iter().map(ToString::to_string).collect())
+}
