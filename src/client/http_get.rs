@@ -33,34 +33,63 @@ impl Client {
 async fn by_http2(connection: Connection, request: Request<String>) -> Result<String, String> {
     let shaken = http2::handshake(TokioExecutor::new(), TokioIo::new(connection)).await;
     let (mut sender, connection) = shaken.map_err(|error| error.to_string())?;
-    let asking = async move { read(sender.send_request(request).await).await };
-    tokio::join!(asking, connection).0
+    let asking = async move { read(sender.send_request(request).await, MOST_BYTES).await };
+    text(&tokio::join!(asking, connection).0?)
 }
 
 /// Plaintext ones serve this alone.
 async fn by_http1(connection: Connection, request: Request<String>) -> Result<String, String> {
-    let (mut sender, connection) =
-        http1::handshake(TokioIo::new(connection)).await.map_err(|error| error.to_string())?;
-    let asking = async move { read(sender.send_request(request).await).await };
-    tokio::join!(asking, connection).0
+    text(&request_http1(connection, request, MOST_BYTES, || {}).await?)
 }
 
-async fn read(answer: hyper::Result<Response<Incoming>>) -> Result<String, String> {
-    let answer = answer.map_err(|error| error.to_string())?;
-    if !answer.status().is_success() {
-        return Err(format!("the answer was {}", answer.status()));
-    }
-    let mut body = answer.into_body();
-    let mut text = Vec::new();
+/// Sends one request over HTTP/1.1 and reads the whole response. `on_headers` is called before its body is read.
+///
+/// # Errors
+/// The connection failed, or the body has more than `max_bytes`.
+pub(crate) async fn request_http1(
+    connection: Connection,
+    request: Request<String>,
+    max_bytes: usize,
+    on_headers: impl FnOnce(),
+) -> Result<Response<Vec<u8>>, String> {
+    let (mut sender, connection) =
+        http1::handshake(TokioIo::new(connection)).await.map_err(|error| describe(&error))?;
+    let exchange = async move {
+        let response = sender.send_request(request).await;
+        on_headers();
+        read(response, max_bytes).await
+    };
+    tokio::join!(exchange, connection).0
+}
+
+async fn read(
+    response: hyper::Result<Response<Incoming>>,
+    max_bytes: usize,
+) -> Result<Response<Vec<u8>>, String> {
+    let (head, mut body) = response.map_err(|error| describe(&error))?.into_parts();
+    let mut bytes = Vec::new();
     while let Some(frame) =
         std::future::poll_fn(|context| Pin::new(&mut body).poll_frame(context)).await
     {
-        if let Ok(piece) = frame.map_err(|error| error.to_string())?.into_data() {
-            text.extend_from_slice(&piece);
+        if let Ok(chunk) = frame.map_err(|error| describe(&error))?.into_data() {
+            bytes.extend_from_slice(&chunk);
         }
-        if text.len() > MOST_BYTES {
-            return Err("they do not end".to_owned());
+        if bytes.len() > max_bytes {
+            return Err(format!("the response is longer than {max_bytes} bytes"));
         }
     }
-    Ok(String::from_utf8_lossy(&text).into_owned())
+    Ok(Response::from_parts(head, bytes))
+}
+
+fn text(response: &Response<Vec<u8>>) -> Result<String, String> {
+    if !response.status().is_success() {
+        return Err(format!("the answer was {}", response.status()));
+    }
+    Ok(String::from_utf8_lossy(response.body()).into_owned())
+}
+
+/// hyper's own text leaves out the cause, such as a TLS alert.
+fn describe(error: &hyper::Error) -> String {
+    std::error::Error::source(error)
+        .map_or_else(|| error.to_string(), |cause| format!("{error}: {cause}"))
 }

@@ -8,21 +8,17 @@ mod availability;
 mod channel;
 mod connection;
 mod dialer;
-mod dns;
 mod endpoint;
 mod error;
-#[cfg(any(test, fuzzing))]
-pub(crate) mod fuzz;
 mod http_get;
 mod login;
-mod message;
 mod retry;
 
+pub use crate::transport::{Resolver, Service};
 pub(crate) use availability::Availability;
 pub use channel::{Client, Options};
 pub use dialer::Failed;
-pub use dns::Resolver;
 pub use endpoint::{Endpoint, parse_endpoints};
 pub use error::ClientError;
-pub use message::Service;
+pub(crate) use http_get::request_http1;
 pub use retry::Transport;

@@ -8,6 +8,7 @@ mod global_flags;
 mod help;
 pub(in crate::cli) mod print;
 mod session;
+mod v2;
 
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -44,8 +45,7 @@ const OLD_COMMANDS: [&str; 12] = [
     "updatedir",
 ];
 
-/// The help text of the command.
-const OLD_API: &str = "hint: version 2 of the API is gone here, as it is from etcd 3.6 on; its commands are now: ls: `get DIR \
+const OLD_API: &str = "hint: that is a command of API version 2, which needs ETCDCTL_API=2. In version 3 they are: ls: `get DIR \
      --prefix --keys-only`, set, mk, update: `put`, rm: `del`, mkdir, setdir: nothing, \
      cluster-health: `endpoint health --cluster`, exec-watch: `watch KEY -- COMMAND`, backup: `snapshot save`";
 
@@ -55,19 +55,12 @@ pub fn run(
     environment: impl IntoIterator<Item = (String, String)>,
 ) -> ExitCode {
     let environment: Environment = environment.into_iter().collect();
-    finish(check_api(&environment).and_then(|()| dispatch(&ETCDCTL, arguments, &environment)))
-}
-
-/// Scripts for old versions ask for the API of their time.
-fn check_api(environment: &Environment) -> Result<(), Failure> {
-    match environment.get("ETCDCTL_API").map(String::as_str) {
-        None | Some("" | "3") => Ok(()),
+    finish(match environment.get("ETCDCTL_API").map(String::as_str) {
+        None | Some("" | "3") => dispatch(&ETCDCTL, arguments, &environment),
+        Some("2") => v2::run(arguments, &environment),
         Some(other) => {
             eprintln!("unsupported API version: {other}");
-            if other == "2" {
-                eprintln!("{OLD_API}");
-            }
             Err(Failure::silent(Exit::Error))
         }
-    }
+    })
 }

@@ -1,1 +1,32 @@
 //! API version 2: its quota and its commands.
+
+mod backup;
+mod commands;
+mod quota;
+
+use std::process::{Command, Output};
+
+use crate::support::cluster::Cluster;
+use crate::support::server::Kind;
+
+/// Our etcdctl for version 2, with time for a loaded machine.
+fn etcdctl() -> Command {
+    let mut command = Command::new(Kind::Ours.program("etcdctl"));
+    command.env_clear().env("ETCDCTL_API", "2").args(["--timeout=60s", "--total-timeout=60s"]);
+    command
+}
+
+/// Runs it at a member, with the cluster's certificates if it has any.
+fn run_at(cluster: &Cluster, member: usize, words: &[&str]) -> Output {
+    let flags = cluster.client_flags().into_iter().map(|flag| {
+        flag.replace("--cacert=", "--ca-file=")
+            .replace("--cert=", "--cert-file=")
+            .replace("--key=", "--key-file=")
+    });
+    let url = cluster.members[member].client_url();
+    etcdctl().args(flags).args(["-C", &url]).args(words).output().unwrap()
+}
+
+fn text(bytes: &[u8]) -> String {
+    String::from_utf8_lossy(bytes).into_owned()
+}

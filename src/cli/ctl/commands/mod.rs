@@ -10,7 +10,7 @@ mod del;
 mod downgrade;
 mod elect;
 mod endpoint;
-mod exec_command;
+pub(super) mod exec_command;
 mod follow;
 mod freeze;
 mod get;

@@ -82,13 +82,9 @@ const SETTINGS: &[Trap] = &[
     ),
     trap(
         "ETCDCTL_API=2 brings back the old commands",
-        Mended,
-        "they are gone from 3.6 on; which commands took their place is told",
-        Both(
-            line("ls").with(&[("ETCDCTL_API", "2")]),
-            "Some(",
-            "Some(1)\nunsupported API version: 2",
-        ),
+        Kept,
+        "Kubespray and the scripts of flannel run them",
+        Test("operators::v2::commands::v2_commands_print_and_exit_as_those_of_etcd"),
     ),
     trap(
         "a secret that is typed quickly shows on the terminal",

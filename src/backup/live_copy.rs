@@ -1,0 +1,205 @@
+//! Copies the data directory of a member that may be running, without its lock or its help.
+//!
+//! The copy is what a killed process would have left: the state at one moment, and the log of a later one. It counts
+//! only if both open and fit together; otherwise it is made again.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::{FileExt, MetadataExt};
+use std::path::{Path, PathBuf};
+
+use crate::state::{self, Machine};
+use crate::storage::StorageError;
+use crate::storage::datadir::{StoreFiles, segments};
+use crate::storage::engine::{self, Engine};
+use crate::storage::new_data_dir::NewDataDir;
+use crate::storage::wal::{Wal, WalOptions};
+use crate::telemetry::metrics::Registry;
+
+/// Whole copies that are made before giving up.
+const MAX_ATTEMPTS: usize = 5;
+/// Passes over the state within one attempt, each of which copies only what has changed.
+const MAX_PASSES: usize = 50;
+const CHUNK: u64 = 1 << 20;
+
+/// Why there is no copy.
+#[derive(Debug, thiserror::Error)]
+pub enum CopyError {
+    /// There is no member, or the target cannot be used.
+    #[error(transparent)]
+    Storage(#[from] StorageError),
+    /// A file cannot be read or written.
+    #[error("cannot copy {}: {source}", path.display())]
+    Io {
+        /// The file or folder in the data directory.
+        path: PathBuf,
+        /// What the system said.
+        source: io::Error,
+    },
+    /// The target holds something.
+    #[error("{} is not empty; name a new directory for each backup", .0.display())]
+    NotEmpty(PathBuf),
+    /// Every copy was inconsistent.
+    #[error(
+        "no consistent copy in {MAX_ATTEMPTS} attempts: {0}; use `etcdctl snapshot save` of API version 3"
+    )]
+    Inconsistent(String),
+}
+
+/// Copies a data directory, durably; the copy appears as a whole. Each pair is a directory and the folder of its log,
+/// if that lies elsewhere.
+///
+/// # Errors
+/// No member was started there, the target holds something, the disk failed, or the data is damaged.
+pub fn copy(
+    (root, wal): (&Path, Option<&Path>),
+    (target, target_wal): (&Path, Option<&Path>),
+) -> Result<(), CopyError> {
+    let mut why = String::new();
+    for _ in 0..MAX_ATTEMPTS {
+        let source = StoreFiles::read(root, wal)?;
+        let new = NewDataDir::begin(target, target_wal).map_err(|error| match error {
+            StorageError::NotEmpty { dir, .. } => CopyError::NotEmpty(dir),
+            other => other.into(),
+        })?;
+        if !copy_state(&source.state, &new.state())? {
+            why = "the state keeps changing".to_owned();
+            continue;
+        }
+        copy_log(&source.wal, &new.wal())?;
+        match verify(&new) {
+            Ok(()) => return Ok(new.finish(&source.identity)?),
+            Err(error) => why = error.to_string(),
+        }
+    }
+    Err(CopyError::Inconsistent(why))
+}
+
+/// Inode, length and time of the last change of each file below a folder, by its path within it; `None` for a folder.
+type Listing = BTreeMap<PathBuf, Option<(u64, u64, i64, i64)>>;
+
+/// Copies the database until a pass ends with the manifests and the set of journals that it began with. Tables that
+/// a manifest names never change, and journals only grow. `false` if there was no such pass.
+fn copy_state(from: &Path, to: &Path) -> Result<bool, CopyError> {
+    let mut copied = Listing::new();
+    for _ in 0..MAX_PASSES {
+        let before = outline(list(from)?);
+        let files = list(from)?;
+        for gone in
+            copied.keys().rev().filter(|path| !files.contains_key(*path)).map(|path| to.join(path))
+        {
+            let removed =
+                if gone.is_dir() { fs::remove_dir(&gone) } else { fs::remove_file(&gone) };
+            unless_gone(removed, &gone)?;
+        }
+        for (path, stamp) in &files {
+            if stamp.is_none() {
+                fs::create_dir_all(to.join(path)).map_err(failed(&from.join(path)))?;
+            } else if !is_table(path) || copied.get(path) != Some(stamp) {
+                copy_file(&from.join(path), &to.join(path))?;
+            }
+        }
+        copied = files;
+        if outline(list(from)?) == before {
+            let folders =
+                copied.iter().filter(|(_, stamp)| stamp.is_none()).map(|(path, _)| to.join(path));
+            folders.chain([to.to_path_buf()]).try_for_each(|folder| sync(&folder))?;
+            return Ok(!before.is_empty());
+        }
+    }
+    Ok(false)
+}
+
+/// What must not change during a pass.
+fn outline(mut files: Listing) -> Listing {
+    files.retain(|path, _| !is_table(path));
+    let journals =
+        files.iter_mut().filter(|(path, _)| path.extension().is_some_and(|it| it == "jnl"));
+    journals.for_each(|(_, stamp)| *stamp = None);
+    files
+}
+
+fn is_table(path: &Path) -> bool {
+    path.parent().is_some_and(|folder| folder.ends_with("tables"))
+}
+
+/// Copies the segments, the newest first: whatever one holds then, the older ones hold all that came before it.
+fn copy_log(from: &Path, to: &Path) -> Result<(), CopyError> {
+    let mut segments = segments(from)?;
+    segments.sort();
+    for segment in segments.iter().rev() {
+        copy_file(segment, &to.join(segment.file_name().unwrap_or_default()))?;
+    }
+    sync(to)
+}
+
+fn list(root: &Path) -> Result<Listing, CopyError> {
+    let (mut listing, mut folders) = (Listing::new(), vec![PathBuf::new()]);
+    while let Some(folder) = folders.pop() {
+        let whole = root.join(&folder);
+        for entry in unless_gone(fs::read_dir(&whole), &whole)?.into_iter().flatten() {
+            let entry = entry.map_err(failed(&whole))?;
+            let Some(found) = unless_gone(entry.metadata(), &entry.path())? else { continue };
+            let path = folder.join(entry.file_name());
+            folders.extend(found.is_dir().then(|| path.clone()));
+            let stamp = (found.ino(), found.len(), found.mtime(), found.mtime_nsec());
+            listing.insert(path, (!found.is_dir()).then_some(stamp));
+        }
+    }
+    Ok(listing)
+}
+
+/// Copies a file unless it is gone. Journals and segments are filled from the front, so reading from the back yields
+/// their beginning without a hole.
+fn copy_file(from: &Path, to: &Path) -> Result<(), CopyError> {
+    let Some(source) = unless_gone(File::open(from), from)? else { return Ok(()) };
+    let copy = || {
+        let (length, target) = (source.metadata()?.len(), File::create(to)?);
+        target.set_len(length)?;
+        let zeros = vec![0; CHUNK.min(length) as usize];
+        let mut buffer = zeros.clone();
+        for offset in (0..length.div_ceil(CHUNK)).rev().map(|number| number * CHUNK) {
+            let read = source.read_at(&mut buffer, offset)?;
+            let chunk = buffer.get(..read).unwrap_or_default();
+            if !zeros.starts_with(chunk) {
+                target.write_all_at(chunk, offset)?;
+            }
+        }
+        target.sync_all()
+    };
+    copy().map_err(failed(from))
+}
+
+/// Opens the copy as a member would, which reads all records and the whole log.
+fn verify(new: &NewDataDir) -> Result<(), Box<dyn std::error::Error>> {
+    let engine = Engine::open(&new.state(), &engine::Options::default())?;
+    let (machine, reader) = Machine::open(engine, &state::Options::default(), &Registry::new())?;
+    let applied = reader.applied_index();
+    drop(reader);
+    machine.close()?;
+    let (_wal, log) =
+        Wal::open(&new.wal(), WalOptions { must_exist: true, ..WalOptions::default() })?;
+    // The log counts entries from zero, the state from one.
+    if log.purged.is_some_and(|purged| purged.index >= applied) {
+        return Err("the log was cut beyond the copied state".into());
+    }
+    Ok(())
+}
+
+fn sync(folder: &Path) -> Result<(), CopyError> {
+    File::open(folder).and_then(|folder| folder.sync_all()).map_err(failed(folder))
+}
+
+/// The member removes files at any time.
+fn unless_gone<T>(result: io::Result<T>, path: &Path) -> Result<Option<T>, CopyError> {
+    match result {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        other => other.map(Some).map_err(failed(path)),
+    }
+}
+
+fn failed(path: &Path) -> impl FnOnce(io::Error) -> CopyError + use<> {
+    let path = path.to_path_buf();
+    |source| CopyError::Io { path, source }
+}

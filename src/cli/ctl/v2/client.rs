@@ -1,0 +1,338 @@
+//! Requests of version 2: sent to one endpoint after the other until one responds. Errors read as those of etcd's client.
+
+use std::cell::Cell;
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use http::header::{AUTHORIZATION, CONTENT_TYPE, HOST};
+use http::{Method, StatusCode};
+use rustls::ClientConfig;
+use serde::Deserialize;
+use tokio::time::{sleep, timeout};
+
+use super::{failure, plain_failure, settings};
+use crate::cli::command::Environment;
+use crate::cli::command::failure::{Exit, Failure};
+use crate::cli::command::flags::Values;
+use crate::cli::ctl::session::discover;
+use crate::client::request_http1;
+use crate::transport::{DialError, dial_as};
+use crate::types::url::Url;
+
+/// Bytes of a response; a recursive listing holds a whole store.
+const MAX_RESPONSE_BYTES: usize = 2 << 30;
+
+pub(super) type Response = http::Response<Vec<u8>>;
+
+/// A request without its endpoint.
+pub(super) struct Request {
+    pub(super) method: Method,
+    /// Path and query.
+    pub(super) target: String,
+    /// Content type and content.
+    pub(super) body: Option<(&'static str, String)>,
+    /// Whether another endpoint may get it after one that may have carried it out.
+    pub(super) is_repeatable: bool,
+}
+
+impl Request {
+    pub(super) fn get(target: impl Into<String>) -> Self {
+        Self { method: Method::GET, target: target.into(), body: None, is_repeatable: true }
+    }
+}
+
+/// Why a request failed.
+#[derive(Debug)]
+pub(super) enum Error {
+    /// No connection was made, so nothing was sent.
+    Unreachable(String),
+    /// `--total-timeout` is over.
+    Deadline,
+    /// Each endpoint failed.
+    Cluster(Vec<Self>),
+    Other(String),
+}
+
+impl Error {
+    /// An error by a status that the request does not expect, with the reason if the server gave one.
+    pub(super) fn unexpected(response: &Response) -> Self {
+        let status = response.status().as_u16();
+        Self::Other(format!("unexpected status code {status}{}", hint(response)))
+    }
+
+    /// The failure of a command that prints errors behind `Error:`.
+    pub(super) fn into_failure(self, exit: Exit) -> Failure {
+        let Self::Cluster(errors) = &self else { return failure(exit, self) };
+        let details =
+            errors.iter().enumerate().map(|(number, error)| format!("error #{number}: {error}\n"));
+        failure(exit, format!("{self}\n{}", details.collect::<String>()))
+    }
+
+    fn is_of_connection(&self) -> bool {
+        match self {
+            Self::Unreachable(_) | Self::Deadline => true,
+            Self::Cluster(errors) => errors.iter().all(Self::is_of_connection),
+            Self::Other(_) => false,
+        }
+    }
+}
+
+impl fmt::Display for Error {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Unreachable(text) | Self::Other(text) => out.write_str(text),
+            Self::Deadline => out.write_str("context deadline exceeded"),
+            Self::Cluster(errors) => {
+                out.write_str("client: etcd cluster is unavailable or misconfigured")?;
+                let mut errors = errors.iter().enumerate();
+                errors.try_for_each(|(number, error)| writeln!(out, "; error #{number}: {error}"))
+            }
+        }
+    }
+}
+
+/// The body of a refusal.
+#[derive(Deserialize)]
+pub(super) struct Refusal {
+    #[serde(default, rename = "errorCode")]
+    pub(super) code: u64,
+    pub(super) message: String,
+    #[serde(default)]
+    pub(super) cause: String,
+    #[serde(default)]
+    pub(super) index: u64,
+}
+
+/// A line with the reason for a response that etcd's client reports by its status alone.
+pub(super) fn hint(response: &Response) -> String {
+    match serde_json::from_slice::<Refusal>(response.body()) {
+        Ok(Refusal { message, cause, .. }) if cause.is_empty() => format!("\nhint: {message}"),
+        Ok(Refusal { cause, .. }) => format!("\nhint: {cause}"),
+        Err(_) if response.status() == StatusCode::NOT_FOUND => {
+            "\nhint: members serve API version 2 only with --enable-v2".to_owned()
+        }
+        Err(_) => String::new(),
+    }
+}
+
+#[derive(Deserialize)]
+pub(super) struct Member {
+    pub(super) id: String,
+    pub(super) name: String,
+    #[serde(rename = "peerURLs")]
+    pub(super) peer_urls: Vec<String>,
+    #[serde(rename = "clientURLs")]
+    pub(super) client_urls: Vec<String>,
+}
+
+/// The JSON of a response that must have this status.
+pub(super) fn decode<'a, T: Deserialize<'a>>(
+    response: &'a Response,
+    status: StatusCode,
+) -> Result<T, Error> {
+    if response.status() != status {
+        return Err(Error::unexpected(response));
+    }
+    serde_json::from_slice(response.body()).map_err(|error| Error::Other(error.to_string()))
+}
+
+pub(super) struct Client {
+    endpoints: Vec<String>,
+    /// The endpoint that responded last, and is tried first.
+    pinned: Cell<usize>,
+    tls: Option<Arc<ClientConfig>>,
+    server_name: Option<String>,
+    authorization: Option<String>,
+    header_timeout: Duration,
+    total_timeout: Duration,
+    debug: bool,
+}
+
+impl Client {
+    /// A client of the endpoints as they were given.
+    pub(super) async fn new(
+        values: &mut Values,
+        environment: &Environment,
+    ) -> Result<Self, Failure> {
+        settings::read_variables(values, environment);
+        let (endpoints, server_name) = match discover(values).await? {
+            Some(found) => (found.endpoints, found.server_name),
+            None => (settings::endpoints(values), None),
+        };
+        endpoints
+            .iter()
+            .try_for_each(|endpoint| split(endpoint).map(drop))
+            .map_err(plain_failure)?;
+        if endpoints.is_empty() {
+            return Err(plain_failure("client: no endpoints available"));
+        }
+        Ok(Self {
+            endpoints,
+            pinned: Cell::new(0),
+            tls: settings::tls(values)?,
+            server_name,
+            authorization: settings::authorization(values)?,
+            header_timeout: values.span("timeout"),
+            total_timeout: values.span("total-timeout"),
+            debug: values.on("debug"),
+        })
+    }
+
+    /// A client of the URLs that the members advertise, unless `--no-sync` is given.
+    pub(super) async fn connect(
+        values: &mut Values,
+        environment: &Environment,
+    ) -> Result<Self, Failure> {
+        let mut client = Self::new(values, environment).await?;
+        if !values.on("no-sync") {
+            match client.members().await {
+                Ok(members) => client.use_urls_of(members)?,
+                Err(error) if error.is_of_connection() => {
+                    return Err(error.into_failure(Exit::BadConnection));
+                }
+                // The request itself meets the error again, or works without the list.
+                Err(_) => {}
+            }
+        }
+        if client.debug {
+            eprintln!("Cluster-Endpoints: {}", client.endpoints.join(", "));
+        }
+        Ok(client)
+    }
+
+    /// The member that responded stays the first, so that a script reads what it wrote.
+    fn use_urls_of(&mut self, members: Vec<Member>) -> Result<(), Failure> {
+        let urls: Vec<String> = members.into_iter().flat_map(|member| member.client_urls).collect();
+        if urls.is_empty() {
+            let why = "client: no endpoints available\nhint: no member advertises a client URL; try --no-sync";
+            return Err(failure(super::SERVER_ERROR, why));
+        }
+        let responded = self.endpoints.get(self.pinned.get());
+        self.pinned.set(urls.iter().position(|url| Some(url) == responded).unwrap_or_default());
+        self.endpoints = urls;
+        Ok(())
+    }
+
+    pub(super) async fn members(&self) -> Result<Vec<Member>, Error> {
+        #[derive(Deserialize)]
+        struct List {
+            members: Vec<Member>,
+        }
+        let response = self.send(&Request::get("/v2/members")).await?;
+        decode::<List>(&response, StatusCode::OK).map(|list| list.members)
+    }
+
+    /// Sends a request within `--total-timeout`.
+    pub(super) async fn send(&self, request: &Request) -> Result<Response, Error> {
+        timeout(self.total_timeout, self.poll(request)).await.unwrap_or(Err(Error::Deadline))
+    }
+
+    /// Sends a request whose response may take any time once it has begun.
+    pub(super) async fn poll(&self, request: &Request) -> Result<Response, Error> {
+        let mut errors = Vec::new();
+        let endpoints = self.endpoints.iter().enumerate().cycle().skip(self.pinned.get());
+        for (position, endpoint) in endpoints.take(self.endpoints.len()) {
+            let error = match self.send_to(endpoint, request, self.header_timeout).await {
+                Ok(response) if response.status().is_server_error() => {
+                    server_error(endpoint, &response)
+                }
+                Ok(response) => {
+                    self.pinned.set(position);
+                    return Ok(response);
+                }
+                Err(error) => error,
+            };
+            let is_last = errors.len() + 1 == self.endpoints.len();
+            if !request.is_repeatable && (is_last || !matches!(error, Error::Unreachable(_))) {
+                return Err(error);
+            }
+            errors.push(error);
+        }
+        Err(Error::Cluster(errors))
+    }
+
+    /// Sends a request to one endpoint, whose response must begin within `header_timeout` unless that is zero.
+    pub(super) async fn send_to(
+        &self,
+        endpoint: &str,
+        request: &Request,
+        header_timeout: Duration,
+    ) -> Result<Response, Error> {
+        let (url, prefix) = split(endpoint).map_err(Error::Other)?;
+        if url.scheme.is_tls() && self.tls.is_none() {
+            let why = "this machine has no CA bundle; name the cluster's with --ca-file";
+            return Err(Error::Other(format!("cannot verify {endpoint}: {why}")));
+        }
+        let request = self.build(&url, prefix, request)?;
+        let has_begun = Cell::new(header_timeout.is_zero());
+        let exchange = async {
+            let dialled = dial_as(&url, self.tls.as_ref(), self.server_name.as_deref()).await;
+            let connection = dialled.map_err(|error| match error {
+                DialError::Connect { .. } => Error::Unreachable(error.to_string()),
+                _ => Error::Other(error.to_string()),
+            })?;
+            let on_headers = || has_begun.set(true);
+            request_http1(connection, request, MAX_RESPONSE_BYTES, on_headers)
+                .await
+                .map_err(Error::Other)
+        };
+        let is_late = async {
+            sleep(header_timeout).await;
+            !has_begun.get()
+        };
+        tokio::select! {
+            response = exchange => response,
+            true = is_late => Err(Error::Other(format!("client: endpoint {endpoint} exceeded header timeout"))),
+        }
+    }
+
+    fn build(
+        &self,
+        url: &Url,
+        prefix: &str,
+        request: &Request,
+    ) -> Result<http::Request<String>, Error> {
+        let Request { method, target, body, .. } = request;
+        if self.debug {
+            let data = body.as_ref().map(|(_, body)| format!(" -d {body:?}")).unwrap_or_default();
+            eprintln!("cURL Command: curl -X {method} {url}{prefix}{target}{data}");
+        }
+        let host = if url.scheme.is_unix() { "localhost" } else { url.authority.as_str() };
+        let mut built = http::Request::builder()
+            .method(method)
+            .uri(format!("{prefix}{target}"))
+            .header(HOST, host);
+        if let Some(authorization) = &self.authorization {
+            built = built.header(AUTHORIZATION, authorization);
+        }
+        if let Some((kind, _)) = body {
+            built = built.header(CONTENT_TYPE, *kind);
+        }
+        let content = body.as_ref().map(|(_, content)| content.clone()).unwrap_or_default();
+        built.body(content).map_err(|error| Error::Other(error.to_string()))
+    }
+}
+
+fn server_error(endpoint: &str, response: &Response) -> Error {
+    let what = match response.status() {
+        StatusCode::INTERNAL_SERVER_ERROR | StatusCode::SERVICE_UNAVAILABLE => {
+            "has no leader".to_owned()
+        }
+        other => format!("returns server error [{}]", other.canonical_reason().unwrap_or_default()),
+    };
+    Error::Other(format!("client: etcd member {endpoint} {what}{}", hint(response)))
+}
+
+/// The server of an endpoint, whose port may be left out, and the path under which it serves, as behind a proxy.
+fn split(endpoint: &str) -> Result<(Url, &str), String> {
+    let (scheme, rest) = endpoint.split_once("://").unwrap_or_default();
+    let (server, prefix) = match rest.find('/').filter(|_| !scheme.starts_with("unix")) {
+        Some(slash) => endpoint.split_at(endpoint.len() - rest.len() + slash),
+        None => (endpoint, ""),
+    };
+    let port = if scheme == "https" { 443 } else { 80 };
+    let url = Url::parse(server)
+        .or_else(|error| Url::parse(&format!("{server}:{port}")).map_err(|_| error));
+    Ok((url.map_err(|error| error.to_string())?, prefix.trim_end_matches('/')))
+}

@@ -1,0 +1,140 @@
+//! `ETCDCTL_API=2 etcdctl`: the commands of API version 2, with the output and the exit codes of etcd 3.5.
+
+mod args;
+mod backup;
+mod client;
+mod health;
+mod help;
+mod keys;
+mod members;
+mod response;
+mod settings;
+mod watch;
+
+use std::ffi::OsString;
+use std::fmt::Display;
+
+use crate::cli::command::failure::{Exit, Failure};
+use crate::cli::command::flags::{Flag, Kind, Parsed};
+use crate::cli::command::output::{show, show_help};
+use crate::cli::command::{Command, Environment, Tool};
+use crate::types::version::ETCD_API;
+
+/// Version 2 gives these codes other meanings than version 3.
+const NO_SUCH_COMMAND: Exit = Exit::InvalidInput;
+const SERVER_ERROR: Exit = Exit::BadFeature;
+const UNHEALTHY: Exit = Exit::Interrupted;
+
+/// The commands for the users of version 2, which members do not serve.
+const UNSERVED: [&str; 3] = ["auth", "role", "user"];
+
+static ETCDCTL: Tool = Tool {
+    name: "etcdctl",
+    commands: &[
+        &ROOT,
+        &backup::COMMAND,
+        &health::COMMAND,
+        &watch::EXEC_WATCH,
+        &keys::GET,
+        &keys::LS,
+        &members::GROUP,
+        &members::ADD,
+        &members::LIST,
+        &members::REMOVE,
+        &members::UPDATE,
+        &keys::MK,
+        &keys::MKDIR,
+        &keys::RM,
+        &keys::RMDIR,
+        &keys::SET,
+        &keys::SETDIR,
+        &keys::UPDATE,
+        &keys::UPDATEDIR,
+        &watch::WATCH,
+    ],
+    global: settings::GLOBAL,
+    help: help::render,
+    show_usage: |command| show_help(&help::render(command)),
+    hint: |word| {
+        UNSERVED.contains(&word).then_some(
+            "users and roles of API version 2 are not served; those of version 3 are: unset ETCDCTL_API",
+        )
+    },
+};
+
+static ROOT: Command = command("", "COMMAND [flags] [arguments]", "The client of API version 2");
+
+const fn command(path: &'static str, usage: &'static str, about: &'static str) -> Command {
+    Command::new(&ETCDCTL, path, usage, about)
+}
+
+const fn short_switch(name: &'static str, short: char, help: &'static str) -> Flag {
+    Flag { name, short: Some(short), kind: Kind::Switch, default: "false", help }
+}
+
+/// Runs one command line, without the program's name.
+pub(super) fn run(arguments: &[OsString], environment: &Environment) -> Result<(), Failure> {
+    let mut line = args::Line::new(arguments);
+    let (mut command, mut wants_help) = (&ROOT, false);
+    while command.run.is_none() {
+        let word = line.next_command(command).map_err(|why| misuse(command, &why))?;
+        if line.is_on("version") {
+            return show_help(&format!("etcdctl version: {ETCD_API}\nAPI version: 2\n"));
+        }
+        match word.as_deref().filter(|_| !line.is_on("help")) {
+            None => return (ETCDCTL.show_usage)(command),
+            Some("help" | "h") => wants_help = true,
+            Some(word) => command = subcommand(command, word)?,
+        }
+    }
+    let mut parsed = line.finish(command).map_err(|why| misuse(command, &why))?;
+    match command.run.filter(|_| !wants_help && !parsed.values.on("help")) {
+        Some(run) => run(command, &mut parsed, environment),
+        None => (ETCDCTL.show_usage)(command),
+    }
+}
+
+fn subcommand(group: &Command, word: &str) -> Result<&'static Command, Failure> {
+    let found = group.subcommands().into_iter().find(|command| command.name() == word);
+    found.ok_or_else(|| match (ETCDCTL.hint)(word) {
+        Some(hint) => Failure::new(Exit::Error, hint),
+        None => {
+            eprintln!("No help topic for '{word}'");
+            Failure::silent(NO_SUCH_COMMAND)
+        }
+    })
+}
+
+fn misuse(command: &Command, why: &str) -> Failure {
+    let shown = show_help(&format!("Incorrect Usage: {why}\n\n{}", help::render(command)));
+    shown.err().unwrap_or_else(|| plain_failure(why))
+}
+
+/// A failure that is printed behind `Error:` and two blanks.
+fn failure(exit: Exit, why: impl Display) -> Failure {
+    Failure::new(exit, format!(" {why}"))
+}
+
+/// Prints a failure without `Error:`, and ends with code 1.
+fn plain_failure(why: impl Display) -> Failure {
+    eprintln!("{why}");
+    Failure::silent(Exit::Error)
+}
+
+fn print_line(line: impl Display) -> Result<(), Failure> {
+    show(format!("{line}\n").as_bytes())
+}
+
+/// The arguments of a command as text.
+fn words(parsed: &Parsed) -> Vec<String> {
+    parsed.arguments.iter().map(|word| word.to_string_lossy().into_owned()).collect()
+}
+
+/// Runs what goes on until SIGINT, which is a good end.
+async fn until_interrupted(work: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
+    tokio::select! {
+        biased;
+        Ok(()) = tokio::signal::ctrl_c() => Ok(()),
+        ended = work => ended,
+    }
+}
