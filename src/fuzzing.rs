@@ -13,7 +13,6 @@ use crate::bootstrap::{Identity, fuzz as bootstrap};
 use crate::certs::fuzz as certs;
 use crate::cli::cert;
 use crate::cli::ctl::fuzz as ctl;
-use crate::client::fuzz as client;
 use crate::config::fuzz as config;
 use crate::consensus::fuzz as consensus;
 use crate::enrol::fuzz as enrol;
@@ -23,6 +22,7 @@ use crate::storage::fuzz as storage;
 use crate::storage::wal::fuzz as wal;
 use crate::telemetry::logging;
 use crate::tokens::fuzz as tokens;
+use crate::transport::dns::fuzz as dns;
 use crate::transport::fuzz as transport;
 use crate::types::url::Url;
 
@@ -63,7 +63,7 @@ pub const TARGETS: [(&str, Target); 36] = [
     ("request", api::request),
     ("head", api::head),
     ("json", gateway::texts),
-    ("dns", client::dns),
+    ("dns", dns::dns),
     ("ctl_words", ctl::words),
     ("ctl_typed", ctl::typed),
     ("ctl_settings", settings),

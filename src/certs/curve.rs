@@ -6,6 +6,7 @@ use rcgen::{PKCS_ECDSA_P384_SHA384, PublicKeyData, SigningKey};
 use x509_parser::certification_request::X509CertificationRequest;
 
 use super::CertError;
+use crate::types::signatures::{P256_SHA512, P384_SHA512};
 use crate::types::{der, p521};
 
 /// The names of both curves end in these bytes, and are the same before.
@@ -76,7 +77,7 @@ pub(super) fn is_signed(request: &X509CertificationRequest<'_>) -> bool {
     let (key, signature) =
         (&info.subject_pki.subject_public_key.data, &request.signature_value.data);
     request.verify_signature().is_ok()
-        || [p521::SHA512, p521::SHA384, p521::SHA256]
+        || [p521::SHA512, p521::SHA384, p521::SHA256, P256_SHA512, P384_SHA512]
             .iter()
             .any(|way| way.verify_signature(key, info.raw, signature).is_ok())
 }

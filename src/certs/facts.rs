@@ -9,7 +9,7 @@ use x509_parser::pem::Pem;
 use x509_parser::prelude::FromDer;
 
 use super::CertError;
-use super::issue::BACKDATED;
+use super::issue::{BACKDATED, name_of};
 use crate::types::hosts::{SERVER_URI, stands_for};
 
 /// The readable parts of a certificate.
@@ -118,6 +118,11 @@ impl Facts {
             issuer_key_id,
             der: der.to_vec(),
         })
+    }
+
+    /// Its common name, or else its first host.
+    pub fn name(&self) -> &str {
+        name_of(&self.common_name, &self.hosts)
     }
 
     /// Whether `authority` is named as its issuer; says nothing about the signature.

@@ -62,7 +62,7 @@ impl Validity {
 /// The contents of a certificate that signs nothing.
 #[derive(Clone, Debug)]
 pub struct Leaf {
-    /// Common name; for clients the user's name.
+    /// Common name; for clients the user's name. Empty for none.
     pub common_name: String,
     /// Host names and addresses it is valid for.
     pub hosts: Vec<String>,
@@ -73,13 +73,23 @@ pub struct Leaf {
 }
 
 impl Leaf {
+    /// Its common name, or else its first host.
+    pub fn name(&self) -> &str {
+        name_of(&self.common_name, &self.hosts)
+    }
+
     pub(super) fn params(&self, key: &impl PublicKeyData) -> Result<CertificateParams, CertError> {
-        let subject = self.common_name.clone();
+        let subject = self.name().to_owned();
         let mut params = CertificateParams::new(self.hosts.clone())
             .map_err(|source| CertError::Generate { subject: subject.clone(), source })?;
         set_validity(&mut params, self.validity, &subject)?;
         params.distinguished_name = DistinguishedName::new();
-        params.distinguished_name.push(DnType::CommonName, subject);
+        if self.common_name.is_empty() {
+            // Some TLS libraries refuse an empty subject.
+            params.distinguished_name.push(DnType::OrganizationalUnitName, subject);
+        } else {
+            params.distinguished_name.push(DnType::CommonName, subject);
+        }
         params.serial_number = Some(serial(key, self.validity));
         params.use_authority_key_identifier_extension = true;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
@@ -92,6 +102,10 @@ impl Leaf {
         };
         Ok(params)
     }
+}
+
+pub(super) fn name_of<'a>(common_name: &'a str, hosts: &'a [String]) -> &'a str {
+    hosts.first().filter(|_| common_name.is_empty()).map_or(common_name, String::as_str)
 }
 
 pub(super) fn set_validity(

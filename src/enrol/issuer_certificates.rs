@@ -10,7 +10,7 @@ use crate::types::clock::Clock;
 /// How long its own certificates live; they are made anew at two thirds.
 const LIFE: Duration = Duration::from_secs(86_400);
 /// Whom the cluster takes it for.
-const CLIENT: &str = "etcd-issuer";
+pub(super) const CLIENT: &str = "etcd-issuer";
 
 /// The two pairs.
 #[derive(Clone, Debug)]

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use tonic::{Code, Status};
 
+use super::issuer_certificates::CLIENT;
 use super::records::Membership;
 use crate::certs::{Files, Layout, Purpose};
 use crate::client::{Client, ClientError, Options};
@@ -12,6 +13,7 @@ use crate::config::Tls;
 use crate::proto::etcdserverpb::{
     Member, MemberAddRequest, MemberListRequest, MemberPromoteRequest, StatusRequest,
 };
+use crate::types::roles::JOIN;
 
 /// How long the cluster may take for an answer.
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -154,7 +156,7 @@ impl Cluster {
     /// Makes a voter of a learner that has caught up, and returns how far it is.
     pub(super) async fn advance(&self, id: u64) -> Result<Membership, String> {
         let client = self.connect().await.map_err(|error| error.to_string())?;
-        let members = list(&client).await.map_err(|status| status.message().to_owned())?;
+        let members = list(&client).await.map_err(|status| explain(&status))?;
         match members.iter().find(|member| member.id == id) {
             None => return Ok(Membership::Removed),
             Some(member) if !member.is_learner => return Ok(Membership::Voter),
@@ -165,7 +167,7 @@ impl Cluster {
         }
         let request = MemberPromoteRequest { id };
         let promoted = within(client.cluster().member_promote(request)).await;
-        promoted.map(|_| Membership::Voter).map_err(|status| status.message().to_owned())
+        promoted.map(|_| Membership::Voter).map_err(|status| explain(&status))
     }
 }
 
@@ -236,6 +238,25 @@ fn initial_cluster(members: &[Member], own: u64, name: &str) -> String {
     all.join(",")
 }
 
+/// The cluster's refusal, with the remedy if the issuer lacks a login or a right.
+fn explain(status: &Status) -> String {
+    let said = status.message();
+    if said.ends_with("user name not found") || said.ends_with("permission denied") {
+        return format!(
+            "{said}; the issuer is the user {CLIENT} and needs the role {JOIN}. As a user with the role \
+             root, run these commands, then try again:\n  etcdctl user add {CLIENT} --no-password\n  \
+             etcdctl role add {JOIN}\n  etcdctl user grant-role {CLIENT} {JOIN}"
+        );
+    }
+    if said.ends_with("user name is empty") {
+        return format!(
+            "{said}; the issuer logs in with its certificate, so the members at its --endpoints need \
+             --client-cert-auth and an https URL"
+        );
+    }
+    said.to_owned()
+}
+
 /// Whether a refusal of the cluster passes by itself.
 fn judge(status: &Status) -> NotYet {
     let said = status.message();
@@ -243,7 +264,7 @@ fn judge(status: &Status) -> NotYet {
         || said.contains("too many learner")
         || said.contains(UNHEALTHY)
         || said.contains("enough started members");
-    let text = format!("the cluster says: {said}");
+    let text = format!("the cluster says: {}", explain(status));
     if passes { NotYet::Wait(text) } else { NotYet::Never(text) }
 }
 

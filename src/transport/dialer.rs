@@ -10,6 +10,7 @@ use rustls::ClientConfig;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::net::{TcpStream, UnixStream};
 
+use super::certificate_faults;
 use super::credentials::Credentials;
 use super::forward::{forward_ends, forward_writes};
 use super::frames::PREFACE;
@@ -41,7 +42,9 @@ pub enum DialError {
     /// A server answers, and the TLS handshake fails.
     #[error(
         "dial {address}: authentication handshake failed: {}",
-        outside_its_time(source).unwrap_or_else(|| source.to_string())
+        outside_its_time(source)
+            .or_else(|| certificate_faults::of_handshake(source))
+            .unwrap_or_else(|| source.to_string())
     )]
     Handshake {
         /// Where to.

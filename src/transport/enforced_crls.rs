@@ -17,6 +17,7 @@ use x509_parser::revocation_list::CertificateRevocationList;
 use super::error::TlsError;
 use super::identity::significant;
 use super::pem;
+use super::provider::signed_by;
 use crate::config::Tls;
 use crate::types::hex::hex;
 
@@ -125,10 +126,17 @@ impl RevocationList {
                 identifier(&authority).as_deref() == Some(&self.authority[..])
                     && authority.subject().as_raw() == list.issuer().as_raw()
                     && may_sign_lists(&authority)
-                    && list.verify_signature(authority.public_key()).is_ok()
+                    && is_signature_of(&list, &authority)
             })
         })
     }
+}
+
+/// x509-parser verifies fewer algorithms than certificates may have; it also takes SHA-1, as Go does for lists.
+fn is_signature_of(list: &CertificateRevocationList<'_>, authority: &X509Certificate<'_>) -> bool {
+    let (key, signature) = (authority.public_key(), &list.signature_value.data);
+    list.verify_signature(key).is_ok()
+        || signed_by(&key.subject_public_key.data, list.tbs_cert_list.as_ref(), signature)
 }
 
 fn signer(list: &CertificateRevocationList<'_>) -> Vec<u8> {

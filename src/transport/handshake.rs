@@ -16,7 +16,7 @@ use super::credentials::Credentials;
 use super::identity::{Identity, PeerCertificate, serials};
 use super::server_name::{Greeting, greeted};
 use super::stream::{Prefixed, Stream};
-use super::{peer_address, verify};
+use super::{certificate_faults, peer_address, verify};
 use crate::types::clock::moment;
 
 /// First byte of every TLS connection.
@@ -159,7 +159,7 @@ async fn encrypt(
     let tls = result.map_err(|error| Rejected {
         error: shown.refusal.unwrap_or_else(|| match alert(&error) {
             Some(alert) => distrusted(alert, &error, &server_name, credentials),
-            None => explain(&error),
+            None => explain_for(&error, shown.certificate.as_deref()),
         }),
         certificate: shown.certificate.clone(),
         server_name: server_name.clone(),
@@ -213,11 +213,23 @@ fn failed(error: &io::Error) -> Rejected {
     Rejected::new(reason(error), explain(error))
 }
 
+/// As [`explain`], with the name in the certificate: addresses of clients change, and proxies hide them.
+fn explain_for(error: &io::Error, certificate: Option<&PeerCertificate>) -> String {
+    let Some(shown) = certificate else { return explain(error) };
+    let name = match shown.user() {
+        "" => shown.dns_names.first().map_or("", String::as_str),
+        user => user,
+    };
+    format!("{}; the client is {name:?}, serial {}", explain(error), shown.serial)
+}
+
 /// The fault in the words of Go's library, which operators search for, and what to do about it.
 fn explain(error: &io::Error) -> String {
     if let Some(dates) = outside_its_time(error) {
         return match reason(error) {
-            "expired" => format!("{dates}; issue the client a new one"),
+            "expired" => {
+                format!("{dates}; issue the client a new one, or reload it if it has one already")
+            }
             _ => format!("{dates}; compare the clocks of both machines"),
         };
     }
@@ -241,7 +253,7 @@ fn explain(error: &io::Error) -> String {
              the address"
         }
         "no_common_suite" => "tls: no cipher suite supported by both client and server",
-        _ => return error.to_string(),
+        _ => return certificate_faults::of_handshake(error).unwrap_or_else(|| error.to_string()),
     };
     format!("{known} ({error})")
 }

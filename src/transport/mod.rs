@@ -3,12 +3,15 @@
 //!
 //! Nothing here knows what is served: a service goes in, requests with an [`Identity`] come out.
 
+mod algorithms;
+mod certificate_faults;
 mod chain;
 mod client_departure;
 mod client_expiry;
 mod connection_memory;
 mod credentials;
 mod dialer;
+pub(crate) mod dns;
 mod enforced_crls;
 mod error;
 mod file_expiry;
@@ -47,6 +50,7 @@ pub use client_departure::{Departure, DisconnectGuard};
 pub use connection_memory::{Account, Charge, Full, Memory, MemoryLimits};
 pub use credentials::{Credentials, Live};
 pub use dialer::{Connection, DialError, dial, dial_as, dial_over, dial_with, greet};
+pub use dns::{Resolver, Service};
 pub use enforced_crls::{ListRefused, MAX_LIST_BYTES, RevocationList, Signed};
 pub use error::{BindError, TlsError};
 pub use file_expiry::Expiry;

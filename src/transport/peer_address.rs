@@ -2,12 +2,13 @@
 //! little use on another machine.
 
 use std::net::{IpAddr, SocketAddr};
+use std::path::Path;
 
+use super::dns::Resolver;
 use super::identity::PeerCertificate;
 
 /// Whether `certificate` may be shown by a peer at `remote`: it names the address, or a host that has the
-/// address, or nothing at all. Names with a wildcard would take a reverse look-up, which the standard library
-/// does not have; they match no address.
+/// address, or a host or domain (`*.DOMAIN`) that the address is named after, or nothing at all.
 ///
 /// # Errors
 /// The words of etcd, and what to do.
@@ -27,12 +28,52 @@ pub(super) async fn check(certificate: &PeerCertificate, remote: &str) -> Result
             return Ok(());
         }
     }
+    let reverse = if dns_names.is_empty() {
+        String::new()
+    } else {
+        match names_of(address).await {
+            Ok(hosts) if hosts.iter().any(|host| covers(dns_names, host)) => return Ok(()),
+            Ok(hosts) => format!(" (it resolves to {hosts:?})"),
+            Err(error) => format!(" ({error})"),
+        }
+    };
     Err(format!(
-        "tls: {:?} does not match any of DNSNames {dns_names:?}, nor of the addresses \
+        "tls: {:?} does not match any of DNSNames {dns_names:?}{reverse}, nor of the addresses \
          {ip_addresses:?}; name the address or its host in the certificate, or set \
          --peer-skip-client-san-verification",
         address.to_string()
     ))
+}
+
+/// Whether one of the names is the host's. As in etcd, a wildcard here stands for any number of labels.
+fn covers(names: &[String], host: &str) -> bool {
+    let host = host.trim_end_matches('.').to_ascii_lowercase();
+    names.iter().map(|name| name.to_ascii_lowercase()).any(|name| match name.strip_prefix('*') {
+        Some(domain) => domain.starts_with('.') && host.ends_with(domain),
+        None => name == host,
+    })
+}
+
+/// All names of an address: those in `/etc/hosts`, or else those in DNS. A pod has one for each of its services.
+async fn names_of(address: IpAddr) -> Result<Vec<String>, String> {
+    let hosts = tokio::fs::read("/etc/hosts").await.unwrap_or_default();
+    let listed = listed(&String::from_utf8_lossy(&hosts), address);
+    if !listed.is_empty() {
+        return Ok(listed);
+    }
+    Resolver::read(Path::new("/etc/resolv.conf")).names_of(address).await
+}
+
+fn listed(hosts: &str, address: IpAddr) -> Vec<String> {
+    let mut names = Vec::new();
+    for line in hosts.lines() {
+        let mut words = line.split('#').next().unwrap_or_default().split_whitespace();
+        let first = words.next().and_then(|word| word.split('%').next()?.parse::<IpAddr>().ok());
+        if first.is_some_and(|first| first.to_canonical() == address) {
+            names.extend(words.map(str::to_owned));
+        }
+    }
+    names
 }
 
 async fn has(name: &str, address: IpAddr) -> bool {

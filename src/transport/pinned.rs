@@ -72,7 +72,8 @@ impl ServerCertVerifier for Pinned {
         ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let root = intermediates.iter().find(|shown| self.is_root(shown));
+        // The root itself comes last; its copy signed by the former root expires with that one.
+        let root = intermediates.iter().rfind(|shown| self.is_root(shown));
         let root = root.ok_or(Error::InvalidCertificate(CertificateError::UnknownIssuer))?;
         let mut roots = Roots::default();
         roots.add(root).map_err(Error::General)?;

@@ -20,6 +20,7 @@ use tokio_rustls::TlsConnector;
 use x509_parser::prelude::FromDer;
 use x509_parser::x509::X509Name;
 
+use super::certificate_faults::describe;
 use super::chain::Purpose;
 use super::error::TlsError;
 use super::verify::{AnyServer, signatures_left_to};
@@ -281,7 +282,7 @@ fn sort(error: RustlsError) -> ChainFault {
             CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. } => {
                 ChainFault::Purpose
             }
-            fault => ChainFault::Other(fault.to_string()),
+            fault => ChainFault::Other(describe(&fault).unwrap_or_else(|| fault.to_string())),
         },
         error => ChainFault::Other(error.to_string()),
     }

@@ -5,38 +5,22 @@ use std::sync::{Arc, LazyLock};
 
 use rustls::crypto::hash::Context;
 use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms, ring};
-use rustls::pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer, SignatureVerificationAlgorithm};
+use rustls::pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer};
 use rustls::sign::SigningKey;
 use rustls::{
-    CipherSuiteCommon, ProtocolVersion, SignatureScheme, SupportedCipherSuite,
-    SupportedProtocolVersion, Tls12CipherSuite, Tls13CipherSuite, version,
+    CipherSuiteCommon, ProtocolVersion, SupportedCipherSuite, SupportedProtocolVersion,
+    Tls12CipherSuite, Tls13CipherSuite, version,
 };
 
+use super::algorithms;
 use super::error::TlsError;
 use super::server_name::OverSent;
 use crate::config::{TlsLimits, TlsVersion};
 use crate::types::{keys, p521};
 
-/// One way of verifying signatures.
-type Way = &'static dyn SignatureVerificationAlgorithm;
-
-/// How signatures are verified: as the provider does it, and on the curve P-521, too. TLS 1.3 takes the first of a
-/// scheme, TLS 1.2 any.
+/// How signatures are verified.
 static VERIFYING: LazyLock<WebPkiSupportedAlgorithms> = LazyLock::new(|| {
-    let known = ring::default_provider().signature_verification_algorithms;
-    let with = |ways: &[Way], more: &[Way]| -> &'static [Way] { [ways, more].concat().leak() };
-    let mut mapping: Vec<(SignatureScheme, &'static [Way])> = known
-        .mapping
-        .iter()
-        .map(|(scheme, ways)| match scheme {
-            SignatureScheme::ECDSA_NISTP384_SHA384 => (*scheme, with(ways, &[p521::SHA384])),
-            SignatureScheme::ECDSA_NISTP256_SHA256 => (*scheme, with(ways, &[p521::SHA256])),
-            _ => (*scheme, *ways),
-        })
-        .collect();
-    mapping.push((SignatureScheme::ECDSA_NISTP521_SHA512, with(&[p521::SHA512], &[])));
-    let all = with(known.all, &[p521::SHA512, p521::SHA384, p521::SHA256]);
-    WebPkiSupportedAlgorithms { all, mapping: mapping.leak() }
+    algorithms::extend(ring::default_provider().signature_verification_algorithms)
 });
 
 /// The provider's suites, which hash what clients sent.

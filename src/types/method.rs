@@ -2,6 +2,8 @@
 //! know about it. A new method needs a row here, a handler in `api/grpc` and a decoder for the fuzz tests;
 //! the compiler asks for each.
 
+use super::roles;
+
 /// Who sends how many messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
@@ -32,7 +34,7 @@ pub enum Guard {
     /// Every user who has logged in; checked before the call is carried out. What the request touches
     /// beyond that is checked when it is read or applied.
     User,
-    /// Users with the role root; checked before the call is carried out.
+    /// Users with the role root or with [`Method::role`]; checked before the call is carried out.
     Root,
     /// The same, but refused with etcd's inner errors, whose texts clients compare.
     Inner,
@@ -277,6 +279,15 @@ impl Method {
     /// Whether any method of this service is known.
     pub fn has_service(service: &str) -> bool {
         Self::ALL.iter().any(|method| method.service() == service)
+    }
+
+    /// The role that may call it beside root.
+    pub const fn role(self) -> Option<&'static str> {
+        match self {
+            Self::Snapshot => Some(roles::SNAPSHOT),
+            Self::MemberAdd | Self::MemberPromote => Some(roles::JOIN),
+            _ => None,
+        }
     }
 
     /// Whether a call may take as long as other clients please, which says nothing of the server.

@@ -1,5 +1,5 @@
-//! Shared types: ids, revisions, hex, DER, private keys, host names, key ranges, URLs, methods, versions, clocks,
-//! sizes, Go's formats. No I/O.
+//! Shared types: ids, revisions, hex, DER, private keys, host names, key ranges, URLs, methods, roles, signatures,
+//! versions, clocks, sizes, Go's formats. No I/O.
 
 pub mod byte_size;
 pub mod clock;
@@ -16,5 +16,7 @@ pub mod method;
 pub mod p521;
 pub mod range;
 pub mod revision;
+pub mod roles;
+pub mod signatures;
 pub mod url;
 pub mod version;

@@ -14,6 +14,7 @@ use crate::proto::etcdserverpb::{
     MemberUpdateRequest, MemberUpdateResponse,
 };
 use crate::proto::members::{ReplaceRequest, ReplaceResponse};
+use crate::state::Demand;
 use crate::types::ids::MemberId;
 use crate::types::url::Url;
 
@@ -51,9 +52,13 @@ fn peer_urls(urls: &[String]) -> Result<Vec<String>, Status> {
 
 pub(super) async fn add(
     shared: Arc<Shared>,
-    _: CallCredentials,
+    credentials: CallCredentials,
     request: MemberAddRequest,
 ) -> Result<MemberAddResponse, Status> {
+    // A voter that never starts can cost the quorum, so the role for joins is not enough.
+    if !request.is_learner {
+        let _admitted = credentials.admit(&shared, Demand::Administer).await?;
+    }
     let peer_urls = peer_urls(&request.peer_ur_ls)?;
     let is_learner = request.is_learner;
     let (id, members) = change(&shared, Change::Add { peer_urls, is_learner }).await?;

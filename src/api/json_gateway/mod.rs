@@ -8,6 +8,7 @@ mod answer;
 mod error;
 #[cfg(any(test, fuzzing))]
 pub(crate) mod fuzz;
+mod login;
 mod paths;
 mod request;
 mod schema;
@@ -38,7 +39,7 @@ use super::backend::Backend;
 use super::grpc::{Grpc, parse_timeout};
 use super::http::answer as http_answer;
 use super::status;
-use crate::transport::{Departure, Identity, Memory};
+use crate::transport::{Departure, Memory};
 use crate::types;
 
 /// How much longer than its message a request may be: names and base64 take their room.
@@ -90,15 +91,6 @@ impl Gateway {
         paths.into_iter().fold(Router::new(), route).with_state(self)
     }
 
-    /// Whether the client shows a name that a user might take for a login.
-    fn shows_user(&self, request: &Request) -> bool {
-        let identity = request.extensions().get::<Identity>();
-        let certificate = identity.and_then(|identity| identity.certificate.as_deref());
-        certificate.is_some_and(|shown| !shown.common_name.is_empty())
-            && self.backend.certificates_name_users
-            && self.backend.reader.is_auth_enabled()
-    }
-
     /// A place among the requests that are under way.
     async fn place(&self, departure: Option<&Departure>) -> Result<OwnedSemaphorePermit, Status> {
         if let Ok(place) = Arc::clone(&self.places).try_acquire_owned() {
@@ -115,6 +107,10 @@ impl Gateway {
         let mut call = http::Request::new(());
         *call.uri_mut() = http::Uri::from_static(method.path);
         *call.headers_mut() = metadata(&head.headers)?;
+        if !login::is_by_certificate(&head) {
+            // Marks a gateway's call, whose certificate names no user.
+            call.headers_mut().insert("grpcgateway-accept", HeaderValue::from_static("*/*"));
+        }
         call.extensions_mut().extend(head.extensions.clone());
         let account = head.extensions.get().cloned().unwrap_or_else(|| Memory::default().account());
         let limit = self.backend.limits.max_message_bytes().saturating_mul(JSON_BYTES);
@@ -145,10 +141,7 @@ impl Gateway {
 
 async fn serve(State(gateway): State<Gateway>, mut request: Request) -> Response {
     let method = paths::method(request.uri().path());
-    let refusal = if gateway.shows_user(&request) {
-        let text = "CommonName of client sending a request against gateway will be ignored and not used as expected\n";
-        http_answer::text(StatusCode::BAD_REQUEST, text)
-    } else if let Some(method) = method.filter(|_| websocket::is_wanted(request.headers())) {
+    let refusal = if let Some(method) = method.filter(|_| websocket::is_wanted(request.headers())) {
         let accepted = websocket::accept(&gateway, method, &mut request);
         accepted.unwrap_or_else(|status| refuse(&status))
     } else if request.method() != Verb::POST && method.is_some() {
@@ -168,8 +161,6 @@ async fn serve(State(gateway): State<Gateway>, mut request: Request) -> Response
 /// What of the headers gRPC has to know.
 fn metadata(headers: &HeaderMap) -> Result<HeaderMap, Status> {
     let mut metadata = HeaderMap::new();
-    // A token alone identifies the caller, as in etcd, whose gateway has a certificate of its own.
-    metadata.insert("grpcgateway-accept", HeaderValue::from_static("*/*"));
     if let Some(value) = headers.get(AUTHORIZATION) {
         metadata.insert(AUTHORIZATION, value.clone());
     }
@@ -180,8 +171,10 @@ fn metadata(headers: &HeaderMap) -> Result<HeaderMap, Status> {
     }
     if let Some(value) = headers.get("grpc-timeout") {
         let text = value.to_str().unwrap_or_default();
-        parse_timeout(text).ok_or_else(|| status::invalid_timeout(text))?;
-        metadata.insert("grpc-timeout", value.clone());
+        // To etcd's gateway zero is no timeout.
+        if !parse_timeout(text).ok_or_else(|| status::invalid_timeout(text))?.is_zero() {
+            metadata.insert("grpc-timeout", value.clone());
+        }
     }
     Ok(metadata)
 }

@@ -53,7 +53,7 @@ impl Pki {
         force: bool,
         stranger: Option<&Authority>,
     ) -> Result<Vec<Step>, CertError> {
-        let what = format!("{} {:?}", leaf.purpose.describe(), leaf.common_name);
+        let what = format!("{} {:?}", leaf.purpose.describe(), leaf.name());
         let there = read(&files.certificate)?;
         let action = if there.is_some() { Action::Replaced } else { Action::Made };
         let replaced = there.as_deref().and_then(|text| Facts::from_pem("", text).ok());
@@ -153,7 +153,7 @@ impl Pki {
         }
         let (issued, tail) = self.issue(&leaf, &Key::generate()?, Some(facts))?;
         self.write_leaf(files, &issued, &tail)?;
-        let what = format!("{} {:?}", leaf.purpose.describe(), leaf.common_name);
+        let what = format!("{} {:?}", leaf.purpose.describe(), leaf.name());
         let mut steps = vec![
             Step::new(path, Action::Replaced, what),
             Step::new(&files.key, Action::Replaced, "its key: for the owner's eyes only"),

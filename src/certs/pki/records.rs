@@ -102,7 +102,7 @@ impl Pki {
     /// If the records cannot be read.
     pub fn outstanding(&self) -> Result<Vec<Facts>, CertError> {
         let (floors, now) = (self.floors()?, self.now.as_secs().cast_signed());
-        let kind = |facts: &Facts| (facts.common_name.clone(), facts.serves, facts.connects);
+        let kind = |facts: &Facts| (facts.name().to_owned(), facts.serves, facts.connects);
         let (mut left, mut made) = (Vec::new(), HashMap::new());
         let (mut renewed, mut last) = (HashSet::<String>::new(), HashMap::new());
         let issued = self.issued()?;

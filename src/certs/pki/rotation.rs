@@ -172,22 +172,27 @@ impl Pki {
         Ok(out)
     }
 
-    /// What follows a certificate of one side: the authority that signed it, and that authority as
-    /// another root signed it. While authorities are replaced the latter comes first: most clients
-    /// know only the root they had, and some tools try only the first.
+    /// What follows a certificate of one side: the authority that signed it, its root as the one before signed
+    /// it, and that authority as another root signed it.
+    ///
+    /// OpenSSL takes the first issuer that fits and never tries another, so the first path must pass through
+    /// every root. Where the old root could not sign the new one, the path to the old root comes first while
+    /// authorities are replaced: most clients know only that one.
     ///
     /// # Errors
     /// If a file cannot be read.
     pub fn tail(&self, side: Side) -> Result<String, CertError> {
         let Some(signing) = self.floors()?.into_iter().next() else { return Ok(String::new()) };
         let usual = read_public(&signing.certificates.authority(side))?.unwrap_or_default();
-        let crossed = match side {
-            Side::Client => read_public(&signing.certificates.cross())?.unwrap_or_default(),
-            Side::Peer => String::new(),
-        };
-        Ok(match self.trusted()?.phase {
-            Phase::Reissuing => crossed + &usual,
-            _ => usual + &crossed,
+        if side == Side::Peer {
+            return Ok(usual);
+        }
+        let crossed = read_public(&signing.certificates.cross())?.unwrap_or_default();
+        let succession = read_public(&signing.keys.succession())?.unwrap_or_default();
+        Ok(match (succession.split_inclusive(END).next(), self.trusted()?.phase) {
+            (Some(root), _) => usual + root + &crossed,
+            (None, Phase::Reissuing) => crossed + &usual,
+            (None, _) => usual + &crossed,
         })
     }
 
@@ -259,8 +264,7 @@ impl Pki {
         if left.is_empty() {
             return Ok(());
         }
-        let names: Vec<String> =
-            left.iter().map(|facts| format!("{:?}", facts.common_name)).collect();
+        let names: Vec<String> = left.iter().map(|facts| format!("{:?}", facts.name())).collect();
         Err(CertError::ShutOut { names: names.join(", ") })
     }
 

@@ -40,6 +40,8 @@ pub enum Demand<'a> {
     SeeUser(&'a str),
     /// To see a role.
     SeeRole(&'a str),
+    /// What root may, and users with this role.
+    Role(&'a str),
     /// What only root may.
     Administer,
 }
@@ -78,7 +80,7 @@ pub(in crate::state) fn authorize(
             let own = caller.name().is_some_and(|caller| caller.as_ref() == name);
             auth.administers(caller).or_else(|error| if own { Ok(()) } else { Err(error) })
         }
-        Demand::SeeRole(role) => {
+        Demand::SeeRole(role) | Demand::Role(role) => {
             let own = auth.has_role(caller, role);
             auth.administers(caller).or_else(|error| if own { Ok(()) } else { Err(error) })
         }
@@ -117,7 +119,10 @@ impl Judge<'_> {
             // Judged by the member that is asked, before it proposes them, as in etcd.
             Op::Compaction(_) | Op::LeaseGrant(_) | Op::Alarm(_) | Op::Authenticate(_) => Ok(()),
             // Members alone propose these.
-            Op::LeaseCheckpoint(_) | Op::MemberAttributes(_) | Op::ClusterVersion(_) => Ok(()),
+            Op::LeaseCheckpoint(_)
+            | Op::MemberAttributes(_)
+            | Op::ClusterVersion(_)
+            | Op::TrimV2(_) => Ok(()),
         }
     }
 

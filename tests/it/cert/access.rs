@@ -25,7 +25,7 @@ fn etcdctl() -> PathBuf {
         .map_or_else(|| Kind::Ours.program("etcdctl"), |folder| folder.join("etcdctl"))
 }
 
-fn ctl(url: &str, ca: &Path, pair: Option<&Path>, words: &[&str]) -> Answer {
+pub(super) fn ctl(url: &str, ca: &Path, pair: Option<&Path>, words: &[&str]) -> Answer {
     let mut command = Command::new(etcdctl());
     command.env_clear().args(["--dial-timeout=2s", "--command-timeout=4s", "--endpoints", url]);
     command.arg("--cacert").arg(ca);
@@ -114,11 +114,23 @@ fn who_is_known_by_a_uri_is_told_by_it() {
 
 /// What the JSON gateway of a server answers to `admin`.
 fn through_the_gateway(desk: &Desk, url: &str) -> String {
-    let admin = desk.path("clients/admin");
+    post(desk, url, "admin", "kv/range", "", "{\"key\":\"Zm9v\"}")
+}
+
+/// The whole response to a JSON request by this client; each of the `headers` ends with CRLF.
+pub(super) fn post(
+    desk: &Desk,
+    url: &str,
+    client: &str,
+    path: &str,
+    headers: &str,
+    body: &str,
+) -> String {
+    let pair = desk.path(&format!("clients/{client}"));
     let tls = Tls {
         trusted_ca_file: Some(desk.path("ca.crt")),
-        cert_file: Some(admin.with_extension("crt")),
-        key_file: Some(admin.with_extension("key")),
+        cert_file: Some(pair.with_extension("crt")),
+        key_file: Some(pair.with_extension("key")),
         ..Tls::default()
     };
     let material = Material::load(&tls, &TlsLimits::default()).unwrap();
@@ -128,8 +140,9 @@ fn through_the_gateway(desk: &Desk, url: &str) -> String {
     runtime.block_on(async {
         let url = Url::parse(url).unwrap();
         let mut stream = dial(&url, Some(&Arc::new(config))).await.unwrap();
-        let body = "{\"key\":\"Zm9v\"}";
-        let head = "POST /v3/kv/range HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n";
+        let head = format!(
+            "POST /v3/{path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n{headers}"
+        );
         let request = format!("{head}Content-Length: {}\r\n\r\n{body}", body.len());
         stream.write_all(request.as_bytes()).await.unwrap();
         let mut answer = Vec::new();
@@ -160,33 +173,6 @@ fn real_etcd_serves_with_the_same_files() {
     assert_eq!(desk.run(&["verify", &server.url()]).good().code, Some(0));
     desk.run(&["revoke", "admin"]).good();
     assert_ne!(put(&admin).code, Some(0), "a revoked client got in");
-}
-
-#[test]
-fn a_certificate_is_no_login_for_the_gateway() {
-    let play = |kind: &Kind| -> Vec<String> {
-        let (desk, place) = (Desk::ready(), address::reserve());
-        desk.run(&["renew", "server", "--san", &place.ip().to_string()]).good();
-        let urls =
-            ["listen", "advertise"].map(|word| format!("--{word}-client-urls=https://{place}"));
-        let server = desk.server_of(kind, &[&urls[0], &urls[1]]);
-        let (ca, admin) = (desk.path("ca.crt"), desk.path("clients/admin"));
-        let ctl = |words: &[&str]| ctl(&server.url(), &ca, Some(&admin), words).good();
-        let answer = || {
-            let answer = through_the_gateway(&desk, &server.url());
-            answer.rsplit("\r\n\r\n").next().unwrap().to_owned()
-        };
-        ctl(&["put", "foo", "bar"]);
-        let before = answer().contains("\"value\":\"YmFy\"").to_string();
-        ctl(&["user", "add", "root:pw"]);
-        ctl(&["user", "grant-role", "root", "root"]);
-        ctl(&["auth", "enable"]);
-        vec![before, answer()]
-    };
-    let ours = play(&Kind::Ours);
-    assert!(ours[0] == "true" && ours[1].starts_with("CommonName of client"), "{ours:?}");
-    let Some(folder) = reference::optional() else { return };
-    assert_eq!(play(&Kind::Reference(folder)), ours);
 }
 
 #[test]

@@ -217,6 +217,7 @@ async fn a_clock_past_the_end_of_certificates_shuts_out_who_comes_and_nobody_who
     };
     assert!(!comes().await);
     said(&mut server, "issue the client a new one");
+    said(&mut server, r#"has one already; the client is \"admin\", serial "#);
     clock.set(Duration::ZERO);
     assert!(comes().await);
     // It starts like that, too, and one command makes everything good.

@@ -13,6 +13,7 @@ mod offline;
 mod renewal;
 mod revocation;
 mod rotation;
+mod users;
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};

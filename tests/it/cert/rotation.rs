@@ -11,6 +11,7 @@ use etcd::types::clock::Clock;
 use crate::cert::enrol;
 use crate::cert::load::{Cluster, Load, point_at, term, url};
 use crate::cert::{Answer, Desk};
+use crate::support::allowed::skip;
 use crate::support::cluster::address;
 use crate::support::puts::put;
 use crate::support::reference;
@@ -134,6 +135,20 @@ fn a_member_that_is_down_holds_a_replacement_up_until_it_is_left_behind() {
     enrol::three_voters(&cluster.desk, &cluster.places);
 }
 
+/// As Python and curl do. Unlike Go and webpki, OpenSSL tries only one path.
+fn verify_with_openssl(chain: &Path, root: &Path) {
+    let mut command = Command::new("openssl");
+    command
+        .args(["verify", "-no-CApath", "-CAfile"])
+        .arg(root)
+        .arg("-untrusted")
+        .args([chain, chain]);
+    match command.output() {
+        Ok(output) => assert!(output.status.success(), "{}: {output:?}", root.display()),
+        Err(_) => skip("there is no openssl"),
+    }
+}
+
 #[test]
 fn from_each_of_the_last_roots_a_way_leads_to_what_servers_show() {
     let dir = tempfile::tempdir().unwrap();
@@ -163,7 +178,15 @@ fn from_each_of_the_last_roots_a_way_leads_to_what_servers_show() {
             let shown = std::fs::read_to_string(&pairs[1].certificate).unwrap();
             let shown: Vec<_> =
                 Facts::from_pem("", &shown)?.into_iter().map(|facts| facts.der).collect();
-            for root in &roots {
+            let newest = dir.path().join("newest");
+            let trusted = pki.roots()?;
+            std::fs::write(
+                &newest,
+                trusted.split_inclusive("-----END CERTIFICATE-----\n").next().unwrap(),
+            )
+            .unwrap();
+            for root in roots.iter().chain([&newest]) {
+                verify_with_openssl(&pairs[1].certificate, root);
                 let found = verify_chain(&shown, root, false, now.as_secs().cast_signed());
                 assert_eq!(found, Ok(()), "{} when {phase} signs", root.display());
             }

@@ -4,7 +4,7 @@ use std::collections::HashSet;
 use std::net::{Ipv4Addr, UdpSocket};
 
 /// Starts it in the shell of such a test and waits until it answers. It reads its records from the file `zone`:
-/// `NAME SRV PORT TARGET`, `NAME A ADDRESS`, and `LATE` if the first question of each kind is to be lost.
+/// `NAME SRV PORT TARGET`, `NAME A ADDRESS`, `NAME PTR HOST`, and `LATE` if the first question of each kind is to be lost.
 pub(crate) fn start() -> String {
     let tests = std::env::current_exe().unwrap().display().to_string();
     format!(
@@ -16,6 +16,7 @@ until grep -q 'serving records' dns.log 2>/dev/null; do kill -0 $! || {{ cat dns
 
 /// Types of records.
 const ADDRESS: u16 = 1;
+const POINTER: u16 = 12;
 const SERVICE: u16 = 33;
 
 /// The name a question is about.
@@ -43,6 +44,7 @@ fn record(line: &str, name: &str, kind: u16) -> Option<Vec<u8>> {
         [known, "A", address] if (known, kind) == (name, ADDRESS) => {
             Some(address.parse::<Ipv4Addr>().unwrap().octets().to_vec())
         }
+        [known, "PTR", host] if (known, kind) == (name, POINTER) => Some(encoded(host)),
         [known, "SRV", port, target] if (known, kind) == (name, SERVICE) => {
             let port = port.parse::<u16>().unwrap().to_be_bytes();
             Some([&[0, 1, 0, 1][..], &port, &encoded(target)].concat())

@@ -63,7 +63,7 @@ fn both_are_trusted_until_everything_is_of_the_new_ones() {
     // What a server shows leads to either root.
     let chain = facts(&server.certificate);
     let issuers: Vec<_> = chain[1..].iter().map(|facts| facts.issuer.clone()).collect();
-    assert_eq!(issuers, [old[0][0].clone(), trusted(&pki)[0][0].clone()]);
+    assert_eq!(issuers, [trusted(&pki)[0][0].clone(), old[0][0].clone(), old[0][0].clone()]);
     assert_eq!(pki.end_rotation().unwrap(), Trusted { generation: 4, phase: Phase::Settled });
     pki.publish().unwrap();
     assert!(trusted(&pki).iter().zip(&old).all(|(new, old)| new.len() == 1 && new != old));

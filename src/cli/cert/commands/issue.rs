@@ -2,12 +2,13 @@
 
 use std::path::Path;
 
-use crate::certs::{Files, Layout, Leaf, Pki, Purpose, check_name};
+use crate::certs::{Action, Files, Layout, Leaf, Pki, Purpose, Step, check_name, write_all};
 use crate::cli::cert::args::Words;
-use crate::cli::cert::command::{Command, FORCE, SAN, TTL, flag};
+use crate::cli::cert::command::{Command, FORCE, SAN, TTL, flag, switch};
 use crate::cli::cert::context::{self, Context, dir_flag};
 use crate::cli::cert::report::{Refusal, Report};
 use crate::cli::cert::server_config::client_urls;
+use crate::enrol::Known;
 use crate::types::hex::hex;
 
 pub(in crate::cli::cert) const COMMAND: Command = Command {
@@ -28,6 +29,12 @@ addresses it reaches the others from.",
         TTL,
         flag("out", "DIR", "Write into this directory."),
         flag("bundle", "pem", "Also write certificate, issuer and key into one .pem file."),
+        flag("issuer", "URL,…", "Where that machine renews it: `etcd cert serve`."),
+        switch(
+            "no-common-name",
+            "For a client that logs in by password: the Go etcd refuses JSON requests with a common\n    \
+             name, and `etcd grpc-proxy` must have none.",
+        ),
         FORCE,
     ],
     takes_server_flags: false,
@@ -49,13 +56,8 @@ pub(in crate::cli::cert) fn run(words: &Words, context: &Context) -> Result<Repo
         }
     };
     let pki = Pki::open(context::layout(words)?, context.now)?;
+    let (leaf, issuer) = (leaf(&pki, purpose, name, words)?, issuer(&pki, purpose, words)?);
     let place = place(&pki, purpose, name, words)?;
-    let leaf = Leaf {
-        common_name: name.clone(),
-        hosts: hosts(purpose, name, context::sans(words)?),
-        purpose,
-        validity: pki.validity(context::leaf_life(words)?),
-    };
     let force = words.on("force");
     // The authorities first: in a directory of another authority nothing is to be left behind.
     let mut steps = match &place.trust {
@@ -63,6 +65,9 @@ pub(in crate::cli::cert) fn run(words: &Words, context: &Context) -> Result<Repo
         None => Vec::new(),
     };
     steps.extend(pki.ensure_leaf(&place.files, &leaf, force)?);
+    if let (Some(issuer), Some(trust)) = (&issuer, &place.trust) {
+        steps.push(write_issuer(&pki, issuer, trust)?);
+    }
     if bundle {
         steps.push(pki.bundle(&place.files, force)?);
     }
@@ -71,6 +76,47 @@ pub(in crate::cli::cert) fn run(words: &Words, context: &Context) -> Result<Repo
     say_names(&place.files, &leaf, &mut report)?;
     report.next(&next(&pki, &place, purpose, name));
     Ok(report)
+}
+
+fn leaf(pki: &Pki, purpose: Purpose, name: &str, words: &Words) -> Result<Leaf, Refusal> {
+    let mut leaf = Leaf {
+        common_name: name.to_owned(),
+        hosts: hosts(purpose, name, context::sans(words)?),
+        purpose,
+        validity: pki.validity(context::leaf_life(words)?),
+    };
+    if words.on("no-common-name") {
+        if purpose != Purpose::Client || !name.is_ascii() {
+            let hint = "--no-common-name is for a client whose name is ASCII";
+            return Err(Refusal::Misuse(hint.to_owned()));
+        }
+        // As the first host the name survives renewals, and `revoke NAME` finds it.
+        leaf.hosts.insert(0, std::mem::take(&mut leaf.common_name));
+    }
+    Ok(leaf)
+}
+
+/// What `--issuer` says, if it is given.
+fn issuer(pki: &Pki, purpose: Purpose, words: &Words) -> Result<Option<Known>, Refusal> {
+    let Some(given) = words.get("issuer") else { return Ok(None) };
+    if purpose == Purpose::Client {
+        let hint = "--issuer is for servers and members; a client that renews by itself joins with a \
+                    token: etcd cert token create --role client --name NAME";
+        return Err(Refusal::Misuse(hint.to_owned()));
+    }
+    let (issuers, root) = (context::issuers(words, given.to_owned())?, context::pin(pki.layout())?);
+    Ok(Some(Known { issuers, root, generation: pki.trusted()?.generation }))
+}
+
+fn write_issuer(pki: &Pki, issuer: &Known, to: &Layout) -> Result<Step, Refusal> {
+    let path = to.issuer();
+    let action = match Known::read(&path) {
+        Ok(None) => Action::Made,
+        Ok(Some(there)) if there == *issuer => Action::Kept,
+        _ => Action::Replaced,
+    };
+    write_all(&[issuer.file(&path, pki.owner())])?;
+    Ok(Step { path, action, what: "where certificates are renewed".to_owned() })
 }
 
 /// Where a certificate goes, and where the authorities' certificates go beside it.
@@ -128,6 +174,11 @@ fn say_names(files: &Files, leaf: &Leaf, report: &mut Report) -> Result<(), Refu
         report.say(format!("\nvalid for {}", facts.hosts.join(", ")));
     }
     report.say(format!("valid until {}", context::moment(facts.not_after)));
+    if facts.common_name.is_empty() != leaf.common_name.is_empty() {
+        let (path, name) = (files.certificate.display(), &facts.common_name);
+        report
+            .warn(format!("{path} was kept with the common name {name:?}; --force makes it anew"));
+    }
     let missing: Vec<&str> =
         leaf.hosts.iter().filter(|host| !facts.is_for(host)).map(String::as_str).collect();
     if !missing.is_empty() {

@@ -16,7 +16,8 @@ pub(in crate::cli::cert) const COMMAND: Command = Command {
     text: "\
 Keeps names, purpose and length of life, and makes a fresh key. Without a name all certificates of
 the directory are looked at; a name is `server`, `peer`, that of a client, or that of a node. A
-running server rereads the new files by itself. Fit for a daily timer: what is not due is left alone.
+running server rereads the new files by itself; most clients must be reloaded. Fit for a daily timer:
+what is not due is left alone.
 Revoked certificates are renewed only with --force.
 
 On a machine that has no authority the issuer is asked that issuer.json names, and tells whom to trust;
@@ -94,7 +95,7 @@ fn renew(layout: Layout, words: &Words, context: &Context) -> Result<Report, Ref
     }
     report.set("skipped", json!(skipped));
     if report_steps(&steps, &mut report) {
-        let mut next = vec![SEEN.to_owned()];
+        let mut next = after_renewal(pki.layout(), &steps);
         let nodes = pki.layout().nodes_dir();
         if steps.iter().any(|step| step.action != Action::Kept && step.path.starts_with(&nodes)) {
             next.push(format!("copy what changed below {} to its machine", nodes.display()));
@@ -171,7 +172,7 @@ fn by_issuer(
     })??;
     report.set("skipped", json!(skipped));
     if report_steps(&steps, &mut report) {
-        report.next(&[SEEN.to_owned()]);
+        report.next(&after_renewal(layout, &steps));
     }
     Ok(report)
 }
@@ -228,7 +229,22 @@ async fn ask(
 }
 
 /// What to do when something was renewed.
-const SEEN: &str = "nothing to do here: a running server sees the new files by itself";
+fn after_renewal(layout: &Layout, steps: &[Step]) -> Vec<String> {
+    let changed = steps.iter().filter(|step| step.action != Action::Kept);
+    let renewed = changed.filter(|step| step.path.starts_with(layout.clients_dir()));
+    let renewed = renewed.filter(|step| step.path.extension().is_some_and(|end| end == "crt"));
+    let renewed: Vec<String> = renewed.map(|step| step.path.display().to_string()).collect();
+    if renewed.is_empty() {
+        return vec![
+            "nothing to do here: a running server sees the new files by itself".to_owned(),
+        ];
+    }
+    vec![format!(
+        "reload or restart the clients that use {}, after copying certificate and key to them if they \
+         run elsewhere: many read these files once, and are refused when the old certificate expires",
+        renewed.join(", ")
+    )]
+}
 
 /// Tells what was done, and whether anything was.
 fn report_steps(steps: &[Step], report: &mut Report) -> bool {

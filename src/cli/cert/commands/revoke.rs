@@ -51,14 +51,14 @@ pub(in crate::cli::cert) fn run(words: &Words, context: &Context) -> Result<Repo
             "revoked   {}  {} {:?}, until {}",
             hex(&facts.serial),
             purpose.map_or("certificate of an authority that was replaced, for", Purpose::describe),
-            facts.common_name,
+            facts.name(),
             moment(facts.not_after)
         ));
     }
     let list = |(facts, purpose): &(Facts, Option<Purpose>)| {
         json!({
             "serial": hex(&facts.serial),
-            "name": facts.common_name,
+            "name": facts.name(),
             "side": purpose.map_or("both", |purpose| purpose.side().as_str()),
         })
     };
@@ -86,7 +86,7 @@ fn find(pki: &Pki, which: &str) -> Result<Vec<(Facts, Option<Purpose>)>, Refusal
     } else if Path::new(which).is_file() {
         (context::certificates(Path::new(which))?.into_iter().take(1).collect(), true)
     } else {
-        known.retain(|facts| facts.common_name == which);
+        known.retain(|facts| facts.name() == which);
         (known, false)
     };
     let mut signed_here = Vec::new();

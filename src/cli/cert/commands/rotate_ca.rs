@@ -313,7 +313,8 @@ impl Job {
             let generation = report.as_ref().map(|report| report.generation);
             let mut wants = match generation {
                 None => Some(
-                    "has not reported; `etcd cert serve` must run, and its issuer.json name it"
+                    "has not reported; `etcd cert serve` must run, and its issuer.json name it \
+                     (`etcd cert issue peer NAME --issuer URL` writes that file)"
                         .to_owned(),
                 ),
                 Some(found) if found != trusted.generation => {
@@ -370,7 +371,7 @@ impl Seen {
 
 fn describe(facts: &Facts) -> String {
     let (serial, until) = (hex(&facts.serial), moment(facts.not_after));
-    format!("certificate {serial} of {:?}, until {until}", facts.common_name)
+    format!("certificate {serial} of {:?}, until {until}", facts.name())
 }
 
 /// Whether the certificate with this serial number, in hex, is of those that sign now.
@@ -386,8 +387,11 @@ fn is_of_signing(pki: &Pki, serial: &str) -> Result<bool, Refusal> {
 fn publish(pki: &Pki) -> Result<Vec<Step>, Refusal> {
     ensure_own(pki)?;
     let mut steps = pki.publish()?;
-    let path = pki.layout().issuer();
-    if let Some(known) = Known::read(&path)? {
+    let own = pki.layout();
+    let nodes = std::fs::read_dir(own.nodes_dir()).into_iter().flatten().flatten();
+    let nodes = nodes.map(|node| own.in_dir(&node.path()).issuer()).filter(|path| path.is_file());
+    for path in std::iter::once(own.issuer()).chain(nodes) {
+        let Some(known) = Known::read(&path)? else { continue };
         let roots = Facts::from_pem("the root", &pki.roots()?)?;
         let root = roots.first().map(|facts| sha256(&facts.spki)).unwrap_or_default();
         let generation = pki.trusted()?.generation;

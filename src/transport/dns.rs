@@ -1,6 +1,10 @@
-//! Looks up SRV records (RFC 2782), which the system's resolver does not: one question to the servers
+//! Looks up SRV records (RFC 2782) and all names of an address, which libc does not: one question to the servers
 //! `/etc/resolv.conf` names, by UDP and, if the answer is too long for that, by TCP (RFC 1035,
-//! RFC 7766). Its `search` and `options` lines count as in Go's resolver. Nothing is cached: the tools ask once.
+//! RFC 7766). Its `search` and `options` lines count as in Go's resolver. Nothing is cached.
+
+#[cfg(any(test, fuzzing))]
+pub(crate) mod fuzz;
+mod message;
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV6};
@@ -10,8 +14,9 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UdpSocket};
 
-use super::message::{self, Answer, Fault, Service};
-use crate::transport::random;
+use super::random;
+pub use message::Service;
+use message::{Answer, Fault, PTR, SRV};
 
 /// The longest timeout and the most dots that options may ask for, as in glibc.
 const MAX_SECONDS: u64 = 30;
@@ -126,7 +131,7 @@ impl Resolver {
     pub async fn services(&self, name: &str) -> Result<Vec<Service>, String> {
         let mut failure = (Fault::NoSuchHost, None);
         for candidate in self.candidates(name) {
-            match self.services_of(&candidate).await {
+            match self.records(SRV, &candidate).await {
                 Ok(services) => return Ok(services),
                 // That another name is absent must not hide a failure which asking again may cure.
                 Err(next) if is_final(&failure.0) => failure = next,
@@ -139,11 +144,26 @@ impl Resolver {
         })
     }
 
-    /// The same of a whole name.
-    async fn services_of(&self, name: &str) -> Result<Vec<Service>, (Fault, Option<SocketAddr>)> {
+    /// The names that the PTR records of an address list.
+    ///
+    /// # Errors
+    /// Why there is none.
+    pub(super) async fn names_of(&self, address: IpAddr) -> Result<Vec<String>, String> {
+        match self.records(PTR, &reverse_name(address)).await {
+            Ok(records) => Ok(records.into_iter().map(|record| record.host).collect()),
+            Err((fault, _)) => Err(format!("lookup {address}: {fault}")),
+        }
+    }
+
+    /// The records of one type that a whole name has.
+    async fn records(
+        &self,
+        kind: u16,
+        name: &str,
+    ) -> Result<Vec<Service>, (Fault, Option<SocketAddr>)> {
         let mut last = (Fault::Silent, None);
         for server in self.servers.iter().cycle().take(self.servers.len() * self.attempts) {
-            match self.ask(name, *server).await {
+            match self.ask(kind, name, *server).await {
                 Ok(mut services) => {
                     services.sort_by_key(|service| service.priority);
                     return Ok(services);
@@ -157,9 +177,9 @@ impl Resolver {
         Err(last)
     }
 
-    async fn ask(&self, name: &str, server: SocketAddr) -> Result<Vec<Service>, Fault> {
+    async fn ask(&self, kind: u16, name: &str, server: SocketAddr) -> Result<Vec<Service>, Fault> {
         let id = u16::from_ne_bytes(random().map_err(|error| Fault::Io(error.to_string()))?);
-        let question = message::question(id, name)?;
+        let question = message::question_for(kind, id, name)?;
         if !self.is_tcp_only
             && let Answer::Services(services) = self.in_time(by_udp(&question, server)).await?
         {
@@ -176,6 +196,19 @@ impl Resolver {
         exchange: impl Future<Output = Result<Answer, Fault>>,
     ) -> Result<Answer, Fault> {
         tokio::time::timeout(self.timeout, exchange).await.unwrap_or(Err(Fault::Silent))
+    }
+}
+
+/// Where the PTR records of an address are (RFC 1035, section 3.5; RFC 3596, section 2.5).
+fn reverse_name(address: IpAddr) -> String {
+    match address {
+        IpAddr::V4(v4) => {
+            format!("{}.in-addr.arpa", Ipv4Addr::from_bits(v4.to_bits().swap_bytes()))
+        }
+        IpAddr::V6(v6) => {
+            let digits = format!("{:032x}", v6.to_bits());
+            digits.chars().rev().flat_map(|digit| [digit, '.']).collect::<String>() + "ip6.arpa"
+        }
     }
 }
 

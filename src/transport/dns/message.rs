@@ -1,9 +1,10 @@
-//! The two messages of a look-up (RFC 1035, section 4): the question for SRV records, and the answer.
+//! The two messages of a look-up (RFC 1035, section 4): the question for SRV or PTR records, and the answer.
 
 use std::fmt;
 
-/// Type and class asked for: SRV (RFC 2782), Internet.
-const SRV: u16 = 33;
+/// Types and class asked for: SRV (RFC 2782), PTR, Internet.
+pub(super) const SRV: u16 = 33;
+pub(super) const PTR: u16 = 12;
 const INTERNET: u16 = 1;
 const HEADER: usize = 12;
 /// Flags: "this is an answer", "it was cut", "please ask others", and the code of what went wrong.
@@ -72,11 +73,16 @@ impl fmt::Display for Fault {
     }
 }
 
-/// The question for the SRV records of `name`.
+#[cfg(any(test, fuzzing))]
+pub(super) fn question(id: u16, name: &str) -> Result<Vec<u8>, Fault> {
+    question_for(SRV, id, name)
+}
+
+/// The question for the records of one type that `name` has.
 ///
 /// # Errors
 /// If the name is none.
-pub(super) fn question(id: u16, name: &str) -> Result<Vec<u8>, Fault> {
+pub(super) fn question_for(kind: u16, id: u16, name: &str) -> Result<Vec<u8>, Fault> {
     let mut out = Vec::with_capacity(HEADER + name.len() + 6);
     for word in [id, ASK_OTHERS, 1, 0, 0, 0] {
         out.extend(word.to_be_bytes());
@@ -93,7 +99,7 @@ pub(super) fn question(id: u16, name: &str) -> Result<Vec<u8>, Fault> {
     if out.len() - HEADER > NAME {
         return Err(Fault::Name);
     }
-    out.extend([SRV, INTERNET].iter().flat_map(|word| word.to_be_bytes()));
+    out.extend([kind, INTERNET].iter().flat_map(|word| word.to_be_bytes()));
     Ok(out)
 }
 
@@ -127,9 +133,10 @@ pub(super) fn answer(question: &[u8], bytes: &[u8]) -> Result<Answer, Fault> {
         reader.name()?;
         reader.skip(4)?;
     }
+    let asked = Reader { bytes: question, at: question.len().saturating_sub(4) }.word()?;
     let mut services = Vec::new();
     for _ in 0..answers {
-        services.extend(reader.record()?);
+        services.extend(reader.record(asked)?);
     }
     if services.is_empty() { Err(Fault::NoSuchHost) } else { Ok(Answer::Services(services)) }
 }
@@ -161,14 +168,15 @@ impl Reader<'_> {
         if self.at > self.bytes.len() { Err(Fault::Malformed) } else { Ok(()) }
     }
 
-    /// A record; nothing if it is of another type, such as the aliases on the way.
-    fn record(&mut self) -> Result<Option<Service>, Fault> {
+    /// A record; nothing if it is of another type, such as the aliases on the way. A PTR record has only a host.
+    fn record(&mut self, asked: u16) -> Result<Option<Service>, Fault> {
         self.name()?;
         let kind = (self.word()?, self.word()?);
         self.skip(4)?;
         let end = usize::from(self.word()?) + self.at;
-        let service = if kind == (SRV, INTERNET) {
-            let (priority, weight, port) = (self.word()?, self.word()?, self.word()?);
+        let service = if kind == (asked, INTERNET) {
+            let (priority, weight, port) =
+                if asked == SRV { (self.word()?, self.word()?, self.word()?) } else { (0, 0, 0) };
             let host = self.name()?;
             // "Decidedly not available", as RFC 2782 has it.
             (!host.is_empty()).then_some(Service { priority, weight, host, port })

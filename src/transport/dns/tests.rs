@@ -302,3 +302,10 @@ fn services_are_named_as_etcd_names_them() {
     assert_eq!(of(""), usual);
     assert_eq!(of("x")[0], "_etcd-client-ssl-x._tcp.example.org");
 }
+
+#[test]
+fn addresses_are_looked_up_backwards() {
+    let name = |address: &str| reverse_name(address.parse().unwrap());
+    assert_eq!(name("10.1.2.3"), "3.2.1.10.in-addr.arpa");
+    assert_eq!(name("2001:db8::ab"), format!("b.a.{}8.b.d.0.1.0.0.2.ip6.arpa", "0.".repeat(22)));
+}

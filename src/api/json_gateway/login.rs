@@ -1,0 +1,26 @@
+//! Whether the client certificate is the login of a JSON request that has no token.
+
+use axum::http::header::{HOST, ORIGIN};
+use axum::http::request::Parts;
+
+use crate::transport::Identity;
+
+/// It is if it names a user, as over gRPC. But a browser shows its certificate for any page that asks, so another
+/// origin's request needs a token, whatever `--cors` allows.
+pub(super) fn is_by_certificate(request: &Parts) -> bool {
+    let identity = request.extensions.get::<Identity>();
+    let certificate = identity.and_then(|identity| identity.certificate.as_deref());
+    certificate.is_some_and(|shown| !shown.user().is_empty()) && !is_cross_origin(request)
+}
+
+fn is_cross_origin(request: &Parts) -> bool {
+    let headers = &request.headers;
+    let authority = request.uri.authority().map(|authority| authority.as_str().as_bytes());
+    let host = authority.or_else(|| headers.get(HOST).map(|host| host.as_bytes()));
+    let is_own = |origin: &[u8]| {
+        let hosts = origin.strip_prefix(b"https://").zip(host);
+        hosts.is_some_and(|(origin, host)| origin.eq_ignore_ascii_case(host))
+    };
+    headers.get_all(ORIGIN).iter().any(|origin| !is_own(origin.as_bytes()))
+        || headers.get("sec-fetch-site").is_some_and(|site| site != "same-origin" && site != "none")
+}
