@@ -1,10 +1,14 @@
 //! Work on data directories of this etcd while no member uses them.
 
-use std::fs::{self, File};
-use std::path::Path;
+pub mod snapshot;
+
+use std::fs::{self, File, Permissions};
+use std::io;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
 
 use crate::storage::StorageError;
-use crate::storage::datadir::DataDir;
+use crate::storage::datadir::{DataDir, segments};
 use crate::storage::engine::{self, Engine, Space};
 use crate::storage::new_data_dir::NewDataDir;
 
@@ -41,22 +45,35 @@ pub fn copy(
     let dir = DataDir::open_existing(root, wal)?;
     let new = NewDataDir::begin(target, target_wal)?;
     copy_folder(&dir.state(), &new.state())?;
-    copy_folder(&dir.wal(), &new.wal())?;
+    copy_log(&dir.wal(), &new.wal())?;
     new.finish(dir.identity().unwrap_or_default())
 }
 
 /// Copies what is in a folder.
 fn copy_folder(from: &Path, to: &Path) -> Result<(), StorageError> {
+    let entries = fs::read_dir(from).map_err(StorageError::io("list", from))?;
+    let paths: io::Result<Vec<_>> = entries.map(|entry| Ok(entry?.path())).collect();
+    copy_into(&paths.map_err(StorageError::io("list", from))?, to)
+}
+
+/// Copies the segments of a log, and nothing else that is in its folder.
+fn copy_log(from: &Path, to: &Path) -> Result<(), StorageError> {
+    copy_into(&segments(from)?, to)
+}
+
+fn copy_into(sources: &[PathBuf], to: &Path) -> Result<(), StorageError> {
     fs::create_dir_all(to).map_err(StorageError::io("create", to))?;
-    for entry in fs::read_dir(from).map_err(StorageError::io("list", from))? {
-        let entry = entry.map_err(StorageError::io("list", from))?;
-        let (source, copy) = (entry.path(), to.join(entry.file_name()));
+    for source in sources {
+        let copy = to.join(source.file_name().unwrap_or_default());
         if source.is_dir() {
-            copy_folder(&source, &copy)?;
+            copy_folder(source, &copy)?;
         } else {
-            fs::copy(&source, &copy).map_err(StorageError::io("copy to", &copy))?;
-            let synced = File::open(&copy).and_then(|file| file.sync_all());
-            synced.map_err(StorageError::io("fsync", &copy))?;
+            fs::copy(source, &copy).map_err(StorageError::io("copy to", &copy))?;
+            let file = File::open(&copy).map_err(StorageError::io("open", &copy))?;
+            // The source may have been made read-only.
+            let writable = file.set_permissions(Permissions::from_mode(0o600));
+            writable.map_err(StorageError::io("change the mode of", &copy))?;
+            file.sync_all().map_err(StorageError::io("fsync", &copy))?;
         }
     }
     File::open(to).and_then(|folder| folder.sync_all()).map_err(StorageError::io("fsync", to))

@@ -5,9 +5,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::contents::Contents;
 use super::error::BackupError;
+use super::live_migration::TAKEOVER;
+use super::own_data::snapshot::MemberCopy;
 use crate::consensus::{Member, Origin};
 use crate::state::{self, Built, StateMetadata};
 use crate::storage::StorageError;
+use crate::storage::datadir::StoppedMember;
 use crate::storage::engine::{self, Engine};
 use crate::storage::new_data_dir::NewDataDir;
 use crate::types::identity::Identity;
@@ -18,7 +21,7 @@ const CACHE: u64 = 1 << 20;
 /// What is restored.
 #[derive(Clone, Debug)]
 pub struct Snapshot<'a> {
-    /// The file.
+    /// The file, or a stopped member as [`StoppedMember::locate`] finds it.
     pub path: &'a Path,
     /// Whether it must have a hash behind it.
     pub check_hash: bool,
@@ -38,11 +41,20 @@ pub fn restore(
     (identity, members): (Identity, Vec<Member>),
     stop: &AtomicBool,
 ) -> Result<Built, BackupError> {
-    let contents = Contents::open(snapshot.path, snapshot.check_hash)?;
+    let contents = if StoppedMember::locate(snapshot.path).is_some() {
+        let member = StoppedMember::open(snapshot.path, None)?;
+        let copy = MemberCopy::new(&member, &new.scratch_folder(), false)?;
+        // The open file outlives the folder of the copy.
+        Contents::open(&copy.export(stop)?, true)?
+    } else {
+        Contents::open(snapshot.path, snapshot.check_hash)?
+    };
     contents.check_is_etcds(snapshot.path)?;
     let (term, index) = contents.applied()?;
     let origin = Origin::after(index, members);
-    let metadata = StateMetadata { bump: snapshot.bump, ..metadata(&contents, &origin)? };
+    let mut metadata = StateMetadata { bump: snapshot.bump, ..metadata(&contents, &origin)? };
+    // The alarm of `etcdctl freeze` stops the old cluster, and is not meant for the new one.
+    metadata.alarms.retain(|(member, _)| *member != TAKEOVER);
     let built = fill(&new, &contents, &metadata, stop)?;
     origin.begin_log(&new.wal(), term, identity.member)?;
     new.finish(identity.to_text().as_bytes())?;
@@ -68,16 +80,15 @@ pub(super) fn metadata(contents: &Contents, origin: &Origin) -> Result<StateMeta
         applied: origin.position,
         membership: origin.membership()?,
         members: origin.members.iter().map(|member| member.id).collect(),
-        removed: Vec::new(),
         compacted,
         swept,
-        bump: 0,
         leases: contents.leases()?,
         alarms: contents.alarms()?,
         users,
         roles,
         auth_enabled,
         auth_revision,
+        ..StateMetadata::default()
     })
 }
 
@@ -92,5 +103,9 @@ pub(super) fn fill(
     let records = contents.records()?.map(|pair| {
         if stop.load(Ordering::Relaxed) { Err(BackupError::Interrupted) } else { Ok(pair?) }
     });
-    state::build(&engine, records, metadata)
+    state::build(
+        &engine,
+        records,
+        &StateMetadata { v2_trimmed: contents.v2_trimmed()?, ..metadata.clone() },
+    )
 }

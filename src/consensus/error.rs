@@ -88,7 +88,8 @@ pub enum ConsensusError {
     /// The state holds more than the log: the end of the log was lost.
     #[error(
         "the state has applied entry {applied} but the log ends at {last}: \
-         the newest log file is missing; restore the data directory from a backup"
+         the newest log file is missing, or this log belongs to another store; check --wal-dir, or restore the data \
+         directory from a backup"
     )]
     LogBehindState {
         /// The newest entry the state has applied.

@@ -22,6 +22,7 @@ mod propose;
 mod raft;
 mod read;
 mod recovery;
+mod replay;
 #[cfg(test)]
 mod simulation;
 mod status;
@@ -35,6 +36,7 @@ pub use origin::{Origin, epoch_of};
 pub use peers::{PeerChannel, PeerIdentity, PeerService, PeerStatistics};
 pub use propose::proposer::Proposer;
 pub use read::linearizable_reads::LinearReader;
+pub use replay::replay;
 pub use status::{Leadership, Reach};
 
 #[cfg(test)]

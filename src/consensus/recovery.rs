@@ -31,7 +31,7 @@ pub(super) async fn open_log(parts: &mut Parts) -> Result<(LogStore, Durable), C
 /// The state never holds more than the log: an entry is durable there before it is applied. If it
 /// does, the end of the log was lost, and entries that clients were told of with it; unless the state
 /// is just as it was received from another member, and the log was not cut yet.
-fn check_log_covers(
+pub(super) fn check_log_covers(
     log: &LogStore,
     state: &Durable,
     received: Option<&[u8]>,
@@ -40,10 +40,13 @@ fn check_log_covers(
     let received = received.map(decode_log_id).transpose().map_err(ConsensusError::Log)?;
     match (state.applied, last) {
         (Some(applied), _) if Some(applied) == received => Ok(()),
-        (Some(applied), last) if Some(applied) > last => Err(ConsensusError::LogBehindState {
-            applied: position(applied),
-            last: last.map_or(0, position),
-        }),
+        // A restored state has a low term and a high index, so the log from before the restore sorts after it.
+        (Some(applied), last)
+            if last.is_none_or(|last| applied > last || applied.index > last.index) =>
+        {
+            let last = last.map_or(0, position);
+            Err(ConsensusError::LogBehindState { applied: position(applied), last })
+        }
         (applied, _) => check_state_reaches_log(log, applied.map_or(0, position)),
     }
 }

@@ -109,6 +109,7 @@ pub(super) async fn start(
     publish_self(config, &node, &reader, supervisor).await?;
     // What a crash took from the state was applied anew by now, and with it who had logged in.
     access.simple.end_all();
+    confirm(&mut data_dir)?;
     bound.serve(&backend, config, supervisor)?;
     reporter.begins(shown(&parts));
     // After it is ready: until then the service manager waits for that, and for no pulse.
@@ -125,6 +126,14 @@ pub(super) async fn start(
         election_timeout: config.member.election_timeout,
         reporter,
     })
+}
+
+/// Records that the cluster has accepted this member. On a full disk a later start does.
+fn confirm(data_dir: &mut DataDir) -> Result<(), ServerError> {
+    match data_dir.confirm() {
+        Err(error) if !error.is_no_space() => Err(error.into()),
+        _ => Ok(()),
+    }
 }
 
 /// Sockets, plan and log, before anything runs.
@@ -201,7 +210,17 @@ async fn compare_first(
 /// Says how to mend it if the others look for this member where it is not.
 async fn warn_if_moved(config: &Config, node: &Node) {
     let members = node.members();
-    let Some(own) = members.iter().find(|member| member.id == node.id()) else { return };
+    let Some(own) = members.iter().find(|member| member.id == node.id()) else {
+        if !members.is_empty() {
+            tracing::warn!(
+                "local-member-id" = %node.id(),
+                "this member is not in the member list of its data directory; unless it has just joined or was \
+                 removed, member/ was moved here without its header: copy the file `format` that lay beside it to \
+                 member/format"
+            );
+        }
+        return;
+    };
     if let Some(moved) = moved(config, node.id(), &own.peer_urls).await {
         tracing::warn!(
             "local-member-id" = %node.id(),

@@ -2,8 +2,10 @@
 //!
 //! ```text
 //! <data-dir>/lock               held while a process uses the directory
-//! <data-dir>/format             format version, and whether the first start was completed
-//! <data-dir>/member/wal/        Raft log segments, unless a separate folder is given
+//! <data-dir>/format             a copy of member/format, for earlier releases
+//! <data-dir>/member/            the whole member; a directory without it is empty
+//! <data-dir>/member/format      format version, identity and store ID
+//! <data-dir>/member/wal/        Raft log segments, unless a separate folder is given; STORE names their store
 //! <data-dir>/member/state/N/    state database; CURRENT names the valid N
 //! <data-dir>/member/index/      checkpoints of the key index, checkpoint-N of state N; may be deleted
 //!                               at any time
@@ -11,7 +13,12 @@
 //! <data-dir>/proxy/cluster      where the members are that a proxy serves for; there is no member then
 //! ```
 
-use std::ffi::OsStr;
+mod first_start;
+mod headers;
+mod layout;
+mod log_owner;
+mod read_only;
+
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
@@ -22,93 +29,108 @@ use rustix::io::retry_on_intr;
 use tracing::warn;
 
 use super::error::StorageError;
-use super::format::{self, Phase};
+use super::format::{self, Header, Phase};
 use super::generations::Generations;
-use super::go_etcd_data;
+use super::wal;
+pub use super::wal::segments;
 use crate::failpoint::{self, Point};
+pub(super) use first_start::discard as discard_first_start;
+pub(super) use headers::find as find_member;
+pub(super) use layout::{Layout, resolve};
+pub(crate) use layout::{is_same, is_within};
+use log_owner::{STORE, STORE_UNFINISHED};
+pub use read_only::{StoppedMember, StoreFiles};
 
 pub(super) const LOCK: &str = "lock";
 pub(super) const FORMAT: &str = "format";
 pub(super) const MEMBER: &str = "member";
 pub(super) const PROXY: &str = "proxy";
-const INDEX: &str = "index";
 /// Everything etcd makes in a data directory, and what a file system's own root comes with.
 pub const OWN: [&str; 7] = [LOCK, FORMAT, MEMBER, PROXY, "revocations", "fixtures", "lost+found"];
-/// What an empty folder may hold: our lock, and what a file system's own root comes with.
-const IGNORED: [&str; 2] = [LOCK, "lost+found"];
+/// What an empty folder may hold: files of ours that hold no data, and what a file system's own root comes with.
+const IGNORED: [&str; 5] = [LOCK, STORE, STORE_UNFINISHED, "format.tmp", "lost+found"];
 /// As in etcd, only the owner has access.
 const MODE: u32 = 0o700;
 
 /// A data directory, locked for this process until dropped.
 #[derive(Debug)]
 pub struct DataDir {
-    root: PathBuf,
-    wal: PathBuf,
+    layout: Layout,
     generations: Generations,
-    identity: Option<Vec<u8>>,
+    header: Header,
     _locks: Vec<Lock>,
 }
 
 impl DataDir {
     /// Opens or creates the directory; the log lies in `wal_dir` if given. What an interrupted
-    /// first start left behind is removed.
+    /// first start left behind is removed, and a store of an earlier release gets its header in `member/`.
     pub fn open(root: &Path, wal_dir: Option<&Path>) -> Result<Self, StorageError> {
-        let mut locks = vec![claim(root, "data-dir")?];
-        let member = root.join(MEMBER);
-        let wal = wal_dir.map_or_else(|| member.join("wal"), Path::to_path_buf);
-        let header = root.join(FORMAT);
-        let phase = match format::read(&header)? {
-            Some(phase @ Phase::Started(_)) => phase,
-            // Cleared below: also a first start that failed long ago may have a neighbour by now.
-            Some(Phase::Starting) => go_etcd_data::refuse(root, &wal).map(|()| Phase::Starting)?,
-            None => begin(root, &wal, &header)?,
-        };
-        if wal_dir.is_some() {
-            locks.push(claim(&wal, "wal-dir")?);
+        let layout = Layout::new(root, wal_dir);
+        let (found, locks) = lock_and_find(&layout, wal_dir)?;
+        let Some(mut header) = found else { return Self::begin(layout, locks) };
+        header.store = Some(header.store.map_or_else(|| new_store_id(root), Ok)?);
+        match headers::write(&layout, &header) {
+            // The start waits for space later, and `confirm` makes up for this.
+            Err(error) if error.is_no_space() => {}
+            written => written?,
         }
-        let identity = match phase {
-            Phase::Starting => {
-                clear(&member)?;
-                clear_log(&wal)?;
-                None
-            }
-            Phase::Started(identity) => Some(identity),
-        };
-        let (state, index) = (member.join("state"), member.join(INDEX));
-        for folder in [&member, &wal, &state, &index] {
-            create_private(folder)?;
-        }
-        let generations = Generations::open(&state, &index, identity.is_some())?;
-        for folder in [&state, &member, root] {
-            format::sync_dir(folder)?;
-        }
-        if identity.is_none() {
-            failpoint::hit(Point::StartFolders);
-        }
-        Ok(Self { root: root.to_path_buf(), wal, generations, identity, _locks: locks })
+        Self::with_folders(layout, header, locks)
     }
 
-    /// Opens the directory of a member that has been started, and makes none.
+    /// Opens the directory of a member that has been started, and makes none. It writes no header: a tool may run as
+    /// root, whose files the member could not read.
     ///
     /// # Errors
     /// There is none, or it is in use.
     pub fn open_existing(root: &Path, wal_dir: Option<&Path>) -> Result<Self, StorageError> {
-        let header = root.join(FORMAT);
-        if !matches!(format::read(&header)?, Some(Phase::Started(_))) {
-            go_etcd_data::refuse(root, &root.join(MEMBER).join("wal"))?;
-            return Err(StorageError::NoMember { dir: root.to_path_buf(), header });
+        let layout = Layout::new(root, wal_dir);
+        // Locking creates the directory.
+        headers::find(&layout)?.ok_or_else(|| no_member(&layout))?;
+        let (found, locks) = lock_and_find(&layout, wal_dir)?;
+        let header = found.ok_or_else(|| no_member(&layout))?;
+        Self::with_folders(layout, header, locks)
+    }
+
+    fn begin(layout: Layout, locks: Vec<Lock>) -> Result<Self, StorageError> {
+        first_start::clear(&layout)?;
+        create_private(&layout.member)?;
+        create_private(&layout.wal)?;
+        let (root, wal) = (resolve(&layout.root), resolve(&layout.wal));
+        for folder in wal.ancestors().skip(1).take_while(|folder| folder.starts_with(&root)) {
+            format::sync_dir(folder)?;
         }
-        Self::open(root, wal_dir)
+        let header = Header { store: Some(new_store_id(&root)?), ..Phase::Starting.into() };
+        headers::write(&layout, &header)?;
+        failpoint::hit(Point::StartClaimed);
+        let dir = Self::with_folders(layout, header, locks)?;
+        failpoint::hit(Point::StartFolders);
+        Ok(dir)
+    }
+
+    fn with_folders(
+        layout: Layout,
+        header: Header,
+        locks: Vec<Lock>,
+    ) -> Result<Self, StorageError> {
+        let (states, indexes) = (layout.states(), layout.indexes());
+        for folder in [&layout.member, &layout.wal, &states, &indexes] {
+            create_private(folder)?;
+        }
+        let generations = Generations::open(&states, &indexes, header.identity().is_some())?;
+        for folder in [&states, &layout.member, &layout.root] {
+            format::sync_dir(folder)?;
+        }
+        Ok(Self { layout, generations, header, _locks: locks })
     }
 
     /// The directory itself.
     pub fn root(&self) -> &Path {
-        &self.root
+        &self.layout.root
     }
 
     /// The folder of the Raft log.
     pub fn wal(&self) -> PathBuf {
-        self.wal.clone()
+        self.layout.wal.clone()
     }
 
     /// The folder of the valid state database.
@@ -123,36 +145,63 @@ impl DataDir {
 
     /// The folder for checkpoints of the key index.
     pub fn checkpoint(&self) -> PathBuf {
-        self.root.join(MEMBER).join(INDEX)
+        self.layout.indexes()
     }
 
     /// What [`Self::mark_started`] was given, if the first start was ever completed.
     pub fn identity(&self) -> Option<&[u8]> {
-        self.identity.as_deref()
+        self.header.identity()
     }
 
     /// Records that the member exists from now on, as `identity`: from here on nothing in the
     /// directory is removed at open, and log and state must be there. At most 16 KiB.
     pub fn mark_started(&mut self, identity: &[u8]) -> Result<(), StorageError> {
         failpoint::hit(Point::StartUnmarked);
-        format::write(&self.root.join(FORMAT), &Phase::Started(identity.to_vec()))?;
+        self.header.phase = Phase::Started(identity.to_vec());
+        self.header.confirmed = false;
+        headers::write(&self.layout, &self.header)?;
         failpoint::hit(Point::StartMarked);
-        self.identity = Some(identity.to_vec());
         Ok(())
+    }
+
+    /// Records that the identity is known to be right, so that no header beside `member/` overrules it.
+    ///
+    /// # Errors
+    /// The file system refused.
+    pub fn confirm(&mut self) -> Result<(), StorageError> {
+        self.header.confirmed = true;
+        headers::write(&self.layout, &self.header)
     }
 }
 
-/// Claims a directory without a header, unless it has contents worth keeping.
-fn begin(root: &Path, wal: &Path, header: &Path) -> Result<Phase, StorageError> {
-    go_etcd_data::refuse(root, wal)?;
-    for folder in [root.join(MEMBER), wal.to_path_buf()] {
-        if !is_empty(&folder)? {
-            return Err(StorageError::Headless { dir: folder, header: header.to_path_buf() });
-        }
+/// Locks the directory and its log, and returns the header of its member, if it has one.
+fn lock_and_find(
+    layout: &Layout,
+    wal_dir: Option<&Path>,
+) -> Result<(Option<Header>, Vec<Lock>), StorageError> {
+    layout.check_wal_dir()?;
+    let mut locks = vec![claim(&layout.root, "data-dir")?];
+    // Before the folder of the log gets a lock file: it may be the Go etcd's.
+    let mut found = headers::find(layout)?;
+    locks.extend(claim_wal(&layout.root, wal_dir)?);
+    if let Some(header) = &mut found {
+        header.store = log_owner::check(layout, header.store)?;
     }
-    format::write(header, &Phase::Starting)?;
-    failpoint::hit(Point::StartClaimed);
-    Ok(Phase::Starting)
+    Ok((found, locks))
+}
+
+/// Locks the folder that `--wal-dir` names, unless that is the data directory, which is locked already.
+fn claim_wal(root: &Path, wal_dir: Option<&Path>) -> Result<Option<Lock>, StorageError> {
+    wal_dir.filter(|wal| !is_same(wal, root)).map(|wal| claim(wal, "wal-dir")).transpose()
+}
+
+fn new_store_id(root: &Path) -> Result<u64, StorageError> {
+    let failed = StorageError::io("make a store ID for", root);
+    getrandom::u64().map_err(|error| failed(io::Error::other(error.to_string())))
+}
+
+fn no_member(layout: &Layout) -> StorageError {
+    StorageError::NoMember { dir: layout.root.clone(), header: layout.header() }
 }
 
 /// Makes a directory that a flag names, if it is missing, and locks it. If it cannot be written, the error
@@ -184,6 +233,10 @@ fn lock(path: &Path) -> Result<Lock, StorageError> {
     let mut options = OpenOptions::new();
     let options = options.read(true).write(true).create(true).truncate(false).mode(0o600);
     let file = options.open(path).map_err(StorageError::io("create", path))?;
+    lock_file(file, path)
+}
+
+fn lock_file(file: File, path: &Path) -> Result<Lock, StorageError> {
     match retry_on_intr(|| flock(&file, FlockOperation::NonBlockingLockExclusive)) {
         Ok(()) => Ok(Lock(file)),
         Err(e) if e == rustix::io::Errno::WOULDBLOCK => {
@@ -215,8 +268,22 @@ pub(super) fn create_private(path: &Path) -> Result<(), StorageError> {
 /// # Errors
 /// If it cannot be read.
 pub fn is_empty(folder: &Path) -> Result<bool, StorageError> {
-    let ignored = |name: &OsStr| IGNORED.iter().any(|known| name == *known);
-    Ok(list(folder)?.iter().all(|path| path.file_name().is_some_and(ignored)))
+    Ok(list(folder)?.iter().all(|path| is_ignored(path)))
+}
+
+/// Whether a file worth keeping is in a folder, at any depth.
+pub(crate) fn holds_files(folder: &Path) -> Result<bool, StorageError> {
+    for path in list(folder)?.iter().filter(|path| !is_ignored(path)) {
+        if !path.is_dir() || holds_files(path)? {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// Whether a file is one that an empty folder may hold.
+pub(crate) fn is_ignored(path: &Path) -> bool {
+    IGNORED.iter().any(|name| path.ends_with(name))
 }
 
 /// Contents of a folder; empty if it does not exist.
@@ -230,22 +297,12 @@ pub(super) fn list(folder: &Path) -> Result<Vec<PathBuf>, StorageError> {
     paths.map_err(StorageError::io("list", folder))
 }
 
-/// Removes everything in a folder that is ours alone.
-pub(super) fn clear(folder: &Path) -> Result<(), StorageError> {
-    for path in list(folder)? {
-        let removed =
-            if path.is_dir() { fs::remove_dir_all(&path) } else { fs::remove_file(&path) };
-        removed.map_err(StorageError::io("remove", &path))?;
-    }
-    Ok(())
-}
-
-/// Removes the segments of a log. The folder may have been chosen by hand, and by mistake, so that
+/// Removes a log and the name of its store. The folder may have been chosen by hand, and by mistake, so that
 /// nothing else in it is touched.
 pub(super) fn clear_log(folder: &Path) -> Result<(), StorageError> {
-    for path in list(folder)? {
-        let kind = path.extension().and_then(|extension| extension.to_str());
-        if matches!(kind, Some("wal" | "tmp")) && path.is_file() {
+    wal::remove(folder)?;
+    for path in [STORE, STORE_UNFINISHED].map(|name| folder.join(name)) {
+        if path.exists() {
             fs::remove_file(&path).map_err(StorageError::io("remove", &path))?;
         }
     }

@@ -30,13 +30,55 @@ pub enum StorageError {
     },
     /// The directory has contents, but no format header.
     #[error(
-        "{} has contents but no format header {}: restore the header from a backup, or move the directory away", dir.display(), header.display()
+        "{} has contents but no format header {}: copy the file `format` that lay beside this folder to there, or make a new member of its data with `etcdutl snapshot restore`, or move the folder away", dir.display(), header.display()
     )]
     Headless {
         /// The folder with contents.
         dir: PathBuf,
         /// Where the header was expected.
         header: PathBuf,
+    },
+    /// The log was written for another state.
+    #[error("{}: this log belongs to another store: {}", wal.display(), foreign_log_advice(own.as_deref()))]
+    ForeignLog {
+        /// The folder of the log.
+        wal: PathBuf,
+        /// Where the member has another log.
+        own: Option<PathBuf>,
+    },
+    /// `--wal-dir` names a folder without a log, and the member has one in the default place.
+    #[error(
+        "--wal-dir {} holds no log, and this member has one in {}: move all files from there, or start without --wal-dir", wal.display(), found.display()
+    )]
+    MisplacedLog {
+        /// The folder that was named.
+        wal: PathBuf,
+        /// The folder with the log.
+        found: PathBuf,
+    },
+    /// The log of a stopped member is not where it was looked for.
+    #[error(
+        "{} holds no log, so the newest writes may be missing: make a snapshot with `etcdutl snapshot save FILE --data-dir {} --wal-dir DIRECTORY`, or with --skip-wal if the log is lost", wal.display(), member.display()
+    )]
+    NoLog {
+        /// The member's folder.
+        member: PathBuf,
+        /// Where the log was looked for.
+        wal: PathBuf,
+    },
+    /// `--wal-dir` collides with a file of the member.
+    #[error("--wal-dir {} cannot be used, as the member needs {}: choose another name", wal.display(), reserved.display())]
+    ReservedName {
+        /// The folder that was named.
+        wal: PathBuf,
+        /// What it collides with.
+        reserved: PathBuf,
+    },
+    /// The work folder of a tool exists already.
+    #[error("{} belongs to another run: wait for its end, or remove the folder if it was killed", path.display())]
+    Unfinished {
+        /// The folder.
+        path: PathBuf,
     },
     /// The header names a format version that this build does not know.
     #[error(
@@ -173,6 +215,18 @@ impl StorageError {
     pub(crate) fn engine(what: &'static str, dir: &Path) -> impl FnOnce(fjall::Error) -> Self {
         let dir = dir.to_path_buf();
         move |source| Self::Engine { what, dir, source }
+    }
+}
+
+fn foreign_log_advice(own: Option<&Path>) -> String {
+    match own {
+        Some(own) => format!(
+            "this member's log is in {}; move the other one away and all files from there into its place, or start \
+             without --wal-dir",
+            own.display()
+        ),
+        None => "check --data-dir and --wal-dir; if its member was removed on purpose, move the log away, too"
+            .to_owned(),
     }
 }
 

@@ -1,4 +1,4 @@
-//! The header file of a data directory: format version and how far the first start came.
+//! The header file of a data directory: format version, how far the first start came, and the store ID.
 //!
 //! Text, so that people can read it; the last line is a checksum over the lines before.
 
@@ -14,6 +14,7 @@ use crate::types::hex::{hex, unhex};
 /// The format this build reads and writes.
 pub(crate) const VERSION: u64 = 1;
 const TITLE: &str = "etcd data directory";
+const CONFIRMED: &str = "confirmed: yes";
 /// Longer files are not ours; bounds what is read.
 const MAX_BYTES: u64 = 64 << 10;
 
@@ -26,8 +27,34 @@ pub(crate) enum Phase {
     Started(Vec<u8>),
 }
 
+/// The contents of the file. Earlier releases write the phase alone, and skip the lines after it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Header {
+    pub(crate) phase: Phase,
+    /// Drawn at random for each first start and restore; the log names it, too.
+    pub(crate) store: Option<u64>,
+    /// The member has served under this identity, or a tool has made it so.
+    pub(crate) confirmed: bool,
+}
+
+impl Header {
+    /// Who the member is, once it exists.
+    pub(crate) fn identity(&self) -> Option<&[u8]> {
+        match &self.phase {
+            Phase::Starting => None,
+            Phase::Started(identity) => Some(identity),
+        }
+    }
+}
+
+impl From<Phase> for Header {
+    fn from(phase: Phase) -> Self {
+        Self { phase, store: None, confirmed: false }
+    }
+}
+
 /// Reads the header; `None` if there is no such file.
-pub(crate) fn read(path: &Path) -> Result<Option<Phase>, StorageError> {
+pub(crate) fn read(path: &Path) -> Result<Option<Header>, StorageError> {
     let size = match fs::metadata(path) {
         Ok(meta) => meta.len(),
         Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -45,7 +72,7 @@ fn damaged(path: &Path, why: &str) -> StorageError {
     StorageError::Damaged { path: path.to_path_buf(), why: why.to_owned() }
 }
 
-pub(super) fn decode(path: &Path, text: &str) -> Result<Phase, StorageError> {
+pub(super) fn decode(path: &Path, text: &str) -> Result<Header, StorageError> {
     let (title, rest) = text.split_once('\n').unwrap_or((text, ""));
     if title != TITLE {
         return Err(damaged(path, &format!("the first line is not {TITLE:?}")));
@@ -63,7 +90,7 @@ pub(super) fn decode(path: &Path, text: &str) -> Result<Phase, StorageError> {
         return Err(damaged(path, "the checksum does not match"));
     }
     let phase = body.lines().nth(2).and_then(|line| line.strip_prefix("phase: "));
-    match phase {
+    let phase = match phase {
         Some("starting") => Ok(Phase::Starting),
         Some(started) => started
             .strip_prefix("started ")
@@ -71,15 +98,21 @@ pub(super) fn decode(path: &Path, text: &str) -> Result<Phase, StorageError> {
             .map(Phase::Started)
             .ok_or_else(|| damaged(path, "the third line names no known phase")),
         None => Err(damaged(path, "the third line names no phase")),
-    }
+    }?;
+    let store = body.lines().find_map(|line| line.strip_prefix("store: "));
+    let store = store.map(str::parse).transpose();
+    let store = store.map_err(|_| damaged(path, "the store ID is not a number"))?;
+    Ok(Header { phase, store, confirmed: body.lines().any(|line| line == CONFIRMED) })
 }
 
-pub(super) fn encode(phase: &Phase) -> String {
-    let phase = match phase {
+pub(super) fn encode(header: &Header) -> String {
+    let phase = match &header.phase {
         Phase::Starting => "starting".to_owned(),
         Phase::Started(identity) => format!("started {}", hex(identity)),
     };
-    let body = format!("{TITLE}\nversion: {VERSION}\nphase: {phase}\n");
+    let store = header.store.map(|store| format!("store: {store}\n")).unwrap_or_default();
+    let confirmed = if header.confirmed { format!("{CONFIRMED}\n") } else { String::new() };
+    let body = format!("{TITLE}\nversion: {VERSION}\nphase: {phase}\n{store}{confirmed}");
     format!("{body}checksum: {}", checksum(&body))
 }
 
@@ -88,8 +121,8 @@ fn checksum(body: &str) -> String {
 }
 
 /// Replaces the header atomically and durably.
-pub(crate) fn write(path: &Path, phase: &Phase) -> Result<(), StorageError> {
-    write_atomically(path, encode(phase).as_bytes())
+pub(crate) fn write(path: &Path, header: &Header) -> Result<(), StorageError> {
+    write_atomically(path, encode(header).as_bytes())
 }
 
 /// Replaces a small file so that a crash leaves either the old or the new contents.

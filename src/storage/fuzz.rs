@@ -11,8 +11,11 @@ use crate::types::fuzz::{Seed, in_folder};
 /// The small files: what reads as a header is written the same; the others hold a number and a checksum.
 pub(crate) fn format(bytes: &[u8]) {
     let text = String::from_utf8_lossy(bytes);
-    if let Ok(phase) = format::decode(Path::new("header"), &text) {
-        assert_eq!(format::decode(Path::new("header"), &format::encode(&phase)).ok(), Some(phase));
+    if let Ok(header) = format::decode(Path::new("header"), &text) {
+        assert_eq!(
+            format::decode(Path::new("header"), &format::encode(&header)).ok(),
+            Some(header)
+        );
     }
     if let Some(number) = generations::read_current(&text) {
         assert_eq!(generations::current_text(number), text);
@@ -67,7 +70,7 @@ pub(crate) fn bolt(bytes: &[u8]) {
 }
 
 pub(crate) fn seeds() -> Vec<Seed> {
-    let header = |phase| format::encode(&phase).into_bytes();
+    let header = |phase: Phase| format::encode(&phase.into()).into_bytes();
     let pointer = [&7_u64.to_le_bytes()[..], &[1; 16], &[0]].concat();
     let mut torn = [batch(3, &[item()]), batch(4, &[item(), clear()])].concat();
     let whole = [torn.clone(), vec![0; 64]].concat();

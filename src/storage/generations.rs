@@ -18,7 +18,7 @@ use super::disk_space;
 use super::error::StorageError;
 use super::format;
 
-const CURRENT: &str = "CURRENT";
+pub(super) const CURRENT: &str = "CURRENT";
 const CHECKPOINT: &str = "checkpoint";
 
 /// The folders of the state database in a data directory. Clones share them; they are used under the data
@@ -180,6 +180,11 @@ impl Drop for Folder {
 
 fn checkpoint(number: u64) -> String {
     format!("{CHECKPOINT}-{number}")
+}
+
+/// The folder of the valid state database in `states`, without opening it.
+pub(super) fn valid_state(states: &Path) -> Result<PathBuf, StorageError> {
+    Ok(states.join(valid(&states.join(CURRENT), true)?.to_string()))
 }
 
 fn valid(current: &Path, must_exist: bool) -> Result<u64, StorageError> {

@@ -3,9 +3,8 @@
 
 use std::path::{Path, PathBuf};
 
-use super::datadir::{FORMAT, MEMBER, list};
+use super::datadir::{Layout, MEMBER, find_member, is_within, list};
 use super::error::StorageError;
-use super::format::{self, Phase};
 
 /// How the keys of such a store get into one of ours.
 pub const KEEP_KEYS: &str = "to keep its keys, stop its server and make a directory of this etcd from it, with \
@@ -15,7 +14,8 @@ pub const KEEP_KEYS: &str = "to keep its keys, stop its server and make a direct
 pub(super) fn refuse(root: &Path, wal: &Path) -> Result<(), StorageError> {
     let member = root.join(MEMBER);
     let snap = member.join("snap");
-    let mut foreign = vec![snap.join("db"), snap];
+    let mut foreign = vec![snap.join("db")];
+    foreign.extend((!is_within(wal, &snap)).then_some(snap));
     foreign.extend(segments(&member.join("wal"))?);
     if let Some(found) = foreign.into_iter().find(|path| path.exists()) {
         return Err(StorageError::Foreign { dir: root.to_path_buf(), found });
@@ -30,7 +30,7 @@ pub(super) fn refuse(root: &Path, wal: &Path) -> Result<(), StorageError> {
 /// or in its neighbours. `None` also if it holds such a store itself, which opening it refuses.
 pub fn beside(root: &Path) -> Option<PathBuf> {
     let root = std::path::absolute(root).ok()?;
-    let begun = matches!(format::read(&root.join(FORMAT)), Ok(Some(Phase::Started(_))));
+    let begun = matches!(find_member(&Layout::new(&root, None)), Ok(Some(_)));
     if begun || is_store(&root) {
         return None;
     }

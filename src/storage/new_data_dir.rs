@@ -5,16 +5,18 @@ use std::io;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, lchown};
 use std::path::{Path, PathBuf};
 
-use super::datadir::{self, DataDir, FORMAT, LOCK, MEMBER, list};
+use super::datadir::{
+    self, DataDir, FORMAT, LOCK, Layout, MEMBER, OWN, PROXY, is_same, is_within, list, resolve,
+};
 use super::error::StorageError;
-use super::format::{self, Phase};
+use super::format;
 
 /// The name under which it is built, inside its directory if there is one already, else beside it.
 const BUILT: &str = ".unfinished";
 /// The name that a file without one has for a moment.
 const SCRATCH: &str = "scratch";
 /// A file in a folder for the log outside of the directory, as long as that is filled. After a power cut it tells that
-/// the log there belongs to no member. Named as [`datadir::clear_log`] and the log itself take for theirs.
+/// the log there belongs to no member.
 const MARK: &str = "unfinished.tmp";
 
 /// A data directory that is being filled. Dropped before [`Self::finish`], it leaves nothing behind.
@@ -29,50 +31,59 @@ pub struct NewDataDir {
     held: Option<datadir::Lock>,
     /// Files and folders made on the way to it, outermost first.
     made: Vec<PathBuf>,
+    /// Its `member/` is in the directory.
+    is_moved: bool,
     is_finished: bool,
 }
 
 impl NewDataDir {
-    /// Begins to fill `target`, with the log in `wal` if that is given. Each is missing, or an empty folder, which may
-    /// be a mount point.
+    /// Begins to fill `target`, with the log in `wal` if that is given. Each is missing, or a folder without a member,
+    /// which may be a mount point.
     ///
     /// # Errors
     /// One of them holds something, or cannot be written.
     pub fn begin(target: &Path, wal: Option<&Path>) -> Result<Self, StorageError> {
-        let exists = target.exists();
+        Layout::new(target, wal).check_wal_dir()?;
+        // A log inside `member/` is built and moved with it.
+        let in_member = |wal: &Path| {
+            Some(resolve(wal).strip_prefix(resolve(&target.join(MEMBER))).ok()?.to_owned())
+        };
+        let inner_wal = wal.and_then(in_member);
+        let wal = wal.filter(|_| inner_wal.is_none());
+        let wal_inside = wal.filter(|wal| is_within(wal, target));
+        let in_place = target.exists() || wal_inside.is_some();
         let beside = || {
             let mut name = target.file_name().unwrap_or_default().to_owned();
             name.push(BUILT);
             target.with_file_name(name)
         };
-        let built = if exists { target.join(BUILT) } else { beside() };
+        let built = if in_place { target.join(BUILT) } else { beside() };
         if built.exists() {
             clear_rest(&built, target, wal)?;
         }
-        for (folder, flag) in [(Some(target), "data-dir"), (wal, "wal-dir")] {
-            if let Some(folder) = folder
-                && !datadir::is_empty(folder).unwrap_or(false)
-            {
-                return Err(StorageError::NotEmpty { flag, dir: folder.to_path_buf() });
-            }
-        }
+        check_is_vacant(target, wal)?;
         let missing = |path: &&Path| !path.as_os_str().is_empty() && !path.exists();
-        let above = target.ancestors().skip(1).take_while(missing);
+        let above = wal_inside.unwrap_or(target).ancestors().skip(1).take_while(missing);
         let mut made: Vec<PathBuf> = above.map(Path::to_path_buf).collect();
         made.reverse();
+        let wal_existed = wal.map(|wal| (wal.to_path_buf(), wal.exists()));
+        // A directory that is also the folder of the log is locked as that.
+        let locks = in_place && !wal.is_some_and(|wal| is_same(wal, target));
         let lock = target.join(LOCK);
-        made.extend((exists && !lock.exists()).then_some(lock));
-        let held = exists.then(|| datadir::claim(target, "data-dir")).transpose()?;
+        made.extend((locks && !lock.exists()).then_some(lock));
+        let held = locks.then(|| datadir::claim(target, "data-dir")).transpose()?;
         let mut new = Self {
             dir: None,
             held,
             target: target.to_path_buf(),
-            wal: wal.map(|wal| (wal.to_path_buf(), wal.exists())),
+            wal: wal_existed,
             built,
             made,
+            is_moved: false,
             is_finished: false,
         };
-        new.dir = Some(DataDir::open(&new.built, wal)?);
+        let inner_wal = inner_wal.map(|path| new.built.join(MEMBER).join(path));
+        new.dir = Some(DataDir::open(&new.built, wal.or(inner_wal.as_deref()))?);
         if let Some(wal) = wal {
             let mark = wal.join(MARK);
             File::create(&mark).map_err(StorageError::io("create", &mark))?;
@@ -109,6 +120,11 @@ impl NewDataDir {
         Ok(file)
     }
 
+    /// A free name for a folder on its disk, which must be gone before [`Self::finish`].
+    pub fn scratch_folder(&self) -> PathBuf {
+        self.built.join(SCRATCH).with_extension("d")
+    }
+
     /// Makes it the data directory of a member, which `identity` names. What is in it must be durable and closed.
     ///
     /// # Errors
@@ -116,20 +132,25 @@ impl NewDataDir {
     pub fn finish(mut self, identity: &[u8]) -> Result<(), StorageError> {
         if let Some(mut dir) = self.dir.take() {
             dir.mark_started(identity)?;
+            dir.confirm()?;
         }
         let exists = self.target.exists();
         let owner = fs::metadata(&self.target).ok().map(|there| (there.uid(), there.gid()));
         if let Some(owner) = owner {
             // Its user would not be able to read what root writes for it.
             give(&self.built, owner)?;
+            for made in self.made.iter().filter(|made| is_within(made, &self.target)) {
+                give(made, owner)?;
+            }
             if let Some((wal, _)) = &self.wal {
                 give(wal, owner)?;
             }
         }
         if exists {
-            // The header is the last: without it no start takes the rest for a member.
+            // The first step makes the member. Earlier releases need the second, too.
             for name in [MEMBER, FORMAT] {
                 rename(&self.built.join(name), &self.target.join(name))?;
+                self.is_moved = true;
                 format::sync_dir(&self.target)?;
             }
             self.is_finished = true;
@@ -158,13 +179,14 @@ impl Drop for NewDataDir {
         self.dir = None;
         // Nothing more can be done about what cannot be removed: the error on its way says what is wrong.
         let _ = fs::remove_dir_all(&self.built);
-        for name in [MEMBER, FORMAT] {
-            let moved = self.target.join(name);
-            let _ = fs::remove_dir_all(&moved).or_else(|_| fs::remove_file(&moved));
+        if self.is_moved {
+            let _ = fs::remove_dir_all(self.target.join(MEMBER));
+            let _ = fs::remove_file(self.target.join(FORMAT));
         }
         if let Some((wal, existed)) = &self.wal {
             if *existed {
                 let _ = datadir::clear_log(wal);
+                let _ = fs::remove_file(wal.join(MARK));
                 let _ = fs::remove_file(wal.join(LOCK));
             } else {
                 let _ = fs::remove_dir_all(wal);
@@ -177,20 +199,45 @@ impl Drop for NewDataDir {
     }
 }
 
+/// Refuses folders that hold something. What a member keeps beside `member/` is in nobody's way, nor is the folder of the log.
+fn check_is_vacant(target: &Path, wal: Option<&Path>) -> Result<(), StorageError> {
+    let is_harmless = |path: &PathBuf| {
+        if path.ends_with(FORMAT) {
+            return format::read(path).is_ok();
+        }
+        let is_own = OWN.iter().any(|name| path.ends_with(name));
+        let leads_to_wal = wal.is_some_and(|wal| is_within(wal, path));
+        let holds_data = path.ends_with(MEMBER) || path.ends_with(PROXY);
+        !holds_data && (is_own || leads_to_wal || datadir::is_ignored(path))
+    };
+    if !list(target).is_ok_and(|paths| paths.iter().all(is_harmless)) {
+        return Err(StorageError::NotEmpty { flag: "data-dir", dir: target.to_path_buf() });
+    }
+    match wal {
+        Some(wal) if !is_same(wal, target) && !datadir::is_empty(wal).unwrap_or(false) => {
+            Err(StorageError::NotEmpty { flag: "wal-dir", dir: wal.to_path_buf() })
+        }
+        _ => Ok(()),
+    }
+}
+
 /// Removes what a run has left that was killed. A lock in it says whether it is still at work.
 fn clear_rest(built: &Path, target: &Path, wal: Option<&Path>) -> Result<(), StorageError> {
     let _idle = datadir::claim(built, "data-dir")?;
-    let header = built.join(FORMAT);
-    if !target.join(FORMAT).exists() {
-        // Complete, and killed on the way from here to there.
-        let moved = target.join(MEMBER);
-        let is_complete = matches!(format::read(&header)?, Some(Phase::Started(_)));
+    let (header, moved) = (built.join(FORMAT), target.join(MEMBER));
+    let has_member =
+        moved.join(FORMAT).exists() || (moved.exists() && target.join(FORMAT).exists());
+    if !has_member {
+        // An earlier release, killed between moving `member/` and its header.
+        let is_complete = format::read(&header)?.is_some_and(|header| header.identity().is_some());
         if is_complete && !built.join(MEMBER).exists() && moved.exists() {
             fs::remove_dir_all(&moved).map_err(StorageError::io("remove", &moved))?;
         }
         if let Some(wal) = wal.filter(|wal| wal.join(MARK).exists()) {
             let _idle = datadir::claim(wal, "wal-dir")?;
             datadir::clear_log(wal)?;
+            format::sync_dir(wal)?;
+            fs::remove_file(wal.join(MARK)).map_err(StorageError::io("remove", &wal.join(MARK)))?;
         }
     }
     // The header first: what is left of the rest must not look complete.

@@ -1,15 +1,16 @@
 //! The data directory of a proxy: where the members of its cluster are, in the file that etcd has for it.
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-use super::datadir::{FORMAT, Lock, MEMBER, PROXY, claim, clear, clear_log, create_private};
+use super::datadir::{
+    Layout, Lock, PROXY, claim, create_private, discard_first_start, find_member,
+};
 use super::error::StorageError;
-use super::format::{self, Phase};
-use super::go_etcd_data;
+use super::format;
 
 /// Longer files are not ours; thousands of members fit in.
 const MAX_BYTES: u64 = 1 << 20;
@@ -40,17 +41,12 @@ pub enum Owner {
 
 /// Whose a data directory is.
 pub fn owner(root: &Path) -> Owner {
-    match format::read(&root.join(FORMAT)) {
-        Ok(None | Some(Phase::Starting)) if file(root).exists() => Owner::Proxy,
-        // The Go etcd starts no more where a proxy's folder is beside its store.
-        Ok(None | Some(Phase::Starting))
-            if go_etcd_data::refuse(root, &root.join(MEMBER).join("wal")).is_err() =>
-        {
-            Owner::Member
-        }
-        Ok(None | Some(Phase::Starting)) => Owner::Nobody,
-        // What cannot be read is no reason to forget a member.
-        Ok(Some(Phase::Started(_))) | Err(_) => Owner::Member,
+    match find_member(&Layout::new(root, None)) {
+        Ok(None) | Err(StorageError::Foreign { .. }) if file(root).exists() => Owner::Proxy,
+        Ok(None) => Owner::Nobody,
+        // What cannot be read is no reason to forget a member, and the Go etcd starts no more where a proxy's folder
+        // is beside its store.
+        Ok(Some(_)) | Err(_) => Owner::Member,
     }
 }
 
@@ -66,21 +62,7 @@ impl ProxyDir {
     /// It is in use, or cannot be written.
     pub fn open(root: &Path, wal_dir: Option<&Path>) -> Result<Self, StorageError> {
         let lock = claim(root, "data-dir")?;
-        let (header, member) = (root.join(FORMAT), root.join(MEMBER));
-        if format::read(&header)? == Some(Phase::Starting) {
-            // A first start that failed long ago may have a neighbour by now.
-            let wal = wal_dir.map_or_else(|| member.join("wal"), Path::to_path_buf);
-            go_etcd_data::refuse(root, &wal)?;
-            clear(&member)?;
-            if let Some(wal) = wal_dir {
-                // Another member may have its log there by now.
-                let _lock = claim(wal, "wal-dir")?;
-                clear_log(wal)?;
-            }
-            // It may be a link to another disk, and stays then.
-            let _ = fs::remove_dir(&member);
-            fs::remove_file(&header).map_err(StorageError::io("remove", &header))?;
-        }
+        discard_first_start(root, wal_dir)?;
         create_private(&root.join(PROXY))?;
         Ok(Self { file: file(root), _lock: lock })
     }
@@ -121,8 +103,10 @@ impl ProxyDir {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
-    use crate::storage::datadir::DataDir;
+    use crate::storage::datadir::{DataDir, MEMBER};
 
     #[test]
     fn the_members_are_remembered_in_etcds_form() {

@@ -37,7 +37,7 @@ fn listed(folder: &Path) -> Vec<PathBuf> {
 
 /// The data directories in a folder.
 fn data_dirs(folder: &Path) -> Vec<PathBuf> {
-    if folder.join("format").exists() {
+    if folder.join("member").is_dir() {
         return vec![folder.to_path_buf()];
     }
     let folders = listed(folder).into_iter().filter(|path| path.is_dir());

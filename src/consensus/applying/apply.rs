@@ -248,7 +248,7 @@ fn is_change_of_members(entry: &LogEntry) -> bool {
     matches!(entry.payload, EntryPayload::Membership(_))
 }
 
-fn state_entry(entry: LogEntry) -> Entry {
+pub(crate) fn state_entry(entry: LogEntry) -> Entry {
     let log_id = entry.log_id;
     let payload = match entry.payload {
         EntryPayload::Blank => Payload::Blank,

@@ -11,7 +11,9 @@ use rustix::process::geteuid;
 
 use crate::config::{Config, LooseDirectories};
 use crate::server::error::ServerError;
-use crate::storage::datadir::{DataDir, OWN, is_empty};
+use crate::storage::datadir::{
+    DataDir, OWN, holds_files, is_empty, is_ignored, is_same, is_within,
+};
 
 /// What others may not have of a directory, as in etcd.
 const OTHERS: u32 = 0o077;
@@ -33,7 +35,7 @@ pub(in crate::server) fn open_data_dir(config: &Config) -> Result<DataDir, Serve
         match config.hardening.loose_directories {
             LooseDirectories::Close => close_all(directory, member.wal_dir.as_deref()),
             LooseDirectories::Leave => {}
-            LooseDirectories::Refuse => refuse(directory)?,
+            LooseDirectories::Refuse => refuse(directory, member.wal_dir.as_deref())?,
         }
     }
     let foreign = entries(&member.data_dir).filter(|path| !is_own(path, member.wal_dir.as_deref()));
@@ -42,9 +44,12 @@ pub(in crate::server) fn open_data_dir(config: &Config) -> Result<DataDir, Serve
 }
 
 /// One that was made beforehand and is still empty has nothing to tell: it is closed instead.
-fn refuse(directory: &Path) -> Result<(), ServerError> {
+fn refuse(directory: &Path, wal_dir: Option<&Path>) -> Result<(), ServerError> {
     let Some(mode) = loose(directory).map(|found| found.mode() & 0o777) else { return Ok(()) };
-    if is_empty(directory).unwrap_or(false) && close(directory, mode) {
+    // A folder for the log in it is made before this.
+    let is_new = entries(directory).all(|path| is_ignored(&path) || is_own(&path, wal_dir))
+        && holds_files(directory).is_ok_and(|holds| !holds);
+    if is_new && close(directory, mode) {
         return Ok(());
     }
     Err(ServerError::LooseMode { directory: directory.to_owned(), mode })
@@ -97,7 +102,11 @@ fn warn_of_foreign(data_dir: &Path, foreign: impl Iterator<Item = PathBuf>) {
 }
 
 fn is_own(path: &Path, wal_dir: Option<&Path>) -> bool {
-    Some(path) == wal_dir || path.file_name().is_some_and(|name| OWN.iter().any(|own| name == *own))
+    let is_log_file = is_ignored(path) || path.extension().is_some_and(|kind| kind == "wal");
+    let is_of_log = |wal: &Path| {
+        is_within(wal, path) || (is_log_file && path.parent().is_some_and(|it| is_same(it, wal)))
+    };
+    OWN.iter().any(|own| path.ends_with(own)) || wal_dir.is_some_and(is_of_log)
 }
 
 fn is_hidden(path: &Path) -> bool {

@@ -114,15 +114,17 @@ fn contents_without_a_header_are_refused_and_kept() {
     fs::write(dir.wal().join("0000000000000001.wal"), b"x").unwrap();
     let file = dir.wal().join("0000000000000001.wal");
     drop(dir);
-    fs::remove_file(root.path().join("format")).unwrap();
-    assert!(refusal(root.path()).contains("no format header"));
-    assert!(file.exists());
+    for header in ["member/format", "format"] {
+        fs::remove_file(root.path().join(header)).unwrap();
+        assert!(refusal(root.path()).contains("no format header"));
+        assert!(file.exists());
+    }
 }
 
 #[test]
 fn other_versions_and_damage_are_refused() {
     let root = tempfile::tempdir().unwrap();
-    let header = root.path().join("format");
+    let header = root.path().join("member/format");
     let mut dir = open(root.path()).unwrap();
     dir.mark_started(b"me").unwrap();
     drop(dir);

@@ -20,6 +20,7 @@
 mod disk;
 mod error;
 mod extent;
+mod folder;
 mod frame;
 #[cfg(any(test, fuzzing))]
 pub(crate) mod fuzz;
@@ -49,6 +50,8 @@ use parking_lot::Mutex;
 
 use disk::{Disk, RealDisk};
 pub use error::WalError;
+pub use folder::segments;
+pub(super) use folder::{is_used, remove};
 use log::Log;
 use recover::Opened;
 use segment_pool::Spares;

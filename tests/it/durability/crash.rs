@@ -106,7 +106,7 @@ impl Script {
             LogAsked | WalUnwritten | WalWritten | WalSynced | ApplyUnanswered => 120,
             // The state is written behind the answers, for many of them at once.
             ApplyUncommitted | ApplyCommitted => 10,
-            HeaderWritten | HeaderRenamed => 3,
+            HeaderWritten | HeaderRenamed => 7,
             // The log is opened once, and after a merge there is little left to merge.
             RecoveryRewritten | RecoveryErased | MergeBefore | MergeAfter => 1,
             point if point.is_first_start() || in_a_hurry(point) => 1,

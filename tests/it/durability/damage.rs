@@ -43,7 +43,10 @@ use Outcome::{FailsReads, Refuses, RefusesState, Serves};
 use What::{Cut, Delete, Empty, Flip};
 
 /// Files, each found by its beginning and its end; of several the last, of tables the first too.
-const FORMAT: (&str, &str) = ("format", "");
+const FORMAT: (&str, &str) = ("member/format", "");
+/// A copy of that for earlier releases, which is written again.
+const OUTER_FORMAT: (&str, &str) = ("format", "");
+const LOG_OWNER: (&str, &str) = ("member/wal/STORE", "");
 const CURRENT: (&str, &str) = ("member/state/CURRENT", "");
 const CHECKPOINT: (&str, &str) = ("member/index/checkpoint", "");
 const SEGMENT: (&str, &str) = ("member/wal/", ".wal");
@@ -56,11 +59,15 @@ const TABLE: (&str, &str) = ("member/state/1/keyspaces/1/tables/", "");
 const META_TABLE: (&str, &str) = ("member/state/1/keyspaces/3/tables/", "");
 
 /// What is done to which file after an orderly stop, and what comes of it.
-const STOPPED: [((&str, &str), What, Outcome); 33] = [
+const STOPPED: [((&str, &str), What, Outcome); 37] = [
     (FORMAT, Flip(50), Refuses),
     (FORMAT, Cut, Refuses),
     (FORMAT, Empty, Refuses),
     (FORMAT, Delete, Refuses),
+    (OUTER_FORMAT, Flip(50), Serves),
+    (OUTER_FORMAT, Delete, Serves),
+    (LOG_OWNER, Flip(30), Refuses),
+    (LOG_OWNER, Delete, Serves),
     (CURRENT, Flip(0), Refuses),
     (CURRENT, Empty, Refuses),
     (CURRENT, Delete, Refuses),

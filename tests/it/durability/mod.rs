@@ -16,6 +16,7 @@ pub(crate) mod shim;
 mod subject;
 mod tools;
 mod trace;
+mod upgrade;
 
 /// A number from the environment.
 fn number(name: &str, default: usize) -> usize {

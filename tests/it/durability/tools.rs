@@ -97,7 +97,7 @@ fn cut_power_of_new_member(home: &Path, words: &str) {
         folders.iter().for_each(|folder| fs::create_dir(disk.join(folder)).unwrap());
         let words = format!("{words} --data-dir=disk/data{flags}");
         cut_power(home, ("etcdutl", &words), last, |all| {
-            let is_there = disk.join("data/format").exists();
+            let is_there = disk.join("data/member/format").exists();
             assert!(is_there || !all, "what was done is gone");
             if !is_there {
                 assert!(!folders.is_empty() || !disk.join("data").exists(), "half of it is there");

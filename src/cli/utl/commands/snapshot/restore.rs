@@ -48,6 +48,7 @@ pub(in crate::cli::utl) static COMMAND: Command = Command {
     description: "Makes the data directory of a member of a new cluster from a snapshot. For a cluster of\n\
                   several members, run it once for each with the same file and the same --initial-cluster,\n\
                   and start them together.\n\n\
+                  The data directory of a stopped member may stand for the file, also as DIR/member/snap/db.\n\n\
                   Clients that remember revisions, as Kubernetes does, need --bump-revision 1000000000\n\
                   --mark-compacted if anything was written after the snapshot.",
     example: "snapshot restore backup.db --data-dir /var/lib/etcd",
