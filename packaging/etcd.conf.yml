@@ -6,7 +6,7 @@
 # Find every mistake at once with:    etcd config check FILE
 #
 # Durations are written 5s, 10m or 2h; a bare number is nanoseconds. URLs and words may be a list
-# or one text with commas. A key that no etcd knows is a mistake, and the server does not start.
+# or one text with commas. The server warns of a key that no etcd knows; the check refuses it.
 
 # ---- This member -------------------------------------------------------------------------------
 
@@ -132,6 +132,7 @@ client-transport-security:
   #key-file: ""
   #client-cert-auth: false
   #trusted-ca-file: ""
+  #allowed-cn: []
   #allowed-hostname: []
   #client-cert-file: ""
   #client-key-file: ""

@@ -35,7 +35,11 @@ fn main() -> ExitCode {
     }
     let load = || config::load(&arguments, environment());
     match load().map(|loaded| server::run(loaded, &load)) {
-        Err(exit) => say(&exit),
+        Err(mut exit) => {
+            // As in etcd the usage goes to standard error, and must come before the long list of flags.
+            eprint!("{}", std::mem::take(&mut exit.stderr));
+            say(&exit)
+        }
         Ok(Ok(Ending::Signal(signal))) => end_by(signal.number()),
         Ok(Ok(Ending::Removed)) => ExitCode::SUCCESS,
         Ok(Ok(Ending::Failed)) => ExitCode::FAILURE,

@@ -4,7 +4,7 @@
 use std::ffi::OsString;
 use std::fmt::Write as _;
 
-use crate::config::{self, Checked, Config, Exit, Loaded, Tls};
+use crate::config::{self, Checked, Config, Exit, Launch, Loaded, Service, Tls};
 use crate::transport::Material;
 use crate::types::clock::Clock;
 
@@ -13,9 +13,10 @@ Usage:
 
   etcd config show [flags]
     Show the settings a server with these flags would start with, and where each comes from.
+    Without flags and ETCD_* variables, those of etcd.service if it is installed.
 
   etcd config check FILE
-    Name every fault of a configuration file.
+    Name every fault of a configuration file, and every variable that undoes its TLS or leaves its data.
 ";
 
 /// Does what `args`, the words behind `etcd config`, ask for; `env` is the environment.
@@ -24,11 +25,8 @@ Usage:
 pub fn run(args: &[OsString], env: impl IntoIterator<Item = (String, String)>) -> Exit {
     let word = args.first().map(|word| word.to_string_lossy().into_owned());
     match (word.as_deref(), &args[args.len().min(1)..]) {
-        (Some("show"), flags) => match config::load(flags, env) {
-            Ok(loaded) => show(&loaded),
-            Err(exit) => exit,
-        },
-        (Some("check"), [file]) => check(&file.to_string_lossy()),
+        (Some("show"), flags) => show(&Launch::here(flags, env)).unwrap_or_else(|exit| exit),
+        (Some("check"), [file]) => check(&file.to_string_lossy(), &Launch::here(&[], env)),
         (Some("help" | "-h" | "-help" | "--help"), []) => end(0, USAGE.into(), String::new()),
         _ => end(2, String::new(), USAGE.into()),
     }
@@ -38,8 +36,37 @@ fn end(code: i32, stdout: String, stderr: String) -> Exit {
     Exit { code, stdout, stderr }
 }
 
+fn service(here: &Launch) -> Option<Service> {
+    Service::find(here.variable("SYSTEMD_UNIT_PATH"))
+}
+
+/// The settings of the service, unless there is none or `here` has settings of its own.
+fn show(here: &Launch) -> Result<Exit, Exit> {
+    let Some(service) = service(here) else { return Ok(table(&config::load_launch(here)?)) };
+    let unit = service.unit.display();
+    if let Some(setting) = here.first_setting() {
+        let mut loaded = config::load_launch(here)?;
+        loaded
+            .notes
+            .push(format!("the settings of {unit} are left out, because {setting} is given"));
+        return Ok(table(&loaded));
+    }
+    let (launch, warning) =
+        service.launch().map_err(|why| end(1, String::new(), format!("{why}\n")))?;
+    let mut loaded = config::load_launch(&launch).map_err(|exit| Exit {
+        stderr: format!("{unit} does not start with its settings:\n{}", exit.stderr),
+        ..exit
+    })?;
+    let directory = launch.directory.display();
+    loaded
+        .notes
+        .push(format!("these are the settings of {unit}; relative paths begin at {directory}"));
+    loaded.warnings.extend(warning);
+    Ok(table(&loaded))
+}
+
 /// One line for each setting this server serves and for each other one that was given.
-fn show(loaded: &Loaded) -> Exit {
+fn table(loaded: &Loaded) -> Exit {
     let rows: Vec<_> =
         loaded.provenance.iter().filter(|one| one.serves || one.origin != "default").collect();
     let names = rows.iter().map(|row| row.name.len()).max().unwrap_or_default();
@@ -56,10 +83,20 @@ fn show(loaded: &Loaded) -> Exit {
     end(0, table, told.collect())
 }
 
-fn check(path: &str) -> Exit {
+fn check(path: &str, here: &Launch) -> Exit {
     let Checked { mut faults, mut warnings, config } = config::check_file(path);
     if let Some(config) = config {
         certificates(&config, &mut faults, &mut warnings);
+    }
+    faults.extend(config::overrides(here, path));
+    match service(here).map(|service| service.launch()) {
+        Some(Ok((launch, _))) if config::reads(&launch, path) => {
+            faults.extend(config::overrides(&launch, path));
+        }
+        Some(Err(why)) => {
+            warnings.push(format!("the variables of the service are not checked: {why}"))
+        }
+        _ => {}
     }
     let told: String = faults
         .iter()

@@ -45,7 +45,15 @@ pub fn parse_endpoints(texts: &[String], prefer_tls: bool) -> Result<Vec<Endpoin
 
 fn parse(text: &str, prefer_tls: bool) -> Result<Endpoint, ClientError> {
     let fault = |source| ClientError::Endpoint { text: text.to_owned(), source };
-    let mut url = if text.contains("://") {
+    let is_http = |scheme: &str| ["http", "https"].contains(&scheme.to_ascii_lowercase().as_str());
+    let mut url = if let Some((scheme, rest)) =
+        text.split_once("://").filter(|(scheme, _)| is_http(scheme))
+    {
+        // etcd's client takes host and port of a URL and ignores user, path, query and fragment.
+        let authority = rest.split(['/', '?', '#']).next().unwrap_or_default();
+        let address = authority.rsplit('@').next().unwrap_or_default();
+        Url::parse(&format!("{scheme}://{}", dialled(address))).map_err(fault)?
+    } else if text.contains("://") {
         // A trailing slash is often copied along with the address.
         let whole = text.trim_end_matches('/');
         Url::parse(if whole.ends_with(':') { text } else { whole }).map_err(fault)?
@@ -53,12 +61,34 @@ fn parse(text: &str, prefer_tls: bool) -> Result<Endpoint, ClientError> {
         Url::parse(&format!("{scheme}://{path}")).map_err(fault)?
     } else {
         let scheme = if prefer_tls { "https" } else { "http" };
-        Url::parse(&format!("{scheme}://{text}")).map_err(fault)?
+        Url::parse(&format!("{scheme}://{}", dialled(text))).map_err(fault)?
     };
     if url.scheme == Scheme::Unix && prefer_tls {
         url.scheme = Scheme::Unixs;
     }
     Ok(Endpoint { text: text.to_owned(), url })
+}
+
+/// `host:port` as Go's `net.Dial` understands it: no host is this machine, any host may stand in brackets, and the
+/// port may be the name of a service.
+fn dialled(address: &str) -> String {
+    let Some((host, port)) = address.rsplit_once(':') else { return address.to_owned() };
+    let inner = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
+    let host = inner.filter(|inner| !inner.contains(':')).unwrap_or(host);
+    let host = if host.is_empty() { "localhost" } else { host };
+    let is_name = port.starts_with(|first: char| first.is_ascii_alphabetic());
+    let services = is_name.then(|| std::fs::read_to_string("/etc/services").ok()).flatten();
+    let number = services.as_deref().and_then(|services| service_port(services, port));
+    format!("{host}:{}", number.unwrap_or(port))
+}
+
+/// The TCP port of a service in a text of the format of services(5).
+fn service_port<'a>(services: &'a str, name: &str) -> Option<&'a str> {
+    services.lines().find_map(|line| {
+        let mut fields = line.split('#').next()?.split_whitespace();
+        let (first, port) = (fields.next()?, fields.next()?.strip_suffix("/tcp")?);
+        (first == name || fields.any(|alias| alias == name)).then_some(port)
+    })
 }
 
 #[cfg(test)]
@@ -104,6 +134,13 @@ mod tests {
         ] {
             assert_eq!(parse(text, false).unwrap().origin().to_string(), origin);
         }
+    }
+
+    #[test]
+    fn a_port_may_be_the_name_of_a_service() {
+        let services = "# etcd 1/tcp\netcd-client 7/udp\netcd-client\t2379/tcp etcd # a comment\n";
+        let ports = ["etcd-client", "etcd", "comment"].map(|name| service_port(services, name));
+        assert_eq!(ports, [Some("2379"), Some("2379"), None]);
     }
 
     #[test]

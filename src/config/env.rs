@@ -1,5 +1,8 @@
 //! Environment variables: `ETCD_` and the name of a flag.
 
+use std::collections::BTreeMap;
+
+use super::invisible;
 use super::layers::{Given, Origin};
 use super::table::{self, Kind, Setting};
 
@@ -41,6 +44,17 @@ pub(super) fn parse(variables: impl IntoIterator<Item = (String, String)>) -> En
 }
 
 impl Environment {
+    /// Adds to each origin the file and line in `sources` that set its variable.
+    pub(super) fn locate(&mut self, sources: &BTreeMap<String, String>) {
+        for given in &mut self.given {
+            if let Origin::Variable(name) = &mut given.origin
+                && let Some(source) = sources.get(name.as_str())
+            {
+                *name = format!("{name} in {source}");
+            }
+        }
+    }
+
     fn read(&mut self, setting: &'static Setting, flag: &str, name: &str, text: &str) {
         match Given::read(setting, flag, text, &Origin::Variable(name.into())) {
             Ok(given) => self.given.extend(given),
@@ -57,7 +71,11 @@ fn unknown(name: &str) -> String {
     let known = table::all().filter(|setting| setting.kind != Kind::Relic).flat_map(Setting::flags);
     let hint = table::nearest(&flag, known)
         .map(|known| format!("; did you mean {}?", table::variable(known)));
-    format!("unrecognized environment variable {name}{}", hint.unwrap_or_default())
+    format!(
+        "unrecognized environment variable {name}{}{}",
+        invisible::hint(name),
+        hint.unwrap_or_default()
+    )
 }
 
 #[cfg(test)]
@@ -95,7 +113,8 @@ mod tests {
             (
                 "ETCD_INITIAL_CLUSTER_STATE",
                 "foo",
-                "invalid value \"foo\" for ETCD_INITIAL_CLUSTER_STATE: invalid value",
+                "invalid value \"foo\" for ETCD_INITIAL_CLUSTER_STATE: invalid value (must be one of: \
+                 new, existing)",
             ),
         ] {
             assert_eq!(run(&[(name, text)]).faults, [message]);

@@ -38,7 +38,7 @@ Usage:
     Start a server with the configuration file FILE; variables and flags override it.
 
   etcd config show [flags]
-    Show every setting, its value, and where that comes from.
+    Show every setting, its value, and where that comes from; without flags, those of the service.
 
   etcd config check FILE
     Check a configuration file and list all its faults.

@@ -1,12 +1,16 @@
 //! The configuration file: etcd's YAML names, every fault with its line.
 
+mod ignored;
+mod protections;
+
 use std::io::ErrorKind;
 use std::path::Path;
 
-use super::go_syntax;
 use super::layers::{Given, Origin};
 use super::table::{self, Kind, Setting};
-use super::yaml::{self, Content, Node};
+use super::yaml::{self, Content, Node, dialect};
+use super::{go_syntax, invisible};
+use ignored::Ignored;
 
 /// A file larger than this is none of ours.
 const LARGEST: u64 = 1 << 20;
@@ -20,6 +24,8 @@ pub(super) struct Contents {
     pub(super) faults: Vec<String>,
     /// Keys that change nothing, each with file and line.
     pub(super) warnings: Vec<String>,
+    /// What etcd ignores: warnings for a server, faults for `etcd config check`.
+    pub(super) mistakes: Vec<String>,
 }
 
 /// Reads the file at `path`.
@@ -29,8 +35,12 @@ pub(super) fn read(path: &str) -> Contents {
         let fault = format!("{path}: {size} bytes are too many for a configuration file");
         return Contents { faults: vec![fault], ..Contents::default() };
     }
-    match std::fs::read_to_string(path) {
-        Ok(text) => parse(path, &text),
+    match std::fs::read(path).map(|bytes| dialect::decode(&bytes)) {
+        Ok(Some(text)) => parse(path, &text),
+        Ok(None) => {
+            let fault = format!("read {path}: the text is neither UTF-8 nor UTF-16");
+            Contents { faults: vec![fault], ..Contents::default() }
+        }
         Err(error) => {
             // The words of etcd for the commonest mistake.
             let fault = match error.kind() {
@@ -46,14 +56,41 @@ pub(super) fn read(path: &str) -> Contents {
 
 /// Reads the text of a file; `path` is only named.
 pub(super) fn parse(path: &str, text: &str) -> Contents {
+    let text = dialect::normalize(text);
     let mut walk = Walk { path, contents: Contents::default() };
-    match yaml::parse(text) {
-        Ok(Node { content: Content::Map(entries), .. }) => walk.map("", &entries),
-        Ok(node) if node.is_null() => {}
-        Ok(node) => walk.fault(node.line, "the file must consist of keys and values"),
-        Err(error) => walk.fault(error.line, &format!("this is not YAML: {}", error.text)),
+    let (document, rest) = match yaml::first_document(&text) {
+        Ok(read) => read,
+        Err(error) => {
+            let hint = invisible_hint(&text);
+            walk.fault(error.line, &format!("this is not YAML: {}{hint}", error.text));
+            return walk.contents;
+        }
+    };
+    let mut ignored = Vec::new();
+    match &document.content {
+        Content::Map(entries) => walk.map("", entries, &mut ignored),
+        _ if document.is_null() => {}
+        _ => {
+            let hint = invisible_hint(&text);
+            walk.fault(document.line, &format!("the file must consist of keys and values{hint}"));
+        }
+    }
+    for entry in &ignored {
+        walk.ignore(entry);
+    }
+    if let Some(line) = rest {
+        walk.ignore_rest(&text, line);
     }
     walk.contents
+}
+
+/// Names the first invisible character outside comments, which a syntax error may be due to.
+fn invisible_hint(text: &str) -> String {
+    let found = (1..).zip(text.lines()).find_map(|(number, line): (usize, _)| {
+        let name = invisible::find(line.split('#').next()?)?;
+        Some(format!("; line {number} contains {name}: type it again"))
+    });
+    found.unwrap_or_default()
 }
 
 struct Walk<'a> {
@@ -66,88 +103,121 @@ impl Walk<'_> {
         self.contents.faults.push(format!("{}:{line}: {text}", self.path));
     }
 
-    fn map(&mut self, section: &str, entries: &[(String, usize, Node)]) {
+    fn mistake(&mut self, line: usize, text: &str) {
+        self.contents.mistakes.push(format!("{}:{line}: {text}", self.path));
+    }
+
+    fn map<'n>(
+        &mut self,
+        section: &str,
+        entries: &'n [(String, usize, Node)],
+        ignored: &mut Vec<Ignored<'n>>,
+    ) {
         for (position, (key, line, node)) in entries.iter().enumerate() {
-            let first =
-                entries[..position].iter().find(|(other, ..)| other.eq_ignore_ascii_case(key));
             let path = join(section, key);
-            if let Some((_, first, _)) = first {
-                self.fault(*line, &format!("{path} is given twice, first in line {first}"));
+            let mut ignore = |why| {
+                ignored.push(Ignored { section: section.to_owned(), key, line: *line, node, why });
+            };
+            // etcd sorts the keys on their way through JSON, and keeps the last.
+            let equal = entries
+                .iter()
+                .enumerate()
+                .filter(|(_, (other, ..))| other.eq_ignore_ascii_case(key));
+            let kept = equal.max_by_key(|(_, (other, ..))| other).filter(|(at, _)| *at != position);
+            if let Some((_, (_, other, _))) = kept {
+                ignore(format!("{path} is given twice; line {other} holds"));
             } else if let Some((setting, known)) = table::by_path(&path) {
-                self.setting(setting, known, *line, node);
+                match self.given(setting, known, *line, node) {
+                    Ok(given) => self.contents.given.extend(given),
+                    Err(reason) => self.fault(node.line, &format!("{known}: {reason}")),
+                }
             } else if is_section(&path) {
                 match &node.content {
-                    Content::Map(entries) => self.map(&path, entries),
+                    Content::Map(entries) => self.map(&path, entries, ignored),
                     _ if node.is_null() => {}
-                    _ => self.fault(*line, &format!("{path} must be a section of keys and values")),
+                    _ => {
+                        let hint = invisible::hint(&text_of(Kind::Text, node).unwrap_or_default());
+                        self.fault(
+                            *line,
+                            &format!("{path} must be a section of keys and values{hint}"),
+                        );
+                    }
                 }
             } else if let Some(successor) = table::successor(&path) {
-                self.former(&path, successor, *line, node);
+                if let Some(why) = self.former(&path, successor, *line, node) {
+                    ignore(why);
+                }
             } else {
-                self.unknown(section, &path, *line);
+                ignore(unknown(section, &path));
             }
         }
     }
 
-    fn setting(&mut self, setting: &'static Setting, known: &str, line: usize, node: &Node) {
+    /// What `node` says about `setting`, whose key is `known`.
+    fn given(
+        &self,
+        setting: &'static Setting,
+        known: &str,
+        line: usize,
+        node: &Node,
+    ) -> Result<Vec<Given>, String> {
         if node.is_null() {
-            return;
+            return Ok(Vec::new());
+        }
+        let text = text_of(setting.kind, node)?;
+        if text.is_empty() && keeps_default(setting) {
+            return Ok(Vec::new());
         }
         let origin = Origin::File { path: self.path.into(), line };
-        let given = text_of(setting.kind, node).and_then(|text| {
-            if text.is_empty() && keeps_default(setting) {
-                return Ok(Vec::new());
-            }
-            Given::read(setting, known, &text, &origin).map_err(|reason| {
-                let shown = if setting.is_secret() { String::new() } else { format!(" {text:?}") };
-                format!("invalid value{shown}: {reason}")
-            })
-        });
-        match given {
-            Ok(given) => self.contents.given.extend(given),
-            Err(reason) => self.fault(node.line, &format!("{known}: {reason}")),
-        }
+        Given::read(setting, known, &text, &origin).map_err(|reason| {
+            let shown = if setting.is_secret() { String::new() } else { format!(" {text:?}") };
+            format!("invalid value{shown}: {reason}")
+        })
     }
 
-    /// A key of etcd 3.4 and older, which etcd passes over; here only if that does not weaken authentication.
-    fn former(&mut self, path: &str, successor: &str, line: usize, node: &Node) {
+    /// Warns of a key of etcd 3.4 and older. One that asks for certificates is a mistake, whose text is returned.
+    fn former(&mut self, path: &str, successor: &str, line: usize, node: &Node) -> Option<String> {
         if node.is_null() || text_of(Kind::Text, node).is_ok_and(|text| text.is_empty()) {
-            return;
+            return None;
         }
-        if path.ends_with(".ca-file") {
+        if path.to_ascii_lowercase().ends_with(".ca-file") {
             let why = "etcd no longer asks for certificates because of it; write";
-            self.fault(line, &format!("{path}: {why} {successor} and client-cert-auth: true"));
-            return;
+            return Some(format!("{path}: {why} {successor} and client-cert-auth: true"));
         }
         let origin = Origin::File { path: self.path.into(), line };
         self.contents.warnings.push(format!(
             "{path} ({origin}) changes nothing: etcd removed it long ago; {successor} took its place"
         ));
+        None
     }
+}
 
-    fn unknown(&mut self, section: &str, path: &str, line: usize) {
-        let last = path.rsplit('.').next().unwrap_or(path);
-        if section.is_empty()
-            && let Some(setting) = table::by_flag(last).filter(|s| s.paths().next().is_none())
-        {
-            let name = setting.name;
-            return self.fault(line, &format!("{name} cannot be set in the file; use --{name}"));
-        }
-        // First among the neighbours, then among all keys: a key may have lost its section.
-        let known = || table::all().flat_map(Setting::paths);
-        let inside = |path: &'static str| {
-            let (parent, key) = path.rsplit_once('.').unwrap_or(("", path));
-            parent.eq_ignore_ascii_case(section).then_some(key)
-        };
-        let neighbour = table::nearest(last, known().filter_map(inside).chain(sections(section)));
-        let moved = known().find(|path| path.rsplit('.').next() == Some(last));
-        let hint = match (neighbour, moved, table::nearest(path, known())) {
-            (Some(key), ..) => format!("; did you mean {}?", join(section, key)),
-            (None, Some(path), _) | (None, None, Some(path)) => format!("; did you mean {path}?"),
-            (None, None, None) => nested_hint(last, known()),
-        };
-        self.fault(line, &format!("unknown key {path}{hint}"));
+/// The sentence about a key that no setting has.
+fn unknown(section: &str, path: &str) -> String {
+    let last = path.rsplit('.').next().unwrap_or(path);
+    if section.is_empty()
+        && let Some(setting) = table::by_flag(last).filter(|s| s.paths().next().is_none())
+    {
+        let name = setting.name;
+        return format!("{name} cannot be set in the file; use --{name}");
     }
+    if invisible::find(path).is_some() {
+        return format!("unknown key {path:?}{}", invisible::hint(path));
+    }
+    // First among the neighbours, then among all keys: a key may have lost its section.
+    let known = || table::all().flat_map(Setting::paths);
+    let inside = |path: &'static str| {
+        let (parent, key) = path.rsplit_once('.').unwrap_or(("", path));
+        parent.eq_ignore_ascii_case(section).then_some(key)
+    };
+    let neighbour = table::nearest(last, known().filter_map(inside).chain(sections(section)));
+    let moved = known().find(|path| path.rsplit('.').next() == Some(last));
+    let hint = match (neighbour, moved, table::nearest(path, known())) {
+        (Some(key), ..) => format!("; did you mean {}?", join(section, key)),
+        (None, Some(path), _) | (None, None, Some(path)) => format!("; did you mean {path}?"),
+        (None, None, None) => nested_hint(last, known()),
+    };
+    format!("unknown key {path}{hint}")
 }
 
 /// For a key that is misspelt and in the wrong section at once.
@@ -219,8 +289,10 @@ fn text_of(kind: Kind, node: &Node) -> Result<String, String> {
 
 /// A whole number as a flag would take it. Templates write large ones as `8.589934592e+09`.
 fn whole(text: &str) -> Option<String> {
-    if go_syntax::integer(text).is_ok() {
-        return Some(text.to_owned());
+    // YAML 1.1 allows underscores anywhere behind the first character.
+    let text = if text.starts_with('_') { text.to_owned() } else { text.replace('_', "") };
+    if let Ok(number) = go_syntax::integer(&text) {
+        return Some(number.to_string());
     }
     let number = text.parse::<f64>().ok().filter(|number| number.fract() == 0.0)?;
     Some(format!("{number:.0}"))
@@ -229,8 +301,8 @@ fn whole(text: &str) -> Option<String> {
 /// YAML's older words for a switch.
 fn switch(text: &str) -> &str {
     match text {
-        "yes" | "Yes" | "YES" | "on" | "On" | "ON" => "true",
-        "no" | "No" | "NO" | "off" | "Off" | "OFF" => "false",
+        "y" | "Y" | "yes" | "Yes" | "YES" | "on" | "On" | "ON" => "true",
+        "n" | "N" | "no" | "No" | "NO" | "off" | "Off" | "OFF" => "false",
         other => other,
     }
 }

@@ -2,6 +2,7 @@
 
 use std::ffi::OsString;
 
+use super::invisible;
 use super::layers::{Given, Origin};
 use super::table::{self, Kind, Setting};
 
@@ -77,7 +78,11 @@ fn read(setting: &'static Setting, flag: &str, text: &str) -> Result<Vec<Given>,
 fn undefined(flag: &str) -> String {
     let known = table::all().flat_map(Setting::flags);
     let hint = table::nearest(flag, known).map(|flag| format!("\ndid you mean --{flag}?"));
-    format!("flag provided but not defined: -{flag}{}", hint.unwrap_or_default())
+    format!(
+        "flag provided but not defined: -{flag}{}{}",
+        invisible::hint(flag),
+        hint.unwrap_or_default()
+    )
 }
 
 #[cfg(test)]
@@ -151,10 +156,14 @@ mod tests {
                 &["--snapshot-count=-1"],
                 "invalid value \"-1\" for flag -snapshot-count: parse error",
             ),
-            (&["--proxy", "bogus"], "invalid value \"bogus\" for flag -proxy: invalid value"),
+            (
+                &["--proxy", "bogus"],
+                "invalid value \"bogus\" for flag -proxy: invalid value (must be one of: off, readonly, on)",
+            ),
             (
                 &["--v2-deprecation=x"],
-                "invalid value \"x\" for flag -v2-deprecation: invalid value \"x\"",
+                "invalid value \"x\" for flag -v2-deprecation: invalid value \"x\" (must be one of: \
+                 not-yet, write-only, write-only-skip-check, write-only-drop-data, gone)",
             ),
             (
                 &["--listen-client-urls", "foo"],

@@ -5,7 +5,7 @@ use figment::value::{Dict, Map, Value};
 use figment::{Error, Figment, Metadata, Profile, Provider};
 
 use super::table::{self, Kind, Setting};
-use super::value;
+use super::{invisible, value};
 
 /// Where a value comes from; later ones lie on top.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -75,7 +75,9 @@ impl Given {
         // As in etcd: an empty value keeps the default, because a server needs a port.
         let is_no_url = setting.kind == Kind::Urls && text.is_empty();
         let text = if is_no_url { setting.default } else { text };
-        let own = one(setting, value::parse(setting.kind, text)?);
+        let value = value::parse(setting.kind, text);
+        let own =
+            one(setting, value.map_err(|reason| format!("{reason}{}", invisible::hint(text)))?);
         let gates = if setting.kind == Kind::Gates { value::gates(text)? } else { Vec::new() };
         let gates = gates.into_iter().map(|(gate, on)| one(gate, Value::from(on)));
         Ok(std::iter::once(own).chain(gates).collect())

@@ -8,16 +8,16 @@
 //! This is on purpose kinder than etcd, which
 //! * ignores all variables and all other flags when it is given a file: here they go on top of it;
 //! * dies when a variable and a flag set the same thing: here the flag holds;
-//! * ignores keys of the file it does not know: here that is a fault, with line and nearest name,
-//!   because a misspelt `client-cert-auth` must not start an open server;
+//! * ignores keys of the file it does not know: here that is a warning, with line and nearest name,
+//!   and a misplaced or misspelt `client-cert-auth` never starts an open server;
 //! * accepts in the file only durations in nanoseconds, lists or comma-separated texts but never
 //!   both, and numbers or quoted numbers but never both: here all of these are understood;
-//! * keeps the last of two equal keys: here that is a fault.
+//! * keeps the last of two equal keys in silence: here with a warning.
 //!
 //! What is covered by a higher layer is logged once, in [`Loaded::notes`].
 //!
-//! The module reads the file and, to learn what to advertise, asks the kernel for the default route;
-//! it does no other I/O and starts nothing.
+//! The module reads files and, to learn what to advertise, asks the kernel for the default route;
+//! it writes nothing and starts nothing.
 
 mod auth;
 mod check;
@@ -32,15 +32,19 @@ mod file;
 mod flags;
 #[cfg(any(test, fuzzing))]
 pub(crate) mod fuzz;
-pub(crate) mod go_syntax;
 mod help;
+mod invisible;
+mod launch;
 mod layers;
+mod log_outputs;
 #[cfg(test)]
 mod manual;
 mod member;
+mod overrides;
 mod pki;
 mod proxy_mode;
 mod sections;
+mod service;
 mod table;
 mod tree;
 mod value;
@@ -62,7 +66,11 @@ pub use sections::{
 
 pub use cipher_suites::SPOKEN as SPOKEN_SUITES;
 pub(crate) use cipher_suites::spoken as spoken_suite;
+pub(crate) use launch::Launch;
+pub(crate) use service::Service;
 pub(crate) use table::nearest;
+
+pub(crate) use crate::types::go_formats::syntax as go_syntax;
 
 use check::Findings;
 use layers::Settings;
@@ -139,42 +147,52 @@ pub fn load(
     args: &[OsString],
     env: impl IntoIterator<Item = (String, String)>,
 ) -> Result<Loaded, Exit> {
+    load_launch(&Launch::here(args, env))
+}
+
+/// As [`load`], for a server that another process starts.
+pub(crate) fn load_launch(launch: &Launch) -> Result<Loaded, Exit> {
+    let args = launch.args.as_slice();
     let service = discovery_service::asked(args)?;
     let line = flags::parse(service.unwrap_or(args)).map_err(|fault| Exit::misuse(&fault))?;
     if line.help {
         return Err(Exit::help(help::text()));
     }
     if let Some(word) = line.rest.first() {
-        return Err(Exit::faults(&[format!("'{word}' is not a valid flag")]));
+        return Err(Exit::faults(&[format!(
+            "'{word}' is not a valid flag{}",
+            invisible::hint(word)
+        )]));
     }
     let mut settings = Settings::defaults();
     settings.lay(line.given.iter().filter(|given| given.setting.name == "version").cloned());
     if settings.get("version") {
         return Err(Exit::told(exit::version()));
     }
-    let named = line.given.iter().rev().find(|given| given.setting.name == "config-file");
-    let named = named.and_then(|given| given.value.as_str()).filter(|path| !path.is_empty());
-    let environment = env::parse(env);
-    let beside = pki::configuration(&line, &environment);
+    let environment = environment(launch);
+    let path = file_path(launch, &line, &environment);
     let mut found = Findings { faults: environment.faults, warnings: environment.warnings };
     let mut notes = Vec::new();
     settings = Settings::defaults();
     if service.is_some() {
         discovery_service::lay(&mut settings);
     }
-    if let Some(path) = named.or(environment.file.as_deref()).or(beside.as_deref()) {
-        let contents = file::read(path);
+    if let Some(path) = path {
+        let contents = file::read(&path);
         notes.push(format!("loaded server configuration from {path}"));
         found.faults.splice(0..0, contents.faults);
-        found.warnings.splice(0..0, contents.warnings);
+        found.warnings.splice(0..0, contents.mistakes.into_iter().chain(contents.warnings));
         settings.lay(contents.given);
     }
     for given in environment.given.iter().filter(|given| given.setting.has_flag()) {
         let shown = value::show(given.setting, &given.value);
-        notes.push(format!("recognized and used {}={shown}", given.origin));
+        let variable = table::variable(&given.spelt);
+        notes.push(format!("recognized and used environment {variable}={shown}"));
     }
+    let of_file = settings.clone();
     settings.lay(environment.given);
     settings.lay(line.given);
+    found.warnings.extend(overrides::find(&of_file, &settings, &launch.directory));
     let mut loaded =
         finish(settings, found, notes).map_err(|findings| Exit::faults(&findings.faults))?;
     if service.is_some() {
@@ -183,14 +201,51 @@ pub fn load(
     Ok(loaded)
 }
 
+fn environment(launch: &Launch) -> env::Environment {
+    let mut environment = env::parse(launch.variables.iter().cloned());
+    environment.locate(&launch.sources);
+    environment
+}
+
+/// The configuration file that a flag or a variable names, or the one beside the certificates.
+fn file_path(
+    launch: &Launch,
+    line: &flags::CommandLine,
+    environment: &env::Environment,
+) -> Option<String> {
+    let named = line.given.iter().rfind(|given| given.setting.name == "config-file");
+    let named = named.and_then(|given| given.value.as_str()).filter(|path| !path.is_empty());
+    let named = named.or(environment.file.as_deref()).map(str::to_owned);
+    let path = named.or_else(|| pki::configuration(line, environment))?;
+    Some(launch.directory.join(path).display().to_string())
+}
+
+/// Whether the server of `launch` reads the file at `path`.
+pub(crate) fn reads(launch: &Launch, path: &str) -> bool {
+    let line = flags::parse(&launch.args).unwrap_or_default();
+    let read = file_path(launch, &line, &environment(launch));
+    let read = read.and_then(|read| std::fs::canonicalize(read).ok());
+    read.is_some() && read == std::fs::canonicalize(path).ok()
+}
+
+/// A line for each variable of `launch` that weakens the TLS of the file at `path`, or leads away from its data.
+pub(crate) fn overrides(launch: &Launch, path: &str) -> Vec<String> {
+    let mut of_file = Settings::defaults();
+    of_file.lay(file::read(path).given);
+    let mut all = of_file.clone();
+    all.lay(environment(launch).given);
+    all.lay(flags::parse(&launch.args).unwrap_or_default().given);
+    overrides::find(&of_file, &all, &launch.directory)
+}
+
 /// What [`check_file`] found.
 #[derive(Clone, Debug, Default)]
 pub struct Checked {
-    /// Reasons why no server would start.
+    /// Reasons why no server would start, and keys that it would ignore.
     pub faults: Vec<String>,
     /// What a server would warn of.
     pub warnings: Vec<String>,
-    /// What the file says, when it has no fault.
+    /// What the file says, if a server would start with it.
     pub config: Option<Config>,
 }
 
@@ -203,9 +258,11 @@ pub fn check_file(path: &str) -> Checked {
     let found = Findings { faults: contents.faults, warnings: contents.warnings };
     match finish(settings, found, Vec::new()) {
         Ok(Loaded { config, warnings, .. }) => {
-            Checked { faults: Vec::new(), warnings, config: Some(config) }
+            Checked { faults: contents.mistakes, warnings, config: Some(config) }
         }
-        Err(Findings { faults, warnings }) => Checked { faults, warnings, config: None },
+        Err(Findings { faults, warnings }) => {
+            Checked { faults: [contents.mistakes, faults].concat(), warnings, config: None }
+        }
     }
 }
 

@@ -301,14 +301,18 @@ fn plaintext_that_others_can_reach_is_warned_of_or_ruled_out() {
 
 #[test]
 fn all_faults_of_all_layers_are_told_at_once() {
-    let file = file("nmae: x\n");
+    let file = file("max-txn-ops: x\n");
     let path = format!("--config-file={}", file.path().display());
     let (code, errors) = faults(
         &[&path, "--heartbeat-interval=0", "--memory-mlock"],
         &[("ETCD_SNAPSHOT_COUNT", "x")],
     );
     assert_eq!((code, errors.len()), (1, 4), "{errors:?}");
-    assert!(errors[0].ends_with(":1: unknown key nmae; did you mean name?"), "{}", errors[0]);
+    assert!(
+        errors[0].ends_with(":1: max-txn-ops: invalid value \"x\": parse error"),
+        "{}",
+        errors[0]
+    );
 }
 
 #[test]
@@ -353,7 +357,7 @@ fn the_sample_file_is_good_and_shows_the_defaults_of_the_code() {
         .collect::<Vec<_>>()
         .join("\n");
     let contents = file::parse("sample", &bare);
-    assert_eq!(contents.faults, Vec::<String>::new());
+    assert_eq!((&contents.faults, &contents.mistakes), (&Vec::new(), &Vec::new()));
     let shown: Vec<&str> = contents.given.iter().map(|given| given.setting.name).collect();
     for given in &contents.given {
         let usual = value::parse(given.setting.kind, given.setting.default);

@@ -8,12 +8,12 @@ use super::cipher_suites;
 use super::discovery::{self, Discovery, Password, Registry};
 use super::go_syntax;
 use super::layers::Settings;
-use super::table;
 use super::{
     AutoCompaction, Cluster, ClusterState, Comparisons, Config, Features, Gate, Hardening, Log,
     LogFormat, LogLevel, LooseDirectories, Member, MetricsMode, ProxyMode, Proxying, Retention,
     Tls, TlsLimits, TlsVersion,
 };
+use super::{log_outputs, table};
 use crate::types::url::Url;
 
 /// What zero means for the pings of clients: the gRPC library's own default, as in etcd.
@@ -135,7 +135,15 @@ impl View<'_> {
             || self.0.is_given("initial-cluster") && !self.0.follows("initial-cluster");
         let initial_cluster = if is_named { self.text("initial-cluster") } else { String::new() };
         let initial_members = super::cluster::members(&initial_cluster).unwrap_or_else(|fault| {
-            faults.push(fault);
+            let name = self.text("name");
+            faults.push(match name.chars().find(|letter| [',', '='].contains(letter)) {
+                Some(letter) => format!(
+                    "{fault}; the name {name:?} ({}) contains {letter:?}, which is a separator in \
+                     initial-cluster: choose another name",
+                    self.0.origin("name")
+                ),
+                None => format!("{fault}{}", super::invisible::hint(&initial_cluster)),
+            });
             Vec::new()
         });
         Cluster {
@@ -214,7 +222,7 @@ impl View<'_> {
             passed_crl_file: None,
             client_cert_auth: self.on("client-cert-auth"),
             auto: self.on("auto-tls"),
-            allowed_cn: Vec::new(),
+            allowed_cn: self.list("client-cert-allowed-cn"),
             allowed_hostname: self.list("client-cert-allowed-hostname"),
             skip_client_san_verify: false,
         }
@@ -285,14 +293,20 @@ impl View<'_> {
                 LogFormat::Json
             }
         };
-        let outputs = self.list("log-outputs");
+        let outputs = self.list("log-outputs").into_iter().map(|text| {
+            log_outputs::output(&text).unwrap_or_else(|fault| {
+                faults.push(fault);
+                text
+            })
+        });
+        let outputs: Vec<String> = outputs.collect();
         Log {
             level,
             // A server that logs nowhere cannot be helped.
             outputs: if outputs.is_empty() { Log::default().outputs } else { outputs },
             format,
             enable_rotation: self.on("enable-log-rotation"),
-            rotation_config_json: self.text("log-rotation-config-json"),
+            rotation_config_json: log_outputs::rotation(self.text("log-rotation-config-json")).0,
         }
     }
 

@@ -27,9 +27,11 @@ pub(super) fn parse(kind: Kind, text: &str) -> Result<Value, String> {
         Kind::Origins if text.is_empty() => Err(UrlError::Scheme(String::new()).to_string()),
         Kind::Origins => urls(text).map(Value::from),
         Kind::Choice(known) if known.contains(&text) => Ok(Value::from(text)),
-        // The one enumeration whose reason repeats the word.
-        Kind::Choice(known) if known.contains(&"gone") => Err(format!("invalid value {text:?}")),
-        Kind::Choice(_) => Err("invalid value".into()),
+        Kind::Choice(known) => {
+            // The one enumeration whose reason repeats the word.
+            let word = if known.contains(&"gone") { format!(" {text:?}") } else { String::new() };
+            Err(format!("invalid value{word} (must be one of: {})", known.join(", ")))
+        }
         Kind::Gates => gates(text).map(|_| Value::from(text)),
         Kind::Relic => Ok(Value::from("given")),
     }
@@ -156,8 +158,8 @@ mod tests {
             (Kind::Int, "1.5", "parse error"),
             (Kind::Duration, "5", "parse error"),
             (Kind::Duration, "5y", "parse error"),
-            (Kind::Choice(&["new"]), "foo", "invalid value"),
-            (gone, "x", "invalid value \"x\""),
+            (Kind::Choice(&["new"]), "foo", "invalid value (must be one of: new)"),
+            (gone, "x", "invalid value \"x\" (must be one of: not-yet, gone)"),
             (Kind::Urls, "foo", "URL scheme must be http, https, unix, or unixs: foo"),
             (
                 Kind::Origins,

@@ -1,11 +1,19 @@
 //! A YAML document as a tree in which every key and value knows its line.
 
+pub(super) mod dialect;
+
 use std::collections::HashMap;
 
-use saphyr_parser::{Event, Parser, ScalarStyle, ScanError, Span, StrInput};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use saphyr_parser::{Event, Parser, ScalarStyle, ScanError, Span, StrInput, Tag};
 
 /// Nesting beyond which a file is refused; etcd's deepest key is four levels down.
-const DEEPEST: usize = 16;
+const MAX_DEPTH: usize = 64;
+/// What all aliases of a file may stand for, as [`Node::size`] counts it.
+const MAX_ALIASED: usize = 1 << 20;
+/// How often a text is repaired and parsed again.
+const MAX_REPAIRS: usize = 1000;
 
 /// A value and where it stands.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -38,6 +46,28 @@ impl Node {
         matches!(&self.content, Content::Scalar { text, plain: true }
             if matches!(text.as_str(), "" | "~" | "null" | "Null" | "NULL"))
     }
+
+    fn children(&self) -> Vec<&Self> {
+        match &self.content {
+            Content::Scalar { .. } => Vec::new(),
+            Content::List(items) => items.iter().collect(),
+            Content::Map(entries) => entries.iter().map(|(.., node)| node).collect(),
+        }
+    }
+
+    fn height(&self) -> usize {
+        self.children().into_iter().map(|child| child.height() + 1).max().unwrap_or_default()
+    }
+
+    /// About the bytes that a copy takes.
+    fn size(&self) -> usize {
+        let text = match &self.content {
+            Content::Scalar { text, .. } => text.len(),
+            Content::List(_) => 0,
+            Content::Map(entries) => entries.iter().map(|(key, ..)| key.len()).sum(),
+        };
+        size_of::<Self>() + text + self.children().into_iter().map(Self::size).sum::<usize>()
+    }
 }
 
 /// What is wrong with a document, and in which line.
@@ -66,25 +96,52 @@ impl From<ScanError> for YamlError {
 /// # Errors
 /// The first fault of syntax, with its line.
 pub(crate) fn parse(text: &str) -> Result<Node, YamlError> {
-    let mut reader = Reader { parser: Parser::new_from_str(text), anchors: HashMap::new() };
-    let mut document = None;
-    loop {
-        let (event, span) = reader.next()?;
-        match event {
-            Event::StreamEnd => break,
-            Event::StreamStart | Event::DocumentStart(_) | Event::DocumentEnd | Event::Nothing => {}
-            _ if document.is_some() => {
-                return Err(YamlError::at(span, "more than one document in the file"));
-            }
-            event => document = Some(reader.node(event, span, 0)?),
+    match first_document(text)? {
+        (document, None) => Ok(document),
+        (_, Some(line)) => {
+            Err(YamlError { line, text: "more than one document in the file".into() })
         }
     }
-    Ok(document.unwrap_or(Node { line: 1, content: Content::Map(Vec::new()) }))
+}
+
+/// Reads the first document, which is all that etcd reads, and finds the line at which other content follows.
+///
+/// # Errors
+/// The first fault of syntax in that document, with its line.
+pub(super) fn first_document(text: &str) -> Result<(Node, Option<usize>), YamlError> {
+    let mut text = dialect::normalize(text);
+    for _ in 0..MAX_REPAIRS {
+        let error = Parser::new_from_str(&text).find_map(Result::err);
+        match error.and_then(|error| dialect::repair(&text, &error)) {
+            Some(repaired) => text = repaired,
+            None => break,
+        }
+    }
+    let mut reader =
+        Reader { parser: Parser::new_from_str(&text), anchors: HashMap::new(), aliased: 0 };
+    let document = match reader.next_root()? {
+        Some((event, span)) => reader.node(event, span, 0)?,
+        None => return Ok((Node { line: 1, content: Content::Map(Vec::new()) }, None)),
+    };
+    loop {
+        let next = reader.next_root();
+        let next =
+            next.and_then(|root| root.map(|(event, span)| reader.node(event, span, 0)).transpose());
+        match next {
+            Ok(None) => return Ok((document, None)),
+            Ok(Some(node)) if node.is_null() => {}
+            Ok(Some(Node { line, .. })) | Err(YamlError { line, .. }) => {
+                return Ok((document, Some(line)));
+            }
+        }
+    }
 }
 
 struct Reader<'a> {
     parser: Parser<'a, StrInput<'a>>,
     anchors: HashMap<usize, Node>,
+    /// The size of all that aliases have stood for.
+    aliased: usize,
 }
 
 impl<'a> Reader<'a> {
@@ -93,53 +150,119 @@ impl<'a> Reader<'a> {
         Ok(self.parser.next_event().transpose()?.unwrap_or((Event::StreamEnd, end)))
     }
 
-    fn node(&mut self, event: Event<'a>, span: Span, depth: usize) -> Result<Node, YamlError> {
-        if depth > DEEPEST {
-            return Err(YamlError::at(span, "nested too deeply"));
-        }
-        let line = span.start.line();
-        match event {
-            Event::Scalar(text, style, anchor, _) => {
-                let plain = style == ScalarStyle::Plain;
-                let content = Content::Scalar { text: text.into_owned(), plain };
-                let node = Node { line, content };
-                if anchor > 0 {
-                    self.anchors.insert(anchor, node.clone());
-                }
-                Ok(node)
+    /// The first event within the next document.
+    fn next_root(&mut self) -> Result<Option<(Event<'a>, Span)>, YamlError> {
+        loop {
+            match self.next()? {
+                (Event::StreamEnd, _) => return Ok(None),
+                (
+                    Event::StreamStart
+                    | Event::DocumentStart(_)
+                    | Event::DocumentEnd
+                    | Event::Nothing,
+                    _,
+                ) => {}
+                root => return Ok(Some(root)),
             }
-            Event::SequenceStart(..) => self.list(line, depth),
-            Event::MappingStart(..) => self.map(line, depth),
-            Event::Alias(anchor) => self.anchors.get(&anchor).cloned().ok_or_else(|| {
-                YamlError::at(span, "only words and numbers may be repeated by an alias")
-            }),
-            _ => Err(YamlError::at(span, "a value is missing")),
         }
     }
 
-    fn list(&mut self, line: usize, depth: usize) -> Result<Node, YamlError> {
+    fn node(&mut self, event: Event<'a>, span: Span, depth: usize) -> Result<Node, YamlError> {
+        if depth > MAX_DEPTH {
+            return Err(YamlError::at(span, "nested too deeply"));
+        }
+        let (anchor, content) = match event {
+            Event::Scalar(text, style, anchor, tag) => {
+                (anchor, scalar(text.into_owned(), style, tag.as_deref()))
+            }
+            Event::SequenceStart(anchor, _) => (anchor, self.list(depth)?),
+            Event::MappingStart(anchor, _) => (anchor, self.map(depth)?),
+            Event::Alias(anchor) => return self.alias(anchor, span, depth),
+            _ => return Err(YamlError::at(span, "a value is missing")),
+        };
+        let node = Node { line: span.start.line(), content };
+        if anchor > 0 {
+            self.anchors.insert(anchor, node.clone());
+        }
+        Ok(node)
+    }
+
+    fn alias(&mut self, anchor: usize, span: Span, depth: usize) -> Result<Node, YamlError> {
+        let node = self.anchors.get(&anchor);
+        let node =
+            node.ok_or_else(|| YamlError::at(span, "an alias stands within its own anchor"))?;
+        self.aliased += node.size();
+        if self.aliased > MAX_ALIASED || depth + node.height() > MAX_DEPTH {
+            return Err(YamlError::at(span, "aliases stand for too much"));
+        }
+        Ok(node.clone())
+    }
+
+    fn list(&mut self, depth: usize) -> Result<Content, YamlError> {
         let mut items = Vec::new();
         loop {
             match self.next()? {
-                (Event::SequenceEnd, _) => return Ok(Node { line, content: Content::List(items) }),
+                (Event::SequenceEnd, _) => return Ok(Content::List(items)),
                 (event, span) => items.push(self.node(event, span, depth + 1)?),
             }
         }
     }
 
-    fn map(&mut self, line: usize, depth: usize) -> Result<Node, YamlError> {
-        let mut entries = Vec::new();
+    fn map(&mut self, depth: usize) -> Result<Content, YamlError> {
+        let mut entries: Vec<(String, usize, Node)> = Vec::new();
+        // Keys that `<<` brought in, and that a later key may therefore replace.
+        let mut merged: Vec<String> = Vec::new();
         loop {
             let (event, span) = self.next()?;
             if event == Event::MappingEnd {
-                return Ok(Node { line, content: Content::Map(entries) });
+                return Ok(Content::Map(entries));
             }
             let key = self.node(event, span, depth + 1)?;
-            let Content::Scalar { text, .. } = key.content else {
+            let Content::Scalar { text, plain } = key.content else {
                 return Err(YamlError::at(span, "a key must be a word"));
             };
             let (event, span) = self.next()?;
-            entries.push((text, key.line, self.node(event, span, depth + 1)?));
+            let value = self.node(event, span, depth + 1)?;
+            let is_merge = plain && text == "<<";
+            let new = if is_merge { merge(value)? } else { vec![(text, key.line, value)] };
+            for entry in new {
+                if let Some(at) = merged.iter().position(|key| *key == entry.0) {
+                    merged.swap_remove(at);
+                    entries.retain(|(key, ..)| *key != entry.0);
+                }
+                merged.extend(is_merge.then(|| entry.0.clone()));
+                entries.push(entry);
+            }
+        }
+    }
+}
+
+fn scalar(text: String, style: ScalarStyle, tag: Option<&Tag>) -> Content {
+    let plain = style == ScalarStyle::Plain;
+    match tag.map(|tag| tag.suffix.as_str()) {
+        Some("null") => Content::Scalar { text, plain: true },
+        Some("str") => Content::Scalar { text, plain: false },
+        Some("binary") => {
+            let bytes = STANDARD.decode(text.split_whitespace().collect::<String>()).ok();
+            let decoded = bytes.and_then(|bytes| String::from_utf8(bytes).ok());
+            Content::Scalar { text: decoded.unwrap_or(text), plain: false }
+        }
+        _ => Content::Scalar { text, plain },
+    }
+}
+
+/// The entries that the merge key `<<` stands for; of a list of maps, those of the first come last and so hold.
+fn merge(value: Node) -> Result<Vec<(String, usize, Node)>, YamlError> {
+    match value.content {
+        Content::Map(entries) => Ok(entries),
+        Content::List(maps) => maps
+            .into_iter()
+            .rev()
+            .map(merge)
+            .collect::<Result<Vec<_>, _>>()
+            .map(|maps| maps.concat()),
+        Content::Scalar { .. } => {
+            Err(YamlError { line: value.line, text: "<< takes a section or a list of them".into() })
         }
     }
 }
@@ -190,10 +313,19 @@ mod tests {
             ("a: 1\nb: [x", 3),
             ("a: 1\n---\nb: 2\n", 3),
             ("[a]: 1\n", 1),
-            ("a: &x [1]\nb: *x\n", 2),
+            ("a: 1\nb: &x [*x]\n", 2),
+            ("a: 1\n<<: 2\n", 2),
         ] {
             assert_eq!(parse(text).map_err(|error| error.line), Err(line), "{text:?}");
         }
         assert!(parse(&"[".repeat(100)).is_err());
+    }
+
+    #[test]
+    fn aliases_cannot_blow_a_file_up() {
+        let levels =
+            (1..40).map(|level| format!("k{level}: &a{level} [*a{0}, *a{0}]\n", level - 1));
+        let text = format!("k0: &a0 x\n{}", levels.collect::<String>());
+        assert_eq!(parse(&text).unwrap_err().text, "aliases stand for too much");
     }
 }

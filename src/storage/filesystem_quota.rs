@@ -3,8 +3,10 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::sync::Once;
 use std::time::Duration;
 
+use nix::errno::Errno;
 use nix::sys::quota::{Dqblk, QuotaType, quotactl_get};
 use rustix::fs::{major, minor, stat};
 use rustix::process::{getegid, geteuid};
@@ -31,9 +33,11 @@ pub(super) struct Part {
 }
 
 /// The quotas on one device.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Quotas {
     device: PathBuf,
+    /// Whether the options of the mount name quotas. They can be turned on without.
+    are_expected: bool,
 }
 
 impl Quotas {
@@ -41,27 +45,65 @@ impl Quotas {
     pub(super) fn at(folder: &Path) -> Option<Self> {
         let number = stat(folder).ok()?.st_dev;
         let mounts = fs::read_to_string("/proc/self/mountinfo").ok()?;
-        device(&mounts, &format!("{}:{}", major(number), minor(number)))
-            .map(|device| Self { device })
+        let number = format!("{}:{}", major(number), minor(number));
+        let mut quotas = mounted(&mounts, &number)?;
+        // The kernel may call the root device /dev/root, which need not exist.
+        let by_number = Path::new("/dev/block").join(number);
+        if !quotas.device.exists() && by_number.exists() {
+            quotas.device = by_number;
+        }
+        Some(quotas)
     }
 
-    /// What is left to this process, as its user and as its group. Most file systems keep no quotas, and a service may
-    /// be kept from asking; then nothing is told.
+    /// What is left to this process, as its user and as its group. Nothing where no quotas are kept, or where they
+    /// cannot be read.
     pub(super) fn left(&self) -> impl Iterator<Item = Left> {
         let user = (QuotaType::USRQUOTA, geteuid().as_raw());
         let group = (QuotaType::GRPQUOTA, getegid().as_raw());
         [user, group].into_iter().filter_map(|(kind, id)| {
-            let told = quotactl_get(kind, &self.device, id.cast_signed()).ok()?;
+            let told = quotactl_get(kind, &self.device, id.cast_signed());
+            let told = told.inspect_err(|error| self.report(*error)).ok()?;
             Some(left(&told, Clock.unix().as_secs()))
         })
     }
+
+    /// Logs the first error of the process that means more than that there is no quota.
+    fn report(&self, error: Errno) {
+        const MESSAGE: &str =
+            "cannot read disk quotas; one that is used up will come without warning";
+        static REPORTED: Once = Once::new();
+        let is_none = match error {
+            Errno::ESRCH | Errno::ENOSYS | Errno::ENODEV | Errno::EINVAL | Errno::EOPNOTSUPP => {
+                true
+            }
+            // XFS has no record for an id without limits.
+            Errno::ENOENT => self.device.exists(),
+            _ => false,
+        };
+        if is_none {
+            return;
+        }
+        REPORTED.call_once(|| {
+            let device = self.device.display().to_string();
+            let hint = "the process must see the device, and be allowed the system call quotactl";
+            if self.are_expected {
+                tracing::warn!(device, %error, hint, "{MESSAGE}");
+            } else {
+                tracing::info!(device, %error, hint, "{MESSAGE}");
+            }
+        });
+    }
 }
 
-/// The device with this number among the mounted ones.
-fn device(mounts: &str, number: &str) -> Option<PathBuf> {
+/// Those of the device with this number among the mounted ones.
+fn mounted(mounts: &str, number: &str) -> Option<Quotas> {
     let mut lines = mounts.lines().filter(|line| line.split(' ').nth(2) == Some(number));
     let (_, source) = lines.next()?.split_once(" - ")?;
-    source.split(' ').nth(1).filter(|device| device.starts_with('/')).map(PathBuf::from)
+    let mut fields = source.split(' ').skip(1);
+    let device = fields.next().filter(|device| device.starts_with('/'))?.into();
+    let mut options = fields.next().unwrap_or_default().split(',');
+    let are_expected = options.any(|option| option.contains("quota") && option != "noquota");
+    Some(Quotas { device, are_expected })
 }
 
 fn left(told: &Dqblk, now: u64) -> Left {
@@ -110,9 +152,10 @@ mod tests {
         let mounts = "22 28 0:21 / /proc rw,relatime - proc proc rw\n\
                       28 1 253:0 / / rw,noatime shared:1 master:2 - ext4 /dev/vda1 rw,usrquota\n\
                       30 28 0:25 / /run rw - tmpfs tmpfs rw\n";
-        assert_eq!(device(mounts, "253:0"), Some(PathBuf::from("/dev/vda1")));
-        assert_eq!(device(mounts, "0:25"), None);
-        assert_eq!(device(mounts, "8:1"), None);
+        let quotas = Quotas { device: "/dev/vda1".into(), are_expected: true };
+        assert_eq!(mounted(mounts, "253:0"), Some(quotas));
+        assert_eq!(mounted(mounts, "0:25"), None);
+        assert_eq!(mounted(mounts, "8:1"), None);
     }
 
     #[test]

@@ -1,7 +1,11 @@
 //! How Go spells and reads numbers, durations and quoted text: scripts know these forms.
 
+pub(crate) mod syntax;
+
 use std::fmt::Write as _;
 use std::time::Duration;
+
+use syntax::NumberError;
 
 /// A text in double quotes as Go's `%q` writes it; bytes that are not UTF-8 become `\x..`.
 pub(crate) fn quote(bytes: &[u8]) -> String {
@@ -151,46 +155,13 @@ fn fraction(value: u128, unit: u128) -> String {
     text.trim_end_matches('0').to_owned()
 }
 
-/// Reads a duration as Go does: `300ms`, `1.5h`, `2h45m`.
+/// Reads a duration as Go does: `300ms`, `1.5h`, `2h45m`. One below zero is zero, as for Go's timers.
 ///
 /// # Errors
 /// Go's own words.
 pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
-    let invalid = || format!("time: invalid duration {}", quote(text.as_bytes()));
-    let mut rest = text.strip_prefix('+').unwrap_or(text);
-    if rest == "0" {
-        return Ok(Duration::ZERO);
-    }
-    if rest.is_empty() || rest.starts_with('-') {
-        return Err(invalid());
-    }
-    let mut total = 0.0_f64;
-    while !rest.is_empty() {
-        let end = rest.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(rest.len());
-        let (number, after) = rest.split_at(end);
-        let number: f64 = number.parse().map_err(|_| invalid())?;
-        let end = after.find(|c: char| c.is_ascii_digit() || c == '.').unwrap_or(after.len());
-        let (unit, after) = after.split_at(end);
-        let seconds = match unit {
-            "ns" => 1e-9,
-            "us" | "µs" | "μs" => 1e-6,
-            "ms" => 1e-3,
-            "s" => 1.0,
-            "m" => 60.0,
-            "h" => 3600.0,
-            "" => {
-                let text = quote(text.as_bytes());
-                return Err(format!("time: missing unit in duration {text}"));
-            }
-            other => {
-                let (unit, text) = (quote(other.as_bytes()), quote(text.as_bytes()));
-                return Err(format!("time: unknown unit {unit} in duration {text}"));
-            }
-        };
-        total += number * seconds;
-        rest = after;
-    }
-    Duration::try_from_secs_f64(total).map_err(|_| invalid())
+    let nanoseconds = syntax::duration(text)?;
+    Ok(Duration::from_nanos(u64::try_from(nanoseconds).unwrap_or_default()))
 }
 
 /// Reads a 64-bit integer; base 0 means that a prefix such as `0x` decides.
@@ -198,19 +169,13 @@ pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
 /// # Errors
 /// Go's own words.
 pub(crate) fn parse_int(text: &str, base: u32) -> Result<i64, String> {
-    let fault = |why| format!("strconv.ParseInt: parsing {}: {why}", quote(text.as_bytes()));
-    let (negative, digits) = match text.as_bytes().first() {
-        Some(b'-') => (true, &text[1..]),
-        Some(b'+') => (false, &text[1..]),
-        _ => (false, text),
+    let value = match (base, text.strip_prefix('-')) {
+        (0, _) => syntax::integer(text),
+        (_, Some(digits)) => in_base(digits, base).map(|magnitude| -magnitude),
+        (_, None) => in_base(text.strip_prefix('+').unwrap_or(text), base),
     };
-    let (digits, base) = if base == 0 { prefixed(digits) } else { (digits, base) };
-    if digits.is_empty() || !digits.chars().all(|digit| digit.is_digit(base)) {
-        return Err(fault("invalid syntax"));
-    }
-    let value = i128::from_str_radix(digits, base).map_err(|_| fault("value out of range"))?;
-    let value = if negative { -value } else { value };
-    i64::try_from(value).map_err(|_| fault("value out of range"))
+    let value = value.and_then(|value| i64::try_from(value).map_err(|_| NumberError::Range));
+    value.map_err(|error| number_error("ParseInt", text, error))
 }
 
 /// Reads an unsigned 64-bit integer; base 0 as with [`parse_int`].
@@ -218,23 +183,28 @@ pub(crate) fn parse_int(text: &str, base: u32) -> Result<i64, String> {
 /// # Errors
 /// Go's own words.
 pub(crate) fn parse_uint(text: &str, base: u32) -> Result<u64, String> {
-    let fault = |why| format!("strconv.ParseUint: parsing {}: {why}", quote(text.as_bytes()));
-    let (text, base) = if base == 0 { prefixed(text) } else { (text, base) };
-    if text.is_empty() || !text.chars().all(|digit| digit.is_digit(base)) {
-        return Err(fault("invalid syntax"));
-    }
-    u64::from_str_radix(text, base).map_err(|_| fault("value out of range"))
+    let value = match base {
+        0 => syntax::unsigned(text),
+        _ => in_base(text, base).map(i128::unsigned_abs),
+    };
+    let value = value.and_then(|value| u64::try_from(value).map_err(|_| NumberError::Range));
+    value.map_err(|error| number_error("ParseUint", text, error))
 }
 
-fn prefixed(digits: &str) -> (&str, u32) {
-    let lower = digits.get(..2).map(str::to_ascii_lowercase);
-    match lower.as_deref() {
-        Some("0x") => (&digits[2..], 16),
-        Some("0o") => (&digits[2..], 8),
-        Some("0b") => (&digits[2..], 2),
-        _ if digits.len() > 1 && digits.starts_with('0') => (&digits[1..], 8),
-        _ => (digits, 10),
+/// Digits without sign, prefix or underscores.
+fn in_base(digits: &str, base: u32) -> Result<i128, NumberError> {
+    if digits.is_empty() || !digits.chars().all(|digit| digit.is_digit(base)) {
+        return Err(NumberError::Syntax);
     }
+    i128::from_str_radix(digits, base).map_err(|_| NumberError::Range)
+}
+
+fn number_error(function: &str, text: &str, error: NumberError) -> String {
+    let why = match error {
+        NumberError::Syntax => "invalid syntax",
+        NumberError::Range => "value out of range",
+    };
+    format!("strconv.{function}: parsing {}: {why}", quote(text.as_bytes()))
 }
 
 /// Reads a truth value.
@@ -242,11 +212,7 @@ fn prefixed(digits: &str) -> (&str, u32) {
 /// # Errors
 /// Go's own words.
 pub(crate) fn parse_bool(text: &str) -> Result<bool, String> {
-    match text {
-        "1" | "t" | "T" | "true" | "TRUE" | "True" => Ok(true),
-        "0" | "f" | "F" | "false" | "FALSE" | "False" => Ok(false),
-        _ => Err(format!("strconv.ParseBool: parsing {}: invalid syntax", quote(text.as_bytes()))),
-    }
+    syntax::boolean(text).ok_or_else(|| number_error("ParseBool", text, NumberError::Syntax))
 }
 
 /// What Go says for an error of the operating system.

@@ -180,6 +180,7 @@ const NEWER_THAN_219: &[&str] = &[
     "ProcSubset",
     "PrivateUsers",
     "PrivateIPC",
+    "PrivateMounts",
     "KeyringMode",
     "RestrictNamespaces",
     "RestrictRealtime",
@@ -201,7 +202,7 @@ fn every_setting_is_one_whose_fate_on_systemd_219_is_known() {
             assert_eq!(lists.iter().filter(|list| list.contains(key)).count(), 1, "{unit}: {key}");
             let again = settings[..place].iter().filter(|(before, _)| before == key).count();
             // What stands twice is a list, or the stricter word for newer versions.
-            let may = ["Wants", "Environment", "ProtectSystem"].contains(key);
+            let may = ["Wants", "Environment", "ProtectSystem", "SystemCallFilter"].contains(key);
             assert!(again == 0 || may, "{unit}: {key}={value} covers the one before");
         }
         let is_newer = |key: &str| NEWER_THAN_219.contains(&key);
@@ -222,7 +223,9 @@ fn the_unit_is_one_that_systemd_219_starts() {
         settings.iter().filter(|(found, _)| *found == key).map(|(_, value)| *value).collect()
     };
     // It does not know groups of calls: an allow list of them allows next to nothing.
-    assert!(values("SystemCallFilter").iter().all(|list| list.starts_with('~')));
+    // The first line makes it a deny list, from which a later one takes a call.
+    let filter = values("SystemCallFilter");
+    assert!(filter[0].starts_with('~') && filter[1..] == ["quotactl"], "{filter:?}");
     // A word it does not know leaves the one before in force.
     assert_eq!(values("ProtectSystem"), ["full", "strict"]);
     // It knows the old name alone, and has no prefixes but these.
@@ -231,6 +234,16 @@ fn the_unit_is_one_that_systemd_219_starts() {
     for command in [values("ExecStartPre"), values("ExecStart"), values("ExecReload")].concat() {
         assert!(command.starts_with('/'), "{command}");
     }
+}
+
+/// `quotactl` takes the path of the disk, so the service must see that, yet not be able to open it.
+#[test]
+fn the_service_can_read_its_disk_quotas() {
+    let text = std::fs::read_to_string(unit()).unwrap();
+    let settings = settings(&text);
+    assert!(settings.contains(&("SystemCallFilter", "quotactl")));
+    assert!(settings.contains(&("DevicePolicy", "closed")));
+    assert!(!settings.iter().any(|(key, _)| *key == "PrivateDevices"));
 }
 
 /// What is renewed is what the server shows, wherever its settings lead.

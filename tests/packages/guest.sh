@@ -67,6 +67,11 @@ starts() {
   ok "the journal has the next commands, and priorities"
   [ "$(sed -n 's/^Seccomp:\t//p' "/proc/$(shows MainPID)/status")" = 2 ]
   ok "the unit's walls stand"
+  [[ $(shows SystemCallFilter) == '~'*' reboot '* && "$(shows SystemCallFilter) " != *' quotactl '* ]]
+  is PrivateDevices no
+  ok "they leave it what reading disk quotas needs"
+  [[ $(etcd config show 2>/dev/null | grep '^require-tls ') == *' true '*ETCD_REQUIRE_TLS*/etcd.service:* ]]
+  ok "etcd config show has the settings of the service"
   systemctl is-active --quiet etcd-renew.timer
   systemctl start etcd-renew.service
   [ "$(systemctl show --value --property Result etcd-renew.service)" = success ]

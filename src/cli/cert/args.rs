@@ -70,12 +70,10 @@ impl Words {
                     read.given.push((name, "true".to_owned()));
                 }
                 (Some(Flag { name, value: None, .. }), Some(value)) => {
-                    if value != "true" && value != "false" {
-                        return Err(format!(
-                            "--{name} is a switch; it is true or false, not {value:?}"
-                        ));
-                    }
-                    read.given.push((name, value));
+                    let on = go_formats::parse_bool(&value).map_err(|_| {
+                        format!("--{name} is a switch; it is true or false, not {value:?}")
+                    })?;
+                    read.given.push((name, on.to_string()));
                 }
                 (Some(Flag { name, value: Some(kind), .. }), value) => {
                     let value = value.or_else(|| words.next().cloned());

@@ -6,7 +6,7 @@ use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
 use std::time::Duration;
 
-use crate::types::go_formats;
+use crate::types::go_formats::{self, syntax};
 
 /// What a flag takes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -151,7 +151,7 @@ pub(in crate::cli) fn check(flag: &Flag, value: &str) -> Result<String, String> 
         Kind::Switch => go_formats::parse_bool(value).map(|value| value.to_string()),
         Kind::Number => go_formats::parse_int(value, 0).map(|value| value.to_string()),
         Kind::Count => go_formats::parse_uint(value, 0).map(|value| value.to_string()),
-        Kind::Span => go_formats::parse_duration(value).map(go_formats::duration),
+        Kind::Span => syntax::duration(value).map(syntax::show_duration),
         Kind::Text | Kind::List => Ok(value.to_owned()),
     }
 }
@@ -213,15 +213,24 @@ impl Values {
         self.text(name).parse().unwrap_or_default()
     }
 
-    /// A duration; zero for a flag that is none.
+    /// A duration; zero for a negative one, and for a flag that is none.
     pub(in crate::cli) fn span(&self, name: &str) -> Duration {
         go_formats::parse_duration(self.text(name)).unwrap_or_default()
     }
 
-    /// The items of a list, without blanks around them and without empty ones.
+    /// The items of a list, without blanks around them and without empty ones. As in pflag the list is a line of
+    /// CSV, so an item may stand in double quotes.
     pub(in crate::cli) fn list(&self, name: &str) -> Vec<String> {
-        let items = self.text(name).split(',').map(str::trim);
-        items.filter(|item| !item.is_empty()).map(str::to_owned).collect()
+        let mut is_quoted = false;
+        let items = self.text(name).split(|character| {
+            is_quoted ^= character == '"';
+            character == ',' && !is_quoted
+        });
+        let items = items.map(str::trim).map(|item| {
+            let inner = item.strip_prefix('"').and_then(|item| item.strip_suffix('"'));
+            inner.map_or_else(|| item.to_owned(), |inner| inner.replace("\"\"", "\""))
+        });
+        items.filter(|item| !item.is_empty()).collect()
     }
 }
 

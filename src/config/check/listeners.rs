@@ -3,10 +3,11 @@
 use std::path::PathBuf;
 
 use super::Findings;
+use crate::config::layers::{Origin, Settings};
 use crate::config::{Config, Tls};
 use crate::types::url::{Scheme, Url};
 
-pub(super) fn check(config: &Config, found: &mut Findings) {
+pub(super) fn check(settings: &Settings, config: &Config, found: &mut Findings) {
     let member = &config.member;
     let client = [&member.listen_client_urls[..], &member.listen_client_http_urls].concat();
     for urls in [&member.listen_peer_urls, &client, &member.listen_metrics_urls] {
@@ -24,7 +25,7 @@ pub(super) fn check(config: &Config, found: &mut Findings) {
     reachable("advertise-client-urls", &member.advertise_client_urls, found);
     material("client", &client, &config.client_tls, found);
     material("peer", &member.listen_peer_urls, &config.peer_tls, found);
-    plaintext_anywhere(config, found);
+    plaintext_anywhere(settings, config, found);
     let secure = member.listen_metrics_urls.iter().any(|url| url.scheme.is_tls());
     if secure && missing(&config.client_tls) {
         found.fault(
@@ -34,10 +35,11 @@ pub(super) fn check(config: &Config, found: &mut Findings) {
 }
 
 /// Plaintext listeners and URLs: refused with `--require-tls`, else warned of.
-fn plaintext_anywhere(config: &Config, found: &mut Findings) {
+fn plaintext_anywhere(settings: &Settings, config: &Config, found: &mut Findings) {
     let member = &config.member;
     let open = |url: &&Url| url.scheme == Scheme::Http;
     if config.tls.required {
+        let (demand, remedy) = tls_demand(settings);
         for (flag, urls) in [
             ("listen-client-urls", &member.listen_client_urls),
             ("listen-client-http-urls", &member.listen_client_http_urls),
@@ -48,8 +50,9 @@ fn plaintext_anywhere(config: &Config, found: &mut Findings) {
         ] {
             for url in urls.iter().filter(open) {
                 found.fault(format!(
-                    "--{flag} has {url}, and --require-tls allows no plaintext: write https://{}, \
-                     with certificates (`etcd cert init` makes them), or drop --require-tls",
+                    "--{flag} has {url} ({}), and {demand} allows no plaintext: write https://{}, \
+                     with certificates (`etcd cert init` makes them), or {remedy}",
+                    settings.origin(flag),
                     url.authority
                 ));
             }
@@ -69,6 +72,27 @@ fn plaintext_anywhere(config: &Config, found: &mut Findings) {
                  --require-tls to be sure"
             ));
         }
+    }
+}
+
+/// What demands TLS and how to lift that, in the terms in which it was set.
+fn tls_demand(settings: &Settings) -> (String, String) {
+    match settings.given_as("require-tls").map(|given| &given.origin) {
+        Some(Origin::Variable(_)) => {
+            let pki = settings.given_as("pki-dir").map(|given| &given.origin);
+            let pki = if matches!(pki, Some(Origin::Variable(_))) {
+                " and an empty ETCD_PKI_DIR"
+            } else {
+                ""
+            };
+            let remedy =
+                format!("set ETCD_REQUIRE_TLS=false{pki} (for the service in /etc/etcd/etcd.conf)");
+            ("ETCD_REQUIRE_TLS=true".to_owned(), remedy)
+        }
+        Some(origin @ Origin::File { .. }) => {
+            (format!("require-tls ({origin})"), "write require-tls: false there".to_owned())
+        }
+        _ => ("--require-tls".to_owned(), "drop --require-tls".to_owned()),
     }
 }
 

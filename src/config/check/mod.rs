@@ -6,7 +6,9 @@ mod status;
 use serde::Deserialize;
 
 use super::layers::{Origin, Settings};
-use super::{Config, ProxyMode, TlsVersion, auth, cipher_suites, table};
+use super::{
+    Config, ProxyMode, TlsVersion, auth, cipher_suites, invisible, log_outputs, table, value,
+};
 
 /// What is wrong and what is only worth saying.
 #[derive(Debug, Default)]
@@ -34,7 +36,7 @@ pub(super) const UNADVERTISED: &str =
 /// Looks at everything, in the order etcd does.
 pub(super) fn check(settings: &Settings, config: &Config, found: &mut Findings) {
     logs(settings, config, found);
-    listeners::check(config, found);
+    listeners::check(settings, config, found);
     discovery(settings, found);
     timers(config, found);
     advertised(settings, config, found);
@@ -46,6 +48,16 @@ pub(super) fn check(settings: &Settings, config: &Config, found: &mut Findings) 
     version_2(settings, config, found);
     found.warnings.extend(auth::cost(settings.get("bcrypt-cost")).1);
     status::check(settings, found);
+    invisible_characters(settings, found);
+}
+
+/// A name or a path with such a character is another one than it seems.
+fn invisible_characters(settings: &Settings, found: &mut Findings) {
+    for given in settings.tops().filter(|given| !matches!(given.origin, Origin::Derived(_))) {
+        if let Some(name) = invisible::find(&value::show(given.setting, &given.value)) {
+            found.warn(format!("the value of {} ({}) contains {name}", given.spelt, given.origin));
+        }
+    }
 }
 
 fn logs(settings: &Settings, config: &Config, found: &mut Findings) {
@@ -69,6 +81,9 @@ fn logs(settings: &Settings, config: &Config, found: &mut Findings) {
     }
     if config.log.enable_rotation {
         rotation(config, found);
+        for key in log_outputs::rotation(settings.get("log-rotation-config-json")).1 {
+            found.warn(format!("log-rotation-config-json: unknown key {key} is ignored"));
+        }
     }
 }
 
@@ -210,13 +225,14 @@ fn tls(config: &Config, found: &mut Findings) {
     if limits.max.is_some_and(|max| limits.min > max) {
         found.fault("min version (TLS1.3) is greater than max version (TLS1.2)");
     }
-    let peer = &config.peer_tls;
-    if !peer.allowed_cn.is_empty() && !peer.allowed_hostname.is_empty() {
-        found.fault(format!(
-            "AllowedCN and AllowedHostname are mutually exclusive (cn={:?}, hostname={:?})",
-            peer.allowed_cn.join(","),
-            peer.allowed_hostname.join(",")
-        ));
+    for side in [&config.client_tls, &config.peer_tls] {
+        if !side.allowed_cn.is_empty() && !side.allowed_hostname.is_empty() {
+            found.fault(format!(
+                "AllowedCN and AllowedHostname are mutually exclusive (cn={:?}, hostname={:?})",
+                side.allowed_cn.join(","),
+                side.allowed_hostname.join(",")
+            ));
+        }
     }
 }
 

@@ -11,8 +11,10 @@ fn values(text: &str) -> Vec<(&'static str, String)> {
         .collect()
 }
 
+/// What `etcd config check` refuses.
 fn faults(text: &str) -> Vec<String> {
-    parse("f", text).faults
+    let contents = parse("f", text);
+    [contents.faults, contents.mistakes].concat()
 }
 
 #[test]
@@ -109,7 +111,8 @@ fn an_unknown_key_is_named_with_its_line_and_its_neighbour() {
         (
             "name: x\nclient-transport-security:\n  client-cert-auht: true",
             "f:3: unknown key client-transport-security.client-cert-auht; did you mean \
-             client-transport-security.client-cert-auth?",
+             client-transport-security.client-cert-auth? (no server starts without the security it \
+             may ask for: write client-transport-security.client-cert-auth)",
         ),
         (
             "lisen-client-urls: x",
@@ -143,10 +146,10 @@ fn every_fault_of_a_file_is_told_at_once() {
     assert_eq!(
         faults(text),
         [
-            "f:2: name is given twice, first in line 1",
             "f:3: election-timeout: invalid value \"abc\": parse error",
             "f:4: peer-transport-security must be a section of keys and values",
             "f:5: log-outputs: expected a value, found a section",
+            "f:1: name is given twice; line 2 holds",
         ]
     );
 }

@@ -36,6 +36,13 @@ pub(super) const SETTINGS: &[Setting] = &[
     )
     .at(&["ClientTLSInfo.CRLFile"]),
     Setting::new(
+        "client-cert-allowed-cn",
+        Kind::List,
+        "",
+        "Allowed common names (CN) of client certificates.",
+    )
+    .at(&["client-transport-security.allowed-cn", "ClientTLSInfo.AllowedCN"]),
+    Setting::new(
         "client-cert-allowed-hostname",
         Kind::List,
         "",
@@ -131,7 +138,10 @@ pub(super) const SETTINGS: &[Setting] = &[
         "false",
         "Skip verification of the SAN field in the certificates of peers.",
     )
-    .at(&["peer-transport-security.skip-client-san-verification"])
+    .at(&[
+        "peer-transport-security.skip-client-san-verification",
+        "PeerTLSInfo.SkipClientSANVerify",
+    ])
     .old(&["experimental-peer-skip-client-san-verification"]),
     Setting::new(
         "self-signed-cert-validity",

@@ -225,6 +225,23 @@ async fn a_quota_that_is_used_up_is_a_full_disk() {
     assert_eq!(read_all(&mut session, false).await, held + 1);
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_quota_that_cannot_be_read_is_logged_once() {
+    let subject = Subject::new(&[]);
+    if major(stat(subject.home()).unwrap().st_dev) == 0 {
+        skip(&format!("{} is on no device", subject.home().display()));
+        return;
+    }
+    // EPERM, as from a filter of system calls.
+    subject.set_rules("quota / 1");
+    let (mut process, url) = subject.start_on_shim(&SMALL).serving("a start");
+    let is_report = |line: &str| line.contains("cannot read disk quotas") && line.contains("EPERM");
+    process.wait_line("the report", |line| is_report(line).then_some(()));
+    let mut session = Session::connect(&url).await;
+    within("a put", session.kv.put(put("key", "v"))).await.unwrap();
+    assert_eq!(process.output().iter().filter(|line| is_report(line)).count(), 1);
+}
+
 /// Some file systems tell of a limit only by refusing what is beyond it. Whoever ends there is started again, and must
 /// not end again and again.
 #[test]

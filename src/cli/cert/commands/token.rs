@@ -12,6 +12,7 @@ use crate::cli::cert::context::{self, Context, dir_flag, moment, span};
 use crate::cli::cert::report::{Refusal, Report};
 use crate::enrol::{PORT, Record, Role, Token, Tokens};
 use crate::transport::{TlsError, random, sha256};
+use crate::types::go_formats;
 use crate::types::hex::hex;
 
 pub(in crate::cli::cert) const COMMAND: Command = Command {
@@ -125,7 +126,8 @@ fn create(words: &Words, context: &Context) -> Result<Report, Refusal> {
 
 fn uses(words: &Words, role: Role) -> Result<u32, Refusal> {
     let Some(text) = words.get("uses") else { return Ok(1) };
-    let uses = text.parse().ok().filter(|uses| (1..=MOST_USES).contains(uses));
+    let uses = go_formats::parse_uint(text, 0).ok().and_then(|uses| u32::try_from(uses).ok());
+    let uses = uses.filter(|uses| (1..=MOST_USES).contains(uses));
     let uses =
         uses.ok_or_else(|| Refusal::Misuse(format!("--uses is 1 to {MOST_USES}, not {text:?}")))?;
     if role == Role::Member && uses > 1 {

@@ -22,7 +22,7 @@ use crate::cli::command::flags::Values;
 use crate::cli::ctl::print::Format;
 use crate::cli::ctl::session::client_log::log;
 use crate::cli::ctl::session::settings::Settings;
-use crate::client::{Client, ClientError, Options};
+use crate::client::{Client, ClientError, Options, parse_endpoints};
 use crate::config::Tls;
 use crate::transport::TlsError;
 use crate::types::go_formats::io_error;
@@ -69,7 +69,11 @@ impl Session {
             options.tls = options.tls.or(found.server_name.is_some().then(Tls::default));
             options.server_name = found.server_name;
         }
-        let client = Client::lazy(&options).map_err(|error| refuse(&error))?;
+        let (usable, skipped) = usable(&options);
+        for error in skipped {
+            log("warn", &[("msg", "skipped an endpoint"), ("error", &error.to_string())]);
+        }
+        let client = Client::lazy(&usable).map_err(|error| refuse(&error))?;
         let timeout = values.span("command-timeout");
         let hex = values.on("hex");
         let max_request_bytes = limit(values, "max-request-bytes", MAX_REQUEST_BYTES);
@@ -109,7 +113,7 @@ impl Session {
 
     /// Another connection of the same kind.
     pub(in crate::cli::ctl) fn again(&self) -> Result<Client, Failure> {
-        let client = Client::lazy(&self.options).map_err(|error| refuse(&error))?;
+        let client = Client::lazy(&usable(&self.options).0).map_err(|error| refuse(&error))?;
         Ok(client.with_token_of(&self.client))
     }
 
@@ -180,6 +184,17 @@ pub(in crate::cli::ctl) fn block_on(
     // A thread may still read standard input; the process does not wait for it.
     runtime.shutdown_background();
     ended
+}
+
+/// The options without endpoints that cannot be understood, and what is wrong with those. As in etcd's tool, one good
+/// endpoint is enough; without any, all stay so that the client refuses them.
+fn usable(options: &Options) -> (Options, Vec<ClientError>) {
+    let (mut usable, mut skipped) = (options.clone(), Vec::new());
+    usable.endpoints.retain(|endpoint| {
+        let parsed = parse_endpoints(std::slice::from_ref(endpoint), false);
+        parsed.map_err(|error| skipped.push(error)).is_ok()
+    });
+    if usable.endpoints.is_empty() { (options.clone(), Vec::new()) } else { (usable, skipped) }
 }
 
 /// A limit in bytes; nothing, or nonsense, is the usual one.

@@ -3,9 +3,11 @@
 
 use std::fmt::Write as _;
 
+use super::quote;
+
 /// Why a text is not a number; the texts are those Go programs print.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum NumberError {
+pub(crate) enum NumberError {
     /// Not a number at all.
     Syntax,
     /// A number that does not fit.
@@ -23,7 +25,7 @@ pub(crate) fn boolean(text: &str) -> Option<bool> {
 
 /// An integer with an optional sign in Go's base-0 syntax: `0x`, `0o`, `0b`, a leading zero for
 /// octal, underscores between digits.
-pub(super) fn integer(text: &str) -> Result<i128, NumberError> {
+pub(crate) fn integer(text: &str) -> Result<i128, NumberError> {
     let (negative, digits) = match text.strip_prefix('-') {
         Some(rest) => (true, rest),
         None => (false, text.strip_prefix('+').unwrap_or(text)),
@@ -34,7 +36,7 @@ pub(super) fn integer(text: &str) -> Result<i128, NumberError> {
 }
 
 /// An integer without sign in the same syntax.
-pub(super) fn unsigned(text: &str) -> Result<u128, NumberError> {
+pub(crate) fn unsigned(text: &str) -> Result<u128, NumberError> {
     let lower = text.to_ascii_lowercase();
     let (radix, digits, prefixed) = if let Some(rest) = lower.strip_prefix("0x") {
         (16, rest, true)
@@ -85,8 +87,9 @@ const UNITS: [(&str, i128); 8] = [
 ];
 
 /// A duration such as `1h30m`, `-1.5s` or `0`, in nanoseconds; the error is the sentence Go says.
-pub(super) fn duration(text: &str) -> Result<i64, String> {
-    let invalid = || format!("time: invalid duration {text:?}");
+pub(crate) fn duration(text: &str) -> Result<i64, String> {
+    let quoted = quote(text.as_bytes());
+    let invalid = || format!("time: invalid duration {quoted}");
     let (negative, mut rest) = match text.strip_prefix('-') {
         Some(rest) => (true, rest),
         None => (false, text.strip_prefix('+').unwrap_or(text)),
@@ -106,12 +109,12 @@ pub(super) fn duration(text: &str) -> Result<i64, String> {
             return Err(invalid());
         }
         if unit.is_empty() {
-            return Err(format!("time: missing unit in duration {text:?}"));
+            return Err(format!("time: missing unit in duration {quoted}"));
         }
-        let scale = UNITS
-            .iter()
-            .find_map(|(name, scale)| (*name == unit).then_some(*scale))
-            .ok_or_else(|| format!("time: unknown unit {unit:?} in duration {text:?}"))?;
+        let scale =
+            UNITS.iter().find_map(|(name, scale)| (*name == unit).then_some(*scale)).ok_or_else(
+                || format!("time: unknown unit {} in duration {quoted}", quote(unit.as_bytes())),
+            )?;
         let part = scaled(whole, fraction, scale).ok_or_else(invalid)?;
         total = total.checked_add(part).ok_or_else(invalid)?;
         rest = after;
@@ -136,7 +139,7 @@ fn scaled(whole: &str, fraction: &str, scale: i128) -> Option<i128> {
 }
 
 /// Prints nanoseconds the way Go does: `2h0m0s`, `1.5s`, `100ms`, `0s`.
-pub(super) fn show_duration(nanoseconds: i64) -> String {
+pub(crate) fn show_duration(nanoseconds: i64) -> String {
     let magnitude = nanoseconds.unsigned_abs();
     let mut out = String::new();
     if nanoseconds < 0 {

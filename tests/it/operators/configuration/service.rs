@@ -1,0 +1,75 @@
+//! `etcd config` on a host with the packaged unit.
+
+use super::Host;
+
+/// A host with the unit, whose `/etc/etcd` is its own folder.
+fn installed(variables: &str) -> (Host, String) {
+    let host = Host::new();
+    let unit =
+        std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/systemd/etcd.service"))
+            .unwrap();
+    let folder = host.0.path().display().to_string();
+    host.write(
+        "etcd.service",
+        unit.replace("/etc/etcd", &folder).replace("/var/lib/etcd", &folder),
+    );
+    host.write("etcd.conf", variables);
+    (host, folder)
+}
+
+#[test]
+fn config_show_has_the_settings_of_the_service_with_their_origins() {
+    let (host, folder) = installed(
+        "#ETCD_NAME=no\nETCD_NAME=\"db1\"\nETCD_MAX_TXN_OPS = 7 \nETCD_INITIAL_CLUSTER_TOKEN='a#'\"b\\\nc\"\n\
+         MORE=--snapshot-count 5\n",
+    );
+    host.write(
+        "etcd.service.d/override.conf",
+        "[Service]\nEnvironment=ETCD_MAX_TXN_OPS=1 \"ETCD_LOG_LEVEL=warn\"\nExecStart=\n\
+         ExecStart=/usr/bin/etcd $MORE \\\n  --wal-dir=/wal/${ETCD_NAME}\n",
+    );
+    let shown = host.etcd(&["config", "show"], &[]);
+    for (name, row) in [
+        ("name", format!("db1 environment ETCD_NAME in {folder}/etcd.conf:2")),
+        ("max-txn-ops", format!("7 environment ETCD_MAX_TXN_OPS in {folder}/etcd.conf:3")),
+        ("initial-cluster-token", "a#bc environment".to_owned()),
+        (
+            "log-level",
+            format!("warn environment ETCD_LOG_LEVEL in {folder}/etcd.service.d/override.conf:2"),
+        ),
+        ("require-tls", format!("true environment ETCD_REQUIRE_TLS in {folder}/etcd.service:")),
+        ("listen-client-urls", "https://localhost:2379 follows from --pki-dir".to_owned()),
+        ("snapshot-count", "5 flag".to_owned()),
+        ("wal-dir", "/wal/db1 flag".to_owned()),
+    ] {
+        assert!(shown.row(name).starts_with(&row), "{name}: {}", shown.row(name));
+    }
+    // Another server is asked about.
+    let own = host.etcd(&["config", "show"], &[("ETCD_NAME", "own")]);
+    own.assert(0, &["etcd.service are left out, because ETCD_NAME is given"]);
+    assert_eq!((own.value("name"), own.value("require-tls")), ("own".into(), "false".into()));
+}
+
+#[test]
+fn config_check_knows_the_variables_that_the_service_has_beside_the_file() {
+    let (host, folder) = installed("ETCD_CONFIG_FILE=etcd.yml\nETCD_DATA_DIR=new\n");
+    host.write("old/member/data", "");
+    host.write("etcd.yml", "data-dir: old");
+    host.check(&[]).assert(1, &[&format!("ETCD_DATA_DIR in {folder}/etcd.conf:2")]);
+    host.write("other.yml", "data-dir: old");
+    host.etcd(&["config", "check", "other.yml"], &[]).assert(0, &[]);
+}
+
+#[test]
+fn plaintext_under_the_unit_names_the_variable_that_allows_it() {
+    let old = "ETCD_LISTEN_CLIENT_URLS=http://localhost:2379\nETCD_ADVERTISE_CLIENT_URLS=http://localhost:2379\n";
+    let (host, _) = installed(old);
+    let refused = host.etcd(&["config", "show"], &[]);
+    refused.assert(1, &["set ETCD_REQUIRE_TLS=false and an empty ETCD_PKI_DIR"]);
+    assert!(!refused.stderr.contains("--require-tls"), "{refused:?}");
+    host.write("etcd.conf", format!("{old}ETCD_REQUIRE_TLS=false\nETCD_PKI_DIR=\n"));
+    assert_eq!(
+        host.etcd(&["config", "show"], &[]).value("listen-peer-urls"),
+        "http://localhost:2380"
+    );
+}
