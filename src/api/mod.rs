@@ -17,7 +17,9 @@ mod member_facts;
 pub mod metrics;
 pub mod peer;
 pub mod service;
+mod stall;
 pub mod status;
+mod whole_lines;
 
 pub use backend::{Backend, Health, Limits};
 pub use service::Service;

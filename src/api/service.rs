@@ -3,7 +3,7 @@
 use std::convert::Infallible;
 use std::pin::Pin;
 use std::task::{Context, Poll};
-use std::time::UNIX_EPOCH;
+use std::time::{Duration, UNIX_EPOCH};
 
 use axum::Router;
 use futures::future::BoxFuture;
@@ -12,12 +12,19 @@ use http::{Request, Response, StatusCode, Version};
 use tower::ServiceExt;
 use tower::util::Oneshot;
 
-use super::grpc::{Body, Grpc, Reply};
+use super::grpc::{Body, Grpc, Reply, refuse_head};
+use super::json_gateway;
+use super::stall::TimedBody;
+use super::whole_lines::WholeLines;
 use crate::transport::{Account, Charge, Full, RequestBody};
 use crate::types::clock::Clock;
+use crate::types::method::{Kind, Method};
 
 /// What a call of the HTTP face is charged to its connection: the largest answer, all metrics as text.
 const HTTP_BYTES: usize = 256 << 10;
+
+/// How long the body of an HTTP request may be silent. Longer than the JSON gateway waits, whose error says more.
+const STALL_TIMEOUT: Duration = Duration::from_secs(70);
 
 /// What answers gRPC requests.
 pub trait GrpcHandler: Clone {
@@ -69,16 +76,44 @@ impl<G: GrpcHandler> tower::Service<Request<RequestBody>> for Service<G> {
 
     fn call(&mut self, request: Request<RequestBody>) -> Self::Future {
         if let Some(grpc) = self.grpc.as_ref().filter(|_| is_grpc(&request)) {
-            return Answering::Grpc(grpc.call(request));
+            return Answering::Grpc(match refuse_head(&request) {
+                Some(refusal) => Box::pin(std::future::ready(refusal)),
+                None => grpc.call(request),
+            });
         }
         let account = request.extensions().get::<Account>();
         let charge = match account.map(|account| account.charge(HTTP_BYTES)).transpose() {
             Ok(charge) => charge,
             Err(full) => return Answering::Refused(full),
         };
-        let request = request.map(axum::body::Body::new);
-        Answering::Http(Box::pin(self.http.clone().oneshot(request)), charge)
+        let kind = json_gateway::rpc(request.uri().path()).map(Method::kind);
+        let is_stream = kind.is_some_and(|kind| kind != Kind::Unary);
+        let is_chunked = is_stream && request.version() == Version::HTTP_11;
+        let lines = account.filter(|_| is_chunked).cloned();
+        let request = request.map(|body| {
+            if is_stream {
+                axum::body::Body::new(body)
+            } else {
+                axum::body::Body::new(TimedBody::new(body, STALL_TIMEOUT))
+            }
+        });
+        let response = self.http.clone().oneshot(request);
+        if let Some(account) = lines {
+            return Answering::Grpc(Box::pin(async move {
+                let Ok(response) = response.await;
+                dated(in_lines(response, account)).map(|body| Body::Http(body, charge))
+            }));
+        }
+        Answering::Http(Box::pin(response), charge)
     }
+}
+
+/// Sends a JSON stream line by line; errors and upgrades to a websocket stay as they are.
+fn in_lines(response: axum::response::Response, account: Account) -> axum::response::Response {
+    if response.status() != StatusCode::OK {
+        return response;
+    }
+    response.map(|body| axum::body::Body::new(WholeLines::new(body, account)))
 }
 
 fn dated<B>(mut response: Response<B>) -> Response<B> {
@@ -90,7 +125,7 @@ fn dated<B>(mut response: Response<B>) -> Response<B> {
 
 /// A request being answered.
 pub enum Answering {
-    /// By the gRPC face.
+    /// By the gRPC face, or with a stream of it as JSON.
     Grpc(BoxFuture<'static, Response<Body>>),
     /// By the HTTP face.
     Http(Pin<Box<Oneshot<Router, Request<axum::body::Body>>>>, Option<Charge>),

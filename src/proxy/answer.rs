@@ -5,6 +5,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use bytes::{Bytes, BytesMut};
+use futures::future::BoxFuture;
 use futures::{Stream, StreamExt};
 use http::{HeaderMap, Response};
 use hyper::body::{Body as HttpBody, Frame};
@@ -12,7 +13,7 @@ use tonic::body::Body as Answer;
 use tonic::{Code, Status};
 
 use super::upstream::{STREAM_WINDOW, StreamClient};
-use crate::api::grpc::{Body, CALL_BYTES, charged, refuse, respond, trailers};
+use crate::api::grpc::{Body, CALL_BYTES, Deadline, charged, refuse, respond, trailers};
 use crate::api::status;
 use crate::transport::{Account, Charge, Full};
 
@@ -218,6 +219,40 @@ where
         };
         self.messages = None;
         Poll::Ready(Some(Ok(Frame::trailers(trailers(&ended)))))
+    }
+}
+
+/// Ends a stream at its client's deadline.
+pub(super) fn until(deadline: Deadline, response: Response<Body>) -> Response<Body> {
+    response.map(|body| match body {
+        Body::Stream(stream) => {
+            let passed = Box::pin(deadline.passed());
+            Body::Stream(Box::pin(ExpiringBody { stream: Some(stream), passed }))
+        }
+        whole => whole,
+    })
+}
+
+struct ExpiringBody<B> {
+    /// Until the deadline has passed.
+    stream: Option<B>,
+    passed: BoxFuture<'static, Status>,
+}
+
+impl<B: HttpBody<Data = Bytes, Error = Infallible> + Unpin> HttpBody for ExpiringBody<B> {
+    type Data = Bytes;
+    type Error = Infallible;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
+        let Self { stream: Some(stream), passed } = &mut *self else { return Poll::Ready(None) };
+        let Poll::Ready(status) = passed.as_mut().poll(context) else {
+            return Pin::new(stream).poll_frame(context);
+        };
+        self.stream = None;
+        Poll::Ready(Some(Ok(Frame::trailers(trailers(&status)))))
     }
 }
 

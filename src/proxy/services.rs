@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
-use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use http::{HeaderMap, Request, Response};
@@ -20,7 +19,7 @@ use super::upstream::{Upstream, call};
 use super::watch::Hub;
 use super::{answer, kv, log, readonly, stream, watch};
 use crate::api::grpc::{
-    Body, CALL_BYTES, Encoded, Frames, Reply, deadline, refuse, respond, unknown,
+    Body, CALL_BYTES, Deadline, Encoded, Encoding, Frames, Reply, refuse, respond, unknown,
 };
 use crate::api::service;
 use crate::api::status;
@@ -28,9 +27,6 @@ use crate::client::Client;
 use crate::tasks::Stop;
 use crate::transport::{Account, Charge, Memory, RequestBody};
 use crate::types::method::{Kind, Method};
-
-/// How long a client may take to send a single request.
-const PATIENCE: Duration = Duration::from_secs(60);
 
 /// All gRPC services; clones share their state.
 #[derive(Clone)]
@@ -74,12 +70,17 @@ impl service::GrpcHandler for Services {
         let Some(method) = Method::find(head.uri.path()) else {
             return at_once(Err(unknown(head.uri.path())));
         };
+        let encoding = match Encoding::of(&head.headers) {
+            Ok(encoding) => encoding,
+            Err(status) => return at_once(Err(status)),
+        };
         let account = head.extensions.remove().unwrap_or_else(|| Memory::default().account());
         let charge = match account.charge(CALL_BYTES) {
             Ok(charge) => charge,
             Err(full) => return at_once(Err(status::memory_full(full))),
         };
-        let mut frames = Frames::new(body, self.0.max_request_bytes, account.clone());
+        let mut frames =
+            Frames::new(body, self.0.max_request_bytes, account.clone()).with_encoding(encoding);
         // A small request comes with its head. Answered from the cache here, it needs no timer and no state.
         let mut arrived = None;
         if method == Method::Range
@@ -120,18 +121,23 @@ type Arrived = Option<Result<Bytes, Status>>;
 impl Call {
     /// The client's deadline also ends the wait for the rest of its request, and for a cluster that hangs.
     async fn answer_in_time(self, arrived: Arrived) -> Result<Response<Body>, Status> {
-        let Some(limit) = deadline(&self.headers) else {
-            return self.answer(arrived).await;
-        };
+        let deadline = Deadline::of(&self.headers);
+        let is_limited_stream = deadline.is_set() && self.method.kind() != Kind::Unary;
         tokio::select! {
             // First: the call to the cluster has the same deadline, and would call the cluster unavailable.
             biased;
-            () = tokio::time::sleep(limit) => Err(status::deadline_exceeded()),
-            answer = self.answer(arrived) => answer,
+            status = deadline.passed() => Err(status),
+            response = self.answer(arrived, deadline) => {
+                if is_limited_stream { Ok(answer::until(deadline, response?)) } else { response }
+            }
         }
     }
 
-    async fn answer(mut self, arrived: Arrived) -> Result<Response<Body>, Status> {
+    async fn answer(
+        mut self,
+        arrived: Arrived,
+        deadline: Deadline,
+    ) -> Result<Response<Body>, Status> {
         match self.method {
             Method::Watch => return Ok(watch::watch(self)),
             Method::LeaseKeepAlive if self.shared.is_readonly => return Err(readonly::refusal()),
@@ -140,8 +146,9 @@ impl Call {
         }
         let message = match arrived {
             Some(message) => message?,
-            None => self.frames.only_within(PATIENCE).await?,
+            None => self.frames.only().await?,
         };
+        deadline.check()?;
         // How many operations are too many is for the cluster to say.
         self.frames.charge_decoded(self.method, &message, usize::MAX)?;
         if self.shared.is_readonly && readonly::changes(self.method, &message) {

@@ -58,6 +58,12 @@ fn put_cost(put: &PutRequest) -> u64 {
     KEY_COST + (put.key.len() + put.value.len()) as u64
 }
 
+/// A size of the state as status and metrics show it: at least one page, as in etcd, because clients divide by it.
+pub fn reported_size(bytes: u64) -> i64 {
+    const PAGE: u64 = 4096;
+    i64::try_from(bytes.max(PAGE)).unwrap_or(i64::MAX)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -49,6 +49,7 @@ fn revoked() -> HeaderMap {
 }
 
 /// Sends what `call` answers. The call and its body are dropped as soon as the client resets the stream.
+/// Returns `None` if not even the head of a response was sent.
 pub(super) async fn send<B, E>(
     call: impl Future<Output = Result<Response<B>, E>>,
     mut stream: SendResponse<Bytes>,
@@ -76,7 +77,10 @@ where
     let is_all = body.is_end_stream();
     adapt(&mut head.headers, body.size_hint().exact().filter(|_| !is_all));
     let stream = stream.send_response(Response::from_parts(head, ()), is_all).ok()?;
-    if is_all { Some(()) } else { send_body(body, stream, &cut).await }
+    if !is_all {
+        send_body(body, stream, &cut).await;
+    }
+    Some(())
 }
 
 fn failed(error: impl Into<BoxError>) -> Reason {

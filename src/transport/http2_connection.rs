@@ -7,7 +7,7 @@
 
 use std::future::{pending, poll_fn};
 use std::pin::pin;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -20,6 +20,8 @@ use http::{Request, Response};
 use hyper::body::Body;
 use tower::Service;
 
+use self::pacing::{Paced, Pacer, pace};
+use self::rapid_reset::{EARLY, EarlyResets};
 use super::BoxError;
 use super::http2_answer::{self, Cut};
 use super::http2_authority::AnyAuthority;
@@ -29,6 +31,10 @@ use super::request_body::RequestBody;
 use super::server_pings::{LastRead, Timed};
 use super::stream::{Prefixed, Stream};
 use super::write_coalescing::{Gathered, Outbox, gather};
+use crate::types::clock::Clock;
+
+mod pacing;
+mod rapid_reset;
 
 /// Requests under way on one connection whatever the configuration allows: etcd's default is no limit
 /// at all, and its clients wait when there is one. Far above the thousand that busy ones have.
@@ -39,10 +45,13 @@ type Reads = Timed<AnyAuthority<Prefixed<Stream>>>;
 
 /// A connection whose client has begun. Requests that are under way when it is dropped are dropped with it.
 pub(super) struct Http2Connection {
-    protocol: h2::server::Connection<Policed<Gathered<Reads>>, Bytes>,
+    protocol: h2::server::Connection<Paced<Policed<Gathered<Reads>>>, Bytes>,
+    pacer: Pacer,
+    early_resets: EarlyResets,
     outbox: Outbox<Reads>,
     last_read: LastRead,
-    running: FuturesUnordered<BoxFuture<'static, Option<()>>>,
+    /// Each tells whether it was reset early.
+    running: FuturesUnordered<BoxFuture<'static, bool>>,
     cut: Cut,
 }
 
@@ -57,15 +66,16 @@ impl Http2Connection {
     ) -> Result<Self, h2::Error> {
         let (stream, last_read) = Timed::of(AnyAuthority::of(stream));
         let (stream, outbox) = gather(stream);
-        let mut opening =
-            pin!(builder(limits, window).handshake(Policed::new(stream, ping_interval)));
+        let (stream, pacer) = pace(Policed::new(stream, ping_interval), max_backlog(window));
+        let mut opening = pin!(builder(limits, window).handshake(stream));
         let protocol = poll_fn(|context| {
             let opened = opening.as_mut().poll(context);
             outbox.send(context);
             opened
         });
         let (protocol, running) = (protocol.await?, FuturesUnordered::new());
-        Ok(Self { protocol, outbox, last_read, running, cut: Cut::default() })
+        let early_resets = EarlyResets::new(limits.max_pending_resets, Clock.now());
+        Ok(Self { protocol, pacer, early_resets, outbox, last_read, running, cut: Cut::default() })
     }
 
     /// Resolves when the client gives no sign of life any more. Only the first call watches.
@@ -103,7 +113,9 @@ impl Http2Connection {
         poll_fn(|context| {
             loop {
                 // Answers first, so that the connection takes all of them along.
-                while let Poll::Ready(Some(_)) = self.running.poll_next_unpin(context) {}
+                while let Poll::Ready(Some(is_early)) = self.running.poll_next_unpin(context) {
+                    if is_early { self.count_early_reset() } else { self.early_resets.forgive() }
+                }
                 let known = self.running.len();
                 while let Poll::Ready(accepted) = self.protocol.poll_accept(context)? {
                     let Some((request, stream)) = accepted else { return Poll::Ready(Ok(())) };
@@ -111,6 +123,7 @@ impl Http2Connection {
                 }
                 if self.running.len() == known {
                     self.outbox.send(context);
+                    self.pacer.end_turn(context);
                     return Poll::Pending;
                 }
             }
@@ -119,7 +132,7 @@ impl Http2Connection {
     }
 
     fn begin<S, B>(
-        &self,
+        &mut self,
         service: &mut S,
         request: Request<RecvStream>,
         mut stream: SendResponse<Bytes>,
@@ -129,11 +142,22 @@ impl Http2Connection {
         S::Future: Send + 'static,
         B: Body<Data = Bytes, Error: Into<BoxError>> + Send + 'static,
     {
+        if stream.poll_reset(&mut Context::from_waker(Waker::noop())).is_ready() {
+            return self.count_early_reset();
+        }
         if self.cut.is_made() || !matches!(service.poll_ready(context), Poll::Ready(Ok(()))) {
             return stream.send_reset(Reason::REFUSED_STREAM);
         }
         let call = service.call(request.map(RequestBody::Http2));
-        self.running.push(http2_answer::send(call, stream, self.cut.clone()).boxed());
+        let began = Clock.now();
+        let is_early = move |sent: Option<()>| sent.is_none() && Clock.now() - began < EARLY;
+        self.running.push(http2_answer::send(call, stream, self.cut.clone()).map(is_early).boxed());
+    }
+
+    fn count_early_reset(&mut self) {
+        if self.early_resets.add(Clock.now()) {
+            self.protocol.abrupt_shutdown(Reason::ENHANCE_YOUR_CALM);
+        }
     }
 }
 
@@ -146,15 +170,15 @@ fn builder(limits: &Limits, window: u32) -> h2::server::Builder {
         .max_frame_size(limits.max_frame)
         .max_send_buffer_size(limits.send_buffer)
         .max_header_list_size(limits.max_headers)
-        .max_pending_accept_reset_streams(limits.max_pending_resets)
-        .max_local_error_reset_streams(Some(limits.max_pending_resets.max(late(window))));
+        // `pacing` and `rapid_reset` stand in for these two.
+        .max_pending_accept_reset_streams(usize::MAX)
+        .max_local_error_reset_streams(None);
     builder
 }
 
-/// How many frames may come for streams that are gone already. A client whose large requests are refused
-/// has its whole window under way for them, again and again until it has read of every refusal; what
-/// answering them takes, half a KiB each, stays below what the windows may take.
-fn late(window: u32) -> usize {
+/// How many frames are read from a client that does not read. What answering them may take, half a KiB each,
+/// stays below what the windows may take.
+fn max_backlog(window: u32) -> usize {
     const FRAME: u32 = 1 << 10;
     usize::try_from(window / FRAME).unwrap_or(usize::MAX)
 }

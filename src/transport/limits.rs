@@ -25,8 +25,8 @@ pub struct Limits {
     pub send_buffer: usize,
     /// Bytes of headers in one request.
     pub max_headers: u32,
-    /// Streams a client may reset before we have answered, per connection; above it the connection
-    /// is closed (the rapid-reset attack).
+    /// Streams a client may reset as soon as it has opened them, per connection; above it the
+    /// connection is closed (the rapid-reset attack). As many as it may have open.
     pub max_pending_resets: usize,
     /// Silence after which an HTTP/2 connection is asked for a sign of life.
     pub keepalive_interval: Duration,
@@ -55,7 +55,7 @@ impl Default for Limits {
             max_frame: 64 << 10,
             send_buffer: 256 << 10,
             max_headers: 64 << 10,
-            max_pending_resets: 1024,
+            max_pending_resets: 32_768,
             keepalive_interval: Duration::from_secs(2 * 60 * 60),
             keepalive_timeout: Duration::from_secs(20),
             ping_interval: None,

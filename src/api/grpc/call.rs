@@ -1,6 +1,7 @@
 //! One call: its terms, its counters, and the ways it may run.
 
 use std::future::Future;
+use std::pin::pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -9,7 +10,6 @@ use futures::{Stream, TryStreamExt};
 use http::Response;
 use prost::Message;
 use tokio::sync::watch as channel;
-use tokio::time::{sleep, timeout};
 use tonic::{Code, Status};
 
 use super::Shared;
@@ -89,17 +89,14 @@ where
     {
         Box::pin(async move {
             let deadline = self.ticket.terms.deadline;
-            let work = async {
-                let request = self.only().await?;
-                self.ticket.guard().await?;
-                handler(&mut self.ticket, request).await?.encode()
-            };
-            let result = match deadline {
-                None => work.await,
-                Some(limit) => {
-                    timeout(limit, work).await.unwrap_or_else(|_| Err(status::deadline_exceeded()))
-                }
-            };
+            let result = deadline
+                .limit(pin!(async {
+                    let request = self.only().await?;
+                    self.ticket.guard().await?;
+                    deadline.check()?;
+                    handler(&mut self.ticket, request).await?.encode()
+                }))
+                .await;
             // The request makes room for the answer.
             drop(self.frames);
             self.ticket.answer(result)
@@ -141,12 +138,15 @@ where
         H: FnOnce(&mut Ticket, Q) -> F + Send + 'static,
     {
         Box::pin(async move {
-            let started = async {
-                let request = self.only().await?;
-                self.ticket.guard().await?;
-                handler(&mut self.ticket, request).await
-            };
-            match started.await {
+            let deadline = self.ticket.terms.deadline;
+            let started = deadline
+                .limit(pin!(async {
+                    let request = self.only().await?;
+                    self.ticket.guard().await?;
+                    handler(&mut self.ticket, request).await
+                }))
+                .await;
+            match started {
                 Ok(source) => self.ticket.stream(source),
                 Err(status) => self.ticket.answer(Err(status)),
             }
@@ -181,7 +181,7 @@ impl Ticket {
         let demand = match method.guard() {
             Guard::Open | Guard::Within => return Ok(()),
             Guard::User => Demand::Authenticated,
-            Guard::Root | Guard::Inner => Demand::Administer,
+            Guard::Root | Guard::Inner => method.role().map_or(Demand::Administer, Demand::Role),
         };
         if !self.shared.backend.reader.is_auth_enabled() {
             return Ok(());
@@ -230,16 +230,10 @@ impl Ticket {
 /// member's data is corrupt, the server stops.
 fn ending(shared: Arc<Shared>, method: Method, terms: Terms) -> BoxFuture<'static, Status> {
     Box::pin(async move {
-        let deadline = async {
-            match terms.deadline {
-                Some(limit) => sleep(limit).await,
-                None => std::future::pending().await,
-            }
-        };
         let leader_lost = comes_true(terms.needs_leader, shared.leaderless.clone());
         let corrupt = comes_true(method.source() == Source::Data, shared.corrupt.clone());
         tokio::select! {
-            () = deadline => status::deadline_exceeded(),
+            status = terms.deadline.passed() => status,
             () = leader_lost => status::no_leader(),
             () = corrupt => status::corrupt(),
             () = shared.serving.stopped() => status::stopped(),

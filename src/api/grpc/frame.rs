@@ -1,16 +1,17 @@
 //! Messages inside HTTP bodies: a flag byte, four bytes of length, the message.
 
 use std::pin::Pin;
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use hyper::body::Body;
 use prost::Message;
-use tokio::time::timeout;
 use tonic::Status;
 
 use super::decoded_size::decoded_size;
+use super::encoding::{Encoding, STEP, gunzip};
+use crate::api::stall::StallTimer;
 use crate::api::status;
 use crate::transport::{Account, Charge};
 use crate::types::method::Method;
@@ -21,17 +22,24 @@ const COVERED: usize = 1024;
 /// Flag and length.
 const PREFIX: usize = 5;
 
+/// How long a client may be silent within a message, or before the end of a call that has only one.
+const STALL_TIMEOUT: Duration = Duration::from_secs(60);
+
 /// Reads messages from a request body.
 pub(crate) struct Frames<B> {
     body: B,
     buffer: BytesMut,
     limit: usize,
+    encoding: Encoding,
     ended: bool,
+    stall: StallTimer,
     account: Account,
     /// For the message that comes in or was given out last.
     charge: Option<Charge>,
     /// The one message of a call, until the end of the body has come behind it.
     only: Option<(Bytes, Option<Charge>)>,
+    /// The result of a long decompression, while other calls have their turn.
+    decompressed: Option<Result<Bytes, Status>>,
 }
 
 impl<B: Body<Data = Bytes> + Unpin> Frames<B> {
@@ -41,11 +49,19 @@ impl<B: Body<Data = Bytes> + Unpin> Frames<B> {
             body,
             buffer: BytesMut::new(),
             limit,
+            encoding: Encoding::Identity,
             ended: false,
+            stall: StallTimer::new(STALL_TIMEOUT),
             account,
             charge: None,
             only: None,
+            decompressed: None,
         }
+    }
+
+    /// Takes compressed messages, too; the limit then also holds for their decompressed size.
+    pub(crate) fn with_encoding(self, encoding: Encoding) -> Self {
+        Self { encoding, ..self }
     }
 
     /// Charges `bytes` for the message in hand.
@@ -83,6 +99,9 @@ impl<B: Body<Data = Bytes> + Unpin> Frames<B> {
         &mut self,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Bytes, Status>>> {
+        if let Some(message) = self.decompressed.take() {
+            return Poll::Ready(Some(message));
+        }
         if self.buffer.is_empty() {
             // A caller that asks for the next message is done with the last; its memory is not kept for one
             // that may never come.
@@ -94,7 +113,11 @@ impl<B: Body<Data = Bytes> + Unpin> Frames<B> {
                 self.charge(length)?;
                 if let Some(message) = self.buffer.get(PREFIX..PREFIX + length) {
                     let message = Bytes::copy_from_slice(message);
+                    let is_compressed = self.buffer.first() == Some(&1);
                     self.buffer.advance(PREFIX + length);
+                    if is_compressed {
+                        return self.decompress(context, &message).map(Some);
+                    }
                     return Poll::Ready(Some(Ok(message)));
                 }
                 self.buffer.reserve(PREFIX + length - self.buffer.len());
@@ -104,7 +127,14 @@ impl<B: Body<Data = Bytes> + Unpin> Frames<B> {
                 self.buffer.clear();
                 return Poll::Ready((!whole).then(|| Err(status::truncated())));
             }
-            match ready!(Pin::new(&mut self.body).poll_frame(context)) {
+            let Poll::Ready(frame) = Pin::new(&mut self.body).poll_frame(context) else {
+                if self.buffer.is_empty() {
+                    return Poll::Pending;
+                }
+                return self.stall.poll(context).map(|status| Some(Err(status)));
+            };
+            self.stall.reset();
+            match frame {
                 Some(Ok(frame)) => {
                     // Trailers of a request mean nothing to gRPC.
                     let Ok(data) = frame.into_data() else { continue };
@@ -123,6 +153,26 @@ impl<B: Body<Data = Bytes> + Unpin> Frames<B> {
         }
     }
 
+    /// A few bytes can cause much work, so after that the other calls of the connection come first.
+    fn decompress(
+        &mut self,
+        context: &Context<'_>,
+        compressed: &[u8],
+    ) -> Poll<Result<Bytes, Status>> {
+        let mut size = 0;
+        let message = gunzip(compressed, self.limit, |bytes| {
+            size = bytes;
+            self.charge(compressed.len() + bytes)
+        });
+        let message = message.and_then(|message| self.charge(size).map(|()| message.into()));
+        if size <= STEP {
+            return Poll::Ready(message);
+        }
+        self.decompressed = Some(message);
+        context.waker().wake_by_ref();
+        Poll::Pending
+    }
+
     /// As [`Self::poll_next`], for callers that can wait.
     #[cfg(any(test, fuzzing))]
     pub(crate) async fn next(&mut self) -> Option<Result<Bytes, Status>> {
@@ -134,7 +184,10 @@ impl<B: Body<Data = Bytes> + Unpin> Frames<B> {
     /// counts as its fault, of which HTTP/2 forgives a connection only so many.
     pub(crate) fn poll_only(&mut self, context: &mut Context<'_>) -> Poll<Result<Bytes, Status>> {
         loop {
-            match (ready!(self.poll_next(context)?), self.only.take()) {
+            let Poll::Ready(next) = self.poll_next(context)? else {
+                return self.stall.poll(context).map(Err);
+            };
+            match (next, self.only.take()) {
                 (Some(message), None) => self.only = Some((message, self.charge.take())),
                 (None, Some((message, charge))) => {
                     self.charge = charge;
@@ -151,18 +204,12 @@ impl<B: Body<Data = Bytes> + Unpin> Frames<B> {
         std::future::poll_fn(|context| self.poll_only(context)).await
     }
 
-    /// As [`Self::only`], unless the body takes longer than `patience`.
-    pub(crate) async fn only_within(&mut self, patience: Duration) -> Result<Bytes, Status> {
-        let message = timeout(patience, self.only()).await;
-        message.unwrap_or_else(|_| Err(status::request_never_ends(patience)))
-    }
-
-    /// The usual case, one piece of body that is one message, without a second copy.
+    /// The usual case, one chunk of the body that is one uncompressed message, without a second copy.
     fn whole(&mut self, data: &Bytes) -> Result<Option<Bytes>, Status> {
-        if !self.buffer.is_empty() {
+        if !self.buffer.is_empty() || data.first() != Some(&0) {
             return Ok(None);
         }
-        let length = length_of(data, self.limit)?;
+        let length = length_of(data, self.limit, self.encoding)?;
         let Some(message) = data.get(PREFIX..).filter(|rest| length == Some(rest.len())) else {
             return Ok(None);
         };
@@ -171,16 +218,18 @@ impl<B: Body<Data = Bytes> + Unpin> Frames<B> {
     }
 
     fn length(&self) -> Result<Option<usize>, Status> {
-        length_of(&self.buffer, self.limit)
+        length_of(&self.buffer, self.limit, self.encoding)
     }
 }
 
 /// The length of the message that begins here, once its prefix has come.
-fn length_of(bytes: &[u8], limit: usize) -> Result<Option<usize>, Status> {
-    let Some(([compressed], rest)) = bytes.split_first_chunk() else { return Ok(None) };
+fn length_of(bytes: &[u8], limit: usize, encoding: Encoding) -> Result<Option<usize>, Status> {
+    let Some(([flag], rest)) = bytes.split_first_chunk() else { return Ok(None) };
     let Some(length) = rest.first_chunk() else { return Ok(None) };
-    if *compressed != 0 {
-        return Err(status::unexpected_compression());
+    match (flag, encoding) {
+        (0, _) | (1, Encoding::Gzip) => {}
+        (1, Encoding::Identity) => return Err(status::unexpected_compression()),
+        (other, _) => return Err(status::unknown_payload_format(*other)),
     }
     let length = u32::from_be_bytes(*length) as usize;
     if length > limit {
@@ -311,8 +360,39 @@ mod tests {
     async fn a_body_that_stalls_is_given_up() {
         let body = StreamBody::new(stream::pending::<std::io::Result<Frame<Bytes>>>());
         let mut frames = Frames::new(body, 1_000, account());
-        let refused = frames.only_within(Duration::from_millis(1)).await.unwrap_err();
-        assert_eq!(refused.code(), tonic::Code::DeadlineExceeded);
+        frames.stall = StallTimer::new(Duration::from_millis(1));
+        assert_eq!(frames.only().await.unwrap_err().code(), tonic::Code::DeadlineExceeded);
+    }
+
+    #[tokio::test]
+    async fn a_stream_may_be_silent_between_messages_but_not_within_one() {
+        let (chunks, body) = futures::channel::mpsc::unbounded();
+        let mut frames = Frames::new(StreamBody::new(body), 1_000, account());
+        frames.stall = StallTimer::new(Duration::from_millis(1));
+        let send = |bytes| chunks.unbounded_send(std::io::Result::Ok(Frame::data(bytes))).unwrap();
+        send(written(&[10]));
+        assert!(frames.next().await.unwrap().is_ok());
+        assert!(tokio::time::timeout(Duration::from_millis(20), frames.next()).await.is_err());
+        send(written(&[10]).slice(..8));
+        assert_eq!(frames.next().await.unwrap().unwrap_err().code(), tonic::Code::DeadlineExceeded);
+    }
+
+    #[tokio::test]
+    async fn a_compressed_message_is_charged_by_its_decompressed_size() {
+        let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
+        std::io::Write::write_all(&mut encoder, &[7; 100_000]).unwrap();
+        let compressed = encoder.finish().unwrap();
+        let length = u32::try_from(compressed.len()).unwrap().to_be_bytes();
+        let bytes = Bytes::from([&[1][..], &length, &compressed].concat());
+        for (connection, expected) in [(200_000, Ok(100_000)), (50_000, Err(8))] {
+            let limits = crate::transport::MemoryLimits { connection, ..Default::default() };
+            let account = Memory::new(limits).account();
+            let body = http_body_util::Full::new(bytes.clone());
+            let mut frames =
+                Frames::new(body, 1 << 20, account.clone()).with_encoding(Encoding::Gzip);
+            let held = frames.only().await.map(|_| account.held());
+            assert_eq!(held.map_err(|status| status.code() as i32), expected);
+        }
     }
 
     #[tokio::test]

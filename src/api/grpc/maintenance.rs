@@ -19,6 +19,7 @@ use crate::proto::etcdserverpb::{
     MoveLeaderResponse, StatusRequest, StatusResponse,
 };
 use crate::proto::internal::request::Op;
+use crate::state::quota::reported_size;
 use crate::state::{Demand, Reader, Response};
 use crate::storage::disk_space::Room;
 use crate::types::ids::MemberId;
@@ -35,12 +36,11 @@ pub(super) async fn status(
 ) -> Result<StatusResponse, Status> {
     let backend = &shared.backend;
     let (now, sizes) = (backend.node.status(), backend.reader.sizes());
-    let bytes = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX);
     Ok(StatusResponse {
         header: header::now(backend),
         version: ETCD_API.to_owned(),
-        db_size: bytes(sizes.allocated),
-        db_size_in_use: bytes(sizes.in_use),
+        db_size: reported_size(sizes.allocated),
+        db_size_in_use: reported_size(sizes.in_use),
         leader: now.leader.map_or(0, |leader| leader.0),
         raft_index: now.committed,
         raft_applied_index: now.applied,

@@ -4,29 +4,24 @@ use std::time::Duration;
 
 use http::{HeaderMap, HeaderName, HeaderValue};
 
+use super::deadline::Deadline;
+
 // As texts, they would be checked and put into lower case at every call.
-static TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
 static HAS_LEADER: HeaderName = HeaderName::from_static("hasleader");
 static TOKEN: HeaderName = HeaderName::from_static("token");
 
 /// What the metadata of a call asks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Terms {
-    /// The client gives up after this time.
-    pub(super) deadline: Option<Duration>,
+    pub(super) deadline: Deadline,
     /// The call fails while no leader is known.
     pub(super) needs_leader: bool,
 }
 
 impl Terms {
     pub(super) fn of(headers: &HeaderMap) -> Self {
-        Self { deadline: deadline(headers), needs_leader: needs_leader(headers) }
+        Self { deadline: Deadline::of(headers), needs_leader: needs_leader(headers) }
     }
-}
-
-/// After how long the client gives up.
-pub(crate) fn deadline(headers: &HeaderMap) -> Option<Duration> {
-    parse_timeout(headers.get(&TIMEOUT)?.to_str().ok()?)
 }
 
 /// Whether the call is to fail while no leader is known.

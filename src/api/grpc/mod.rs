@@ -7,9 +7,11 @@ mod body;
 mod call;
 mod cluster;
 mod conditional_write;
+mod deadline;
 mod decoded_size;
 mod downgrade;
 mod election;
+mod encoding;
 mod frame;
 #[cfg(any(test, fuzzing))]
 pub(crate) mod fuzz;
@@ -40,7 +42,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::{HeaderMap, Request};
+use http::{HeaderMap, Request, Response, StatusCode};
 use tokio::sync::watch as channel;
 use tonic::{Code, Status};
 
@@ -50,11 +52,13 @@ pub use body::{Body, Encoded};
 pub(crate) use body::{refuse, respond, trailers};
 pub(crate) use call::Reply;
 use call::{Call, Ticket};
+pub(crate) use deadline::Deadline;
+pub(crate) use encoding::Encoding;
 pub(crate) use frame::Frames;
 use identity::CallCredentials;
 pub(crate) use memory_charge::charged;
 use metadata::Terms;
-pub(crate) use metadata::{deadline, needs_leader, parse_timeout, token};
+pub(crate) use metadata::{needs_leader, parse_timeout, token};
 use meter::Meter;
 pub(in crate::api) use propose::check_write;
 pub(crate) use slow_log::content;
@@ -143,10 +147,13 @@ impl Grpc {
         let credentials = CallCredentials::of(&head.headers, head.extensions.get(), acted);
         let mut meter = Meter::start(Arc::clone(&self.shared), method, audited);
         let terms = Terms::of(&head.headers);
-        if let Err(status) = self.admit(method, terms, &head.headers) {
-            meter.finish(status.code());
-            return refused(&status);
-        }
+        let encoding = match self.admit(method, terms, &head.headers) {
+            Ok(encoding) => encoding,
+            Err(status) => {
+                meter.finish(status.code());
+                return refused(&status);
+            }
+        };
         let account = head.extensions.remove().unwrap_or_else(|| Memory::default().account());
         let charge = match account.charge(CALL_BYTES) {
             Ok(charge) => charge,
@@ -156,19 +163,17 @@ impl Grpc {
             }
         };
         let limit = self.shared.backend.limits.max_message_bytes();
-        let frames = Frames::new(body, limit, account.clone());
+        let frames = Frames::new(body, limit, account.clone()).with_encoding(encoding);
         let ticket =
             Ticket { shared: Arc::clone(&self.shared), meter, terms, credentials, account, charge };
         route(method, Call { frames, ticket })
     }
 
-    /// What is refused before the message is read.
-    fn admit(&self, method: Method, terms: Terms, headers: &HeaderMap) -> Result<(), Status> {
+    /// Refuses what can be refused before the message is read; returns how that is encoded.
+    fn admit(&self, method: Method, terms: Terms, headers: &HeaderMap) -> Result<Encoding, Status> {
         let text = |name| headers.get(name).and_then(|value| value.to_str().ok());
         self.shared.metrics.request(method.kind(), text("client-api-version"));
-        if let Some(encoding) = text("grpc-encoding").filter(|encoding| *encoding != "identity") {
-            return Err(status::unknown_encoding(encoding));
-        }
+        let encoding = Encoding::of(headers)?;
         let now = self.shared.backend.node.status();
         if now.is_learner && method.answers() == Answers::Voter {
             return Err(status::not_for_learners());
@@ -179,8 +184,23 @@ impl Grpc {
         if method.source() == Source::Data && self.shared.backend.is_corrupt() {
             return Err(status::corrupt());
         }
-        Ok(())
+        Ok(encoding)
     }
+}
+
+/// The response to a call whose head breaks the rules of gRPC or leaves it no time; `None` for all others.
+pub(super) fn refuse_head<B>(request: &Request<B>) -> Option<Response<Body>> {
+    let (code, status) = match deadline::timeout(request.headers()) {
+        Err(malformed) => (StatusCode::BAD_REQUEST, malformed),
+        Ok(_) if request.method() != http::Method::POST => {
+            (StatusCode::METHOD_NOT_ALLOWED, status::not_post(request.method().as_str()))
+        }
+        Ok(Some(Duration::ZERO)) => (StatusCode::OK, status::deadline_exceeded()),
+        Ok(_) => return None,
+    };
+    let mut response = refuse(&status);
+    *response.status_mut() = code;
+    Some(response)
 }
 
 fn refused(status: &Status) -> Reply {

@@ -239,10 +239,10 @@ async fn what_is_not_understood_is_told_in_go_words() {
         ("/nothing", &[], vec![], 12, "malformed method name: \"/nothing\""),
         (
             put,
-            &[("grpc-encoding", "gzip")],
+            &[("grpc-encoding", "zstd")],
             vec![],
             12,
-            "grpc: Decompressor is not installed for grpc-encoding \"gzip\"",
+            "grpc: Decompressor is not installed for grpc-encoding \"zstd\"",
         ),
         (put, &[], large, 8, "grpc: received message larger than max (2097153 vs. 2097152)"),
         (put, &[("hasleader", "true")], vec![0; 5], 3, "etcdserver: key is not provided"),

@@ -131,6 +131,37 @@ pub fn unknown_encoding(encoding: &str) -> Status {
     ))
 }
 
+/// A compressed message that is damaged.
+pub fn undecompressable(error: &std::io::Error) -> Status {
+    Status::internal(format!("grpc: failed to decompress the message: {error}"))
+}
+
+/// A compressed message that grows beyond the limit.
+pub fn decompressed_too_large(limit: usize) -> Status {
+    Status::resource_exhausted(format!(
+        "grpc: received message after decompression larger than max {limit}"
+    ))
+}
+
+/// A message whose flag says neither compressed nor uncompressed.
+pub fn unknown_payload_format(flag: u8) -> Status {
+    Status::internal(format!("grpc: received unexpected payload format {flag}"))
+}
+
+/// A call by another HTTP method than POST.
+pub fn not_post(method: &str) -> Status {
+    Status::internal(format!(
+        "Received a HEADERS frame with :method {method:?} which should be POST"
+    ))
+}
+
+/// A call whose `grpc-timeout` cannot be read.
+pub fn malformed_timeout(text: &str) -> Status {
+    Status::internal(format!(
+        "malformed grpc-timeout: {text:?} is not up to eight digits and one of H, M, S, m, u, n"
+    ))
+}
+
 /// A compressed message in a request that named no encoding.
 pub fn unexpected_compression() -> Status {
     Status::internal("grpc: compressed flag set with identity or empty encoding")
@@ -189,7 +220,7 @@ pub fn no_place_for_json(most: u32) -> Status {
     ))
 }
 
-/// A `grpc-timeout` header that is malformed.
+/// A JSON request whose `grpc-timeout` cannot be read.
 pub fn invalid_timeout(text: &str) -> Status {
     Status::invalid_argument(format!("invalid grpc-timeout: {text}"))
 }
@@ -334,9 +365,9 @@ mod tests {
             (of_renewal(LessorError::Unconfirmed(LinearError::Timeout)), 2, "not a primary lessor"),
             (message_too_large(3, 2), 8, "grpc: received message larger than max (3 vs. 2)"),
             (
-                unknown_encoding("gzip"),
+                unknown_encoding("zstd"),
                 12,
-                "grpc: Decompressor is not installed for grpc-encoding \"gzip\"",
+                "grpc: Decompressor is not installed for grpc-encoding \"zstd\"",
             ),
         ];
         for (status, code, text) in cases {

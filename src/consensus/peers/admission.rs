@@ -67,11 +67,13 @@ impl Guard {
         } else {
             return Ok(MemberId(from));
         };
-        // etcd's words for the first; operators look for them.
-        let said = if cluster == ours {
-            "request from a peer refused"
-        } else {
+        // etcd's words for the first two; operators and start scripts look for them.
+        let said = if cluster != ours {
             "request cluster ID mismatch"
+        } else if to != local.0 {
+            "ignored streaming request; ID mismatch"
+        } else {
+            "request from a peer refused"
         };
         self.quiet.say(|hidden| {
             tracing::warn!(
@@ -97,19 +99,17 @@ pub(super) fn says_removed(status: &Status) -> bool {
     status.code() == Code::PermissionDenied && status.message() == REMOVED
 }
 
-/// Whether a member was told that it cannot belong to the other one's cluster as it is.
-pub(super) fn says_stranger(status: &Status) -> bool {
-    refuses(status, [MISMATCH, INCOMPATIBLE])
+/// Why a member cannot belong to the other one's cluster as it is, if it was told so; in etcd's words.
+pub(super) fn says_stranger(status: &Status) -> Option<&'static str> {
+    [MISMATCH, INCOMPATIBLE].into_iter().find(|reason| refuses(status, reason))
 }
 
 /// Whether a member was told that it speaks with another one than it looks for, or with something that is no
 /// peer port at all.
 pub(super) fn says_another(status: &Status) -> bool {
-    status.code() == Code::Unimplemented || refuses(status, [MISMATCH, ELSEWHERE])
+    status.code() == Code::Unimplemented || refuses(status, MISMATCH) || refuses(status, ELSEWHERE)
 }
 
-fn refuses(status: &Status, because: [&str; 2]) -> bool {
-    let told = status.message();
-    let begins = because.iter().any(|words| told.starts_with(words));
-    status.code() == Code::FailedPrecondition && begins
+fn refuses(status: &Status, reason: &str) -> bool {
+    status.code() == Code::FailedPrecondition && status.message().starts_with(reason)
 }

@@ -99,6 +99,7 @@ impl Link {
 
 /// A link that was made, for the task that keeps a tunnel open on it.
 pub(super) struct NewLink {
+    pub(super) to: MemberId,
     pub(super) channel: PeerChannel,
     /// Comes to an end with the link.
     pub(super) end: oneshot::Receiver<()>,
@@ -211,7 +212,7 @@ impl Links {
         let bulk = InterceptedService::new(place.bulk_channel(), introduction);
         let (_end, end) = oneshot::channel();
         // There is no receiver where no tunnels are kept.
-        let _ = self.inner.news.send(NewLink { channel: channel.clone(), end });
+        let _ = self.inner.news.send(NewLink { to: MemberId(id), channel: channel.clone(), end });
         Link { place, channel, bulk, _end }
     }
 

@@ -92,13 +92,14 @@ impl Network {
         if says_removed(status) {
             self.removal.heard();
         }
-        if says_stranger(status) {
+        if let Some(error) = says_stranger(status) {
             let identity = self.links.identity();
             self.quiet.say(|hidden| {
                 tracing::warn!(
                     "local-member-id" = %identity.member,
                     "remote-peer-id" = %by,
                     "local-member-cluster-id" = %identity.cluster,
+                    error,
                     reason = status.message(),
                     hidden,
                     "request was refused by a peer"

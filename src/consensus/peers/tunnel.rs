@@ -29,6 +29,7 @@ use super::connector::{CONNECTION_WINDOW, RepollExecutor, STREAM_WINDOW};
 use crate::proto::peer::TunnelBytes;
 use crate::proto::peer::raft_client::RaftClient;
 use crate::tasks::{Stage, Stop, Supervisor};
+use crate::types::ids::MemberId;
 
 /// Bytes of one message.
 const CHUNK: usize = 64 << 10;
@@ -135,21 +136,21 @@ pub(super) async fn open_tunnels(
     stop: Stop,
 ) {
     let Some(mut news) = links.news() else { return };
-    let patience = links.identity().patience;
+    let (local, patience) = (links.identity().member, links.identity().patience);
     drop(links);
     loop {
         let link = tokio::select! {
             () = stop.stopped() => return,
             link = news.recv() => link,
         };
-        let Some(NewLink { channel, end }) = link else { return };
+        let Some(NewLink { to, channel, end }) = link else { return };
         let (services, owner, stop) = (services.clone(), supervisor.clone(), stop.clone());
         supervisor.spawn("tunnels", Stage::Consensus, async move {
             tokio::select! {
                 () = stop.stopped() => {}
                 // Nothing is ever sent: the link is gone.
                 _ = end => {}
-                () = keep_open(&channel, &services, &owner, patience) => {}
+                () = keep_open([local, to], &channel, &services, &owner, patience) => {}
             }
         });
     }
@@ -157,13 +158,14 @@ pub(super) async fn open_tunnels(
 
 /// Opens a tunnel, and another one as soon as it is used.
 async fn keep_open(
+    members: [MemberId; 2],
     channel: &PeerChannel,
     services: &Routes,
     supervisor: &Supervisor,
     patience: Duration,
 ) {
     loop {
-        match open(channel.clone(), patience).await {
+        match open(members, channel.clone(), patience).await {
             Ok(tunnel) => {
                 let (services, stop) = (services.clone(), supervisor.stop_token(Stage::Consensus));
                 supervisor.spawn("tunnel", Stage::Consensus, async move {
@@ -180,11 +182,21 @@ async fn keep_open(
 }
 
 /// A tunnel to a member, once that begins to use it.
-async fn open(channel: PeerChannel, patience: Duration) -> Result<Tunnel, Status> {
+async fn open(
+    [local, remote]: [MemberId; 2],
+    channel: PeerChannel,
+    patience: Duration,
+) -> Result<Tunnel, Status> {
     let (outgoing, messages) = messages();
     let mut client = RaftClient::new(channel);
     let opened = timeout(patience, client.tunnel(messages)).await;
     let incoming = opened.map_err(|_| Status::deadline_exceeded("no answer"))??.into_inner();
+    // Bitnami's start script takes these words of etcd for proof that the others still accept this member.
+    tracing::info!(
+        "local-member-id" = %local,
+        "remote-peer-id" = %remote,
+        "established TCP streaming connection with remote peer"
+    );
     let mut tunnel = Tunnel::new(incoming, outgoing);
     tunnel.hear().await?;
     tunnel.knock().await?;

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use crate::state::quota::reported_size;
 use crate::telemetry::metrics::{Histogram, IntCounter, IntGauge, Registry, buckets};
 
 /// What is told of the store.
@@ -22,7 +23,11 @@ pub(in crate::state) struct Disk {
 impl Disk {
     pub(super) fn new(registry: &Registry) -> Self {
         let histogram = |name, help| registry.histogram(name, help, buckets::disk());
-        let gauge = |name, help| registry.gauge(name, help);
+        let gauge = |name, help| {
+            let size = registry.gauge(name, help);
+            size.set(reported_size(0));
+            size
+        };
         Self {
             commit: histogram(
                 "etcd_disk_backend_commit_duration_seconds",
@@ -80,12 +85,17 @@ impl Disk {
 
     /// Shows the bytes of live records.
     pub(super) fn in_use(&self, bytes: u64) {
-        self.in_use.set(bytes.cast_signed());
+        let bytes = reported_size(bytes);
+        self.in_use.set(bytes);
+        // The disk is measured only now and then.
+        if self.allocated.get() < bytes {
+            self.allocated.set(bytes);
+        }
     }
 
     /// Shows how much disk the state takes: what is not written there yet has its place assigned later.
     pub(in crate::state) fn allocated(&self, bytes: u64) {
-        self.allocated.set(bytes.cast_signed().max(self.in_use.get()));
+        self.allocated.set(reported_size(bytes).max(self.in_use.get()));
     }
 
     /// Counts a snapshot of the state that was held for this long.

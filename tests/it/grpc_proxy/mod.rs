@@ -21,9 +21,9 @@ use crate::support::server::{Kind, Server};
 use crate::support::wait::within;
 
 /// A running proxy.
-struct Proxy {
+pub(crate) struct Proxy {
     process: Process,
-    address: String,
+    pub(crate) address: String,
     _home: TempDir,
 }
 
@@ -41,7 +41,7 @@ fn command(flags: &[&str]) -> (Command, TempDir) {
 
 impl Proxy {
     /// Starts one on a port of the system's choice, and waits until it serves.
-    fn start(endpoints: &str, flags: &[&str]) -> Self {
+    pub(crate) fn start(endpoints: &str, flags: &[&str]) -> Self {
         let endpoints = format!("--endpoints={endpoints}");
         let flags = [&["--listen-addr=127.0.0.1:0", &endpoints], flags].concat();
         let (mut command, home) = command(&flags);

@@ -6,6 +6,7 @@
 mod answers;
 mod connections;
 mod frames;
+mod honest_bursts;
 mod raw;
 mod requests;
 mod watchers;

@@ -1,1 +1,6 @@
 //! What clients and start scripts rely on.
+
+mod calls;
+mod json;
+mod start_scripts;
+mod status;

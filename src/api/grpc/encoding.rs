@@ -1,0 +1,60 @@
+//! Compressed requests. Responses are never compressed, which every client accepts.
+
+use std::io::Read;
+
+use flate2::bufread::MultiGzDecoder;
+use http::{HeaderMap, HeaderName};
+use tonic::Status;
+
+use crate::api::status;
+
+static ENCODING: HeaderName = HeaderName::from_static("grpc-encoding");
+
+/// Bytes that are decompressed at a time.
+pub(super) const STEP: usize = 16 << 10;
+
+/// How the messages of a call are compressed, if their flag says that they are.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Encoding {
+    Identity,
+    Gzip,
+}
+
+impl Encoding {
+    /// The `grpc-encoding` of a call.
+    ///
+    /// # Errors
+    /// If it is none that etcd knows.
+    pub(crate) fn of(headers: &HeaderMap) -> Result<Self, Status> {
+        match headers.get(&ENCODING).map(http::HeaderValue::as_bytes) {
+            None | Some(b"" | b"identity") => Ok(Self::Identity),
+            Some(b"gzip") => Ok(Self::Gzip),
+            Some(other) => Err(status::unknown_encoding(&String::from_utf8_lossy(other))),
+        }
+    }
+}
+
+/// Decompresses a message of at most `limit` bytes; `charge` is told the size before each growth.
+///
+/// # Errors
+/// If it is damaged or too large, or what `charge` returns.
+pub(super) fn gunzip(
+    compressed: &[u8],
+    limit: usize,
+    mut charge: impl FnMut(usize) -> Result<(), Status>,
+) -> Result<Vec<u8>, Status> {
+    let mut decoder = MultiGzDecoder::new(compressed);
+    let (mut message, mut step) = (Vec::new(), [0; STEP]);
+    loop {
+        let count = decoder.read(&mut step).map_err(|error| status::undecompressable(&error))?;
+        if count == 0 {
+            message.shrink_to_fit();
+            return Ok(message);
+        }
+        if message.len() + count > limit {
+            return Err(status::decompressed_too_large(limit));
+        }
+        charge(message.len() + count)?;
+        message.extend_from_slice(&step[..count]);
+    }
+}

@@ -1,0 +1,114 @@
+//! Makes each line of a JSON stream one chunk of HTTP/1.1: etcd3gw and other clients decode chunk by chunk.
+
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+
+use axum::body::Body;
+use bytes::Bytes;
+use hyper::body::{Body as HttpBody, Frame};
+
+use super::grpc::charged;
+use crate::transport::{Account, Charge};
+
+/// A body whose frames are lines. Only a line that does not fit into the connection's account is cut.
+pub(super) struct WholeLines {
+    body: Body,
+    account: Account,
+    /// What is left of the last frame of `body`.
+    unread: Bytes,
+    /// The beginning of a line, charged by its capacity.
+    begun: Option<(Vec<u8>, Charge)>,
+}
+
+impl WholeLines {
+    pub(super) fn new(body: Body, account: Account) -> Self {
+        Self { body, account, unread: Bytes::new(), begun: None }
+    }
+
+    /// Takes the unread bytes up to the end of a line; returns what is to be sent now.
+    fn advance(&mut self) -> Option<Bytes> {
+        let end = self.unread.iter().position(|byte| *byte == b'\n');
+        let length = end.map_or(self.unread.len(), |end| end + 1);
+        let is_whole = end.is_some() && self.begun.is_none();
+        if is_whole || self.append(length).is_none() {
+            return self.take_begun().or_else(|| Some(self.unread.split_to(length)));
+        }
+        end.and_then(|_| self.take_begun())
+    }
+
+    /// Moves unread bytes to the line that has begun; `None` if there is no room for them.
+    fn append(&mut self, length: usize) -> Option<()> {
+        let needed = self.begun.as_ref().map_or(0, |(line, _)| line.len()) + length;
+        let capacity = needed.checked_next_power_of_two()?;
+        let (line, charge) = match &mut self.begun {
+            Some(begun) => begun,
+            none => none.insert((Vec::new(), self.account.charge(capacity).ok()?)),
+        };
+        charge.resize(capacity).ok()?;
+        line.reserve_exact(capacity - line.len());
+        line.extend_from_slice(&self.unread.split_to(length));
+        Some(())
+    }
+
+    fn take_begun(&mut self) -> Option<Bytes> {
+        self.begun.take().map(|(line, charge)| charged(line.into(), charge))
+    }
+}
+
+impl HttpBody for WholeLines {
+    type Data = Bytes;
+    type Error = axum::Error;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
+        loop {
+            if self.unread.is_empty() {
+                // An empty view still holds the frame, and what that was charged.
+                self.unread = Bytes::new();
+                let Some(frame) = ready!(Pin::new(&mut self.body).poll_frame(context)?) else {
+                    self.body = Body::empty();
+                    return Poll::Ready(self.take_begun().map(|rest| Ok(Frame::data(rest))));
+                };
+                // JSON streams tell their end in a line, not in trailers.
+                self.unread = frame.into_data().unwrap_or_default();
+            } else if let Some(chunk) = self.advance() {
+                return Poll::Ready(Some(Ok(Frame::data(chunk))));
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use http_body_util::BodyExt;
+
+    use super::*;
+    use crate::transport::{Memory, MemoryLimits};
+
+    async fn chunks(frames: &'static [&'static str], max_bytes: usize) -> Vec<Bytes> {
+        let limits = MemoryLimits { connection: max_bytes, ..MemoryLimits::default() };
+        let account = Memory::new(limits).account();
+        let frames = futures::stream::iter(frames.iter().map(|text| std::io::Result::Ok(*text)));
+        let mut body = WholeLines::new(Body::from_stream(frames), account.clone());
+        let mut chunks = Vec::new();
+        while let Some(frame) = body.frame().await {
+            chunks.push(Bytes::copy_from_slice(&frame.unwrap().into_data().unwrap()));
+        }
+        assert_eq!(account.held(), 0);
+        chunks
+    }
+
+    #[tokio::test]
+    async fn frames_become_lines_and_nothing_is_lost() {
+        let chunks = chunks(&["a\nb\nc", "", "cc", "c\nd\n", "e"], 100).await;
+        assert_eq!(chunks, ["a\n", "b\n", "cccc\n", "d\n", "e"]);
+    }
+
+    #[tokio::test]
+    async fn a_line_that_does_not_fit_is_cut() {
+        let chunks = chunks(&["aa", "aa", "aaaaaa", "a\n", "b", "b\n"], 4).await;
+        assert_eq!(chunks, ["aaaa", "aaaaaa", "a\n", "bb\n"]);
+    }
+}
