@@ -99,6 +99,15 @@ use_other_references() {
   export ETCD_OTHER_REFERENCE_DIRS=${ETCD_OTHER_REFERENCE_DIRS:-$target/reference-distribution/usr/bin}
 }
 
+# The oldest and the newest etcd whose data directories are imported.
+get_import_references() {
+  [[ -z ${ETCD_IMPORT_REFERENCE_DIRS:-} ]] || return 0
+  [[ -x $target/reference-oldest/bin/etcd ]] ||
+    twice micromamba create --yes --quiet --no-deps --root-prefix "$target/micromamba" \
+      --prefix "$target/reference-oldest" --override-channels --channel conda-forge etcd=3.3.11 || return 1
+  twice tests/get-reference-etcd "$target/reference-newest" 3.7.5
+}
+
 # Go builds take turns: they share most of their packages, which its cache then compiles once.
 get_clients() {
   apt_install chromium-headless-shell:chromium-headless-shell
@@ -150,6 +159,23 @@ get_kubernetes() {
   [[ -n ${KUBERNETES_DIR:-} || -x $tools/kubernetes/bin/kubeadm ]] ||
     twice micromamba create --yes --quiet --prefix "$tools/kubernetes" --override-channels --channel conda-forge \
       kubernetes-server=1.34.3 kubernetes-client=1.34.3
+}
+
+get_patroni() {
+  [[ -z ${PATRONI_DIR:-} ]] || return 0
+  python3 -m venv "$tools/patroni" &&
+    twice "$tools/patroni/bin/pip" install --quiet --disable-pip-version-check 'patroni[etcd3,psycopg2-binary]==4.1.5'
+}
+
+# Only its libraries are installed: the server's package would make a cluster and start it.
+postgres=$tools/postgres/usr/lib/postgresql/15/bin
+get_postgres() {
+  [[ -z ${POSTGRES_DIR:-} ]] || return 0
+  [[ -x $postgres/postgres ]] || apt_unpack "$tools/postgres" postgresql-15 postgresql-client-15 || return 1
+  "$postgres/postgres" --version && "$postgres/initdb" --version && return
+  local package libraries=()
+  for package in libpq5 libicu72 libxml2 liblz4-1 libzstd1 tzdata; do libraries+=("$package:$package"); done
+  apt_install "${libraries[@]}" && "$postgres/postgres" --version
 }
 
 # The programs of the newest commit in tests/released, for the rolling upgrade.
