@@ -8,7 +8,7 @@ use std::time::Duration;
 use prost::Message;
 
 use super::{
-    TARGETS, Target, api, backup, client, config, consensus, ctl, enrol, gateway, state, storage,
+    TARGETS, Target, api, backup, config, consensus, ctl, dns, enrol, gateway, state, storage,
     tokens, transport, wal,
 };
 use crate::certs::{Authority, Key, Leaf, Purpose, Request, Validity};
@@ -78,7 +78,7 @@ fn seeds() -> Vec<Seed> {
         config::seeds(),
         api::seeds(),
         gateway::seeds(),
-        client::seeds(),
+        dns::seeds(),
         enrol::seeds(),
         transport::seeds(),
         ctl::seeds(),
