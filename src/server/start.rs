@@ -72,10 +72,8 @@ pub(super) async fn start(
     let (machine, reader) = open_state(config, &stores, &access, (supervisor, &registry))?;
     let logged = recovered.last.as_ref().map_or(0, |last| last.index + 1);
     let served_before = !plan.is_new();
-    if !served_before {
-        // Before the first vote, and after log and state are there: docs/architecture.md says why here.
-        data_dir.mark_started(identity.to_text().as_bytes())?;
-    }
+    // Before the first vote, and after log and state are there: docs/architecture.md says why here.
+    remember(&mut data_dir, &plan)?;
     let node = Node::start(consensus::Parts {
         identity: peer_identity(config, &plan, bound.peer_credentials().cloned()),
         beginning: plan.beginning(config),
@@ -126,6 +124,14 @@ pub(super) async fn start(
         election_timeout: config.member.election_timeout,
         reporter,
     })
+}
+
+/// Records who a new member is.
+fn remember(data_dir: &mut DataDir, plan: &Plan) -> Result<(), ServerError> {
+    if plan.is_new() {
+        data_dir.mark_started(plan.identity().to_text().as_bytes())?;
+    }
+    Ok(())
 }
 
 /// Records that the cluster has accepted this member. On a full disk a later start does.

@@ -4,8 +4,8 @@ use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 
-use super::frame::{HEAD, is_zero};
-use super::header::BLOCK;
+use super::frame::{HEAD, Head, Kind, is_zero};
+use super::header::{BLOCK, Header, Marks};
 use super::recover::{SPARE_UNDER_CONSTRUCTION, UNDER_CONSTRUCTION};
 use crate::storage::StorageError;
 use crate::storage::datadir::list;
@@ -23,19 +23,32 @@ pub fn segments(folder: &Path) -> Result<Vec<PathBuf>, StorageError> {
 /// Whether a vote or an entry was ever written to the log in a folder.
 pub(in crate::storage) fn is_used(folder: &Path) -> Result<bool, StorageError> {
     for path in segments(folder)? {
-        if !is_zero(&first_frame_head(&path).map_err(StorageError::io("read", &path))?) {
+        if is_segment_used(&path).map_err(StorageError::io("read", &path))? {
             return Ok(true);
         }
     }
     Ok(false)
 }
 
-fn first_frame_head(segment: &Path) -> io::Result<Vec<u8>> {
-    let mut file = File::open(segment)?;
-    file.seek(SeekFrom::Start(BLOCK as u64))?;
-    let mut head = Vec::new();
-    file.take(HEAD as u64).read_to_end(&mut head)?;
-    Ok(head)
+/// Closing a log writes a marker, also if it is empty. What cannot be decoded counts as use.
+fn is_segment_used(path: &Path) -> io::Result<bool> {
+    let mut file = File::open(path)?;
+    let mut read = |offset: u64, bytes: usize| {
+        let mut found = Vec::new();
+        file.seek(SeekFrom::Start(offset))?;
+        (&file).take(bytes as u64).read_to_end(&mut found).map(|_| found)
+    };
+    if Header::decode(&read(0, BLOCK)?).is_ok_and(|header| header.marks != Marks::default()) {
+        return Ok(true);
+    }
+    let mut offset = BLOCK as u64;
+    loop {
+        let head = read(offset, HEAD)?;
+        match Head::decode(&head) {
+            Some(marker) if marker.kind == Kind::Marker => offset += marker.size(),
+            _ => return Ok(!is_zero(&head)),
+        }
+    }
 }
 
 /// Removes the log in a folder.

@@ -32,15 +32,16 @@ async fn a_power_cut_during_the_upgrade_leaves_a_store_for_both_releases() {
     let environment = [("SHIM_TRACE", record.to_str().unwrap()), ("FAIL_POINT", "start-state:1")];
     drop(subject.start_on_shim(&environment));
     let record = fs::read(record).unwrap();
-    // Three files are each created, synced and renamed, and their folders synced.
-    let steps = &trace::steps(&record)[..14];
     let mut has_header = Vec::new();
-    for (step, end) in steps.iter().enumerate() {
+    for (step, end) in trace::steps(&record).iter().enumerate() {
         let mut disk = before.clone();
         disk.play_all(&record[..*end]);
         disk.cut_power(&mut Dice::new(step as u64));
         has_header.push(subject.data().join("member/format").exists());
         assert_eq!(phase(&subject), old_phase, "step {step}");
+        // The outer header is the last file that changes.
+        let is_done =
+            fs::read_to_string(subject.data().join("format")).unwrap().contains("store: ");
         let (_process, url) = subject.start(&[]).serving(&format!("step {step}"));
         let mut session = Session::connect(&url).await;
         let all =
@@ -48,6 +49,9 @@ async fn a_power_cut_during_the_upgrade_leaves_a_store_for_both_releases() {
         let found = within("a range", session.kv.range(all)).await.unwrap().into_inner();
         assert_eq!(found.count, KEYS, "step {step}");
         assert_eq!(phase(&subject), old_phase, "step {step}");
+        if is_done {
+            break;
+        }
     }
     assert!(has_header.contains(&false) && has_header.contains(&true), "{has_header:?}");
 }

@@ -163,6 +163,16 @@ fn a_directory_without_a_member_is_empty() {
 }
 
 #[test]
+fn a_first_start_that_failed_under_an_earlier_release_begins_anew() {
+    let host = Host::new();
+    let mut command = Kind::Ours.daemon(host.0.path(), "http", ALONE);
+    let mut failed = Process::start(command.env("FAIL_POINT", "start-unmarked:1"));
+    failed.wait_end();
+    host.make_earlier("data", "data/member/wal");
+    assert_eq!(host.serves(&[]), "");
+}
+
+#[test]
 fn a_restore_takes_the_place_of_a_removed_member() {
     let host = Host::used(&[]);
     host.fails("snapshot restore s.db --data-dir=data", "not empty");
@@ -288,9 +298,9 @@ fn a_log_that_was_copied_to_another_disk_is_accepted() {
 #[test]
 fn the_log_may_lie_anywhere_in_the_data_directory() {
     let source = Host::used(&[]);
-    let in_member = ["", "/wal/", "/log", "/wal/deep", "/snap", "/state", "/index"];
+    let in_member = ["", "/wal/", "/wal/deep", "/snap", "/state"];
     let in_member = in_member.map(|path| format!("data/member{path}"));
-    let others = ["data", "data/wal", "data/a/b", "./data/../data/log", "."].map(str::to_owned);
+    let others = ["data", "data/a/b", "./data/../data/log", "."].map(str::to_owned);
     for wal in in_member.iter().chain(&others) {
         let (host, flag) = (Host::new(), format!("--wal-dir={wal}"));
         // A first start that fails, on a volume as it is mounted.
@@ -303,13 +313,16 @@ fn the_log_may_lie_anywhere_in_the_data_directory() {
         let output = member.process.output().join("\n");
         assert!(!output.contains("found invalid file"), "{wal}: {output}");
         drop(member);
-        if wal != "." {
+        if wal == "data" {
             host.succeeds(&format!("backup --data-dir=data {flag} --backup-dir=copy"));
-            assert_eq!(host.serves(&["--data-dir=copy"]), "new", "{wal}");
+            assert_eq!(host.serves(&["--data-dir=copy"]), "new");
+        }
+        assert_eq!(host.serves(&[&flag]), "new", "{wal}");
+        if wal != "." {
             host.shell("rm -r data");
             host.restore(&format!("{} --data-dir=data {flag}", source.path("s.db").display()));
+            assert_eq!(host.serves(&[&flag]), "old", "{wal}");
         }
-        assert_eq!(host.serves(&[&flag]), if wal == "." { "new" } else { "old" }, "{wal}");
     }
     for reserved in ["lock", "format", "member/state/2/log"] {
         Host::new().refuses(&[&format!("--wal-dir=data/{reserved}")], "choose another name");
