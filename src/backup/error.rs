@@ -6,9 +6,9 @@ use std::path::PathBuf;
 use tonic::Status;
 
 use super::download::DownloadError;
-use super::go_v2::V2Content;
+use super::go_v2::V2Auth;
 use crate::consensus::ConsensusError;
-use crate::state::{ReadError, StateError};
+use crate::state::{ApplyError, ReadError, StateError};
 use crate::storage::StorageError;
 use crate::storage::bbolt::read::BoltError;
 use crate::transport::Sha256;
@@ -120,16 +120,79 @@ pub enum BackupError {
         /// The newest entry in the log.
         last: u64,
     },
-    /// It has content of API version 2.
+    /// It holds something that is not understood.
     #[error(
-        "{data_dir} holds {content}, which cannot be imported: read them with the old server and write them again \
-         afterwards, or do without them; then import with --drop-v2", data_dir = data_dir.display()
+        "{what}, which is not known from etcd 3.3 to 3.7 and would be lost: use a newer release of this program"
     )]
-    V2 {
-        /// The old data directory.
-        data_dir: PathBuf,
-        /// What would be lost.
-        content: V2Content,
+    Unknown {
+        /// What and where.
+        what: String,
+    },
+    /// The new state refused a request of the tool's own.
+    #[error("the new data directory refused a write: {0}")]
+    Refused(ApplyError),
+    /// Directories that are compared do not belong together.
+    #[error("{one} and {other} belong to different clusters: give directories of one cluster")]
+    DifferentClusters {
+        /// A directory and its cluster.
+        one: String,
+        /// Another.
+        other: String,
+    },
+    /// It has users or roles of API version 2.
+    #[error(
+        "users and roles of API version 2 cannot come along ({0}), and every client could then read and write its \
+         keys: accept that with --drop-v2-auth, or leave its keys behind too with --drop-v2"
+    )]
+    V2Auth(V2Auth),
+    /// Writes of API version 2 are in neither the snapshot file nor the log.
+    #[error(
+        "the keys of API version 2 cannot be read: entries {first} to {last} are neither in the log nor in a file in \
+         member/snap; use a complete copy of the directory, or import without those keys with --drop-v2"
+    )]
+    V2Incomplete {
+        /// The first entry after the snapshot file.
+        first: u64,
+        /// The last one that the log lacks.
+        last: u64,
+    },
+    /// Keys of version 3 are where those of version 2 would go.
+    #[error(
+        "the old cluster has keys of API version 2, and {count} keys of version 3 below /_etcd/v2/, where those would \
+         go: delete the latter there, or leave the former behind with --drop-v2"
+    )]
+    V2Conflict {
+        /// How many.
+        count: u64,
+    },
+    /// A request to API version 2 of the cluster that is followed failed.
+    #[error(
+        "cannot read API version 2 of the old cluster: GET {target}: {why}; name its members' HTTP URLs with \
+         --v2-endpoints, or leave its keys behind with --drop-v2"
+    )]
+    V2Request {
+        /// Path and query.
+        target: String,
+        /// The cause.
+        why: String,
+    },
+    /// Users of version 2 guard it.
+    #[error(
+        "users of API version 2 guard the old cluster, and cannot come along: give its root with --v2-user and \
+         accept their loss with --drop-v2-auth, or leave its keys behind too with --drop-v2"
+    )]
+    V2Unauthorized,
+    /// It may have nodes that no request reveals.
+    #[error(
+        "the old cluster does not list hidden keys of API version 2, whose names begin with `_`: name all of them with \
+         --v2-hidden=PATH,PATH or say that there are none with --v2-hidden=; `etcdutl import` finds them by itself"
+    )]
+    V2HiddenUnknown,
+    /// A hidden node that was named does not exist.
+    #[error("--v2-hidden names {path:?}, which the old cluster does not have")]
+    V2HiddenNotFound {
+        /// As it was given.
+        path: String,
     },
     /// No member has the name or id that was asked for.
     #[error("{wanted} is not among the members of the cluster: {members}")]
@@ -143,7 +206,7 @@ pub enum BackupError {
     #[error(
         "the directory belongs to a cluster of several members: {members}; they can go on together only from \
          the same directory: stop all of them, copy the one with the newest entry (this one ends at entry {index} \
-         of term {term}) to every machine, and import it there with --name NAME", index = newest.1, term = newest.0
+         of term {term}; --from with several directories picks it) to every machine, and import it there with --name NAME", index = newest.1, term = newest.0
     )]
     OfSeveral {
         /// Its members.

@@ -3,11 +3,11 @@
 use bytes::Bytes;
 use prost::Message;
 
+use super::go_entry::payload;
 use super::go_log::{CRC, ENTRY, Entry, GoLog, METADATA, Metadata, Record};
 use super::go_members::{Change, GoMembers, members_in};
 use super::go_snapshot::{self, Checked, Written};
 use super::go_v2::V2Content;
-use super::import::payload;
 use crate::proto::etcdserverpb::PutRequest;
 use crate::types::fuzz::{Seed, in_folder};
 
@@ -22,7 +22,8 @@ pub(crate) fn log(bytes: &[u8]) {
                 assert!(entry.index <= log.last.1, "{entry:?} is beyond the newest one");
                 let _ = payload(entry);
             }
-            let _ = V2Content::of(None, &log).to_string();
+            let members = GoMembers::replay(None, &log, Vec::new(), &[]).unwrap_or_default();
+            let _ = V2Content::of(None, &log, &members).map(|content| content.to_string());
         }
     });
 }

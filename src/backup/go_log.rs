@@ -9,7 +9,7 @@ use bytes::Bytes;
 use prost::Message;
 
 use super::error::BackupError;
-use super::go_v2;
+use super::go_entry::v2_request;
 use crate::types::ids::{ClusterId, MemberId};
 
 /// Zeros in which a torn write ends: a disk writes sectors whole.
@@ -31,6 +31,7 @@ pub(super) struct Record {
 
 pub(super) const METADATA: i64 = 1;
 pub(super) const ENTRY: i64 = 2;
+const STATE: i64 = 3;
 pub(super) const CRC: i64 = 4;
 const SNAPSHOT: i64 = 5;
 
@@ -83,6 +84,10 @@ pub(super) struct GoLog {
     pub(super) applied_term: u64,
     /// Term and index of the newest entry.
     pub(super) last: (u64, u64),
+    /// From this index on no entry is missing.
+    pub(super) complete_from: u64,
+    /// The index of the entry that was read last.
+    read: u64,
     /// Term and index of the entries at which the membership was written down.
     pub(super) marks: Vec<(u64, u64)>,
 }
@@ -142,37 +147,54 @@ impl GoLog {
                     }
                     return Err(damaged("the checksum of a record is wrong"));
                 }
-                log.take(record.kind, data, applied).map_err(|why| damaged(&why.to_string()))?;
+                log.take(record.kind, data, applied).map_err(|why| damaged(&why))?;
             }
+        }
+        if log.read < log.last.1 {
+            log.complete_from = log.last.1.saturating_add(1);
         }
         Ok(log)
     }
 
-    fn take(&mut self, kind: i64, data: Bytes, applied: u64) -> Result<(), prost::DecodeError> {
+    fn take(&mut self, kind: i64, data: Bytes, applied: u64) -> Result<(), String> {
+        let failed = |error: prost::DecodeError| error.to_string();
         match kind {
             METADATA => {
-                let Metadata { node, cluster } = Metadata::decode(data)?;
+                let Metadata { node, cluster } = Metadata::decode(data).map_err(failed)?;
                 (self.member, self.cluster) = (MemberId(node), ClusterId(cluster));
             }
             ENTRY => {
-                let entry = Entry::decode(data)?;
+                let entry = Entry::decode(data).map_err(failed)?;
+                // No release of etcd writes Raft's joint changes of members, type 2.
+                if !matches!(entry.kind, 0 | 1) {
+                    return Err(format!(
+                        "entry {} has the unknown type {}",
+                        entry.index, entry.kind
+                    ));
+                }
+                if entry.index > self.read.saturating_add(1) || entry.index < self.complete_from {
+                    self.complete_from = entry.index;
+                }
+                self.read = entry.index;
                 self.last = (entry.term, entry.index);
                 if entry.index == applied {
                     self.applied_term = entry.term;
                 }
                 // A new leader has replaced those from here on.
                 drop(self.entries.split_off(&entry.index));
-                if entry.index > applied || entry.is_change_of_members() || go_v2::is_write(&entry)
-                {
+                let is_v2_write = || v2_request(&entry).is_some_and(|it| it.method != "QGET");
+                if entry.index > applied || entry.is_change_of_members() || is_v2_write() {
                     self.entries.insert(entry.index, entry);
                 }
             }
             SNAPSHOT => {
-                let mark = Mark::decode(data)?;
+                let mark = Mark::decode(data).map_err(failed)?;
                 self.marks.push((mark.term, mark.index));
                 self.last = self.last.max((mark.term, mark.index));
             }
-            _ => {}
+            // Its commit index is written late, so entries beyond it count too.
+            STATE => {}
+            _ => return Err(format!("a record has the unknown type {kind}")),
         }
         Ok(())
     }

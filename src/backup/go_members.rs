@@ -8,7 +8,6 @@ use prost::Message;
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::contents::Contents;
 use super::error::BackupError;
 use super::go_log::{Entry, GoLog};
 use super::go_snapshot::GoSnapshot;
@@ -44,24 +43,35 @@ struct MemberAttributes {
     is_promote: bool,
 }
 
+/// A change that etcd carried out, by member ID.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum MemberChange {
+    Added(u64),
+    /// Promoted, or given other peer URLs.
+    Updated,
+    Removed(u64),
+}
+
 /// Present and removed members.
 #[derive(Debug, Default)]
 pub(super) struct GoMembers {
     present: BTreeMap<u64, Member>,
     removed: BTreeSet<u64>,
+    /// The changes since the snapshot file, by the index of their entries.
+    pub(super) accepted: BTreeMap<u64, MemberChange>,
 }
 
 impl GoMembers {
-    /// Reads them.
+    /// Applies the log to the snapshot file. `rows` and `removed` are what the database says.
     ///
     /// # Errors
     /// The snapshot file or an entry is damaged.
-    pub(super) fn read(
+    pub(super) fn replay(
         snapshot: Option<&GoSnapshot>,
-        contents: &Contents,
         log: &GoLog,
+        rows: Vec<Member>,
+        removed: &[MemberId],
     ) -> Result<Self, BackupError> {
-        let (rows, removed) = (contents.members()?, contents.removed_members()?);
         let removed: BTreeSet<u64> = removed.iter().map(|id| id.0).collect();
         let mut members = match snapshot {
             Some(GoSnapshot { path, tree, .. }) => {
@@ -72,6 +82,7 @@ impl GoMembers {
             None => Self {
                 present: rows.iter().map(|row| (row.id.0, row.clone())).collect(),
                 removed: removed.clone(),
+                accepted: BTreeMap::new(),
             },
         };
         let ever_added = rows.iter().map(|row| row.id.0).chain(removed.iter().copied()).collect();
@@ -83,7 +94,8 @@ impl GoMembers {
                     key: entry.index.to_string(),
                     why,
                 };
-                members.apply(entry.data.clone(), &ever_added).map_err(damaged)?;
+                let change = members.apply(entry.data.clone(), &ever_added).map_err(damaged)?;
+                members.accepted.extend(change.map(|change| (entry.index, change)));
             }
         }
         // Members publish their names in other entries, which the rows reflect.
@@ -101,12 +113,17 @@ impl GoMembers {
 
     /// The log also holds the changes that etcd refused: it validates them when it applies them, as this does.
     /// `ever_added` are the members that the database knows.
-    fn apply(&mut self, change: Bytes, ever_added: &BTreeSet<u64>) -> Result<(), String> {
+    fn apply(
+        &mut self,
+        change: Bytes,
+        ever_added: &BTreeSet<u64>,
+    ) -> Result<Option<MemberChange>, String> {
         let Change { kind, node, context } =
             Change::decode(change).map_err(|error| error.to_string())?;
         if kind == REMOVE {
-            self.removed.extend(self.present.remove(&node).map(|_| node));
-            return Ok(());
+            let removed = self.present.remove(&node).map(|_| node);
+            self.removed.extend(removed);
+            return Ok(removed.map(MemberChange::Removed));
         }
         let MemberAttributes { peer_urls, name, is_promote, .. } =
             serde_json::from_slice(&context).map_err(|error| error.to_string())?;
@@ -118,16 +135,22 @@ impl GoMembers {
             is_learner && others().any(|other| other.is_learner) && !ever_added.contains(&node);
         let is_refused = is_url_taken || is_learner_too_many || self.removed.contains(&node);
         match (kind, self.present.get_mut(&node)) {
-            (ADD | ADD_LEARNER, Some(member)) if is_promote => member.is_learner = false,
+            (ADD | ADD_LEARNER, Some(member)) if is_promote && member.is_learner => {
+                member.is_learner = false;
+                Ok(Some(MemberChange::Updated))
+            }
             (ADD | ADD_LEARNER, None) if !is_promote && !is_refused => {
                 self.present
                     .insert(node, Member { id: MemberId(node), name, peer_urls, is_learner });
+                Ok(Some(MemberChange::Added(node)))
             }
-            (UPDATE, Some(member)) if !is_url_taken => member.peer_urls = peer_urls,
-            (ADD | ADD_LEARNER | UPDATE, _) => {}
-            (other, _) => return Err(format!("unknown change of members {other}")),
+            (UPDATE, Some(member)) if !is_url_taken => {
+                member.peer_urls = peer_urls;
+                Ok(Some(MemberChange::Updated))
+            }
+            (ADD | ADD_LEARNER | UPDATE, _) => Ok(None),
+            (other, _) => Err(format!("unknown change of members {other}")),
         }
-        Ok(())
     }
 
     /// The present ones, ascending by id.

@@ -1,55 +1,91 @@
 //! What a member of the Go etcd holds for API version 2. That is not in its database, but in the tree of its newest
 //! snapshot file and in the entries of its log since.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::fmt;
 use std::path::Path;
 
 use bytes::Bytes;
-use prost::Message;
-use serde_json::Value;
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
 
 use super::error::BackupError;
-use super::go_log::{Entry, GoLog};
+use super::go_log::GoLog;
+use super::go_members::GoMembers;
 use super::go_snapshot::GoSnapshot;
+use super::v2_tree::V2Tree;
 
-const KEYS: &str = "/1/";
-const AUTH: &str = "/2/";
-
-/// The fields of `etcdserverpb.Request` that tell what it may write.
-#[derive(Clone, PartialEq, Message)]
-struct Request {
-    #[prost(string, tag = "2")]
-    method: String,
-    #[prost(bytes = "bytes", tag = "3")]
-    path: Bytes,
-    #[prost(bytes = "bytes", tag = "6")]
-    prev_value: Bytes,
-    #[prost(uint64, tag = "7")]
-    prev_index: u64,
-    #[prost(bool, tag = "12")]
-    recursive: bool,
+/// A key or a directory.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct V2Node {
+    /// `None` for a directory.
+    pub(super) value: Option<Bytes>,
+    pub(super) created: i64,
+    pub(super) modified: i64,
+    /// Nanoseconds since 1970; zero for never.
+    pub(super) expires: u64,
 }
 
-/// The request in an entry, and its path, if it writes keys, users or roles of version 2.
-fn write_in(entry: &Entry) -> Option<(Request, String)> {
-    let request = Request::decode(entry.data.clone()).ok()?;
-    let path = String::from_utf8_lossy(&request.path).into_owned();
-    let writes = matches!(request.method.as_str(), "PUT" | "POST" | "DELETE");
-    // A POST to the root of the keys has the path `/1`.
-    let is_users = [KEYS, AUTH].iter().any(|root| format!("{path}/").starts_with(root));
-    (!entry.is_change_of_members() && writes && is_users).then_some((request, path))
+/// A time in Go's JSON as [`V2Node::expires`] has it. Go's zero time is before 1970.
+pub(super) fn parse_expiry(text: &str) -> Result<u64, String> {
+    let time = OffsetDateTime::parse(text, &Rfc3339);
+    let time = time.map_err(|error| format!("{text:?} is not a time: {error}"))?;
+    Ok(u64::try_from(time.unix_timestamp_nanos().max(0)).unwrap_or(u64::MAX))
 }
 
-/// Whether an entry matters to [`V2Content`].
-pub(super) fn is_write(entry: &Entry) -> bool {
-    write_in(entry).is_some()
+/// The users and roles of version 2, which this program does not serve.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct V2Auth {
+    /// How many users there are.
+    pub users: usize,
+    /// How many roles there are, beside the built-in `root`.
+    pub roles: usize,
+    /// Whether they guard the keys.
+    pub enabled: bool,
 }
 
-/// The paths that may exist. Conditions and expiry are not evaluated, so that there can be fewer, and never more.
+impl V2Auth {
+    /// Whether nothing is lost without them.
+    pub fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+}
+
+impl fmt::Display for V2Auth {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let state = if self.enabled { "enabled" } else { "disabled" };
+        write!(f, "v2 users {}, v2 roles {}, v2 authentication {state}", self.users, self.roles)
+    }
+}
+
+/// How many nodes there are of each kind.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct V2Counts {
+    /// Nodes with a value.
+    pub keys: usize,
+    /// Directories, without the root.
+    pub directories: usize,
+    /// Keys and directories that expire.
+    pub ttls: usize,
+}
+
+impl fmt::Display for V2Counts {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { keys, directories, ttls } = self;
+        write!(f, "v2 keys {keys}, v2 directories {directories}, v2 TTLs {ttls}")
+    }
+}
+
+/// Everything that clients of version 2 have stored.
 #[derive(Clone, Debug, Default)]
 pub struct V2Content {
-    paths: BTreeSet<String>,
+    /// By their paths as clients see them.
+    pub(super) nodes: BTreeMap<String, V2Node>,
+    /// The index of the last change.
+    pub(super) index: i64,
+    /// Whether clients are known to have written keys, if only ones that are gone.
+    pub(super) is_used: bool,
+    pub(super) auth: V2Auth,
 }
 
 impl V2Content {
@@ -60,101 +96,51 @@ impl V2Content {
     pub fn read(data_dir: &Path, wal_dir: Option<&Path>) -> Result<Self, BackupError> {
         let member = data_dir.join("member");
         let log = GoLog::read(wal_dir.unwrap_or(&member.join("wal")), u64::MAX)?;
-        Ok(Self::of(GoSnapshot::newest(&member.join("snap"), &log)?.as_ref(), &log))
+        let snapshot = GoSnapshot::newest(&member.join("snap"), &log)?;
+        let members = GoMembers::replay(snapshot.as_ref(), &log, Vec::new(), &[])?;
+        Self::of(snapshot.as_ref(), &log, &members)
     }
 
-    pub(super) fn of(snapshot: Option<&GoSnapshot>, log: &GoLog) -> Self {
-        let mut content = Self::default();
-        for root in ["1", "2"] {
-            let node = snapshot.and_then(|it| it.tree.pointer(&format!("/Root/Children/{root}")));
-            node.into_iter().for_each(|node| content.add_leaves(node));
+    /// Applies the log to the tree of the snapshot file.
+    pub(super) fn of(
+        snapshot: Option<&GoSnapshot>,
+        log: &GoLog,
+        members: &GoMembers,
+    ) -> Result<Self, BackupError> {
+        let first = snapshot.map_or(0, |snapshot| snapshot.index).saturating_add(1);
+        if log.complete_from > first {
+            return Err(BackupError::V2Incomplete { first, last: log.complete_from - 1 });
         }
-        let from = snapshot.map_or(0, |snapshot| snapshot.index);
-        for entry in log.entries.values().filter(|entry| entry.index > from) {
-            content.apply(entry);
-        }
-        content
-    }
-
-    fn add_leaves(&mut self, parent: &Value) {
-        for node in parent["Children"].as_object().into_iter().flat_map(|nodes| nodes.values()) {
-            if node["Children"].as_object().is_some_and(|children| !children.is_empty()) {
-                self.add_leaves(node);
-            } else {
-                self.paths.extend(node["Path"].as_str().map(str::to_owned));
+        let mut tree = match snapshot {
+            Some(GoSnapshot { path, tree, .. }) => {
+                V2Tree::parse(tree).map_err(|why| BackupError::File { path: path.clone(), why })?
+            }
+            None => V2Tree::new(),
+        };
+        for (index, entry) in log.entries.range(first..) {
+            match members.accepted.get(index) {
+                Some(change) => tree.change_members(*change),
+                None => tree.apply(entry),
             }
         }
-    }
-
-    fn apply(&mut self, entry: &Entry) {
-        let Some((request, path)) = write_in(entry) else { return };
-        match request.method.as_str() {
-            "PUT" => drop(self.paths.insert(path)),
-            "POST" => drop(self.paths.insert(format!("{path}/{}", entry.index))),
-            // The root cannot be deleted, and a conditional delete may have failed.
-            _ if path.len() <= KEYS.len() => {}
-            _ if request.prev_index != 0 || !request.prev_value.is_empty() => {}
-            _ if request.recursive => {
-                let below = self.paths.range(format!("{path}/")..format!("{path}0"));
-                for child in below.cloned().collect::<Vec<_>>() {
-                    self.paths.remove(&child);
-                }
-                self.paths.remove(&path);
-            }
-            _ => drop(self.paths.remove(&path)),
-        }
+        Ok(tree.into_content())
     }
 
     /// Whether version 2 holds nothing of its users.
     pub fn is_empty(&self) -> bool {
-        self.paths.is_empty()
+        self.nodes.is_empty() && self.auth.is_empty()
+    }
+
+    /// Counts its nodes.
+    pub fn counts(&self) -> V2Counts {
+        let keys = self.nodes.values().filter(|node| node.value.is_some()).count();
+        let ttls = self.nodes.values().filter(|node| node.expires != 0).count();
+        V2Counts { keys, directories: self.nodes.len() - keys, ttls }
     }
 }
 
 impl fmt::Display for V2Content {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let keys: Vec<&String> = self.paths.iter().filter(|path| path.starts_with(KEYS)).collect();
-        write!(f, "up to {} keys of API version 2", keys.len())?;
-        if let Some(key) = keys.first().and_then(|path| path.strip_prefix("/1")) {
-            write!(f, ", such as {key:?}")?;
-        }
-        match self.paths.len() - keys.len() {
-            0 => Ok(()),
-            auth => write!(f, ", and up to {auth} records of its users and roles"),
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn left_by(requests: &[(&str, &'static str, Request)]) -> Vec<String> {
-        let mut content = V2Content::default();
-        for (index, (method, path, rest)) in (1..).zip(requests) {
-            let request =
-                Request { method: (*method).to_owned(), path: (*path).into(), ..rest.clone() };
-            content.apply(&Entry { kind: 0, term: 1, index, data: request.encode_to_vec().into() });
-        }
-        content.paths.into_iter().collect()
-    }
-
-    #[test]
-    fn a_key_counts_unless_it_is_certainly_deleted() {
-        let plain = Request::default;
-        let left = left_by(&[
-            ("PUT", "/0/version", plain()),
-            ("QGET", "/1/read", plain()),
-            ("PUT", "/1/deleted", plain()),
-            ("DELETE", "/1/deleted", plain()),
-            ("PUT", "/1/dir/key", plain()),
-            ("PUT", "/1/dir2", plain()),
-            ("DELETE", "/1/dir", Request { recursive: true, ..plain() }),
-            ("DELETE", "/1/dir2", Request { prev_index: 7, ..plain() }),
-            ("POST", "/1", plain()),
-            ("DELETE", "/1", Request { recursive: true, ..plain() }),
-            ("PUT", "/2/users/root", plain()),
-        ]);
-        assert_eq!(left, ["/1/9", "/1/dir2", "/2/users/root"]);
+        write!(f, "{}, {}", self.counts(), self.auth)
     }
 }

@@ -36,6 +36,7 @@ mod request_kind;
 mod request_text;
 mod rolling_hash;
 mod snapshot;
+pub mod v2;
 mod write_behind;
 
 pub use apply::check_permission::Demand;

@@ -26,6 +26,7 @@ use crate::failpoint::hurried;
 use crate::proto::peer::lessor_server::LessorServer;
 use crate::state::Reader;
 use crate::state::lease::LeaseEvent;
+use crate::state::v2::with_relative_ttl;
 use crate::tasks::{Stage, Supervisor};
 use crate::telemetry::metrics::Registry;
 use crate::types::clock::Clock;
@@ -274,7 +275,9 @@ impl Inner {
     /// Brings one lease up to date with the replicated table; events about it may still be on their way here.
     fn refresh(&self, deadlines: &mut Deadlines, id: LeaseId) {
         match self.reader.lease_table().get_with_generation(id) {
-            Some((lease, generation)) => deadlines.track(lease, generation),
+            Some((lease, generation)) => {
+                deadlines.track(with_relative_ttl(lease, Clock.unix()), generation);
+            }
             None => deadlines.revoke(id),
         }
     }

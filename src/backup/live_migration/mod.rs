@@ -4,6 +4,8 @@
 mod journal;
 mod old_cluster;
 mod replay;
+mod v2_api;
+mod v2_reader;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -13,8 +15,11 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::task::spawn_blocking;
 
+use super::carried::Carried;
 use super::contents::Contents;
 use super::error::BackupError;
+use super::go_schema;
+use super::go_v2::{V2Auth, V2Content, V2Counts};
 use super::restore::fill;
 use crate::client::Client;
 use crate::consensus::{Member, Origin};
@@ -24,10 +29,12 @@ use crate::storage::new_data_dir::NewDataDir;
 use crate::types::identity::Identity;
 use crate::types::ids::{ClusterId, MemberId};
 use journal::Journal;
-use old_cluster::OldCluster;
+use old_cluster::{OldCluster, Standing};
 use replay::Replay;
+use v2_reader::V2Reader;
 
-pub use old_cluster::freeze;
+pub use old_cluster::{TAKEOVER, freeze};
+pub use v2_reader::V2Options;
 
 /// How often the old cluster is asked where it stands.
 const LOOK: Duration = Duration::from_millis(200);
@@ -39,6 +46,8 @@ const ENOUGH: u64 = 4 << 20;
 /// How far it is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
+    /// The old cluster has so many nodes of API version 2, whose writes no freeze stops.
+    FoundV2(V2Counts),
     /// A snapshot comes.
     Receives {
         /// So many bytes are here.
@@ -60,6 +69,8 @@ pub enum Step {
         /// That revision.
         revision: i64,
     },
+    /// The old cluster is frozen, but clients of API version 2 still write.
+    WaitsForV2,
     /// The old cluster writes nothing more.
     Completes,
 }
@@ -73,6 +84,12 @@ pub struct Followed {
     pub leases: usize,
     /// How many users there are.
     pub users: usize,
+    /// What came along, by kind.
+    pub carried: Carried,
+    /// The last index of API version 2 that came along, if that was used.
+    pub v2_index: Option<i64>,
+    /// What [`V2Options::drop_auth`] left behind.
+    pub dropped: V2Auth,
 }
 
 /// Users and roles are in no watch, and their passwords only in a snapshot.
@@ -87,6 +104,7 @@ struct Users {
 
 struct Follower<'a, T> {
     old: &'a OldCluster,
+    v2: V2Reader<'a>,
     /// The newest revision before the recording.
     begun: i64,
     journal: &'a Journal,
@@ -107,30 +125,34 @@ pub async fn follow(
     client: Client,
     new: NewDataDir,
     (identity, members): (Identity, Vec<Member>),
+    v2: &V2Options,
     stop: &Arc<AtomicBool>,
     told: impl FnMut(Step),
 ) -> Result<Followed, BackupError> {
     let old = OldCluster { client };
     let begun = old.standing().await?.revision;
+    let without_v2 = V2Options::default();
+    let v2 = V2Reader::new(if old.may_serve_v2().await? { v2 } else { &without_v2 });
     let (journal, failed) = (Journal::new(new.scratch()?), Mutex::new(None));
     let (new, stop) = (Arc::new(new), Arc::clone(stop));
     let mut follower =
-        Follower { old: &old, begun, journal: &journal, failed: &failed, new, stop, told };
+        Follower { old: &old, v2, begun, journal: &journal, failed: &failed, new, stop, told };
     let recording = async {
         // The writer of the new directory finishes first, so that nothing is left behind.
         *failed.lock() = Some(old.record(begun, &journal).await);
         std::future::pending().await
     };
     let following = async {
-        let (replay, users) = follower.follow_until_frozen().await?;
-        follower.complete(replay, users, identity.member, members).await
+        let (replay, users, v2) = follower.follow_until_frozen().await?;
+        follower.complete(replay, users, v2, (identity.member, members)).await
     };
     let followed = tokio::select! {
         followed = following => followed?,
         never = recording => never,
     };
     // Those that end at another freeze have another history: they must not take each other for one cluster.
-    let cluster = ClusterId(identity.cluster.0 ^ followed.revision.cast_unsigned());
+    let end = followed.revision ^ followed.v2_index.unwrap_or(0).rotate_left(32);
+    let cluster = ClusterId(identity.cluster.0 ^ end.cast_unsigned());
     let identity = Identity { cluster, ..identity };
     if let Some(new) = Arc::into_inner(follower.new) {
         new.finish(identity.to_text().as_bytes())?;
@@ -156,6 +178,7 @@ impl<T: FnMut(Step)> Follower<'_, T> {
         };
         // The checksum was compared on the way.
         let contents = Contents::read(file, Path::new("the snapshot"), false)?;
+        go_schema::check(&contents)?;
         let (users, roles) = contents.users_and_roles()?;
         let (enabled, revision) = contents.auth_state()?;
         Ok((contents, Users { state, users, roles, enabled, revision }))
@@ -163,6 +186,12 @@ impl<T: FnMut(Step)> Follower<'_, T> {
 
     /// Builds the state from a snapshot.
     async fn build(&mut self) -> Result<(Replay, Users), BackupError> {
+        // A cluster that is too old hears that first.
+        self.old.auth_state().await?;
+        let v2 = self.v2.inspect().await?;
+        if v2.is_used {
+            (self.told)(Step::FoundV2(v2.counts()));
+        }
         let (contents, users) = self.receive().await?;
         (self.told)(Step::Builds);
         let (new, stop) = (Arc::clone(&self.new), Arc::clone(&self.stop));
@@ -179,10 +208,11 @@ impl<T: FnMut(Step)> Follower<'_, T> {
         if expected < got {
             return Err(BackupError::Gap { expected, got });
         }
+        replay.check_v2(&v2)?;
         Ok((replay, users))
     }
 
-    async fn follow_until_frozen(&mut self) -> Result<(Replay, Users), BackupError> {
+    async fn follow_until_frozen(&mut self) -> Result<(Replay, Users, V2Content), BackupError> {
         let (mut replay, mut users) = self.build().await?;
         let (mut is_compared, mut looks) = (false, 0);
         loop {
@@ -220,8 +250,11 @@ impl<T: FnMut(Step)> Follower<'_, T> {
             };
             let (revision, newest) = (replay.revision(), standing.revision);
             (self.told)(Step::Follows { revision, newest });
-            if standing.is_frozen && newest <= revision {
-                return Ok((replay, users));
+            if standing.is_frozen
+                && newest <= revision
+                && let Some(v2) = self.final_v2(standing).await?
+            {
+                return Ok((replay, users, v2));
             }
             looks += 1;
             if looks % LOOKS_AT_USERS == 0 {
@@ -232,6 +265,15 @@ impl<T: FnMut(Step)> Follower<'_, T> {
                 () = tokio::time::sleep(LOOK) => {}
             }
         }
+    }
+
+    /// What API version 2 holds; `None` while it changes, or if the freeze was taken back meanwhile.
+    async fn final_v2(&mut self, frozen: Standing) -> Result<Option<V2Content>, BackupError> {
+        let Some(content) = self.v2.read_if_quiet().await? else {
+            (self.told)(Step::WaitsForV2);
+            return Ok(None);
+        };
+        Ok((self.old.standing().await? == frozen).then_some(content))
     }
 
     /// Reads users and roles again if they have changed.
@@ -248,18 +290,17 @@ impl<T: FnMut(Step)> Follower<'_, T> {
         &mut self,
         mut replay: Replay,
         users: Users,
-        member: MemberId,
-        members: Vec<Member>,
+        v2: V2Content,
+        (member, members): (MemberId, Vec<Member>),
     ) -> Result<Followed, BackupError> {
         (self.told)(Step::Completes);
         let Users { users, roles, enabled, revision: auth_revision, .. } =
             self.renew(users).await?;
         let (compacted, leases) = tokio::try_join!(self.old.compacted(), self.old.leases())?;
         let revision = replay.revision();
-        let followed = Followed { revision, leases: leases.len(), users: users.len() };
         let (term, index) = self.old.term_and_index().await?;
         let origin = Origin::after(index, members);
-        let metadata = StateMetadata {
+        let mut metadata = StateMetadata {
             log_id: origin.log_id(),
             applied: origin.position,
             membership: origin.membership()?,
@@ -271,9 +312,14 @@ impl<T: FnMut(Step)> Follower<'_, T> {
             auth_revision,
             ..StateMetadata::default()
         };
+        let carried = Carried { v2: v2.counts(), ..Carried::of(&metadata, replay.keys()) };
+        let Carried { leases, users, .. } = carried;
+        let v2_index = v2.is_used.then_some(v2.index);
+        let followed = Followed { revision, leases, users, carried, v2_index, dropped: v2.auth };
         let new = Arc::clone(&self.new);
         blocking(move || {
             replay.compact(compacted)?;
+            metadata.leases.extend(replay.write_v2(&v2)?);
             replay.finalize(&metadata)?;
             origin.begin_log(&new.wal(), term, member)?;
             Ok(followed)

@@ -22,10 +22,11 @@ use crate::proto::etcdserverpb::{
 use crate::state::lease::Lease;
 use crate::types::ids::LeaseId;
 use crate::types::range::UNBOUNDED;
+use crate::types::version::Minor;
 
 /// The member ID of the alarm that stops the writes of the old cluster. No member has it, so that operators do not take
 /// the alarm for a sign of damage.
-const TAKEOVER: u64 = u64::from_be_bytes(*b"takeover");
+pub const TAKEOVER: u64 = u64::from_be_bytes(*b"takeover");
 /// How many leases are asked for at a time.
 const TOGETHER: usize = 64;
 /// Pause before a broken watch is opened again.
@@ -99,6 +100,13 @@ impl OldCluster {
         }
         let revision = found.header.map_or(0, |header| header.revision);
         Ok(Standing { revision, is_frozen: false })
+    }
+
+    /// Whether it is of a release that can serve API version 2.
+    pub(super) async fn may_serve_v2(&self) -> Result<bool, BackupError> {
+        let response = self.client.maintenance().status(StatusRequest {}).await;
+        let version = answered("ask for the status", response)?.version;
+        Ok(Minor::read(&version) < Minor::read("3.6"))
     }
 
     /// The Raft term and index of one member.

@@ -5,7 +5,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use crate::backup::appender::Appender;
 use crate::backup::error::BackupError;
+use crate::backup::go_v2::V2Content;
+use crate::backup::v2_writes;
+use crate::consensus::Origin;
 use crate::proto::etcdserverpb::request_op::Request as Inner;
 use crate::proto::etcdserverpb::{
     CompactionRequest, DeleteRangeRequest, HashKvResponse, LeaseGrantRequest, PutRequest,
@@ -15,7 +19,7 @@ use crate::proto::internal::request::Op;
 use crate::proto::internal::{ProposalBatch, Request};
 use crate::proto::mvccpb::Event;
 use crate::proto::mvccpb::event::EventType;
-use crate::state::lease::MAX_TTL;
+use crate::state::lease::{Lease, MAX_TTL};
 use crate::state::reader::Limits;
 use crate::state::{self, Entry, Machine, Payload, Reader, StateMetadata};
 use crate::storage::engine::{self, Engine};
@@ -137,6 +141,25 @@ impl Replay {
         }
         let why = format!("the hash up to there is {got}, expected {}", expected.hash);
         Err(BackupError::Differs { revision, why })
+    }
+
+    /// How many keys exist.
+    pub(super) fn keys(&self) -> u64 {
+        self.reader.key_counts().0
+    }
+
+    /// Fails if [`Self::write_v2`] would.
+    pub(super) fn check_v2(&self, content: &V2Content) -> Result<(), BackupError> {
+        v2_writes::check_no_conflict(content, &self.reader)
+    }
+
+    /// Adds the nodes of API version 2, and returns their leases.
+    pub(super) fn write_v2(&mut self, content: &V2Content) -> Result<Vec<Lease>, BackupError> {
+        let mut last = Origin { term: 1, position: self.next - 1, members: Vec::new() };
+        let mut appender = Appender { machine: &mut self.machine, last: &mut last };
+        let leases = v2_writes::write(content, &self.reader, &mut appender)?;
+        self.next = last.position + 1;
+        Ok(leases)
     }
 
     /// Completes the state and closes it.

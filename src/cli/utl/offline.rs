@@ -7,6 +7,8 @@ use rustix::fs::Mode;
 use rustix::process::umask;
 
 use crate::backup::BackupError;
+use crate::backup::carried::Carried;
+use crate::backup::go_v2::V2Counts;
 use crate::cli::command::failure::{Exit, Failure};
 use crate::cli::command::flags::Parsed;
 use crate::types::go_formats::io_error;
@@ -29,6 +31,14 @@ pub(in crate::cli) fn refused(error: BackupError) -> Failure {
         error => error.to_string(),
     };
     Failure::new(Exit::Error, text)
+}
+
+/// The last lines of an import, and of `etcdctl follow`.
+pub(in crate::cli) fn print_carried(carried: &Carried) {
+    if carried.v2 != V2Counts::default() {
+        eprintln!("start the new members with --enable-v2 to serve the keys of API version 2");
+    }
+    eprintln!("carried over: {carried}");
 }
 
 /// A flag that SIGINT and SIGTERM set: the command then removes what is unfinished, and ends.

@@ -97,7 +97,7 @@ fn import(source: &Server, more: &[&str]) -> (bool, String) {
 
 #[test]
 #[ignore = "needs real etcd"]
-fn keys_of_version_2_are_not_dropped_in_silence() {
+fn keys_of_version_2_are_dropped_only_on_request() {
     let real = Kind::Reference(reference::patched());
     // In the log alone, and in a snapshot file alone.
     for snapshots in ["--snapshot-count=100000", "--snapshot-count=3"] {
@@ -117,11 +117,12 @@ fn keys_of_version_2_are_not_dropped_in_silence() {
         // Its database must not lag behind the last snapshot file.
         source.process.signal("TERM");
         source.process.wait_end();
-        let content = "up to 2 keys of API version 2, such as \"/b\"";
+        let content = "v2 keys 2, v2 directories 1, v2 TTLs 0";
         let checked = check(&source);
         assert!(!checked.status.success() && err(&checked).contains(content), "{}", err(&checked));
         let (done, said) = import(&source, &[]);
-        assert!(!done && said.contains(content) && said.contains("--drop-v2"), "{said}");
+        assert!(done && said.contains(&format!("roles 0, {content}")), "{said}");
+        assert!(!said.contains("left behind"), "{said}");
         let (done, said) = import(&source, &["--drop-v2"]);
         assert!(done && said.contains(&format!("left behind: {content}")), "{said}");
         assert!(said.contains("imported revision 11 "), "{said}");

@@ -9,6 +9,8 @@ use time::format_description::well_known::Rfc3339;
 
 use super::path::Path;
 use crate::proto::mvccpb::KeyValue;
+use crate::state::v2::Numbering;
+pub(super) use crate::state::v2::Record;
 use crate::types::clock::Clock;
 
 /// The action of a directory that was made for a node below it: watchers get no event.
@@ -16,31 +18,15 @@ pub(super) const IMPLIED: &str = "";
 /// The action of a change of the TTL alone: watchers get no event.
 pub(super) const REFRESH: &str = "refresh";
 
-/// The value of a node's key.
-#[derive(Clone, PartialEq, Eq, Message)]
-pub(super) struct Record {
-    /// What made it so.
-    #[prost(string, tag = "1")]
-    pub(super) action: String,
-    #[prost(bool, tag = "2")]
-    pub(super) dir: bool,
-    #[prost(string, tag = "3")]
-    pub(super) value: String,
-    /// The index at which the node was created; zero if by this very change.
-    #[prost(int64, tag = "4")]
-    pub(super) created: i64,
-    /// When it ends, in nanoseconds since 1970; zero for never.
-    #[prost(uint64, tag = "5")]
-    pub(super) expires: u64,
-}
-
 /// A node that is there, or was.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Stored {
     pub(super) path: Path,
     pub(super) record: Record,
+    /// The revision of its last change.
     pub(super) modified: i64,
     pub(super) lease: i64,
+    pub(super) numbering: Numbering,
 }
 
 impl Stored {
@@ -48,11 +34,24 @@ impl Stored {
     pub(super) fn of(kv: &KeyValue) -> Option<Self> {
         let path = Path::of_key(&kv.key)?;
         let record = Record::decode(kv.value.clone()).ok()?;
-        Some(Self { path, record, modified: kv.mod_revision, lease: kv.lease })
+        let numbering = Numbering::default();
+        Some(Self { path, record, modified: kv.mod_revision, lease: kv.lease, numbering })
+    }
+
+    pub(super) fn numbered(self, numbering: Numbering) -> Self {
+        Self { numbering, ..self }
+    }
+
+    /// The index of its last change.
+    pub(super) fn index(&self) -> i64 {
+        match self.record.modified {
+            0 => self.numbering.index(self.modified),
+            imported => imported,
+        }
     }
 
     pub(super) fn created(&self) -> i64 {
-        if self.record.created == 0 { self.modified } else { self.record.created }
+        if self.record.created == 0 { self.index() } else { self.record.created }
     }
 
     /// As responses show it, without the nodes below it.
@@ -66,17 +65,17 @@ impl Stored {
             expiration: (*expires != 0).then(|| moment(*expires)),
             ttl: (*expires != 0).then(|| left.as_secs() + u64::from(left.subsec_nanos() > 0)),
             nodes: Vec::new(),
-            modified: self.modified,
+            modified: self.index(),
             created: self.created(),
         }
     }
 
-    /// The event of its deletion at an index.
-    pub(super) fn deleted(&self, index: i64) -> Node {
+    /// The event of its deletion at a revision.
+    pub(super) fn deleted(&self, revision: i64) -> Node {
         Node {
             key: Some(self.path.to_string()),
             dir: self.record.dir,
-            modified: index,
+            modified: self.numbering.index(revision),
             created: self.created(),
             ..Node::default()
         }

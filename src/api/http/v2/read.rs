@@ -1,11 +1,24 @@
 //! Looking at nodes.
 
+use prost::Message;
+
 use super::Outcome;
 use super::event::{Event, Node, Stored};
 use super::fault::{Code, Fault};
 use super::form::Form;
 use super::path::{Path, is_hidden};
 use super::store::Store;
+use crate::proto::etcdserverpb::RangeRequest;
+use crate::state::v2::{NUMBERING_KEY, Numbering};
+
+impl Store {
+    /// Read for each request, because a member that joins receives it with the state.
+    pub(super) fn numbering(&self) -> Numbering {
+        let request = RangeRequest { key: NUMBERING_KEY.into(), ..RangeRequest::default() };
+        let stored = self.backend.reader.range(&request).ok().and_then(|mut read| read.kvs.pop());
+        stored.and_then(|kv| Numbering::decode(kv.value).ok()).unwrap_or_default()
+    }
+}
 
 pub(super) async fn get(store: &Store, path: &Path, form: &Form) -> Result<Outcome, Fault> {
     if form.quorum {
@@ -67,6 +80,7 @@ mod tests {
             record: Record { dir, ..Record::default() },
             modified: 1,
             lease: 0,
+            numbering: Numbering::default(),
         };
         let below = [
             node("t/_config", true),

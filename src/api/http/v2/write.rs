@@ -82,7 +82,8 @@ pub(super) async fn remove_unless_changed(
 pub(super) async fn post(store: &Store, dir: &Path, form: &Form) -> Result<Outcome, Fault> {
     with_lease(store, form.ttl, async |lease| {
         for _ in 0..TRIES {
-            let path = dir.child(format!("{:020}", store.revision() + 1));
+            let index = store.numbering().index(store.revision() + 1);
+            let path = dir.child(format!("{index:020}"));
             let look = store.look(&path)?;
             if look.node.is_some() {
                 continue;
@@ -173,6 +174,7 @@ fn record(action: &str, form: &Form, created: i64) -> Record {
         value: form.value.clone().filter(|_| !form.dir).unwrap_or_default(),
         created,
         expires: u64::try_from(ends).unwrap_or(u64::MAX),
+        modified: 0,
     }
 }
 
@@ -182,9 +184,9 @@ fn compare(node: &Stored, form: &Form) -> Result<(), Fault> {
         return Err(Fault::new(Code::NotAFile, &node.path));
     }
     let value = form.prev_value.as_ref().filter(|value| **value != node.record.value);
-    let index = form.prev_index.filter(|index| *index != node.modified);
+    let index = form.prev_index.filter(|index| *index != node.index());
     let value = value.map(|value| format!("[{value} != {}]", node.record.value));
-    let index = index.map(|index| format!("[{index} != {}]", node.modified));
+    let index = index.map(|index| format!("[{index} != {}]", node.index()));
     let causes: Vec<String> = value.into_iter().chain(index).collect();
     if causes.is_empty() { Ok(()) } else { Err(Fault::new(Code::CompareFailed, causes.join(" "))) }
 }
@@ -224,7 +226,8 @@ async fn set(
         store.forget(before).await;
     }
     let action = if record.action == REFRESH { "update".to_owned() } else { record.action.clone() };
-    let node = Stored { path: path.clone(), record, modified: revision, lease };
+    let numbering = store.numbering();
+    let node = Stored { path: path.clone(), record, modified: revision, lease, numbering };
     let event =
         Event { action, node: Some(node.told()), prev: look.node.as_ref().map(Stored::told) };
     Ok(Some(Outcome { is_new: look.node.is_none(), index: revision, event }))

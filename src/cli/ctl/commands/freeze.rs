@@ -12,7 +12,8 @@ use crate::cli::ctl::session::{Environment, Session, block_on};
 pub(in crate::cli::ctl) static COMMAND: Command = Command {
     run: Some(|_, parsed, environment| block_on(freeze(parsed, environment))),
     description: "Lets a cluster refuse all writes until `etcdctl alarm disarm`. Reads and watches go on, and no lease\n\
-                  runs out. Every `etcdctl follow` of this cluster completes its data directory then.",
+                  runs out. Every `etcdctl follow` of this cluster completes its data directory then.\n\n\
+                  The Go etcd still accepts writes of API version 2: stop those clients first.",
     example: "freeze --endpoints=https://10.0.0.1:2379",
     ..command("freeze", "[flags]", "Stops the writes of a cluster that another one takes over")
 };

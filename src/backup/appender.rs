@@ -1,0 +1,31 @@
+//! Applies requests of the tool's own to a new state, each list as the next entry.
+
+use std::sync::Arc;
+
+use super::error::BackupError;
+use crate::consensus::Origin;
+use crate::proto::internal::request::Op;
+use crate::proto::internal::{ProposalBatch, Request};
+use crate::state::{Entry, Machine, Payload};
+
+pub(super) struct Appender<'a> {
+    pub(super) machine: &'a mut Machine,
+    /// The newest applied entry.
+    pub(super) last: &'a mut Origin,
+}
+
+impl Appender<'_> {
+    /// Fails if a request is refused. Authentication does not apply.
+    pub(super) fn append(&mut self, ops: Vec<Op>) -> Result<(), BackupError> {
+        if ops.is_empty() {
+            return Ok(());
+        }
+        let request = |op| Request { op: Some(op), internal: true, ..Request::default() };
+        let requests = ops.into_iter().map(request).collect();
+        let payload = Payload::Batch(Arc::new(ProposalBatch { origin: 0, id: 0, requests }));
+        self.last.position += 1;
+        let entry = Entry { log_id: self.last.log_id(), index: self.last.position, payload };
+        let outcomes = self.machine.apply(vec![entry])?.into_iter().flatten().flatten();
+        outcomes.into_iter().try_for_each(|it| it.result.map(drop).map_err(BackupError::Refused))
+    }
+}

@@ -1,0 +1,83 @@
+//! Data directories of the Go etcd: whether their servers have stopped, and which of several is the most advanced.
+
+use std::cmp::Reverse;
+use std::fs::{self, File};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use rustix::fs::{FlockOperation, flock};
+use rustix::io::{Errno, retry_on_intr};
+
+use super::contents::database;
+use super::error::BackupError;
+use super::go_log::GoLog;
+use crate::types::ids::{ClusterId, MemberId};
+
+/// Where the log of a stopped member ends.
+#[derive(Clone, Copy, Debug)]
+pub struct LogEnd<'a> {
+    /// The member's data directory.
+    pub data_dir: &'a Path,
+    /// The folder of its log, if that lies elsewhere.
+    pub wal_dir: Option<&'a Path>,
+    /// Its ID.
+    pub member: MemberId,
+    /// The term of its newest entry.
+    pub term: u64,
+    /// The index of that entry.
+    pub index: u64,
+    cluster: ClusterId,
+}
+
+/// Orders the directories of members of one cluster, the most advanced first. It is the one that Raft would elect: among
+/// those of a majority it has every acknowledged write. The order in which they are given does not matter.
+///
+/// # Errors
+/// A server runs, a log is damaged, or they are of different clusters.
+pub fn rank<'a>(
+    directories: &[(&'a Path, Option<&'a Path>)],
+) -> Result<Vec<LogEnd<'a>>, BackupError> {
+    let mut ends: Vec<LogEnd<'a>> = Vec::new();
+    for &(data_dir, wal_dir) in directories {
+        let _held = lock(&database(data_dir))?;
+        let wal = wal_dir.map_or_else(|| data_dir.join("member/wal"), Path::to_path_buf);
+        let GoLog { member, cluster, last: (term, index), .. } = GoLog::read(&wal, u64::MAX)?;
+        if let Some(other) = ends.first().filter(|other| other.cluster != cluster) {
+            let name = |path: &Path, cluster| format!("{} (cluster {cluster})", path.display());
+            let (one, other) = (name(other.data_dir, other.cluster), name(data_dir, cluster));
+            return Err(BackupError::DifferentClusters { one, other });
+        }
+        ends.push(LogEnd { data_dir, wal_dir, member, term, index, cluster });
+    }
+    ends.sort_by_key(|end| (Reverse((end.term, end.index)), end.member.0));
+    Ok(ends)
+}
+
+/// Takes the lock that a running server holds on its database.
+pub(super) fn lock(path: &Path) -> Result<File, BackupError> {
+    let open = |source| BackupError::Open { what: "open", path: path.to_path_buf(), source };
+    let file = File::open(path).map_err(open)?;
+    match retry_on_intr(|| flock(&file, FlockOperation::NonBlockingLockShared)) {
+        Ok(()) => Ok(file),
+        Err(Errno::WOULDBLOCK) => {
+            let inode = file.metadata().map_err(open)?.ino();
+            Err(BackupError::Running { path: path.to_path_buf(), process: holder(inode) })
+        }
+        Err(error) => Err(open(error.into())),
+    }
+}
+
+/// The process that holds a lock on a file, as far as `/proc/locks` shows it.
+fn holder(inode: u64) -> String {
+    let locks = fs::read_to_string("/proc/locks").unwrap_or_default();
+    let process = locks.lines().find_map(|line| {
+        // NUMBER: FLOCK ADVISORY WRITE PROCESS MAJOR:MINOR:INODE START END
+        let mut words = line.split_whitespace().skip(4);
+        let (process, file) = (words.next()?, words.next()?);
+        let same = file.rsplit(':').next()? == inode.to_string();
+        same.then(|| process.parse::<u32>().ok()).flatten()
+    });
+    let Some(process) = process else { return "a process that this user cannot see".to_owned() };
+    let name = fs::read_to_string(PathBuf::from(format!("/proc/{process}/comm")));
+    format!("{} (process {process})", name.unwrap_or_default().trim_end())
+}

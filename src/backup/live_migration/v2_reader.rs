@@ -1,0 +1,201 @@
+//! Reads what a running Go etcd holds for API version 2. That is in no snapshot and no watch, and a freeze does not stop
+//! its writes.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use serde::Deserialize;
+
+use super::v2_api::{V2Api, escape, failed};
+use crate::backup::error::BackupError;
+use crate::backup::go_v2::{V2Auth, V2Content, V2Node, parse_expiry};
+use crate::client::Client;
+
+/// How long the index must stand still before the content counts as final.
+const QUIET_PERIOD: Duration = Duration::from_secs(2);
+/// An event of the history follows the headers at once; the server stays silent if there is none.
+const EVENT_TIMEOUT: Duration = Duration::from_secs(2);
+const KEY_NOT_FOUND: u64 = 100;
+const NOT_A_DIRECTORY: u64 = 104;
+const HISTORY_CLEARED: u64 = 401;
+
+/// What to do about API version 2 of the old cluster.
+#[derive(Clone, Default)]
+pub struct V2Options {
+    /// A client for each member that is asked; none to leave version 2 behind.
+    pub members: Vec<Client>,
+    /// User and password, for a store that users of version 2 guard.
+    pub credentials: Option<(String, String)>,
+    /// Whether those users and their roles may be left behind.
+    pub drop_auth: bool,
+    /// The paths of all hidden nodes, which no listing shows. Without them they are looked for in the history of events.
+    pub hidden: Option<Vec<String>>,
+}
+
+/// A node in a response.
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+struct ListedNode {
+    #[serde(default)]
+    key: String,
+    value: Option<String>,
+    #[serde(default)]
+    dir: bool,
+    expiration: Option<String>,
+    #[serde(default, rename = "ttl")]
+    _ttl: i64,
+    #[serde(default)]
+    nodes: Vec<Self>,
+    #[serde(default)]
+    modified_index: i64,
+    #[serde(default)]
+    created_index: i64,
+}
+
+pub(super) struct V2Reader<'a> {
+    options: &'a V2Options,
+    /// The paths that end in a hidden name.
+    hidden: BTreeSet<String>,
+    /// The index up to which the history was searched for them.
+    searched: i64,
+    was_served: bool,
+    is_used: bool,
+}
+
+impl<'a> V2Reader<'a> {
+    pub(super) fn new(options: &'a V2Options) -> Self {
+        let named = options.hidden.iter().flatten();
+        let hidden = named.flat_map(|path| hidden_prefixes(path)).collect();
+        Self { options, hidden, searched: 0, was_served: false, is_used: options.hidden.is_some() }
+    }
+
+    /// Reads everything once, so that what would be lost is refused long before the freeze.
+    pub(super) async fn inspect(&mut self) -> Result<V2Content, BackupError> {
+        let Some(api) = self.connect().await? else { return Ok(V2Content::default()) };
+        let content = self.read(&api).await?;
+        let mut named = self.options.hidden.iter().flatten();
+        match named.find(|path| !content.nodes.contains_key(path.trim_end_matches('/'))) {
+            Some(path) => Err(BackupError::V2HiddenNotFound { path: path.clone() }),
+            None => Ok(content),
+        }
+    }
+
+    /// Reads everything; `None` if clients still write.
+    pub(super) async fn read_if_quiet(&mut self) -> Result<Option<V2Content>, BackupError> {
+        let api = if self.was_served { self.connect().await? } else { None };
+        let Some(api) = api else { return Ok(Some(V2Content::default())) };
+        let content = self.read(&api).await?;
+        if content.is_used {
+            tokio::time::sleep(QUIET_PERIOD).await;
+        }
+        let target = "/v2/keys/?quorum=true";
+        let reply = api.get(target).await?;
+        let index = reply.index;
+        reply.success(target)?;
+        Ok((index == Some(content.index)).then_some(content))
+    }
+
+    async fn connect(&mut self) -> Result<Option<V2Api<'a>>, BackupError> {
+        if self.options.members.is_empty() {
+            return Ok(None);
+        }
+        let Some(mut api) = V2Api::find(&self.options.members).await? else {
+            let gone = failed("/v2/keys", "no member serves it any more");
+            return if self.was_served { Err(gone) } else { Ok(None) };
+        };
+        self.was_served = true;
+        if api.json("/v2/auth/enable").await?["enabled"] == true {
+            api.credentials =
+                Some(self.options.credentials.as_ref().ok_or(BackupError::V2Unauthorized)?);
+        }
+        Ok(Some(api))
+    }
+
+    async fn read(&mut self, api: &V2Api<'_>) -> Result<V2Content, BackupError> {
+        let (users, roles) = (api.json("/v2/auth/users").await?, api.json("/v2/auth/roles").await?);
+        let roles = roles["roles"].as_array().into_iter().flatten();
+        let auth = V2Auth {
+            users: users["users"].as_array().map_or(0, Vec::len),
+            roles: roles.filter(|role| role["role"] != "root").count(),
+            enabled: api.credentials.is_some(),
+        };
+        if !auth.is_empty() && !self.options.drop_auth {
+            return Err(BackupError::V2Auth(auth));
+        }
+        let mut nodes = BTreeMap::new();
+        let index = list(api, "/", &mut nodes).await?;
+        if self.options.hidden.is_none() {
+            self.search_history(api, index).await?;
+        }
+        for path in &self.hidden {
+            list(api, path, &mut nodes).await?;
+        }
+        self.is_used |= !nodes.is_empty();
+        Ok(V2Content { nodes, index, is_used: self.is_used, auth })
+    }
+
+    /// Past events, unlike listings and live events, show hidden nodes. The Go etcd keeps the last thousand.
+    async fn search_history(&mut self, api: &V2Api<'_>, index: i64) -> Result<(), BackupError> {
+        while self.searched < index {
+            let next = self.searched + 1;
+            let target = format!("/v2/keys/?wait=true&recursive=true&waitIndex={next}");
+            let reply = api.poll(&target, EVENT_TIMEOUT).await?;
+            if reply.error_code() == Some(HISTORY_CLEARED) {
+                return Err(BackupError::V2HiddenUnknown);
+            }
+            if reply.status.is_success() && reply.body.is_none() {
+                self.searched = index;
+                break;
+            }
+            let node = ListedNode::deserialize(&reply.success(&target)?["node"]);
+            let node = node.map_err(|error| failed(&target, &error.to_string()))?;
+            self.hidden.extend(hidden_prefixes(&node.key));
+            // A live event comes when the history has no more.
+            (self.searched, self.is_used) = (node.modified_index.clamp(next, index), true);
+        }
+        Ok(())
+    }
+}
+
+/// Adds the node at a path and the visible ones below it, if it exists. Returns the index.
+async fn list(
+    api: &V2Api<'_>,
+    path: &str,
+    nodes: &mut BTreeMap<String, V2Node>,
+) -> Result<i64, BackupError> {
+    let target = format!("/v2/keys{}?recursive=true&quorum=true", escape(path));
+    let reply = api.get(&target).await?;
+    let index = reply.index.ok_or_else(|| failed(&target, "the response has no index"));
+    if matches!(reply.error_code(), Some(KEY_NOT_FOUND | NOT_A_DIRECTORY)) {
+        return index;
+    }
+    let top = ListedNode::deserialize(&reply.success(&target)?["node"]);
+    let mut unread = vec![top.map_err(|error| failed(&target, &error.to_string()))?];
+    while let Some(listed) = unread.pop() {
+        let expires = listed.expiration.as_deref().map_or(Ok(0), parse_expiry);
+        let node = V2Node {
+            value: (!listed.dir).then(|| listed.value.unwrap_or_default().into()),
+            created: listed.created_index,
+            modified: listed.modified_index,
+            expires: expires.map_err(|why| failed(&target, &why))?,
+        };
+        // The root has no key.
+        if !listed.key.is_empty() {
+            nodes.insert(listed.key, node);
+        }
+        unread.extend(listed.nodes);
+    }
+    index
+}
+
+/// `/a/_b` and `/a/_b/_c` for `/a/_b/_c/d`.
+fn hidden_prefixes(path: &str) -> Vec<String> {
+    let (mut prefix, mut hidden) = (String::new(), Vec::new());
+    for name in path.split('/').filter(|name| !name.is_empty()) {
+        prefix.extend(["/", name]);
+        if name.starts_with('_') {
+            hidden.push(prefix.clone());
+        }
+    }
+    hidden
+}

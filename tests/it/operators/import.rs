@@ -1,1 +1,0 @@
-//! Moving in from the Go etcd loses nothing.

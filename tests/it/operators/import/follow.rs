@@ -1,0 +1,136 @@
+//! Keys of API version 2 in clusters that are followed.
+
+use std::process::Command;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
+
+use tempfile::TempDir;
+
+use super::go_etcd::GoEtcd;
+use super::v2::{assert_goes_on, counted, get, guard, index, nodes, send, write_at_random};
+use super::{assert_says, etcdctl, serve};
+use crate::support::cluster::address::reserve;
+use crate::support::http::request;
+use crate::support::process::Process;
+use crate::support::reference;
+use crate::support::server::{ALONE, Kind, Server};
+use crate::support::wait::eventually;
+
+struct Follower {
+    process: Process,
+    home: TempDir,
+}
+
+impl Follower {
+    fn start(endpoint: &str, flags: &[&str]) -> Self {
+        let home = TempDir::new().unwrap();
+        let mut command = Command::new(Kind::Ours.program("etcdctl"));
+        command.env_clear().current_dir(home.path()).args([
+            "follow",
+            "--data-dir=data",
+            &format!("--endpoints={endpoint}"),
+            &format!("--initial-cluster=default={ALONE}"),
+            &format!("--initial-advertise-peer-urls={ALONE}"),
+        ]);
+        Self { process: Process::start(command.args(flags)), home }
+    }
+
+    /// Waits for the line that is meant for scripts.
+    fn ready(mut self) -> Self {
+        self.process.wait_line("readiness", |line| line.starts_with("Ready at ").then_some(()));
+        assert!(self.process.printed()[0].starts_with("Ready at revision "));
+        self
+    }
+
+    fn refusal(mut self) -> String {
+        assert!(!self.process.wait_end().success());
+        assert!(!self.home.path().join("data").exists());
+        self.process.output().join("\n")
+    }
+
+    fn serve(mut self) -> (Server, String) {
+        let (status, said) = (self.process.wait_end(), self.process.output().join("\n"));
+        assert!(status.success(), "{said}");
+        (serve(self.home), said)
+    }
+}
+
+#[test]
+#[ignore = "needs real etcd"]
+fn keys_come_along_over_tls_with_those_written_after_the_freeze() {
+    let (plain, tls) = (reserve().to_string(), format!("https://{}", reserve()));
+    let mut old = Server::start_with(
+        &Kind::Reference(reference::patched()),
+        "http",
+        &["--enable-v2", "--auto-tls", &format!("--listen-client-urls=http://{plain},{tls}")],
+    );
+    eventually("both listeners", || super::try_etcdctl(&plain, "put k v").0.then_some(()));
+    eventually("a cluster version", || {
+        (request(&plain, "GET", "/v2/auth/enable").status == 200).then_some(())
+    });
+    write_at_random(&plain, 7, 80);
+    send(&plain, "POST", "queue", "value=old&ttl=5000");
+    let mut follower = Follower::start(&tls, &["--insecure-skip-tls-verify"]).ready();
+    send(&plain, "DELETE", "_d?recursive=true", "");
+    send(&plain, "PUT", "_d/_e/f", "value=hidden");
+    let (plain, is_noticed) = (&plain, AtomicBool::new(false));
+    thread::scope(|scope| {
+        scope.spawn(|| {
+            eventually("the end of the writes", || {
+                send(plain, "PUT", "busy", "value=1");
+                is_noticed.load(Ordering::Relaxed).then_some(())
+            });
+        });
+        etcdctl(plain, "freeze");
+        let waits =
+            |line: &str| line.starts_with("waits for writes of API version 2").then_some(());
+        follower.process.wait_line("the wait for clients", waits);
+        is_noticed.store(true, Ordering::Relaxed);
+    });
+    let (expected, last) = (nodes(plain), index(plain));
+    let (ours, said) = follower.serve();
+    old.process.kill();
+    assert_eq!(nodes(ours.address()), expected);
+    assert_says(&said, &format!("keys 1, leases 0, users 0, roles 0, {}", counted(&expected)));
+    assert_says(&said, &format!("API version 2 came along up to index {last};"));
+    assert_goes_on(ours.address(), last);
+}
+
+#[test]
+#[ignore = "needs real etcd"]
+fn what_cannot_be_read_or_carried_is_refused_before_the_freeze() {
+    let old = GoEtcd::start(&reference::patched(), &["--enable-v2", "--unsafe-no-fsync"]);
+    let follow = |flags: &[&str]| Follower::start(&old.address, flags);
+    send(&old.address, "PUT", "dir/_hidden", "value=1");
+    // More than the Go etcd keeps events.
+    for _ in 0..1001 {
+        send(&old.address, "PUT", "k", "value=1");
+    }
+    assert_says(&follow(&[]).refusal(), "name all of them with --v2-hidden");
+    assert_says(&follow(&["--v2-hidden=/_typo"]).refusal(), "\"/_typo\", which the old cluster");
+    guard(&old.address);
+    let (hidden, root) = ("--v2-hidden=/dir/_hidden", "--v2-user=root:pw");
+    assert_says(&follow(&[hidden]).refusal(), "users of API version 2 guard the old cluster");
+    let lost = "v2 users 1, v2 roles 1, v2 authentication enabled";
+    assert_says(&follow(&[hidden, root]).refusal(), lost);
+
+    let with_keys = follow(&[hidden, root, "--drop-v2-auth"]).ready();
+    let without = follow(&["--drop-v2"]).ready();
+    old.ctl("freeze");
+    let (ours, said) = with_keys.serve();
+    assert_says(&said, &format!("left behind: {lost}"));
+    assert_eq!(get(ours.address(), "dir/_hidden")["node"]["value"], "1");
+    assert_eq!(get(without.serve().0.address(), "k")["errorCode"], 100);
+}
+
+#[test]
+fn keys_of_our_own_cluster_come_along_once() {
+    let old = Server::start_with(&Kind::Ours, "http", &["--enable-v2"]);
+    write_at_random(old.address(), 3, 30);
+    let follower = Follower::start(old.address(), &[]).ready();
+    send(old.address(), "PUT", "late", "value=1&ttl=5000");
+    etcdctl(old.address(), "freeze");
+    let (ours, _) = follower.serve();
+    assert_eq!(nodes(ours.address()), nodes(old.address()));
+    assert_eq!(index(ours.address()), index(old.address()));
+}

@@ -1,0 +1,60 @@
+//! Moving in from the Go etcd loses nothing.
+
+mod directories;
+mod follow;
+mod go_etcd;
+mod v2;
+
+use std::path::Path;
+use std::process::Command;
+
+use tempfile::TempDir;
+
+use crate::support::server::{Kind, Server};
+
+/// Whether it succeeded, and all that it printed.
+fn run(command: &mut Command) -> (bool, String) {
+    let output = command.env_clear().output().unwrap();
+    let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    (output.status.success(), said)
+}
+
+fn try_etcdctl(address: &str, line: &str) -> (bool, String) {
+    let mut command = Command::new(Kind::Ours.program("etcdctl"));
+    let timeouts = ["--dial-timeout=30s", "--command-timeout=30s"];
+    run(command.args(["--endpoints", address]).args(timeouts).args(line.split(' ')))
+}
+
+fn etcdctl(address: &str, line: &str) -> String {
+    let (is_done, said) = try_etcdctl(address, line);
+    assert!(is_done, "{line}: {said}");
+    said
+}
+
+fn etcdutl(home: &Path, words: &[&str]) -> (bool, String) {
+    run(Command::new(Kind::Ours.program("etcdutl")).current_dir(home).args(words))
+}
+
+/// Imports into `data` in a new folder; what was said, as an error if it was refused.
+fn try_import(from: &Path, flags: &[&str]) -> Result<(TempDir, String), String> {
+    let home = TempDir::new().unwrap();
+    let words = ["import", "--data-dir=data", "--from", from.to_str().unwrap()];
+    let (is_done, said) = etcdutl(home.path(), &[&words[..], flags].concat());
+    assert_eq!(home.path().join("data").exists(), is_done, "{said}");
+    if is_done { Ok((home, said)) } else { Err(said) }
+}
+
+/// Imports, and serves the result.
+fn import(from: &Path, flags: &[&str]) -> (Server, String) {
+    let (home, said) = try_import(from, flags).unwrap();
+    (serve(home), said)
+}
+
+fn serve(home: TempDir) -> Server {
+    Server::start_on(&Kind::Ours, home, &["--enable-v2"])
+}
+
+#[track_caller]
+fn assert_says(said: &str, expected: &str) {
+    assert!(said.contains(expected), "expected {expected:?} in: {said}");
+}
