@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 
 use crate::state::{self, Machine};
 use crate::storage::StorageError;
-use crate::storage::datadir::{StoreFiles, segments};
+use crate::storage::datadir::{StoreFiles, is_empty, segments};
 use crate::storage::engine::{self, Engine};
 use crate::storage::new_data_dir::NewDataDir;
 use crate::storage::wal::{Wal, WalOptions};
@@ -22,6 +22,9 @@ const MAX_ATTEMPTS: usize = 5;
 /// Passes over the state within one attempt, each of which copies only what has changed.
 const MAX_PASSES: usize = 50;
 const CHUNK: u64 = 1 << 20;
+const MEMBER: &str = "member";
+/// Where the copy is made within a target that holds other files.
+const STAGING: &str = ".backup";
 
 /// Why there is no copy.
 #[derive(Debug, thiserror::Error)]
@@ -51,8 +54,24 @@ pub enum CopyError {
 /// if that lies elsewhere.
 ///
 /// # Errors
-/// No member was started there, the target holds something, the disk failed, or the data is damaged.
+/// No member was started there, the target holds one, the disk failed, or the data is damaged.
 pub fn copy(
+    source: (&Path, Option<&Path>),
+    (target, target_wal): (&Path, Option<&Path>),
+) -> Result<(), CopyError> {
+    let member = target.join(MEMBER);
+    if member.exists() || is_empty(target)? {
+        return copy_to_empty(source, (target, target_wal));
+    }
+    // Scripts keep other files there, such as a snapshot.
+    let staging = target.join(STAGING);
+    copy_to_empty(source, (&staging, target_wal))?;
+    fs::rename(staging.join(MEMBER), &member).map_err(failed(&member))?;
+    fs::remove_dir_all(&staging).map_err(failed(&staging))?;
+    sync(target)
+}
+
+fn copy_to_empty(
     (root, wal): (&Path, Option<&Path>),
     (target, target_wal): (&Path, Option<&Path>),
 ) -> Result<(), CopyError> {

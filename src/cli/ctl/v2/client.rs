@@ -1,6 +1,6 @@
 //! Requests of version 2: sent to one endpoint after the other until one responds. Errors read as those of etcd's client.
 
-use std::cell::Cell;
+use std::cell::{Cell, OnceCell};
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,6 +17,7 @@ use crate::cli::command::failure::{Exit, Failure};
 use crate::cli::command::flags::Values;
 use crate::cli::ctl::session::discover;
 use crate::client::request_http1;
+use crate::config::Tls;
 use crate::transport::{DialError, dial_as};
 use crate::types::url::Url;
 
@@ -141,7 +142,9 @@ pub(super) struct Client {
     endpoints: Vec<String>,
     /// The endpoint that responded last, and is tried first.
     pinned: Cell<usize>,
-    tls: Option<Arc<ClientConfig>>,
+    tls_files: Tls,
+    /// Made when it is needed: reading the system's CAs takes longer than a request.
+    tls: OnceCell<Result<Arc<ClientConfig>, String>>,
     server_name: Option<String>,
     authorization: Option<String>,
     header_timeout: Duration,
@@ -167,16 +170,25 @@ impl Client {
         if endpoints.is_empty() {
             return Err(plain_failure("client: no endpoints available"));
         }
-        Ok(Self {
+        let client = Self {
             endpoints,
             pinned: Cell::new(0),
-            tls: settings::tls(values)?,
+            tls_files: settings::tls_files(values),
+            tls: OnceCell::new(),
             server_name,
             authorization: settings::authorization(values)?,
             header_timeout: values.span("timeout"),
             total_timeout: values.span("total-timeout"),
             debug: values.on("debug"),
-        })
+        };
+        if client.tls_files != Tls::default() {
+            client.tls().map_err(plain_failure)?;
+        }
+        Ok(client)
+    }
+
+    fn tls(&self) -> Result<Arc<ClientConfig>, String> {
+        self.tls.get_or_init(|| settings::tls(&self.tls_files)).clone()
     }
 
     /// A client of the URLs that the members advertise, unless `--no-sync` is given.
@@ -260,14 +272,11 @@ impl Client {
         header_timeout: Duration,
     ) -> Result<Response, Error> {
         let (url, prefix) = split(endpoint).map_err(Error::Other)?;
-        if url.scheme.is_tls() && self.tls.is_none() {
-            let why = "this machine has no CA bundle; name the cluster's with --ca-file";
-            return Err(Error::Other(format!("cannot verify {endpoint}: {why}")));
-        }
+        let tls = url.scheme.is_tls().then(|| self.tls()).transpose().map_err(Error::Other)?;
         let request = self.build(&url, prefix, request)?;
         let has_begun = Cell::new(header_timeout.is_zero());
         let exchange = async {
-            let dialled = dial_as(&url, self.tls.as_ref(), self.server_name.as_deref()).await;
+            let dialled = dial_as(&url, tls.as_ref(), self.server_name.as_deref()).await;
             let connection = dialled.map_err(|error| match error {
                 DialError::Connect { .. } => Error::Unreachable(error.to_string()),
                 _ => Error::Other(error.to_string()),

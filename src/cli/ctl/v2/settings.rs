@@ -7,7 +7,6 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use rustls::ClientConfig;
 
-use super::plain_failure;
 use crate::cli::command::failure::Failure;
 use crate::cli::command::flags::{Flag, Kind, Values};
 use crate::cli::command::{Environment, span, switch, text};
@@ -83,7 +82,7 @@ pub(super) fn endpoints(values: &Values) -> Vec<String> {
         .collect()
 }
 
-fn tls_files(values: &Values) -> Tls {
+pub(super) fn tls_files(values: &Values) -> Tls {
     let file = |name| Some(values.text(name)).filter(|path| !path.is_empty()).map(PathBuf::from);
     Tls {
         cert_file: file("cert-file"),
@@ -93,20 +92,21 @@ fn tls_files(values: &Values) -> Tls {
     }
 }
 
-/// The TLS configuration; `None` on a machine without CAs, which plaintext does not need.
-pub(super) fn tls(values: &Values) -> Result<Option<Arc<ClientConfig>>, Failure> {
-    let material = Material::load(&tls_files(values), &TlsLimits::default());
-    match material.and_then(|material| material.client_config(false)) {
-        Ok(mut config) => {
-            config.alpn_protocols = vec![b"http/1.1".to_vec()];
-            Ok(Some(Arc::new(config)))
+/// The TLS configuration; without a file of CAs it trusts the system's.
+pub(super) fn tls(files: &Tls) -> Result<Arc<ClientConfig>, String> {
+    let material = Material::load(files, &TlsLimits::default());
+    let config = material.and_then(|material| material.client_config(false));
+    let mut config = config.map_err(|error| match error {
+        TlsError::NoRoots => {
+            "this machine has no CA bundle; name the cluster's with --ca-file".into()
         }
-        Err(TlsError::NoRoots) => Ok(None),
-        Err(TlsError::Read { path, source, .. }) => {
-            Err(plain_failure(format!("open {}: {}", path.display(), io_error(&source))))
+        TlsError::Read { path, source, .. } => {
+            format!("open {}: {}", path.display(), io_error(&source))
         }
-        Err(error) => Err(plain_failure(error)),
-    }
+        other => other.to_string(),
+    })?;
+    config.alpn_protocols = vec![b"http/1.1".to_vec()];
+    Ok(Arc::new(config))
 }
 
 /// The header `Authorization`, if there is a user.

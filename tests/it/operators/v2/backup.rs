@@ -77,8 +77,11 @@ fn a_backup_takes_a_separate_log_and_overwrites_nothing() {
         assert!(ended.status.code() == Some(1) && text(&ended.stderr).contains(why), "{ended:?}");
         assert!(!target.exists());
     }
+    std::fs::create_dir(&target).unwrap();
+    std::fs::write(target.join("snapshot.db"), "kept").unwrap();
     let ended = backup(&data, &target, &[&log, "--with-v3"]);
     assert!(ended.status.success(), "{ended:?}");
+    assert_eq!(std::fs::read(target.join("snapshot.db")).unwrap(), b"kept");
     let again = backup(&data, &target, &[&log]);
     assert!(
         again.status.code() == Some(1) && text(&again.stderr).contains("is not empty"),

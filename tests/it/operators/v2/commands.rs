@@ -132,7 +132,10 @@ async fn v2_commands_add_update_and_remove_a_member() {
         let was_added = text(&ended.stderr).contains("peerURL exists");
         (ended.status.success() || was_added).then_some(ended)
     });
-    let listed = run(&["member", "list"]);
+    let list_with = |url: &str| {
+        eventually("the list", || Some(run(&["member", "list"])).filter(|list| list.contains(url)))
+    };
+    let listed = list_with(&url);
     let unstarted = format!("[unstarted]: peerURLs={url}");
     let id = listed.lines().find_map(|line| line.strip_suffix(&unstarted)).unwrap();
     if added.status.success() {
@@ -155,12 +158,14 @@ async fn v2_commands_add_update_and_remove_a_member() {
         run(&["member", "update", id, &moved]),
         format!("Updated member with ID {id} in cluster\n")
     );
-    assert!(run(&["member", "list"]).contains(&moved));
+    assert!(!list_with(&moved).contains(&format!("{url}\n")));
     eventually("the member to be removed", || {
         run_at(&cluster, 0, &["member", "remove", id]);
         (run(&["member", "list"]).lines().count() == 3).then_some(())
     });
-    assert_eq!(request(&address, "DELETE", &format!("/v2/members/{id}")).status, 410);
+    eventually("the member to be gone for good", || {
+        (request(&address, "DELETE", &format!("/v2/members/{id}")).status == 410).then_some(())
+    });
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

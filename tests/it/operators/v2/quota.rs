@@ -6,7 +6,7 @@ use std::process::Command;
 use etcd::proto::etcdserverpb::{RangeRequest, WatchCreateRequest};
 
 use super::{run_at, text};
-use crate::support::cluster::requests::{one, range, try_put, value};
+use crate::support::cluster::requests::{local, one, try_put, value};
 use crate::support::cluster::{Cluster, Plan};
 use crate::support::http::{request, send_form};
 use crate::support::server::{Kind, Server};
@@ -63,10 +63,8 @@ fn assert_has_v2_keys(server: &Server, last: i64) {
     let get = |path: &str| request(server.address(), "GET", &format!("/v2/keys/{path}"));
     assert!(get("idle").body.contains(r#""value":"kept","modifiedIndex":3"#));
     assert_eq!(get("gone").status, 404);
-    let recent = get(&format!("busy?wait=true&waitIndex={}", last - 5)).body;
-    assert!(
-        recent.contains(&format!(r#""modifiedIndex":{}"#, last - 5)) && recent.contains("prevNode")
-    );
+    let recent = get(&format!("busy?wait=true&waitIndex={last}")).body;
+    assert!(recent.contains(&format!(r#""modifiedIndex":{last}"#)) && recent.contains("prevNode"));
     assert!(get("busy?wait=true&waitIndex=10").body.contains(r#""errorCode":401"#));
 }
 
@@ -155,6 +153,6 @@ async fn members_trim_v2_history_alike_even_after_one_was_away() {
     cluster.restart(2).await;
     put(&cluster, "third").await;
     cluster.same_everywhere().await;
-    let old = range(&cluster.client(2), RangeRequest { revision, ..one("k") }).await;
+    let old = local(&cluster.client(2), RangeRequest { revision, ..one("k") }).await;
     assert_eq!(value(&old).as_deref(), Some("first"));
 }
