@@ -15,7 +15,7 @@ use crate::proto::etcdserverpb::{
 };
 use crate::proto::internal::request::Op;
 use crate::state::{ApplyError, Machine, Options, Reader, Response};
-use crate::storage::datadir::DataDir;
+use crate::storage::datadir::{DataDir, segments};
 use crate::storage::engine::{self, Engine};
 use crate::storage::wal::{Wal, WalOptions};
 use crate::tasks::Supervisor;
@@ -188,9 +188,8 @@ async fn the_log_alone_brings_back_everything_answered() {
     let crashed = TempDir::new().unwrap();
     let mut data = DataDir::open(crashed.path(), None).unwrap();
     data.mark_started(b"test").unwrap();
-    for file in std::fs::read_dir(running.data.wal()).unwrap() {
-        let file = file.unwrap();
-        std::fs::copy(file.path(), data.wal().join(file.file_name())).unwrap();
+    for segment in segments(&running.data.wal()).unwrap() {
+        std::fs::copy(&segment, data.wal().join(segment.file_name().unwrap())).unwrap();
     }
     drop(data);
     running.stop().await;
