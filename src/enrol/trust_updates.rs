@@ -1,6 +1,8 @@
 //! A machine that goes by what the issuer trusts: it asks, writes what is new beside its certificates,
 //! and reports what it goes by.
 
+use std::fs::File;
+
 use super::issuer_client::{AskError, EnrolClient, Trust};
 use super::issuer_file::Known;
 use super::renewal::key_of;
@@ -42,6 +44,10 @@ impl Following {
 /// # Errors
 /// If a file cannot be written.
 pub fn take_trust(layout: &Layout, known: &Known, trust: &Trust) -> Result<(), CertError> {
+    // A member and `etcd cert renew` of a client beside it would use the same temporary files.
+    let lock = File::open(layout.dir()).and_then(|dir| dir.lock().map(|()| dir));
+    let _lock =
+        lock.map_err(|source| CertError::Write { path: layout.dir().to_owned(), source })?;
     let owner = Owner::of(layout.dir())?;
     let known = known.going_by(trust)?;
     let mut files = Vec::new();

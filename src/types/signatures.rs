@@ -8,13 +8,15 @@ use rustls::pki_types::{AlgorithmIdentifier, InvalidSignature, SignatureVerifica
 pub use ecdsa::{P224_SHA256, P224_SHA384, P224_SHA512, P256_SHA512, P384_SHA512};
 pub use rsa::RSA;
 
+/// Takes public key, message and signature.
+type Verify = fn(&[u8], &[u8], &[u8]) -> Option<()>;
+
 /// One kind of key with one hash.
 struct Verifier {
     name: &'static str,
     key: AlgorithmIdentifier,
     signature: AlgorithmIdentifier,
-    /// Takes public key, message and signature.
-    verify: fn(&[u8], &[u8], &[u8]) -> Option<()>,
+    verify: Verify,
 }
 
 impl std::fmt::Debug for Verifier {

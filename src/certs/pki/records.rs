@@ -128,8 +128,13 @@ impl Pki {
             }
             renewed.extend(replaced);
         }
+        // Of two that were signed for one request within a second, the dates do not tell which was used.
+        let request =
+            |shown: &String, facts: &Facts| (shown.clone(), kind(facts), facts.not_before);
+        let done = left.iter().filter(|(_, facts)| renewed.contains(&hex(&facts.serial)));
+        let done: HashSet<_> = done.map(|(shown, facts)| request(shown, facts)).collect();
         left.retain(|(shown, facts)| {
-            !renewed.contains(&hex(&facts.serial))
+            !done.contains(&request(shown, facts))
                 && last
                     .get(&(shown.clone(), kind(facts)))
                     .is_none_or(|last| *last <= facts.not_before)

@@ -9,7 +9,7 @@ use num_bigint::BigUint;
 use rustls::pki_types::{AlgorithmIdentifier, SignatureVerificationAlgorithm, alg_id};
 use sha2::{Digest, Sha256, Sha384, Sha512};
 
-use super::Verifier;
+use super::{Verifier, Verify};
 use crate::types::der;
 
 /// Go refuses smaller keys; OpenSSL makes no larger ones.
@@ -30,11 +30,7 @@ pub static RSA: [&dyn SignatureVerificationAlgorithm; 6] = [
     &verifier("RSA_PSS_SHA512", alg_id::RSA_PSS_SHA512, pss::<Sha512>),
 ];
 
-const fn verifier(
-    name: &'static str,
-    signature: AlgorithmIdentifier,
-    verify: fn(&[u8], &[u8], &[u8]) -> Option<()>,
-) -> Verifier {
+const fn verifier(name: &'static str, signature: AlgorithmIdentifier, verify: Verify) -> Verifier {
     Verifier { name, key: alg_id::RSA_ENCRYPTION, signature, verify }
 }
 

@@ -71,3 +71,16 @@ fn an_answer_that_got_lost_holds_nothing_up() {
     assert_eq!(left.len(), 2, "{left:?}");
     assert!(in_use.iter().all(|facts| left.contains(facts)), "{left:?}");
 }
+
+#[test]
+fn a_join_that_was_repeated_within_a_second_holds_nothing_up() {
+    let (dir, key) = (tempfile::tempdir().unwrap(), Key::generate().unwrap());
+    let unused = ask(&pki(dir.path()), &key, None);
+    let pki = Pki::open(Layout::of(dir.path()), NOW + Duration::from_millis(300)).unwrap();
+    let in_use = ask(&pki, &key, None);
+    assert_ne!(unused.serial, in_use.serial);
+    replace_authorities(&pki);
+    assert!(pki.outstanding().unwrap().contains(&in_use));
+    ask(&pki, &Key::generate().unwrap(), Some(&in_use));
+    assert_eq!(pki.outstanding().unwrap(), []);
+}
