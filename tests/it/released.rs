@@ -25,8 +25,13 @@ const THREE: &str = "revision 61 compacted at -1, 60 keys with hash 1006109146; 
                      enabled: false";
 
 /// A file under [`STORES`], and what every data directory in it holds.
-const NOTES: [(&str, &str); 3] =
-    [("0e19d5d/killed.tgz", ONE), ("0e19d5d/stopped.tgz", ONE), ("0e19d5d/three.tgz", THREE)];
+const NOTES: [(&str, &str); 5] = [
+    ("0e19d5d/killed.tgz", ONE),
+    ("0e19d5d/stopped.tgz", ONE),
+    ("0e19d5d/three.tgz", THREE),
+    ("e9a5c84/member-alone.tgz", ONE),
+    ("e9a5c84/restored.tgz", ONE),
+];
 
 fn listed(folder: &Path) -> Vec<PathBuf> {
     let mut paths: Vec<_> =
