@@ -99,12 +99,13 @@ use_other_references() {
   export ETCD_OTHER_REFERENCE_DIRS=${ETCD_OTHER_REFERENCE_DIRS:-$target/reference-distribution/usr/bin}
 }
 
-# The oldest and the newest etcd whose data directories are imported.
+# The releases whose data directories only the release tier imports.
 get_import_references() {
   [[ -z ${ETCD_IMPORT_REFERENCE_DIRS:-} ]] || return 0
   [[ -x $target/reference-oldest/bin/etcd ]] ||
     twice micromamba create --yes --quiet --no-deps --root-prefix "$target/micromamba" \
       --prefix "$target/reference-oldest" --override-channels --channel conda-forge etcd=3.3.11 || return 1
+  twice tests/get-reference-etcd "$target/reference-3.6" 3.6.17 || return 1
   twice tests/get-reference-etcd "$target/reference-newest" 3.7.5
 }
 
