@@ -321,6 +321,7 @@ fn a_folder_that_does_not_belong_to_the_state_is_named() {
 
 /// A disk that returns other bytes than were written, or none, while the member runs.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long: .ci/run faults"]
 async fn what_the_disk_returns_wrongly_is_refused_and_read_again_when_it_is_well() {
     for (rule, words) in
         [("read /tables/ flip 0", "is damaged"), ("read /tables/ 5", "Input/output error")]
@@ -355,6 +356,7 @@ async fn what_the_disk_returns_wrongly_is_refused_and_read_again_when_it_is_well
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long: .ci/run faults"]
 async fn damage_after_an_orderly_stop_is_never_served() {
     play(true, &STOPPED).await;
 }

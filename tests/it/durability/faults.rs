@@ -79,6 +79,7 @@ fn fatal_line(process: &Process) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long: .ci/run faults"]
 async fn a_failing_disk_ends_the_process_and_loses_nothing() {
     for (rule, scale, words) in FAILURES {
         let scale = [("STORAGE_SCALE", scale)];
@@ -185,6 +186,7 @@ async fn without_room_for_its_next_segment_the_log_stops_writes_until_there_is()
 
 /// It only spares the next start some reading.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long: .ci/run faults"]
 async fn without_room_for_its_index_checkpoint_a_member_goes_on_and_starts_from_its_records() {
     let scale = [("STORAGE_SCALE", SMALLEST)];
     let subject = Subject::new(&["--snapshot-count=20"]);

@@ -42,6 +42,7 @@ fn run(program: &str, arguments: [&Path; 2]) {
 
 /// All that was written stands in the log alone, as after a loss of what the state had not made durable.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long: .ci/run faults"]
 async fn a_long_replay_is_told_of_and_given_time() {
     let manager = Manager::new();
     let path = manager.path();
