@@ -1,6 +1,6 @@
-//! Compiles the `.proto` files under `src/proto/defs` with a pure-Rust compiler, so that a build
-//! needs no `protoc`. Byte fields become `bytes::Bytes`: keys and values are never copied on decode.
-//! The JSON gateway reads its tables from the same files.
+//! Compiles the `.proto` files under `src/proto/defs` with protox, so that a build needs no
+//! `protoc`. Byte fields become `bytes::Bytes`, so decoding copies no keys or values. It also
+//! generates the JSON gateway's descriptor tables.
 
 use std::collections::BTreeSet;
 use std::error::Error;
@@ -27,7 +27,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         "members.proto",
         "enrol.proto",
     ];
-    // These hold secrets; `src/proto/secrets.rs` prints them without.
+    // These messages contain secrets; `src/proto/secrets.rs` implements `Debug` without them.
     let secret = [
         "authpb.User",
         "etcdserverpb.AuthenticateRequest",
@@ -98,7 +98,7 @@ fn gateway_schema(pool: &DescriptorPool) -> Result<String, Box<dyn Error>> {
     Ok(text)
 }
 
-/// What a field holds, as a variant of the `Kind` in that file.
+/// The type of a field, as a variant of `Kind` in `src/api/json_gateway/schema.rs`.
 fn gateway_kind(field: &FieldDescriptor) -> Result<String, Box<dyn Error>> {
     let name = match field.kind() {
         Kind::Bool => "Bool",

@@ -89,6 +89,17 @@ use_patched_reference() {
   export ETCD_PATCHED_REFERENCE_DIR=${ETCD_PATCHED_REFERENCE_DIR:-$target/reference-patched}
 }
 
+# The release that we report by default.
+get_newest_reference() {
+  [[ -z ${ETCD_NEWEST_REFERENCE_DIR:-} ]] || return 0
+  have patched_reference
+  twice tests/get-reference-etcd "$target/reference-newest" 3.7.5
+}
+use_newest_reference() {
+  need newest_reference "etcd 3.7.5 cannot be had; install Go, or set ETCD_NEWEST_REFERENCE_DIR" || return 1
+  export ETCD_NEWEST_REFERENCE_DIR=${ETCD_NEWEST_REFERENCE_DIR:-$target/reference-newest}
+}
+
 # The distribution's own etcd, 3.4 on Debian 12: its data directories are imported, too.
 get_other_references() {
   [[ -n ${ETCD_OTHER_REFERENCE_DIRS:-} || -x $target/reference-distribution/usr/bin/etcdctl ]] ||
@@ -106,13 +117,13 @@ get_import_references() {
     twice micromamba create --yes --quiet --no-deps --root-prefix "$target/micromamba" \
       --prefix "$target/reference-oldest" --override-channels --channel conda-forge etcd=3.3.11 || return 1
   twice tests/get-reference-etcd "$target/reference-3.6" 3.6.17 || return 1
-  twice tests/get-reference-etcd "$target/reference-newest" 3.7.5
+  have newest_reference
 }
 
 # Go builds take turns: they share most of their packages, which its cache then compiles once.
 get_clients() {
   apt_install chromium-headless-shell:chromium-headless-shell
-  have patched_reference
+  have newest_reference
   twice tests/clients/build "$target/clients"
 }
 
@@ -137,6 +148,13 @@ get_promtool() {
   fi
 }
 
+# An OpenTelemetry Collector with a terminal UI: the only build of the collector on conda-forge.
+get_collector() {
+  [[ ! -x $tools/otel-tui ]] || return 0
+  twice micromamba create --yes --quiet --root-prefix "$target/micromamba-otel" --prefix "$tools/otel" \
+    --override-channels --channel conda-forge otel-tui=0.7.1 && ln -sf "$tools/otel/bin/otel-tui" "$tools/otel-tui"
+}
+
 # PyPI has it prebuilt; otherwise it is compiled, unoptimised to be quick.
 get_deny() {
   ! PATH=$tools/deny/bin:$PATH cargo deny --version || return 0
@@ -154,6 +172,12 @@ get_packaging() {
     debootstrap:debootstrap systemd-nspawn:systemd-container lintian:lintian rpmlint:rpmlint buildah:buildah \
     ip:iproute2 nsenter:util-linux objdump:binutils xz:xz-utils python3:python3 "${venv[@]}" &&
     have apt_lists && tests/packages/run --prepare
+}
+
+get_arm64() {
+  local libc=()
+  [[ -e /usr/aarch64-linux-gnu/lib/libc.so.6 ]] || libc=(libc6-arm64-cross:libc6-arm64-cross)
+  have packaging && apt_install qemu-aarch64:qemu-user aarch64-linux-gnu-strip:binutils-aarch64-linux-gnu "${libc[@]}"
 }
 
 get_kubernetes() {

@@ -11,6 +11,6 @@ members:
   infra2: []
   infra3: [db3.example.org]
 
-# Clients that are let in, and one of another authority that every server has to refuse.
+# Clients that are let in, and one of another CA that every server has to refuse.
 clients: [app]
 strangers: [stranger]

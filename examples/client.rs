@@ -1,9 +1,9 @@
-//! A client with mutual TLS that writes a key and sees the event. `docs/embedding.md` quotes this file, and
-//! `tests/it/offered.rs` runs it.
+//! A client with mutual TLS that writes a key and receives the watch event. `docs/embedding.md`
+//! quotes this file, and `tests/it/library` runs it.
 //!
 //!     cargo run --example client -- PKI_DIR ENDPOINT...
 //!
-//! `PKI_DIR` is a folder that `etcd cert init` made.
+//! `PKI_DIR` is a directory that `etcd cert init` made.
 
 use std::error::Error;
 use std::path::Path;

@@ -1,5 +1,5 @@
 //! A member inside another program, and a client that talks to it. `docs/embedding.md` quotes this file, and
-//! `tests/it/offered.rs` runs it.
+//! `tests/it/library` runs it.
 //!
 //!     cargo run --example embedded
 //!
@@ -14,14 +14,14 @@ use etcd::server::Embedded;
 
 #[tokio::main]
 pub(crate) async fn main() -> Result<(), Box<dyn Error>> {
-    let folder = std::env::temp_dir().join(format!("embedded-{}", std::process::id()));
-    std::fs::create_dir(&folder)?;
+    let dir = std::env::temp_dir().join(format!("embedded-{}", std::process::id()));
+    std::fs::create_dir(&dir)?;
 
     // Unix sockets need no free port; `http://127.0.0.1:2379` works as well.
-    let client_url = format!("unix://{}/client", folder.display());
-    let peer_url = format!("unix://{}/peer", folder.display());
+    let client_url = format!("unix://{}/client", dir.display());
+    let peer_url = format!("unix://{}/peer", dir.display());
     let flags = [
-        format!("--data-dir={}/data", folder.display()),
+        format!("--data-dir={}/data", dir.display()),
         format!("--listen-client-urls={client_url}"),
         format!("--advertise-client-urls={client_url}"),
         format!("--listen-peer-urls={peer_url}"),
@@ -41,6 +41,6 @@ pub(crate) async fn main() -> Result<(), Box<dyn Error>> {
     }
 
     node.stop().await;
-    std::fs::remove_dir_all(folder)?;
+    std::fs::remove_dir_all(dir)?;
     Ok(())
 }

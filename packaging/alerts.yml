@@ -16,7 +16,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.job }} has no majority of members left; nothing can be written"
-      # Where targets are discovered, members that are gone are no longer asked for.
+      # Where targets are discovered, members that are gone are no longer scraped.
       - alert: EtcdNotScraped
         expr: absent(up{job="etcd"})
         for: 3m
@@ -34,7 +34,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} saw {{ $value }} new leaders within 15 minutes; look at disks and network"
+          summary: "{{ $labels.instance }} saw {{ $value }} new leaders within 15 minutes; check disks and network"
       - alert: EtcdProposalsFail
         expr: rate(etcd_server_proposals_failed_total{job="etcd"}[15m]) * 900 > 5
         for: 15m

@@ -1,253 +1,356 @@
 # Configuration of an etcd server; start it with: etcd --config-file /etc/etcd/etcd.conf.yml
 #
-# Every setting is shown with its default. Take away the # in front of a key to change it.
+# Every setting is shown with its default. Remove the # in front of a key to change it.
 # A variable (data-dir is ETCD_DATA_DIR) overrides this file, and a flag (--data-dir) overrides
-# both. Look at the result with:      etcd config show --config-file FILE
+# both. Show the result with:         etcd config show --config-file FILE
 # Find every mistake at once with:    etcd config check FILE
 #
 # Durations are written 5s, 10m or 2h; a bare number is nanoseconds. URLs and words may be a list
 # or one text with commas. The server warns of a key that no etcd knows; the check refuses it.
 
-# ---- This member -------------------------------------------------------------------------------
+# ---- Member --------------------------------------------------------------------------------------
 
-# Name of this member.
+# Human-readable name of this member, as in --initial-cluster.
 #name: default
 
-# Directory for all data, kept readable for its owner only. Empty: <name>.etcd in the working
-# directory.
+# Data directory, accessible to its owner only; empty means NAME.etcd in the working directory.
 #data-dir: ""
 
-# A directory, best on a disk of its own, for the write-ahead log: every write waits for it.
+# Dedicated directory of the write-ahead log (WAL). Every write waits for it, so a disk of its own
+# is best.
 #wal-dir: ""
 
-# Where clients are served: http, https, unix or unixs, an address or localhost, and a port.
-# 0.0.0.0 is every network card. For https, fill in client-transport-security below.
+# URLs to listen on for clients: http, https, unix or unixs, with an IP address or localhost;
+# 0.0.0.0 is every interface. Needs --advertise-client-urls as well.
 #listen-client-urls: http://localhost:2379
 
-# What clients are told to dial. Names are allowed here.
-#advertise-client-urls: http://localhost:2379
-
-# HTTP (version, health, metrics) apart from gRPC; the URLs above then serve gRPC only.
+# URLs to listen on for HTTP clients only; --listen-client-urls then serve gRPC only.
 #listen-client-http-urls: ""
 
-# More places for metrics and health, for a monitoring network for example.
-#listen-metrics-urls: ""
-
-# Bytes of data above which only deletes are accepted: 0 is 2 GiB, a negative number is no limit.
-#quota-backend-bytes: 0
-
-# Most operations in one transaction, most bytes in one request.
-#max-txn-ops: 128
-#max-request-bytes: 1572864
-
-# Most concurrent streams on one client connection.
-#max-concurrent-streams: 4294967295
-
-# gRPC clients that ping more often than the first are disconnected; encrypted ones only where a port
-# serves no HTTP. The server pings idle clients at the second and waits the third for an answer; 0 for
-# either sets both to the values below.
-#grpc-keepalive-min-time: 5s
-#grpc-keepalive-interval: 2h
-#grpc-keepalive-timeout: 20s
-
-# SO_REUSEPORT and SO_REUSEADDR on the listening sockets.
-socket-options:
-  #reuse-port: false
-  #reuse-address: false
-
-# ---- Cluster -----------------------------------------------------------------------------------
-
-# Where other members are served, written as for clients above.
+# URLs to listen on for other members (peers).
 #listen-peer-urls: http://localhost:2380
 
-# Where they are told to reach this one: that decides its id, and with the token the id of the cluster.
-# These are read when the data directory is empty and never again.
-#initial-advertise-peer-urls: http://localhost:2380
-#initial-cluster: default=http://localhost:2380
-#initial-cluster-token: etcd-cluster
-# "existing" joins a running cluster that has this member on its list already.
-#initial-cluster-state: new
+# More URLs to listen on, for /metrics and the health endpoints.
+#listen-metrics-urls: ""
 
-# Instead of initial-cluster, one of these finds the other first members: a directory of an etcd that runs with
-# enable-v2 (http://HOST:2379/v2/keys/discovery/TOKEN), the SRV records of a domain, or keys of another etcd.
-#discovery: ""
-#discovery-proxy: ""
-#discovery-srv: ""
-#discovery-srv-name: ""
-# What becomes of a server that finds all members there: "proxy" serves clients all the same, "exit" ends it.
-#discovery-fallback: proxy
-discovery-config:
-  #token: ""
-  client:
-    #endpoints: ""
-    #dial-timeout: 2s
-    #request-timeout: 5s
-    #keepalive-time: 2s
-    #keepalive-timeout: 6s
-    secure:
-      #insecure-transport: true
-      #insecure-skip-tls-verify: false
-      #cert: ""
-      #key: ""
-      #cacert: ""
-    auth:
-      #username: ""
-      #password: ""
+# Space quota in bytes; above it an alarm is raised and only reads and deletes are accepted. 0 is 2
+# GiB, negative is no limit.
+#quota-backend-bytes: 0
 
-# The keys of API version 2, for old clients and for discovery.
-#enable-v2: false
+# Maximum number of operations in one transaction.
+#max-txn-ops: 128
 
-# "on" makes this server no member but a proxy of the cluster above, "readonly" one that refuses writes. It looks for the
-# members after each interval, and gives one so long to answer, in milliseconds.
-#proxy: "off"
-#proxy-refresh-interval: 30000
-#proxy-dial-timeout: 1000
+# Maximum size of a client's request in bytes.
+#max-request-bytes: 1572864
 
-# Learners at one time, and whether changes of members are refused that could cost the quorum.
-#max-learners: 1
-#strict-reconfig-check: true
+# Maximum number of concurrent streams on one client connection; 0 is no limit.
+#max-concurrent-streams: 4294967295
 
-# Forget all other members and go on alone: only when a quorum of them is lost for good.
-#force-new-cluster: false
+# Minimum interval between pings of a gRPC client. Faster clients are disconnected; over TLS only on
+# a port that serves no HTTP.
+#grpc-keepalive-min-time: 5s
 
-# Milliseconds between heartbeats, and without them until an election: at least five heartbeats.
-#heartbeat-interval: 100
-#election-timeout: 1000
-#initial-election-tick-advance: true
-#pre-vote: true
+# Interval between the server's pings to an idle client; 0 resets it and the timeout to their
+# defaults.
+#grpc-keepalive-interval: 2h0m0s
 
-# false where a proxy between the members restarts, and its absence would pass for the leader's death.
-#early-election: true
+# Timeout for a client's response to a ping, after which it is disconnected; 0 resets it and the
+# interval to their defaults.
+#grpc-keepalive-timeout: 20s
 
-# Entries of the log between two snapshots, or 64 MiB of them, and entries kept behind one, 32 MiB at most.
+socket-options:
+  # Set SO_REUSEPORT on listeners, which allows a port that is already in use.
+  #reuse-port: false
+  # Set SO_REUSEADDR on listeners, which allows an address in TIME_WAIT.
+  #reuse-address: false
+
+# Committed entries that trigger a snapshot of the log; 64 MiB of them do so, too.
 #snapshot-count: 100000
+
+# Log entries kept after a snapshot for slow followers to catch up, at most 32 MiB of them.
 #snapshot-catchup-entries: 5000
 
-# ---- Security ----------------------------------------------------------------------------------
+# Heartbeat interval in milliseconds.
+#heartbeat-interval: 100
 
-# TLS towards clients. With a trusted-ca-file, or with client-cert-auth, only clients with a
-# certificate of that authority are served.
-client-transport-security:
-  #cert-file: ""
-  #key-file: ""
-  #client-cert-auth: false
-  #trusted-ca-file: ""
-  #allowed-cn: []
-  #allowed-hostname: []
-  #client-cert-file: ""
-  #client-key-file: ""
-  # A self-signed certificate, made at the first start. It encrypts and proves nothing.
-  #auto-tls: false
+# Milliseconds without a heartbeat until an election; at least five heartbeat intervals.
+#election-timeout: 1000
 
-# TLS towards other members.
-peer-transport-security:
-  #cert-file: ""
-  #key-file: ""
-  #client-cert-auth: false
-  #trusted-ca-file: ""
-  #allowed-cn: []
-  #allowed-hostname: []
-  #client-cert-file: ""
-  #client-key-file: ""
-  #auto-tls: false
-  #skip-client-san-verification: false
+# ---- Clustering ----------------------------------------------------------------------------------
 
-# Lists of revoked certificates, in the places etcd looks for them.
-ClientTLSInfo:
-  #CRLFile: ""
-PeerTLSInfo:
-  #CRLFile: ""
+# Client URLs of this member to advertise to clients and members; host names are allowed.
+#advertise-client-urls: http://localhost:2379
 
-# TLS1.2 or TLS1.3; suites are those of TLS 1.2 by their IANA names.
-#tls-min-version: TLS1.2
-#tls-max-version: ""
-#cipher-suites: []
+# Peer URLs of this member to advertise to other members; they determine its member ID.
+#initial-advertise-peer-urls: http://localhost:2380
 
-# A directory made by `etcd cert init` or `join`. What is not said above follows from it: certificates
-# of both kinds, client certificates demanded, and https://localhost where no URL is given. As the
-# variable ETCD_PKI_DIR it also names the configuration: etcd.conf.yml beside the directory, if there.
-#pki-dir: ""
+# Initial cluster configuration, name=url,name=url; follows from --name when only that is given.
+# Ignored once the member has data.
+#initial-cluster: default=http://localhost:2380
 
-# Refuse to start when anything is to be served or advertised over plaintext http.
-#require-tls: false
+# new to bootstrap a cluster, existing to join one to which this member has been added. Ignored once
+# the member has data.
+#initial-cluster-state: new
 
-# The process gives up what it does not need: memory images (core dumps, debuggers), new privileges,
-# other programs, and, where the kernel has landlock, writing anywhere but in the directories of its
-# data, certificates, log files and sockets. Switch it off to debug.
-#harden-process: true
+# Initial cluster token; clusters with different tokens have different IDs and never mix.
+#initial-cluster-token: etcd-cluster
 
-# Private keys that every user of the machine can read are used with a warning, and a data directory with
-# another mode than 0700 is closed to others where it belongs to this user. `true` leaves the directory as it
-# is; `false` refuses both, as the packaged service does.
-#allow-loose-modes: true
+# Run an additional election phase (pre-vote), so that a returning member does not disrupt the
+# leader.
+#pre-vote: true
 
-# Years a self-signed certificate lives.
-#self-signed-cert-validity: 1
+# Elect a new leader before the election timeout when a quorum finds its connections to the leader
+# closed and refused. Turn it off if a proxy between the members may restart.
+#early-election: true
 
-# Users show their password once and then a token: simple (random letters that members remember, for so
-# many seconds after they were last shown), or signed:
-# "jwt,sign-method=ES256,priv-key=/etc/etcd/jwt.key,pub-key=/etc/etcd/jwt.pub,ttl=5m". The keys are read
-# again when their files change. With client-cert-auth the common name of a certificate is a user's name,
-# too. The cost of hashing a password goes from 4 to 31; each step doubles it.
-#auth-token: simple
-#auth-token-ttl: 300
-#bcrypt-cost: 10
+# Force a new one-member cluster from this member's data; for when the quorum is lost for good.
+#force-new-cluster: false
 
-# Origins that browsers may call from, and host names served over plaintext HTTP.
+# Reject membership changes that would cause quorum loss.
+#strict-reconfig-check: true
+
+# Maximum number of learners in the cluster.
+#max-learners: 1
+
+# Discovery URL used to bootstrap the cluster, instead of --initial-cluster.
+#discovery: ""
+
+# HTTP proxy for traffic to the discovery service.
+#discovery-proxy: ""
+
+# DNS domain whose SRV records are used to bootstrap the cluster.
+#discovery-srv: ""
+
+# Suffix of the SRV service name that is queried.
+#discovery-srv-name: ""
+
+discovery-config:
+  # Discovery token of the cluster to bootstrap.
+  #token: ""
+  client:
+    # Endpoints of the etcd that is the discovery service.
+    #endpoints: []
+    # Timeout for dialing the discovery service.
+    #dial-timeout: 2s
+    # Timeout for a request to the discovery service.
+    #request-timeout: 5s
+    # Interval between keepalive pings to the discovery service.
+    #keepalive-time: 2s
+    # Timeout for the discovery service's response to a keepalive ping.
+    #keepalive-timeout: 6s
+    secure:
+      # Disable TLS for the discovery service.
+      #insecure-transport: true
+      # Skip verification of the discovery service's certificate.
+      #insecure-skip-tls-verify: false
+      # Client certificate for the discovery service.
+      #cert: ""
+      # Private key of --discovery-cert.
+      #key: ""
+      # CA bundle that verifies the discovery service's certificate.
+      #cacert: ""
+    auth:
+      # User name for the discovery service.
+      #username: ""
+      # Password of --discovery-user.
+      #password: ""
+
+# When the discovered cluster is full: serve as its proxy, or exit.
+#discovery-fallback: proxy
+
+# Be a proxy, not a member, of the cluster that --initial-cluster or discovery names; readonly
+# refuses writes.
+#proxy: "off"
+
+# Interval in milliseconds at which a proxy refreshes its list of members.
+#proxy-refresh-interval: 30000
+
+# Timeout in milliseconds for a proxy to dial a member.
+#proxy-dial-timeout: 1000
+
+# ---- Security ------------------------------------------------------------------------------------
+
+# Origins that browsers may call from (CORS); * allows all.
 #cors: "*"
+
+# Acceptable host names of plaintext HTTP requests; * or empty allows all.
 #host-whitelist: "*"
 
-# ---- Logs, metrics, profiles -------------------------------------------------------------------
+client-transport-security:
+  # Path to the server's TLS certificate for clients, PEM.
+  #cert-file: ""
+  # Path to the private key of --cert-file, PEM.
+  #key-file: ""
+  # Enable client certificate authentication; a certificate's common name is then a user name.
+  #client-cert-auth: false
+  # Path to the trusted CAs of client certificates; setting it makes certificates mandatory.
+  #trusted-ca-file: ""
+  # Allowed common names (CN) of client certificates.
+  #allowed-cn: []
+  # Allowed SAN host names of client certificates.
+  #allowed-hostname: []
+  # Serve clients with a generated, self-signed certificate if none is given. It encrypts but does
+  # not authenticate.
+  #auto-tls: false
 
-# debug, info, warn, error, panic or fatal; json or console.
-#logger: zap
-#log-level: info
-#log-format: json
+ClientTLSInfo:
+  # Path to the revocation list (CRL) of client certificates.
+  #CRLFile: ""
 
-# default (standard error), stderr, stdout, systemd/journal, or paths of files.
-#log-outputs: [default]
+peer-transport-security:
+  # Path to the TLS certificate for peers, PEM.
+  #cert-file: ""
+  # Path to the private key of --peer-cert-file, PEM.
+  #key-file: ""
+  # Enable peer certificate authentication.
+  #client-cert-auth: false
+  # Path to the trusted CAs of peer certificates.
+  #trusted-ca-file: ""
+  # Allowed common names (CN) of peer certificates.
+  #allowed-cn: []
+  # Allowed SAN host names of peer certificates.
+  #allowed-hostname: []
+  # Path to the certificate for connections to peers; --peer-cert-file if empty.
+  #client-cert-file: ""
+  # Path to the private key of --peer-client-cert-file.
+  #client-key-file: ""
+  # Serve peers with a generated, self-signed certificate if none is given.
+  #auto-tls: false
+  # Skip verification of the SAN field in the certificates of peers.
+  #skip-client-san-verification: false
 
-# Rotation of the one log file: megabytes, days, number of old files.
-#enable-log-rotation: false
-#log-rotation-config-json: '{"maxsize": 100, "maxage": 0, "maxbackups": 0, "localtime": false, "compress": false}'
+PeerTLSInfo:
+  # Path to the revocation list (CRL) of peer certificates.
+  #CRLFile: ""
 
-# basic, or extensive with a latency histogram for every method.
+# Minimum TLS version: TLS1.2 or TLS1.3.
+#tls-min-version: TLS1.2
+
+# Maximum TLS version: TLS1.2 or TLS1.3; empty is the newest.
+#tls-max-version: ""
+
+# Allowed TLS 1.2 cipher suites by their IANA names; empty allows all that are supported.
+#cipher-suites: []
+
+# Validity of generated certificates in years.
+#self-signed-cert-validity: 1
+
+# Refuse to start if a URL to listen on or to advertise is plaintext http.
+#require-tls: false
+
+# Accept private keys and data that other users can read. If unset, such keys get a warning and the
+# data directory is changed to mode 0700; true leaves the directory as it is; false refuses both, as
+# the packaged service does.
+#allow-loose-modes: true
+
+# Directory made by `etcd cert`. Settings that are not given follow from it: client and peer
+# certificates, certificate authentication, and https on localhost. As a flag or variable it also
+# selects the etcd.conf.yml beside the directory, if there is one.
+#pki-dir: ""
+
+# Give up core dumps, ptrace and new privileges and, where the kernel has Landlock, running programs
+# and writing outside the server's directories. Turn it off to debug.
+#harden-process: true
+
+# Type of the authentication tokens: simple, or jwt with its options, such as
+# jwt,sign-method=ES256,priv-key=FILE,pub-key=FILE,ttl=5m. Changed key files are reloaded.
+#auth-token: simple
+
+# Seconds after its last use at which a simple token expires.
+#auth-token-ttl: 300
+
+# Cost of the bcrypt algorithm that hashes passwords, 4 to 31; each step doubles the work.
+#bcrypt-cost: 10
+
+# ---- Logging, monitoring and profiling -----------------------------------------------------------
+
+# Level of detail of the metrics: basic, or extensive with histograms of all gRPC methods.
 #metrics: basic
 
-# Profiles of the running server under /debug/pprof/, for everybody who may connect.
+# Serve profiles under /debug/pprof/ to every client that may connect.
 #enable-pprof: false
 
-# Longer than this is logged.
+# Log a warning if applying a request takes longer.
 #warning-apply-duration: 100ms
+
+# Log a warning if a unary request takes longer.
 #warning-unary-request-duration: 300ms
 
-# ---- History -----------------------------------------------------------------------------------
+# Logger; only zap is supported.
+#logger: zap
 
-# periodic keeps the history of a time (30m, or a number of hours); revision keeps a number of
-# revisions. 0 keeps all of it, and the data grows with every write.
-#auto-compaction-mode: periodic
-#auto-compaction-retention: "0"
+# Log level: debug, info, warn, error, panic or fatal.
+#log-level: info
 
-# Pace of every compaction: revisions removed between two pauses (0 is 1000), and the pause. Writes go
-# first even within a batch, so there is none unless asked for.
-#compaction-batch-limit: 0
-#compaction-sleep-interval: 0s
+# Log format: json, or console for people.
+#log-format: json
 
-# Pause between two messages to a watch on which nothing happens.
-#watch-progress-notify-interval: 10m
+# Log outputs: default (standard error), stderr, stdout, systemd/journal, or paths of files.
+#log-outputs: [default]
 
-# ---- Switches ----------------------------------------------------------------------------------
+# Enable log rotation of the one file in --log-outputs.
+#enable-log-rotation: false
 
-# The JSON gateway under /v3/.
+# Log rotation: maxsize in MB, maxage in days, maxbackups in files.
+#log-rotation-config-json: '{"maxsize": 100, "maxage": 0, "maxbackups": 0, "localtime": false, "compress": false}'
+
+# Send traces of requests to an OpenTelemetry collector, by OTLP over plaintext gRPC.
+#enable-distributed-tracing: false
+
+# Address of the collector, as host:port.
+#distributed-tracing-address: localhost:4317
+
+# The resource attribute service.name of the traces.
+#distributed-tracing-service-name: etcd
+
+# The resource attribute service.instance.id of the traces; left out if empty.
+#distributed-tracing-instance-id: ""
+
+# Requests traced per million, 0 to 1000000. The sampling decision in a caller's traceparent takes
+# precedence.
+#distributed-tracing-sampling-rate: 0
+
+# ---- Other ---------------------------------------------------------------------------------------
+
+# The etcd version that the server reports to clients, in metrics and in --version. It does not
+# change what is accepted, stored or sent to other members.
+#emulated-version: "3.7"
+
+# Serve API version 2, for old clients and for discovery.
+#enable-v2: false
+
+# Enable the gRPC gateway, which serves JSON under /v3/.
 #enable-grpc-gateway: true
 
-# Do not wait for the disk. Fast, and a power failure loses what was acknowledged.
-#unsafe-no-fsync: false
+# Interval of progress notifications to an idle watch.
+#watch-progress-notify-interval: 10m0s
 
-# LeaseCheckpoint=true,LeaseCheckpointPersist=true keeps the remaining life of leases.
+# Feature gates as Name=true,Other=false. AllAlpha and AllBeta stand for every gate of their stage.
 #feature-gates: ""
 
-# Members compare what they hold: pause between comparisons of everything (0 is never), for which each
-# reads it all, and between those of the hashes they keep anyway, with the gate CompactHashCheck.
+# Lock the process's memory in RAM, so that it is never swapped; freed memory is then not returned
+# to the system. Needs an unlimited RLIMIT_MEMLOCK (LimitMEMLOCK=infinity in the unit) or
+# CAP_IPC_LOCK.
+#memory-mlock: false
+
+# periodic for a retention by time, revision for one by number of revisions.
+#auto-compaction-mode: periodic
+
+# History that automatic compaction keeps: a duration such as 30m, a number of hours, or of
+# revisions. 0 keeps all of it, so the data grows with every write.
+#auto-compaction-retention: "0"
+
+# Maximum revisions deleted in one batch of a compaction: 0 is 1000, negative no limit.
+#compaction-batch-limit: 0
+
+# Pause between the batches of a compaction; writes go first even without one.
+#compaction-sleep-interval: 0s
+
+# Disable fsync. Unsafe: a power failure loses acknowledged writes.
+#unsafe-no-fsync: false
+
+# Interval of corruption checks that read all data of all members; 0 is never.
 #corrupt-check-time: 0s
+
+# Interval of the comparisons that the feature gate CompactHashCheck enables.
 #compact-hash-check-time: 1m0s

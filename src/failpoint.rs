@@ -1,17 +1,15 @@
-//! Named places at which a process under test dies or a thread of it gets stuck, and a smaller scale on
-//! which it gets there soon.
+//! Fail points: named points in the code at which a test can kill the process or block a thread.
 //!
-//! Only debug builds look at the environment; in a release build everything here compiles to
-//! nothing, so that tests run the very binary they have built anyway, without a second set of
-//! features.
+//! Only debug builds read the variables below. In a release build everything here compiles to
+//! nothing, so tests need no separate Cargo feature.
 //!
-//! | variable | meaning |
+//! | variable | effect |
 //! |---|---|
-//! | `FAIL_POINT=wal-written:7` | die, as by `kill -9`, on coming to that place for the seventh time |
-//! | `FAIL_STALL=log-asked:20` | the thread that comes to that place for the twentieth time stays there |
-//! | `FAIL_ALTER=word` | store this value with its bytes reversed, as a member would that applies wrongly |
-//! | `STORAGE_SCALE=64` | segments, memory buffers and what is kept of the log are 64 times smaller |
-//! | `CHECKPOINT_SCALE=300` | what is left of leases is stored 300 times as often |
+//! | `FAIL_POINT=wal-written:7` | SIGKILL when that point is reached for the 7th time |
+//! | `FAIL_STALL=log-asked:20` | the thread that reaches it for the 20th time blocks for ever |
+//! | `FAIL_ALTER=word` | this value is stored reversed, to simulate corruption |
+//! | `STORAGE_SCALE=64` | WAL segments, memtables and the retained log are 64 times smaller |
+//! | `CHECKPOINT_SCALE=300` | lease checkpoints are 300 times as frequent |
 
 use std::time::Duration;
 
@@ -19,17 +17,15 @@ use bytes::Bytes;
 
 macro_rules! points {
     ($($point:ident $name:literal $what:literal)*) => {
-        /// Where a process can be made to die.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub enum Point {
             $(#[doc = $what] $point,)*
         }
 
         impl Point {
-            /// Every one of them.
             pub const ALL: &[Self] = &[$(Self::$point),*];
 
-            /// The name in `FAIL_POINT`.
+            /// The name that selects this fail point in the `FAIL_POINT` environment variable.
             pub const fn name(self) -> &'static str {
                 match self { $(Self::$point => $name,)* }
             }
@@ -38,54 +34,58 @@ macro_rules! points {
 }
 
 points! {
-    StartClaimed "start-claimed" "First start: the header says that one has begun."
-    StartFolders "start-folders" "First start: the folders are there."
-    StartLog "start-log" "First start: the log is there, and empty."
-    StartState "start-state" "First start: the state database is there, and empty."
-    StartUnmarked "start-unmarked" "First start: the cluster is founded, the header does not say so."
-    StartMarked "start-marked" "First start: the header says that the member exists."
-    HeaderWritten "header-written" "A small file is written and synced under its temporary name."
-    HeaderRenamed "header-renamed" "A small file has its name, which is not durable yet."
-    LogAsked "log-asked" "The consensus loop is about to give entries to the log."
+    StartClaimed "start-claimed" "First start: the header records the phase `starting`."
+    StartFolders "start-folders" "First start: the directories exist."
+    StartLog "start-log" "First start: the empty WAL exists."
+    StartState "start-state" "First start: the empty state database exists."
+    StartUnmarked "start-unmarked" "First start: the cluster is bootstrapped, but the header does not record it yet."
+    StartMarked "start-marked" "First start: the header records the phase `started`."
+    HeaderWritten "header-written" "A header file is synced under its temporary name."
+    HeaderRenamed "header-renamed" "A header file is renamed; its directory is not synced yet."
+    LogAppend "log-asked" "Raft is about to append entries to the WAL."
     WalUnwritten "wal-unwritten" "Frames are about to be written to the log."
     WalWritten "wal-written" "Frames are written to the log and not synced."
-    WalSynced "wal-synced" "Frames are synced and nobody knows it yet."
-    SegmentFull "segment-full" "A segment is complete, the next is not begun."
-    SegmentBegun "segment-begun" "The next segment is there, its first block is not written."
-    SegmentUnnamed "segment-unnamed" "A segment made in a hurry has no name yet."
-    SegmentNamed "segment-named" "A segment made in a hurry has a name that is not durable yet."
-    SpareUnnamed "spare-unnamed" "A segment made ahead has no name yet."
-    SpareNamed "spare-named" "A segment made ahead has a name that is not durable yet."
+    WalSynced "wal-synced" "WAL frames are synced, but not acknowledged yet."
+    SegmentFull "segment-full" "A WAL segment is full, and the next one is not started."
+    SegmentBegun "segment-begun" "The next WAL segment exists, without its first block."
+    SegmentUnnamed "segment-unnamed" "A WAL segment created on demand is not renamed yet."
+    SegmentNamed "segment-named" "A WAL segment created on demand is renamed; its directory is not synced yet."
+    SpareUnnamed "spare-unnamed" "A preallocated WAL segment is not renamed yet."
+    SpareNamed "spare-named" "A preallocated WAL segment is renamed; its directory is not synced yet."
     PurgeUnremoved "purge-unremoved" "A purged segment is about to be removed."
     PurgeRemoved "purge-removed" "A purged segment is removed, which is not durable yet."
-    RecoveryRewritten "recovery-rewritten" "Opening the log: doubtful frames are written again."
-    RecoveryErased "recovery-erased" "Opening the log: an unfinished write is erased."
+    RecoveryRewritten "recovery-rewritten" "WAL recovery: frames that may be unsynced are written again."
+    RecoveryErased "recovery-erased" "WAL recovery: a torn write is erased."
     ApplyUncommitted "apply-uncommitted" "A batch is about to be given to the state database."
     ApplyCommitted "apply-committed" "A batch is in the state database."
-    ApplyUnanswered "apply-unanswered" "A batch is applied, its clients are not answered."
+    ApplyUnanswered "apply-unanswered" "A batch is applied, but its responses are not sent."
     CompactionUncommitted "compaction-uncommitted" "A step of a compaction is about to be committed."
     CompactionCommitted "compaction-committed" "A step of a compaction is committed."
     CompactionDone "compaction-done" "The last step of a compaction is committed."
     PersistBefore "persist-before" "The state is about to be made durable."
-    PersistAfter "persist-after" "The state is durable, the log is not cut yet."
-    MergeBefore "merge-before" "All tables of a space are about to be merged."
-    MergeAfter "merge-after" "All tables of a space are merged, nobody knows it yet."
-    MembersJoint "members-joint" "Two configurations are valid together, the older one is about to go."
-    AdoptBefore "adopt-before" "A received state is durable and about to become the valid one."
-    AdoptSwitched "adopt-switched" "A received state is the valid one, the old one is still worked with."
+    PersistAfter "persist-after" "The state is durable, but the WAL is not purged yet."
+    MergeBefore "merge-before" "Defragmentation is about to merge all tables of a keyspace."
+    MergeAfter "merge-after" "Defragmentation has merged the tables of a keyspace, but not reported it."
+    MembersJoint "members-joint" "A membership change is in joint consensus."
+    ChunkStored "chunk-stored" "A chunk of a snapshot is on its way to disk, and more must follow."
+    AdoptBefore "adopt-before" "A received snapshot is durable and about to replace the state."
+    AdoptSwitched "adopt-switched" "A received snapshot has replaced the state on disk, but not in memory."
     CheckpointBegun "checkpoint-begun" "An index checkpoint is due."
-    CheckpointPersisted "checkpoint-persisted" "The state an index checkpoint stands for is durable."
+    CheckpointPersisted "checkpoint-persisted" "The state that an index checkpoint covers is durable."
     CheckpointWritten "checkpoint-written" "An index checkpoint is written under its temporary name."
-    CheckpointRenamed "checkpoint-renamed" "An index checkpoint has its name, which is not durable yet."
+    CheckpointRenamed "checkpoint-renamed" "An index checkpoint is renamed; its directory is not synced yet."
 }
 
 impl Point {
-    /// Whether only members with others come here.
+    /// Whether only a member of a multi-member cluster reaches this fail point.
     pub const fn needs_others(self) -> bool {
-        matches!(self, Self::MembersJoint | Self::AdoptBefore | Self::AdoptSwitched)
+        matches!(
+            self,
+            Self::MembersJoint | Self::ChunkStored | Self::AdoptBefore | Self::AdoptSwitched
+        )
     }
 
-    /// Whether only the first start of a member comes here.
+    /// Whether only a member's first start reaches this fail point.
     pub const fn is_first_start(self) -> bool {
         matches!(
             self,
@@ -101,7 +101,7 @@ impl Point {
     }
 }
 
-/// Dies or stands still here if the environment says so.
+/// Kills the process or blocks the thread if `FAIL_POINT` or `FAIL_STALL` selects this visit.
 #[inline]
 pub fn hit(point: Point) {
     #[cfg(debug_assertions)]
@@ -110,7 +110,7 @@ pub fn hit(point: Point) {
     let _ = point;
 }
 
-/// A value as it is to be stored: as it is, unless the environment wants a member that errs.
+/// Returns `value`, reversed if it equals `FAIL_ALTER`.
 #[inline]
 pub fn altered(value: Bytes) -> Bytes {
     #[cfg(debug_assertions)]
@@ -120,7 +120,7 @@ pub fn altered(value: Bytes) -> Bytes {
     value
 }
 
-/// A size of the storage, on the scale the environment asks for.
+/// Divides a storage size by `STORAGE_SCALE`.
 #[inline]
 pub fn scaled(size: u64) -> u64 {
     #[cfg(debug_assertions)]
@@ -129,9 +129,9 @@ pub fn scaled(size: u64) -> u64 {
     size
 }
 
-/// The time between checkpoints of a lease, on the scale the environment asks for.
+/// Divides the lease checkpoint interval by `CHECKPOINT_SCALE`.
 #[inline]
-pub fn hurried(every: Duration) -> Duration {
+pub fn scaled_interval(every: Duration) -> Duration {
     #[cfg(debug_assertions)]
     return every.div_f64(armed::scale("CHECKPOINT_SCALE", &armed::CHECKPOINTS) as f64);
     #[cfg(not(debug_assertions))]
@@ -147,7 +147,7 @@ mod armed {
 
     use super::Point;
 
-    /// What is left of the visits to the point; `None` when there is none.
+    /// The fail point that the environment selects, and the number of visits until it fires.
     type Armed = Option<(Point, AtomicU64)>;
 
     pub(super) fn hit(point: Point) {
@@ -164,7 +164,7 @@ mod armed {
         }
     }
 
-    /// Whether this is the visit that the variable names.
+    /// Counts a visit to `point`, and returns whether it is the one that `variable` selects.
     fn reached(armed: &OnceLock<Armed>, variable: &str, point: Point) -> bool {
         let armed = armed.get_or_init(|| {
             let text = std::env::var(variable).ok()?;
@@ -191,9 +191,9 @@ mod armed {
         Some((*point, AtomicU64::new(count)))
     }
 
-    /// Nothing is flushed, closed or dropped: the next look at the disk sees what a crash leaves.
-    fn die(why: &str) {
-        eprintln!("{why}");
+    /// Uses SIGKILL, so that nothing is flushed or closed and the disk looks as after a crash.
+    fn die(reason: &str) {
+        eprintln!("{reason}");
         let _ = kill_process(getpid(), Signal::KILL);
         std::process::abort();
     }

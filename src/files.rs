@@ -1,29 +1,36 @@
-//! What the file system says of files that others write and we follow: certificates, lists, keys.
+//! Change detection and permission checks for externally managed files: certificates, CRLs and
+//! keys.
 
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::Path;
 
-/// What the file system says of some files; differs when one was replaced, rewritten, or opened to others.
+/// A fingerprint of some files' metadata, which changes when one is replaced, rewritten or
+/// chmodded.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Stamp(Vec<Option<OfFile>>);
+pub struct Stamp(Vec<Option<FileStamp>>);
 
-/// Inode, size, seconds and nanoseconds of the last change, and mode.
-type OfFile = (u64, u64, i64, i64, u32);
+/// Inode, size, modification time in seconds and nanoseconds, and mode.
+type FileStamp = (u64, u64, i64, i64, u32);
 
 impl Stamp {
-    /// Looks at every file. Symbolic links are followed: mounted secrets are swapped by turning one.
+    /// Follows symbolic links, because Kubernetes updates a mounted secret by repointing one.
     pub fn take<P: AsRef<Path>>(files: impl IntoIterator<Item = P>) -> Self {
-        Self(files.into_iter().map(|file| of_file(file.as_ref())).collect())
+        Self(files.into_iter().map(|file| file_stamp(file.as_ref())).collect())
     }
 }
 
-fn of_file(path: &Path) -> Option<OfFile> {
-    let found = std::fs::metadata(path).ok()?;
-    Some((found.ino(), found.size(), found.mtime(), found.mtime_nsec(), found.mode()))
+fn file_stamp(path: &Path) -> Option<FileStamp> {
+    let metadata = std::fs::metadata(path).ok()?;
+    Some((
+        metadata.ino(),
+        metadata.size(),
+        metadata.mtime(),
+        metadata.mtime_nsec(),
+        metadata.mode(),
+    ))
 }
 
-/// The mode of a file that other users than its owner and its group may read or write; `None` if none may,
-/// or it is not there.
+/// The file's mode, if it exists and is world-readable or world-writable.
 pub fn loose_mode(path: &Path) -> Option<u32> {
     let mode = std::fs::metadata(path).ok()?.permissions().mode() & 0o777;
     (mode & 0o006 != 0).then_some(mode)
@@ -36,28 +43,28 @@ mod tests {
     use super::*;
 
     #[test]
-    fn whatever_happens_to_a_file_shows() {
+    fn every_change_of_a_file_changes_its_stamp() {
         let dir = tempfile::tempdir().unwrap();
         let (file, next) = (dir.path().join("a"), dir.path().join("b"));
-        let look = || Stamp::take([&file]);
-        let mut seen = vec![look()];
+        let stamp = || Stamp::take([&file]);
+        let mut stamps = vec![stamp()];
         fs::write(&file, "one").unwrap();
-        seen.push(look());
+        stamps.push(stamp());
         fs::write(&file, "other").unwrap();
-        seen.push(look());
+        stamps.push(stamp());
         fs::write(&next, "other").unwrap();
         fs::rename(&next, &file).unwrap();
-        seen.push(look());
+        stamps.push(stamp());
         fs::set_permissions(&file, Permissions::from_mode(0o604)).unwrap();
-        seen.push(look());
-        for (place, one) in seen.iter().enumerate() {
-            assert!(!seen[..place].contains(one), "step {place} does not show");
+        stamps.push(stamp());
+        for (step, one) in stamps.iter().enumerate() {
+            assert!(!stamps[..step].contains(one), "step {step} does not show");
         }
-        assert_eq!(seen.last(), Some(&look()), "nothing happened");
+        assert_eq!(stamps.last(), Some(&stamp()), "nothing happened");
     }
 
     #[test]
-    fn only_what_all_users_can_get_at_is_loose() {
+    fn only_world_accessible_modes_are_loose() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("key");
         assert_eq!(loose_mode(&file), None);

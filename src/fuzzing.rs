@@ -1,8 +1,9 @@
-//! Every decoder of the daemon as a function of bytes, for `cargo fuzz` (`fuzz/`) and for the property
-//! tests beside this file, which run the same targets where there is no nightly compiler. None may
-//! panic, or take a minute for an input. None may hold memory out of proportion either, which only
-//! `cargo fuzz` looks at: it ends at 2 GiB. A form that reads must be written the same where that is
-//! promised. Not part of the library: compiled only for tests and with `--cfg fuzzing`.
+//! Fuzz targets: every decoder of the daemon as a function of bytes. `cargo fuzz` (`fuzz/`) runs
+//! them on nightly Rust, the property tests in `fuzzing/tests.rs` on stable.
+//!
+//! No target may panic or take a minute for one input, and formats that promise a round trip must
+//! re-encode to the same bytes. Only `cargo fuzz` checks memory use, with a limit of 2 GiB.
+//! Compiled only for tests and with `--cfg fuzzing`.
 
 use prost::Message;
 
@@ -15,7 +16,7 @@ use crate::cli::cert;
 use crate::cli::ctl::fuzz as ctl;
 use crate::config::fuzz as config;
 use crate::consensus::fuzz as consensus;
-use crate::enrol::fuzz as enrol;
+use crate::issuer::fuzz as issuer;
 use crate::proto::peer;
 use crate::state::fuzz as state;
 use crate::storage::fuzz as storage;
@@ -26,10 +27,9 @@ use crate::transport::dns::fuzz as dns;
 use crate::transport::fuzz as transport;
 use crate::types::url::Url;
 
-/// A decoder under test.
+/// A fuzz target: feeds arbitrary bytes to one decoder.
 pub type Target = fn(&[u8]);
 
-/// All of them by name.
 pub const TARGETS: [(&str, Target); 36] = [
     ("wal_header", wal::header),
     ("wal_frame", wal::frame),
@@ -43,12 +43,12 @@ pub const TARGETS: [(&str, Target); 36] = [
     ("record", state::record),
     ("tables", state::tables),
     ("checkpoint", state::checkpoint),
-    ("piece", state::piece),
+    ("snapshot_chunk", state::snapshot_chunk),
     ("log_entry", consensus::entry),
     ("peer_append", consensus::append),
     ("peer_message", peer_message),
     ("peer_json", peer_json),
-    ("revocation", transport::passed),
+    ("revocation", transport::revocation),
     ("config_file", config::file),
     ("flags", config::flags),
     ("variables", config::variables),
@@ -56,7 +56,7 @@ pub const TARGETS: [(&str, Target); 36] = [
     ("urls", urls),
     ("pem", pem),
     ("token", token),
-    ("enrolment", enrol::enrolment),
+    ("enrolment", issuer::enrolment),
     ("http2", transport::http2),
     ("authority", transport::authority),
     ("frames", api::frames),
@@ -69,7 +69,6 @@ pub const TARGETS: [(&str, Target); 36] = [
     ("ctl_settings", settings),
 ];
 
-/// Runs one target.
 pub fn run(name: &str, bytes: &[u8]) {
     let target = TARGETS.iter().find(|(known, _)| *known == name);
     assert!(target.is_some(), "no target {name}");
@@ -84,7 +83,7 @@ fn pem(bytes: &[u8]) {
     tokens::pem(bytes);
 }
 
-/// With the messages of a few numbers that are taken as they are decoded.
+/// Fuzzes the decoders of peer messages, including small ones that are only protobuf-decoded.
 fn peer_message(bytes: &[u8]) {
     consensus::message(bytes);
     let _ = (peer::ProposeAnswer::decode(bytes), peer::ReadIndexAnswer::decode(bytes));
@@ -95,25 +94,25 @@ fn peer_message(bytes: &[u8]) {
 }
 
 fn peer_json(bytes: &[u8]) {
-    bootstrap::told(bytes);
-    api::question(bytes);
+    bootstrap::peer_responses(bytes);
+    api::hash_request(bytes);
 }
 
-/// A setting of the daemon; that of log rotation is JSON.
+/// Parses the value of a server setting, including the JSON of the log rotation setting.
 fn setting(bytes: &[u8]) {
     config::value(bytes);
     logging::rotation(bytes);
 }
 
-/// Of `etcdctl`, and of `etcd cert init`.
+/// Parses the settings files of `etcdctl` and of `etcd cert init`.
 fn settings(bytes: &[u8]) {
     ctl::settings(bytes);
     cert::described(bytes);
 }
 
 fn token(bytes: &[u8]) {
-    enrol::token(bytes);
-    tokens::shown(bytes);
+    issuer::token(bytes);
+    tokens::token(bytes);
 }
 
 fn identity(bytes: &[u8]) {

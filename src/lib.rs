@@ -4,36 +4,37 @@
 //! own, on [`client`] with [`config::Tls`], and on the messages in [`proto`]; `examples/` uses them. Everything else may
 //! change.
 //!
-//! The layers, from top to bottom. Imports only go down (`tests/layers.rs` checks it):
+//! The layers, from top to bottom. Imports only go down (`tests/layers` checks it):
 //!
 //! | layer | modules |
 //! |---|---|
-//! | 10 | `bin/`: the three programs; `fuzzing`: every decoder, for tests alone |
-//! | 9 | `server` builds and stops a node; `cli` command-line tools |
-//! | 8 | `proxy` stands between clients and a cluster |
-//! | 7 | `api` gRPC and HTTP: decode, check, ask, answer |
-//! | 6 | `bootstrap` how a node starts; `upkeep` jobs that look at the state and propose; `enrol` the issuer of certificates; `backup` etcd's own database files |
-//! | 5 | `consensus` the only module that uses openraft |
-//! | 4 | `watch` events for watchers; `client` gRPC client |
-//! | 3 | `state` the replicated state machine |
-//! | 2 | `transport` sockets and TLS; `storage` log and state database; `certs` certificates; `tokens` passwords and tokens |
-//! | 1 | `config`, `tasks`, `systemd`, `telemetry`, `files` that are followed, `failpoint` where tests let a process die |
+//! | 11 | `bin/`: the three programs; `fuzzing`: every decoder, for tests alone |
+//! | 10 | `server` builds and stops a node; `cli` command-line tools |
+//! | 9 | `proxy` the gRPC proxy |
+//! | 8 | `api` the gRPC and HTTP handlers |
+//! | 7 | `bootstrap` discovery and joining; `lessor` lease expiry; `maintenance` compaction, alarms and other background jobs; `issuer` certificate enrolment and renewal; `backup` etcd's own database files |
+//! | 6 | `consensus` the only module that uses openraft |
+//! | 5 | `watch` events for watchers; `client` gRPC client |
+//! | 4 | `state` the replicated state machine |
+//! | 3 | `transport` sockets and TLS; `storage` log and state database; `certs` certificates; `tokens` passwords and tokens |
+//! | 2 | `config`, `tasks`, `systemd`, `telemetry`, `files` change detection, `failpoint` where tests let a process die |
+//! | 1 | `args` the command-line parser |
 //! | 0 | `types`, `proto` |
 //!
 //! A put: `transport` accepts and decrypts, `api` checks, `consensus` batches it into a Raft entry and makes the
-//! entry durable, `state` applies it, `api` answers; `watch` sends the event to watchers.
+//! entry durable, `state` applies it, `api` responds; `watch` sends the event to watchers.
 #![cfg_attr(
     all(fuzzing, not(test)),
     expect(dead_code, reason = "the tests write the inputs that fuzzing begins with")
 )]
 
-// Offered to other programs.
+// The modules that other programs may use.
 pub mod client;
 pub mod config;
 pub mod proto;
 pub mod server;
 
-// Public for the three programs, the tests and the benchmarks, which are crates of their own.
+// These modules are public only for the binaries, tests and benchmarks, which are separate crates.
 #[doc(hidden)]
 pub mod certs;
 #[doc(hidden)]
@@ -57,13 +58,15 @@ pub mod transport;
 pub mod types;
 
 mod api;
+mod args;
 mod backup;
 mod bootstrap;
 mod consensus;
-mod enrol;
 mod files;
+mod issuer;
+mod lessor;
+mod maintenance;
 mod proxy;
 mod systemd;
 mod tokens;
-mod upkeep;
 mod watch;

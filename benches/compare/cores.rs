@@ -1,22 +1,21 @@
-//! A core for the proxy alone, as where its clients and its cluster are on other machines.
+//! CPU affinity for `--proxy-apart`: the proxy gets a core to itself, as if its clients and its
+//! cluster ran on other machines.
 //!
-//! On shared cores the client's work is taken from the proxy, and the more of it the faster the proxy is.
+//! On shared cores the client takes CPU time from the proxy, and more of it the faster the proxy
+//! is.
 
 use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
 
 use crate::Error;
 
-/// The core of the proxy, and those of everything else.
 pub(crate) struct Cores {
     proxy: CpuSet,
     others: CpuSet,
 }
 
 impl Cores {
-    /// Keeps one core free of this thread, and of the threads and processes that it starts.
-    ///
-    /// # Errors
-    /// If there is only one.
+    /// Reserves one core: this thread, and threads and processes started by it, no longer run
+    /// there.
     pub(crate) fn set_aside() -> Result<Self, Error> {
         let (mut proxy, mut others) = (CpuSet::new(), sched_getaffinity(None)?);
         let first = (0..CpuSet::MAX_CPU).find(|core| others.is_set(*core));
@@ -27,10 +26,7 @@ impl Cores {
         Ok(Self { proxy, others })
     }
 
-    /// What `start` starts runs on the core that was set aside.
-    ///
-    /// # Errors
-    /// Those of `start`, or if the system refuses.
+    /// Runs `start` so that the processes it spawns are pinned to the reserved core.
     pub(crate) fn of_proxy<T>(&self, start: impl FnOnce() -> Result<T, Error>) -> Result<T, Error> {
         sched_setaffinity(None, &self.proxy)?;
         let started = start();

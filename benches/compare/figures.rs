@@ -1,11 +1,13 @@
-//! What is measured and how it is told.
+//! The measured quantities, and report rows that aggregate them over rounds.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use crate::workloads::Beside;
+use serde::{Deserialize, Serialize};
 
-/// One thing that is measured.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+use crate::Error;
+use crate::workloads::{Baseline, Set};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) enum Figure {
     Rate,
     P50,
@@ -40,17 +42,29 @@ pub(crate) enum Figure {
     FailoverWorst,
     RunTook,
     RunCpu,
-    ProgramSize,
     Disk,
     BeyondSync,
     Size,
+    Duration,
+    CpuTime,
+    ToolCpuTime,
+    Wait,
+    Failed,
+    Overdue,
+    Left,
+    Freed,
+    FileSize,
+    DiskSpeed,
+    OfDiskSpeed,
+    RoundTrip,
+    Sync,
+    OverLimit,
 }
 
 /// The figures of one run of one server.
 pub(crate) type Sample = BTreeMap<Figure, f64>;
 
 impl Figure {
-    /// Its name with its unit.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Rate => "operations/s",
@@ -76,7 +90,7 @@ impl Figure {
             Self::DefragTook => "defragmentation, s",
             Self::DefragGap => "longest gap between acknowledgements during defragmentation, ms",
             Self::DefragFailed => "failed puts during defragmentation",
-            Self::SnapshotTook => "from the first byte asked for to the last one, s",
+            Self::SnapshotTook => "from the request to the last byte, s",
             Self::QuietWait => "longest wait of a put before it, ms",
             Self::SnapshotWait => "longest wait of a put during it, ms",
             Self::SnapshotGrowth => "memory that it takes, MB",
@@ -88,19 +102,31 @@ impl Figure {
             }
             Self::RunTook => "a run from start to end, median, ms",
             Self::RunCpu => "CPU of a run, ms",
-            Self::ProgramSize => "size of the program, MB",
             Self::Disk => "disk afterwards, MB",
             Self::BeyondSync => "p50 beyond the disk's sync, µs",
             Self::Size => "connections or keys",
+            Self::Duration => "time, s",
+            Self::CpuTime => "server CPU, s",
+            Self::ToolCpuTime => "CPU of etcdctl, s",
+            Self::Wait => "longest put, ms",
+            Self::Failed => "failed puts",
+            Self::Overdue => "last key gone after, s",
+            Self::Left => "keys left after 5 s",
+            Self::Freed => "freed, MB",
+            Self::FileSize => "file, MB",
+            Self::DiskSpeed => "the disk writes, MB/s",
+            Self::OfDiskSpeed => "share of the disk's speed",
+            Self::RoundTrip => "round trip, µs",
+            Self::Sync => "sync, µs",
+            Self::OverLimit => "p50 / (round trip + sync)",
         }
     }
 
-    /// Whether more of it is better.
     pub(crate) fn more_is_better(self) -> bool {
-        matches!(self, Self::Rate | Self::LoadRate)
+        matches!(self, Self::Rate | Self::LoadRate | Self::OfDiskSpeed)
     }
 
-    /// Whether a ratio of it says who is better.
+    /// Whether the ratio of this figure between two servers is meaningful.
     pub(crate) fn compares(self) -> bool {
         !matches!(
             self,
@@ -110,10 +136,15 @@ impl Figure {
                 | Self::DefragFailed
                 | Self::SnapshotGrowth
                 | Self::SnapshotFailed
+                | Self::Failed
+                | Self::Left
+                | Self::DiskSpeed
+                | Self::RoundTrip
+                | Self::Sync
         )
     }
 
-    /// A value with as many digits as it deserves.
+    /// Formats a value with about three significant digits.
     pub(crate) fn show(self, value: f64) -> String {
         match value.abs() {
             _ if value.is_nan() => "-".to_owned(),
@@ -124,27 +155,76 @@ impl Figure {
     }
 }
 
+/// One round of one program. A round that has failed keeps the figures that are known.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Outcome {
+    pub(crate) sample: Sample,
+    pub(crate) error: Option<String>,
+}
+
+impl Outcome {
+    /// Adds the rate and the CPU of each operation, if all were done.
+    pub(crate) fn per_operation(mut self, operations: u64) -> Self {
+        let of = |figure| self.sample.get(&figure).copied().filter(|_| self.error.is_none());
+        if let (Some(seconds), Some(cpu)) = (of(Figure::Duration), of(Figure::CpuTime)) {
+            self.sample.insert(Figure::Rate, operations as f64 / seconds);
+            self.sample.insert(Figure::Cpu, cpu * 1e6 / operations as f64);
+        }
+        self
+    }
+}
+
+impl From<Sample> for Outcome {
+    fn from(sample: Sample) -> Self {
+        Self { sample, error: None }
+    }
+}
+
+impl From<Error> for Outcome {
+    fn from(error: Error) -> Self {
+        Self { sample: Sample::new(), error: Some(error.to_string()) }
+    }
+}
+
+/// What a row measures.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Subject {
+    pub(crate) set: Set,
+    pub(crate) name: String,
+    /// Concurrent requests; 0 for workloads to which that does not apply.
+    pub(crate) in_flight: usize,
+    /// "mutual TLS" or "plaintext".
+    pub(crate) wire: String,
+    pub(crate) baseline: Baseline,
+    /// Ours is the last.
+    pub(crate) programs: Vec<String>,
+}
+
 /// A workload over all its rounds.
 #[derive(Clone, Debug)]
 pub(crate) struct Row {
-    /// What is done.
-    pub(crate) name: String,
-    /// By how many clients at once; zero where that says nothing.
-    pub(crate) in_flight: usize,
-    /// How they are connected.
-    pub(crate) wire: &'static str,
-    pub(crate) beside: Beside,
-    /// The rounds of each program; ours is the last.
-    pub(crate) samples: Vec<Vec<Sample>>,
+    pub(crate) subject: Subject,
+    /// The rounds of each program.
+    pub(crate) rounds: Vec<Vec<Outcome>>,
 }
 
 impl Row {
+    pub(crate) fn new(subject: Subject) -> Self {
+        Self { rounds: vec![Vec::new(); subject.programs.len()], subject }
+    }
+
+    /// For each program the error of a round that has failed.
+    pub(crate) fn errors(&self) -> Vec<Option<&str>> {
+        let programs = self.rounds.iter();
+        programs.map(|rounds| rounds.iter().find_map(|round| round.error.as_deref())).collect()
+    }
+
     /// The median of a figure for each program.
     pub(crate) fn medians(&self, figure: Figure) -> Vec<f64> {
-        let of = |rounds: &Vec<Sample>| {
-            median(rounds.iter().filter_map(|sample| sample.get(&figure)).copied().collect())
+        let of = |rounds: &Vec<Outcome>| {
+            median(rounds.iter().filter_map(|round| round.sample.get(&figure)).copied().collect())
         };
-        self.samples.iter().map(of).collect()
+        self.rounds.iter().map(of).collect()
     }
 
     /// The median of a figure of ours.
@@ -154,35 +234,36 @@ impl Row {
 
     /// For each rival the median of the rounds' ratios, ours to its.
     pub(crate) fn ratios(&self, figure: Figure) -> Vec<f64> {
-        let Some((ours, rivals)) = self.samples.split_last() else { return Vec::new() };
-        let ratio = |(ours, rival): (&Sample, &Sample)| {
-            Some(ours.get(&figure)? / rival.get(&figure)?).filter(|ratio| !ratio.is_nan())
+        let Some((ours, rivals)) = self.rounds.split_last() else { return Vec::new() };
+        let ratio = |(ours, rival): (&Outcome, &Outcome)| {
+            Some(ours.sample.get(&figure)? / rival.sample.get(&figure)?)
+                .filter(|ratio| !ratio.is_nan())
         };
         let to = |rival| median(ours.iter().zip(rival).filter_map(ratio).collect());
         rivals.iter().map(to).collect()
     }
 
-    /// How many times better ours is than the best rival: above one whatever the figure.
+    /// How many times better ours is than the best rival. Above 1 is better for every figure.
     pub(crate) fn times_better(&self, figure: Figure) -> f64 {
         let times = |ratio: f64| if figure.more_is_better() { ratio } else { 1.0 / ratio };
         self.ratios(figure).into_iter().map(times).fold(f64::NAN, f64::min)
     }
 
-    /// Whether it is about requests, with rates and latencies.
+    /// Whether this row measures requests, and so has a rate and latencies.
     pub(crate) fn has_latencies(&self) -> bool {
         self.figures().contains(&Figure::P50)
     }
 
-    /// Every figure it has.
     pub(crate) fn figures(&self) -> Vec<Figure> {
-        self.samples.iter().flatten().take(1).flat_map(Sample::keys).copied().collect()
+        let all = self.rounds.iter().flatten().flat_map(|round| round.sample.keys());
+        all.copied().collect::<BTreeSet<_>>().into_iter().collect()
     }
 
-    /// Its name with what tells it from others of that name.
+    /// The workload's name and, if any, its number of requests in flight.
     pub(crate) fn title(&self) -> String {
-        match self.in_flight {
-            0 => self.name.clone(),
-            many => format!("{}, {many} in flight", self.name),
+        match self.subject.in_flight {
+            0 => self.subject.name.clone(),
+            count => format!("{}, {count} in flight", self.subject.name),
         }
     }
 }

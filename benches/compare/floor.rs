@@ -1,7 +1,8 @@
-//! A server that does next to nothing, to tell what the wire and the disk cost by themselves: it speaks the same
-//! protocols by the same libraries and syncs what it is sent, but decides, keeps and looks up nothing.
+//! The "floor": a minimal server that shows what the network stack and the disk cost by themselves.
+//! It uses h2 and rustls as our server does and syncs every put, but has no Raft, index or store.
 //!
-//! All of it runs on one thread, so nobody has to wake anybody. Puts that arrive together are synced together.
+//! It runs on one thread, so there are no cross-thread wakeups. Puts that arrive together share a
+//! sync.
 
 use std::cell::{Cell, RefCell};
 use std::fs::File;
@@ -27,20 +28,17 @@ use tokio::task::{LocalSet, spawn_local, yield_now};
 use tokio_rustls::TlsAcceptor;
 
 use crate::Error;
-use crate::keys::VALUE_BYTES;
-use crate::wire::{CONNECTION_WINDOW, framed};
+use crate::client::keys::VALUE_BYTES;
+use crate::client::wire::{CONNECTION_WINDOW, framed};
 
-/// The word with which the benchmark runs itself as this server.
-pub(crate) const WORD: &str = "floor";
-/// Bytes that are written over and over; they have their place on the disk, as in a log made ahead.
-const ROOM: usize = 16 << 20;
+/// The first argument that makes the benchmark program run as the floor server.
+pub(crate) const SUBCOMMAND: &str = "floor";
+/// Size of the file that puts overwrite. It is written in advance, like a preallocated WAL segment.
+const FILE_BYTES: usize = 16 << 20;
 const GRPC: HeaderValue = HeaderValue::from_static("application/grpc");
 const GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
 
-/// Serves until it is killed, and takes etcd's flags for its certificates.
-///
-/// # Errors
-/// If it cannot listen, or the files are bad.
+/// Serves until killed. Understands etcd's flags for certificate files.
 pub(crate) fn serve(flags: &[String]) -> Result<(), Error> {
     let file = |name: &str| flags.iter().find_map(|flag| flag.strip_prefix(name)).map(Into::into);
     let files = Tls {
@@ -68,30 +66,30 @@ async fn listen(acceptor: Option<TlsAcceptor>, disk: Rc<Disk>) -> Result<(), Err
     loop {
         let (socket, _) = listener.accept().await?;
         socket.set_nodelay(true)?;
-        drop(spawn_local(greet(socket, acceptor.clone(), Rc::clone(&disk))));
+        drop(spawn_local(serve_connection(socket, acceptor.clone(), Rc::clone(&disk))));
     }
 }
 
-/// A connection that breaks is the client's to tell of.
-async fn greet(socket: TcpStream, acceptor: Option<TlsAcceptor>, disk: Rc<Disk>) {
+/// Connection errors are ignored here; the client reports them.
+async fn serve_connection(socket: TcpStream, acceptor: Option<TlsAcceptor>, disk: Rc<Disk>) {
     match acceptor {
-        None => converse(socket, disk).await,
+        None => serve_http2(socket, disk).await,
         Some(acceptor) => {
             if let Ok(stream) = acceptor.accept(socket).await {
-                converse(stream, disk).await;
+                serve_http2(stream, disk).await;
             }
         }
     }
 }
 
-async fn converse<S: AsyncRead + AsyncWrite + Unpin>(stream: S, disk: Rc<Disk>) {
+async fn serve_http2<S: AsyncRead + AsyncWrite + Unpin>(stream: S, disk: Rc<Disk>) {
     let (stream, outbox) = gather(stream);
     let mut serving = pin!(async {
         let mut builder = Builder::new();
         builder.initial_connection_window_size(CONNECTION_WINDOW);
         let mut connection = builder.handshake(stream).await?;
         while let Some((request, stream)) = connection.accept().await.transpose()? {
-            drop(spawn_local(answer(request, stream, Rc::clone(&disk))));
+            drop(spawn_local(respond(request, stream, Rc::clone(&disk))));
         }
         Ok::<_, Error>(())
     });
@@ -103,7 +101,7 @@ async fn converse<S: AsyncRead + AsyncWrite + Unpin>(stream: S, disk: Rc<Disk>) 
     .await;
 }
 
-async fn answer(
+async fn respond(
     request: Request<RecvStream>,
     mut stream: SendResponse<Bytes>,
     disk: Rc<Disk>,
@@ -130,12 +128,12 @@ async fn answer(
     Ok(stream.send_trailers(trailers)?)
 }
 
-/// Where puts go.
+/// The file to which puts are synced.
 struct Disk {
     file: File,
-    /// What was put and is not on the disk yet.
+    /// Bytes of puts that are not written yet.
     waiting: RefCell<Vec<u8>>,
-    /// How many were put, and how many of them are on the disk.
+    /// Number of puts received, and number of those synced.
     put: Cell<u64>,
     synced: Cell<u64>,
 }
@@ -143,17 +141,17 @@ struct Disk {
 impl Disk {
     fn new() -> Result<Self, Error> {
         let file = File::create("floor")?;
-        file.write_all_at(&vec![0; ROOM], 0)?;
+        file.write_all_at(&vec![0; FILE_BYTES], 0)?;
         file.sync_all()?;
         Ok(Self { file, waiting: RefCell::default(), put: Cell::new(0), synced: Cell::new(0) })
     }
 
-    /// Returns when `bytes` are on the disk, with all that came until the first of them was written.
+    /// Returns once `bytes` are synced. Puts that arrive before the write share its sync.
     async fn store(&self, bytes: &[u8]) -> Result<(), Error> {
         self.waiting.borrow_mut().extend_from_slice(bytes);
         self.put.set(self.put.get() + 1);
         let mine = self.put.get();
-        // What else has arrived is read meanwhile.
+        // Yield, so that requests which have already arrived join this sync.
         yield_now().await;
         if self.synced.get() < mine {
             let mut waiting = self.waiting.borrow_mut();

@@ -4,31 +4,32 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use etcd::certs::{Authority, Leaf, Purpose, Validity, write_certificate, write_key};
+use etcd::certs::{Ca, Leaf, Purpose, Validity, write_certificate, write_key};
 use etcd::config::{Tls, TlsLimits};
 use etcd::transport::Material;
-use etcd::types::clock::Clock;
+use etcd::types::clock::unix_time;
 use rustls::ClientConfig;
+use rustls::client::Resumption;
 use tempfile::TempDir;
 
 use crate::Error;
-use crate::wire::Wire;
+use crate::client::wire::Wire;
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// How client and server know each other.
+/// The certificates of a run and the client's TLS configuration.
 pub(crate) struct Identity {
-    folder: TempDir,
+    dir: TempDir,
     client: Option<Arc<ClientConfig>>,
 }
 
 impl Identity {
-    /// Makes an authority and one certificate for each side; none of it is used in plaintext.
+    /// Creates a CA and a certificate for each role. They are unused in plaintext runs.
     pub(crate) fn new(plain: bool) -> Result<Self, Error> {
-        let folder = tempfile::tempdir()?;
-        let validity = Validity::starting(Clock.unix(), DAY);
-        let authority = Authority::create("benchmark", validity)?;
-        write_certificate(&folder.path().join("ca.crt"), authority.certificate())?;
+        let dir = tempfile::tempdir()?;
+        let validity = Validity::starting(unix_time(), DAY);
+        let ca = Ca::create("benchmark", validity)?;
+        write_certificate(&dir.path().join("ca.crt"), ca.certificate())?;
         for (name, purpose) in [
             ("server", Purpose::Server),
             ("client", Purpose::Client),
@@ -36,13 +37,13 @@ impl Identity {
             ("proxy", Purpose::Client),
         ] {
             let hosts = vec!["localhost".to_owned(), "127.0.0.1".to_owned()];
-            // A proxy must not show a name: the cluster could take it for a user's.
+            // The proxy's certificate has no common name, which etcd would take as a user name.
             let common_name = if name == "proxy" { "" } else { name }.to_owned();
-            let issued = authority.issue(&Leaf { common_name, hosts, purpose, validity })?;
-            write_certificate(&folder.path().join(format!("{name}.crt")), &issued.certificate)?;
-            write_key(&folder.path().join(format!("{name}.key")), &issued.key)?;
+            let issued = ca.issue(&Leaf { common_name, hosts, purpose, validity })?;
+            write_certificate(&dir.path().join(format!("{name}.crt")), &issued.certificate)?;
+            write_key(&dir.path().join(format!("{name}.key")), &issued.key)?;
         }
-        let mut identity = Self { folder, client: None };
+        let mut identity = Self { dir, client: None };
         if !plain {
             let files = Tls {
                 cert_file: Some(identity.file("client.crt")),
@@ -51,31 +52,31 @@ impl Identity {
                 ..Tls::default()
             };
             let material = Material::load(&files, &TlsLimits::default())?;
-            identity.client = Some(Arc::new(material.client_config(false)?));
+            let mut config = material.client_config(false)?;
+            // Go's clients resume no sessions either.
+            config.resumption = Resumption::disabled();
+            identity.client = Some(Arc::new(config));
         }
         Ok(identity)
     }
 
-    /// Whether nothing is encrypted.
     pub(crate) fn is_plain(&self) -> bool {
         self.client.is_none()
     }
 
-    /// The scheme of the servers' URLs.
     pub(crate) fn scheme(&self) -> &'static str {
         if self.is_plain() { "http" } else { "https" }
     }
 
-    /// How the tables call it.
+    /// The name of this transport in the report.
     pub(crate) fn name(&self) -> &'static str {
         if self.is_plain() { "plaintext" } else { "mutual TLS" }
     }
 
     fn file(&self, name: &str) -> PathBuf {
-        self.folder.path().join(name)
+        self.dir.path().join(name)
     }
 
-    /// What a server must be told.
     pub(crate) fn server_flags(&self) -> Vec<String> {
         if self.is_plain() {
             return Vec::new();
@@ -88,7 +89,6 @@ impl Identity {
         ]
     }
 
-    /// What a member of several must be told besides.
     pub(crate) fn peer_flags(&self) -> Vec<String> {
         if self.is_plain() {
             return Vec::new();
@@ -101,7 +101,6 @@ impl Identity {
         ]
     }
 
-    /// What a proxy must be told.
     pub(crate) fn proxy_flags(&self) -> Vec<String> {
         if self.is_plain() {
             return Vec::new();
@@ -116,7 +115,7 @@ impl Identity {
         ]
     }
 
-    /// What a Kubernetes API server must be told, to serve our client and to be a client of the server at `address`.
+    /// Flags for kube-apiserver to serve our client and to use the etcd at `address`.
     pub(crate) fn api_server_flags(&self, address: &str) -> Vec<String> {
         let files = [
             ("tls-cert-file", "server.crt"),
@@ -132,7 +131,6 @@ impl Identity {
         files.into_iter().chain([format!("--etcd-servers=https://{address}")]).collect()
     }
 
-    /// What `etcdctl` must be told.
     pub(crate) fn tool_flags(&self, address: &str) -> Vec<String> {
         let mut flags = vec![format!("--endpoints={}://{address}", self.scheme())];
         if !self.is_plain() {
@@ -145,10 +143,9 @@ impl Identity {
         flags
     }
 
-    /// Opens so many connections.
-    pub(crate) async fn connect(&self, address: &str, many: usize) -> Result<Vec<Wire>, Error> {
+    pub(crate) async fn connect(&self, address: &str, count: usize) -> Result<Vec<Wire>, Error> {
         let mut wires = Vec::new();
-        for _ in 0..many {
+        for _ in 0..count {
             wires.push(Wire::connect(self.scheme(), address, self.client.as_ref()).await?);
         }
         Ok(wires)

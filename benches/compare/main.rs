@@ -1,56 +1,42 @@
-//! Releases of the Go etcd and ours in turn, on this machine, with the same client: `cargo bench --bench compare`.
+//! Benchmarks releases of the Go etcd and ours with the same client: `cargo bench --bench compare`.
 //!
-//! Each workload runs on a fresh server of each kind, alternating, so that a machine whose speed
-//! drifts hurts both alike. A ratio is the median of the rounds' ratios. The client works on one
-//! thread, and what it takes of it is told too: a client that is busy all the time hides how fast
-//! the server could be.
+//! Each workload runs on fresh servers, alternating between the programs so that drift in the
+//! machine's speed affects all alike. A ratio is the median of the rounds' ratios. The client runs
+//! on one thread and its CPU use is reported too, because a saturated client hides how fast the
+//! server could be.
 
-mod api_server;
-mod big;
-mod calls;
+mod client;
 mod cores;
-mod curves;
-mod failover;
-mod fanout;
 mod figures;
 mod floor;
 mod identity;
-mod idle;
-mod keys;
-mod kubernetes;
-mod leases;
-mod machine;
-mod measure;
 mod member;
 mod options;
-mod page;
-mod plot;
 mod process;
+mod profile;
+mod program;
+mod relay;
 mod report;
-mod requests;
-mod scaling;
+mod results;
 mod server;
-mod small;
-mod snapshot;
-mod stall;
-mod table;
-mod targets;
-mod tool;
-mod unary;
-mod watching;
-mod wire;
+mod slow_disk;
 mod workloads;
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::cores::Cores;
-use crate::figures::Row;
+use crate::figures::{Outcome, Row, Subject};
 use crate::identity::Identity;
 use crate::options::Options;
-use crate::server::{Program, Server};
-use crate::workloads::{Beside, Workload, workloads};
+use crate::profile::Perf;
+use crate::program::Program;
+use crate::report::{machine, table};
+use crate::results::{Results, Run};
+use crate::server::{Layout, Server};
+use crate::workloads::plan::workloads;
+use crate::workloads::{Baseline, Sink, Workload};
 
-/// The floor has the allocator of the programs, and the client is cheaper with it.
+/// The floor server must use the same allocator as ours, and mimalloc makes the client cheaper too.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
@@ -58,11 +44,19 @@ type Error = Box<dyn std::error::Error + Send + Sync>;
 
 fn main() -> Result<(), Error> {
     let words: Vec<String> = std::env::args().skip(1).collect();
-    if words.first().is_some_and(|word| word == floor::WORD) {
-        return floor::serve(&words);
+    match words.first().map(String::as_str) {
+        Some(floor::SUBCOMMAND) => return floor::serve(&words),
+        Some(slow_disk::SUBCOMMAND) => return slow_disk::print_sync_time(),
+        _ => {}
     }
     let options = Options::read(words.into_iter())?;
-    // Before the client's thread is there.
+    if let Some(file) = &options.replay {
+        return Results::read(file)?.iter().try_for_each(|results| {
+            results.rows.iter().for_each(table::print);
+            report::finish(results, &options)
+        });
+    }
+    // Set the affinity before the runtime starts, so that its thread inherits it.
     let cores = options.proxy_apart.then(Cores::set_aside).transpose()?;
     let runtime =
         tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
@@ -70,86 +64,122 @@ fn main() -> Result<(), Error> {
 }
 
 async fn compare(options: &Options, cores: Option<&Cores>) -> Result<(), Error> {
-    // Ten thousand connections are as many files.
+    // The scaling workload needs a file descriptor for each of 10,000 connections.
     let files = getrlimit(Resource::Nofile);
     setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files })?;
     let rivals: Vec<Program> =
-        options.references.iter().map(|folder| Program::rival(folder)).collect::<Result<_, _>>()?;
-    let floor = Program::floor()?;
-    let (mut rows, mut failed) = (Vec::new(), Vec::new());
+        options.references.iter().map(|dir| Program::rival(dir)).collect::<Result<_, _>>()?;
+    let (floor, plan) = (Program::floor()?, plan(options)?);
+    let run = Run { options: report::options(options, &rivals), machine: machine::describe()? };
+    let mut results = Results::begin(run, options.results.as_deref())?;
     for plain in [false, true] {
         if if plain { !options.plain } else { !options.tls } {
             continue;
         }
-        let identity = Identity::new(plain)?;
-        let wanted = |workload: &&Workload| {
-            options.wants(&workload.name, workload.in_flight)
-                && (cores.is_none() || workload.is_of_a_proxy)
-                && (!plain || !options.tls || workload.plain_too)
-        };
-        for workload in workloads(options).iter().filter(wanted) {
-            let ours = Program::ours(options.perf.as_ref().map(|all| all.join(&workload.name)));
-            let programs: Vec<&Program> = match workload.beside {
-                Beside::Rivals => rivals.iter().chain([&ours]).collect(),
-                Beside::Floor => vec![&floor, &ours],
-                Beside::Nothing => vec![&ours],
+        let bench = Bench { identity: Identity::new(plain)?, options, cores };
+        for workload in plan.iter().filter(|workload| !plain || !options.tls || workload.plain_too)
+        {
+            let perf = options.perf.as_ref().map(|all| Perf {
+                dir: all.join(&workload.name),
+                call_graph: options.call_graph.clone(),
+            });
+            let ours = Program::ours(options.ours.as_deref(), perf);
+            let programs: Vec<&Program> = match workload.baseline {
+                Baseline::Rivals => rivals.iter().chain([&ours]).collect(),
+                Baseline::Floor => vec![&floor, &ours],
+                Baseline::Nothing => vec![&ours],
             };
-            match alternate(workload, &programs, &identity, options, cores).await {
-                Ok(fresh) => {
-                    fresh.iter().for_each(table::print);
-                    rows.extend(fresh);
-                }
-                // The others are worth their time all the same.
-                Err(error) => {
-                    eprintln!("{error}");
-                    failed.push(error.to_string());
-                }
-            }
+            let known = results.rows.len();
+            bench.alternate(workload, &programs, &mut results).await;
+            results.rows[known..].iter().for_each(table::print);
         }
     }
-    if rows.is_empty() && failed.is_empty() {
-        let names: Vec<_> = workloads(options).into_iter().map(|workload| workload.name).collect();
-        return Err(format!("nothing is called so; there are: {}", names.join(", ")).into());
-    }
-    report::Report { options, rivals: &rivals, rows: &rows }.finish()?;
-    if failed.is_empty() { Ok(()) } else { Err(failed.join("\n").into()) }
+    report::finish(&results, options)?;
+    let failed = results.rows.iter().filter(|row| row.errors().iter().any(Option::is_some));
+    let failed: Vec<String> = failed.map(Row::title).collect();
+    if failed.is_empty() { Ok(()) } else { Err(format!("failed: {}", failed.join("; ")).into()) }
 }
 
-/// Plays a workload on the programs in turn, as often as asked. Ours is the last of them.
-async fn alternate(
-    workload: &Workload,
-    programs: &[&Program],
-    identity: &Identity,
-    options: &Options,
-    cores: Option<&Cores>,
-) -> Result<Vec<Row>, Error> {
-    let mut rows: Vec<Row> = Vec::new();
-    // Plaintext is a look aside unless it is all that is asked for.
-    let once = workload.once || (options.tls && identity.is_plain());
-    for _ in 0..if once { 1 } else { options.rounds } {
-        for (column, program) in programs.iter().enumerate() {
-            let is_aside = workload.is_of_a_tool() || workload.is_of_a_proxy;
-            let host = programs.first().filter(|_| is_aside).unwrap_or(program);
-            let mut server = Server::start(host, identity, workload.members)?;
-            if workload.is_of_a_proxy {
-                let start = || Server::proxy(program, identity, server);
-                server = match cores {
-                    Some(cores) => cores.of_proxy(start)?,
-                    None => start()?,
+/// The selected workloads. A store that does not fit is refused before anything is measured.
+fn plan(options: &Options) -> Result<Vec<Workload>, Error> {
+    let (mut plan, others): (Vec<_>, Vec<_>) =
+        workloads(options).into_iter().partition(|workload| options.wants(workload));
+    if plan.is_empty() {
+        let name = |other: Workload| format!("{} ({})", other.name, other.set.name());
+        let names: Vec<_> = others.into_iter().map(name).collect();
+        return Err(format!("nothing is selected; there are: {}", names.join(", ")).into());
+    }
+    for store in plan.iter().filter_map(Workload::large_store) {
+        store.check_space(options)?;
+    }
+    let is_distant = |workload: &Workload| workload.layout == Layout::Distant;
+    if plan.iter().any(is_distant)
+        && let Err(error) = slow_disk::sync_time()
+    {
+        eprintln!("distant members are left out, because their slow disks need strace: {error}");
+        plan.retain(|workload| !is_distant(workload));
+    }
+    Ok(plan)
+}
+
+/// What all workloads of one transport share.
+struct Bench<'a> {
+    identity: Identity,
+    options: &'a Options,
+    cores: Option<&'a Cores>,
+}
+
+impl Bench<'_> {
+    /// Runs a workload on each program in turn, `--rounds` times. Ours is the last program. A
+    /// failure is a result, and stops nothing else.
+    async fn alternate(&self, workload: &Workload, programs: &[&Program], results: &mut Results) {
+        // Plaintext gets a single round, unless `--plain` selected it alone.
+        let once = workload.once || (self.options.tls && self.identity.is_plain());
+        for _ in 0..if once { 1 } else { self.options.rounds } {
+            for (column, program) in programs.iter().enumerate() {
+                let mut sink = |name: String, in_flight: usize, outcome: Outcome| {
+                    if workload.large_store().is_some() || outcome.error.is_some() {
+                        table::print_outcome(&name, &program.name, &outcome);
+                    }
+                    let subject = Subject {
+                        set: workload.set,
+                        name,
+                        in_flight,
+                        wire: self.identity.name().to_owned(),
+                        baseline: workload.baseline,
+                        programs: programs.iter().map(|program| program.name.clone()).collect(),
+                    };
+                    results.add(subject, column, outcome);
                 };
-            }
-            let played = workload.play(program, &mut server, identity, options).await;
-            let played = played
-                .map_err(|error| format!("{} on {}: {error}", workload.name, program.name))?;
-            for (place, (name, in_flight, sample)) in played.into_iter().enumerate() {
-                if place == rows.len() {
-                    let (wire, beside) = (identity.name(), workload.beside);
-                    let samples = vec![Vec::new(); programs.len()];
-                    rows.push(Row { name, in_flight, wire, beside, samples });
+                if let Err(error) = self.round(workload, program, programs[0], &mut sink).await {
+                    sink(workload.name.clone(), workload.in_flight, error.into());
                 }
-                rows[place].samples[column].push(sample);
             }
         }
     }
-    Ok(rows)
+
+    /// Runs a workload on a fresh server. Every proxy and `etcdctl` talks to a server of `first`.
+    async fn round(
+        &self,
+        workload: &Workload,
+        program: &Program,
+        first: &Program,
+        sink: &mut Sink<'_>,
+    ) -> Result<(), Error> {
+        let identity = &self.identity;
+        let is_aside = workload.measures_etcdctl() || workload.measures_proxy;
+        let host = if is_aside { first } else { program };
+        let mut server = Server::start(host, identity, workload.layout)?;
+        if workload.measures_proxy {
+            let start = || Server::proxy(program, identity, server);
+            server = match self.cores {
+                Some(cores) => cores.of_proxy(start)?,
+                None => start()?,
+            };
+        }
+        workload.play(program, &mut server, identity, self.options, sink).await?;
+        let deleted = server.disk_bytes()?;
+        drop(server);
+        machine::settle_disk(deleted)
+    }
 }

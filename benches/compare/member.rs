@@ -1,16 +1,19 @@
-//! One member: a process in a directory of its own, how it starts, ends and starts again.
+//! Starting, stopping and restarting the process of one member.
 
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
-use std::process::{Child, ChildStderr, Command, Stdio};
+use std::process::{Child, ChildStderr, Stdio};
+use std::sync::mpsc;
+use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::Error;
 use crate::process::Usage;
-use crate::server::Program;
+use crate::program::Program;
 
-/// A running member; dropping it kills it.
+const START_TIMEOUT: Duration = Duration::from_secs(300);
+
 pub(crate) struct Member {
     child: Child,
     home: PathBuf,
@@ -18,20 +21,17 @@ pub(crate) struct Member {
     address: String,
 }
 
-/// A member that has not said yet where it serves: one of several does so only once the others are
-/// there.
+/// A member that has not logged its client address yet. In a cluster it does so only once a quorum
+/// is up.
 pub(crate) struct Starting {
     member: Member,
     log: BufReader<ChildStderr>,
 }
 
 impl Starting {
-    /// Starts the program in the folder `home`.
-    ///
-    /// # Errors
-    /// If it cannot be run.
     pub(crate) fn new(program: &Program, home: PathBuf, flags: Vec<String>) -> Result<Self, Error> {
-        let mut child = Command::new(&program.path)
+        let mut child = program
+            .command()
             .current_dir(&home)
             .env_clear()
             .args(program.word)
@@ -42,62 +42,66 @@ impl Starting {
         Ok(Self { member: Member { child, home, flags, address: String::new() }, log })
     }
 
-    /// Waits until it says where it serves.
-    ///
-    /// # Errors
-    /// If it ends before that.
+    pub(crate) fn id(&self) -> u32 {
+        self.member.id()
+    }
+
+    /// Waits until the member logs its client address.
     pub(crate) fn serving(mut self) -> Result<Member, Error> {
-        let mut lines = self.log.lines();
-        let mut said = Vec::new();
-        for line in lines.by_ref() {
-            let line = line?;
-            if let Some(address) = serving_address(&line) {
-                // Keeps the pipe empty, so that the member never waits for us.
-                std::thread::spawn(move || lines.map_while(Result::ok).for_each(drop));
-                self.member.address = address;
-                return Ok(self.member);
-            }
-            said.push(line);
-        }
-        let last = said.iter().rev().take(3).rev().cloned().collect::<Vec<_>>().join("\n");
-        Err(format!("a member did not start:\n{last}").into())
+        let (log, (sender, receiver)) = (self.log, mpsc::channel());
+        std::thread::spawn(move || {
+            let (mut lines, mut logged) = (log.lines().map_while(Result::ok), Vec::new());
+            let address = lines.find_map(|line| {
+                let address = serving_address(&line);
+                logged.push(line);
+                address
+            });
+            let last = logged[logged.len().saturating_sub(3)..].join("\n");
+            let _timed_out = sender.send(address.ok_or(last));
+            drain(lines);
+        });
+        let address =
+            receiver.recv_timeout(START_TIMEOUT).unwrap_or_else(|end| Err(end.to_string()));
+        self.member.address = address.map_err(|last| format!("a member did not start:\n{last}"))?;
+        Ok(self.member)
+    }
+
+    /// The member at once, whether it serves at `address` yet or not.
+    pub(crate) fn at(mut self, address: &str) -> Member {
+        let lines = self.log.lines().map_while(Result::ok);
+        std::thread::spawn(move || drain(lines));
+        address.clone_into(&mut self.member.address);
+        self.member
+    }
+}
+
+/// Reads a member's log to its end, so that the member never blocks on the pipe, and shows why it
+/// died.
+fn drain(lines: impl Iterator<Item = String>) {
+    for line in lines.filter(|line| line.contains("panic") || line.contains("fatal")) {
+        eprintln!("{line}");
     }
 }
 
 impl Member {
-    /// Ends it by a signal and waits until it is gone.
-    ///
-    /// # Errors
-    /// If it cannot be signalled.
     pub(crate) fn end(&mut self, signal: Signal) -> Result<(), Error> {
-        let id = Pid::from_raw(self.child.id().try_into()?).ok_or("no process")?;
-        kill_process(id, signal)?;
+        kill_process(Pid::from_child(&self.child), signal)?;
         self.child.wait()?;
         Ok(())
     }
 
-    /// Starts it again on its data.
-    ///
-    /// # Errors
-    /// If it cannot be run.
     pub(crate) fn again(&self, program: &Program) -> Result<Starting, Error> {
         Starting::new(program, self.home.clone(), self.flags.clone())
     }
 
-    /// Whether it is gone.
-    ///
-    /// # Errors
-    /// If the kernel does not tell.
     pub(crate) fn has_ended(&mut self) -> Result<bool, Error> {
         Ok(self.child.try_wait()?.is_some())
     }
 
-    /// The folder with everything it writes.
     pub(crate) fn home(&self) -> &Path {
         &self.home
     }
 
-    /// The number of its process.
     pub(crate) fn id(&self) -> u32 {
         self.child.id()
     }
@@ -107,10 +111,6 @@ impl Member {
         &self.address
     }
 
-    /// What it has used so far.
-    ///
-    /// # Errors
-    /// If it is gone.
     pub(crate) fn usage(&self) -> Result<Usage, Error> {
         Usage::of(&self.child.id().to_string())
     }
@@ -118,7 +118,7 @@ impl Member {
 
 impl Drop for Member {
     fn drop(&mut self) {
-        // It may have died already; either way it is gone afterwards.
+        // Killing fails if the process has already exited.
         let _dead = self.child.kill();
         let _reaped = self.child.wait();
     }
@@ -126,7 +126,7 @@ impl Drop for Member {
 
 fn serving_address(line: &str) -> Option<String> {
     let value: serde_json::Value = serde_json::from_str(line).ok()?;
-    let said = value["msg"].as_str()?;
-    let serving = said.starts_with("serving client traffic") || said == "started gRPC proxy";
+    let logged = value["msg"].as_str()?;
+    let serving = logged.starts_with("serving client traffic") || logged == "started gRPC proxy";
     serving.then(|| value["address"].as_str().map(str::to_owned)).flatten()
 }

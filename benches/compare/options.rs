@@ -1,25 +1,47 @@
-//! What the command line asks for.
+//! The benchmark's command line.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use crate::workloads::large::Action;
+use crate::workloads::{Set, Workload};
+
 const USAGE: &str = "\
 usage: cargo bench --bench compare -- [OPTIONS]
   --reference DIR    a folder with etcd and etcdctl to compare with: a release of the Go etcd, or an
-                     earlier build of ours; may be given several times; else ETCD_REFERENCE_DIR
+                     earlier build of ours; may be given several times; else ETCD_REFERENCE_DIR,
+                     if that is set
+  --ours DIR         a folder with our etcd and etcdctl, in place of those built with the benchmark
   --kube-apiserver FILE
                      also measure what the writes of this Kubernetes API server cost
   --seconds N        length of one measurement (4)
   --rounds N         how often etcd and ours take turns; the median counts (3)
+  --sets NAME,NAME   small: puts and gets of 256 bytes, with the floor; heavy: large values, requests
+                     that touch many keys, handshakes, distant members; large: a store of gigabytes;
+                     record: the largest, within 2 GB of resident memory; other. Default: all but record
   --only TEXT        only workloads with TEXT in `^NAME, N in flight`; may be given several times
   --keys N,N         sizes of the big loads (1000000,5000000)
+  --megabytes N      what each load of large values writes (1000)
+  --items N          events to catch up on, keys to list, leases to end; a third of the keys to
+                     delete (100000)
+  --large-keys N     keys of 2 KiB in the set large (4000000)
+  --record-keys N,N  those in the set record, on one member and on three; 0 leaves it out
+                     (10000000,1000000)
+  --steps NAME,NAME  what follows the load in both sets, of: restart, list, snapshot, join,
+                     compaction, defragmentation, delete
+  --compare-large    run both sets on the references too
+  --timeout N        seconds after which work of a fixed size has failed (600)
   --tls | --plain    only with mutual TLS, or only without; else both
   --brief            whether a change has helped, within five minutes beside one reference
   --proxy-apart      only the workloads of the proxy, which has one core to itself
-  --perf FOLDER      keep samples of ours by `perf record` there, as WORKLOAD/IN-FLIGHT.data
+  --perf FOLDER      keep samples of ours by `perf record` there, as WORKLOAD/IN-FLIGHT.data or
+                     WORKLOAD/STEP.data
+  --call-graph MODE  how perf finds callers (dwarf); fp is cheaper, but needs frame pointers
   --quick            everything once, short, small and by mutual TLS: that it runs, not how fast
-  --markdown FILE    write a summary into the section \"Results\" of this page, and the plots beside
-                     it; the full tables go to standard output";
+  --markdown FILE    rewrite the sections of this page whose sets were measured, and the plots beside
+                     it; the full tables go to standard output
+  --results FILE     append each result to this file as soon as it is known
+  --replay FILE      measure nothing, and report the results in this file";
 
 /// The workloads of `--brief`.
 const BRIEF: [&str; 6] = [
@@ -31,54 +53,66 @@ const BRIEF: [&str; 6] = [
     "three members: linearizable get",
 ];
 
-/// How large the parts are.
+/// Sizes of the workloads.
 #[derive(Clone, Debug)]
 pub(crate) struct Scale {
-    /// Keys of each big load.
+    /// Number of keys of each large-store workload.
     pub(crate) keys: Vec<u64>,
     /// Puts into a small store.
     pub(crate) puts: u64,
     /// Watchers of one prefix.
     pub(crate) fan_out: usize,
-    /// Watchers that see nothing.
+    /// Watchers that never receive an event.
     pub(crate) idle: usize,
     /// Leases kept alive.
     pub(crate) leases: usize,
-    /// Deaths of a leader.
+    /// How often the failover workload kills the leader.
     pub(crate) kills: usize,
-    /// Keys of the load of a cluster.
+    /// Keys loaded into the three-member cluster.
     pub(crate) cluster_keys: u64,
     /// Objects that a Kubernetes API server creates and updates.
     pub(crate) objects: u64,
-    /// Where the curves end.
-    pub(crate) most_connections: u64,
-    pub(crate) most_keys: u64,
-    /// What is not counted at the beginning of each measurement.
+    /// What each load of large values writes.
+    pub(crate) megabytes: usize,
+    /// Events to catch up on, keys to list, and leases that end together.
+    pub(crate) items: u64,
+    /// Keys of 2 KiB in the large store, and in the record on one member and on three.
+    pub(crate) large_keys: u64,
+    pub(crate) record_keys: u64,
+    pub(crate) record_cluster_keys: u64,
+    /// Upper ends of the scaling curves.
+    pub(crate) max_connections: u64,
+    pub(crate) max_keys: u64,
+    /// Time before each measurement during which requests are not counted.
     pub(crate) warm_up: Duration,
-    /// Length of one measurement.
     pub(crate) length: Duration,
 }
 
-/// The options of a run.
 #[derive(Clone, Debug)]
 pub(crate) struct Options {
     pub(crate) references: Vec<PathBuf>,
+    pub(crate) ours: Option<PathBuf>,
     pub(crate) kube_apiserver: Option<PathBuf>,
     pub(crate) rounds: usize,
     pub(crate) quick: bool,
-    /// With mutual TLS.
     pub(crate) tls: bool,
-    /// In plaintext.
     pub(crate) plain: bool,
     /// Only the workloads of [`BRIEF`].
     brief: bool,
-    /// Only those of the proxy, on a core of its own.
+    /// Run only the proxy's workloads, with the proxy on a core of its own.
     pub(crate) proxy_apart: bool,
     pub(crate) perf: Option<PathBuf>,
-    pub(crate) only: Vec<String>,
+    pub(crate) call_graph: String,
+    sets: Vec<Set>,
+    only: Vec<String>,
+    pub(crate) steps: Option<Vec<Action>>,
+    pub(crate) compare_large: bool,
+    pub(crate) timeout: Duration,
+    pub(crate) results: Option<PathBuf>,
+    pub(crate) replay: Option<PathBuf>,
     pub(crate) markdown: Option<PathBuf>,
     pub(crate) scale: Scale,
-    /// The options as they were given, without those that name other programs.
+    /// The options that change what is measured, for the command line in the report.
     pub(crate) given: Vec<String>,
 }
 
@@ -86,6 +120,7 @@ impl Options {
     fn new() -> Self {
         Self {
             references: Vec::new(),
+            ours: None,
             kube_apiserver: None,
             rounds: 3,
             quick: false,
@@ -94,7 +129,14 @@ impl Options {
             brief: false,
             proxy_apart: false,
             perf: None,
+            call_graph: "dwarf".to_owned(),
+            sets: vec![Set::Small, Set::Heavy, Set::Large, Set::Other],
             only: Vec::new(),
+            steps: None,
+            compare_large: false,
+            timeout: Duration::from_secs(600),
+            results: None,
+            replay: None,
             markdown: None,
             scale: Scale {
                 keys: vec![1_000_000, 5_000_000],
@@ -105,8 +147,13 @@ impl Options {
                 kills: 7,
                 cluster_keys: 1_000_000,
                 objects: 20_000,
-                most_connections: 10_000,
-                most_keys: 10_000_000,
+                megabytes: 1_000,
+                items: 100_000,
+                large_keys: 4_000_000,
+                record_keys: 10_000_000,
+                record_cluster_keys: 1_000_000,
+                max_connections: 10_000,
+                max_keys: 10_000_000,
                 warm_up: Duration::from_millis(700),
                 length: Duration::from_secs(4),
             },
@@ -114,54 +161,69 @@ impl Options {
         }
     }
 
-    /// Reads the command line.
-    ///
-    /// # Errors
-    /// An option is unknown, has no or a bad value, or real etcd is not where it should be.
-    pub(crate) fn read(arguments: impl Iterator<Item = String>) -> Result<Self, String> {
-        let mut options = Self::new();
-        let mut arguments = arguments.peekable();
+    pub(crate) fn read(mut arguments: impl Iterator<Item = String>) -> Result<Self, String> {
+        let (mut options, mut sets) = (Self::new(), None);
         while let Some(argument) = arguments.next() {
-            let mut given = vec![argument.clone()];
-            let mut value = || {
-                let next = arguments.next().ok_or(format!("{argument} needs a value\n{USAGE}"))?;
-                given.push(next.clone());
-                Ok::<_, String>(next)
-            };
+            let mut value = || arguments.next().ok_or(format!("{argument} needs a value\n{USAGE}"));
             match argument.as_str() {
-                // cargo itself adds this one.
-                "--bench" => continue,
-                "--reference" => {
-                    options.references.push(reference(&value()?)?);
-                    continue;
-                }
-                "--kube-apiserver" => {
-                    options.kube_apiserver = Some(absolute(&value()?)?);
-                    continue;
-                }
-                "--seconds" => options.scale.length = Duration::from_secs(number(&value()?)?),
-                "--rounds" => options.rounds = number::<usize>(&value()?)?.max(1),
-                "--only" => options.only.push(value()?),
-                "--keys" => {
-                    options.scale.keys =
-                        value()?.split(',').map(number).collect::<Result<_, _>>()?;
-                }
-                "--tls" => options.plain = false,
-                "--plain" => options.tls = false,
-                "--brief" => options.shorten(),
-                "--proxy-apart" => options.proxy_apart = true,
+                // `cargo bench` passes this flag itself.
+                "--bench" => {}
+                "--reference" => options.references.push(programs(&value()?)?),
+                "--ours" => options.ours = Some(programs(&value()?)?),
+                "--kube-apiserver" => options.kube_apiserver = Some(absolute(&value()?)?),
                 "--perf" => options.perf = Some(absolute(&value()?)?),
-                "--quick" => options.shrink(),
-                "--markdown" => options.markdown = Some(PathBuf::from(value()?)),
-                other => return Err(format!("unknown option {other}\n{USAGE}")),
+                "--markdown" => options.markdown = Some(absolute(&value()?)?),
+                "--results" => options.results = Some(absolute(&value()?)?),
+                "--replay" => options.replay = Some(absolute(&value()?)?),
+                "--call-graph" => options.call_graph = value()?,
+                "--timeout" => options.timeout = Duration::from_secs(number(&value()?)?),
+                "--sets" => sets = Some(list(&value()?, set)?),
+                other => {
+                    options.given.push(other.to_owned());
+                    let mut given = None;
+                    options.take(other, || Ok(given.insert(value()?).clone()))?;
+                    options.given.extend(given.map(quoted));
+                }
             }
-            options.given.extend(given);
         }
-        if options.references.is_empty() {
-            let folder = std::env::var("ETCD_REFERENCE_DIR").unwrap_or_default();
-            options.references.push(reference(&folder)?);
+        options.sets = sets.unwrap_or(options.sets);
+        let dir = std::env::var("ETCD_REFERENCE_DIR").unwrap_or_default();
+        if options.references.is_empty() && !dir.is_empty() {
+            options.references.push(programs(&dir)?);
         }
         Ok(options)
+    }
+
+    /// Takes an option that changes what is measured.
+    fn take(
+        &mut self,
+        option: &str,
+        mut value: impl FnMut() -> Result<String, String>,
+    ) -> Result<(), String> {
+        match option {
+            "--seconds" => self.scale.length = Duration::from_secs(number(&value()?)?),
+            "--rounds" => self.rounds = number::<usize>(&value()?)?.max(1),
+            "--only" => self.only.push(value()?),
+            "--keys" => self.scale.keys = list(&value()?, number)?,
+            "--megabytes" => self.scale.megabytes = number(&value()?)?,
+            "--items" => self.scale.items = number(&value()?)?,
+            "--large-keys" => self.scale.large_keys = number(&value()?)?,
+            "--record-keys" => {
+                let [one, three] = list(&value()?, number::<u64>)?[..] else {
+                    return Err(format!("--record-keys needs two numbers\n{USAGE}"));
+                };
+                (self.scale.record_keys, self.scale.record_cluster_keys) = (one, three);
+            }
+            "--steps" => self.steps = Some(list(&value()?, str::parse::<Action>)?),
+            "--compare-large" => self.compare_large = true,
+            "--tls" => self.plain = false,
+            "--plain" => self.tls = false,
+            "--brief" => self.shorten(),
+            "--proxy-apart" => self.proxy_apart = true,
+            "--quick" => self.shrink(),
+            other => return Err(format!("unknown option {other}\n{USAGE}")),
+        }
+        Ok(())
     }
 
     fn shorten(&mut self) {
@@ -174,6 +236,7 @@ impl Options {
     fn shrink(&mut self) {
         self.quick = true;
         self.rounds = 1;
+        self.sets = Set::ALL.to_vec();
         self.scale = Scale {
             keys: vec![20_000],
             puts: 20_000,
@@ -183,29 +246,49 @@ impl Options {
             kills: 1,
             cluster_keys: 20_000,
             objects: 200,
-            most_connections: 10,
-            most_keys: 10_000,
+            megabytes: 2,
+            items: 1_000,
+            large_keys: 1_000,
+            record_keys: 2_000,
+            record_cluster_keys: 1_000,
+            max_connections: 10,
+            max_keys: 10_000,
             warm_up: Duration::from_millis(200),
             length: Duration::from_millis(800),
         };
     }
 
-    /// Whether something of this name is asked for.
-    pub(crate) fn wants(&self, name: &str, in_flight: usize) -> bool {
-        let title = format!("^{name}, {in_flight} in flight");
-        (!self.brief || BRIEF.contains(&name))
+    /// Whether the options select this workload.
+    pub(crate) fn wants(&self, workload: &Workload) -> bool {
+        let title = format!("^{}, {} in flight", workload.name, workload.in_flight);
+        self.sets.contains(&workload.set)
+            && (!self.proxy_apart || workload.measures_proxy)
+            && (!self.brief || BRIEF.contains(&workload.name.as_str()))
             && (self.only.is_empty() || self.only.iter().any(|text| title.contains(text.as_str())))
     }
 }
 
-fn reference(folder: &str) -> Result<PathBuf, String> {
-    if !Path::new(folder).join("etcd").is_file() {
-        return Err(format!("no etcd in {folder:?}: name the folder of real etcd\n{USAGE}"));
+fn programs(dir: &str) -> Result<PathBuf, String> {
+    if !Path::new(dir).join("etcd").is_file() {
+        return Err(format!("no etcd in {dir:?}\n{USAGE}"));
     }
-    absolute(folder)
+    absolute(dir)
 }
 
-/// The servers run in folders of their own.
+fn set(name: &str) -> Result<Set, String> {
+    Set::ALL.into_iter().find(|set| set.name() == name).ok_or(format!("no set is {name:?}"))
+}
+
+fn list<T>(text: &str, item: impl Fn(&str) -> Result<T, String>) -> Result<Vec<T>, String> {
+    text.split(',').map(item).collect()
+}
+
+/// The word as a shell needs it.
+fn quoted(word: String) -> String {
+    if word.contains([' ', '^']) { format!("'{word}'") } else { word }
+}
+
+/// Paths must be absolute because the servers run in other working directories.
 fn absolute(path: &str) -> Result<PathBuf, String> {
     std::path::absolute(path).map_err(|error| format!("{path:?}: {error}"))
 }

@@ -1,4 +1,4 @@
-//! What a process costs, as the kernel counts it.
+//! CPU time and memory of a process, from `/proc`.
 
 use std::iter::Sum;
 use std::ops::Add;
@@ -8,8 +8,8 @@ use crate::Error;
 
 /// Clock ticks per second in `/proc`; fixed by the kernel's interface on Linux.
 const TICKS_PER_SECOND: f64 = 100.0;
-/// Where in `/proc/PID/stat` the time of the process itself stands (fields 14 and 15), and that of its
-/// children (16 and 17), counted behind the name, which is field 2.
+/// Positions in `/proc/PID/stat`, counted after the command name (field 2): utime and stime are
+/// fields 14 and 15, cutime and cstime 16 and 17. See proc(5).
 const OWN: usize = 11;
 const CHILDREN: usize = 13;
 
@@ -22,15 +22,12 @@ pub(crate) struct Usage {
     pub(crate) resident: u64,
     /// Resident bytes that belong to no file.
     pub(crate) anonymous: u64,
-    /// The most resident bytes there ever were.
+    /// Peak resident bytes (`VmHWM`).
     pub(crate) peak: u64,
 }
 
 impl Usage {
-    /// Looks at a process; `self` is this one.
-    ///
-    /// # Errors
-    /// If it is gone.
+    /// Reads `/proc/<process>`; `process` is a PID or `self`.
     pub(crate) fn of(process: &str) -> Result<Self, Error> {
         let stat = std::fs::read_to_string(format!("/proc/{process}/stat"))?;
         let status = std::fs::read_to_string(format!("/proc/{process}/status"))?;
@@ -38,9 +35,6 @@ impl Usage {
     }
 
     /// User and system time of the processes that this one has waited for.
-    ///
-    /// # Errors
-    /// If the kernel does not tell.
     pub(crate) fn of_children() -> Result<Duration, Error> {
         let stat = std::fs::read_to_string("/proc/self/stat")?;
         ticks(&stat, CHILDREN).ok_or_else(|| "cannot read /proc/self/stat".into())

@@ -1,146 +1,168 @@
-//! The servers' side: one member or several that form a cluster, where they serve, what they use.
+//! The server under test: a single member, a cluster or a proxy.
 
-use std::io::ErrorKind;
-use std::net::TcpListener;
+use std::fs::{File, Metadata};
+use std::io::{self, ErrorKind};
+use std::net::{SocketAddr, TcpListener};
 use std::os::unix::fs::MetadataExt;
-use std::path::{Path, PathBuf};
-use std::process::{Child, Command};
-use std::time::Duration;
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
 
 use etcd::proto::etcdserverpb::StatusRequest;
-use etcd::types::clock::Clock;
+use rustix::fs::{Advice, fadvise};
 use rustix::process::Signal;
 use tempfile::TempDir;
 
 use crate::Error;
-use crate::calls::{RANGE, STATUS};
+use crate::client::calls::{RANGE, STATUS};
+use crate::client::keys;
+use crate::client::wire::Wire;
 use crate::identity::Identity;
 use crate::member::{Member, Starting};
 use crate::process::Usage;
-use crate::wire::Wire;
-use crate::{floor, keys};
+use crate::profile::Profile;
+use crate::program::Program;
+use crate::relay::Relay;
 
-/// Room for the largest load on either side: real etcd stops at 2 GB otherwise.
-const QUOTA: &str = "--quota-backend-bytes=17179869184";
-/// Seconds without work after which memory has settled, and how long that may take.
+/// A quota above the largest load; etcd's default is 2 GB.
+const QUOTA: &str = "--quota-backend-bytes=68719476736";
+/// Memory counts as settled after this many idle seconds. The second constant bounds the wait.
 const QUIET_SECONDS: u32 = 3;
-const LONGEST_SETTLE_SECONDS: u32 = 90;
-/// Less of one core than this is no work.
+const MAX_SETTLE_SECONDS: u32 = 90;
+/// A member that uses less CPU time than this per second counts as idle.
 const QUIET_CPU: Duration = Duration::from_millis(50);
+/// Work that a load has left behind counts as done after this long with under a fifth of a core for
+/// each member.
+const IDLE_WINDOW: Duration = Duration::from_millis(250);
+const MAX_IDLE_WAIT: Duration = Duration::from_secs(30);
 
 /// How long a cluster may take to agree on a leader.
-const LONGEST_ELECTION: Duration = Duration::from_secs(30);
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Which program is measured.
-#[derive(Clone, Debug)]
-pub(crate) struct Program {
-    /// How the tables call it.
-    pub(crate) name: String,
-    pub(crate) path: PathBuf,
-    /// What it must be told before its flags.
-    pub(crate) word: Option<&'static str>,
-    /// The folder for samples of what it does.
-    pub(crate) perf: Option<PathBuf>,
-}
-
-impl Program {
-    /// The `etcd` in a folder, called by its version.
-    ///
-    /// # Errors
-    /// If it cannot be run.
-    pub(crate) fn rival(folder: &Path) -> Result<Self, Error> {
-        let path = folder.join("etcd");
-        let output = Command::new(&path).arg("--version").env_clear().output()?;
-        let output = String::from_utf8(output.stdout)?;
-        let name = output.lines().next().unwrap_or_default().replace(" Version:", "");
-        Ok(Self { name, path, word: None, perf: None })
-    }
-
-    /// The daemon that was built with this benchmark.
-    pub(crate) fn ours(perf: Option<PathBuf>) -> Self {
-        Self { name: "ours".into(), path: env!("CARGO_BIN_EXE_etcd").into(), word: None, perf }
-    }
-
-    /// The server of [`floor`].
-    ///
-    /// # Errors
-    /// If the system does not say where this program is.
-    pub(crate) fn floor() -> Result<Self, Error> {
-        let path = std::env::current_exe()?;
-        Ok(Self { name: "the floor".into(), path, word: Some(floor::WORD), perf: None })
-    }
-
-    /// The `etcdctl` that comes with it.
-    pub(crate) fn tool(&self) -> PathBuf {
-        self.path.with_file_name("etcdctl")
-    }
+/// The members of a server, and how they are connected.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Layout {
+    One,
+    /// One member that another can join.
+    Growing,
+    Three,
+    /// Three members with slow disks, each behind a [`Relay`].
+    Distant,
 }
 
 /// A running server of one or more members; dropping it kills them and removes their directories.
 pub(crate) struct Server {
     program: Program,
-    /// Removed last.
+    /// Declared before the temporary directory, so that the processes are killed before it is
+    /// removed.
     members: Vec<Member>,
+    /// The URLs under which the first members know each other.
+    peer_urls: Vec<String>,
+    _relays: Vec<Relay>,
     /// The cluster, if this is a proxy.
     _cluster: Option<Box<Self>>,
-    _folder: TempDir,
+    dir: TempDir,
 }
 
 impl Server {
-    /// Starts so many members on empty directories and waits until all of them say where they serve.
-    ///
-    /// # Errors
-    /// If one does not start.
+    /// Starts members on empty directories and waits until all of them serve.
     pub(crate) fn start(
         program: &Program,
         identity: &Identity,
-        members: usize,
+        layout: Layout,
     ) -> Result<Self, Error> {
-        let folder = tempfile::tempdir()?;
-        let peers = if members > 1 { free_addresses(members)? } else { vec!["127.0.0.1:0".into()] };
-        let scheme = if members > 1 { identity.scheme() } else { "http" };
-        let name = |number: usize| format!("m{number}");
-        let url = |peer: &String| format!("{scheme}://{peer}");
-        let cluster: Vec<String> = peers
-            .iter()
-            .enumerate()
-            .map(|(number, peer)| format!("{}={}", name(number), url(peer)))
-            .collect();
+        let (peers, scheme) = match layout {
+            Layout::One => (vec!["127.0.0.1:0".to_owned()], "http"),
+            Layout::Growing => (free_addresses(1)?, identity.scheme()),
+            Layout::Three | Layout::Distant => (free_addresses(3)?, identity.scheme()),
+        };
+        let (mut relays, mut peer_urls) = (Vec::new(), Vec::new());
+        for peer in &peers {
+            let mut address: SocketAddr = peer.parse()?;
+            if layout == Layout::Distant {
+                let relay = Relay::start(address)?;
+                address = relay.address;
+                relays.push(relay);
+            }
+            peer_urls.push(format!("{scheme}://{address}"));
+        }
+        let mut server = Self {
+            program: Program { has_slow_disk: layout == Layout::Distant, ..program.clone() },
+            members: Vec::new(),
+            peer_urls,
+            _relays: relays,
+            _cluster: None,
+            dir: tempfile::tempdir()?,
+        };
         let mut starting = Vec::new();
         for (number, peer) in peers.iter().enumerate() {
-            let client = format!("{}://127.0.0.1:0", identity.scheme());
-            let mut flags = identity.server_flags();
-            if members > 1 {
-                flags.extend(identity.peer_flags());
-            }
-            flags.extend([
-                format!("--name={}", name(number)),
-                "--data-dir=data".to_owned(),
-                format!("--listen-client-urls={client}"),
-                format!("--advertise-client-urls={client}"),
-                format!("--listen-peer-urls={}", url(peer)),
-                format!("--initial-advertise-peer-urls={}", url(peer)),
-                format!("--initial-cluster={}", cluster.join(",")),
-                QUOTA.to_owned(),
-            ]);
-            let home = folder.path().join(name(number));
-            std::fs::create_dir(&home)?;
-            starting.push(Starting::new(program, home, flags)?);
+            let peer = format!("{scheme}://{peer}");
+            starting.push(server.spawn(identity, number, ("127.0.0.1:0", &peer), "new")?);
         }
-        let members = starting.into_iter().map(Starting::serving).collect::<Result<_, _>>()?;
-        Ok(Self { program: program.clone(), members, _cluster: None, _folder: folder })
+        server.members = starting.into_iter().map(Starting::serving).collect::<Result<_, _>>()?;
+        Ok(server)
     }
 
-    /// Starts a proxy before a server; from then on only the proxy is asked and measured.
-    ///
-    /// # Errors
-    /// If it does not start.
+    /// Starts the member that has `number` among the peer URLs, with its client address and the
+    /// peer URL on which it listens.
+    fn spawn(
+        &self,
+        identity: &Identity,
+        number: usize,
+        (client, peer): (&str, &str),
+        cluster_state: &str,
+    ) -> Result<Starting, Error> {
+        let urls = self.peer_urls.iter().enumerate();
+        let cluster: Vec<String> = urls.map(|(number, url)| format!("m{number}={url}")).collect();
+        let client = format!("{}://{client}", identity.scheme());
+        let mut flags = identity.server_flags();
+        if peer.starts_with("https") {
+            flags.extend(identity.peer_flags());
+        }
+        flags.extend([
+            format!("--name=m{number}"),
+            "--data-dir=data".to_owned(),
+            format!("--listen-client-urls={client}"),
+            format!("--advertise-client-urls={client}"),
+            format!("--listen-peer-urls={peer}"),
+            format!("--initial-advertise-peer-urls={}", self.peer_urls[number]),
+            format!("--initial-cluster={}", cluster.join(",")),
+            format!("--initial-cluster-state={cluster_state}"),
+            QUOTA.to_owned(),
+        ]);
+        let home = self.dir.path().join(format!("m{number}"));
+        std::fs::create_dir(&home)?;
+        Starting::new(&self.program, home, flags)
+    }
+
+    /// Starts a member that was added to the cluster, and does not wait for it.
+    pub(crate) fn grow(
+        &mut self,
+        identity: &Identity,
+        client: &str,
+        peer: &str,
+    ) -> Result<(), Error> {
+        let peer = format!("{}://{peer}", identity.scheme());
+        self.peer_urls.push(peer.clone());
+        let starting = self.spawn(identity, self.members.len(), (client, &peer), "existing")?;
+        self.members.push(starting.at(client));
+        Ok(())
+    }
+
+    /// Kills the newest member and removes its directory.
+    pub(crate) fn shrink(&mut self) -> Result<(), Error> {
+        self.peer_urls.pop();
+        let home = self.members.pop().ok_or("no member")?.home().to_owned();
+        Ok(std::fs::remove_dir_all(home)?)
+    }
+
+    /// Starts a gRPC proxy in front of `cluster`. Requests and measurements then go to the proxy
+    /// only.
     pub(crate) fn proxy(
         program: &Program,
         identity: &Identity,
         cluster: Self,
     ) -> Result<Self, Error> {
-        let folder = tempfile::tempdir()?;
+        let dir = tempfile::tempdir()?;
         let own = free_addresses(1)?.remove(0);
         let mut flags = vec!["grpc-proxy".to_owned(), "start".to_owned()];
         flags.extend(identity.proxy_flags());
@@ -149,30 +171,36 @@ impl Server {
             format!("--advertise-client-url={own}"),
             format!("--endpoints={}://{}", identity.scheme(), cluster.address()?),
         ]);
-        let proxy = Starting::new(program, folder.path().to_owned(), flags)?.serving()?;
+        let proxy = Starting::new(program, dir.path().to_owned(), flags)?.serving()?;
         let (program, cluster) = (program.clone(), Some(Box::new(cluster)));
-        Ok(Self { program, members: vec![proxy], _cluster: cluster, _folder: folder })
+        let (members, peer_urls) = (vec![proxy], Vec::new());
+        Ok(Self { program, members, peer_urls, _relays: Vec::new(), _cluster: cluster, dir })
     }
 
-    /// Ends a server of one member with this signal and starts it again on its data. Tells how long it
-    /// took from the start of the program to the first linearizable answer.
-    ///
-    /// # Errors
-    /// If it does not end, start or answer.
+    /// Stops the first member with `signal` and starts it again. Returns the time from the start of
+    /// the process to the first successful linearizable read.
     pub(crate) async fn restart(
         &mut self,
         signal: Signal,
         identity: &Identity,
     ) -> Result<Duration, Error> {
         self.end(0, signal)?;
-        let start = Clock.now();
-        self.revive(0)?;
+        self.start_again(identity).await
+    }
+
+    /// The part of a [restart](Self::restart) after the first member has ended.
+    pub(crate) async fn start_again(&mut self, identity: &Identity) -> Result<Duration, Error> {
+        let start = Instant::now();
+        let starting = self.members.first().ok_or("no member")?.again(&self.program)?;
+        let perf = self.program.perf.as_ref();
+        let _profile = perf.map(|perf| perf.record("restart", &[starting.id()])).transpose()?;
+        *self.member(0)? = starting.serving()?;
         loop {
-            let answer = match self.connect(identity, 1).await {
-                Ok(wires) => first_answer(&wires).await,
+            let response = match identity.connect(self.address()?, 1).await {
+                Ok(wires) => linearizable_read(&wires).await,
                 Err(error) => Err(error),
             };
-            match answer {
+            match response {
                 Ok(()) => return Ok(start.elapsed()),
                 Err(error) if self.member(0)?.has_ended()? => return Err(error),
                 Err(_) => tokio::time::sleep(Duration::from_millis(1)).await,
@@ -180,28 +208,32 @@ impl Server {
         }
     }
 
-    /// Ends a member by a signal and waits until it is gone.
-    ///
-    /// # Errors
-    /// If there is none of this number, or it cannot be signalled.
     pub(crate) fn end(&mut self, member: usize, signal: Signal) -> Result<(), Error> {
         self.members.get_mut(member).ok_or("no such member")?.end(signal)
     }
 
-    /// Starts a member again on its data and waits until it serves.
-    ///
-    /// # Errors
-    /// If it does not.
+    /// Restarts a stopped member on its data directory and waits until it serves.
     pub(crate) fn revive(&mut self, member: usize) -> Result<(), Error> {
-        let place = self.members.get_mut(member).ok_or("no such member")?;
-        *place = place.again(&self.program)?.serving()?;
+        let slot = self.members.get_mut(member).ok_or("no such member")?;
+        *slot = slot.again(&self.program)?.serving()?;
         Ok(())
     }
 
-    /// Where the first member serves.
-    ///
-    /// # Errors
-    /// If there is none.
+    /// Restarts the members that have ended by themselves.
+    pub(crate) fn revive_ended(&mut self) -> Result<(), Error> {
+        for member in 0..self.members.len() {
+            if self.member(member)?.has_ended()? {
+                self.revive(member)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The `etcdctl` that belongs to the members' program.
+    pub(crate) fn tool(&self) -> PathBuf {
+        self.program.tool()
+    }
+
     pub(crate) fn address(&self) -> Result<&str, Error> {
         Ok(self.members.first().ok_or("no member")?.address())
     }
@@ -210,17 +242,14 @@ impl Server {
         Ok(self.members.get_mut(member).ok_or("no such member")?)
     }
 
-    /// The number of the member that leads, according to itself.
-    ///
-    /// # Errors
-    /// If none says so within a while.
+    /// The index of the member that reports itself as leader.
     pub(crate) async fn leader(&self, identity: &Identity) -> Result<usize, Error> {
-        let start = Clock.now();
-        while start.elapsed() < LONGEST_ELECTION {
+        let start = Instant::now();
+        while start.elapsed() < ELECTION_TIMEOUT {
             for (number, member) in self.members.iter().enumerate() {
                 let wires = identity.connect(member.address(), 1).await?;
                 let wire = wires.first().ok_or("no connection")?;
-                let status = wire.ask(STATUS, &StatusRequest {}).await?;
+                let status = wire.call(STATUS, &StatusRequest {}).await?;
                 if status.header.is_some_and(|header| header.member_id == status.leader) {
                     return Ok(number);
                 }
@@ -230,27 +259,26 @@ impl Server {
         Err("no member says that it leads".into())
     }
 
-    /// Opens so many connections, spread over the members and the leader first.
-    ///
-    /// # Errors
-    /// If nobody leads or listens.
+    /// Opens `count` connections, round robin over the members, starting with the leader.
     pub(crate) async fn connect(
         &self,
         identity: &Identity,
-        many: usize,
+        count: usize,
     ) -> Result<Vec<Wire>, Error> {
         let first = if self.members.len() > 1 { self.leader(identity).await? } else { 0 };
         let mut wires = Vec::new();
-        for member in self.members.iter().cycle().skip(first).take(many) {
+        for member in self.members.iter().cycle().skip(first).take(count) {
             wires.extend(identity.connect(member.address(), 1).await?);
         }
         Ok(wires)
     }
 
+    /// A new connection to the leader.
+    pub(crate) async fn wire(&self, identity: &Identity) -> Result<Wire, Error> {
+        Ok(self.connect(identity, 1).await?.pop().ok_or("no connection")?)
+    }
+
     /// One connection to each member but this one.
-    ///
-    /// # Errors
-    /// If one does not listen.
     pub(crate) async fn connect_others(
         &self,
         identity: &Identity,
@@ -263,46 +291,74 @@ impl Server {
         Ok(wires)
     }
 
-    /// What all members have used so far.
-    ///
-    /// # Errors
-    /// If one is gone.
+    /// CPU time and memory, summed over all members.
     pub(crate) fn usage(&self) -> Result<Usage, Error> {
         self.members.iter().map(Member::usage).sum()
     }
 
+    pub(crate) fn usages(&self) -> Result<Vec<Usage>, Error> {
+        self.members.iter().map(Member::usage).collect()
+    }
+
     /// Bytes that the directories of all members take on the disk.
-    ///
-    /// # Errors
-    /// If one cannot be read.
     pub(crate) fn disk_bytes(&self) -> Result<u64, Error> {
-        self.members.iter().map(|member| blocks_in(member.home())).sum()
+        Ok(self.files()?.iter().map(|(_, facts)| facts.blocks() * 512).sum())
     }
 
-    /// Takes samples of all members for so long, if that is asked for, into a file named after the number
-    /// of clients in flight; those of a later round replace them.
-    ///
-    /// # Errors
-    /// If `perf` cannot be run.
-    pub(crate) fn sample(&self, clients: usize, length: Duration) -> Result<Option<Child>, Error> {
-        let Some(folder) = &self.program.perf else { return Ok(None) };
-        std::fs::create_dir_all(folder)?;
-        let members: Vec<String> =
-            self.members.iter().map(|member| member.id().to_string()).collect();
-        let file = folder.join(format!("{clients}.data"));
-        let mut perf = Command::new("perf");
-        perf.args(["record", "-q", "-F", "499", "--call-graph", "dwarf"]);
-        perf.args(["-p", &members.join(","), "-o"]).arg(file);
-        perf.args(["--", "sleep", &length.as_secs_f64().to_string()]);
-        Ok(Some(perf.spawn()?))
+    /// Drops the files of all members from the page cache, except the pages that are dirty.
+    pub(crate) fn evict(&self) -> Result<(), Error> {
+        for (path, _) in self.files()? {
+            if let Some(file) = unless_deleted(File::open(path))? {
+                fadvise(file, 0, None, Advice::DontNeed)?;
+            }
+        }
+        Ok(())
     }
 
-    /// Waits until it has nothing to do any more, or for so long that it never will.
+    fn files(&self) -> Result<Vec<(PathBuf, Metadata)>, Error> {
+        let mut dirs: Vec<PathBuf> = self.members.iter().map(|one| one.home().into()).collect();
+        let mut files = Vec::new();
+        while let Some(dir) = dirs.pop() {
+            for entry in unless_deleted(dir.read_dir())?.into_iter().flatten() {
+                let path = entry?.path();
+                match unless_deleted(path.symlink_metadata())? {
+                    Some(facts) if facts.is_dir() => dirs.push(path),
+                    Some(facts) => files.push((path, facts)),
+                    None => {}
+                }
+            }
+        }
+        Ok(files)
+    }
+
+    /// With `--perf`, samples all members until the result is dropped.
+    pub(crate) async fn profile(&self, name: &str) -> Result<Option<Profile>, Error> {
+        let Some(perf) = &self.program.perf else { return Ok(None) };
+        let members: Vec<u32> = self.members.iter().map(Member::id).collect();
+        Ok(Some(perf.record(name, &members)?.attached().await?))
+    }
+
+    /// Waits for flushes and merges to end, up to [`MAX_IDLE_WAIT`]. Memory takes longer to
+    /// [settle](Self::settle).
+    pub(crate) async fn idle(&self) -> Result<(), Error> {
+        let (start, members) = (Instant::now(), u32::try_from(self.members.len())?);
+        let idle = IDLE_WINDOW / 5 * members;
+        loop {
+            let before = self.usage()?.cpu;
+            tokio::time::sleep(IDLE_WINDOW).await;
+            if self.usage()?.cpu - before < idle || start.elapsed() > MAX_IDLE_WAIT {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Waits until the server is idle or `MAX_SETTLE_SECONDS` have passed, and returns its
+    /// usage.
     pub(crate) async fn settle(&self, quick: bool) -> Result<Usage, Error> {
         let idle = QUIET_CPU * self.members.len().try_into()?;
         let mut before = self.usage()?;
         let mut quiet = 0;
-        for _ in 0..if quick { 1 } else { LONGEST_SETTLE_SECONDS } {
+        for _ in 0..if quick { 1 } else { MAX_SETTLE_SECONDS } {
             tokio::time::sleep(Duration::from_secs(1)).await;
             let now = self.usage()?;
             quiet = if now.cpu.saturating_sub(before.cpu) < idle { quiet + 1 } else { 0 };
@@ -315,30 +371,23 @@ impl Server {
     }
 }
 
-/// Addresses that nobody listens on; members must know them of each other before they start.
-pub(crate) fn free_addresses(many: usize) -> Result<Vec<String>, Error> {
+/// Unused local addresses. Members must know each other's peer addresses before they start.
+pub(crate) fn free_addresses(count: usize) -> Result<Vec<String>, Error> {
     let listeners: Vec<TcpListener> =
-        (0..many).map(|_| TcpListener::bind("127.0.0.1:0")).collect::<Result<_, _>>()?;
+        (0..count).map(|_| TcpListener::bind("127.0.0.1:0")).collect::<Result<_, _>>()?;
     listeners.iter().map(|listener| Ok(listener.local_addr()?.to_string())).collect()
 }
 
-fn blocks_in(folder: &Path) -> Result<u64, Error> {
-    let mut bytes = 0;
-    for entry in folder.read_dir()? {
-        let entry = entry?;
-        bytes += match entry.metadata() {
-            Ok(facts) if facts.is_dir() => blocks_in(&entry.path())?,
-            Ok(facts) => facts.blocks() * 512,
-            // A file that was removed since.
-            Err(error) if error.kind() == ErrorKind::NotFound => 0,
-            Err(error) => return Err(error.into()),
-        };
+/// A running server may delete a file after its directory was listed.
+fn unless_deleted<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        other => other.map(Some),
     }
-    Ok(bytes)
 }
 
-async fn first_answer(wires: &[Wire]) -> Result<(), Error> {
+async fn linearizable_read(wires: &[Wire]) -> Result<(), Error> {
     let wire = wires.first().ok_or("no connection")?;
-    wire.ask(RANGE, &keys::get(0)).await?;
+    wire.call(RANGE, &keys::get(0)).await?;
     Ok(())
 }

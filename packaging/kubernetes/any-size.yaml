@@ -63,7 +63,7 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: discovery
-          image: etcd:3.5.21
+          image: etcd:3.7.5
           args: [discovery, serve]
           env:
             - {name: ETCD_DATA_DIR, value: /var/lib/etcd/discovery}
@@ -121,7 +121,7 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: etcd
-          image: etcd:3.5.21
+          image: etcd:3.7.5
           ports:
             - {name: client, containerPort: 2379}
             - {name: peer, containerPort: 2380}
@@ -141,7 +141,7 @@ spec:
             # The first 3 members that use this URL are the cluster.
             - {name: ETCD_DISCOVERY, value: "http://etcd-discovery:8087/size/3/etcd"}
             - {name: ETCD_DISCOVERY_FALLBACK, value: exit}
-          # A member that waits for the others does not answer yet.
+          # A member that waits for the others does not respond yet.
           startupProbe:
             httpGet: {path: /livez, port: metrics}
             periodSeconds: 5

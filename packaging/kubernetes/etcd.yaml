@@ -69,7 +69,7 @@ spec:
                 matchLabels: {app.kubernetes.io/name: etcd}
       containers:
         - name: etcd
-          image: etcd:3.5.21
+          image: etcd:3.7.5
           ports:
             - {name: client, containerPort: 2379}
             - {name: peer, containerPort: 2380}
@@ -85,7 +85,7 @@ spec:
             - {name: ETCD_ADVERTISE_CLIENT_URLS, value: "https://$(POD).etcd:2379"}
             - {name: ETCD_LISTEN_PEER_URLS, value: "https://0.0.0.0:2380"}
             - {name: ETCD_INITIAL_ADVERTISE_PEER_URLS, value: "https://$(POD).etcd:2380"}
-            # Kubelet and Prometheus have no client certificate; this port tells health and metrics alone.
+            # Kubelet and Prometheus have no client certificate; this port serves health and metrics alone.
             - {name: ETCD_LISTEN_METRICS_URLS, value: "http://0.0.0.0:2381"}
             - name: ETCD_INITIAL_CLUSTER
               value: etcd-0=https://etcd-0.etcd:2380,etcd-1=https://etcd-1.etcd:2380,etcd-2=https://etcd-2.etcd:2380

@@ -12,12 +12,12 @@ import subprocess
 import tomllib
 import uuid
 
-TARGET = "x86_64-unknown-linux-gnu"
+PLATFORMS = ("--filter-platform=x86_64-unknown-linux-gnu", "--filter-platform=aarch64-unknown-linux-gnu")
 LICENCE_FILES = ("LICENSE", "LICENCE", "COPYING", "NOTICE", "COPYRIGHT")
 
 
 def metadata(source):
-    command = ["cargo", "metadata", "--locked", "--format-version", "1", "--filter-platform", TARGET]
+    command = ["cargo", "metadata", "--locked", "--format-version", "1", *PLATFORMS]
     return json.loads(subprocess.run(command, cwd=source, check=True, capture_output=True).stdout)
 
 

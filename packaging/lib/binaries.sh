@@ -1,45 +1,74 @@
-# The programs: compiled for an old glibc, and proof that they ask for nothing newer.
+# The programs: compiled for an old glibc, and proof that they need nothing newer.
 # shellcheck shell=bash
 
 programs=(etcd etcdctl etcdutl)
 glibc=2.17
 # What the base system of CentOS 7 has; libgcc_s is not everywhere.
-libraries='^(libc\.so\.6|libm\.so\.6|libdl\.so\.2|libpthread\.so\.0|librt\.so\.1|ld-linux-x86-64\.so\.2)$'
+libraries='^(libc\.so\.6|libm\.so\.6|libdl\.so\.2|libpthread\.so\.0|librt\.so\.1|ld-linux-x86-64\.so\.2|ld-linux-aarch64\.so\.1)$'
 ziglang=0.17.1
 zigbuild=0.24.0
+auditable=0.7.7
 
 build_binaries() { # FOLDER
   local built=${BINARIES:-} target=${CARGO_TARGET_DIR:-$source/target} name
   if [[ -z $built ]]; then
     compile "$target"
-    built=$target/x86_64-unknown-linux-gnu/dist
+    built=$target/$machine-unknown-linux-gnu/dist
   fi
   mkdir -p "$1"
   for name in "${programs[@]}"; do
     [[ -f $built/$name ]] || fail "$built holds no $name"
-    strip --strip-all -o "$1/$name" "$built/$name"
+    "${binutils}strip" --strip-all -o "$1/$name" "$built/$name" || fail "$built/$name is no program for $arch"
     chmod 755 "$1/$name"
   done
   # What BINARIES brings may be of another commit.
-  local tells="$("$1/etcd" --version)"
-  [[ $tells == *"etcd Version: ${version%%+*}"* && $tells == *" ${version#*+}"* ]] ||
-    fail "$built/etcd is not of version $version: it says $tells"
+  local printed="$("${emulator[@]}" "$1/etcd" --version)"
+  [[ $printed == *"etcd Version: ${version%%+*}"* && $printed == *" ${version#*+}"* ]] ||
+    fail "$built/etcd is not of version $version: it says $printed"
 }
 
 # Zig's linker knows the symbols of every old glibc; the one of this machine does not matter.
 compile() { # TARGET
   (
     with_zig "$1"
+    with_auditable "$1"
     cd "$source"
     # What dist sets itself it would not inherit from these.
     for variable in "${!CARGO_PROFILE_RELEASE_@}"; do
       [[ -v ${variable/RELEASE/DIST} ]] || export "${variable/RELEASE/DIST}=${!variable}"
     done
-    cargo zigbuild --locked --profile dist --bins --target "x86_64-unknown-linux-gnu.$glibc"
+    without_build_paths "$1"
+    rustc --print target-libdir --target "$machine-unknown-linux-gnu" | xargs test -d ||
+      rustup target add "$machine-unknown-linux-gnu"
+    cargo auditable zigbuild --locked --profile dist --bins --target "$machine-unknown-linux-gnu.$glibc"
   )
 }
 
-# Puts Zig and cargo-zigbuild into the way of this shell.
+# Panic messages and C's assertions name their source files. With fixed names for the directories, the same commit
+# and toolchain give the same bytes wherever they are built.
+without_build_paths() { # TARGET
+  local directory pair pairs=("$source=/etcd" "$(realpath -m "$1")=/target" "$(rustc --print sysroot)=/rust") flags
+  cargo fetch --locked --quiet
+  for directory in "${CARGO_HOME:-$HOME/.cargo}"/registry/src/*; do pairs+=("$directory=/crates"); done
+  read -ra flags <<<"${RUSTFLAGS:-}"
+  for pair in "${pairs[@]}"; do
+    flags+=("--remap-path-prefix=$pair")
+    CFLAGS="${CFLAGS:-} $(printf %q "-ffile-prefix-map=$pair")"
+  done
+  CARGO_ENCODED_RUSTFLAGS=$(IFS=$'\x1f' && printf %s "${flags[*]}")
+  export CARGO_ENCODED_RUSTFLAGS CFLAGS CC_SHELL_ESCAPED_FLAGS=1
+}
+
+# cargo-auditable puts the list of crates into each program, where Trivy, Grype and cargo-audit read it.
+with_auditable() { # TARGET
+  local tools=$1/packaging/auditable-$auditable
+  [[ -x $tools/bin/cargo-auditable ]] ||
+    twice cargo install --quiet --locked --debug --root "$tools" "cargo-auditable@$auditable" ||
+    fail "cargo cannot install cargo-auditable $auditable"
+  export PATH=$tools/bin:$PATH
+}
+
+# Installs Zig and cargo-zigbuild, and puts them on this shell's PATH.
 with_zig() { # TARGET
   local tools=$1/packaging/zig-$ziglang-$zigbuild
   mkdir -p "$1/packaging"
@@ -57,13 +86,22 @@ with_zig() { # TARGET
 check_binaries() { # FOLDER
   local name newest foreign
   for name in "${programs[@]}"; do
-    newest=$(objdump -T "$1/$name" | grep -oE 'GLIBC_[0-9.]+' | sort -Vu | tail -n 1)
+    newest=$("${binutils}objdump" -T "$1/$name" | grep -oE 'GLIBC_[0-9.]+' | sort -Vu | tail -n 1)
     [[ -n $newest ]] || fail "$name: no symbol of glibc was found; is it statically linked?"
     [[ $(printf '%s\n' "$newest" "GLIBC_$glibc" | sort -V | tail -n 1) == "GLIBC_$glibc" ]] ||
       fail "$name needs $newest; CentOS 7 has GLIBC_$glibc and nothing newer"
-    foreign=$(objdump -p "$1/$name" | awk '$1 == "NEEDED" { print $2 }' | grep -vE "$libraries" || true)
+    foreign=$("${binutils}objdump" -p "$1/$name" | awk '$1 == "NEEDED" { print $2 }' | grep -vE "$libraries" || true)
     [[ -z $foreign ]] || fail "$name needs libraries that CentOS 7's base system lacks: $foreign"
-    objdump -p "$1/$name" | grep -qE '^ *R(UN)?PATH' && fail "$name looks for libraries in a path of the build"
+    "${binutils}objdump" -p "$1/$name" | grep -qE '^ *R(UN)?PATH' && fail "$name looks for libraries in a path of the build"
+    [[ -n ${BINARIES:-} ]] || check_compiled "$1/$name"
     say "$name needs $newest at most"
   done
+}
+
+check_compiled() { # PROGRAM
+  local directory
+  for directory in "$source/src" "${CARGO_TARGET_DIR:-$source/target}" "${CARGO_HOME:-$HOME/.cargo}" "$(rustc --print sysroot)"; do
+    ! grep -qaF "$directory/" "$1" || fail "${1##*/} contains the build path $directory"
+  done
+  [[ $("${binutils}objdump" -h "$1") == *.dep-v0* ]] || fail "${1##*/} lacks cargo-auditable's list of crates"
 }

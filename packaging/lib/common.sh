@@ -10,17 +10,31 @@ fail() {
 key=${SIGNING_KEY:-}
 release=${PACKAGE_RELEASE:-1}
 compress=${COMPRESS:-yes}
+arch=${PACKAGE_ARCH:-amd64}
+case $arch in
+amd64) machine=x86_64 ;;
+arm64) machine=aarch64 ;;
+*) fail "PACKAGE_ARCH is amd64 or arm64, not '$arch'" ;;
+esac
 # COMMAND:DEBIAN-PACKAGE
 needed=(rpmbuild:rpm createrepo_c:createrepo-c apt-ftparchive:apt-utils gpg:gnupg objdump:binutils xz:xz-utils
   python3:python3-venv)
+# Programs of another architecture are read by its binutils, and write their manuals and completions under qemu-user.
+binutils="" emulator=()
+if [[ $machine != "$(uname -m)" ]]; then
+  binutils=$machine-linux-gnu-
+  emulator=("qemu-$machine" -L "/usr/$machine-linux-gnu")
+  needed+=("${binutils}strip:binutils-${machine/_/-}-linux-gnu" "qemu-$machine:qemu-user")
+fi
 
-# Every tool by its Debian package; all of them are asked for at once.
+# Names the Debian packages of all missing tools at once.
 need_tools() {
   local missing=() tool
   for tool in "${needed[@]}"; do
     command -v "${tool%%:*}" >/dev/null || missing+=("${tool##*:}")
   done
   if command -v python3 >/dev/null && ! python3 -c 'import ensurepip' 2>/dev/null; then missing+=(python3-venv); fi
+  [[ -z $binutils || -e /usr/$machine-linux-gnu/lib/libc.so.6 ]] || missing+=("libc6-$arch-cross")
   [[ ${#missing[@]} == 0 ]] || fail "tools are missing; on Debian or Ubuntu: apt-get install ${missing[*]}"
   python3 -c 'import tomllib' 2>/dev/null || fail "Python 3.11 or later is needed, as in Debian 12 and Ubuntu 24.04"
   command -v cargo >/dev/null || fail "cargo is missing; install a Rust toolchain"
@@ -30,10 +44,10 @@ need_tools() {
     fail "SIGNING_KEY is '$key', but GnuPG's keyring has no secret key of that name"
 }
 
-# The API's version comes first, so that the packages follow those of etcd 3.3 and 3.5; README.md tells more.
+# The API's version comes first, so that the packages follow those of the Go etcd; README.md tells more.
 read_version() {
   local api ours
-  api=$(sed -n 's/^pub const ETCD_API: &str = "\(.*\)";$/\1/p' "$source/src/types/version.rs")
+  api=$(sed -n 's/^pub const DEFAULT_RELEASE: &str = "\(.*\)";$/\1/p' "$source/src/types/version.rs")
   ours=$(sed -n 's/^version = "\(.*\)"$/\1/p' "$source/Cargo.toml" | head -n 1)
   [[ -n $api && -n $ours ]] || fail "src/types/version.rs or Cargo.toml does not tell the version"
   version=$api+$ours

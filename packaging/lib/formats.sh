@@ -10,7 +10,7 @@ fi
 clocked() { find "$1" -exec touch --no-dereference --date="@$SOURCE_DATE_EPOCH" {} +; }
 
 make_tar() {
-  local name=etcd-v$version-linux-amd64 folder file
+  local name=etcd-v$version-linux-$arch folder file
   folder=$work/tar/$name
   for file in "${programs[@]}"; do put 755 "$work/bin/$file" "$folder/$file"; done
   for file in README.md SECURITY.md CHANGELOG.md LICENSE packaging/etcd.conf packaging/etcd.conf.yml \
@@ -36,7 +36,7 @@ make_rpm() {
   put 644 "$source/CHANGELOG.md" "$tree/usr/share/doc/etcd/CHANGELOG.md"
   install -d -m 700 "$tree/var/lib/etcd" "$tree/etc/etcd/pki"
   clocked "$tree"
-  rpmbuild -bb --quiet --nodeps --target x86_64-linux \
+  rpmbuild -bb --quiet --nodeps --target "$machine-linux" \
     --define "_topdir $work/rpm/top" --define "tree $tree" \
     --define "package_version $version" --define "package_release $release" \
     --define "package_date $(LC_ALL=C date -u -d "@$SOURCE_DATE_EPOCH" '+%a %b %d %Y')" \
@@ -46,8 +46,8 @@ make_rpm() {
     --define "_buildhost localhost" --define "use_source_date_epoch_as_buildtime 1" \
     --define "clamp_mtime_to_source_date_epoch 1" --define "_unitdir /usr/lib/systemd/system" \
     "$packaging/rpm/etcd.spec" >"$work/rpmbuild.log" 2>&1 || fail "rpmbuild failed: $(cat "$work/rpmbuild.log")"
-  rpm_file=etcd-$version-$release.x86_64.rpm
-  mv "$work/rpm/top/RPMS/x86_64/$rpm_file" "$out/$rpm_file"
+  rpm_file=etcd-$version-$release.$machine.rpm
+  mv "$work/rpm/top/RPMS/$machine/$rpm_file" "$out/$rpm_file"
 }
 
 # --rpmv3 signs header and payload together, which is all that rpm before 4.14 checks of the payload.
@@ -70,12 +70,12 @@ make_deb() {
   put 644 "$packaging/deb/lintian-overrides" "$tree/usr/share/lintian/overrides/etcd"
   for script in preinst postinst prerm postrm; do put 755 "$packaging/deb/$script" "$tree/DEBIAN/$script"; done
   put 644 "$packaging/deb/conffiles" "$tree/DEBIAN/conffiles"
-  sed -e "s/@VERSION@/$version-$release/" \
+  sed -e "s/@VERSION@/$version-$release/" -e "s/@ARCH@/$arch/" \
     -e "s/@SIZE@/$(du -k --apparent-size --summarize --exclude=DEBIAN "$tree" | cut -f 1)/" \
     "$packaging/deb/control" >"$tree/DEBIAN/control"
   (cd "$tree" && find etc usr -type f -print0 | sort -z | xargs -0 md5sum) >"$tree/DEBIAN/md5sums"
   clocked "$tree"
-  deb_file=etcd_$version-${release}_amd64.deb
+  deb_file=etcd_$version-${release}_$arch.deb
   dpkg-deb --root-owner-group "${deb_compression[@]}" --build "$tree" "$out/$deb_file" >/dev/null
 }
 
@@ -87,8 +87,10 @@ deb_changelog() {
     "$version" "$release" "$version" "$maintainer" "$(LC_ALL=C date -u -R -d "@$SOURCE_DATE_EPOCH")"
 }
 
+# Of this release, for every architecture that was built into the directory.
 make_checksums() {
-  (cd "$out" && sha256sum "$rpm_file" "$deb_file" "etcd-v$version-linux-amd64.tar.gz" "$bill" >SHA256SUMS)
+  (cd "$out" && sha256sum "etcd-$version-$release".*.rpm "etcd_$version-$release"_*.deb \
+    "etcd-v$version"-linux-*.tar.gz "$bill" >SHA256SUMS)
   rm -f "$out/SHA256SUMS.asc"
   if [[ -n $key ]]; then
     sign "$out/SHA256SUMS"

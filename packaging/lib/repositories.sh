@@ -16,17 +16,19 @@ make_yum_repository() {
 }
 
 make_apt_repository() {
-  local repository=$out/apt lists
-  lists=$repository/dists/stable/main/binary-amd64
+  local repository=$out/apt lists architectures
+  lists=$repository/dists/stable/main/binary-$arch
   mkdir -p "$repository/pool" "$lists"
   cp "$out/$deb_file" "$repository/pool/"
   (
     cd "$repository"
     rm -f dists/stable/{InRelease,Release,Release.gpg}
-    apt-ftparchive packages pool >"$lists/Packages"
+    apt-ftparchive --arch "$arch" packages pool >"$lists/Packages"
     gzip -9nk --force "$lists/Packages"
+    architectures=$(cd dists/stable/main && echo binary-*)
     apt-ftparchive -o APT::FTPArchive::Release::Suite=stable -o APT::FTPArchive::Release::Codename=stable \
-      -o APT::FTPArchive::Release::Components=main -o APT::FTPArchive::Release::Architectures=amd64 \
+      -o APT::FTPArchive::Release::Components=main \
+      -o "APT::FTPArchive::Release::Architectures=${architectures//binary-/}" \
       -o APT::FTPArchive::Release::Label=etcd release dists/stable >"$work/Release"
     mv "$work/Release" dists/stable/Release
     [[ -n $key ]] || exit 0
@@ -37,10 +39,10 @@ make_apt_repository() {
   )
 }
 
-# So that etcd-*.rpm and etcd_*.deb name one file each. Only what a repository holds a copy of is removed.
+# So that etcd-*.rpm and etcd_*.deb name one file for each architecture. Only what a repository holds a copy of is removed.
 remove_earlier_packages() {
   local file name
-  for file in "$out"/yum/etcd-*.rpm "$out"/apt/pool/etcd_*.deb; do
+  for file in "$out"/yum/etcd-*."$machine".rpm "$out"/apt/pool/etcd_*_"$arch".deb; do
     name=$(basename "$file")
     [[ $name == "$rpm_file" || $name == "$deb_file" ]] || rm -f "$out/$name"
   done

@@ -18,7 +18,7 @@ make_completions() { # FOLDER
   mkdir -p "$1"
   for name in etcdctl etcdutl; do
     for shell in bash zsh fish; do
-      if ! "$work/bin/$name" completion "$shell" >"$1/$name.$shell" 2>/dev/null; then
+      if ! "${emulator[@]}" "$work/bin/$name" completion "$shell" >"$1/$name.$shell" 2>/dev/null; then
         rm "$1/$name.$shell"
         say "left out: $name makes no completion for $shell"
       fi
@@ -42,7 +42,7 @@ place_completions() { # TREE ZSH-FOLDER
 # The programs write their own; section 8 is about the service, of which they know nothing.
 make_manuals() { # FOLDER
   mkdir -p "$1"
-  "$work/bin/etcdctl" man "$1"
+  "${emulator[@]}" "$work/bin/etcdctl" man "$1"
   sed -e "s/@VERSION@/$version/" -e "s/@DATE@/$(date -u -d "@$SOURCE_DATE_EPOCH" +%F)/" \
     "$packaging/man/etcd.8" >"$1/etcd.8"
 }

@@ -17,7 +17,7 @@ Requires(postun): systemd
 The daemon etcd keeps small amounts of data that must not get lost on one
 machine or on several that agree by Raft, and serves them by etcd's v3 API,
 with mutual TLS. etcdctl speaks to it, etcdutl works on its files. Existing
-clients and scripts for etcd 3.5 work unchanged.
+clients and scripts for etcd 3.5 to 3.7 work unchanged.
 
 %prep
 

@@ -1,4 +1,4 @@
-//! Validates requests before the cluster sees them. Pure functions of the request.
+//! Stateless validation of KV requests before they are proposed, as in etcd's `v3rpc/key.go`.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -8,36 +8,24 @@ use crate::proto::etcdserverpb::{
     DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest,
 };
 
-/// What is wrong with a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CheckError {
-    /// A key that must be given is empty.
     #[error("a key is empty")]
     EmptyKey,
-    /// An operation of a transaction says nothing.
     #[error("an operation of the transaction is empty")]
     EmptyOperation,
-    /// A put keeps the old value and brings one.
     #[error("a put that keeps the value brings one")]
     ValueProvided,
-    /// A put keeps the old lease and brings one.
     #[error("a put that keeps the lease brings one")]
     LeaseProvided,
-    /// A transaction, or one inside it, is longer than allowed.
     #[error("the transaction has too many operations")]
     TooManyOps,
-    /// One branch would write a key twice.
     #[error("a branch of the transaction writes a key twice")]
     DuplicateKey,
-    /// An unknown sort order or target.
     #[error("the sort order or target is not a known one")]
     InvalidSortOption,
 }
 
-/// Checks a range request.
-///
-/// # Errors
-/// [`CheckError::EmptyKey`], [`CheckError::InvalidSortOption`].
 pub fn range(request: &RangeRequest) -> Result<(), CheckError> {
     key(&request.key)?;
     let known = SortOrder::try_from(request.sort_order).is_ok()
@@ -45,10 +33,6 @@ pub fn range(request: &RangeRequest) -> Result<(), CheckError> {
     if known { Ok(()) } else { Err(CheckError::InvalidSortOption) }
 }
 
-/// Checks a put.
-///
-/// # Errors
-/// [`CheckError::EmptyKey`], [`CheckError::ValueProvided`], [`CheckError::LeaseProvided`].
 pub fn put(request: &PutRequest) -> Result<(), CheckError> {
     key(&request.key)?;
     if request.ignore_value && !request.value.is_empty() {
@@ -60,19 +44,12 @@ pub fn put(request: &PutRequest) -> Result<(), CheckError> {
     Ok(())
 }
 
-/// Checks a deletion.
-///
-/// # Errors
-/// [`CheckError::EmptyKey`].
 pub fn delete_range(request: &DeleteRangeRequest) -> Result<(), CheckError> {
     key(&request.key)
 }
 
-/// Checks a transaction and all those inside it.
-///
-/// # Errors
-/// Any [`CheckError`], the first in etcd's order: the operations one by one, then duplicate keys in
-/// the first branch, then in the second.
+/// Validates a transaction and those nested in it. Errors come in etcd's order: each operation,
+/// then duplicate keys in the success branch, then in the failure branch.
 pub fn txn(request: &TxnRequest, max_ops: usize) -> Result<(), CheckError> {
     operations(request, max_ops)?;
     Writes::of(&request.success)?;
@@ -84,8 +61,8 @@ fn key(key: &[u8]) -> Result<(), CheckError> {
     if key.is_empty() { Err(CheckError::EmptyKey) } else { Ok(()) }
 }
 
-/// A transaction inside another may have as many operations as the outer one left over; siblings do
-/// not share that.
+/// Checks a transaction against `budget`, its max number of operations. Each nested transaction may
+/// have as many as the outer one leaves, whatever its siblings use.
 fn operations(request: &TxnRequest, budget: usize) -> Result<(), CheckError> {
     let longest = request.compare.len().max(request.success.len()).max(request.failure.len());
     let left = budget.checked_sub(longest).ok_or(CheckError::TooManyOps)?;
@@ -99,11 +76,11 @@ fn operations(request: &TxnRequest, budget: usize) -> Result<(), CheckError> {
     })
 }
 
-/// The keys a branch puts and the intervals it deletes.
+/// The keys that a transaction branch puts and the intervals that it deletes.
 ///
-/// A key may not be put twice, nor put and deleted, whatever the order. etcd looks at a branch in
-/// three passes, and what those overlook is allowed: a deletion without upper bound, and a nested put
-/// before a sibling's nested deletion. Clients may rely on it, so it stays.
+/// A key may not be put twice, nor both put and deleted. etcd checks a branch in three passes that
+/// miss two cases: a deletion without an upper bound, and a nested put before a sibling's nested
+/// deletion. Clients may rely on them, so they stay allowed.
 #[derive(Default)]
 struct Writes<'a> {
     puts: HashSet<&'a [u8]>,
@@ -138,7 +115,8 @@ impl<'a> Writes<'a> {
         Ok(())
     }
 
-    /// Adds the branches of a nested transaction; only one of them will run, so they may meet.
+    /// Adds the branches of a nested transaction. Only one of the two runs, so they may write the
+    /// same key.
     fn take_in(&mut self, success: Self, failure: Self) -> Result<(), CheckError> {
         let only_in_failure = failure.puts.difference(&success.puts).copied().collect::<Vec<_>>();
         for key in success.puts.iter().copied().chain(only_in_failure) {
@@ -150,11 +128,11 @@ impl<'a> Writes<'a> {
     }
 }
 
-/// A union of intervals, kept disjoint so that a look-up costs one search.
+/// The keys and intervals that a transaction deletes. Intervals stay disjoint for fast lookups.
 #[derive(Default)]
 struct Deleted<'a> {
     keys: HashSet<&'a [u8]>,
-    /// Start to end, the end not included.
+    /// Maps the start of an interval to its exclusive end.
     spans: BTreeMap<&'a [u8], &'a [u8]>,
 }
 

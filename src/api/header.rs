@@ -1,9 +1,9 @@
-//! Response headers.
+//! The `ResponseHeader` of gRPC responses.
 
 use super::Backend;
 use crate::proto::etcdserverpb::ResponseHeader;
 
-/// A header of this member at a revision; zero for those that carry none.
+/// This member's header at `revision`, which is zero for responses without a revision.
 pub fn at(backend: &Backend, revision: i64) -> Option<ResponseHeader> {
     Some(ResponseHeader {
         cluster_id: backend.cluster.0,
@@ -13,12 +13,12 @@ pub fn at(backend: &Backend, revision: i64) -> Option<ResponseHeader> {
     })
 }
 
-/// A header at the current revision.
+/// This member's header at the store's current revision.
 pub fn now(backend: &Backend) -> Option<ResponseHeader> {
     at(backend, backend.reader.revision())
 }
 
-/// Adds the cluster, the member and the term to a header that so far has only the revision.
+/// Adds the cluster ID, member ID and Raft term to a response header that has only the revision.
 pub fn complete(backend: &Backend, header: Option<ResponseHeader>) -> Option<ResponseHeader> {
     at(backend, header.map_or(0, |header| header.revision))
 }

@@ -1,4 +1,4 @@
-//! What the gRPC face counts, under the names of etcd and of its gRPC interceptor.
+//! gRPC metrics, under the names that etcd and go-grpc-prometheus use.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -6,7 +6,8 @@ use std::time::Duration;
 use parking_lot::RwLock;
 use tonic::Code;
 
-use super::status::code_label;
+use super::errors::code_label;
+use crate::proto::etcdserverpb::WatchResponse;
 use crate::telemetry::metrics::{Histogram, IntCounter, IntCounterVec, Registry, Timed, buckets};
 use crate::types::method::{Kind, Method};
 
@@ -30,23 +31,23 @@ const CODES: [Code; 17] = [
     Code::Unauthenticated,
 ];
 
-/// Client versions counted apart. The label comes from clients, so something must bound it.
+/// How many client versions get their own label value. Clients choose the value, so it needs a
+/// limit.
 const VERSIONS: usize = 64;
-/// A version is a few numbers; longer ones are not counted apart either.
+/// Max length of a client version; longer ones get the metric label `unknown`.
 const VERSION_BYTES: usize = 32;
 
-/// The counters of one method, made beforehand: a request only adds.
+/// The counters of one method, created at start so that a request needs no label lookup.
 pub(super) struct PerMethod {
     pub(super) started: IntCounter,
     received: IntCounter,
     pub(super) sent: IntCounter,
     handled: [IntCounter; CODES.len()],
-    /// Only with extensive metrics.
+    /// The method's latency histogram; present only with `--metrics=extensive`.
     pub(super) seconds: Option<Histogram>,
 }
 
 impl PerMethod {
-    /// Counts a finished call.
     pub(super) fn handled(&self, code: Code) {
         if let Some(counter) = self.handled.get(code as usize) {
             counter.inc();
@@ -54,22 +55,67 @@ impl PerMethod {
     }
 }
 
-/// What is answered without a proposal.
+/// The kinds of requests that are served without a Raft proposal.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Read {
     Range,
     Txn,
 }
 
-/// All counters of the gRPC face.
+/// The histograms of etcd's watch send loop. Here they measure how long it takes to produce a watch response;
+/// sending is asynchronous.
+pub(super) struct WatchSend {
+    events: Histogram,
+    per_event: Histogram,
+    control: Histogram,
+    progress: Histogram,
+}
+
+impl WatchSend {
+    fn new(registry: &Registry) -> Self {
+        let histogram = |name, help| registry.histogram(name, help, buckets::doubling(0.001, 14));
+        Self {
+            events: histogram(
+                "etcd_debugging_server_watch_send_loop_watch_stream_duration_seconds",
+                "Time to produce a watch response with events, in seconds.",
+            ),
+            per_event: histogram(
+                "etcd_debugging_server_watch_send_loop_watch_stream_duration_per_event_seconds",
+                "Time to produce a watch response divided by its number of events, in seconds.",
+            ),
+            control: histogram(
+                "etcd_debugging_server_watch_send_loop_control_stream_duration_seconds",
+                "Time to produce the response to a created or cancelled watcher, in seconds.",
+            ),
+            progress: histogram(
+                "etcd_debugging_server_watch_send_loop_progress_duration_seconds",
+                "Time to produce a progress notification, in seconds.",
+            ),
+        }
+    }
+
+    pub(super) fn observe(&self, response: &WatchResponse, events: usize, elapsed: Duration) {
+        let seconds = elapsed.as_secs_f64();
+        if events > 0 {
+            self.events.observe(seconds);
+            self.per_event.observe(seconds / events as f64);
+        } else if response.created || response.canceled {
+            self.control.observe(seconds);
+        } else {
+            self.progress.observe(seconds);
+        }
+    }
+}
+
 pub(super) struct Metrics {
     methods: Vec<PerMethod>,
     received_bytes: IntCounter,
     pub(super) sent_bytes: IntCounter,
     pub(super) slow_applies: IntCounter,
+    pub(super) watch_send: WatchSend,
     reads: Timed<2>,
     requests: IntCounterVec,
-    /// By client version: unary calls, streams.
+    /// Request counters by client version: one for unary calls, one for streams.
     versions: RwLock<HashMap<String, [IntCounter; 2]>>,
 }
 
@@ -125,6 +171,7 @@ impl Metrics {
                 "The total number of bytes sent to grpc clients.",
             ),
             slow_applies: registry.slow_applies(),
+            watch_send: WatchSend::new(registry),
             reads: Timed::new(registry.request_durations()),
             requests: registry.counter_vec(
                 "etcd_server_client_requests_total",
@@ -135,12 +182,10 @@ impl Metrics {
         }
     }
 
-    /// The counters of a method.
     pub(super) fn of(&self, method: Method) -> Option<&PerMethod> {
         self.methods.get(method as usize)
     }
 
-    /// Counts a read that was answered after this time.
     pub(super) fn read(&self, read: Read, success: bool, took: Duration) {
         let name = match read {
             Read::Range => "Range",
@@ -149,7 +194,6 @@ impl Metrics {
         self.reads.observe(read as usize, &[name], success, took);
     }
 
-    /// Counts a message from a client.
     pub(super) fn received(&self, method: Method, bytes: usize) {
         if let Some(counters) = self.of(method) {
             counters.received.inc();
@@ -157,11 +201,11 @@ impl Metrics {
         self.received_bytes.inc_by(bytes as u64);
     }
 
-    /// Counts a request by the version its client claims.
+    /// Counts a request under the `client-api-version` that its client sent.
     pub(super) fn request(&self, kind: Kind, version: Option<&str>) {
         let version = version.unwrap_or("unknown");
-        let place = usize::from(kind != Kind::Unary);
-        if let Some(counter) = self.versions.read().get(version).and_then(|both| both.get(place)) {
+        let index = usize::from(kind != Kind::Unary);
+        if let Some(counter) = self.versions.read().get(version).and_then(|both| both.get(index)) {
             counter.inc();
             return;
         }
@@ -172,7 +216,7 @@ impl Metrics {
         let both = versions.entry(version.to_owned()).or_insert_with(|| {
             ["unary", "stream"].map(|kind| self.requests.with_label_values(&[kind, version]))
         });
-        if let Some(counter) = both.get(place) {
+        if let Some(counter) = both.get(index) {
             counter.inc();
         }
     }

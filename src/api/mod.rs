@@ -1,25 +1,26 @@
-//! The gRPC and HTTP faces: decode, check, ask, answer. No rules of its own.
+//! The gRPC and HTTP APIs. They decode and validate requests and call the layers below.
 //!
-//! A gRPC request passes [`grpc::Grpc`] (metadata, limits, counters), a function of its service
-//! module (check, ask the layers below), [`header`] and [`status`], which alone know what etcd's
-//! headers and errors look like. [`service`] puts both faces behind one port. [`json_gateway`] turns JSON over HTTP
-//! into gRPC requests.
+//! A gRPC request passes [`grpc::Grpc`] (metadata, limits, metrics) and the handler of its method.
+//! Only [`header`] and [`errors`] know the form of etcd's response headers and errors. [`service`]
+//! puts gRPC and HTTP on one port. [`json_gateway`] turns JSON over HTTP into gRPC requests.
 
 pub mod backend;
 pub mod check;
 pub mod downgrade;
+pub mod errors;
 pub mod grpc;
 pub mod header;
 pub mod http;
 pub mod json_gateway;
-mod large_answer_budget;
-mod member_facts;
+mod member_state;
 pub mod metrics;
 pub mod peer;
+mod response_budget;
 pub mod service;
 mod stall;
-pub mod status;
+mod tracer;
 mod whole_lines;
 
-pub use backend::{Backend, Health, Limits};
+pub use backend::{Backend, Health};
 pub use service::Service;
+pub use tracer::Tracer;

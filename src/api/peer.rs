@@ -12,14 +12,13 @@ use serde::{Deserialize, Serialize};
 use tonic::service::Routes;
 
 use super::backend::Backend;
-use super::http::{answer, peer_router};
+use super::http::{peer_router, respond};
 use crate::proto::etcdserverpb::Member;
-use crate::types::version::downgrade_target;
+use crate::types::version::is_downgrading;
 
-/// The header that names the cluster.
 const CLUSTER: &str = "x-etcd-cluster-id";
 
-/// A member as JSON on the peer port, in etcd's order.
+/// An entry of `/members`, with the fields in etcd's order.
 #[derive(Serialize)]
 struct MemberJson {
     id: u64,
@@ -33,14 +32,14 @@ struct MemberJson {
     client_urls: Vec<String>,
 }
 
-/// The question of `/members/hashkv`.
+/// The request body of `/members/hashkv`.
 #[derive(Deserialize)]
-pub(super) struct HashQuestion {
+pub(super) struct HashRequest {
     revision: i64,
 }
 
 #[derive(Serialize)]
-struct HashAnswer {
+struct HashResponse {
     header: HashHeader,
     hash: u32,
     compact_revision: i64,
@@ -54,11 +53,11 @@ struct HashHeader {
     raft_term: u64,
 }
 
-/// What members ask each other.
+/// The gRPC services that members call on each other.
 pub fn services(backend: &Backend) -> Routes {
     Routes::new(backend.node.peers().server())
         .add_service(backend.lessor.server(backend.node.peers().clone()))
-        .add_service(backend.comparing.server(backend.node.peers().clone()))
+        .add_service(backend.corruption_checker.server(backend.node.peers().clone()))
         .add_service(backend.crl_exchange.server(backend.node.peers().clone()))
 }
 
@@ -70,12 +69,15 @@ pub fn router(backend: &Arc<Backend>) -> Router {
         .route("/members/hashkv", any(hash_kv))
         .route("/downgrade/enabled", any(downgrade))
         .with_state(Arc::clone(backend));
-    // What tonic says to strangers is no HTTP, so its routes are taken without its fallback.
-    grpc.reset_fallback().merge(members).merge(peer_router(backend)).fallback(answer::not_found_for)
+    // tonic's fallback replies to unknown paths with a gRPC status, where etcd sends HTTP 404.
+    grpc.reset_fallback()
+        .merge(members)
+        .merge(peer_router(backend))
+        .fallback(respond::not_found_for)
 }
 
 fn of_cluster(backend: &Backend, mut response: Response) -> Response {
-    // Hexadecimal digits are always valid there.
+    // A cluster ID is hexadecimal, and so always a valid header value.
     if let Ok(id) = HeaderValue::try_from(backend.cluster.to_string()) {
         response.headers_mut().insert(CLUSTER, id);
     }
@@ -84,7 +86,7 @@ fn of_cluster(backend: &Backend, mut response: Response) -> Response {
 
 async fn members(State(backend): State<Arc<Backend>>, method: Method) -> Response {
     if method != Method::GET {
-        return of_cluster(&backend, answer::method_not_allowed());
+        return of_cluster(&backend, respond::method_not_allowed());
     }
     let as_json = |member: Member| MemberJson {
         id: member.id,
@@ -94,7 +96,7 @@ async fn members(State(backend): State<Arc<Backend>>, method: Method) -> Respons
         client_urls: member.client_ur_ls,
     };
     let members: Vec<MemberJson> = backend.members().into_iter().map(as_json).collect();
-    of_cluster(&backend, answer::json_line(&members))
+    of_cluster(&backend, respond::json_line(&members))
 }
 
 async fn hash_kv(
@@ -103,14 +105,14 @@ async fn hash_kv(
     body: axum::body::Bytes,
 ) -> Response {
     if method != Method::GET {
-        return of_cluster(&backend, answer::method_not_allowed());
+        return of_cluster(&backend, respond::method_not_allowed());
     }
-    let Ok(question) = serde_json::from_slice::<HashQuestion>(&body) else {
+    let Ok(request) = serde_json::from_slice::<HashRequest>(&body) else {
         let text = "error unmarshalling request\n";
-        return of_cluster(&backend, answer::text(StatusCode::BAD_REQUEST, text));
+        return of_cluster(&backend, respond::text(StatusCode::BAD_REQUEST, text));
     };
-    let response = match backend.hash(move |reader| reader.hash_kv(question.revision)).await {
-        Ok(hashed) => answer::json(&HashAnswer {
+    let response = match backend.hash(move |reader| reader.hash_kv(request.revision)).await {
+        Ok(hashed) => respond::json(&HashResponse {
             header: HashHeader {
                 cluster_id: backend.cluster.0,
                 member_id: backend.member.0,
@@ -121,10 +123,10 @@ async fn hash_kv(
             compact_revision: hashed.compacted,
         }),
         Err(status) => {
-            // Members expect the text without its prefix, as etcd's peers send it.
+            // etcd's peer port sends the error text without the `etcdserver` prefix.
             let text = status.message();
             let text = text.split_once(": ").map_or(text, |(_, text)| text);
-            answer::text(StatusCode::BAD_REQUEST, format!("{text}\n"))
+            respond::text(StatusCode::BAD_REQUEST, format!("{text}\n"))
         }
     };
     of_cluster(&backend, response)
@@ -132,7 +134,7 @@ async fn hash_kv(
 
 async fn downgrade(State(backend): State<Arc<Backend>>) -> Response {
     let kind = HeaderValue::from_static("text/plain");
-    let target = downgrade_target(backend.reader.members().cluster_version());
-    let text = if target.is_some() { "true" } else { "false" };
-    of_cluster(&backend, answer::with(StatusCode::OK, [(CONTENT_TYPE, kind)], text))
+    let enabled = is_downgrading(backend.reader.members().cluster_version());
+    let text = if enabled { "true" } else { "false" };
+    of_cluster(&backend, respond::with(StatusCode::OK, [(CONTENT_TYPE, kind)], text))
 }

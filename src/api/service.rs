@@ -1,4 +1,4 @@
-//! Both faces behind one port.
+//! Serves gRPC and HTTP on one port.
 
 use std::convert::Infallible;
 use std::pin::Pin;
@@ -12,33 +12,35 @@ use http::{Request, Response, StatusCode, Version};
 use tower::ServiceExt;
 use tower::util::Oneshot;
 
-use super::grpc::{Body, Grpc, Reply, refuse_head};
+use super::grpc::{Body, Deadline, Grpc, Reply, check_head};
 use super::json_gateway;
 use super::stall::TimedBody;
 use super::whole_lines::WholeLines;
 use crate::transport::{Account, Charge, Full, RequestBody};
-use crate::types::clock::Clock;
+use crate::types::clock::unix_time;
 use crate::types::method::{Kind, Method};
 
-/// What a call of the HTTP face is charged to its connection: the largest answer, all metrics as text.
+/// The memory charged to a connection for each HTTP request: the size of the largest response,
+/// `/metrics`.
 const HTTP_BYTES: usize = 256 << 10;
 
-/// How long the body of an HTTP request may be silent. Longer than the JSON gateway waits, whose error says more.
+/// How long an HTTP request body may stall. Longer than the JSON gateway's own timeout, whose error
+/// is more precise.
 const STALL_TIMEOUT: Duration = Duration::from_secs(70);
 
-/// What answers gRPC requests.
+/// Serves gRPC requests: a member or the gRPC proxy.
 pub trait GrpcHandler: Clone {
-    /// Answers one request; an error is part of the response.
-    fn call(&self, request: Request<RequestBody>) -> Reply;
+    /// Serves one request. Errors are sent as the gRPC status of the response.
+    fn call(&self, request: Request<RequestBody>, deadline: Deadline) -> Reply;
 }
 
 impl GrpcHandler for Grpc {
-    fn call(&self, request: Request<RequestBody>) -> Reply {
-        Self::call(self, request)
+    fn call(&self, request: Request<RequestBody>, deadline: Deadline) -> Reply {
+        Self::call(self, request, deadline)
     }
 }
 
-/// Answers gRPC and HTTP, which protocol version and content type distinguish.
+/// Routes each request to gRPC or HTTP, by its protocol version and content type.
 #[derive(Clone)]
 pub struct Service<G = Grpc> {
     grpc: Option<G>,
@@ -46,14 +48,13 @@ pub struct Service<G = Grpc> {
 }
 
 impl<G> Service<G> {
-    /// Both faces, as on client listeners.
     pub fn new(grpc: G, http: Router) -> Self {
         Self { grpc: Some(grpc), http }
     }
 }
 
 impl Service {
-    /// The HTTP face alone, as on listeners that were split off.
+    /// A service without gRPC, as on `--listen-client-http-urls` and `--listen-metrics-urls`.
     pub fn http_only(http: Router) -> Self {
         Self { grpc: None, http }
     }
@@ -68,7 +69,7 @@ fn is_grpc<B>(request: &Request<B>) -> bool {
 impl<G: GrpcHandler> tower::Service<Request<RequestBody>> for Service<G> {
     type Response = Response<Body>;
     type Error = Infallible;
-    type Future = Answering;
+    type Future = ResponseFuture;
 
     fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
         Poll::Ready(Ok(()))
@@ -76,15 +77,15 @@ impl<G: GrpcHandler> tower::Service<Request<RequestBody>> for Service<G> {
 
     fn call(&mut self, request: Request<RequestBody>) -> Self::Future {
         if let Some(grpc) = self.grpc.as_ref().filter(|_| is_grpc(&request)) {
-            return Answering::Grpc(match refuse_head(&request) {
-                Some(refusal) => Box::pin(std::future::ready(refusal)),
-                None => grpc.call(request),
+            return ResponseFuture::Grpc(match check_head(&request) {
+                Ok(deadline) => grpc.call(request, deadline),
+                Err(rejection) => rejection,
             });
         }
         let account = request.extensions().get::<Account>();
         let charge = match account.map(|account| account.charge(HTTP_BYTES)).transpose() {
             Ok(charge) => charge,
-            Err(full) => return Answering::Refused(full),
+            Err(full) => return ResponseFuture::Refused(full),
         };
         let kind = json_gateway::rpc(request.uri().path()).map(Method::kind);
         let is_stream = kind.is_some_and(|kind| kind != Kind::Unary);
@@ -99,16 +100,17 @@ impl<G: GrpcHandler> tower::Service<Request<RequestBody>> for Service<G> {
         });
         let response = self.http.clone().oneshot(request);
         if let Some(account) = lines {
-            return Answering::Grpc(Box::pin(async move {
+            return ResponseFuture::Grpc(Box::pin(async move {
                 let Ok(response) = response.await;
                 dated(in_lines(response, account)).map(|body| Body::Http(body, charge))
             }));
         }
-        Answering::Http(Box::pin(response), charge)
+        ResponseFuture::Http(Box::pin(response), charge)
     }
 }
 
-/// Sends a JSON stream line by line; errors and upgrades to a websocket stay as they are.
+/// Sends a JSON stream as one HTTP chunk per line. Errors and WebSocket upgrades are left
+/// unchanged.
 fn in_lines(response: axum::response::Response, account: Account) -> axum::response::Response {
     if response.status() != StatusCode::OK {
         return response;
@@ -117,29 +119,27 @@ fn in_lines(response: axum::response::Response, account: Account) -> axum::respo
 }
 
 fn dated<B>(mut response: Response<B>) -> Response<B> {
-    if let Ok(now) = httpdate::fmt_http_date(UNIX_EPOCH + Clock.unix()).try_into() {
+    if let Ok(now) = httpdate::fmt_http_date(UNIX_EPOCH + unix_time()).try_into() {
         response.headers_mut().entry(DATE).or_insert(now);
     }
     response
 }
 
-/// A request being answered.
-pub enum Answering {
-    /// By the gRPC face, or with a stream of it as JSON.
+pub enum ResponseFuture {
+    /// A gRPC call, or a streaming call through the JSON gateway.
     Grpc(BoxFuture<'static, Response<Body>>),
-    /// By the HTTP face.
     Http(Pin<Box<Oneshot<Router, Request<axum::body::Body>>>>, Option<Charge>),
     /// The request was not served: the connection holds too much memory.
     Refused(Full),
 }
 
-impl Future for Answering {
+impl Future for ResponseFuture {
     type Output = Result<Response<Body>, Infallible>;
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
         match self.get_mut() {
             Self::Grpc(reply) => reply.as_mut().poll(context).map(Ok),
-            Self::Http(answer, charge) => answer
+            Self::Http(future, charge) => future
                 .as_mut()
                 .poll(context)
                 .map_ok(|response| dated(response).map(|body| Body::Http(body, charge.take()))),

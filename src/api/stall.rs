@@ -9,12 +9,12 @@ use hyper::body::{Body, Frame, SizeHint};
 use tokio::time::{Sleep, sleep};
 use tonic::Status;
 
-use super::status;
+use super::errors;
 
-/// Measures the silence of a client from whom more is due.
+/// Measures how long a client that owes more request data has sent nothing.
 pub(super) struct StallTimer {
     timeout: Duration,
-    /// Only while the client is waited for; most requests come whole.
+    /// The stall timer, created only when a read blocks; most requests arrive complete.
     timer: Option<Pin<Box<Sleep>>>,
 }
 
@@ -23,15 +23,15 @@ impl StallTimer {
         Self { timeout, timer: None }
     }
 
-    /// The client has sent something.
+    /// Restarts the stall timeout after request data has arrived.
     pub(super) fn reset(&mut self) {
         self.timer = None;
     }
 
-    /// Ready with the error for the client once it has been waited for too long.
+    /// Resolves to the error for a stalled request once the timeout has passed.
     pub(super) fn poll(&mut self, context: &mut Context<'_>) -> Poll<Status> {
         let timer = self.timer.get_or_insert_with(|| Box::pin(sleep(self.timeout)));
-        timer.as_mut().poll(context).map(|()| status::request_never_ends(self.timeout))
+        timer.as_mut().poll(context).map(|()| errors::request_never_ends(self.timeout))
     }
 }
 

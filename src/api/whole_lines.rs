@@ -10,13 +10,14 @@ use hyper::body::{Body as HttpBody, Frame};
 use super::grpc::charged;
 use crate::transport::{Account, Charge};
 
-/// A body whose frames are lines. Only a line that does not fit into the connection's account is cut.
+/// A response body with one line per frame. A line is split only if it exceeds the connection's
+/// memory limit.
 pub(super) struct WholeLines {
     body: Body,
     account: Account,
-    /// What is left of the last frame of `body`.
+    /// The bytes of the last frame of `body` that are not yet split into lines.
     unread: Bytes,
-    /// The beginning of a line, charged by its capacity.
+    /// An incomplete line, with the memory charge for its capacity.
     begun: Option<(Vec<u8>, Charge)>,
 }
 
@@ -25,7 +26,7 @@ impl WholeLines {
         Self { body, account, unread: Bytes::new(), begun: None }
     }
 
-    /// Takes the unread bytes up to the end of a line; returns what is to be sent now.
+    /// Consumes the response body up to the next newline; returns a chunk if one is ready to send.
     fn advance(&mut self) -> Option<Bytes> {
         let end = self.unread.iter().position(|byte| *byte == b'\n');
         let length = end.map_or(self.unread.len(), |end| end + 1);
@@ -36,7 +37,8 @@ impl WholeLines {
         end.and_then(|_| self.take_begun())
     }
 
-    /// Moves unread bytes to the line that has begun; `None` if there is no room for them.
+    /// Appends unread bytes to the incomplete line; `None` if the connection's memory limit forbids
+    /// it.
     fn append(&mut self, length: usize) -> Option<()> {
         let needed = self.begun.as_ref().map_or(0, |(line, _)| line.len()) + length;
         let capacity = needed.checked_next_power_of_two()?;
@@ -65,13 +67,13 @@ impl HttpBody for WholeLines {
     ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
         loop {
             if self.unread.is_empty() {
-                // An empty view still holds the frame, and what that was charged.
+                // Drop the consumed chunk: even when empty it keeps its frame's memory charged.
                 self.unread = Bytes::new();
                 let Some(frame) = ready!(Pin::new(&mut self.body).poll_frame(context)?) else {
                     self.body = Body::empty();
                     return Poll::Ready(self.take_begun().map(|rest| Ok(Frame::data(rest))));
                 };
-                // JSON streams tell their end in a line, not in trailers.
+                // Trailers are dropped: a JSON stream reports its error in a last line.
                 self.unread = frame.into_data().unwrap_or_default();
             } else if let Some(chunk) = self.advance() {
                 return Poll::Ready(Some(Ok(Frame::data(chunk))));

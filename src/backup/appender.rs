@@ -1,9 +1,9 @@
-//! Applies requests of the tool's own to a new state, each list as the next entry.
+//! Applies an offline tool's own requests to a new state machine, one log entry per call.
 
 use std::sync::Arc;
 
 use super::error::BackupError;
-use crate::consensus::Origin;
+use crate::consensus::RestorePoint;
 use crate::proto::internal::request::Op;
 use crate::proto::internal::{ProposalBatch, Request};
 use crate::state::{Entry, Machine, Payload};
@@ -11,11 +11,11 @@ use crate::state::{Entry, Machine, Payload};
 pub(super) struct Appender<'a> {
     pub(super) machine: &'a mut Machine,
     /// The newest applied entry.
-    pub(super) last: &'a mut Origin,
+    pub(super) last: &'a mut RestorePoint,
 }
 
 impl Appender<'_> {
-    /// Fails if a request is refused. Authentication does not apply.
+    /// Applies `ops` as the next log entry, bypassing authorization. Fails if one is refused.
     pub(super) fn append(&mut self, ops: Vec<Op>) -> Result<(), BackupError> {
         if ops.is_empty() {
             return Ok(());

@@ -1,4 +1,4 @@
-//! What a database of etcd holds: a snapshot file, or the file of a member.
+//! Reads the buckets of an etcd database in bbolt format: a snapshot file or a member's `snap/db`.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -18,12 +18,12 @@ use crate::transport::Sha256;
 use crate::types::ids::MemberId;
 use crate::types::revision::Revision;
 
-/// A file of whole pages has a length that this divides; a snapshot has a hash behind them.
+/// A bbolt file's length is a multiple of this; a snapshot's is 32 bytes more, for the SHA-256.
 const PAGE: u64 = 512;
-/// Bytes read at a time for the hash.
-const PIECE: usize = 1 << 20;
+/// Read size for computing the SHA-256.
+const CHUNK: usize = 1 << 20;
 
-/// An open database of etcd. Clones share it.
+/// An open etcd database in bbolt format. Clones share the file.
 #[derive(Clone, Debug)]
 pub struct Contents {
     bolt: Bolt,
@@ -42,62 +42,42 @@ struct MemberRow {
 }
 
 impl Contents {
-    /// Opens a file. With `check_hash` it must be a snapshot that is as it was saved.
-    ///
-    /// # Errors
-    /// It cannot be read, its hash is missing or wrong, or it is no bbolt file.
+    /// Opens a database file. With `check_hash` it must be a snapshot with a matching SHA-256.
     pub fn open(path: &Path, check_hash: bool) -> Result<Self, BackupError> {
-        let fault = |what| {
-            let path = path.to_path_buf();
-            move |source| BackupError::Open { what, path: path.clone(), source }
-        };
-        Self::read(File::open(path).map_err(fault("open"))?, path, check_hash)
+        Self::read(File::open(path).map_err(BackupError::io("open", path))?, path, check_hash)
     }
 
-    /// As [`Self::open`], of a file that is open; `path` is what errors call it.
-    ///
-    /// # Errors
-    /// The same.
+    /// Like [`Self::open`] for an open file; `path` is used in error messages.
     pub fn read(file: File, path: &Path, check_hash: bool) -> Result<Self, BackupError> {
-        let fault = |what| {
-            let path = path.to_path_buf();
-            move |source| BackupError::Open { what, path: path.clone(), source }
-        };
-        let found = file.metadata().map_err(fault("stat"))?;
+        let io_error = |what| BackupError::io(what, path);
+        let found = file.metadata().map_err(io_error("stat"))?;
         if found.is_dir() {
-            return Err(fault("open")(std::io::ErrorKind::IsADirectory.into()));
+            return Err(io_error("open")(std::io::ErrorKind::IsADirectory.into()));
         }
         let hash_bytes = Sha256::BYTES as u64;
         let has_hash = found.len() % PAGE == hash_bytes;
         let length = if has_hash { found.len() - hash_bytes } else { found.len() };
-        // Of another program's file that is said, not that it lacks a hash.
-        let bolt = Bolt::open(file.try_clone().map_err(fault("open"))?, length, path)?;
+        // Parse before checking the SHA-256, so that a non-bbolt file is reported as such.
+        let bolt = Bolt::open(file.try_clone().map_err(io_error("open"))?, length, path)?;
         if check_hash {
             if !has_hash {
                 return Err(BackupError::NoHash);
             }
-            compare_hash(file, length, &fault("read"))?;
+            compare_hash(file, length, &io_error("read"))?;
         }
         Ok(Self { bolt })
     }
 
-    /// The file itself.
     pub fn bolt(&self) -> &Bolt {
         &self.bolt
     }
 
-    /// The history of the keys, oldest first.
-    ///
-    /// # Errors
-    /// The pages that lead there are damaged.
+    /// The revision records of the bucket `key`, oldest first.
     pub fn records(&self) -> Result<Pairs, BackupError> {
         Ok(self.bolt.bucket(b"key")?)
     }
 
-    /// Whether it has the buckets of etcd.
-    ///
-    /// # Errors
-    /// It lacks one, or is damaged.
+    /// Fails unless the file has etcd's buckets `key` and `meta`.
     pub fn check_is_etcds(&self, path: &Path) -> Result<(), BackupError> {
         for bucket in ["key", "meta"] {
             let found = self
@@ -111,7 +91,7 @@ impl Contents {
         Ok(())
     }
 
-    /// What a bucket has under a key; a bucket of a few entries, all of which are read.
+    /// Finds a key by scanning its bucket, which must be small.
     fn get(&self, bucket: &str, key: &[u8]) -> Result<Option<Bytes>, BackupError> {
         for pair in self.bolt.bucket(bucket.as_bytes())? {
             let (found, value) = pair?;
@@ -122,25 +102,19 @@ impl Contents {
         Ok(None)
     }
 
-    /// A number that a bucket has under a key, zero if there is none.
+    /// Reads a big-endian `u64` from a bucket; zero if the key is missing.
     fn number(&self, bucket: &'static str, key: &str) -> Result<u64, BackupError> {
         let Some(value) = self.get(bucket, key.as_bytes())? else { return Ok(0) };
         let number = <[u8; 8]>::try_from(&*value).map(u64::from_be_bytes);
         number.map_err(|_| entry(bucket, key.as_bytes(), "not a number"))
     }
 
-    /// Term and position of the newest entry that it reflects.
-    ///
-    /// # Errors
-    /// It is damaged.
+    /// Term and index of the last log entry applied to the database.
     pub fn applied(&self) -> Result<(u64, u64), BackupError> {
         Ok((self.number("meta", "term")?, self.number("meta", "consistent_index")?))
     }
 
-    /// The newest accepted compaction, and the newest that was carried out; -1 for none.
-    ///
-    /// # Errors
-    /// It is damaged.
+    /// The scheduled and the finished compaction revision; -1 for none.
     pub fn compactions(&self) -> Result<(i64, i64), BackupError> {
         let mark = |key: &str| -> Result<i64, BackupError> {
             let Some(value) = self.get("meta", key.as_bytes())? else { return Ok(-1) };
@@ -152,17 +126,11 @@ impl Contents {
     }
 
     /// The revision up to which the history of API version 2 was trimmed, zero for none.
-    ///
-    /// # Errors
-    /// It is damaged.
     pub fn v2_trimmed(&self) -> Result<i64, BackupError> {
         self.number("meta", V2_TRIMMED).map(u64::cast_signed)
     }
 
-    /// The version of its layout; etcd 3.5 writes none.
-    ///
-    /// # Errors
-    /// It is damaged.
+    /// The database's storage version; etcd 3.5 writes none.
     pub fn storage_version(&self) -> Result<Option<String>, BackupError> {
         let version = self.get("meta", b"storageVersion")?;
         Ok(version.map(|text| String::from_utf8_lossy(&text).into_owned()))
@@ -181,19 +149,12 @@ impl Contents {
         read.collect()
     }
 
-    /// The leases.
-    ///
-    /// # Errors
-    /// It is damaged.
     pub fn leases(&self) -> Result<Vec<Lease>, BackupError> {
-        // etcd's lease has the fields of ours.
+        // etcd's `leasepb.Lease` has the same fields as ours.
         self.all("lease", |_, value| Lease::decode(value).map_err(|error| error.to_string()))
     }
 
-    /// The alarms: member and kind.
-    ///
-    /// # Errors
-    /// It is damaged.
+    /// The active alarms, as member ID and type.
     pub fn alarms(&self) -> Result<Vec<(u64, AlarmType)>, BackupError> {
         let alarms = self.all("alarm", |key, _| {
             let alarm = AlarmMember::decode(key).map_err(|error| error.to_string())?;
@@ -202,10 +163,6 @@ impl Contents {
         Ok(alarms.into_iter().filter(|(_, kind)| *kind != AlarmType::None).collect())
     }
 
-    /// The users and the roles.
-    ///
-    /// # Errors
-    /// It is damaged.
     pub fn users_and_roles(&self) -> Result<(Vec<User>, Vec<Role>), BackupError> {
         let users =
             self.all("authUsers", |_, value| User::decode(value).map_err(|e| e.to_string()))?;
@@ -214,19 +171,13 @@ impl Contents {
         Ok((users, roles))
     }
 
-    /// Whether authentication is enabled, and how many changes of users and roles there were.
-    ///
-    /// # Errors
-    /// It is damaged.
+    /// Whether authentication is enabled, and the auth revision.
     pub fn auth_state(&self) -> Result<(bool, u64), BackupError> {
         let enabled = self.get("auth", b"authEnabled")?;
         Ok((enabled.is_some_and(|value| *value == [1]), self.number("auth", "authRevision")?))
     }
 
-    /// The members as they are written here; etcd before 3.5.20 does not write what changed later.
-    ///
-    /// # Errors
-    /// It is damaged.
+    /// The rows of the bucket `members`. Before 3.5.20 etcd does not keep them up to date.
     pub fn members(&self) -> Result<Vec<Member>, BackupError> {
         self.all("members", |_, value| {
             let row: MemberRow =
@@ -236,10 +187,7 @@ impl Contents {
         })
     }
 
-    /// The members that were removed.
-    ///
-    /// # Errors
-    /// It is damaged.
+    /// The IDs in the bucket `members_removed`.
     pub fn removed_members(&self) -> Result<Vec<MemberId>, BackupError> {
         self.all("members_removed", |key, _| {
             let text = String::from_utf8_lossy(key);
@@ -253,30 +201,30 @@ fn entry(bucket: &'static str, key: &[u8], why: &str) -> BackupError {
     BackupError::Entry { bucket, key, why: why.to_owned() }
 }
 
-/// Whether the hash behind the first `length` bytes is theirs.
+/// Verifies the SHA-256 that follows the first `length` bytes of a snapshot.
 fn compare_hash(
     mut file: File,
     length: u64,
-    fault: &impl Fn(std::io::Error) -> BackupError,
+    io_error: &impl Fn(std::io::Error) -> BackupError,
 ) -> Result<(), BackupError> {
     use std::io::{Read, Seek, SeekFrom};
 
-    file.seek(SeekFrom::Start(0)).map_err(fault)?;
-    let (mut sum, mut piece, mut left) = (Sha256::new(), vec![0; PIECE], length);
+    file.seek(SeekFrom::Start(0)).map_err(io_error)?;
+    let (mut sum, mut chunk, mut left) = (Sha256::new(), vec![0; CHUNK], length);
     while left > 0 {
-        let most = usize::try_from(left).unwrap_or(PIECE).min(PIECE);
-        let place = piece.get_mut(..most).unwrap_or_default();
-        file.read_exact(place).map_err(fault)?;
-        sum.update(place);
-        left -= most as u64;
+        let count = usize::try_from(left).unwrap_or(CHUNK).min(CHUNK);
+        let target = chunk.get_mut(..count).unwrap_or_default();
+        file.read_exact(target).map_err(io_error)?;
+        sum.update(target);
+        left -= count as u64;
     }
     let mut expected = [0; Sha256::BYTES];
-    file.read_exact(&mut expected).map_err(fault)?;
+    file.read_exact(&mut expected).map_err(io_error)?;
     let got = sum.finish();
     if got == expected { Ok(()) } else { Err(BackupError::Hash { expected, got }) }
 }
 
-/// The database inside a member's data directory.
+/// The path of the database in a Go etcd's data directory.
 pub fn database(data_dir: &Path) -> PathBuf {
     data_dir.join("member/snap/db")
 }

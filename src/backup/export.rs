@@ -1,93 +1,96 @@
-//! The state as a snapshot file of etcd: its database, and the SHA-256 of that behind it.
+//! Exports the state as an etcd snapshot file: a bbolt database followed by its SHA-256.
 
 use std::io;
 
 use bytes::{Bytes, BytesMut};
 
 use super::schema;
-use crate::state::{Contents, Kept, StateError};
+use crate::state::{CompactionGuard, Contents, StateError};
 use crate::storage::bbolt::page::PAGE_BYTES;
-use crate::storage::bbolt::write::Writer;
+use crate::storage::bbolt::write::{Writer, max_pages};
 use crate::transport::Sha256;
+use crate::types::revision::TOMBSTONE_BYTES;
 
-/// Bytes of a blob, as etcd sends them.
+/// Size of a chunk of the snapshot stream, as in etcd.
 const BLOB: usize = 32 << 10;
+/// Pages added to an estimate, for the empty records that mark a raised revision and are not counted.
+const SPARE_PAGES: u64 = 4;
 
-/// Why there is no snapshot.
 #[derive(Debug, thiserror::Error)]
 pub enum ExportError {
-    /// The store failed, or holds what it should not.
     #[error(transparent)]
     State(#[from] StateError),
-    /// What consensus has left in the state does not read.
+    /// The stored membership or log ID cannot be decoded.
     #[error("who belongs to the cluster cannot be read from the state: {0}")]
     Consensus(io::Error),
-    /// The client has cancelled the snapshot.
     #[error("the snapshot is not wanted any more")]
     Unwanted,
-    /// The state was not the same when it was read again.
+    /// Writing the snapshot took more bbolt pages than were announced.
     #[error("the snapshot has {got} pages, expected {expected}")]
-    Length {
-        /// What the beginning of the file says.
-        expected: u64,
-        /// What was written.
-        got: u64,
-    },
+    Length { expected: u64, got: u64 },
 }
 
-/// A part of the file.
+/// A chunk of the snapshot stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Blob {
-    /// At most 32 KiB.
     pub bytes: Bytes,
-    /// How many bytes of the database follow.
+    /// Bytes of the snapshot's bbolt database that follow this chunk.
     pub remaining: u64,
 }
 
-/// The state at one moment, and how long its file is.
+/// A consistent view of the state, with the page count of its snapshot file.
 pub struct Export {
-    kept: Kept,
+    guard: CompactionGuard,
     contents: Contents,
     pages: u64,
 }
 
 impl Export {
-    /// Reads everything to find out how long the file is. Waits for the disk.
-    ///
-    /// # Errors
-    /// The store failed, or the client has cancelled the snapshot.
-    pub fn measure(kept: Kept, is_wanted: impl Fn() -> bool) -> Result<Self, ExportError> {
-        let contents = kept.contents()?;
+    /// Reads the whole state once to compute the snapshot file's length. Blocks on disk I/O.
+    pub fn measure(
+        guard: CompactionGuard,
+        is_wanted: impl Fn() -> bool,
+    ) -> Result<Self, ExportError> {
+        let contents = guard.contents()?;
         let out = |_: &[u8]| if is_wanted() { Ok(()) } else { Err(ExportError::Unwanted) };
         let mut file = Writer::begin(0, out)?;
         schema::write(&contents, &mut file)?;
-        history(&kept, contents.revision, &mut file)?;
+        history(&guard, contents.revision, &mut file)?;
         let pages = file.finish()?;
-        Ok(Self { kept, contents, pages })
+        Ok(Self { guard, contents, pages })
     }
 
-    /// Bytes of the database, without the hash behind it.
+    /// Chooses the snapshot file's length from the state's counters, without reading any record.
+    /// The file is a few percent longer than a measured one. Blocks on disk I/O.
+    pub fn estimate(guard: CompactionGuard) -> Result<Self, ExportError> {
+        let contents = guard.contents()?;
+        let mut file = Writer::begin(0, |_: &[u8]| Ok::<(), ExportError>(()))?;
+        schema::write(&contents, &mut file)?;
+        let records = max_pages(contents.max_records()?, contents.record_bytes, TOMBSTONE_BYTES);
+        let pages = file.finish()? + records + SPARE_PAGES;
+        Ok(Self { guard, contents, pages })
+    }
+
+    /// Size in bytes of the snapshot's bbolt database, without the trailing SHA-256.
     pub fn bytes(&self) -> u64 {
         self.pages * PAGE_BYTES as u64
     }
 
-    /// Hands out the database from its beginning on, and returns the hash that belongs behind it. Waits for the disk.
-    ///
-    /// # Errors
-    /// The store failed, or `out` did.
+    /// Streams the database to `out`, and returns the SHA-256 to append. Blocks on disk I/O.
     pub fn write(
         self,
         out: impl FnMut(Blob) -> Result<(), ExportError>,
     ) -> Result<Vec<u8>, ExportError> {
         let remaining = self.bytes();
-        let Self { kept, contents, pages } = self;
+        let Self { guard, contents, pages } = self;
         let mut blobs = Blobs { out, remaining, sum: Sha256::new(), next: BytesMut::new() };
         let mut file = Writer::begin(pages, |bytes: &[u8]| blobs.add(bytes))?;
         schema::write(&contents, &mut file)?;
         let revision = contents.revision;
-        // With its view of the store, which costs memory as long as the rest is on its way.
+        // Release the fjall snapshot early: it pins memory, and streaming the records can take
+        // long.
         drop(contents);
-        history(&kept, revision, &mut file)?;
+        history(&guard, revision, &mut file)?;
         let got = file.finish()?;
         if got != pages {
             return Err(ExportError::Length { expected: pages, got });
@@ -96,14 +99,18 @@ impl Export {
     }
 }
 
-fn history<O>(kept: &Kept, revision: i64, file: &mut Writer<O>) -> Result<(), ExportError>
+fn history<O>(
+    guard: &CompactionGuard,
+    revision: i64,
+    file: &mut Writer<O>,
+) -> Result<(), ExportError>
 where
     O: FnMut(&[u8]) -> Result<(), ExportError>,
 {
-    file.bucket(schema::KEY, kept.history(revision))
+    file.bucket(schema::KEY, guard.history(revision))
 }
 
-/// Cuts the file into blobs.
+/// Splits the snapshot file into the chunks of its gRPC stream, and hashes them.
 struct Blobs<O> {
     out: O,
     remaining: u64,

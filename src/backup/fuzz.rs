@@ -1,19 +1,19 @@
-//! The decoders of the Go etcd's files for hostile bytes.
+//! Fuzz targets for the decoders of the Go etcd's files.
 
 use bytes::Bytes;
 use prost::Message;
 
-use super::go_entry::payload;
-use super::go_log::{CRC, ENTRY, Entry, GoLog, METADATA, Metadata, Record};
-use super::go_members::{Change, GoMembers, members_in};
-use super::go_snapshot::{self, Checked, Written};
-use super::go_v2::V2Content;
+use super::go::entry::payload;
+use super::go::log::{CRC, ENTRY, Entry, GoLog, METADATA, Metadata, Record};
+use super::go::members::{Change, GoMembers, members_in};
+use super::go::snapshot::{self, Checked, Written};
+use super::go::v2::V2Content;
 use crate::proto::etcdserverpb::PutRequest;
-use crate::types::fuzz::{Seed, in_folder};
+use crate::types::fuzz::{Seed, in_temp_dir};
 
-/// A segment of its log, with what its entries ask for.
+/// Fuzzes the reader of a Go etcd WAL segment, and the decoders of its entries.
 pub(crate) fn log(bytes: &[u8]) {
-    in_folder(|folder| {
+    in_temp_dir(|folder| {
         if std::fs::write(folder.join("0-0.wal"), bytes).is_err() {
             return;
         }
@@ -29,19 +29,19 @@ pub(crate) fn log(bytes: &[u8]) {
 }
 
 fn written_down(bytes: &[u8]) -> Result<GoMembers, String> {
-    members_in(&go_snapshot::decode(bytes)?)
+    members_in(&snapshot::decode(bytes)?)
 }
 
-/// The file with the members.
+/// Fuzzes the decoder of a `.snap` file, which holds the membership.
 pub(crate) fn members(bytes: &[u8]) {
     let _ = written_down(bytes);
-    // The checksum would keep everything else from being looked at.
+    // Decode the input again under a valid CRC: the CRC check rejects nearly every fuzz input.
     let whole = Checked { crc: crc32c::crc32c(bytes), data: Bytes::copy_from_slice(bytes) };
     let _ = written_down(&whole.encode_to_vec());
 }
 
 pub(crate) fn seeds() -> Vec<Seed> {
-    // A put of the key `a`: field 4 of what an entry asks for.
+    // A put of the key `a`, as field 4 of `InternalRaftRequest`.
     let put = PutRequest { key: "a".into(), value: "b".into(), ..PutRequest::default() };
     let put = put.encode_to_vec();
     let put = [&[0x22, put.len() as u8][..], &put].concat();
@@ -83,7 +83,7 @@ mod tests {
     fn a_segment_is_read_up_to_an_unfinished_write_and_not_past_damage() {
         let segment = seeds().remove(0).bytes;
         let read = |bytes: &[u8]| {
-            in_folder(|folder| {
+            in_temp_dir(|folder| {
                 std::fs::write(folder.join("0-0.wal"), bytes).unwrap();
                 GoLog::read(folder, 1).map(|log| (log.member.0, log.cluster.0, log.entries.len()))
             })
@@ -91,8 +91,8 @@ mod tests {
         assert_eq!(read(&segment).unwrap(), (7, 8, 2));
         assert_eq!(read(&segment[..segment.len() - 24]).unwrap(), (7, 8, 1), "cut off");
         let mut damaged = segment;
-        let place = damaged.len() / 2;
-        damaged[place] ^= 1;
+        let offset = damaged.len() / 2;
+        damaged[offset] ^= 1;
         assert!(read(&damaged).unwrap_err().to_string().contains("is damaged at byte "));
     }
 
@@ -107,7 +107,7 @@ mod tests {
         segment.extend(record);
         assert!(start < 512 && segment.len() > 512 && segment.len() - start < 512);
         let last = |bytes: &[u8]| {
-            in_folder(|folder| {
+            in_temp_dir(|folder| {
                 std::fs::write(folder.join("0-0.wal"), bytes).unwrap();
                 GoLog::read(folder, 0).map(|log| log.last.1).ok()
             })
@@ -122,9 +122,9 @@ mod tests {
         let tree = seeds().remove(1).bytes;
         let whole = Checked { crc: crc32c::crc32c(&tree), data: tree.into() };
         let members = written_down(&whole.encode_to_vec()).unwrap();
-        let told: Vec<_> =
+        let found: Vec<_> =
             members.present().into_iter().map(|one| (one.name, one.peer_urls)).collect();
-        assert_eq!(told, [("a".to_owned(), vec!["http://a:1".to_owned()])]);
+        assert_eq!(found, [("a".to_owned(), vec!["http://a:1".to_owned()])]);
         assert_eq!(members.removed().len(), 1);
     }
 }

@@ -1,23 +1,24 @@
-//! The data directory of a stopped member of the Go etcd becomes one of ours: its database, and what its log has
-//! beyond that.
+//! Converts the data directory of a stopped Go etcd member into one of ours: its database, plus the
+//! WAL entries not yet applied to it.
 
 use std::path::Path;
 use std::sync::atomic::AtomicBool;
 
 use super::appender::Appender;
-use super::carried::{Carried, count_keys};
+use super::carried::Carried;
 use super::contents::{Contents, database};
 use super::error::BackupError;
-use super::go_directory::lock;
-use super::go_entry::payload;
-use super::go_log::{Entry, GoLog};
-use super::go_members::GoMembers;
-use super::go_snapshot::GoSnapshot;
-use super::go_v2::V2Content;
+use super::go::directory::lock;
+use super::go::entry::payload;
+use super::go::log::{Entry, GoLog};
+use super::go::members::GoMembers;
+use super::go::snapshot::GoSnapshot;
+use super::go::v2::V2Content;
+use super::go::{schema, v2_writes};
 use super::live_migration::TAKEOVER;
 use super::restore::{fill, metadata, open};
-use super::{go_schema, v2_writes};
-use crate::consensus::{Member, Origin};
+use super::status::live_keys;
+use crate::consensus::{Member, RestorePoint};
 use crate::proto::etcdserverpb::alarm_request::AlarmAction;
 use crate::proto::etcdserverpb::{AlarmMember, AlarmRequest, AlarmType};
 use crate::proto::internal::request::Op;
@@ -26,59 +27,53 @@ use crate::storage::new_data_dir::NewDataDir;
 use crate::telemetry::metrics::Registry;
 use crate::types::identity::Identity;
 
-/// Entries applied at once.
-const TOGETHER: usize = 256;
+/// Number of WAL entries applied per batch.
+const BATCH_ENTRIES: usize = 256;
 
-/// The old data directory.
+/// The source of an import, and what to drop from it.
 #[derive(Clone, Copy, Debug)]
 pub struct Old<'a> {
-    /// The directory itself.
     pub data_dir: &'a Path,
-    /// The folder of its log, if that lies elsewhere.
+    /// The WAL directory, if it is outside the data directory.
     pub wal_dir: Option<&'a Path>,
-    /// The member that the new directory is for, by name or id; that of the old one if not given.
+    /// Name or ID of the member that the new directory is for; by default the old directory's
+    /// member.
     pub member: Option<&'a str>,
     /// Whether keys, users and roles of API version 2 are left behind.
     pub drop_v2: bool,
-    /// Whether its users and roles may be left behind, while its keys come along.
+    /// Whether v2 users and roles may be dropped while v2 keys are imported.
     pub drop_v2_auth: bool,
 }
 
-/// What was taken over.
 #[derive(Clone, Debug)]
 pub struct Imported {
-    /// Whose directory the new one is.
+    /// The member and cluster ID of the data directory that the import created.
     pub identity: Identity,
-    /// All members of the cluster.
     pub members: Vec<Member>,
-    /// Term and position of the newest entry.
+    /// Term and index of the newest imported log entry.
     pub newest: (u64, u64),
-    /// The state.
     pub built: Built,
-    /// What came along.
     pub carried: Carried,
-    /// What [`Old::drop_v2`] or [`Old::drop_v2_auth`] left behind.
+    /// The v2 data not imported because of [`Old::drop_v2`] or [`Old::drop_v2_auth`].
     pub dropped: V2Content,
 }
 
-/// Fills a new data directory with what an old one holds, which stays as it is.
-///
-/// # Errors
-/// Its server runs, it is damaged, or the new one cannot be written. Nothing is left behind then.
+/// Fills a new data directory from a Go etcd's, which is only read. Leaves nothing behind on
+/// failure.
 pub fn import(old: Old<'_>, new: NewDataDir, stop: &AtomicBool) -> Result<Imported, BackupError> {
     let path = database(old.data_dir);
-    // As long as this is held no server of the Go etcd begins there.
+    // Holding the lock keeps the Go etcd from starting during the import.
     let _held = lock(&path)?;
     let contents = Contents::open(&path, false)?;
     contents.check_is_etcds(&path)?;
-    go_schema::check(&contents)?;
+    schema::check(&contents)?;
     let (term, applied) = contents.applied()?;
     let member_dir = old.data_dir.join("member");
     let wal = old.wal_dir.map_or_else(|| member_dir.join("wal"), Path::to_path_buf);
     let log = GoLog::read(&wal, applied)?;
     if log.last.1 < applied || log.marks.iter().any(|(_, index)| *index > applied) {
         let (data_dir, last) = (old.data_dir.to_path_buf(), log.last.1);
-        return Err(BackupError::Apart { data_dir, applied, last });
+        return Err(BackupError::LogGap { data_dir, applied, last });
     }
     let snapshot = GoSnapshot::newest(&member_dir.join("snap"), &log)?;
     let (rows, removed) = (contents.members()?, contents.removed_members()?);
@@ -86,9 +81,9 @@ pub fn import(old: Old<'_>, new: NewDataDir, stop: &AtomicBool) -> Result<Import
     let (v2, dropped) = split_v2(old, V2Content::of(snapshot.as_ref(), &log, &members))?;
     let all = members.present();
     let identity = identity(&log, &all, old.member)?;
-    // The first entry of all adds a member and leaves no trace in the database.
+    // Entry 1 adds the first member without changing the database, so it always counts as applied.
     let mut origin =
-        Origin { term: term.max(log.applied_term), position: applied.max(1), members: all };
+        RestorePoint { term: term.max(log.applied_term), position: applied.max(1), members: all };
     let removed = members.removed();
     let metadata = StateMetadata { removed, ..metadata(&contents, &origin)? };
     let mut built = fill(&new, &contents, &metadata, stop)?;
@@ -97,7 +92,7 @@ pub fn import(old: Old<'_>, new: NewDataDir, stop: &AtomicBool) -> Result<Import
     let is_frozen = metadata.alarms.iter().any(|(member, _)| *member == TAKEOVER);
     let carried;
     if later.is_empty() && !v2.is_used && !is_frozen {
-        carried = Carried::of(&metadata, count_keys(&contents)?);
+        carried = Carried::of(&metadata, live_keys(&contents)?);
     } else {
         (built.revision, carried) = complete(&new, &later, &v2, &mut origin)?;
     }
@@ -107,7 +102,7 @@ pub fn import(old: Old<'_>, new: NewDataDir, stop: &AtomicBool) -> Result<Import
     Ok(Imported { identity, members: origin.members, newest, built, carried, dropped })
 }
 
-/// What of version 2 comes along, and what is left behind.
+/// Splits the v2 store into the part to import and the part to drop.
 fn split_v2(
     old: Old<'_>,
     content: Result<V2Content, BackupError>,
@@ -124,7 +119,7 @@ fn split_v2(
     }
 }
 
-/// Whose directory the new one will be.
+/// Chooses the member whose identity the imported data directory gets.
 fn identity(
     log: &GoLog,
     members: &[Member],
@@ -140,27 +135,27 @@ fn identity(
     };
     let Some(member) = members.iter().find(is_wanted) else {
         let wanted = wanted.map_or_else(|| log.member.to_string(), str::to_owned);
-        return Err(BackupError::NotAmong { wanted, members: names() });
+        return Err(BackupError::UnknownMember { wanted, members: names() });
     };
     if wanted.is_none() && members.len() > 1 {
-        return Err(BackupError::OfSeveral { members: names(), newest: log.last });
+        return Err(BackupError::NameRequired { members: names(), newest: log.last });
     }
     Ok(Identity { member: member.id, cluster: log.cluster })
 }
 
-/// Applies what the log has beyond the database, adds the nodes of version 2, and ends a freeze. Moves `origin` to the
-/// last entry, and returns the revision there.
+/// Applies the WAL entries beyond the database, writes the v2 nodes, and clears the alarm of
+/// `etcdctl freeze`. Advances `origin` to the last entry; returns the revision and object counts.
 fn complete(
     new: &NewDataDir,
     entries: &[&Entry],
     v2: &V2Content,
-    origin: &mut Origin,
+    origin: &mut RestorePoint,
 ) -> Result<(i64, Carried), BackupError> {
     let engine = open(new)?;
-    // What was refused for lack of space left its traces in the log as alarms.
+    // Disable the quota: the WAL's own alarm entries reproduce which writes were refused.
     let options = state::Options { quota: -1, ..state::Options::default() };
     let (mut machine, reader) = Machine::open(engine, &options, &Registry::new())?;
-    for some in entries.chunks(TOGETHER) {
+    for some in entries.chunks(BATCH_ENTRIES) {
         let some = some.iter().map(|entry| {
             (origin.term, origin.position) = (entry.term, entry.index);
             let payload = payload(entry).map_err(|why| BackupError::Unknown {
@@ -171,7 +166,8 @@ fn complete(
         machine.apply(some.collect::<Result<_, BackupError>>()?)?;
     }
     let carried = Carried { v2: v2.counts(), ..Carried::read(&reader) };
-    // An alarm would refuse the nodes. That of a freeze was needed until here, to refuse the writes behind it.
+    // Clear the alarms that would refuse the import's writes of v2 nodes. The alarm of `etcdctl
+    // freeze` had to stay during the WAL replay, to refuse the entries logged after it.
     let mut alarms = reader.alarms().list(AlarmType::None);
     alarms.retain(|alarm| v2.is_used || alarm.member_id == TAKEOVER);
     let mut appender = Appender { machine: &mut machine, last: origin };

@@ -1,7 +1,7 @@
-//! Copies the data directory of a member that may be running, without its lock or its help.
+//! Copies the data directory of a member that may be running, without its lock or cooperation.
 //!
-//! The copy is what a killed process would have left: the state at one moment, and the log of a later one. It counts
-//! only if both open and fit together; otherwise it is made again.
+//! The copy equals what a killed process leaves: the state at one moment, and the WAL of a later
+//! one. It is accepted only if both open and are consistent; otherwise it is retried.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -17,44 +17,31 @@ use crate::storage::new_data_dir::NewDataDir;
 use crate::storage::wal::{Wal, WalOptions};
 use crate::telemetry::metrics::Registry;
 
-/// Whole copies that are made before giving up.
+/// Max attempts to get a consistent copy of a running member's data directory.
 const MAX_ATTEMPTS: usize = 5;
-/// Passes over the state within one attempt, each of which copies only what has changed.
+/// Max copy passes over the state database per backup attempt; each copies only what has changed.
 const MAX_PASSES: usize = 50;
 const CHUNK: u64 = 1 << 20;
 const MEMBER: &str = "member";
-/// Where the copy is made within a target that holds other files.
+/// Staging directory for a backup whose target directory holds other files.
 const STAGING: &str = ".backup";
 
-/// Why there is no copy.
 #[derive(Debug, thiserror::Error)]
 pub enum CopyError {
-    /// There is no member, or the target cannot be used.
     #[error(transparent)]
     Storage(#[from] StorageError),
-    /// A file cannot be read or written.
     #[error("cannot copy {}: {source}", path.display())]
-    Io {
-        /// The file or folder in the data directory.
-        path: PathBuf,
-        /// What the system said.
-        source: io::Error,
-    },
-    /// The target holds something.
+    Io { path: PathBuf, source: io::Error },
     #[error("{} is not empty; name a new directory for each backup", .0.display())]
     NotEmpty(PathBuf),
-    /// Every copy was inconsistent.
     #[error(
         "no consistent copy in {MAX_ATTEMPTS} attempts: {0}; use `etcdctl snapshot save` of API version 3"
     )]
     Inconsistent(String),
 }
 
-/// Copies a data directory, durably; the copy appears as a whole. Each pair is a directory and the folder of its log,
-/// if that lies elsewhere.
-///
-/// # Errors
-/// No member was started there, the target holds one, the disk failed, or the data is damaged.
+/// Copies a data directory durably and atomically. Each argument is a data directory with its
+/// external WAL directory, if any.
 pub fn copy(
     source: (&Path, Option<&Path>),
     (target, target_wal): (&Path, Option<&Path>),
@@ -63,7 +50,8 @@ pub fn copy(
     if member.exists() || is_empty(target)? {
         return copy_to_empty(source, (target, target_wal));
     }
-    // Scripts keep other files there, such as a snapshot.
+    // Backup scripts keep other files in the target, such as a snapshot, so stage the copy inside
+    // it.
     let staging = target.join(STAGING);
     copy_to_empty(source, (&staging, target_wal))?;
     fs::rename(staging.join(MEMBER), &member).map_err(failed(&member))?;
@@ -95,11 +83,12 @@ fn copy_to_empty(
     Err(CopyError::Inconsistent(why))
 }
 
-/// Inode, length and time of the last change of each file below a folder, by its path within it; `None` for a folder.
+/// Inode, size and mtime of each file by relative path; `None` for a directory.
 type Listing = BTreeMap<PathBuf, Option<(u64, u64, i64, i64)>>;
 
-/// Copies the database until a pass ends with the manifests and the set of journals that it began with. Tables that
-/// a manifest names never change, and journals only grow. `false` if there was no such pass.
+/// Copies the database until its manifests and set of journals are unchanged across a pass. That
+/// suffices, since tables are immutable and journals only grow. Returns false if no pass was
+/// stable.
 fn copy_state(from: &Path, to: &Path) -> Result<bool, CopyError> {
     let mut copied = Listing::new();
     for _ in 0..MAX_PASSES {
@@ -130,7 +119,8 @@ fn copy_state(from: &Path, to: &Path) -> Result<bool, CopyError> {
     Ok(false)
 }
 
-/// What must not change during a pass.
+/// Reduces the state database's file list to what must not change while it is copied: no LSM
+/// tables, and only the names of journals.
 fn outline(mut files: Listing) -> Listing {
     files.retain(|path, _| !is_table(path));
     let journals =
@@ -143,7 +133,8 @@ fn is_table(path: &Path) -> bool {
     path.parent().is_some_and(|folder| folder.ends_with("tables"))
 }
 
-/// Copies the segments, the newest first: whatever one holds then, the older ones hold all that came before it.
+/// Copies the WAL's segments newest first, so that each older segment is complete when it is
+/// copied.
 fn copy_log(from: &Path, to: &Path) -> Result<(), CopyError> {
     let mut segments = segments(from)?;
     segments.sort();
@@ -169,8 +160,8 @@ fn list(root: &Path) -> Result<Listing, CopyError> {
     Ok(listing)
 }
 
-/// Copies a file unless it is gone. Journals and segments are filled from the front, so reading from the back yields
-/// their beginning without a hole.
+/// Copies a file, unless it has been deleted. Journals and segments grow from the front, so reading
+/// back to front yields a prefix without holes.
 fn copy_file(from: &Path, to: &Path) -> Result<(), CopyError> {
     let Some(source) = unless_gone(File::open(from), from)? else { return Ok(()) };
     let copy = || {
@@ -190,7 +181,7 @@ fn copy_file(from: &Path, to: &Path) -> Result<(), CopyError> {
     copy().map_err(failed(from))
 }
 
-/// Opens the copy as a member would, which reads all records and the whole log.
+/// Verifies a copied data directory by opening it, which reads all records and the whole WAL.
 fn verify(new: &NewDataDir) -> Result<(), Box<dyn std::error::Error>> {
     let engine = Engine::open(&new.state(), &engine::Options::default())?;
     let (machine, reader) = Machine::open(engine, &state::Options::default(), &Registry::new())?;
@@ -199,7 +190,7 @@ fn verify(new: &NewDataDir) -> Result<(), Box<dyn std::error::Error>> {
     machine.close()?;
     let (_wal, log) =
         Wal::open(&new.wal(), WalOptions { must_exist: true, ..WalOptions::default() })?;
-    // The log counts entries from zero, the state from one.
+    // WAL indexes start at zero; the state's applied index starts at one.
     if log.purged.is_some_and(|purged| purged.index >= applied) {
         return Err("the log was cut beyond the copied state".into());
     }
@@ -210,7 +201,7 @@ fn sync(folder: &Path) -> Result<(), CopyError> {
     File::open(folder).and_then(|folder| folder.sync_all()).map_err(failed(folder))
 }
 
-/// The member removes files at any time.
+/// Maps "not found" to `None`, because a running member deletes files at any time.
 fn unless_gone<T>(result: io::Result<T>, path: &Path) -> Result<Option<T>, CopyError> {
     match result {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),

@@ -1,4 +1,4 @@
-//! Work on data directories of this etcd while no member uses them.
+//! Offline operations on our own data directories.
 
 pub mod snapshot;
 
@@ -12,19 +12,14 @@ use crate::storage::datadir::{DataDir, segments};
 use crate::storage::engine::{self, Engine, Space};
 use crate::storage::new_data_dir::NewDataDir;
 
-/// Bytes of the tables before and after [`defragment`].
+/// Size of the state database before and after [`defragment`], in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Sizes {
-    /// Before.
     pub before: u64,
-    /// After.
     pub after: u64,
 }
 
-/// Gives back the space of deleted records.
-///
-/// # Errors
-/// No member was started there, one is running, or the disk failed.
+/// Reclaims the space of deleted records in a stopped member's state database.
 pub fn defragment(root: &Path, wal: Option<&Path>) -> Result<Sizes, StorageError> {
     let dir = DataDir::open_existing(root, wal)?;
     let engine = Engine::open(&dir.state(), &engine::Options::default())?;
@@ -34,10 +29,7 @@ pub fn defragment(root: &Path, wal: Option<&Path>) -> Result<Sizes, StorageError
     Ok(Sizes { before, after: engine.disk_bytes() })
 }
 
-/// Copies a data directory, durably; the copy appears as a whole.
-///
-/// # Errors
-/// No member was started there, one is running, the target holds something, or the disk failed.
+/// Copies a stopped member's data directory durably and atomically.
 pub fn copy(
     (root, wal): (&Path, Option<&Path>),
     (target, target_wal): (&Path, Option<&Path>),
@@ -49,14 +41,14 @@ pub fn copy(
     new.finish(dir.identity().unwrap_or_default())
 }
 
-/// Copies what is in a folder.
+/// Copies a directory's contents recursively.
 fn copy_folder(from: &Path, to: &Path) -> Result<(), StorageError> {
     let entries = fs::read_dir(from).map_err(StorageError::io("list", from))?;
     let paths: io::Result<Vec<_>> = entries.map(|entry| Ok(entry?.path())).collect();
     copy_into(&paths.map_err(StorageError::io("list", from))?, to)
 }
 
-/// Copies the segments of a log, and nothing else that is in its folder.
+/// Copies the segments of a log, and nothing else that is in its directory.
 fn copy_log(from: &Path, to: &Path) -> Result<(), StorageError> {
     copy_into(&segments(from)?, to)
 }
@@ -70,7 +62,7 @@ fn copy_into(sources: &[PathBuf], to: &Path) -> Result<(), StorageError> {
         } else {
             fs::copy(source, &copy).map_err(StorageError::io("copy to", &copy))?;
             let file = File::open(&copy).map_err(StorageError::io("open", &copy))?;
-            // The source may have been made read-only.
+            // Make the copy writable: it inherits the mode of the source, which may be read-only.
             let writable = file.set_permissions(Permissions::from_mode(0o600));
             writable.map_err(StorageError::io("change the mode of", &copy))?;
             file.sync_all().map_err(StorageError::io("fsync", &copy))?;

@@ -1,4 +1,4 @@
-//! A snapshot file becomes the data directory of a member of a new cluster.
+//! Restores a snapshot file into the data directory of a member of a new cluster.
 
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -7,7 +7,7 @@ use super::contents::Contents;
 use super::error::BackupError;
 use super::live_migration::TAKEOVER;
 use super::own_data::snapshot::MemberCopy;
-use crate::consensus::{Member, Origin};
+use crate::consensus::{Member, RestorePoint};
 use crate::state::{self, Built, StateMetadata};
 use crate::storage::StorageError;
 use crate::storage::datadir::StoppedMember;
@@ -15,26 +15,23 @@ use crate::storage::engine::{self, Engine};
 use crate::storage::new_data_dir::NewDataDir;
 use crate::types::identity::Identity;
 
-/// Bytes of blocks that are kept of the new state.
+/// Block cache size of the state database during a restore.
 const CACHE: u64 = 1 << 20;
 
-/// What is restored.
 #[derive(Clone, Debug)]
 pub struct Snapshot<'a> {
-    /// The file, or a stopped member as [`StoppedMember::locate`] finds it.
+    /// The snapshot file to restore, or a stopped member as [`StoppedMember::locate`] finds it.
     pub path: &'a Path,
-    /// Whether it must have a hash behind it.
+    /// Whether the snapshot file must end in a matching SHA-256.
     pub check_hash: bool,
-    /// Revisions that are left out after the newest one, zero for none. Then everything up to there counts as
-    /// compacted, so that no client takes a new revision for one that it has seen before the loss.
+    /// Number of revisions to skip after the newest one; zero for none. Everything up to the new
+    /// revision counts as compacted, so that no client confuses a new revision with one it saw
+    /// before the loss.
     pub bump: i64,
 }
 
-/// Fills a new data directory with the state in a snapshot, for one of `members`. Each of them does so with the same
-/// file, and together they are the new cluster.
-///
-/// # Errors
-/// The file is damaged or the directory cannot be written. Nothing is left behind then.
+/// Fills a new data directory from a snapshot, for one of `members`. Every member of the new
+/// cluster restores the same file. Leaves nothing behind on failure.
 pub fn restore(
     snapshot: &Snapshot<'_>,
     new: NewDataDir,
@@ -44,16 +41,16 @@ pub fn restore(
     let contents = if StoppedMember::locate(snapshot.path).is_some() {
         let member = StoppedMember::open(snapshot.path, None)?;
         let copy = MemberCopy::new(&member, &new.scratch_folder(), false)?;
-        // The open file outlives the folder of the copy.
+        // The open snapshot file stays readable after its temporary directory is deleted.
         Contents::open(&copy.export(stop)?, true)?
     } else {
         Contents::open(snapshot.path, snapshot.check_hash)?
     };
     contents.check_is_etcds(snapshot.path)?;
     let (term, index) = contents.applied()?;
-    let origin = Origin::after(index, members);
+    let origin = RestorePoint::after(index, members);
     let mut metadata = StateMetadata { bump: snapshot.bump, ..metadata(&contents, &origin)? };
-    // The alarm of `etcdctl freeze` stops the old cluster, and is not meant for the new one.
+    // Drop the alarm of `etcdctl freeze`, which was meant for the old cluster only.
     metadata.alarms.retain(|(member, _)| *member != TAKEOVER);
     let built = fill(&new, &contents, &metadata, stop)?;
     origin.begin_log(&new.wal(), term, identity.member)?;
@@ -61,8 +58,8 @@ pub fn restore(
     Ok(built)
 }
 
-/// Opens the state that is being filled. It is written once and read once from its beginning to its end, where a cache
-/// would only take memory.
+/// Opens the new state database with a minimal cache, since it is only written and read
+/// sequentially.
 pub(super) fn open(new: &NewDataDir) -> Result<Engine, StorageError> {
     Engine::open(
         &new.state(),
@@ -70,8 +67,11 @@ pub(super) fn open(new: &NewDataDir) -> Result<Engine, StorageError> {
     )
 }
 
-/// Everything but the records.
-pub(super) fn metadata(contents: &Contents, origin: &Origin) -> Result<StateMetadata, BackupError> {
+/// Reads everything but the revision records from a snapshot.
+pub(super) fn metadata(
+    contents: &Contents,
+    origin: &RestorePoint,
+) -> Result<StateMetadata, BackupError> {
     let (compacted, swept) = contents.compactions()?;
     let (users, roles) = contents.users_and_roles()?;
     let (auth_enabled, auth_revision) = contents.auth_state()?;
@@ -92,7 +92,7 @@ pub(super) fn metadata(contents: &Contents, origin: &Origin) -> Result<StateMeta
     })
 }
 
-/// Writes the state. The engine is closed when this returns.
+/// Writes records and metadata to the new state database, and closes it.
 pub(super) fn fill(
     new: &NewDataDir,
     contents: &Contents,

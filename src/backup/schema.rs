@@ -1,4 +1,5 @@
-//! etcd's buckets, but for that of the keys' history, which is copied as it is.
+//! Writes etcd's bbolt buckets for a snapshot file, except `key`, whose records are copied
+//! unchanged.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::iter;
@@ -16,11 +17,11 @@ use crate::storage::bbolt::write::{Pair, Writer};
 use crate::types::ids::MemberId;
 use crate::types::revision::Revision;
 
-/// The history of the keys.
+/// The bucket of revision records.
 pub(super) const KEY: &str = "key";
 
-/// A key of our own in the bucket `meta`, which the Go etcd keeps and ignores: revisions up to this one may have no
-/// records, because the history of API version 2 was trimmed.
+/// A key of our own in the bucket `meta`, which the Go etcd keeps and ignores: revisions up to this
+/// one may have no records, because the history of API version 2 was trimmed.
 pub(super) const V2_TRIMMED: &str = "v2TrimmedRev";
 
 /// A row of the bucket `members`.
@@ -37,7 +38,7 @@ struct MemberRow<'a> {
     client_urls: &'a [String],
 }
 
-/// Raft's configuration, as etcd writes it.
+/// `raftpb.ConfState` in etcd's JSON form.
 #[derive(Serialize)]
 struct ConfState {
     voters: Vec<u64>,
@@ -48,7 +49,7 @@ struct ConfState {
     auto_leave: bool,
 }
 
-/// Writes every bucket but [`KEY`].
+/// Writes every bbolt bucket of a snapshot file except [`KEY`].
 pub(super) fn write<O>(contents: &Contents, file: &mut Writer<O>) -> Result<(), ExportError>
 where
     O: FnMut(&[u8]) -> Result<(), ExportError>,
@@ -64,7 +65,7 @@ where
     let revision = auth.revision().to_be_bytes().to_vec();
     let enabled = vec![u8::from(auth.is_enabled())];
     file.bucket("auth", [row("authEnabled", enabled), row("authRevision", revision)])?;
-    // A cluster that is restored from the snapshot of a frozen one takes writes.
+    // Omit the freeze alarm, so that a cluster restored from a frozen one accepts writes.
     let alarms = contents.alarms.list(AlarmType::None);
     let alarms = alarms.iter().filter(|alarm| alarm.member_id != TAKEOVER);
     let alarms: BTreeSet<_> = alarms.map(Message::encode_to_vec).collect();
@@ -87,7 +88,7 @@ fn row(key: impl Into<Vec<u8>>, value: Vec<u8>) -> Result<Pair, ExportError> {
     Ok((Bytes::from(key.into()), value.into()))
 }
 
-/// Ids are keys without leading zeros.
+/// A member ID as etcd uses it for bucket keys: hexadecimal without leading zeros.
 fn hex(id: MemberId) -> String {
     format!("{:x}", id.0)
 }
@@ -110,7 +111,7 @@ fn members(
     configuration.members.iter().map(row).collect()
 }
 
-/// Where the state stands, and what is compacted.
+/// The rows of the bucket `meta`: applied entry, Raft configuration and compactions.
 fn meta(
     contents: &Contents,
     configuration: &Configuration,

@@ -1,37 +1,39 @@
-//! What `etcdutl snapshot status` and `etcdutl hashkv` tell of a file.
+//! Computes what `etcdutl snapshot status` and `etcdutl hashkv` report about a database file.
+
+use std::collections::HashSet;
+
+use prost::Message;
+use xxhash_rust::xxh3::xxh3_128;
 
 use super::contents::Contents;
 use super::error::BackupError;
+use crate::proto::mvccpb::KeyValue;
 use crate::state::{Hash, hash_history};
 use crate::types::revision::Revision;
 
-/// Faults that the error lists one by one.
-const TOLD: usize = 100;
+/// Maximum number of damaged pages that an error lists.
+const MAX_LISTED_ERRORS: usize = 100;
 
-/// A file at a glance.
+/// The summary that `etcdutl snapshot status` prints.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Status {
     /// CRC-32C over the names, keys and values of all buckets.
     pub hash: u32,
-    /// The newest revision.
     pub revision: i64,
-    /// Entries of all buckets.
+    /// Number of entries in all buckets.
     pub keys: u64,
-    /// Bytes of its pages.
+    /// Size in bytes of the bbolt database, without a snapshot's trailing SHA-256.
     pub bytes: u64,
-    /// The version of its layout, since etcd 3.6.
+    /// The storage version, which etcd writes since 3.6.
     pub version: Option<String>,
 }
 
-/// Looks at every page, then at every entry.
-///
-/// # Errors
-/// It is damaged; then with all the pages that are.
+/// Validates every page of a database, then summarizes its entries.
 pub fn status(contents: &Contents) -> Result<Status, BackupError> {
-    let faults = contents.bolt().faults();
-    if !faults.is_empty() {
-        let lines = faults.iter().take(TOLD).map(ToString::to_string).collect();
-        return Err(BackupError::Damaged { count: faults.len(), lines });
+    let errors = contents.bolt().check_pages();
+    if !errors.is_empty() {
+        let lines = errors.iter().take(MAX_LISTED_ERRORS).map(ToString::to_string).collect();
+        return Err(BackupError::Damaged { count: errors.len(), lines });
     }
     let bytes = contents.bolt().bytes();
     let version = contents.storage_version()?;
@@ -54,10 +56,7 @@ pub fn status(contents: &Contents) -> Result<Status, BackupError> {
     Ok(status)
 }
 
-/// The hash over the history of the keys up to a revision, zero for the newest: that of a server with this database.
-///
-/// # Errors
-/// The file is damaged, or the revision is not there.
+/// The `HashKV` that a server with this database would return for `revision` (zero for the newest).
 pub fn hash_kv(contents: &Contents, revision: i64) -> Result<Hash, BackupError> {
     let (compacted, _) = contents.compactions()?;
     let records = || {
@@ -65,4 +64,22 @@ pub fn hash_kv(contents: &Contents, revision: i64) -> Result<Hash, BackupError> 
         Ok(pairs.map(|pair| pair.map_err(BackupError::from)))
     };
     hash_history::<BackupError, _>(records, compacted, revision)
+}
+
+/// Counts the keys that exist at a database's newest revision, with far less memory than an index
+/// needs.
+pub fn live_keys(contents: &Contents) -> Result<u64, BackupError> {
+    let mut live = HashSet::new();
+    for pair in contents.records()? {
+        let (at, record) = pair?;
+        // A restore with `--bump-revision` leaves a record without a key, which is not counted.
+        let is_tombstone = Revision::from_bytes(&at).is_some_and(|(_, tombstone)| tombstone);
+        let key = KeyValue::decode(record).unwrap_or_default().key;
+        if is_tombstone {
+            live.remove(&xxh3_128(&key));
+        } else if !key.is_empty() {
+            live.insert(xxh3_128(&key));
+        }
+    }
+    Ok(live.len() as u64)
 }

@@ -1,4 +1,4 @@
-//! The allocator of the three programs. It is not in the library, whose users choose their own.
+//! The global allocator of the three programs. The library sets none, so that its users can choose.
 
 use mimalloc::sys::{mi_option_arena_purge_immediate_size, mi_option_purge_delay};
 use mimalloc::{MiMalloc, option_set};
@@ -6,10 +6,13 @@ use mimalloc::{MiMalloc, option_set};
 #[global_allocator]
 static ALLOCATOR: MiMalloc = MiMalloc;
 
-/// Has free memory returned to the system sooner than by default.
+/// Makes mimalloc return free memory to the kernel sooner than by default.
 pub(crate) fn tune() {
-    // In milliseconds. Without any delay, the pages of each large range are faulted in anew: half as much CPU again.
+    // mimalloc's purge delay, in milliseconds. With no delay, every large range request faults its
+    // pages in again, which costs 50% more CPU.
     option_set(mi_option_purge_delay, 50);
-    // In KiB. What is delayed goes only with a later allocation, which an idle server may not make.
+    // The size, in KiB, for which mimalloc purges freed memory at once. A delayed purge runs only
+    // during a later allocation, which an idle proxy may never make. The server raises both
+    // options, and purges on a timer.
     option_set(mi_option_arena_purge_immediate_size, 1024);
 }

@@ -1,4 +1,4 @@
-//! The tool for data at rest.
+//! The tool for data directories and snapshot files.
 
 mod allocator;
 
@@ -7,5 +7,7 @@ use std::process::ExitCode;
 fn main() -> ExitCode {
     allocator::tune();
     let arguments: Vec<_> = std::env::args_os().skip(1).collect();
-    etcd::cli::utl::run(&arguments)
+    let environment = std::env::vars_os()
+        .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
+    etcd::cli::utl::run(&arguments, environment)
 }

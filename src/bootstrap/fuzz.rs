@@ -1,9 +1,9 @@
-//! What other members tell over HTTP, for hostile bytes.
+//! Fuzz entry point for the HTTP responses of the peer port.
 
 use super::probe::{ListedMember, Versions};
 
-/// The answers of a member about members and versions.
-pub(crate) fn told(bytes: &[u8]) {
+/// Decodes `bytes` as the responses to `/members` and `/version`.
+pub(crate) fn peer_responses(bytes: &[u8]) {
     let _ = serde_json::from_slice::<Vec<ListedMember>>(bytes);
     let _ = serde_json::from_slice::<Versions>(bytes);
 }

@@ -1,4 +1,5 @@
-//! Joining a running cluster: who we are there, and whether the flags describe it.
+//! Joining a running cluster: fetches its member list, checks the flags against it, and finds this
+//! member's ID.
 
 use futures::future::join_all;
 
@@ -11,86 +12,70 @@ use crate::types::ids::{ClusterId, MemberId};
 use crate::types::url::Url;
 use crate::types::version::{self, Minor};
 
-/// Why a cluster cannot be joined; the sentences are etcd's.
+/// Why a cluster cannot be joined; the messages are etcd's.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum JoinError {
-    /// No member answered with the member list.
     #[error(
         "cannot fetch cluster info from peer urls: could not retrieve cluster information from the \
          given URLs"
     )]
-    NoAnswer,
-    /// The one that answered knows no members.
+    NoResponse,
     #[error(
         "cannot fetch cluster info from peer urls: failed to get raft cluster member(s) from the \
          given URLs"
     )]
     Empty,
-    /// `--initial-cluster` names more or fewer members than there are.
+    /// `--initial-cluster` names more or fewer members than the running cluster has.
     #[error("error validating peerURLs {cluster}: member count is unequal")]
-    Count {
-        /// The cluster as one of its members describes it.
-        cluster: String,
-    },
-    /// A member of the cluster is missing in `--initial-cluster`.
+    Count { cluster: String },
     #[error(
         "error validating peerURLs {cluster}: PeerURLs: no match found for existing member ({id}, \
          [{urls}]), last resolver error ({reason})"
     )]
     NoMatch {
-        /// The cluster as one of its members describes it.
         cluster: String,
-        /// The member.
         id: MemberId,
-        /// Where it is reached.
         urls: String,
-        /// Why a name was not resolved, if one was not.
+        /// The DNS error, if a name could not be resolved.
         reason: String,
     },
-    /// This node has no data, and the cluster knows it as one that has served. It would vote again in terms in which it
-    /// has voted.
+    /// This member has no data, but has served in the cluster before. It could vote twice in one
+    /// term.
     #[error(
         "member {0} has lost data: it has served in this cluster, and its data directory is empty. If --data-dir \
          is wrong, correct it. {advice}",
         advice = .0.replacement_advice()
     )]
     LostData(MemberId),
-    /// The members work at a version this node does not speak.
+    /// The cluster version is outside the range that this release's peer protocol supports.
     #[error("incompatible with current running cluster: it works at version {0}")]
     Version(String),
     /// `--initial-cluster` gives another member the name of this one.
     #[error(
-        "{fault}; --initial-cluster calls {url} {name:?} too, and this member is not advertised there: \
+        "{cause}; --initial-cluster calls {url} {name:?} too, and this member is not advertised there: \
          if another one is, give this one a name of its own, in --name and in --initial-cluster"
     )]
-    SameName {
-        /// What came of it.
-        fault: Box<JoinError>,
-        /// The name.
-        name: String,
-        /// Where the other one is.
-        url: String,
-    },
+    SameName { cause: Box<JoinError>, name: String, url: String },
 }
 
-/// Asks the other members of `--initial-cluster` who belongs to their cluster, and finds this node among
-/// them by its addresses. Tells where all of them are, too.
+/// Fetches the member list from the other members of `--initial-cluster` and finds this member in
+/// it by its peer URLs. Also returns the peer URLs of all members.
 pub(super) async fn join(
     config: &Config,
     credentials: Option<&Credentials>,
 ) -> Result<(Identity, Vec<(MemberId, Vec<String>)>), JoinError> {
     let joined = join_listed_cluster(config, credentials).await;
-    joined.map_err(|fault| match stray(config) {
+    joined.map_err(|cause| match foreign_url(config) {
         Some(url) => {
-            let (fault, name) = (Box::new(fault), config.member.name.clone());
-            JoinError::SameName { fault, name, url: url.to_string() }
+            let (cause, name) = (Box::new(cause), config.member.name.clone());
+            JoinError::SameName { cause, name, url: url.to_string() }
         }
-        None => fault,
+        None => cause,
     })
 }
 
-/// An address that `--initial-cluster` has under this node's name, and that is not this node's.
-fn stray(config: &Config) -> Option<&Url> {
+/// A URL that `--initial-cluster` lists under this member's name but that it does not advertise.
+fn foreign_url(config: &Config) -> Option<&Url> {
     let advertised = &config.member.initial_advertise_peer_urls;
     config.own_initial_urls().ok()?.iter().find(|url| !advertised.contains(url))
 }
@@ -99,13 +84,13 @@ async fn join_listed_cluster(
     config: &Config,
     credentials: Option<&Credentials>,
 ) -> Result<(Identity, Vec<(MemberId, Vec<String>)>), JoinError> {
-    let others = probe::others(config);
-    let listed = probe::first_cluster(&others, credentials).await;
-    let (url, cluster) = listed.ok_or(JoinError::NoAnswer)?;
+    let (others, dialer) = (probe::others(config), probe::Dialer::for_member(config, credentials));
+    let listed = probe::first_cluster(&others, dialer).await;
+    let (url, cluster) = listed.ok_or(JoinError::NoResponse)?;
     if cluster.members.is_empty() {
         return Err(JoinError::Empty);
     }
-    let own = matched(config, &cluster).await?;
+    let own = find_local_member(config, &cluster).await?;
     if cluster.members.iter().any(|listed| listed.id == own.0 && listed.has_served()) {
         return Err(JoinError::LostData(own));
     }
@@ -114,8 +99,8 @@ async fn join_listed_cluster(
         let other = MemberId(other.id);
         tracing::warn!(name, "remote-peer-id" = %other, "another member has the name of this one");
     }
-    match probe::versions(&url, credentials).await {
-        Ok(versions) if !is_spoken(&versions.cluster) => {
+    match probe::versions(&url, dialer).await {
+        Ok(versions) if !is_supported(&versions.cluster) => {
             return Err(JoinError::Version(versions.cluster));
         }
         Ok(versions) => {
@@ -128,9 +113,12 @@ async fn join_listed_cluster(
     Ok((Identity { member: own, cluster: cluster.id }, members.collect()))
 }
 
-/// The id of this node in a cluster all of whose members the flags name, by their addresses: names
-/// are not compared, as in etcd.
-async fn matched(config: &Config, cluster: &ListedCluster) -> Result<MemberId, JoinError> {
+/// Matches every member of `cluster` with an `--initial-cluster` entry, and returns this member's
+/// ID. As in etcd, members are matched by peer URLs, not by name.
+async fn find_local_member(
+    config: &Config,
+    cluster: &ListedCluster,
+) -> Result<MemberId, JoinError> {
     let named = &config.cluster.initial_members;
     if named.len() != cluster.members.len() {
         return Err(JoinError::Count { cluster: describe(cluster) });
@@ -138,33 +126,33 @@ async fn matched(config: &Config, cluster: &ListedCluster) -> Result<MemberId, J
     let (mut found, mut differing) = (Vec::new(), Vec::new());
     let mut left: Vec<&InitialMember> = named.iter().collect();
     for listed in &cluster.members {
-        match left.iter().position(|(_, urls)| is_written_alike(listed, urls)) {
-            Some(place) => found.push((listed.id, &left.remove(place).0)),
+        match left.iter().position(|(_, urls)| has_same_urls(listed, urls)) {
+            Some(index) => found.push((listed.id, &left.remove(index).0)),
             None => differing.push(listed),
         }
     }
-    // Nothing else is looked up: the name of a member that is gone may lead nowhere any more.
+    // Resolve only URLs that differ as text: the host name of a dead member may no longer resolve.
     let reached = join_all(differing.iter().map(|listed| addresses(listed)));
     let written = join_all(left.iter().map(|(_, urls)| resolve(urls)));
     let (reached, written) = tokio::join!(reached, written);
     let mut left: Vec<_> = left.into_iter().map(|(name, _)| name).zip(written).collect();
     for (listed, reached) in differing.into_iter().zip(reached) {
-        let place = left.iter().position(|(_, written)| reached.is_ok() && *written == reached);
-        let Some(place) = place else {
+        let index = left.iter().position(|(_, written)| reached.is_ok() && *written == reached);
+        let Some(index) = index else {
             let reasons = left.into_iter().filter_map(|(_, written)| written.err());
             let reason = reached.err().into_iter().chain(reasons).next();
             let (id, urls) = (MemberId(listed.id), listed.peer_urls.join(" "));
             let reason = reason.unwrap_or_else(|| "<nil>".to_owned());
             return Err(JoinError::NoMatch { cluster: describe(cluster), id, urls, reason });
         };
-        found.push((listed.id, left.remove(place).0));
+        found.push((listed.id, left.remove(index).0));
     }
-    // Every member has a name of its own, so one of them was ours.
+    // Every `--initial-cluster` entry was matched, so one of them has this member's name.
     let own = found.into_iter().find(|(_, name)| **name == config.member.name);
     own.map(|(id, _)| MemberId(id)).ok_or_else(|| JoinError::Count { cluster: describe(cluster) })
 }
 
-pub(super) fn is_written_alike(listed: &ListedMember, urls: &[Url]) -> bool {
+pub(super) fn has_same_urls(listed: &ListedMember, urls: &[Url]) -> bool {
     let mut written: Vec<String> = urls.iter().map(ToString::to_string).collect();
     let mut reached = listed.peer_urls.clone();
     written.sort_unstable();
@@ -177,7 +165,7 @@ async fn addresses(listed: &ListedMember) -> Result<Vec<String>, String> {
     resolve(&urls.map_err(|error| error.to_string())?).await
 }
 
-/// A cluster on one line, as etcd prints it.
+/// Formats a cluster on one line, as in etcd's error messages.
 fn describe(cluster: &ListedCluster) -> String {
     let member = |listed: &ListedMember| {
         format!(
@@ -192,12 +180,13 @@ fn describe(cluster: &ListedCluster) -> String {
     format!("{{ClusterID:{id:x} Members:[{}] RemovedMemberIDs:[]}}", members.join(" "))
 }
 
-/// Whether this node speaks a cluster's version; one that is not decided yet is no hindrance.
-fn is_spoken(cluster: &str) -> bool {
+/// Whether this release supports a cluster version as reported on the peer port. That is the stored
+/// version, which `--emulated-version` does not affect. An undecided version is accepted.
+fn is_supported(cluster: &str) -> bool {
     let bounds = (Minor::read(version::MIN_CLUSTER), Minor::read(version::CLUSTER));
     Minor::read(cluster).is_none_or(|theirs| {
-        let (least, most) = bounds;
-        least.is_some_and(|least| theirs >= least) && most.is_some_and(|most| theirs <= most)
+        let (min, max) = bounds;
+        min.is_some_and(|min| theirs >= min) && max.is_some_and(|max| theirs <= max)
     })
 }
 
@@ -225,35 +214,35 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn we_are_who_is_reached_where_we_are() {
+    async fn the_local_member_is_found_by_its_peer_urls() {
         let members = vec![listed(1, "http://127.0.0.1:1"), listed(2, "http://127.0.0.1:2")];
         let cluster = ListedCluster { id: ClusterId(7), members };
         let flags = config(&[("other", "http://127.0.0.1:1"), ("b", "http://127.0.0.1:2")]);
-        assert_eq!(matched(&flags, &cluster).await, Ok(MemberId(2)));
+        assert_eq!(find_local_member(&flags, &cluster).await, Ok(MemberId(2)));
         let fewer = config(&[("b", "http://127.0.0.1:2")]);
-        let fault = matched(&fewer, &cluster).await.unwrap_err().to_string();
-        assert!(fault.ends_with("member count is unequal"), "{fault}");
+        let cause = find_local_member(&fewer, &cluster).await.unwrap_err().to_string();
+        assert!(cause.ends_with("member count is unequal"), "{cause}");
         let moved = config(&[("other", "http://127.0.0.1:9"), ("b", "http://127.0.0.1:2")]);
-        let fault = matched(&moved, &cluster).await.unwrap_err().to_string();
-        assert!(fault.contains("no match found for existing member (1, "), "{fault}");
+        let cause = find_local_member(&moved, &cluster).await.unwrap_err().to_string();
+        assert!(cause.contains("no match found for existing member (1, "), "{cause}");
     }
 
-    /// A look-up would take half a minute.
+    /// Joining must skip the DNS lookup of a dead member's host, which would take half a minute.
     #[tokio::test]
     async fn the_name_of_a_dead_member_is_not_looked_up() {
         let members = vec![listed(1, "http://gone.invalid:1"), listed(2, "http://127.0.0.1:2")];
         let cluster = ListedCluster { id: ClusterId(7), members };
         let flags = config(&[("b", "http://localhost:2"), ("gone", "http://gone.invalid:1")]);
         let limit = Duration::from_secs(20);
-        assert_eq!(timeout(limit, matched(&flags, &cluster)).await, Ok(Ok(MemberId(2))));
+        assert_eq!(timeout(limit, find_local_member(&flags, &cluster)).await, Ok(Ok(MemberId(2))));
     }
 
     #[test]
-    fn versions_above_ours_are_not_spoken() {
-        for (version, spoken) in
+    fn cluster_versions_outside_the_peer_protocol_are_unsupported() {
+        for (version, supported) in
             [("3.5.0", true), ("3.0.0", true), ("3.6.0", false), ("2.3.0", false), ("", true)]
         {
-            assert_eq!(is_spoken(version), spoken, "{version}");
+            assert_eq!(is_supported(version), supported, "{version}");
         }
     }
 }

@@ -1,6 +1,6 @@
-//! How a node begins: founds a cluster, joins one, or goes on. Looks at the configuration, at what the
-//! data directory remembers and, where etcd does, at the other members; says what to do. `server`
-//! does it.
+//! Decides how a member starts: found a cluster, join one, or restart. It reads the configuration
+//! and the stored identity and, where etcd does, queries the other members. `server` carries the
+//! plan out.
 
 mod discovery;
 #[cfg(any(test, fuzzing))]
@@ -14,6 +14,6 @@ mod resolve;
 
 pub use crate::types::identity::Identity;
 pub use discovery::DiscoveryError;
-pub use peer_urls::moved;
+pub use peer_urls::{local_address, peer_url_mismatch};
 pub use plan::{Plan, PlanError, founders, plan};
-pub use proxied_cluster::{Elsewhere, first_members, members_behind};
+pub use proxied_cluster::{ClusterUrls, cluster_urls, initial_peer_urls};

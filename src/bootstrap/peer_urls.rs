@@ -1,5 +1,7 @@
-//! Where the cluster looks for a member that starts again, and where it is.
+//! This member's own peer URLs: the source address that they give its connections, and whether they
+//! still match the member list after a restart.
 
+use std::net::IpAddr;
 use std::time::Duration;
 
 use super::resolve::resolve;
@@ -7,37 +9,54 @@ use crate::config::Config;
 use crate::types::ids::MemberId;
 use crate::types::url::Url;
 
-/// How long two ways to write an address may take to turn out the same.
-const PATIENCE: Duration = Duration::from_secs(1);
+/// Timeout for resolving two URL lists to see whether they name the same addresses.
+const RESOLVE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A member that is not where the others look for it.
+/// The source address for connections to peers under the feature gate `SetMemberLocalAddr`: the
+/// first advertised peer URL that is an IP address, neither loopback nor unspecified. `None` leaves
+/// the choice to the kernel. Follows `InferLocalAddr` in etcd's `server/embed/config.go`.
+pub fn local_address(config: &Config) -> Option<IpAddr> {
+    if !config.features.set_member_local_addr {
+        return None;
+    }
+    let urls = config.member.initial_advertise_peer_urls.iter().filter(|url| !url.scheme.is_unix());
+    urls.filter_map(|url| url.host().parse().ok())
+        .map(|address: IpAddr| address.to_canonical())
+        .find(|address| !address.is_loopback() && !address.is_unspecified())
+}
+
+/// A mismatch between a member's configured peer URLs (`to`) and those in the member list.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Moved {
-    /// Where it is, as the flags have it.
+pub struct PeerUrlMismatch {
     pub to: String,
-    /// The command that updates the member list.
+    /// The `etcdctl` command that updates the member list.
     pub command: String,
 }
 
-/// Whether the flags put a member that starts again elsewhere than the member list, which alone counts by then. The
-/// next member would get the old address from it, and wait there for ever.
-pub async fn moved(config: &Config, id: MemberId, listed: &[String]) -> Option<Moved> {
+/// Compares the configured peer URLs of a restarted member with its entry in the member list, which
+/// alone counts by then. A member added later would get the old URL and wait there for ever.
+pub async fn peer_url_mismatch(
+    config: &Config,
+    id: MemberId,
+    listed: &[String],
+) -> Option<PeerUrlMismatch> {
     let listed: Vec<Url> = listed.iter().filter_map(|url| Url::parse(url).ok()).collect();
-    let here = here(config, &listed)?;
-    let differ = here.iter().any(|url| !listed.contains(url)) || here.len() != listed.len();
-    if !differ || are_one(here, &listed).await {
+    let configured = configured_urls(config, &listed)?;
+    let differ =
+        configured.iter().any(|url| !listed.contains(url)) || configured.len() != listed.len();
+    if !differ || resolve_equal(configured, &listed).await {
         return None;
     }
-    let to = here.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
+    let to = configured.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
     let endpoint = config.member.advertise_client_urls.first();
     let endpoint = endpoint.map(|url| format!("--endpoints={url} ")).unwrap_or_default();
     let command = format!("etcdctl {endpoint}member update {id} --peer-urls={to}");
-    Some(Moved { to, command })
+    Some(PeerUrlMismatch { to, command })
 }
 
-/// The addresses the flags give this member. If none are given, those it listens at count, as soon as the
-/// listed ones are this machine's own and lead to none of them.
-fn here<'a>(config: &'a Config, listed: &[Url]) -> Option<&'a [Url]> {
+/// The peer URLs to compare with the member list: the advertised ones. If those are the default:
+/// the listen URLs if all `listed` URLs are `localhost` ports not listened on, or else `None`.
+fn configured_urls<'a>(config: &'a Config, listed: &[Url]) -> Option<&'a [Url]> {
     let member = &config.member;
     let advertised = &member.initial_advertise_peer_urls;
     if advertised.iter().any(|url| url.authority != "localhost:2380") {
@@ -45,25 +64,21 @@ fn here<'a>(config: &'a Config, listed: &[Url]) -> Option<&'a [Url]> {
     }
     let listens = &member.listen_peer_urls;
     let leads_nowhere = |url: &Url| {
-        host(url) == "localhost" && listens.iter().all(|listens| port(listens) != port(url))
+        url.host() == "localhost" && listens.iter().all(|listens| port(listens) != port(url))
     };
-    let is_address = |url: &Url| !["0.0.0.0", "[::]"].contains(&host(url));
+    let is_address = |url: &Url| !["0.0.0.0", "::"].contains(&url.host());
     let counts = listed.iter().all(leads_nowhere) && listens.iter().all(is_address);
     counts.then_some(listens.as_slice())
-}
-
-fn host(url: &Url) -> &str {
-    url.authority.rsplit_once(':').map_or(url.authority.as_str(), |(host, _)| host)
 }
 
 fn port(url: &Url) -> &str {
     url.authority.rsplit_once(':').map_or("", |(_, port)| port)
 }
 
-async fn are_one(here: &[Url], listed: &[Url]) -> bool {
-    let resolved = async { tokio::join!(resolve(here), resolve(listed)) };
-    match tokio::time::timeout(PATIENCE, resolved).await {
-        Ok((Ok(here), Ok(listed))) => here == listed,
+async fn resolve_equal(configured: &[Url], listed: &[Url]) -> bool {
+    let resolved = async { tokio::join!(resolve(configured), resolve(listed)) };
+    match tokio::time::timeout(RESOLVE_TIMEOUT, resolved).await {
+        Ok((Ok(configured), Ok(listed))) => configured == listed,
         _ => false,
     }
 }
@@ -72,21 +87,40 @@ async fn are_one(here: &[Url], listed: &[Url]) -> bool {
 mod tests {
     use super::*;
 
-    async fn told(advertised: &str, listens: &str, listed: &str) -> Option<String> {
+    async fn command_for(advertised: &str, listens: &str, listed: &str) -> Option<String> {
         let mut config = Config::default();
         config.member.initial_advertise_peer_urls = Url::parse_list(advertised).unwrap();
         config.member.listen_peer_urls = Url::parse_list(listens).unwrap();
-        moved(&config, MemberId(0xabc), &[listed.to_owned()]).await.map(|moved| moved.command)
+        peer_url_mismatch(&config, MemberId(0xabc), &[listed.to_owned()])
+            .await
+            .map(|mismatch| mismatch.command)
+    }
+
+    #[test]
+    fn the_local_address_is_the_first_specific_advertised_ip_address() {
+        let chosen = |urls: &str, gate: bool| {
+            let mut config = Config::default();
+            config.features.set_member_local_addr = gate;
+            let urls = urls.split(',').map(|url| Url::parse(url).unwrap());
+            config.member.initial_advertise_peer_urls = urls.collect();
+            local_address(&config).map(|address| address.to_string())
+        };
+        let unsuitable = "http://db1:1,http://127.0.0.2:1,http://[::1]:1,http://0.0.0.0:1";
+        assert_eq!(chosen(unsuitable, true), None);
+        let both = format!("{unsuitable},https://10.0.0.7:1,http://10.0.0.5:1");
+        assert_eq!(chosen(&both, true).as_deref(), Some("10.0.0.7"));
+        assert_eq!(chosen(&both, false), None);
+        assert_eq!(chosen("http://[fd00::7]:1", true).as_deref(), Some("fd00::7"));
     }
 
     #[tokio::test]
-    async fn a_member_elsewhere_than_listed_is_told_the_command() {
+    async fn a_changed_peer_url_yields_the_member_update_command() {
         let (new, usual) = ("http://127.0.0.1:9", "http://localhost:2380");
         let command = format!(
             "etcdctl --endpoints=http://localhost:2379 member update abc --peer-urls={new}"
         );
-        assert_eq!(told(new, new, "http://127.0.0.1:8").await, Some(command.clone()));
-        assert_eq!(told(usual, new, usual).await, Some(command), "nobody listens there");
+        assert_eq!(command_for(new, new, "http://127.0.0.1:8").await, Some(command.clone()));
+        assert_eq!(command_for(usual, new, usual).await, Some(command), "nobody listens there");
         for (advertised, listens, listed) in [
             (new, new, new),
             ("http://localhost:9", new, new),
@@ -94,7 +128,11 @@ mod tests {
             (usual, "http://127.0.0.1:2380", usual),
             (usual, "http://0.0.0.0:9", usual),
         ] {
-            assert_eq!(told(advertised, listens, listed).await, None, "{advertised} {listens}");
+            assert_eq!(
+                command_for(advertised, listens, listed).await,
+                None,
+                "{advertised} {listens}"
+            );
         }
     }
 }

@@ -1,38 +1,33 @@
-//! Found a cluster, join one, or go on where the node stopped. The checks and their texts are etcd's.
+//! Decides whether to found a cluster, join one, or restart. The checks and messages are etcd's.
 
 use super::{discovery, join, probe, resolve};
 use crate::config::{Cluster, ClusterState, Config};
-use crate::consensus::{Beginning, Member};
+use crate::consensus::{Bootstrap, Member};
 use crate::transport::Credentials;
 use crate::types::identity::{Identity, IdentityError};
 use crate::types::ids::{ClusterId, MemberId};
 
-/// What to do.
+/// How a member starts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Plan {
-    /// Found a cluster with these members.
     Found {
-        /// Who this node becomes.
         identity: Identity,
-        /// All founding members, itself included.
         founders: Vec<Member>,
     },
-    /// Join a running cluster, which has this node among its members already.
+    /// Join a running cluster to which this member has already been added.
     Join {
-        /// Who this node is there.
         identity: Identity,
         /// Peer URLs of the members, from the member list of one of them.
         peers: Vec<(MemberId, Vec<String>)>,
     },
-    /// Go on; whatever the flags say about the cluster has no effect any more.
+    /// Restart with the stored identity, ignoring the `--initial-*` flags.
     Restart {
-        /// Who this node is.
         identity: Identity,
     },
 }
 
 impl Plan {
-    /// Who this node is, or becomes.
+    /// The member and cluster IDs that this member has or will have.
     pub fn identity(&self) -> Identity {
         match self {
             Self::Found { identity, .. }
@@ -49,17 +44,13 @@ impl Plan {
         }
     }
 
-    /// Whether the data directory has to remember it.
+    /// Whether the member and cluster IDs are new and must be stored in the data directory.
     pub fn is_new(&self) -> bool {
         !matches!(self, Self::Restart { .. })
     }
 
-    /// What to do now that it is known whether the log is empty. A member that is remembered and has nothing
-    /// in its log was interrupted in its first start, before it could acknowledge anything, or has not heard
-    /// of its leader yet: it begins again, as the flags say now.
-    ///
-    /// # Errors
-    /// As [`plan`].
+    /// Plans again from the flags if a stored identity has an `empty` log. Such a member was
+    /// interrupted in its first start or never heard from a leader, so it has acknowledged nothing.
     pub async fn with_log(
         self,
         empty: bool,
@@ -72,55 +63,50 @@ impl Plan {
         }
     }
 
-    /// What consensus begins with.
-    pub fn beginning(self, config: &Config) -> Beginning {
+    /// How Raft starts under this plan.
+    pub fn bootstrap(self, config: &Config) -> Bootstrap {
         match self {
-            Self::Found { founders, .. } => Beginning::Found(founders),
-            Self::Join { .. } => Beginning::Join,
-            Self::Restart { .. } if config.cluster.force_new => Beginning::Alone,
-            Self::Restart { .. } => Beginning::Resume,
+            Self::Found { founders, .. } => Bootstrap::Found(founders),
+            Self::Join { .. } => Bootstrap::Join,
+            Self::Restart { .. } if config.cluster.force_new => Bootstrap::Alone,
+            Self::Restart { .. } => Bootstrap::Resume,
         }
     }
 }
 
-/// Why a node cannot begin this way.
+/// Why a member cannot start with its bootstrap flags.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PlanError {
-    /// The founding members do not describe this node; the sentence is etcd's.
+    /// `--initial-cluster` does not match this member; the message is etcd's.
     #[error("{0}")]
     Founding(String),
     /// Two members have the same id because they have the same URLs.
     #[error("member exists with identical ID {0}")]
     SameId(MemberId),
-    /// The other founders run already, and know this node as one that has served.
+    /// The cluster already runs, and this member has served in it before but has no data.
     #[error(
         "member {0} has already been bootstrapped, and its data directory is empty. If --data-dir is wrong, \
          correct it. {advice}",
         advice = .0.replacement_advice()
     )]
     AlreadyBootstrapped(MemberId),
-    /// The other first members are not found.
     #[error("failed to join discovery cluster ({0})")]
     Discovery(#[from] discovery::DiscoveryError),
-    /// The running cluster cannot be joined.
     #[error(transparent)]
     Join(#[from] join::JoinError),
-    /// The data directory remembers nonsense.
+    /// The identity stored in the data directory cannot be parsed.
     #[error(transparent)]
     Identity(#[from] IdentityError),
 }
 
-/// Decides how a node begins; `remembered` is what its data directory says it is, if anything.
-/// `credentials` are for talking to other members.
-///
-/// # Errors
-/// If the flags contradict each other, or the other members them.
+/// Decides how a member starts. `stored` is the identity in its data directory, if any;
+/// `credentials` are for querying other members.
 pub async fn plan(
     config: &Config,
-    remembered: Option<&[u8]>,
+    stored: Option<&[u8]>,
     credentials: Option<&Credentials>,
 ) -> Result<Plan, PlanError> {
-    if let Some(text) = remembered {
+    if let Some(text) = stored {
         return Ok(Plan::Restart { identity: Identity::from_text(text)? });
     }
     let discovered = discovery::discover(config).await?;
@@ -132,7 +118,8 @@ pub async fn plan(
         return Ok(Plan::Join { identity, peers });
     }
     let (identity, founders) = founders(config).await?;
-    let running = probe::running_cluster(config, credentials, is_new).await;
+    let dialer = probe::Dialer::for_member(config, credentials);
+    let running = probe::running_cluster(config, dialer, is_new).await;
     let listed = running.as_ref().map_or(&[][..], |cluster| &cluster.members);
     if listed.iter().any(|member| member.id == identity.member.0 && member.has_served()) {
         return Err(PlanError::AlreadyBootstrapped(identity.member));
@@ -149,13 +136,10 @@ pub async fn plan(
 fn was_replaced(config: &Config, founder: Identity, cluster: &probe::ListedCluster) -> bool {
     let urls = &config.member.initial_advertise_peer_urls;
     let mut others = cluster.members.iter().filter(|member| member.id != founder.member.0);
-    cluster.id == founder.cluster && others.any(|member| join::is_written_alike(member, urls))
+    cluster.id == founder.cluster && others.any(|member| join::has_same_urls(member, urls))
 }
 
-/// Who this node becomes in the cluster that the flags describe, and all founding members. No other member is asked.
-///
-/// # Errors
-/// The flags contradict each other, in etcd's words.
+/// Derives this member's identity and all founding members from the flags alone.
 pub async fn founders(config: &Config) -> Result<(Identity, Vec<Member>), PlanError> {
     config.check_initial_members().map_err(PlanError::Founding)?;
     resolve::check_advertised(config).await.map_err(PlanError::Founding)?;
@@ -228,17 +212,17 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_remembered_identity_without_a_log_promised_nothing() {
+    async fn a_stored_identity_without_a_log_bootstraps_again() {
         let text = Identity { member: MemberId(1), cluster: ClusterId(2) }.to_text();
         let config = Config::default();
         let fresh = plan(&config, None, None).await.unwrap();
-        let remembered = plan(&config, Some(text.as_bytes()), None).await.unwrap();
-        assert_eq!(remembered.with_log(true, &config, None).await.as_ref(), Ok(&fresh));
+        let stored = plan(&config, Some(text.as_bytes()), None).await.unwrap();
+        assert_eq!(stored.with_log(true, &config, None).await.as_ref(), Ok(&fresh));
         assert_eq!(fresh.clone().with_log(true, &config, None).await, Ok(fresh));
     }
 
     #[tokio::test]
-    async fn nobody_to_ask_is_nobody_to_join() {
+    async fn joining_without_other_members_fails() {
         let mut config = Config::default();
         config.cluster.initial_cluster_state = ClusterState::Existing;
         assert!(matches!(plan(&config, None, None).await, Err(PlanError::Join(_))));

@@ -1,31 +1,41 @@
-//! Asking other members who belongs to their cluster.
+//! Queries `/members` and `/version` on the peer ports of other members.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::body::{Body, to_bytes};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use http::header::HOST;
-use http::{Request, StatusCode};
-use hyper::client::conn::http1;
-use hyper_util::rt::TokioIo;
+use http::{Request, Response, StatusCode};
+
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
-use tokio::time::timeout;
 
+use super::peer_urls::local_address;
 use crate::config::Config;
-use crate::transport::{Credentials, dial};
+use crate::transport::{Credentials, dial_from, http_client};
 use crate::types::ids::ClusterId;
 use crate::types::url::Url;
 
-/// How long a member may take that is asked before a cluster is founded.
-const SHORT: Duration = Duration::from_secs(1);
-const BRIEF: Duration = Duration::from_millis(200);
-/// How long one may take that is asked to be joined.
-const LONG: Duration = Duration::from_secs(10);
-/// The largest answer taken, in bytes; thousands of members fit in.
-const MOST: usize = 1 << 20;
+/// Timeouts for querying the other initial members: in general, and right after discovery.
+const RESTART_TIMEOUT: Duration = Duration::from_secs(1);
+const NEW_MEMBER_TIMEOUT: Duration = Duration::from_millis(200);
+/// Timeout for querying a member of the cluster that is to be joined.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The TLS credentials and source address with which peer ports are dialled.
+#[derive(Clone, Copy)]
+pub(super) struct Dialer<'a> {
+    pub(super) credentials: Option<&'a Credentials>,
+    pub(super) local_address: Option<IpAddr>,
+}
+
+impl<'a> Dialer<'a> {
+    pub(super) fn for_member(config: &Config, credentials: Option<&'a Credentials>) -> Self {
+        Self { credentials, local_address: local_address(config) }
+    }
+}
 
 /// A member in the list that the peer port serves.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
@@ -42,20 +52,19 @@ pub(super) struct ListedMember {
 }
 
 impl ListedMember {
-    /// A member publishes its client URLs only after its own log has a vote.
+    /// Whether the member has served: it publishes client URLs only after its Raft log has a vote.
     pub(super) fn has_served(&self) -> bool {
         !self.client_urls.is_empty()
     }
 }
 
-/// A cluster and its members, as one of them answers.
+/// A cluster's ID and members, as one member reports them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct ListedCluster {
     pub(super) id: ClusterId,
     pub(super) members: Vec<ListedMember>,
 }
 
-/// The versions of a member.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 pub(super) struct Versions {
     #[serde(rename = "etcdserver")]
@@ -64,7 +73,8 @@ pub(super) struct Versions {
     pub(super) cluster: String,
 }
 
-/// Where the other first members are reached, sorted, as etcd asks them.
+/// The peer URLs of the other initial members, sorted, which is the order in which etcd queries
+/// them.
 pub(super) fn others(config: &Config) -> Vec<Url> {
     let own = &config.member.name;
     let members = config.cluster.initial_members.iter().filter(|(name, _)| name != own);
@@ -73,32 +83,32 @@ pub(super) fn others(config: &Config) -> Vec<Url> {
     urls
 }
 
-/// The cluster of the other founders, if it runs already. Members that do not answer do not count: those that are about
-/// to found the cluster do not serve yet, and one that is new waits for them only briefly.
+/// The cluster of the other initial members, if it already runs. Members that do not respond are
+/// ignored, since initial members do not serve before the cluster exists.
 pub(super) async fn running_cluster(
     config: &Config,
-    credentials: Option<&Credentials>,
+    dialer: Dialer<'_>,
     is_new: bool,
 ) -> Option<ListedCluster> {
-    let limit = if is_new { BRIEF } else { SHORT };
+    let limit = if is_new { NEW_MEMBER_TIMEOUT } else { RESTART_TIMEOUT };
     let others = others(config);
-    let asked = others.iter().map(|url| members_within(url, credentials, limit));
-    let mut asked: FuturesUnordered<_> = asked.collect();
-    while let Some(answer) = asked.next().await {
-        if let Ok(cluster) = answer {
+    let calls = others.iter().map(|url| members_within(url, dialer, limit));
+    let mut calls: FuturesUnordered<_> = calls.collect();
+    while let Some(result) = calls.next().await {
+        if let Ok(cluster) = result {
             return Some(cluster);
         }
     }
     None
 }
 
-/// The cluster of the first of `urls` that answers.
+/// The member list from the first of `urls` that responds.
 pub(super) async fn first_cluster(
     urls: &[Url],
-    credentials: Option<&Credentials>,
+    dialer: Dialer<'_>,
 ) -> Option<(Url, ListedCluster)> {
     for url in urls {
-        match members_within(url, credentials, LONG).await {
+        match members_within(url, dialer, JOIN_TIMEOUT).await {
             Ok(cluster) => return Some((url.clone(), cluster)),
             Err(error) => {
                 tracing::warn!(address = %url, %error, "failed to get cluster response");
@@ -110,76 +120,51 @@ pub(super) async fn first_cluster(
 
 async fn members_within(
     url: &Url,
-    credentials: Option<&Credentials>,
+    dialer: Dialer<'_>,
     limit: Duration,
 ) -> Result<ListedCluster, String> {
-    let (cluster, members) = get(url, "/members", credentials, limit).await?;
+    let (cluster, members) = get(url, "/members", dialer, limit).await?;
     let id = cluster.as_deref().map(|text| u64::from_str_radix(text, 16));
     match id {
         Some(Ok(id)) => Ok(ListedCluster { id: ClusterId(id), members }),
         Some(Err(error)) => Err(format!("failed to parse cluster ID: {error}")),
-        None => Err("the answer names no cluster ID".to_owned()),
+        None => Err("the response has no cluster ID".to_owned()),
     }
 }
 
-/// The versions of a member.
-pub(super) async fn versions(
-    url: &Url,
-    credentials: Option<&Credentials>,
-) -> Result<Versions, String> {
-    get(url, "/version", credentials, LONG).await.map(|(_, versions)| versions)
+pub(super) async fn versions(url: &Url, dialer: Dialer<'_>) -> Result<Versions, String> {
+    get(url, "/version", dialer, JOIN_TIMEOUT).await.map(|(_, versions)| versions)
 }
 
-/// One question on the peer port: the id of the cluster that answers, if it says it, and the answer.
+/// Gets JSON from a peer port; also returns the cluster ID header, if there is one.
 async fn get<T: DeserializeOwned>(
     url: &Url,
     path: &str,
-    credentials: Option<&Credentials>,
+    dialer: Dialer<'_>,
     limit: Duration,
 ) -> Result<(Option<String>, T), String> {
-    let asked = ask(url, path, credentials);
-    match timeout(limit, asked).await {
-        Ok(answer) => {
-            let (cluster, body) = answer?;
-            let read = serde_json::from_slice(&body);
-            Ok((cluster, read.map_err(|error| format!("failed to unmarshal {path}: {error}"))?))
-        }
-        Err(_) => Err(format!("no answer to {url}{path} within {limit:?}")),
+    let request = fetch(url, path, dialer);
+    let response = http_client::with_timeout(Some(limit), request).await;
+    let (head, body) = response.map_err(|error| format!("{url}{path}: {error}"))?.into_parts();
+    if head.status != StatusCode::OK {
+        return Err(format!("{url}{path}: {}", head.status));
     }
+    let parsed = serde_json::from_slice(&body);
+    let parsed = parsed.map_err(|error| format!("failed to unmarshal {path}: {error}"))?;
+    let cluster = head.headers.get("x-etcd-cluster-id").and_then(|id| id.to_str().ok());
+    Ok((cluster.map(str::to_owned), parsed))
 }
 
-async fn ask(
-    url: &Url,
-    path: &str,
-    credentials: Option<&Credentials>,
-) -> Result<(Option<String>, Vec<u8>), String> {
-    // In HTTP/1.1: the Go etcd has nothing but gRPC for members that speak HTTP/2.
-    let tls = credentials.and_then(|held| held.live().client).map(|tls| {
+async fn fetch(url: &Url, path: &str, dialer: Dialer<'_>) -> Result<Response<Vec<u8>>, String> {
+    // Force HTTP/1.1: on HTTP/2, the peer port of the Go etcd serves only gRPC.
+    let tls = dialer.credentials.and_then(|held| held.live().client).map(|tls| {
         let mut tls = (*tls).clone();
         tls.alpn_protocols = vec![b"http/1.1".to_vec()];
         Arc::new(tls)
     });
-    let stream = dial(url, tls.as_ref()).await.map_err(|error| error.to_string())?;
-    let lost = |error: hyper::Error| format!("{url}{path}: {error}");
-    let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(lost)?;
-    let request = Request::get(path)
-        .header(HOST, &url.authority)
-        .body(Body::empty())
+    let stream = dial_from(url, tls.as_ref(), dialer.local_address)
+        .await
         .map_err(|error| error.to_string())?;
-    let answered = async {
-        let response = sender.send_request(request).await.map_err(lost)?;
-        let (head, body) = response.into_parts();
-        let body = to_bytes(Body::new(body), MOST).await.map_err(|error| error.to_string())?;
-        if head.status != StatusCode::OK {
-            return Err(format!("{url}{path}: {}", head.status));
-        }
-        let cluster = head.headers.get("x-etcd-cluster-id").and_then(|id| id.to_str().ok());
-        Ok((cluster.map(str::to_owned), body.to_vec()))
-    };
-    tokio::pin!(answered);
-    tokio::select! {
-        answer = &mut answered => answer,
-        // The end of the connection may be the end of the answer.
-        _ = connection => answered.await,
-    }
+    let request = Request::get(path).header(HOST, &url.authority).body(String::new());
+    http_client::fetch(stream, request.map_err(|error| error.to_string())?).await
 }

@@ -1,4 +1,4 @@
-//! A cluster that this server is no member of, and is a proxy for.
+//! Finds the members of the cluster for which this server is a proxy (`--proxy`).
 
 use super::discovery::{self, DiscoveryError};
 use super::probe;
@@ -6,30 +6,27 @@ use crate::config::{Config, initial_members};
 use crate::transport::Credentials;
 use crate::types::url::Url;
 
-/// Where the members of a running cluster are.
+/// The sorted URLs of a running cluster's members.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Elsewhere {
-    /// For each other.
+pub struct ClusterUrls {
     pub peer_urls: Vec<String>,
-    /// For clients; of members with a vote, as others do not answer all.
+    /// Client URLs of the voters only, since learners refuse many requests.
     pub client_urls: Vec<String>,
 }
 
-/// The peer URLs of the first members, as the flags name them. A cluster that is to be discovered is waited for.
-///
-/// # Errors
-/// See [`DiscoveryError`].
-pub async fn first_members(config: &Config) -> Result<Vec<Url>, DiscoveryError> {
-    let members = match discovery::look(config).await? {
+/// The peer URLs of the initial members, from the flags or from discovery, which is waited for.
+pub async fn initial_peer_urls(config: &Config) -> Result<Vec<Url>, DiscoveryError> {
+    let members = match discovery::list_members(config).await? {
         Some(list) => initial_members(&list).map_err(DiscoveryError::List)?,
         None => config.cluster.initial_members.clone(),
     };
     Ok(members.into_iter().flat_map(|(_, urls)| urls).collect())
 }
 
-/// The member list of the first member that answers; `None` if none answers, or none serves clients yet.
-pub async fn members_behind(urls: &[Url], credentials: Option<&Credentials>) -> Option<Elsewhere> {
-    let (_, cluster) = probe::first_cluster(urls, credentials).await?;
+/// A cluster's URLs from the first member that responds; `None` if none does or serves clients yet.
+pub async fn cluster_urls(urls: &[Url], credentials: Option<&Credentials>) -> Option<ClusterUrls> {
+    let dialer = probe::Dialer { credentials, local_address: None };
+    let (_, cluster) = probe::first_cluster(urls, dialer).await?;
     let voters = cluster.members.iter().filter(|member| !member.is_learner);
     let mut client_urls: Vec<String> =
         voters.flat_map(|member| member.client_urls.iter().cloned()).collect();
@@ -37,5 +34,5 @@ pub async fn members_behind(urls: &[Url], credentials: Option<&Credentials>) -> 
     let mut peer_urls: Vec<String> = peer_urls.collect();
     client_urls.sort_unstable();
     peer_urls.sort_unstable();
-    (!client_urls.is_empty()).then_some(Elsewhere { peer_urls, client_urls })
+    (!client_urls.is_empty()).then_some(ClusterUrls { peer_urls, client_urls })
 }

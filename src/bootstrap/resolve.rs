@@ -1,5 +1,4 @@
-//! The same address under two names. etcd compares addresses of members as they are written, and if
-//! they differ, as they resolve.
+//! Compares peer URLs as etcd does: as text and, if they differ, by their resolved addresses.
 
 use std::time::Duration;
 
@@ -9,40 +8,32 @@ use tokio::time::{sleep, timeout};
 use crate::config::Config;
 use crate::types::url::Url;
 
-/// How long names are tried that do not resolve, as in etcd: at the start of a machine the name service
-/// may come late.
-const PATIENCE: Duration = Duration::from_secs(30);
+/// How long failing DNS lookups are retried, as in etcd: the resolver may come up late at boot.
+const RESOLVE_TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY: Duration = Duration::from_secs(1);
 
-/// Whether this member advertises what the first members say of it.
-///
-/// # Errors
-/// The sentence etcd says.
+/// Checks that the advertised peer URLs match this member's entry in `--initial-cluster`.
 pub(super) async fn check_advertised(config: &Config) -> Result<(), String> {
-    let Err(fault) = config.check_advertised(None) else { return Ok(()) };
+    let Err(mismatch) = config.check_advertised(None) else { return Ok(()) };
     let named = config.own_initial_urls()?;
     let advertised = &config.member.initial_advertise_peer_urls;
     if named.len() != advertised.len() {
-        return Err(fault);
+        return Err(mismatch);
     }
     match tokio::join!(resolve(advertised), resolve(named)) {
         (Ok(advertised), Ok(named)) => config.check_advertised(Some((&advertised, &named))),
-        (Err(why), _) | (_, Err(why)) => {
+        (Err(reason), _) | (_, Err(reason)) => {
             let urls: Vec<String> = advertised.iter().map(ToString::to_string).collect();
             let initial = &config.cluster.initial_cluster;
             Err(format!(
-                "failed to resolve {} to match --initial-cluster={initial} ({why})",
+                "failed to resolve {} to match --initial-cluster={initial} ({reason})",
                 urls.join(",")
             ))
         }
     }
 }
 
-/// URLs with their host names replaced by addresses, sorted. All are looked up at the same time, so that
-/// this takes no longer than one that does not resolve.
-///
-/// # Errors
-/// The name that does not resolve, and why.
+/// Replaces the host names in `urls` with addresses, resolved concurrently, and sorts the result.
 pub(super) async fn resolve(urls: &[Url]) -> Result<Vec<String>, String> {
     let mut resolved = try_join_all(urls.iter().map(resolve_one)).await?;
     resolved.sort_unstable();
@@ -53,7 +44,7 @@ async fn resolve_one(url: &Url) -> Result<String, String> {
     if url.scheme.is_unix() {
         return Ok(url.to_string());
     }
-    let insisted = async {
+    let lookup = async {
         loop {
             match tokio::net::lookup_host(&url.authority).await {
                 Ok(found) => return first(found),
@@ -64,14 +55,14 @@ async fn resolve_one(url: &Url) -> Result<String, String> {
             }
         }
     };
-    match timeout(PATIENCE, insisted).await {
+    match timeout(RESOLVE_TIMEOUT, lookup).await {
         Ok(Some(address)) => Ok(format!("{}://{address}", url.scheme.as_str())),
         Ok(None) => Err(format!("{url} has no address")),
-        Err(_) => Err(format!("{url} did not resolve within {PATIENCE:?}")),
+        Err(_) => Err(format!("{url} did not resolve within {RESOLVE_TIMEOUT:?}")),
     }
 }
 
-/// Of several addresses behind a name Go takes the first of version 4.
+/// Picks the first IPv4 address if there is one, as Go's resolver does.
 fn first(found: impl Iterator<Item = std::net::SocketAddr>) -> Option<std::net::SocketAddr> {
     found.min_by_key(std::net::SocketAddr::is_ipv6)
 }

@@ -1,8 +1,8 @@
-//! The self-signed pair behind `--auto-tls`: encryption without authentication.
+//! The self-signed certificate of `--auto-tls`, which encrypts without authenticating.
 //!
-//! Lies where etcd puts it (`<data-dir>/fixtures/client`), is used again at the next start, and is
-//! made anew once it expired or no longer fits the addresses listened on. etcd keeps an expired one
-//! for ever, and every client then fails with it.
+//! It is stored where etcd stores it (`<data-dir>/fixtures/client`) and reused at the next start.
+//! It is regenerated when it nears expiry or no longer covers the listen addresses; etcd keeps an
+//! expired one for ever, which breaks every client.
 
 use std::fs;
 use std::net::IpAddr;
@@ -13,36 +13,30 @@ use std::time::Duration;
 use rcgen::{
     CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, KeyUsagePurpose,
 };
-use x509_parser::extensions::GeneralName;
 
-use super::CertError;
 use super::issue::{Validity, serial, set_validity};
 use super::key::{Key, Secret};
 use super::store::{write_certificate, write_key};
+use super::{CertError, CertificateInfo};
 
-/// Renewed at a start when less than this is left: a certificate that ends between two starts
-/// cannot be renewed without one.
+/// The self-signed certificate is regenerated at startup when less validity than this is left,
+/// since it cannot be renewed while the server runs.
 const RENEW_BEFORE: Duration = Duration::from_secs(30 * 86_400);
 const YEAR: Duration = Duration::from_secs(365 * 86_400);
-/// Subject of etcd's own self-signed certificates.
+/// The subject organisation of etcd's self-signed certificates.
 const ORGANISATION: &str = "etcd";
 
-/// The two files of a self-signed certificate.
+/// The paths of a self-signed certificate and its key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Pair {
-    /// `cert.pem`.
     pub certificate: PathBuf,
-    /// `key.pem`.
     pub key: PathBuf,
-    /// Why it was made now; none when the one on disk was still good.
+    /// Why the certificate and key were generated just now; `None` if existing ones were reused.
     pub made_because: Option<&'static str>,
 }
 
-/// Makes sure that `dir` holds a self-signed certificate valid for `hosts` (names or addresses,
-/// without ports), and makes one for `years` years if not.
-///
-/// # Errors
-/// If the directory or the files cannot be written, or a host name cannot be encoded.
+/// Ensures that `dir` holds a self-signed certificate for `hosts` (names or addresses without
+/// ports); generates one for `years` years if not.
 pub fn ensure_self_signed(
     dir: &Path,
     hosts: &[String],
@@ -52,7 +46,7 @@ pub fn ensure_self_signed(
     let certificate = dir.join("cert.pem");
     let key = dir.join("key.pem");
     let hosts = reachable_names(hosts);
-    let made_because = why_not(&certificate, &key, &hosts, now);
+    let made_because = reason_to_regenerate(&certificate, &key, &hosts, now);
     if made_because.is_some() {
         let mut builder = fs::DirBuilder::new();
         builder
@@ -61,15 +55,15 @@ pub fn ensure_self_signed(
             .create(dir)
             .map_err(|source| CertError::Write { path: dir.to_owned(), source })?;
         let (text, secret) = make(&hosts, years.max(1), now)?;
-        // The certificate goes first: a key without its certificate would look like a mismatch.
+        // Write the certificate first: a new key beside the old certificate would look like a
+        // mismatch.
         write_certificate(&certificate, &text)?;
         write_key(&key, &secret)?;
     }
     Ok(Pair { certificate, key, made_because })
 }
 
-/// What clients may call us: listening on every address means any of the machine's, of which the
-/// local ones are known.
+/// The SANs for a set of listen hosts; listening on all addresses adds the loopback names.
 fn reachable_names(hosts: &[String]) -> Vec<String> {
     let mut names: Vec<String> = hosts.iter().filter(|host| !host.is_empty()).cloned().collect();
     let everywhere = |host: &String| {
@@ -85,9 +79,9 @@ fn reachable_names(hosts: &[String]) -> Vec<String> {
 
 fn make(hosts: &[String], years: u32, now: Duration) -> Result<(String, Secret), CertError> {
     let subject = hosts.join(",");
-    let fault = |source| CertError::Generate { subject: subject.clone(), source };
+    let to_error = |source| CertError::Generate { subject: subject.clone(), source };
     let key = Key::generate()?;
-    let mut params = CertificateParams::new(hosts.to_vec()).map_err(fault)?;
+    let mut params = CertificateParams::new(hosts.to_vec()).map_err(to_error)?;
     let validity = Validity::starting(now, YEAR * years);
     set_validity(&mut params, validity, &subject)?;
     params.distinguished_name = DistinguishedName::new();
@@ -96,12 +90,12 @@ fn make(hosts: &[String], years: u32, now: Duration) -> Result<(String, Secret),
     params.is_ca = IsCa::ExplicitNoCa;
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature, KeyUsagePurpose::KeyEncipherment];
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
-    let certificate = params.self_signed(&key).map_err(fault)?;
+    let certificate = params.self_signed(&key).map_err(to_error)?;
     Ok((certificate.pem(), key.secret()))
 }
 
-/// Why the pair on disk cannot be used; `None` when it can.
-fn why_not(
+/// Why the self-signed certificate and key on disk cannot be reused; `None` if they can.
+fn reason_to_regenerate(
     certificate: &Path,
     key: &Path,
     hosts: &[String],
@@ -114,38 +108,28 @@ fn why_not(
         return Some("others could read the key");
     }
     if mode.permissions().mode() & 0o070 != 0 {
-        // A volume that is mounted for a group gives it every file, and at each mount again.
+        // Kubernetes's `fsGroup` makes every file group-accessible at each mount, so just restore
+        // the mode.
         let _ = fs::set_permissions(key, fs::Permissions::from_mode(0o600));
     }
     let Ok(Some(key)) = Key::read(key) else {
         return Some("the key on disk is not of a supported kind");
     };
-    let Ok((_, block)) = x509_parser::pem::parse_x509_pem(&certificate) else {
+    let chain = CertificateInfo::from_pem("", &String::from_utf8_lossy(&certificate));
+    let Some(info) = chain.unwrap_or_default().into_iter().next() else {
         return Some("the certificate on disk is damaged");
     };
-    let Ok(parsed) = block.parse_x509() else {
-        return Some("the certificate on disk is damaged");
-    };
-    if parsed.public_key().subject_public_key.data.as_ref() != key.public() {
+    if info.public_key != key.public() {
         return Some("certificate and key on disk do not belong together");
     }
-    let end = parsed.validity().not_after.timestamp();
-    if end < now.saturating_add(RENEW_BEFORE).as_secs().cast_signed() {
+    if info.not_after < now.saturating_add(RENEW_BEFORE).as_secs().cast_signed() {
         return Some("the one on disk expires soon or has expired");
     }
-    let names = parsed.subject_alternative_name().ok().flatten();
-    let names = names.map(|found| found.value.general_names.clone()).unwrap_or_default();
-    let named = |host: &String| names.iter().any(|name| is_host(name, host));
-    (!hosts.iter().all(named)).then_some("the listening addresses changed")
-}
-
-fn is_host(name: &GeneralName<'_>, host: &str) -> bool {
-    match (name, host.parse::<IpAddr>()) {
-        (GeneralName::DNSName(name), Err(_)) => name.eq_ignore_ascii_case(host),
-        (GeneralName::IPAddress(bytes), Ok(IpAddr::V4(address))) => **bytes == address.octets(),
-        (GeneralName::IPAddress(bytes), Ok(IpAddr::V6(address))) => **bytes == address.octets(),
-        _ => false,
-    }
+    let is_named = |host: &String| match host.parse::<IpAddr>() {
+        Ok(address) => info.ip_addresses.contains(&address),
+        Err(_) => info.dns_names.iter().any(|name| name.eq_ignore_ascii_case(host)),
+    };
+    (!hosts.iter().all(is_named)).then_some("the listening addresses changed")
 }
 
 #[cfg(test)]
@@ -176,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unfit_pair_is_made_anew() {
+    fn an_unusable_pair_is_regenerated() {
         let dir = tempfile::tempdir().unwrap();
         let dir = dir.path();
         ensure(dir, &["localhost"], NOW);

@@ -1,4 +1,4 @@
-//! What goes into a certificate, and what comes out.
+//! The parameters of a certificate to issue, and the result.
 
 use std::time::Duration;
 
@@ -12,68 +12,60 @@ use time::OffsetDateTime;
 use super::CertError;
 use super::key::Secret;
 
-/// Certificates begin in the past, so that a machine whose clock is behind accepts them.
+/// Certificates are backdated by this much, so that machines with a slow clock accept them.
 pub(super) const BACKDATED: Duration = Duration::from_secs(3600);
 
-/// A certificate and its key.
+/// A newly issued certificate and its key.
 #[derive(Clone, Debug)]
 pub struct Issued {
     /// The certificate in PEM.
     pub certificate: String,
-    /// Its private key, PKCS#8 in PEM.
     pub key: Secret,
-    /// Its serial number, as a revocation list names it.
     pub serial: Vec<u8>,
 }
 
-/// What a certificate may be used for.
+/// What a leaf certificate is for, which decides its extended key usage and its issuing CA.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Purpose {
-    /// Serving TLS.
     Server,
-    /// Connecting with a certificate.
     Client,
-    /// Both, as between members.
+    /// A peer certificate, for both TLS server and client authentication between members.
     Peer,
 }
 
-/// From when until when.
+/// A certificate's validity period, as Unix times.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Validity {
-    /// First moment, since the Unix epoch.
     pub from: Duration,
-    /// Last moment, since the Unix epoch.
     pub until: Duration,
 }
 
 impl Validity {
-    /// From `now` (backdated by an hour) for as long as `life`.
+    /// A validity period that begins an hour before `now` and ends `life` after it.
     pub fn starting(now: Duration, life: Duration) -> Self {
         Self { from: now.saturating_sub(BACKDATED), until: now.saturating_add(life) }
     }
 
-    /// The same, ending no later than the authority that signs.
+    /// Caps the validity period at `end`, the expiry of the signing CA.
     #[must_use]
     pub fn within(self, end: Duration) -> Self {
         Self { until: self.until.min(end), ..self }
     }
 }
 
-/// The contents of a certificate that signs nothing.
+/// The parameters of a leaf certificate.
 #[derive(Clone, Debug)]
 pub struct Leaf {
-    /// Common name; for clients the user's name. Empty for none.
+    /// The common name, which for a client is its etcd user name; may be empty.
     pub common_name: String,
-    /// Host names and addresses it is valid for.
+    /// The SANs: host names and IP addresses.
     pub hosts: Vec<String>,
-    /// What it may be used for.
     pub purpose: Purpose,
-    /// When it is valid.
     pub validity: Validity,
 }
 
 impl Leaf {
-    /// Its common name, or else its first host.
+    /// The certificate's common name, or else its first SAN.
     pub fn name(&self) -> &str {
         name_of(&self.common_name, &self.hosts)
     }
@@ -85,7 +77,7 @@ impl Leaf {
         set_validity(&mut params, self.validity, &subject)?;
         params.distinguished_name = DistinguishedName::new();
         if self.common_name.is_empty() {
-            // Some TLS libraries refuse an empty subject.
+            // Some TLS stacks refuse an empty subject, so put the name into the OU.
             params.distinguished_name.push(DnType::OrganizationalUnitName, subject);
         } else {
             params.distinguished_name.push(DnType::CommonName, subject);
@@ -122,14 +114,15 @@ pub(super) fn set_validity(
     Ok(())
 }
 
-/// A unique serial number: taken from the key, which is random, and the moment, since a key may be certified
-/// again. 127 bits, positive.
+/// A unique, positive 127-bit serial number, derived from the random key and from the time, since a
+/// key may be certified more than once.
 pub(super) fn serial(key: &impl PublicKeyData, validity: Validity) -> SerialNumber {
     let moment = validity.from.as_nanos().to_be_bytes();
     let digest = Sha1::new().chain_update(key.der_bytes()).chain_update(moment).finalize();
     let mut bytes: Vec<u8> = digest.into_iter().take(16).collect();
     if let Some(first) = bytes.first_mut() {
-        // Neither negative nor shortened by a leading zero.
+        // Clear the sign bit and set the next one, so that the serial is positive and always 16
+        // bytes.
         *first = (*first & 0x7f) | 0x40;
     }
     SerialNumber::from(bytes)

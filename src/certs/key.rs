@@ -1,21 +1,20 @@
-//! Private keys.
+//! Private keys for signing certificates and CSRs.
 
 use std::fmt;
 use std::path::Path;
 
-use rcgen::{KeyPair, PKCS_ECDSA_P384_SHA384, PublicKeyData, SignatureAlgorithm, SigningKey};
+use rcgen::{KeyPair, PublicKeyData, SignatureAlgorithm, SigningKey};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer};
 use sha1::{Digest, Sha1};
 use zeroize::Zeroize;
 
 use super::CertError;
-use super::curve::text;
 use super::store::read;
 use crate::types::hex::hex;
-use crate::types::{keys, p521};
+use crate::types::keys;
 
-/// A private key in PEM; never printed, and wiped from memory when it is dropped.
+/// A private key in PEM; hidden from `Debug` and zeroized on drop.
 #[derive(Clone)]
 pub struct Secret(pub(super) String);
 
@@ -26,7 +25,6 @@ impl Drop for Secret {
 }
 
 impl Secret {
-    /// The PEM text, for writing it to its file.
     pub fn expose(&self) -> &str {
         &self.0
     }
@@ -38,86 +36,50 @@ impl fmt::Debug for Secret {
     }
 }
 
-/// A private key that can sign: ECDSA P-256 when it is made here. Never printed; its encoded form is
-/// wiped from memory when it is dropped, what the signing library keeps of it is out of reach.
-pub struct Key(Kind);
-
-enum Kind {
-    /// Of a kind that the library which writes certificates knows.
-    Known(Box<KeyPair>),
-    /// On the curve P-521, which that library takes for P-384; `curve` puts the name right.
-    P521(p521::Key, Secret),
-}
+/// A signing key, hidden from `Debug`. Its PKCS#8 encoding is zeroized on drop.
+pub struct Key(Box<KeyPair>);
 
 impl Drop for Key {
     fn drop(&mut self) {
-        if let Kind::Known(pair) = &mut self.0 {
-            pair.zeroize();
-        }
+        self.0.zeroize();
     }
 }
 
 impl PublicKeyData for Key {
     fn der_bytes(&self) -> &[u8] {
-        match &self.0 {
-            Kind::Known(pair) => pair.der_bytes(),
-            Kind::P521(key, _) => key.public(),
-        }
+        self.0.der_bytes()
     }
 
     fn algorithm(&self) -> &'static SignatureAlgorithm {
-        match &self.0 {
-            Kind::Known(pair) => pair.algorithm(),
-            Kind::P521(..) => &PKCS_ECDSA_P384_SHA384,
-        }
+        self.0.algorithm()
     }
 }
 
 impl SigningKey for Key {
     fn sign(&self, message: &[u8]) -> Result<Vec<u8>, rcgen::Error> {
-        match &self.0 {
-            Kind::Known(pair) => pair.sign(message),
-            Kind::P521(key, _) => {
-                key.sign_sha384(message).map_err(|_| rcgen::Error::RemoteKeyError)
-            }
-        }
+        self.0.sign(message)
     }
 }
 
 impl Key {
-    /// A fresh ECDSA P-256 key.
-    ///
-    /// # Errors
-    /// If the generator refuses.
+    /// Generates an ECDSA P-256 key.
     pub fn generate() -> Result<Self, CertError> {
-        let fault = |source| CertError::Generate { subject: "a key".to_owned(), source };
-        KeyPair::generate().map(Box::new).map(Kind::Known).map(Self).map_err(fault)
+        let to_error = |source| CertError::Generate { subject: "a key".to_owned(), source };
+        KeyPair::generate().map(Box::new).map(Self).map_err(to_error)
     }
 
-    /// Reads the key in a file; `None` when there is none. The text is wiped at once.
-    ///
-    /// # Errors
-    /// If it is there and cannot be read, or is no key.
+    /// Reads a PEM key file; `None` if the file does not exist.
     pub fn read(path: &Path) -> Result<Option<Self>, CertError> {
         let Some(text) = read(path)?.map(Secret) else { return Ok(None) };
         Self::from_pem(&path.display().to_string(), text.expose()).map(Some)
     }
 
-    /// Reads a key in PEM, of any kind the generator knows.
-    ///
-    /// # Errors
-    /// A text without a usable key; `what` names it.
+    /// Parses a PEM key (ECDSA, Ed25519 or RSA); `what` names the file in errors.
     pub fn from_pem(what: &str, pem: &str) -> Result<Self, CertError> {
         let read = PrivateKeyDer::from_pem_slice(pem.as_bytes()).ok().and_then(|mut key| {
-            let whole = keys::whole(&key);
+            let pkcs8 = keys::to_pkcs8(&key);
             key.zeroize();
-            let whole = PrivatePkcs8KeyDer::from(whole.as_slice());
-            match p521::Key::read(&whole) {
-                Some(key) => {
-                    Some(Kind::P521(key, Secret(text("PRIVATE KEY", whole.secret_pkcs8_der()))))
-                }
-                None => KeyPair::try_from(&whole).ok().map(Box::new).map(Kind::Known),
-            }
+            KeyPair::try_from(&PrivatePkcs8KeyDer::from(pkcs8.as_slice())).ok().map(Box::new)
         });
         read.map(Self).ok_or_else(|| CertError::Content {
             what: what.to_owned(),
@@ -127,30 +89,23 @@ impl Key {
         })
     }
 
-    /// The key in PEM.
     pub fn secret(&self) -> Secret {
-        match &self.0 {
-            Kind::Known(pair) => Secret(pair.serialize_pem()),
-            Kind::P521(_, pem) => pem.clone(),
-        }
+        Secret(self.0.serialize_pem())
     }
 
-    /// Eight hex digits that tell this key from others, for names of authorities: two with one name
-    /// would make a wrong authority look like a broken signature.
+    /// Eight hex digits of the key's hash, to make CA names unique. With equal names, a wrong CA
+    /// would be reported as a bad signature.
     pub(super) fn mark(&self) -> String {
         Sha1::digest(self.public()).first_chunk::<4>().map(|start| hex(start)).unwrap_or_default()
     }
 
-    /// A signature over `message`, as this kind of key signs certificates.
-    ///
-    /// # Errors
-    /// If the key cannot sign.
+    /// Signs `message` with the algorithm that this key uses for certificates.
     pub fn sign(&self, message: &[u8]) -> Result<Vec<u8>, CertError> {
-        let fault = |source| CertError::Generate { subject: "a signature".to_owned(), source };
-        SigningKey::sign(self, message).map_err(fault)
+        let to_error = |source| CertError::Generate { subject: "a signature".to_owned(), source };
+        SigningKey::sign(self, message).map_err(to_error)
     }
 
-    /// The public key's bits, as certificates carry them.
+    /// The public key as in a certificate's `subjectPublicKey`.
     pub fn public(&self) -> &[u8] {
         self.der_bytes()
     }
@@ -167,11 +122,29 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_hide_what_they_are() {
+    fn debug_output_hides_private_keys() {
         let key = Key::generate().unwrap();
         let secret = key.secret();
         assert!(secret.expose().contains("PRIVATE KEY"));
         let new = crate::certs::New::private(Path::new("/k"), secret.expose(), None);
         assert_eq!(format!("{key:?} {secret:?} {new:?}"), "Key(..) Secret(..) New(/k, 600)");
+    }
+
+    #[test]
+    fn a_p521_key_signs_a_ca_a_csr_and_a_leaf() {
+        use crate::certs::{Ca, CertificateInfo, Leaf, Purpose, Request, Validity};
+        let generate = || {
+            let pair = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P521_SHA512).unwrap();
+            Key::from_pem("", &pair.serialize_pem()).unwrap()
+        };
+        let day = std::time::Duration::from_secs(86_400);
+        let (key, validity) = (generate(), Validity::starting(20_000 * day, day));
+        let (common_name, hosts) = ("app".to_owned(), Vec::new());
+        let leaf = Leaf { common_name, hosts, purpose: Purpose::Client, validity };
+        let request = Request::read("", &Request::make(&leaf, &key).unwrap()).unwrap();
+        let ca = Ca::root("root", validity, generate()).unwrap();
+        let (certificate, _) = ca.sign_request(&leaf, &request).unwrap();
+        let info = CertificateInfo::from_pem("", &certificate).unwrap().remove(0);
+        assert_eq!(info.spki, key.subject_public_key_info());
     }
 }

@@ -1,14 +1,12 @@
-//! Making certificates and keeping them on disk: authorities, leaves, requests, revocation lists,
-//! the directory that holds them all, and the self-signed pair behind `--auto-tls`. Nothing here
-//! opens sockets or reads configuration.
+//! Issues certificates and stores them: CAs, leaves, CSRs, CRLs, the PKI directory that holds them,
+//! and the self-signed pair of `--auto-tls`. Nothing here opens sockets or reads the configuration.
 
-mod authority;
 mod auto;
+mod ca;
 mod crl_file;
-mod curve;
-mod facts;
 #[cfg(any(test, fuzzing))]
 pub(crate) mod fuzz;
+mod inspect;
 mod issue;
 mod key;
 mod names;
@@ -16,10 +14,9 @@ mod pki;
 mod request;
 mod store;
 
-pub use authority::Authority;
 pub use auto::{Pair, ensure_self_signed};
+pub use ca::Ca;
 pub use crl_file::{RevocationList, Revoked};
-pub use facts::Facts;
 pub use issue::{Issued, Leaf, Purpose, Validity};
 pub use key::{Key, Secret};
 pub use names::{full_name, host_name, own_names};
@@ -32,88 +29,40 @@ pub use store::{New, Owner, read, write_all, write_certificate, write_key};
 
 use std::path::PathBuf;
 
-/// Why a certificate could not be made or kept.
+pub use crate::types::certificate::CertificateInfo;
+
+/// Why a certificate could not be issued, read or written.
 #[derive(Debug, thiserror::Error)]
 pub enum CertError {
-    /// The generator refuses, for example a host name it cannot encode.
+    /// rcgen failed, for example on a host name that it cannot encode.
     #[error("cannot make a certificate for {subject:?}: {source}")]
-    Generate {
-        /// Whom it was for.
-        subject: String,
-        /// What the generator said.
-        source: rcgen::Error,
-    },
-    /// A file cannot be written.
+    Generate { subject: String, source: rcgen::Error },
     #[error("cannot write {path}: {source}; check that the directory exists and may be written")]
-    Write {
-        /// The file.
-        path: PathBuf,
-        /// What the operating system said.
-        source: std::io::Error,
-    },
-    /// A file cannot be read.
+    Write { path: PathBuf, source: std::io::Error },
     #[error("cannot read {path}: {source}; check the path and that this user may read it")]
-    Read {
-        /// The file.
-        path: PathBuf,
-        /// What the operating system said.
-        source: std::io::Error,
-    },
-    /// A file is read but does not hold what it should.
+    Read { path: PathBuf, source: std::io::Error },
+    /// A PKI file or message has invalid contents; `detail` says what to do.
     #[error("{what}: {detail}")]
-    Content {
-        /// Which file, or where else it is from.
-        what: String,
-        /// What was found instead and what to do.
-        detail: String,
-    },
-    /// A moment outside what certificates can express.
+    Content { what: String, detail: String },
     #[error("cannot make a certificate for {subject:?}: validity is out of range")]
-    Validity {
-        /// Whom it was for.
-        subject: String,
-    },
-    /// The file is there and was not to be replaced.
+    Validity { subject: String },
+    /// An existing file is in the way; `detail` says why and what to do.
     #[error("{path} is there already and {detail}")]
-    Exists {
-        /// The file.
-        path: PathBuf,
-        /// Why it is in the way, and what to do.
-        detail: String,
-    },
-    /// The authority's key is not here.
+    Exists { path: PathBuf, detail: String },
     #[error("{path} is not here, so nothing can be signed: {detail}")]
-    NoAuthority {
-        /// The file of the key or the certificate.
-        path: PathBuf,
-        /// What to do.
-        detail: String,
-    },
-    /// The authority is over, and so would be everything it signs.
+    NoCa { path: PathBuf, detail: String },
     #[error(
-        "the authority {name:?} has ended, and nothing it signs would hold; replace the authorities: \
+        "the CA {name:?} has ended, and nothing it signs would hold; replace the CAs: \
          etcd cert rotate-ca start --force"
     )]
-    Ended {
-        /// Its common name.
-        name: String,
-    },
-    /// Another root would be one too many for clients that know only an old one.
+    Ended { name: String },
+    /// Another rotation would lock out clients that still trust only an older root CA.
     #[error(
-        "clients that were not given a new ca.crt when the authorities were replaced last would be shut out: {names}; \
+        "clients that were not given a new ca.crt when the CAs were replaced last would be shut out: {names}; \
          make their certificates anew (etcd cert renew --force NAME), bring them there with ca.crt, and repeat the \
          command"
     )]
-    ShutOut {
-        /// Who may be one of them.
-        names: String,
-    },
-    /// The name is no file name or no common name.
+    ShutOut { names: String },
     #[error("{name:?} cannot be the name of a certificate: {detail}")]
-    Name {
-        /// The name.
-        name: String,
-        /// The rule it breaks.
-        detail: &'static str,
-    },
+    Name { name: String, detail: &'static str },
 }

@@ -1,9 +1,8 @@
-//! What this machine is called.
+//! The host names of this machine, for the SANs of its certificates.
 
 use std::fs;
 
-/// The names and addresses every server of this machine answers to: the local ones, the host name
-/// and the full name.
+/// The default SANs of a server: the loopback names, the host name and the FQDN.
 pub fn own_names() -> Vec<String> {
     let mut names = ["localhost", "127.0.0.1", "::1"].map(str::to_owned).to_vec();
     names.extend(host_name());
@@ -11,15 +10,14 @@ pub fn own_names() -> Vec<String> {
     names
 }
 
-/// The host name as the kernel has it.
 pub fn host_name() -> Option<String> {
-    // A service may not see the kernel's part of /proc.
+    // Use uname(2), because a sandboxed service may not see /proc/sys/kernel.
     let name = rustix::system::uname().nodename().to_str().ok()?.trim().to_owned();
     (!name.is_empty() && name != "(none)").then_some(name)
 }
 
-/// The host name with its domain, when the machine knows it without asking others: from the host
-/// name itself, `/etc/hosts`, or the domain in `/etc/resolv.conf`.
+/// The FQDN, found without DNS: from the host name itself, `/etc/hosts`, or the domain in
+/// `/etc/resolv.conf`.
 pub fn full_name() -> Option<String> {
     let name = host_name()?;
     let hosts = fs::read_to_string("/etc/hosts").unwrap_or_default();
@@ -56,7 +54,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_full_name_comes_from_the_nearest_place_that_knows_it() {
+    fn the_fqdn_comes_from_host_name_then_hosts_then_resolv_conf() {
         let hosts = "127.0.0.1 localhost\n127.0.1.1 db1.corp.example db1 # x\n";
         let resolver = "nameserver 10.0.0.1\nsearch other.example more.example\n";
         assert_eq!(qualify("a.b", hosts, resolver).as_deref(), Some("a.b"));

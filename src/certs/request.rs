@@ -1,4 +1,4 @@
-//! Certificate signing requests: how a certificate is asked for without giving the key away.
+//! Certificate signing requests (CSRs, RFC 2986).
 
 use rcgen::{PublicKeyData, SubjectPublicKeyInfo};
 use x509_parser::certification_request::X509CertificationRequest;
@@ -6,66 +6,69 @@ use x509_parser::extensions::ParsedExtension;
 use x509_parser::prelude::FromDer;
 
 use super::CertError;
-use super::curve::{is_signed, known, put_right, text};
-use super::facts::host;
 use super::issue::Leaf;
 use super::key::Key;
+use crate::types::certificate::san_host;
+use crate::types::signatures::{FIPS, signed_by_strong_key};
 
-/// A certificate signing request, whose signature proves possession of the key.
+/// A parsed CSR, whose signature has proved possession of the key.
 pub struct Request {
     pub(super) public_key: SubjectPublicKeyInfo,
-    /// The common name asked for.
     pub common_name: String,
-    /// The host names and addresses asked for.
+    /// The requested SANs: host names and IP addresses.
     pub hosts: Vec<String>,
 }
 
 impl Request {
-    /// A request in PEM for `leaf`, whose validity is left to the signer, and the key.
-    ///
-    /// # Errors
-    /// If a host name cannot be encoded.
+    /// Creates a PEM CSR for `leaf`; the validity period is left to the CA.
     pub fn make(leaf: &Leaf, key: &Key) -> Result<String, CertError> {
-        let fault = |source| CertError::Generate { subject: leaf.common_name.clone(), source };
+        let to_error = |source| CertError::Generate { subject: leaf.common_name.clone(), source };
         let mut params = leaf.params(key)?;
         params.serial_number = None;
         params.use_authority_key_identifier_extension = false;
-        let request = params.serialize_request(key).map_err(fault)?;
-        Ok(text("CERTIFICATE REQUEST", &put_right(request.der(), key, key)?))
+        params.serialize_request(key).and_then(|request| request.pem()).map_err(to_error)
     }
 
-    /// Reads a request in PEM and checks its signature; `what` names its file. Of what it asks for only the names
-    /// are looked at, as the signer decides: other tools ask for more.
-    ///
-    /// # Errors
-    /// If the text is no request, its signature is wrong, or its key is of a kind not known here.
+    /// Parses a PEM CSR and verifies its signature; `what` names the file in errors. Extensions
+    /// other than the SANs are ignored, since other tools request more and the CA decides.
     pub fn read(what: &str, pem: &str) -> Result<Self, CertError> {
-        let fault = |detail: String| CertError::Content { what: what.to_owned(), detail };
+        let to_error = |detail: String| CertError::Content { what: what.to_owned(), detail };
         let (_, block) = x509_parser::pem::parse_x509_pem(pem.as_bytes()).map_err(|error| {
-            fault(format!("not a usable certificate signing request: not PEM: {error}"))
+            to_error(format!("not a usable certificate signing request: not PEM: {error}"))
         })?;
-        let (_, request) = X509CertificationRequest::from_der(&block.contents)
-            .map_err(|error| fault(format!("not a usable certificate signing request: {error}")))?;
+        let (_, request) =
+            X509CertificationRequest::from_der(&block.contents).map_err(|error| {
+                to_error(format!("not a usable certificate signing request: {error}"))
+            })?;
         if !is_signed(&request) {
             let why = "its signature is not good, or of a kind not known here";
-            return Err(fault(format!("not a usable certificate signing request: {why}")));
+            return Err(to_error(format!("not a usable certificate signing request: {why}")));
         }
         let info = &request.certification_request_info;
-        // Not the kind the signature names: that says how the request was signed, not with what.
-        let public_key = SubjectPublicKeyInfo::from_der(&known(info.subject_pki.raw))
-            .map_err(|error| fault(format!("its key is of a kind not known here: {error}")))?;
+        // Take the key's algorithm from the key itself; the signature algorithm does not identify
+        // the curve.
+        let public_key = SubjectPublicKeyInfo::from_der(info.subject_pki.raw)
+            .map_err(|error| to_error(format!("its key is of a kind not known here: {error}")))?;
         let name = info.subject.iter_common_name().last().and_then(|name| name.as_str().ok());
         let mut hosts = Vec::new();
         for extension in request.requested_extensions().into_iter().flatten() {
             if let ParsedExtension::SubjectAlternativeName(names) = extension {
-                hosts.extend(names.general_names.iter().filter_map(host));
+                hosts.extend(names.general_names.iter().filter_map(san_host));
             }
         }
         Ok(Self { public_key, common_name: name.unwrap_or_default().to_owned(), hosts })
     }
 
-    /// The public key's bits.
+    /// The public key as in a certificate's `subjectPublicKey`.
     pub fn public(&self) -> &[u8] {
         self.public_key.der_bytes()
     }
+}
+
+/// x509-parser lacks P-521 and SHA-512 with ECDSA, but accepts SHA-1, which the FIPS build must not.
+fn is_signed(request: &X509CertificationRequest<'_>) -> bool {
+    let info = &request.certification_request_info;
+    let key = &info.subject_pki.subject_public_key.data;
+    (!FIPS && request.verify_signature().is_ok())
+        || signed_by_strong_key(key, info.raw, &request.signature_value.data)
 }

@@ -1,4 +1,4 @@
-//! PEM files: written whole or not at all, keys for their owner only.
+//! Reads and atomically writes PEM files; private keys get mode 0600.
 
 use std::fmt;
 use std::fs::{self, File, OpenOptions, Permissions};
@@ -15,21 +15,16 @@ use super::key::Secret;
 const PUBLIC: u32 = 0o644;
 const PRIVATE: u32 = 0o600;
 
-/// The user and group files are to belong to.
+/// The user and group that new files should belong to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Owner {
-    /// User id.
     pub uid: u32,
-    /// Group id.
     pub gid: u32,
 }
 
 impl Owner {
-    /// The owner of a new file in `dir`: when root writes, the directory's owner, which is the user that
-    /// reads the file. Other users cannot change owners.
-    ///
-    /// # Errors
-    /// If the directory cannot be looked at.
+    /// The owner for new files in `dir`. When running as root it is the directory's owner, who must
+    /// be able to read them; other users cannot change owners.
     pub fn of(dir: &Path) -> Result<Option<Self>, CertError> {
         if !rustix::process::geteuid().is_root() {
             return Ok(None);
@@ -40,7 +35,8 @@ impl Owner {
     }
 }
 
-/// A file to be written; its text may be a key, so it is never printed and wiped when dropped.
+/// A file to be written. It may hold a key, so the text is hidden from `Debug` and zeroized on
+/// drop.
 #[derive(Clone)]
 pub struct New {
     path: PathBuf,
@@ -56,43 +52,41 @@ impl fmt::Debug for New {
 }
 
 impl New {
-    /// A certificate, an authority's bundle, a request or a revocation list.
+    /// A world-readable file: certificates, a CSR or a CRL.
     pub fn public(path: &Path, pem: &str, owner: Option<Owner>) -> Self {
         Self { path: path.to_owned(), text: pem.to_owned().into(), mode: PUBLIC, owner }
     }
 
-    /// A private key, alone or with its certificates; readable by its owner only from the first
-    /// byte on.
+    /// A file that only its owner can ever read, such as a private key.
     pub fn private(path: &Path, pem: &str, owner: Option<Owner>) -> Self {
         Self { path: path.to_owned(), text: pem.to_owned().into(), mode: PRIVATE, owner }
     }
 
-    /// Where it goes.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    fn fault(&self, source: io::Error) -> CertError {
+    fn to_error(&self, source: io::Error) -> CertError {
         CertError::Write { path: self.path.clone(), source }
     }
 
-    fn beside(&self) -> PathBuf {
+    fn temporary_path(&self) -> PathBuf {
         let mut name = self.path.file_name().unwrap_or_default().to_owned();
         name.push(".tmp");
         self.path.with_file_name(name)
     }
 
-    /// Writes the new contents beside the old ones.
+    /// Writes and syncs the contents to a temporary file beside the target.
     fn prepare(&self) -> io::Result<()> {
-        let beside = self.beside();
-        // A leftover of an interrupted write may have another mode, which opening would keep.
-        match fs::remove_file(&beside) {
+        let temporary_path = self.temporary_path();
+        // Remove a leftover temporary file, whose mode `open` would keep.
+        match fs::remove_file(&temporary_path) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             _ => {}
         }
         let mut file =
-            OpenOptions::new().write(true).create_new(true).mode(PRIVATE).open(&beside)?;
-        // Whatever the umask is: the daemon's and that of hardened machines would hide the authorities'
+            OpenOptions::new().write(true).create_new(true).mode(PRIVATE).open(&temporary_path)?;
+        // Set the mode explicitly: the daemon's umask, or a hardened machine's, would hide CA
         // certificates from clients.
         file.set_permissions(Permissions::from_mode(self.mode))?;
         if let Some(Owner { uid, gid }) = self.owner {
@@ -102,68 +96,53 @@ impl New {
         file.sync_all()
     }
 
-    fn put_in_place(&self) -> io::Result<()> {
-        fs::rename(self.beside(), &self.path)
+    fn rename(&self) -> io::Result<()> {
+        fs::rename(self.temporary_path(), &self.path)
     }
 
-    fn folder(&self) -> &Path {
+    fn dir(&self) -> &Path {
         let parent = self.path.parent().filter(|parent| !parent.as_os_str().is_empty());
         parent.unwrap_or(Path::new("."))
     }
 }
 
-/// Writes files that belong together. A reader sees each one old or new, never half of either:
-/// servers and clients read their files at any moment. All are on disk before the first is put in
-/// its place, and nothing is waited for between two of them, so that a key and its certificate do not
-/// fit for no longer than it takes to rename one file.
-///
-/// # Errors
-/// If a file cannot be written; what was there before is then still there.
+/// Writes files that belong together. Each is replaced atomically, because servers and clients may
+/// read it at any moment. All are synced before the first rename, so a key and its certificate
+/// mismatch only between two renames.
 pub fn write_all(files: &[New]) -> Result<(), CertError> {
     for (done, file) in files.iter().enumerate() {
         if let Err(source) = file.prepare() {
             for written in files.iter().take(done + 1) {
-                // What cannot be removed either is overwritten by the next attempt.
-                let _ = fs::remove_file(written.beside());
+                // A temporary file that cannot be removed is replaced by the next attempt.
+                let _ = fs::remove_file(written.temporary_path());
             }
-            return Err(file.fault(source));
+            return Err(file.to_error(source));
         }
     }
     for file in files {
-        file.put_in_place().map_err(|source| file.fault(source))?;
+        file.rename().map_err(|source| file.to_error(source))?;
     }
     let mut synced: Vec<&Path> = Vec::new();
     for file in files {
-        let folder = file.folder();
-        if !synced.contains(&folder) {
-            let opened = File::open(folder).and_then(|folder| folder.sync_all());
-            opened.map_err(|source| file.fault(source))?;
-            synced.push(folder);
+        let dir = file.dir();
+        if !synced.contains(&dir) {
+            let opened = File::open(dir).and_then(|dir| dir.sync_all());
+            opened.map_err(|source| file.to_error(source))?;
+            synced.push(dir);
         }
     }
     Ok(())
 }
 
-/// Writes a certificate, an authority's bundle or a revocation list.
-///
-/// # Errors
-/// If the file cannot be written; what was there before is then still there.
 pub fn write_certificate(path: &Path, pem: &str) -> Result<(), CertError> {
     write_all(&[New::public(path, pem, None)])
 }
 
-/// Writes a private key, readable by its owner only from the first byte on.
-///
-/// # Errors
-/// If the file cannot be written; what was there before is then still there.
 pub fn write_key(path: &Path, key: &Secret) -> Result<(), CertError> {
     write_all(&[New::private(path, key.expose(), None)])
 }
 
-/// The text of a file; `None` when there is none.
-///
-/// # Errors
-/// If it is there and cannot be read as text.
+/// Reads a text file; `None` if it does not exist.
 pub fn read(path: &Path) -> Result<Option<String>, CertError> {
     match fs::read_to_string(path) {
         Ok(text) => Ok(Some(text)),
@@ -172,11 +151,9 @@ pub fn read(path: &Path) -> Result<Option<String>, CertError> {
     }
 }
 
-/// The text of a file that all users may read: certificates and revocation lists. Root copies such files out
-/// of directories that belong to others, who could have put a link to a secret in their place.
-///
-/// # Errors
-/// If it is there and cannot be read, or holds anything else. An empty file says nothing, as if it were not there.
+/// Reads a file that must hold only certificates or CRLs; an empty file counts as missing. Root
+/// copies such files to public places from directories of other users, who could have planted a
+/// symlink to a secret.
 pub(super) fn read_public(path: &Path) -> Result<Option<String>, CertError> {
     let Some(text) = read(path)?.filter(|text| !text.trim().is_empty()) else { return Ok(None) };
     let mut blocks = 0;

@@ -1,12 +1,12 @@
-//! `etcd config show` and `etcd config check FILE`: what a server would start with, and what keeps
-//! it from starting. Neither starts anything nor writes a file.
+//! `etcd config show` prints the effective settings, and `etcd config check FILE` validates a file.
+//! Neither starts a server or writes anything.
 
 use std::ffi::OsString;
 use std::fmt::Write as _;
 
 use crate::config::{self, Checked, Config, Exit, Launch, Loaded, Service, Tls};
 use crate::transport::Material;
-use crate::types::clock::Clock;
+use crate::types::clock::unix_time;
 
 const USAGE: &str = "\
 Usage:
@@ -16,17 +16,16 @@ Usage:
     Without flags and ETCD_* variables, those of etcd.service if it is installed.
 
   etcd config check FILE
-    Name every fault of a configuration file, and every variable that undoes its TLS or leaves its data.
+    List every error of a configuration file, and every variable that undoes its TLS or leaves its data.
 ";
 
-/// Does what `args`, the words behind `etcd config`, ask for; `env` is the environment.
-///
-/// The exit code is 0 when all is well, 1 when there are faults, 2 when the words make no sense.
+/// Runs the subcommand in `args`, the arguments after `etcd config`. The exit code is 0 for a valid
+/// configuration, 1 for an invalid one, and 2 for a usage error.
 pub fn run(args: &[OsString], env: impl IntoIterator<Item = (String, String)>) -> Exit {
     let word = args.first().map(|word| word.to_string_lossy().into_owned());
     match (word.as_deref(), &args[args.len().min(1)..]) {
-        (Some("show"), flags) => show(&Launch::here(flags, env)).unwrap_or_else(|exit| exit),
-        (Some("check"), [file]) => check(&file.to_string_lossy(), &Launch::here(&[], env)),
+        (Some("show"), flags) => show(&Launch::new(flags, env)).unwrap_or_else(|exit| exit),
+        (Some("check"), [file]) => check(&file.to_string_lossy(), &Launch::new(&[], env)),
         (Some("help" | "-h" | "-help" | "--help"), []) => end(0, USAGE.into(), String::new()),
         _ => end(2, String::new(), USAGE.into()),
     }
@@ -36,24 +35,25 @@ fn end(code: i32, stdout: String, stderr: String) -> Exit {
     Exit { code, stdout, stderr }
 }
 
-fn service(here: &Launch) -> Option<Service> {
-    Service::find(here.variable("SYSTEMD_UNIT_PATH"))
+fn service(current: &Launch) -> Option<Service> {
+    Service::find(current.variable("SYSTEMD_UNIT_PATH"))
 }
 
-/// The settings of the service, unless there is none or `here` has settings of its own.
-fn show(here: &Launch) -> Result<Exit, Exit> {
-    let Some(service) = service(here) else { return Ok(table(&config::load_launch(here)?)) };
+/// Shows the settings of the installed service, unless there is none or `current` has settings of
+/// its own.
+fn show(current: &Launch) -> Result<Exit, Exit> {
+    let Some(service) = service(current) else { return Ok(table(&current.load()?)) };
     let unit = service.unit.display();
-    if let Some(setting) = here.first_setting() {
-        let mut loaded = config::load_launch(here)?;
+    if let Some(setting) = current.first_setting() {
+        let mut loaded = current.load()?;
         loaded
             .notes
             .push(format!("the settings of {unit} are left out, because {setting} is given"));
         return Ok(table(&loaded));
     }
     let (launch, warning) =
-        service.launch().map_err(|why| end(1, String::new(), format!("{why}\n")))?;
-    let mut loaded = config::load_launch(&launch).map_err(|exit| Exit {
+        service.launch().map_err(|reason| end(1, String::new(), format!("{reason}\n")))?;
+    let mut loaded = launch.load().map_err(|exit| Exit {
         stderr: format!("{unit} does not start with its settings:\n{}", exit.stderr),
         ..exit
     })?;
@@ -65,12 +65,12 @@ fn show(here: &Launch) -> Result<Exit, Exit> {
     Ok(table(&loaded))
 }
 
-/// One line for each setting this server serves and for each other one that was given.
+/// One row for each setting that has an effect or was set.
 fn table(loaded: &Loaded) -> Exit {
     let rows: Vec<_> =
         loaded.provenance.iter().filter(|one| one.serves || one.origin != "default").collect();
     let names = rows.iter().map(|row| row.name.len()).max().unwrap_or_default();
-    // A long value, such as a JSON text, may stand out; it must not push the others away.
+    // A long value, such as JSON, overflows its column instead of widening it.
     let values = rows.iter().map(|row| row.value.len()).filter(|width| *width <= 48);
     let values = values.max().unwrap_or_default();
     let mut table = format!("{:names$}  {:values$}  {}\n", "SETTING", "VALUE", "FROM");
@@ -78,40 +78,41 @@ fn table(loaded: &Loaded) -> Exit {
         let value = if row.value.is_empty() { "\"\"" } else { &row.value };
         let _ = writeln!(table, "{:names$}  {value:values$}  {}", row.name, row.origin);
     }
-    let told = loaded.warnings.iter().map(|line| format!("warning: {line}\n"));
-    let told = told.chain(loaded.notes.iter().map(|line| format!("note: {line}\n")));
-    end(0, table, told.collect())
+    let stderr = loaded.warnings.iter().map(|line| format!("warning: {line}\n"));
+    let stderr = stderr.chain(loaded.notes.iter().map(|line| format!("note: {line}\n")));
+    end(0, table, stderr.collect())
 }
 
-fn check(path: &str, here: &Launch) -> Exit {
-    let Checked { mut faults, mut warnings, config } = config::check_file(path);
+fn check(path: &str, current: &Launch) -> Exit {
+    let Checked { mut errors, mut warnings, config } = config::check_file(path);
     if let Some(config) = config {
-        certificates(&config, &mut faults, &mut warnings);
+        certificates(&config, &mut errors, &mut warnings);
     }
-    faults.extend(config::overrides(here, path));
-    match service(here).map(|service| service.launch()) {
-        Some(Ok((launch, _))) if config::reads(&launch, path) => {
-            faults.extend(config::overrides(&launch, path));
+    errors.extend(current.risky_overrides(path));
+    match service(current).map(|service| service.launch()) {
+        Some(Ok((launch, _))) if launch.reads(path) => {
+            errors.extend(launch.risky_overrides(path));
         }
-        Some(Err(why)) => {
-            warnings.push(format!("the variables of the service are not checked: {why}"))
+        Some(Err(reason)) => {
+            warnings.push(format!("the variables of the service are not checked: {reason}"))
         }
         _ => {}
     }
-    let told: String = faults
+    let stderr: String = errors
         .iter()
         .map(|line| format!("fault: {line}\n"))
         .chain(warnings.iter().map(|line| format!("warning: {line}\n")))
         .collect();
-    match faults.len() {
-        0 => end(0, format!("{path}: a server would start with this\n"), told),
-        1 => end(1, format!("{path}: 1 fault\n"), told),
-        many => end(1, format!("{path}: {many} faults\n"), told),
+    match errors.len() {
+        0 => end(0, format!("{path}: a server would start with this\n"), stderr),
+        1 => end(1, format!("{path}: 1 fault\n"), stderr),
+        many => end(1, format!("{path}: {many} faults\n"), stderr),
     }
 }
 
-/// Opens what TLS listeners would open: files, keys that fit, dates, suites.
-fn certificates(config: &Config, faults: &mut Vec<String>, warnings: &mut Vec<String>) {
+/// Loads the TLS files as the listeners would, which checks keys, validity periods and cipher
+/// suites.
+fn certificates(config: &Config, errors: &mut Vec<String>, warnings: &mut Vec<String>) {
     let member = &config.member;
     let client = [&member.listen_client_urls[..], &member.listen_client_http_urls].concat();
     let sides = [
@@ -125,20 +126,22 @@ fn certificates(config: &Config, faults: &mut Vec<String>, warnings: &mut Vec<St
     for (side, listens, tls) in sides {
         if listens {
             match open(tls, config) {
-                Ok(told) => warnings.extend(told.into_iter().map(|line| format!("{side}: {line}"))),
-                Err(why) => faults.push(format!("{side}: {why}")),
+                Ok(lines) => {
+                    warnings.extend(lines.into_iter().map(|line| format!("{side}: {line}")))
+                }
+                Err(reason) => errors.push(format!("{side}: {reason}")),
             }
         }
     }
 }
 
 fn open(tls: &Tls, config: &Config) -> Result<Vec<String>, String> {
-    let material = Material::load(tls, &config.tls).map_err(|why| why.to_string())?;
-    let now = i64::try_from(Clock.unix().as_secs()).unwrap_or(i64::MAX);
-    material.check_valid_at(now).map_err(|why| why.to_string())?;
-    // Without a certificate the server makes one.
+    let material = Material::load(tls, &config.tls).map_err(|reason| reason.to_string())?;
+    let now = i64::try_from(unix_time().as_secs()).unwrap_or(i64::MAX);
+    material.check_valid_at(now).map_err(|reason| reason.to_string())?;
+    // With `--auto-tls` there is no certificate until the server generates one.
     if material.certificate().is_some() {
-        material.server_config().map_err(|why| why.to_string())?;
+        material.server_config().map_err(|reason| reason.to_string())?;
     }
     Ok(material.warnings().to_vec())
 }
@@ -165,13 +168,13 @@ mod tests {
         assert_eq!(row("max-wals").as_deref(), Some("max-wals 3 flag --max-wals"));
         assert_eq!(row("data-dir").as_deref(), Some("data-dir v.etcd follows from --name"));
         assert_eq!(row("wal-dir").as_deref(), Some("wal-dir \"\" default"));
-        assert_eq!(row("memory-mlock"), None);
+        assert_eq!(row("max-snapshots"), None);
         assert!(exit.stderr.contains("warning: max-wals"));
         assert_eq!(run(&["show", "--heartbeat-interval=0"]).code, 1);
     }
 
     #[test]
-    fn check_names_every_fault_of_the_file() {
+    fn check_reports_every_error_of_the_file() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("etcd.yml");
         let check = |text: &str| {
@@ -179,7 +182,7 @@ mod tests {
             run(&["check", path.to_str().unwrap()])
         };
         assert_eq!(check("name: x\n").code, 0);
-        let bad = check("nmae: x\nelection-timeout: 3\nmemory-mlock: true\n");
+        let bad = check("nmae: x\nelection-timeout: 3\nlogger: x\n");
         assert_eq!((bad.code, bad.stderr.lines().count()), (1, 3), "{}", bad.stderr);
         assert!(bad.stdout.ends_with(": 3 faults\n"));
         let tls = check(
@@ -200,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn words_that_make_no_sense_are_explained() {
+    fn unknown_arguments_print_the_usage() {
         for args in [[].as_slice(), &["bogus"], &["check"], &["check", "a", "b"]] {
             let exit = run(args);
             assert_eq!((exit.code, exit.stderr.as_str()), (2, USAGE), "{args:?}");

@@ -1,4 +1,5 @@
-//! Which endpoints a group of clients avoids, and the means to end their connections to one.
+//! Tracks which endpoints the gRPC proxy's clients avoid, and breaks their connections to such an
+//! endpoint.
 
 use std::collections::HashMap;
 use std::io;
@@ -15,7 +16,7 @@ use tokio::sync::watch;
 
 use crate::transport::Connection;
 
-/// The endpoints by their text.
+/// The state of each endpoint, keyed by its text.
 #[derive(Default)]
 pub(crate) struct Availability(Mutex<HashMap<String, Arc<EndpointState>>>);
 
@@ -32,7 +33,7 @@ impl Availability {
 #[derive(Default)]
 pub(crate) struct EndpointState {
     is_avoided: AtomicBool,
-    /// Each open connection holds a receiver.
+    /// Tells the endpoint's connections to close; each open one holds a receiver.
     close: watch::Sender<()>,
 }
 
@@ -41,23 +42,24 @@ impl EndpointState {
         self.close.receiver_count() > 0
     }
 
-    /// Whether it is dialled only after all others.
+    /// Whether the endpoint is dialled only after all others.
     pub(crate) fn is_avoided(&self) -> bool {
         self.is_avoided.load(Ordering::Acquire)
     }
 
-    /// Avoids it and breaks its connections. Their calls fail as they would if the member had crashed.
+    /// Marks the endpoint as one to dial last and breaks its connections; their calls fail as if
+    /// the member had crashed.
     pub(crate) fn leave(&self) {
         self.is_avoided.store(true, Ordering::Release);
         self.close.send_replace(());
     }
 
-    /// Returns whether it was avoided.
+    /// Stops avoiding the endpoint, and returns whether it was avoided.
     pub(crate) fn restore(&self) -> bool {
         self.is_avoided.swap(false, Ordering::AcqRel)
     }
 
-    /// Makes a connection end with the next [`Self::leave`].
+    /// Wraps a connection so that it breaks when the client abandons its endpoint.
     pub(super) fn register(&self, inner: Connection) -> Connection {
         let mut close = self.close.subscribe();
         let left = async move {
@@ -71,12 +73,13 @@ impl EndpointState {
 
 struct Registered {
     inner: Connection,
-    /// `None` once it has resolved.
+    /// Resolves when the client abandons this connection's endpoint; `None` afterwards.
     left: Option<BoxFuture<'static, ()>>,
 }
 
 impl Registered {
-    /// Polls the socket. Whatever waits for it also waits for the end of the connection.
+    /// Runs an I/O operation. If it is pending, the task is also woken, with an error, when the
+    /// client abandons the endpoint.
     fn poll<T>(
         &mut self,
         context: &mut Context<'_>,

@@ -1,4 +1,4 @@
-//! A client of a cluster, and what it needs to know.
+//! The gRPC client of a cluster and its options.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,7 +7,7 @@ use futures::future::BoxFuture;
 use http::HeaderValue;
 use tonic::Status;
 
-use super::connection::{ConnectionOptions, Line};
+use super::connection::{ConnectionOptions, SharedChannel};
 use super::dialer::{Dialer, Failed};
 use super::login::Login;
 use super::{Availability, ClientError, Endpoint, Transport};
@@ -24,51 +24,51 @@ use crate::proto::v3electionpb::election_client::ElectionClient;
 use crate::proto::v3lockpb::lock_client::LockClient;
 use crate::transport::{Connection, Material, TlsError};
 
-/// How often, and after which pause, a key is looked at again that does not belong to its certificate.
-const MORE_LOOKS: usize = 3;
-const PAUSE: Duration = Duration::from_millis(50);
+/// How often, and after what pause, a key and a certificate that do not match are read again.
+const KEY_MISMATCH_RETRIES: usize = 3;
+const KEY_MISMATCH_PAUSE: Duration = Duration::from_millis(50);
 
-/// How to reach a cluster.
+/// The settings of a [`Client`].
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Addresses as users write them: `host:port` or a URL.
+    /// The endpoints, each as `host:port` or a URL.
     pub endpoints: Vec<String>,
-    /// Files for TLS: own certificate (`cert_file`, `key_file`) and trusted authorities (`trusted_ca_file`).
-    /// Giving it makes addresses without a scheme encrypted.
+    /// The client certificate (`cert_file`, `key_file`) and the trusted CAs (`trusted_ca_file`). If
+    /// set, endpoints without a scheme use TLS.
     pub tls: Option<Tls>,
     /// Encrypt without verifying the server.
     pub insecure_skip_verify: bool,
-    /// The name servers must have a certificate for, if it is not the one in their address.
+    /// The name to verify server certificates against, instead of each endpoint's host.
     pub server_name: Option<String>,
-    /// Time to connect to one endpoint; zero is no limit.
+    /// The timeout for connecting to one endpoint; zero disables it.
     pub dial_timeout: Duration,
-    /// Ping a silent connection after this time; zero is never.
+    /// The idle time after which the connection is pinged; zero disables pings.
     pub keepalive_time: Duration,
-    /// Time to answer the ping.
+    /// How long to wait for the acknowledgement of a keepalive ping.
     pub keepalive_timeout: Duration,
-    /// Whether it is also pinged while no call is under way.
+    /// Whether keepalive pings are also sent while no call is in progress.
     pub keepalive_idle: bool,
     /// Name and password to log in with.
     pub user: Option<(String, String)>,
     /// A token to send with every call, instead of a login.
     pub token: Option<HeaderValue>,
-    /// Largest answer taken. A range is as large as the caller asked for, so there is hardly a limit
-    /// unless one is wanted.
+    /// The largest response message accepted. The default is practically unlimited, since a range
+    /// is as large as the caller requested.
     pub max_answer_bytes: usize,
-    /// Bytes a server may send ahead in one call. They are in memory until the caller reads them.
+    /// The HTTP/2 receive window of each call; that much may be buffered until the caller reads it.
     pub stream_window: u32,
-    /// Ask for answers only from members that know a leader.
+    /// Makes calls fail on members that have no leader.
     pub require_leader: bool,
-    /// Let calls wait until an endpoint answers instead of failing at once.
+    /// Makes calls wait until an endpoint is reachable, instead of failing at once.
     pub wait_for_ready: bool,
-    /// Make calls that failed again where etcd's client does: after a new login, or at another endpoint.
+    /// Retries failed calls where etcd's Go client does: after a new login, or on another endpoint.
     pub persistent: bool,
 }
 
 impl Options {
-    /// The limit of etcd's client.
+    /// The default of `max_answer_bytes`, the same as in etcd's Go client.
     pub const MAX_ANSWER_BYTES: usize = i32::MAX as usize;
-    /// Ranges and watches come in bulk.
+    /// The default of `stream_window`; large, because ranges and watches deliver data in bulk.
     pub const STREAM_WINDOW: u32 = 8 << 20;
 }
 
@@ -98,7 +98,7 @@ impl Default for Options {
 #[derive(Clone)]
 pub struct Client {
     transport: Transport,
-    max_answer_bytes: usize,
+    max_response_bytes: usize,
 }
 
 fn describe(failed: &[Failed]) -> String {
@@ -106,26 +106,26 @@ fn describe(failed: &[Failed]) -> String {
 }
 
 impl Client {
-    /// Connects to the first endpoint that answers.
+    /// Connects to the first endpoint that responds, and logs in if a user is set.
     ///
     /// # Errors
-    /// If the options cannot be used, or no endpoint answers within the dial timeout.
+    /// The options are invalid, no endpoint responds within the dial timeout, or the login fails.
     pub async fn connect(options: &Options) -> Result<Self, ClientError> {
         let client = Self::with_matching_key(options).await?;
-        // Proves that a server answers; the channel itself dials at the first call.
+        // Dialling only proves that a server responds; tonic dials again at the first call.
         client.dialer().one_round().await.map_err(|failed| ClientError::Dial(describe(&failed)))?;
         let refused = |status| ClientError::Authenticate(Box::new(status));
         client.log_in().await.map_err(refused)?;
         Ok(client)
     }
 
-    /// As [`Self::lazy`]. A key and its certificate are two files, which cannot be replaced in one step: if
-    /// they do not match, they are read again.
+    /// Like [`Self::lazy`], but reads a mismatching key and certificate again, since the two files
+    /// cannot be replaced atomically.
     async fn with_matching_key(options: &Options) -> Result<Self, ClientError> {
-        for _ in 0..MORE_LOOKS {
+        for _ in 0..KEY_MISMATCH_RETRIES {
             match Self::lazy(options) {
                 Err(ClientError::Tls(TlsError::KeyMismatch { .. })) => {
-                    tokio::time::sleep(PAUSE).await;
+                    tokio::time::sleep(KEY_MISMATCH_PAUSE).await;
                 }
                 made => return made,
             }
@@ -133,19 +133,16 @@ impl Client {
         Self::lazy(options)
     }
 
-    /// A client that dials at its first call. Must be called inside the runtime.
+    /// Creates a client that connects at its first call. Must be called inside a tokio runtime.
     ///
     /// # Errors
-    /// If the options cannot be used: no endpoints, unreadable TLS files.
+    /// There are no valid endpoints, or the TLS files cannot be used.
     pub fn lazy(options: &Options) -> Result<Self, ClientError> {
         Ok(Self::with_dialer(Dialer::new(options)?, options))
     }
 
-    /// As [`Self::lazy`], for a proxy: it follows `availability`, and leaves it to the proxy's own clients to repeat
-    /// a write that may have been applied.
-    ///
-    /// # Errors
-    /// As [`Self::lazy`].
+    /// Like [`Self::lazy`], for the gRPC proxy: it avoids endpoints according to `availability`,
+    /// and leaves retrying writes that may have been applied to the proxy's own clients.
     pub(crate) fn for_proxy(
         options: &Options,
         availability: &Arc<Availability>,
@@ -166,32 +163,32 @@ impl Client {
         };
         let user = options.user.clone().filter(|_| options.token.is_none());
         let transport = Transport {
-            line: Arc::new(Line::new(Arc::new(dialer), connection)),
+            shared: Arc::new(SharedChannel::new(Arc::new(dialer), connection)),
             login: Arc::new(Login::new(user, options.token.clone())),
             require_leader: options.require_leader,
             persistent: options.persistent,
             repeats_writes: true,
         };
-        Self { transport, max_answer_bytes: options.max_answer_bytes }
+        Self { transport, max_response_bytes: options.max_answer_bytes }
     }
 
-    /// Fetches a token for the user of the options, if there is one, and sends it with every later call. A
-    /// server without authentication needs no token; its answer to the login is returned.
+    /// Fetches an auth token for the configured user, to be sent with all later calls. If the
+    /// server has authentication disabled, its status is returned in `Ok`.
     ///
     /// # Errors
-    /// If the server refuses or cannot be reached.
+    /// The server refuses the login or cannot be reached.
     pub async fn log_in(&self) -> Result<Option<Status>, Status> {
         self.transport.log_in().await
     }
 
-    /// The same connection for calls that only a member with a leader may answer.
+    /// A client on the same connection whose calls fail on members without a leader.
     #[must_use]
     pub fn requiring_leader(mut self) -> Self {
         self.transport.require_leader = true;
         self
     }
 
-    /// The same connection for calls that are made once, whatever comes of them.
+    /// A client on the same connection that never retries a call.
     #[must_use]
     pub fn once(&self) -> Self {
         let mut client = self.clone();
@@ -199,25 +196,25 @@ impl Client {
         client
     }
 
-    /// Leads to the next endpoint from now on. Calls under way stay where they are.
+    /// Sends later calls to the next endpoint; calls in progress are not moved.
     pub fn move_on(&self) {
-        self.transport.line.move_on();
+        self.transport.shared.move_on();
     }
 
-    /// This client as the user that another one is, with the same token.
+    /// Makes this client share the user and the auth token of `other`.
     #[must_use]
     pub fn with_token_of(mut self, other: &Self) -> Self {
         self.transport.login = Arc::clone(&other.transport.login);
         self
     }
 
-    /// What calls go through, for those that have no stub.
+    /// The tower service under the generated stubs, for calls that have no stub here.
     pub fn transport(&self) -> Transport {
         self.transport.clone()
     }
 
     fn dialer(&self) -> &Dialer {
-        &self.transport.line.dialer
+        &self.transport.shared.dialer
     }
 
     /// The endpoints, in the order they were given.
@@ -225,93 +222,97 @@ impl Client {
         &self.dialer().endpoints
     }
 
-    /// The same on a connection of its own that begins with another endpoint, for calls that the present
-    /// endpoint does not serve.
+    /// A client with its own connection that starts at the next endpoint, for calls that the
+    /// current endpoint does not serve.
     #[must_use]
     pub fn elsewhere(&self) -> Self {
         let mut client = self.clone();
-        client.transport.line = Arc::new(self.transport.line.elsewhere());
+        client.transport.shared = Arc::new(self.transport.shared.elsewhere());
         client
     }
 
-    /// Whether servers are shown a certificate.
+    /// Whether the client presents a TLS certificate.
     pub fn shows_certificate(&self) -> bool {
         self.dialer().shows_certificate
     }
 
-    /// The files for TLS as they were read, if any endpoint is encrypted.
+    /// The loaded TLS files; `None` if no endpoint uses TLS.
     pub fn material(&self) -> Option<&Material> {
         self.dialer().material.as_ref()
     }
 
-    /// A connection of its own, for what is no gRPC.
+    /// Opens a separate connection, for HTTP requests other than gRPC.
     ///
     /// # Errors
-    /// Why no endpoint answers.
+    /// No endpoint is reachable; the text has the error of each.
     pub fn connection(&self) -> BoxFuture<'static, Result<Connection, String>> {
-        let dialer = Arc::clone(&self.transport.line.dialer);
+        let dialer = Arc::clone(&self.transport.shared.dialer);
         Box::pin(async move {
-            dialer.one_round().await.map(|(_, line)| line).map_err(|failed| describe(&failed))
+            dialer
+                .one_round()
+                .await
+                .map(|(_, connection)| connection)
+                .map_err(|failed| describe(&failed))
         })
     }
 
-    /// Why the last attempt to connect failed; none if none did.
+    /// The errors of the last attempt to connect, if it reached no endpoint.
     pub fn last_dial_error(&self) -> Option<String> {
         let failed = self.dialer().failed();
         (!failed.is_empty()).then(|| describe(&failed))
     }
 
-    /// The endpoints that could not be connected to when none could, with the reasons.
+    /// Each endpoint with its error, if the last attempt to connect reached none.
     pub fn unreached(&self) -> Vec<Failed> {
         self.dialer().failed()
     }
 
-    /// Keys.
+    /// The stub of the KV service: ranges, puts, deletes and transactions.
     pub fn kv(&self) -> KvClient<Transport> {
-        KvClient::new(self.transport()).max_decoding_message_size(self.max_answer_bytes)
+        KvClient::new(self.transport()).max_decoding_message_size(self.max_response_bytes)
     }
 
-    /// Watches.
+    /// The stub of the Watch service.
     pub fn watch(&self) -> WatchClient<Transport> {
-        WatchClient::new(self.transport()).max_decoding_message_size(self.max_answer_bytes)
+        WatchClient::new(self.transport()).max_decoding_message_size(self.max_response_bytes)
     }
 
-    /// Leases.
+    /// The stub of the Lease service.
     pub fn lease(&self) -> LeaseClient<Transport> {
-        LeaseClient::new(self.transport()).max_decoding_message_size(self.max_answer_bytes)
+        LeaseClient::new(self.transport()).max_decoding_message_size(self.max_response_bytes)
     }
 
-    /// Members.
+    /// The stub of the Cluster service, which manages members.
     pub fn cluster(&self) -> ClusterClient<Transport> {
-        ClusterClient::new(self.transport()).max_decoding_message_size(self.max_answer_bytes)
+        ClusterClient::new(self.transport()).max_decoding_message_size(self.max_response_bytes)
     }
 
-    /// Members, beside etcd's API.
+    /// The stub of our own Members service, which extends etcd's Cluster service.
     pub fn members(&self) -> MembersClient<Transport> {
-        MembersClient::new(self.transport()).max_decoding_message_size(self.max_answer_bytes)
+        MembersClient::new(self.transport()).max_decoding_message_size(self.max_response_bytes)
     }
 
-    /// Status, alarms and upkeep.
+    /// The stub of the Maintenance service: status, alarms, snapshots and defragmentation.
     pub fn maintenance(&self) -> MaintenanceClient<Transport> {
-        MaintenanceClient::new(self.transport()).max_decoding_message_size(self.max_answer_bytes)
+        MaintenanceClient::new(self.transport()).max_decoding_message_size(self.max_response_bytes)
     }
 
-    /// Users and roles.
+    /// The stub of the Auth service: users and roles.
     pub fn auth(&self) -> AuthClient<Transport> {
-        AuthClient::new(self.transport()).max_decoding_message_size(self.max_answer_bytes)
+        AuthClient::new(self.transport()).max_decoding_message_size(self.max_response_bytes)
     }
 
-    /// Locks that the server makes.
+    /// The stub of the server-side Lock service.
     pub fn lock(&self) -> LockClient<Transport> {
         LockClient::new(self.transport())
     }
 
-    /// Elections that the server holds.
+    /// The stub of the server-side Election service.
     pub fn election(&self) -> ElectionClient<Transport> {
-        ElectionClient::new(self.transport()).max_decoding_message_size(self.max_answer_bytes)
+        ElectionClient::new(self.transport()).max_decoding_message_size(self.max_response_bytes)
     }
 
-    /// The standard health service.
+    /// The stub of the standard gRPC health service.
     pub fn health(&self) -> HealthClient<Transport> {
         HealthClient::new(self.transport())
     }

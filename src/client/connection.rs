@@ -1,4 +1,4 @@
-//! The connection of a client, which its clones share.
+//! The tonic channel that a client and its clones share.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -12,72 +12,71 @@ use tower::service_fn;
 use super::Endpoint;
 use super::dialer::Dialer;
 
-/// Bytes a server may send ahead on one connection. Streams have limits of their own: a caller that reads one of them
-/// slowly must not hold up the others.
+/// The HTTP/2 receive window of the connection. It is far above the stream windows, so that one
+/// slowly read stream does not block the others.
 const CONNECTION_WINDOW: u32 = 1 << 30;
 
-/// When a silent connection is pinged, and how much its streams take.
+/// The keepalive and flow-control settings of a channel.
 #[derive(Clone, Copy)]
 pub(super) struct ConnectionOptions {
     pub(super) keepalive_time: Duration,
     pub(super) keepalive_timeout: Duration,
-    /// Whether it is also pinged while no call is under way.
     pub(super) keepalive_idle: bool,
     pub(super) stream_window: u32,
 }
 
-/// A connection that may be exchanged for one to another endpoint.
-pub(super) struct Line {
+/// A tonic channel that can be replaced by one to another endpoint.
+pub(super) struct SharedChannel {
     pub(super) dialer: Arc<Dialer>,
     options: ConnectionOptions,
-    road: Mutex<Option<EndpointChannel>>,
+    current: Mutex<Option<EndpointChannel>>,
 }
 
-/// A channel, whose requests call the server by the name of one endpoint.
+/// A channel whose requests carry the `:authority` of the endpoint with index `endpoint`.
 struct EndpointChannel {
     channel: Channel,
-    named: usize,
-    /// The endpoint it is connected to.
-    leads: Arc<AtomicUsize>,
+    endpoint: usize,
+    /// The index of the endpoint that the channel actually connected to.
+    connected: Arc<AtomicUsize>,
 }
 
-impl Line {
+impl SharedChannel {
     pub(super) fn new(dialer: Arc<Dialer>, options: ConnectionOptions) -> Self {
-        Self { dialer, options, road: Mutex::new(None) }
+        Self { dialer, options, current: Mutex::new(None) }
     }
 
-    /// The channel of the moment. It is another one once the last has found its endpoint dead and gone to
-    /// the next: that server has a name of its own.
+    /// The current channel. If it has failed over to another endpoint, it is replaced, so that
+    /// requests carry that endpoint's `:authority`.
     pub(super) fn channel(&self) -> Channel {
-        let mut held = self.road.lock();
-        let leads = held.as_ref().map(|road| road.leads.load(Ordering::Relaxed));
-        match held.take().filter(|road| Some(road.named) == leads) {
-            Some(road) => held.insert(road).channel.clone(),
+        let mut held = self.current.lock();
+        let connected = held.as_ref().map(|current| current.connected.load(Ordering::Relaxed));
+        match held.take().filter(|current| Some(current.endpoint) == connected) {
+            Some(current) => held.insert(current).channel.clone(),
             None => {
-                let at = leads.unwrap_or_else(|| self.dialer.place());
+                let at = connected.unwrap_or_else(|| self.dialer.first_index());
                 held.insert(open(&self.dialer, at, self.options)).channel.clone()
             }
         }
     }
 
-    /// Another one, which begins with the next endpoint.
+    /// A separate channel that starts at the next endpoint.
     pub(super) fn elsewhere(&self) -> Self {
         self.dialer.move_on();
         Self::new(Arc::clone(&self.dialer), self.options)
     }
 
-    /// Leads to the next endpoint from now on, if there is another. Calls under way stay where they are.
+    /// Switches to the next endpoint, if there is one; calls in progress are not moved.
     pub(super) fn move_on(&self) {
         if self.dialer.endpoints.len() > 1 {
             self.dialer.move_on();
-            *self.road.lock() = None;
+            *self.current.lock() = None;
         }
     }
 }
 
-/// A connection that is made at its first use, and made anew when it breaks.
-fn open(dialer: &Arc<Dialer>, named: usize, options: ConnectionOptions) -> EndpointChannel {
-    let origin = dialer.endpoints.get(named).map(Endpoint::origin).unwrap_or_default();
+/// Creates a channel that connects on first use and reconnects when it breaks.
+fn open(dialer: &Arc<Dialer>, endpoint: usize, options: ConnectionOptions) -> EndpointChannel {
+    let origin = dialer.endpoints.get(endpoint).map(Endpoint::origin).unwrap_or_default();
     let mut builder = Channel::builder(origin)
         .initial_stream_window_size(options.stream_window)
         .initial_connection_window_size(CONNECTION_WINDOW);
@@ -87,15 +86,15 @@ fn open(dialer: &Arc<Dialer>, named: usize, options: ConnectionOptions) -> Endpo
             .keep_alive_timeout(options.keepalive_timeout)
             .keep_alive_while_idle(options.keepalive_idle);
     }
-    let (dialer, leads) = (Arc::clone(dialer), Arc::new(AtomicUsize::new(named)));
-    let told = Arc::clone(&leads);
+    let (dialer, connected) = (Arc::clone(dialer), Arc::new(AtomicUsize::new(endpoint)));
+    let reported = Arc::clone(&connected);
     let channel = builder.connect_with_connector_lazy(service_fn(move |_: Uri| {
-        let (dialer, told) = (Arc::clone(&dialer), Arc::clone(&told));
+        let (dialer, reported) = (Arc::clone(&dialer), Arc::clone(&reported));
         async move {
             let (at, connection) = dialer.connect().await?;
-            told.store(at, Ordering::Relaxed);
+            reported.store(at, Ordering::Relaxed);
             std::io::Result::Ok(TokioIo::new(connection))
         }
     }));
-    EndpointChannel { channel, named, leads }
+    EndpointChannel { channel, endpoint, connected }
 }

@@ -1,4 +1,4 @@
-//! Finds an endpoint that answers.
+//! Connects to the first of a client's endpoints that responds.
 
 use std::fmt;
 use std::sync::Arc;
@@ -12,20 +12,20 @@ use rustls::ClientConfig;
 
 use super::{Availability, ClientError, Endpoint, Options, parse_endpoints};
 use crate::config::TlsLimits;
-use crate::transport::{Connection, DialError, Material, dial_as, greet, random};
+use crate::transport::{Connection, DialError, Material, check_http2, dial_as, random};
 
-/// Pauses between rounds over endpoints of which none answers.
+/// The bounds of the exponential backoff between rounds over unreachable endpoints.
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
 const LONGEST_PAUSE: Duration = Duration::from_secs(1);
-/// How long one endpoint is waited for before the next is tried beside it (RFC 8305, section 8).
+/// How long one endpoint is dialled before the next is tried in parallel (RFC 8305, section 8).
 const HEAD_START: Duration = Duration::from_millis(250);
 
 /// An endpoint that could not be connected to.
 #[derive(Clone, Debug)]
 pub struct Failed {
-    /// Which.
+    /// The endpoint that was dialled.
     pub endpoint: Endpoint,
-    /// Why; nothing if it did not answer within the dial timeout.
+    /// The dial error; `None` if the dial timeout expired.
     pub error: Option<Arc<DialError>>,
 }
 
@@ -42,20 +42,20 @@ impl fmt::Display for Failed {
 pub(super) struct Dialer {
     pub(super) endpoints: Vec<Endpoint>,
     tls: Option<Arc<ClientConfig>>,
-    /// What `tls` was made of.
+    /// The loaded certificates and key from which the TLS configuration was built.
     pub(super) material: Option<Material>,
     server_name: Option<String>,
     pub(super) shows_certificate: bool,
     timeout: Duration,
     wait: bool,
-    /// Where the last connection went: the one to try first.
+    /// The index of the endpoint to try first: the last one that worked.
     current: AtomicUsize,
     failed: Mutex<Vec<Failed>>,
     pub(super) availability: Option<Arc<Availability>>,
 }
 
 impl Dialer {
-    /// A dialer that begins anywhere, so that many clients spread over all endpoints.
+    /// Creates a dialer that starts at a random endpoint, so that clients spread over the cluster.
     pub(super) fn new(options: &Options) -> Result<Self, ClientError> {
         let endpoints = parse_endpoints(&options.endpoints, options.tls.is_some())?;
         let encrypted = endpoints.iter().any(|endpoint| endpoint.url.scheme.is_tls());
@@ -67,7 +67,7 @@ impl Dialer {
         };
         let config = |material: &Material| material.client_config(options.insecure_skip_verify);
         let tls = material.as_ref().map(config).transpose()?.map(Arc::new);
-        let chance = if endpoints.len() > 1 { usize::from_ne_bytes(random()?) } else { 0 };
+        let start = if endpoints.len() > 1 { usize::from_ne_bytes(random()?) } else { 0 };
         Ok(Self {
             endpoints,
             tls,
@@ -76,28 +76,27 @@ impl Dialer {
             shows_certificate: options.tls.as_ref().is_some_and(|tls| tls.cert_file.is_some()),
             timeout: options.dial_timeout,
             wait: options.wait_for_ready,
-            current: AtomicUsize::new(chance),
+            current: AtomicUsize::new(start),
             failed: Mutex::new(Vec::new()),
             availability: None,
         })
     }
 
-    /// Makes the next connection begin with another endpoint than the last one.
+    /// Makes the next connection start at the following endpoint.
     pub(super) fn move_on(&self) {
         self.current.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// The endpoints that failed in the last round, if it found none.
+    /// The dial errors of the last pass over all endpoints; empty if it reached one.
     pub(super) fn failed(&self) -> Vec<Failed> {
         self.failed.lock().clone()
     }
 
-    /// The endpoint that the next connection begins with.
-    pub(super) fn place(&self) -> usize {
+    pub(super) fn first_index(&self) -> usize {
         self.current.load(Ordering::Relaxed) % self.endpoints.len().max(1)
     }
 
-    /// Connects; returns the index of the endpoint, too.
+    /// Connects, retrying with backoff if `wait` is set; also returns the endpoint's index.
     pub(super) async fn connect(&self) -> std::io::Result<(usize, Connection)> {
         let mut pause = FIRST_PAUSE;
         loop {
@@ -113,19 +112,19 @@ impl Dialer {
         }
     }
 
-    /// Tries every endpoint once, beginning with the one that answered last. The next is tried when
-    /// one has failed, and beside one that keeps silent; the first that answers is taken.
+    /// Tries every endpoint once, starting with the one that worked last. The next is tried when
+    /// one fails or is slow, and the first connection wins.
     pub(super) async fn one_round(&self) -> Result<(usize, Connection), Vec<Failed>> {
-        let (count, first) = (self.endpoints.len(), self.place());
+        let (count, first) = (self.endpoints.len(), self.first_index());
         let mut order: Vec<_> =
             self.endpoints.iter().enumerate().cycle().skip(first).take(count).collect();
         if let Some(availability) = &self.availability {
             order.sort_by_cached_key(|(_, endpoint)| availability.of(&endpoint.text).is_avoided());
         }
-        let mut places = order.into_iter().peekable();
+        let mut remaining = order.into_iter().peekable();
         let mut failed = Vec::new();
         let mut attempts = FuturesUnordered::new();
-        attempts.extend(places.next().map(|(at, endpoint)| self.dial(at, endpoint)));
+        attempts.extend(remaining.next().map(|(at, endpoint)| self.dial(at, endpoint)));
         loop {
             tokio::select! {
                 ended = attempts.next() => match ended {
@@ -137,9 +136,9 @@ impl Dialer {
                     Some(Err(one)) => failed.push(one),
                     None => break,
                 },
-                () = tokio::time::sleep(HEAD_START), if places.peek().is_some() => {}
+                () = tokio::time::sleep(HEAD_START), if remaining.peek().is_some() => {}
             }
-            attempts.extend(places.next().map(|(at, endpoint)| self.dial(at, endpoint)));
+            attempts.extend(remaining.next().map(|(at, endpoint)| self.dial(at, endpoint)));
         }
         self.failed.lock().clone_from(&failed);
         Err(failed)
@@ -148,9 +147,9 @@ impl Dialer {
     async fn dial(&self, at: usize, endpoint: &Endpoint) -> Result<(usize, Connection), Failed> {
         let failed = |error| Failed { endpoint: endpoint.clone(), error };
         let dialling = async {
-            // One that hangs must show before it is sent anything.
+            // Detect a hung plaintext server before any request is sent to it.
             if !endpoint.url.scheme.is_tls() {
-                greet(&endpoint.url).await?;
+                check_http2(&endpoint.url).await?;
             }
             dial_as(&endpoint.url, self.tls.as_ref(), self.server_name.as_deref()).await
         };
@@ -177,9 +176,9 @@ mod tests {
 
     use super::*;
 
-    /// A listener that takes connections and says `answer` once it was spoken to.
+    /// Starts a server that writes `response` after the first read on each connection.
     #[expect(clippy::disallowed_methods, reason = "the tasks of a test end with its runtime")]
-    async fn listener(answer: &'static [u8]) -> String {
+    async fn listener(response: &'static [u8]) -> String {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         tokio::spawn(async move {
@@ -187,7 +186,7 @@ mod tests {
             loop {
                 let (mut stream, _) = listener.accept().await.unwrap();
                 let _ = stream.read(&mut [0; 64]).await;
-                stream.write_all(answer).await.unwrap();
+                stream.write_all(response).await.unwrap();
                 open.push(stream);
             }
         });
@@ -201,7 +200,7 @@ mod tests {
         gone.local_addr().unwrap().to_string()
     }
 
-    /// A dialer that would wait for ever for one endpoint alone, beginning with the first.
+    /// A dialer without a timeout that starts at the first endpoint.
     fn dialer(endpoints: &[&String]) -> Dialer {
         let endpoints = endpoints.iter().map(ToString::to_string).collect();
         let options = Options { endpoints, dial_timeout: Duration::ZERO, ..Options::default() };
@@ -237,7 +236,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_client_that_moves_on_begins_with_the_next() {
+    async fn move_on_starts_with_the_next_endpoint() {
         let (one, two) = (listener(SETTINGS).await, listener(SETTINGS).await);
         let dialer = dialer(&[&one, &two]);
         dialer.move_on();

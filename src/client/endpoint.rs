@@ -1,4 +1,4 @@
-//! What users write as endpoints, and when a connection to one is encrypted.
+//! Parses client endpoints and decides which of them use TLS.
 
 use http::Uri;
 
@@ -9,15 +9,15 @@ use super::ClientError;
 /// An address to connect to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Endpoint {
-    /// The text as the user wrote it, which is how it is printed again.
+    /// The endpoint as the user wrote it, for output.
     pub text: String,
-    /// Where to connect and whether to encrypt.
+    /// The address to dial; its scheme says whether to use TLS.
     pub url: Url,
 }
 
 impl Endpoint {
-    /// What requests call the server, by which proxies choose one: its host and port, or the file of its
-    /// socket, as etcd's client has it.
+    /// The scheme and `:authority` for requests, by which proxies route. As in etcd's client it is
+    /// the host and port, or the file name of a Unix socket.
     pub(super) fn origin(&self) -> Uri {
         let scheme = if self.url.scheme.is_tls() { "https" } else { "http" };
         let authority = self.url.authority.as_str();
@@ -27,7 +27,7 @@ impl Endpoint {
         };
         let origin =
             |name| Uri::builder().scheme(scheme).authority(name).path_and_query("/").build();
-        // Files may have names that no host has.
+        // A socket's file name need not be a valid host name.
         origin(name).or_else(|_| origin("localhost")).unwrap_or_default()
     }
 }
@@ -44,7 +44,7 @@ pub fn parse_endpoints(texts: &[String], prefer_tls: bool) -> Result<Vec<Endpoin
 }
 
 fn parse(text: &str, prefer_tls: bool) -> Result<Endpoint, ClientError> {
-    let fault = |source| ClientError::Endpoint { text: text.to_owned(), source };
+    let to_error = |source| ClientError::Endpoint { text: text.to_owned(), source };
     let is_http = |scheme: &str| ["http", "https"].contains(&scheme.to_ascii_lowercase().as_str());
     let mut url = if let Some((scheme, rest)) =
         text.split_once("://").filter(|(scheme, _)| is_http(scheme))
@@ -52,16 +52,16 @@ fn parse(text: &str, prefer_tls: bool) -> Result<Endpoint, ClientError> {
         // etcd's client takes host and port of a URL and ignores user, path, query and fragment.
         let authority = rest.split(['/', '?', '#']).next().unwrap_or_default();
         let address = authority.rsplit('@').next().unwrap_or_default();
-        Url::parse(&format!("{scheme}://{}", dialled(address))).map_err(fault)?
+        Url::parse(&format!("{scheme}://{}", dialled(address))).map_err(to_error)?
     } else if text.contains("://") {
-        // A trailing slash is often copied along with the address.
+        // Ignore a trailing slash, which users often copy along with an endpoint URL.
         let whole = text.trim_end_matches('/');
-        Url::parse(if whole.ends_with(':') { text } else { whole }).map_err(fault)?
+        Url::parse(if whole.ends_with(':') { text } else { whole }).map_err(to_error)?
     } else if let Some((scheme @ ("unix" | "unixs"), path)) = text.split_once(':') {
-        Url::parse(&format!("{scheme}://{path}")).map_err(fault)?
+        Url::parse(&format!("{scheme}://{path}")).map_err(to_error)?
     } else {
         let scheme = if prefer_tls { "https" } else { "http" };
-        Url::parse(&format!("{scheme}://{}", dialled(text))).map_err(fault)?
+        Url::parse(&format!("{scheme}://{}", dialled(text))).map_err(to_error)?
     };
     if url.scheme == Scheme::Unix && prefer_tls {
         url.scheme = Scheme::Unixs;
@@ -69,8 +69,8 @@ fn parse(text: &str, prefer_tls: bool) -> Result<Endpoint, ClientError> {
     Ok(Endpoint { text: text.to_owned(), url })
 }
 
-/// `host:port` as Go's `net.Dial` understands it: no host is this machine, any host may stand in brackets, and the
-/// port may be the name of a service.
+/// Normalises `host:port` as Go's `net.Dial` does: an empty host is localhost, any host may be in
+/// brackets, and the port may be a service name.
 fn dialled(address: &str) -> String {
     let Some((host, port)) = address.rsplit_once(':') else { return address.to_owned() };
     let inner = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));

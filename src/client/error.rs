@@ -1,4 +1,4 @@
-//! Why there is no client.
+//! The error type for creating and connecting a client.
 
 use crate::transport::TlsError;
 use crate::types::url::UrlError;
@@ -6,24 +6,24 @@ use crate::types::url::UrlError;
 /// Why a client could not be made or connected.
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
-    /// No endpoint answers.
+    /// The list of endpoints is empty.
     #[error("no endpoints given: name at least one, such as 127.0.0.1:2379")]
     NoEndpoints,
-    /// An endpoint that cannot be read.
+    /// An endpoint is neither `host:port` nor a valid URL.
     #[error("endpoint {text:?}: {source}")]
     Endpoint {
-        /// What was given.
+        /// The endpoint as it was given.
         text: String,
-        /// What is wrong with it.
+        /// Why the endpoint is invalid.
         source: UrlError,
     },
     /// The TLS files cannot be used.
     #[error(transparent)]
     Tls(#[from] TlsError),
-    /// No endpoint answered in time; every failure is named.
+    /// No endpoint responded in time; the text has the error of each.
     #[error("no endpoint answered: {0}")]
     Dial(String),
-    /// The server refused the user.
+    /// The server refused the login.
     #[error("{}", .0.message())]
     Authenticate(Box<tonic::Status>),
 }

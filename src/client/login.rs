@@ -1,4 +1,4 @@
-//! Who a client is: a token, and the name and password that bring the next one.
+//! A client's auth token, and the user name and password for fetching a new one.
 
 use http::HeaderValue;
 use tokio::sync::Mutex;
@@ -8,14 +8,15 @@ use super::Transport;
 use crate::proto::etcdserverpb::AuthenticateRequest;
 use crate::proto::etcdserverpb::auth_client::AuthClient;
 
-/// What a server without authentication answers to a login.
-const NOBODY_ASKS: &str = "authentication is not enabled";
+/// The end of the error that a server without authentication returns for a login.
+const AUTH_DISABLED: &str = "authentication is not enabled";
 
-/// Shared by all clients that are the same user.
+/// The login state, shared by all clients that act as the same user.
 #[derive(Default)]
 pub(super) struct Login {
     user: Option<(String, String)>,
-    /// Locked while the next one is fetched, so that those who need it wait instead of fetching their own.
+    /// Locked while a new token is fetched, so that concurrent calls wait instead of logging in
+    /// too.
     token: Mutex<Option<HeaderValue>>,
 }
 
@@ -28,13 +29,12 @@ impl Login {
         self.token.lock().await.clone()
     }
 
-    /// Whether there is a name to log in with.
     pub(super) const fn has_user(&self) -> bool {
         self.user.is_some()
     }
 
-    /// Fetches a token through `anonymous`, unless there is another than `old` already. Returns the answer of
-    /// a server without authentication.
+    /// Logs in over `anonymous` for a new auth token, unless another call has already replaced the
+    /// `old` one. If the server has authentication disabled, its error status is returned in `Ok`.
     pub(super) async fn renew(
         &self,
         old: Option<&HeaderValue>,
@@ -47,8 +47,8 @@ impl Login {
         }
         let request = AuthenticateRequest { name, password };
         *token = match AuthClient::new(anonymous).authenticate(request).await {
-            Ok(answer) => Some(header(&answer.into_inner().token)?),
-            Err(status) if status.message().ends_with(NOBODY_ASKS) => {
+            Ok(response) => Some(header(&response.into_inner().token)?),
+            Err(status) if status.message().ends_with(AUTH_DISABLED) => {
                 *token = None;
                 return Ok(Some(status));
             }
@@ -59,6 +59,6 @@ impl Login {
 }
 
 fn header(token: &str) -> Result<HeaderValue, Status> {
-    let fault = |_| Status::internal("the server sent a token that is not ASCII");
-    HeaderValue::from_str(token).map_err(fault)
+    let to_error = |_| Status::internal("the server sent a token that is not ASCII");
+    HeaderValue::from_str(token).map_err(to_error)
 }

@@ -1,8 +1,9 @@
-//! A small gRPC client for the tools and the tests: endpoints with fail-over, TLS, metadata.
+//! A small gRPC client for the tools and the tests, with failover between endpoints, TLS and
+//! authentication.
 //!
-//! One HTTP/2 connection at a time serves all calls of a client. It begins with any of the endpoints, so
-//! that clients spread over all of them, and goes to the first that answers; when it breaks, another
-//! takes over. A call is made once, unless the options ask for persistence ([`Options::persistent`]).
+//! One HTTP/2 connection at a time carries all calls of a client. It starts at a random endpoint,
+//! so that clients spread over the cluster, and moves to another when it breaks. Calls are retried
+//! only with [`Options::persistent`].
 
 mod availability;
 mod channel;
@@ -20,5 +21,4 @@ pub use channel::{Client, Options};
 pub use dialer::Failed;
 pub use endpoint::{Endpoint, parse_endpoints};
 pub use error::ClientError;
-pub(crate) use http_get::request_http1;
 pub use retry::Transport;

@@ -1,5 +1,5 @@
-//! What the stubs send through: the connection of the moment, and the metadata of every call. On request,
-//! failed calls are repeated where etcd's client does so: after a new login, or at another endpoint.
+//! The tower service under the gRPC stubs. It adds each call's metadata and, if enabled, retries
+//! failed calls where etcd's Go client does: after a new login, or on another endpoint.
 
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -14,41 +14,44 @@ use tonic::transport::Error;
 use tonic::{Code, Status};
 use tower::{Service, ServiceExt};
 
-use super::connection::Line;
+use super::connection::SharedChannel;
 use super::login::Login;
 use crate::transport::random;
 use crate::types::method::{Changes, Method, Repeat};
 
-/// For how long a call is made again: a change of leader takes less.
-const PATIENCE: Duration = Duration::from_secs(10);
-/// How often a call is made again after a new login. A token may live for less than a second, and run out on its way.
-const LOGINS: usize = 5;
-/// For how long a member with a vote is looked for: less than commands wait, so that they can print why.
-const SEARCH: Duration = Duration::from_secs(3);
-/// The pause after all endpoints were asked.
+/// How long a call is retried; a leader election takes less.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(10);
+/// How often a call is retried after a new login. A token may live for under a second and expire in
+/// transit.
+const MAX_LOGINS: usize = 5;
+/// How long a call refused by a learner is tried on other members; shorter than the command
+/// timeout, so that the error can be printed.
+const VOTER_SEARCH_TIMEOUT: Duration = Duration::from_secs(3);
+/// The pause between retries of a call after each pass over all endpoints.
 const PAUSE: Duration = Duration::from_millis(25);
-/// What servers say to a token that has run out, is older than the users, or is missing.
-const NOT_KNOWN: [&str; 3] = ["invalid auth token", OUTDATED, "user name is empty"];
-/// What servers say when users changed while they worked on a call.
+/// The server's errors for an expired, an outdated and a missing auth token.
+const TOKEN_ERRORS: [&str; 3] = ["invalid auth token", OUTDATED, "user name is empty"];
+/// The server's error when users or roles changed while it handled a call.
 const OUTDATED: &str = "revision of auth store is old";
-/// What a member without a vote says, which has done nothing then.
-const NO_VOTE: &str = "rpc not supported for learner";
+/// The error with which a learner refuses a call, before executing anything.
+const LEARNER_ERROR: &str = "rpc not supported for learner";
 
-/// What the stubs send through.
+/// The tower service through which a [`Client`](super::Client)'s stubs send their calls.
 #[derive(Clone)]
 pub struct Transport {
-    pub(super) line: Arc<Line>,
+    pub(super) shared: Arc<SharedChannel>,
     pub(super) login: Arc<Login>,
     pub(super) require_leader: bool,
-    /// Whether calls that failed are made again.
+    /// Whether failed calls are retried.
     pub(super) persistent: bool,
-    /// Whether that includes the writes that etcd's client repeats blindly, such as grants and revocations of leases.
+    /// Whether retries include the writes that etcd's client repeats blindly, such as lease grants
+    /// and revocations.
     pub(super) repeats_writes: bool,
 }
 
-type Answer = Result<Response<Body>, Error>;
+type CallResult = Result<Response<Body>, Error>;
 
-/// When a call may be made again; one that is not in the table only if it was refused.
+/// The retry policy of a gRPC method; unknown methods are retried only if they were refused.
 fn repeat(path: &str) -> Repeat {
     Method::find(path).map_or(Repeat::IfRefused, Method::repeat)
 }
@@ -57,60 +60,60 @@ fn is_write(path: &str) -> bool {
     Method::find(path).is_none_or(|method| method.changes() != Changes::Nothing)
 }
 
-/// What may help a call that failed.
+/// How a failed call can be retried: after a login, on another endpoint, or on a voting member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Remedy {
+enum Retry {
     Login,
     Elsewhere,
     Voter,
 }
 
-impl Remedy {
+impl Retry {
     fn of(status: &Status, call: Repeat, endpoints: usize) -> Option<Self> {
         let says = |text: &str| status.message().ends_with(text);
-        if NOT_KNOWN.into_iter().any(says) {
+        if TOKEN_ERRORS.into_iter().any(says) {
             return Some(Self::Login);
         }
-        if says(NO_VOTE) {
+        if says(LEARNER_ERROR) {
             return (endpoints > 1).then_some(Self::Voter);
         }
-        let passing = call == Repeat::Always && status.code() == Code::Unavailable;
-        passing.then_some(Self::Elsewhere)
+        let is_transient = call == Repeat::Always && status.code() == Code::Unavailable;
+        is_transient.then_some(Self::Elsewhere)
     }
 
-    /// For how long after the first attempt it is tried.
-    fn patience(self) -> Duration {
-        if self == Self::Voter { SEARCH } else { PATIENCE }
+    /// How long after a call's first attempt it may still be retried in this way.
+    fn timeout(self) -> Duration {
+        if self == Self::Voter { VOTER_SEARCH_TIMEOUT } else { RETRY_TIMEOUT }
     }
 }
 
-/// Why a call failed, as far as that is known before its answer is read.
-fn failure(answer: &Answer) -> Option<Status> {
-    match answer {
+/// The status of a call that failed before its response body, if it did.
+fn failure(result: &CallResult) -> Option<Status> {
+    match result {
         Ok(response) => Status::from_header_map(response.headers()),
         Err(_) => Some(Status::unavailable("the connection broke")),
     }
 }
 
-/// A tenth more or less by chance, so that clients which failed together do not come back together.
+/// [`PAUSE`] with 10 % jitter, so that clients which failed together do not retry together.
 fn pause() -> Duration {
     let chance = random().map_or(0, |[byte]: [u8; 1]| byte);
     PAUSE.mul_f64(0.9 + f64::from(chance) / 1_275.0)
 }
 
 impl Transport {
-    /// Fetches a token, if there is a name to do it with.
+    /// Fetches an auth token if a user is configured.
     pub(super) async fn log_in(&self) -> Result<Option<Status>, Status> {
         self.renew(self.login.token().await.as_ref()).await
     }
 
-    /// Fetches another token than this one, if there is a name to do it with.
+    /// Logs in again to replace the auth token `old`, if a user is configured.
     async fn renew(&self, old: Option<&HeaderValue>) -> Result<Option<Status>, Status> {
         let anonymous = Self { login: Arc::default(), ..self.clone() };
         self.login.renew(old, anonymous).await
     }
 
-    async fn once(&self, mut request: Request<Body>, token: Option<HeaderValue>) -> Answer {
+    async fn once(&self, mut request: Request<Body>, token: Option<HeaderValue>) -> CallResult {
         let headers = request.headers_mut();
         if self.require_leader {
             headers.insert("hasleader", HeaderValue::from_static("true"));
@@ -118,52 +121,53 @@ impl Transport {
         if let Some(token) = token {
             headers.insert("token", token);
         }
-        self.line.channel().oneshot(request).await
+        self.shared.channel().oneshot(request).await
     }
 
-    /// Opens a stream. The last one may have outlived its token, and the server's error for that comes
-    /// only on the stream: so each begins with a login.
-    async fn open(&self, request: Request<Body>) -> Answer {
+    /// Opens a stream after a fresh login. The token may have expired during the previous stream,
+    /// and the server would report that only inside the new one.
+    async fn open(&self, request: Request<Body>) -> CallResult {
         match self.log_in().await {
             Ok(_) => self.once(request, self.login.token().await).await,
             Err(status) => Ok(status.into_http()),
         }
     }
 
-    /// Makes a call until it succeeds, or nothing is left that may help.
-    async fn insist(&self, request: Request<Body>, call: Repeat) -> Answer {
+    /// Makes a call and retries it until it succeeds or no retry applies.
+    async fn call_with_retries(&self, request: Request<Body>, call: Repeat) -> CallResult {
         let (head, body) = request.into_parts();
         let body = match to_bytes(axum::body::Body::new(body), usize::MAX).await {
             Ok(body) => body,
             Err(error) => return Ok(Status::from_error(error.into()).into_http()),
         };
-        let endpoints = self.line.dialer.endpoints.len();
+        let endpoints = self.shared.dialer.endpoints.len();
         let (begun, mut tries, mut logins) = (Instant::now(), 0, 0);
         loop {
             let token = self.login.token().await;
             let body = Body::new(axum::body::Body::from(body.clone()));
-            let answer = self.once(Request::from_parts(head.clone(), body), token.clone()).await;
+            let result = self.once(Request::from_parts(head.clone(), body), token.clone()).await;
             tries += 1;
-            let failed = failure(&answer);
-            // A certificate that stands for a user does so again, without a login.
+            let failed = failure(&result);
+            // A client that authenticates by certificate also retries after `OUTDATED`, without a
+            // login.
             let is_outdated =
                 failed.as_ref().is_some_and(|status| status.message().ends_with(OUTDATED));
-            match failed.and_then(|status| Remedy::of(&status, call, endpoints)) {
-                Some(Remedy::Login)
-                    if logins < LOGINS && (is_outdated || self.login.has_user()) =>
+            match failed.and_then(|status| Retry::of(&status, call, endpoints)) {
+                Some(Retry::Login)
+                    if logins < MAX_LOGINS && (is_outdated || self.login.has_user()) =>
                 {
                     if let Err(status) = self.renew(token.as_ref()).await {
                         return Ok(status.into_http());
                     }
                     logins += 1;
                 }
-                Some(remedy) if remedy != Remedy::Login && begun.elapsed() < remedy.patience() => {
-                    self.line.move_on();
+                Some(retry) if retry != Retry::Login && begun.elapsed() < retry.timeout() => {
+                    self.shared.move_on();
                     if tries % endpoints == 0 {
                         tokio::time::sleep(pause()).await;
                     }
                 }
-                _ => return answer,
+                _ => return result,
             }
         }
     }
@@ -172,10 +176,10 @@ impl Transport {
 impl Service<Request<Body>> for Transport {
     type Response = Response<Body>;
     type Error = Error;
-    type Future = BoxFuture<'static, Answer>;
+    type Future = BoxFuture<'static, CallResult>;
 
     fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Error>> {
-        // Each attempt waits for its own connection.
+        // Always ready, because each attempt of a call waits for the gRPC channel itself.
         Poll::Ready(Ok(()))
     }
 
@@ -189,9 +193,9 @@ impl Service<Request<Body>> for Transport {
                 }
                 Repeat::Stream => transport.open(request).await,
                 Repeat::Always if !transport.repeats_writes && is_write(request.uri().path()) => {
-                    transport.insist(request, Repeat::IfRefused).await
+                    transport.call_with_retries(request, Repeat::IfRefused).await
                 }
-                call => transport.insist(request, call).await,
+                call => transport.call_with_retries(request, call).await,
             }
         })
     }
@@ -202,25 +206,25 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_does_no_harm_is_done_again() {
+    fn only_safe_calls_are_retried() {
         let again = |path, status: &Status, endpoints| {
-            Remedy::of(status, repeat(&format!("/etcdserverpb.KV/{path}")), endpoints)
+            Retry::of(status, repeat(&format!("/etcdserverpb.KV/{path}")), endpoints)
         };
         let no_vote = Status::unavailable("etcdserver: rpc not supported for learner");
         let changed = Status::unavailable("etcdserver: leader changed");
         let compacted =
             Status::out_of_range("etcdserver: mvcc: required revision has been compacted");
         let expired = Status::unauthenticated("etcdserver: invalid auth token");
-        for (path, status, endpoints, remedy) in [
-            ("Range", &changed, 1, Some(Remedy::Elsewhere)),
+        for (path, status, endpoints, retry) in [
+            ("Range", &changed, 1, Some(Retry::Elsewhere)),
             ("Put", &changed, 3, None),
-            ("Txn", &no_vote, 2, Some(Remedy::Voter)),
+            ("Txn", &no_vote, 2, Some(Retry::Voter)),
             ("Txn", &no_vote, 1, None),
             ("Range", &no_vote, 1, None),
             ("Range", &compacted, 3, None),
-            ("Put", &expired, 1, Some(Remedy::Login)),
+            ("Put", &expired, 1, Some(Retry::Login)),
         ] {
-            assert_eq!(again(path, status, endpoints), remedy, "{path}: {status}");
+            assert_eq!(again(path, status, endpoints), retry, "{path}: {status}");
         }
     }
 }

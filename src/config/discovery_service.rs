@@ -1,8 +1,9 @@
-//! `etcd discovery serve`: a server that gives out places where the first members of clusters meet, and nothing else.
+//! `etcd discovery serve`: a server that only hands out discovery URLs for bootstrapping clusters.
 
 use super::exit::Exit;
-use super::layers::{Given, Origin, Settings};
-use super::{Config, table};
+use super::settings;
+use super::settings::member::Member;
+use super::stack::{Entry, Origin};
 
 const HELP: &str = "\
 Usage:
@@ -18,20 +19,18 @@ other defaults:
 
 ";
 
-/// Its own place, and no port of a member that may be on the same machine.
-const USUAL: [(&str, &str); 5] = [
-    ("name", "discovery"),
-    ("listen-client-urls", "http://0.0.0.0:8087"),
-    ("advertise-client-urls", "http://localhost:8087"),
-    ("listen-peer-urls", "http://127.0.0.1:0"),
-    ("initial-advertise-peer-urls", "http://127.0.0.1:0"),
+/// Defaults of the discovery service, so that it shares no directory or port with a local member.
+const DEFAULTS: [(&str, &str); 5] = [
+    (Member::NAME.name, "discovery"),
+    (Member::LISTEN_CLIENT_URLS.name, "http://0.0.0.0:8087"),
+    (Member::ADVERTISE_CLIENT_URLS.name, "http://localhost:8087"),
+    (Member::LISTEN_PEER_URLS.name, "http://127.0.0.1:0"),
+    (Member::ADVERTISE_PEER_URLS.name, "http://127.0.0.1:0"),
 ];
 
-/// What is left of the arguments if they ask for the service; `None` if they do not.
-///
-/// # Errors
-/// The help, or what is wrong.
-pub(super) fn asked<T: AsRef<std::ffi::OsStr>>(args: &[T]) -> Result<Option<&[T]>, Exit> {
+/// The arguments after `discovery serve`, or `None` for another command. Fails with the help text
+/// or for an unknown subcommand.
+pub(super) fn flags<T: AsRef<std::ffi::OsStr>>(args: &[T]) -> Result<Option<&[T]>, Exit> {
     let [first, rest @ ..] = args else { return Ok(None) };
     if first.as_ref() != "discovery" {
         return Ok(None);
@@ -40,12 +39,12 @@ pub(super) fn asked<T: AsRef<std::ffi::OsStr>>(args: &[T]) -> Result<Option<&[T]
     match rest {
         [serve, flags @ ..] if is(serve, &["serve"]) => {
             if flags.iter().any(|flag| is(flag, &["-h", "--help", "-help"])) {
-                return Err(Exit::told(help()));
+                return Err(Exit::success(help()));
             }
             Ok(Some(flags))
         }
-        [] => Err(Exit::told(help())),
-        [word, ..] if is(word, &["-h", "--help", "-help", "help"]) => Err(Exit::told(help())),
+        [] => Err(Exit::success(help())),
+        [word, ..] if is(word, &["-h", "--help", "-help", "help"]) => Err(Exit::success(help())),
         [word, ..] => {
             let word = word.as_ref().to_string_lossy();
             Err(Exit::refused(&format!("unknown command {word:?}; write `etcd discovery serve`")))
@@ -55,19 +54,12 @@ pub(super) fn asked<T: AsRef<std::ffi::OsStr>>(args: &[T]) -> Result<Option<&[T]
 
 fn help() -> String {
     let line = |(flag, text): &(&str, &str)| format!("  --{flag}={text}\n");
-    HELP.to_owned() + &USUAL.iter().map(line).collect::<String>()
+    HELP.to_owned() + &DEFAULTS.iter().map(line).collect::<String>()
 }
 
-/// Lays its defaults on those of every server.
-pub(super) fn lay(settings: &mut Settings) {
-    for (name, text) in USUAL {
-        let origin = Origin::Derived("etcd discovery serve");
-        let given = table::named(name).map(|setting| Given::read(setting, name, text, &origin));
-        settings.lay(given.and_then(Result::ok).unwrap_or_default());
-    }
-}
-
-/// What it serves.
-pub(super) fn apply(config: &mut Config) {
-    config.member.discovery_only = true;
+pub(super) fn defaults() -> impl Iterator<Item = Entry> {
+    let origin = Origin::derived("etcd discovery serve");
+    let parse =
+        move |(name, text)| settings::parse(settings::named(name)?, name, text, &origin).ok();
+    DEFAULTS.into_iter().filter_map(parse).flatten()
 }

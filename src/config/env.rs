@@ -1,76 +1,71 @@
-//! Environment variables: `ETCD_` and the name of a flag.
+//! Environment variables: `ETCD_` followed by the name of a flag.
 
 use std::collections::BTreeMap;
 
-use super::invisible;
-use super::layers::{Given, Origin};
-use super::table::{self, Kind, Setting};
+use super::schema::Setting;
+use super::settings::process::General;
+use super::stack::{Entry, Origin};
+use super::value::Kind;
+use super::{invisible, settings};
+use crate::args::suggest::nearest;
 
-/// What the environment says.
 #[derive(Debug, Default)]
 pub(super) struct Environment {
-    /// Settings in the order of the table.
-    pub(super) given: Vec<Given>,
-    /// Path of the configuration file, if a variable names one.
-    pub(super) file: Option<String>,
-    /// What could not be read.
-    pub(super) faults: Vec<String>,
-    /// Variables that mean nothing.
+    /// The settings from `ETCD_*` variables, sorted by the name of the variable.
+    pub(super) entries: Vec<Entry>,
+    pub(super) errors: Vec<String>,
     pub(super) warnings: Vec<String>,
 }
 
-/// Reads the variables that begin with `ETCD_`; an empty one counts as not set.
-pub(super) fn parse(variables: impl IntoIterator<Item = (String, String)>) -> Environment {
-    let mut found = Environment::default();
+/// Parses the variables that begin with `ETCD_`; an empty one counts as unset. `sources` has the
+/// file and line of the variables that a systemd unit sets.
+pub(super) fn parse(
+    variables: impl IntoIterator<Item = (String, String)>,
+    sources: &BTreeMap<String, String>,
+) -> Environment {
+    let mut parsed = Environment::default();
     let mut variables: Vec<_> =
         variables.into_iter().filter(|(name, _)| name.starts_with("ETCD_")).collect();
     variables.sort();
     for (name, text) in variables {
-        match table::by_variable(&name) {
-            Some((setting, _)) if setting.name == "version" => {
-                found.warnings.push(format!("cannot set special environment variable {name}"));
+        match settings::by_variable(&name) {
+            Some((setting, _)) if setting.name == General::VERSION.name => {
+                parsed.warnings.push(format!("cannot set special environment variable {name}"));
             }
             Some(_) if text.is_empty() => {}
             Some((setting, flag)) => {
-                found.read(setting, flag, &name, &text);
-                if flag == "config-file" {
-                    found.file = Some(text);
+                let source = sources.get(&name).map(|source| format!("{name} in {source}"));
+                let origin = Origin::variable(source.as_ref().unwrap_or(&name));
+                match settings::parse(setting, flag, &text, &origin) {
+                    Ok(entries) => parsed.entries.extend(entries),
+                    Err(reason) => {
+                        parsed.errors.push(format!("invalid value {text:?} for {name}: {reason}"));
+                    }
                 }
             }
-            None => found.warnings.push(unknown(&name)),
+            None => parsed.warnings.push(unknown(&name)),
         }
     }
-    found
+    parsed
 }
 
 impl Environment {
-    /// Adds to each origin the file and line in `sources` that set its variable.
-    pub(super) fn locate(&mut self, sources: &BTreeMap<String, String>) {
-        for given in &mut self.given {
-            if let Origin::Variable(name) = &mut given.origin
-                && let Some(source) = sources.get(name.as_str())
-            {
-                *name = format!("{name} in {source}");
-            }
-        }
-    }
-
-    fn read(&mut self, setting: &'static Setting, flag: &str, name: &str, text: &str) {
-        match Given::read(setting, flag, text, &Origin::Variable(name.into())) {
-            Ok(given) => self.given.extend(given),
-            Err(reason) => {
-                self.faults.push(format!("invalid value {text:?} for {name}: {reason}"));
-            }
-        }
+    /// etcd's log line for each variable that is used.
+    pub(super) fn notes(&self) -> impl Iterator<Item = String> {
+        let flags = self.entries.iter().filter(|entry| settings::by_flag(entry.key).is_some());
+        flags.map(|entry| {
+            let (variable, value) = (settings::variable(&entry.spelling), settings::display(entry));
+            format!("recognized and used environment {variable}={value}")
+        })
     }
 }
 
-/// Names the variable but not its value, which may be a secret.
+/// The warning about an unknown variable. It omits the value, which may be a secret.
 fn unknown(name: &str) -> String {
     let flag = name.trim_start_matches("ETCD_").to_ascii_lowercase().replace('_', "-");
-    let known = table::all().filter(|setting| setting.kind != Kind::Relic).flat_map(Setting::flags);
-    let hint = table::nearest(&flag, known)
-        .map(|known| format!("; did you mean {}?", table::variable(known)));
+    let known = settings::all().filter(|setting| setting.kind != Kind::Removed);
+    let hint = nearest(&flag, known.flat_map(Setting::flags))
+        .map(|known| format!("; did you mean {}?", settings::variable(known)));
     format!(
         "unrecognized environment variable {name}{}{}",
         invisible::hint(name),
@@ -83,22 +78,25 @@ mod tests {
     use super::*;
 
     fn run(pairs: &[(&str, &str)]) -> Environment {
-        parse(pairs.iter().map(|(name, text)| ((*name).to_owned(), (*text).to_owned())))
+        parse(
+            pairs.iter().map(|(name, text)| ((*name).to_owned(), (*text).to_owned())),
+            &BTreeMap::new(),
+        )
     }
 
     #[test]
     fn variables_set_what_their_flags_set() {
         let found =
             run(&[("ETCD_NAME", "x"), ("ETCD_WAL_DIR", ""), ("HOME", "/"), ("ETCDCTL_API", "3")]);
-        assert_eq!(found.given.len(), 1);
-        assert_eq!(found.given[0].setting.name, "name");
-        assert_eq!(found.given[0].origin, Origin::Variable("ETCD_NAME".into()));
-        assert!(found.warnings.is_empty() && found.faults.is_empty());
-        assert_eq!(run(&[("ETCD_CONFIG_FILE", "/f")]).file.as_deref(), Some("/f"));
+        assert_eq!(found.entries.len(), 1);
+        assert_eq!(found.entries[0].key, "name");
+        assert_eq!(found.entries[0].origin, Origin::variable("ETCD_NAME"));
+        assert!(found.warnings.is_empty() && found.errors.is_empty());
+        assert_eq!(run(&[("ETCD_CONFIG_FILE", "/f")]).entries[0].value.as_str(), Some("/f"));
     }
 
     #[test]
-    fn faults_are_told_in_the_words_of_etcd() {
+    fn invalid_values_get_the_error_texts_of_etcd() {
         for (name, text, message) in [
             (
                 "ETCD_SNAPSHOT_COUNT",
@@ -117,12 +115,12 @@ mod tests {
                  new, existing)",
             ),
         ] {
-            assert_eq!(run(&[(name, text)]).faults, [message]);
+            assert_eq!(run(&[(name, text)]).errors, [message]);
         }
     }
 
     #[test]
-    fn strange_variables_are_one_warning_each_and_keep_their_value() {
+    fn unknown_variables_get_one_warning_without_their_value() {
         for (name, message) in [
             ("ETCD_BOGUS", "unrecognized environment variable ETCD_BOGUS"),
             ("ETCD_NMAE", "unrecognized environment variable ETCD_NMAE; did you mean ETCD_NAME?"),

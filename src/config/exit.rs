@@ -1,14 +1,14 @@
-//! How the program ends before it begins: texts and exit codes etcd's users know.
+//! The output and exit codes of a run that starts no server, as etcd has them.
 
 use serde_json::Value;
 use time::OffsetDateTime;
 use time::macros::format_description;
 
 use super::check::UNADVERTISED;
-use crate::types::clock::Clock;
-use crate::types::version;
+use crate::types::clock::unix_time;
+use crate::types::version::{self, Level};
 
-/// The program ends before it begins: help, version, or faults.
+/// The result of `--help`, `--version` or an invalid configuration: what to print before exiting.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Exit {
     /// Exit code of the process.
@@ -19,7 +19,7 @@ pub struct Exit {
     pub stderr: String,
 }
 
-/// Exit code of a command line that cannot be read, and of what etcd panics at.
+/// The exit code of Go's flag package for a syntax error, and of a Go panic.
 const MISUSE: i32 = 2;
 
 const USAGE: &str = "\
@@ -41,7 +41,7 @@ Usage:
     Show every setting, its value, and where that comes from; without flags, those of the service.
 
   etcd config check FILE
-    Check a configuration file and list all its faults.
+    Check a configuration file and list all its errors.
 
   etcd cert COMMAND
     Issue, check, renew and revoke certificates; `etcd cert --help` lists the commands.
@@ -58,43 +58,41 @@ Usage:
 ";
 
 impl Exit {
-    /// A good end with something to read.
-    pub(super) fn told(stdout: String) -> Self {
+    pub(super) fn success(stdout: String) -> Self {
         Self { code: 0, stdout, stderr: String::new() }
     }
 
-    /// Help on standard output, the short form on standard error, as etcd does.
+    /// As etcd does, prints the help on standard output and the usage on standard error.
     pub(super) fn help(text: String) -> Self {
         Self { code: 0, stdout: text, stderr: USAGE.into() }
     }
 
-    /// A command line Go's flag package would not read.
-    pub(super) fn misuse(fault: &str) -> Self {
-        Self { code: MISUSE, stdout: String::new(), stderr: format!("{fault}\n{USAGE}") }
+    /// A syntax error in the command line, followed by the usage.
+    pub(super) fn misuse(error: &str) -> Self {
+        Self { code: MISUSE, stdout: String::new(), stderr: format!("{error}\n{USAGE}") }
     }
 
-    /// One sentence and exit code 1.
     pub(super) fn refused(sentence: &str) -> Self {
         Self { code: 1, stdout: String::new(), stderr: format!("{sentence}\n") }
     }
 
-    /// Faults of the configuration, one log line for each.
-    pub(super) fn faults(faults: &[String]) -> Self {
+    /// One log line for each error. etcd panics on an unknown log level, hence its exit code.
+    pub(super) fn invalid(errors: &[String]) -> Self {
         let mut stderr = String::new();
-        for fault in faults {
-            stderr.push_str(&line("failed to verify flags", fault));
-            if fault == UNADVERTISED {
-                stderr.push_str(&line("advertise client URLs are not set", fault));
+        for error in errors {
+            stderr.push_str(&line("failed to verify flags", error));
+            if error == UNADVERTISED {
+                stderr.push_str(&line("advertise client URLs are not set", error));
             }
         }
-        let panics = faults.iter().any(|fault| fault.starts_with("unrecognized level"));
+        let panics = errors.iter().any(|error| error.starts_with("unrecognized level"));
         Self { code: if panics { MISUSE } else { 1 }, stdout: String::new(), stderr }
     }
 }
 
-/// A warning in etcd's log format; logging itself is not set up yet.
+/// Formats a warning in etcd's log format, because the logger is not set up yet.
 fn line(message: &str, error: &str) -> String {
-    let nanoseconds = i128::try_from(Clock.unix().as_nanos()).unwrap_or_default();
+    let nanoseconds = i128::try_from(unix_time().as_nanos()).unwrap_or_default();
     let layout =
         format_description!("[year]-[month]-[day]T[hour]:[minute]:[second].[subsecond digits:6]Z");
     let time = OffsetDateTime::from_unix_timestamp_nanos(nanoseconds)
@@ -109,12 +107,12 @@ fn line(message: &str, error: &str) -> String {
     )
 }
 
-/// What `etcd --version` prints: etcd's four lines, then who this is.
-pub(super) fn version() -> String {
+/// The output of `etcd --version`: etcd's four lines, and one that names this implementation.
+pub(super) fn version(level: Level) -> String {
     format!(
         "etcd Version: {}\nGit SHA: {}\nGo Version: none (Rust {} or later)\nGo OS/Arch: {}/{}\n\
          Implementation: {} {}\n",
-        version::ETCD_API,
+        level.release(),
         option_env!("ETCD_GIT_SHA").unwrap_or("Not provided"),
         env!("CARGO_PKG_RUST_VERSION"),
         std::env::consts::OS,
@@ -124,7 +122,7 @@ pub(super) fn version() -> String {
     )
 }
 
-/// The machine in Go's spelling.
+/// The CPU architecture as Go's `GOARCH` spells it.
 fn architecture() -> &'static str {
     match std::env::consts::ARCH {
         "x86_64" => "amd64",
@@ -140,10 +138,10 @@ mod tests {
 
     #[test]
     fn the_version_has_the_four_lines_of_etcd_and_one_of_ours() {
-        let text = version();
+        let text = version(Level::V3_5);
         let lines: Vec<&str> = text.lines().collect();
         let starts = [
-            "etcd Version: 3.5.21",
+            "etcd Version: 3.5.33",
             "Git SHA: ",
             "Go Version: none (Rust 1.",
             "Go OS/Arch: linux/",
@@ -156,14 +154,14 @@ mod tests {
     }
 
     #[test]
-    fn faults_are_log_lines_of_etcd() {
-        let exit = Exit::faults(&["a \"b\"".into(), UNADVERTISED.into()]);
+    fn errors_are_log_lines_in_the_format_of_etcd() {
+        let exit = Exit::invalid(&["a \"b\"".into(), UNADVERTISED.into()]);
         let parsed: Vec<Value> =
             exit.stderr.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
         assert_eq!((exit.code, parsed.len()), (1, 3));
         assert_eq!(parsed[0]["error"], "a \"b\"");
         assert_eq!(parsed[0]["msg"], "failed to verify flags");
         assert_eq!(parsed[2]["msg"], "advertise client URLs are not set");
-        assert_eq!(Exit::faults(&["unrecognized level: \"x\"".into()]).code, 2);
+        assert_eq!(Exit::invalid(&["unrecognized level: \"x\"".into()]).code, 2);
     }
 }

@@ -1,4 +1,4 @@
-//! The configuration file: etcd's YAML names, every fault with its line.
+//! Parses the YAML configuration file with etcd's keys, and reports every error with its line.
 
 mod ignored;
 mod protections;
@@ -6,85 +6,90 @@ mod protections;
 use std::io::ErrorKind;
 use std::path::Path;
 
-use super::layers::{Given, Origin};
-use super::table::{self, Kind, Setting};
+use super::schema::Setting;
+use super::settings::obsolete;
+use super::stack::{Entry, Origin};
+use super::value::Kind;
 use super::yaml::{self, Content, Node, dialect};
-use super::{go_syntax, invisible};
+use super::{invisible, settings};
+use crate::args::suggest::nearest;
+use crate::types::go_formats::syntax as go_syntax;
 use ignored::Ignored;
 
-/// A file larger than this is none of ours.
-const LARGEST: u64 = 1 << 20;
+const MAX_FILE_BYTES: u64 = 1 << 20;
 
-/// What the file says.
+/// A parsed configuration file. Every error and warning begins with file and line.
 #[derive(Debug, Default)]
 pub(super) struct Contents {
-    /// Settings in the order of the file.
-    pub(super) given: Vec<Given>,
-    /// Faults, each with file and line.
-    pub(super) faults: Vec<String>,
-    /// Keys that change nothing, each with file and line.
+    pub(super) entries: Vec<Entry>,
+    pub(super) errors: Vec<String>,
+    /// Keys of older versions of etcd, which have no effect.
     pub(super) warnings: Vec<String>,
-    /// What etcd ignores: warnings for a server, faults for `etcd config check`.
-    pub(super) mistakes: Vec<String>,
+    /// Messages about configuration file content that etcd silently ignores. A server warns of
+    /// them; `etcd config check` fails.
+    pub(super) ignored: Vec<String>,
 }
 
-/// Reads the file at `path`.
 pub(super) fn read(path: &str) -> Contents {
     let size = std::fs::metadata(Path::new(path)).map(|meta| meta.len()).unwrap_or_default();
-    if size > LARGEST {
-        let fault = format!("{path}: {size} bytes are too many for a configuration file");
-        return Contents { faults: vec![fault], ..Contents::default() };
+    if size > MAX_FILE_BYTES {
+        let message = format!("{path}: {size} bytes are too many for a configuration file");
+        return Contents { errors: vec![message], ..Contents::default() };
     }
     match std::fs::read(path).map(|bytes| dialect::decode(&bytes)) {
         Ok(Some(text)) => parse(path, &text),
         Ok(None) => {
-            let fault = format!("read {path}: the text is neither UTF-8 nor UTF-16");
-            Contents { faults: vec![fault], ..Contents::default() }
+            let message = format!("read {path}: the text is neither UTF-8 nor UTF-16");
+            Contents { errors: vec![message], ..Contents::default() }
         }
         Err(error) => {
-            // The words of etcd for the commonest mistake.
-            let fault = match error.kind() {
+            // Common errors of reading the file have Go's wording, as in etcd.
+            let message = match error.kind() {
                 ErrorKind::NotFound => format!("open {path}: no such file or directory"),
                 ErrorKind::PermissionDenied => format!("open {path}: permission denied"),
                 ErrorKind::IsADirectory => format!("read {path}: is a directory"),
                 _ => format!("read {path}: {error}"),
             };
-            Contents { faults: vec![fault], ..Contents::default() }
+            Contents { errors: vec![message], ..Contents::default() }
         }
     }
 }
 
-/// Reads the text of a file; `path` is only named.
+/// Parses the text of a file; `path` is used only in messages.
 pub(super) fn parse(path: &str, text: &str) -> Contents {
     let text = dialect::normalize(text);
-    let mut walk = Walk { path, contents: Contents::default() };
+    let mut parser = Parser { path, contents: Contents::default() };
     let (document, rest) = match yaml::first_document(&text) {
         Ok(read) => read,
         Err(error) => {
             let hint = invisible_hint(&text);
-            walk.fault(error.line, &format!("this is not YAML: {}{hint}", error.text));
-            return walk.contents;
+            parser.report_error(error.line, &format!("this is not YAML: {}{hint}", error.text));
+            return parser.contents;
         }
     };
     let mut ignored = Vec::new();
     match &document.content {
-        Content::Map(entries) => walk.map("", entries, &mut ignored),
+        Content::Map(entries) => parser.map("", entries, &mut ignored),
         _ if document.is_null() => {}
         _ => {
             let hint = invisible_hint(&text);
-            walk.fault(document.line, &format!("the file must consist of keys and values{hint}"));
+            parser.report_error(
+                document.line,
+                &format!("the file must consist of keys and values{hint}"),
+            );
         }
     }
     for entry in &ignored {
-        walk.ignore(entry);
+        parser.ignore(entry);
     }
     if let Some(line) = rest {
-        walk.ignore_rest(&text, line);
+        parser.ignore_rest(&text, line);
     }
-    walk.contents
+    parser.contents
 }
 
-/// Names the first invisible character outside comments, which a syntax error may be due to.
+/// A hint that names the first invisible character outside comments, a likely cause of a syntax
+/// error.
 fn invisible_hint(text: &str) -> String {
     let found = (1..).zip(text.lines()).find_map(|(number, line): (usize, _)| {
         let name = invisible::find(line.split('#').next()?)?;
@@ -93,18 +98,18 @@ fn invisible_hint(text: &str) -> String {
     found.unwrap_or_default()
 }
 
-struct Walk<'a> {
+struct Parser<'a> {
     path: &'a str,
     contents: Contents,
 }
 
-impl Walk<'_> {
-    fn fault(&mut self, line: usize, text: &str) {
-        self.contents.faults.push(format!("{}:{line}: {text}", self.path));
+impl Parser<'_> {
+    fn report_error(&mut self, line: usize, text: &str) {
+        self.contents.errors.push(format!("{}:{line}: {text}", self.path));
     }
 
-    fn mistake(&mut self, line: usize, text: &str) {
-        self.contents.mistakes.push(format!("{}:{line}: {text}", self.path));
+    fn report_ignored(&mut self, line: usize, text: &str) {
+        self.contents.ignored.push(format!("{}:{line}: {text}", self.path));
     }
 
     fn map<'n>(
@@ -115,21 +120,29 @@ impl Walk<'_> {
     ) {
         for (position, (key, line, node)) in entries.iter().enumerate() {
             let path = join(section, key);
-            let mut ignore = |why| {
-                ignored.push(Ignored { section: section.to_owned(), key, line: *line, node, why });
+            let mut ignore = |reason| {
+                ignored.push(Ignored {
+                    section: section.to_owned(),
+                    key,
+                    line: *line,
+                    node,
+                    reason,
+                });
             };
-            // etcd sorts the keys on their way through JSON, and keeps the last.
+            // etcd converts YAML to JSON, which sorts the keys; of those that differ only in case,
+            // the last wins.
             let equal = entries
                 .iter()
                 .enumerate()
                 .filter(|(_, (other, ..))| other.eq_ignore_ascii_case(key));
-            let kept = equal.max_by_key(|(_, (other, ..))| other).filter(|(at, _)| *at != position);
-            if let Some((_, (_, other, _))) = kept {
+            let winner =
+                equal.max_by_key(|(_, (other, ..))| other).filter(|(at, _)| *at != position);
+            if let Some((_, (_, other, _))) = winner {
                 ignore(format!("{path} is given twice; line {other} holds"));
-            } else if let Some((setting, known)) = table::by_path(&path) {
-                match self.given(setting, known, *line, node) {
-                    Ok(given) => self.contents.given.extend(given),
-                    Err(reason) => self.fault(node.line, &format!("{known}: {reason}")),
+            } else if let Some((setting, known)) = settings::by_path(&path) {
+                match self.entries(setting, known, *line, node) {
+                    Ok(parsed) => self.contents.entries.extend(parsed),
+                    Err(reason) => self.report_error(node.line, &format!("{known}: {reason}")),
                 }
             } else if is_section(&path) {
                 match &node.content {
@@ -137,15 +150,15 @@ impl Walk<'_> {
                     _ if node.is_null() => {}
                     _ => {
                         let hint = invisible::hint(&text_of(Kind::Text, node).unwrap_or_default());
-                        self.fault(
+                        self.report_error(
                             *line,
                             &format!("{path} must be a section of keys and values{hint}"),
                         );
                     }
                 }
-            } else if let Some(successor) = table::successor(&path) {
-                if let Some(why) = self.former(&path, successor, *line, node) {
-                    ignore(why);
+            } else if let Some(replacement) = obsolete::replacement(&path) {
+                if let Some(reason) = self.former(&path, replacement, *line, node) {
+                    ignore(reason);
                 }
             } else {
                 ignore(unknown(section, &path));
@@ -153,14 +166,14 @@ impl Walk<'_> {
         }
     }
 
-    /// What `node` says about `setting`, whose key is `known`.
-    fn given(
+    /// Parses `node` as the value of `setting`, whose canonical path is `known`.
+    fn entries(
         &self,
         setting: &'static Setting,
         known: &str,
         line: usize,
         node: &Node,
-    ) -> Result<Vec<Given>, String> {
+    ) -> Result<Vec<Entry>, String> {
         if node.is_null() {
             return Ok(Vec::new());
         }
@@ -168,35 +181,43 @@ impl Walk<'_> {
         if text.is_empty() && keeps_default(setting) {
             return Ok(Vec::new());
         }
-        let origin = Origin::File { path: self.path.into(), line };
-        Given::read(setting, known, &text, &origin).map_err(|reason| {
-            let shown = if setting.is_secret() { String::new() } else { format!(" {text:?}") };
-            format!("invalid value{shown}: {reason}")
+        let origin = Origin::file(self.path, line);
+        settings::parse(setting, known, &text, &origin).map_err(|reason| {
+            let displayed =
+                if setting.kind == Kind::Secret { String::new() } else { format!(" {text:?}") };
+            format!("invalid value{displayed}: {reason}")
         })
     }
 
-    /// Warns of a key of etcd 3.4 and older. One that asks for certificates is a mistake, whose text is returned.
-    fn former(&mut self, path: &str, successor: &str, line: usize, node: &Node) -> Option<String> {
+    /// Warns of a key of etcd 3.4 or older. For `ca-file`, which affects security, it returns the
+    /// message instead, so that the key is handled as an ignored one.
+    fn former(
+        &mut self,
+        path: &str,
+        replacement: &str,
+        line: usize,
+        node: &Node,
+    ) -> Option<String> {
         if node.is_null() || text_of(Kind::Text, node).is_ok_and(|text| text.is_empty()) {
             return None;
         }
         if path.to_ascii_lowercase().ends_with(".ca-file") {
-            let why = "etcd no longer asks for certificates because of it; write";
-            return Some(format!("{path}: {why} {successor} and client-cert-auth: true"));
+            let reason = "etcd no longer requires certificates because of it; write";
+            return Some(format!("{path}: {reason} {replacement} and client-cert-auth: true"));
         }
-        let origin = Origin::File { path: self.path.into(), line };
+        let origin = Origin::file(self.path, line);
         self.contents.warnings.push(format!(
-            "{path} ({origin}) changes nothing: etcd removed it long ago; {successor} took its place"
+            "{path} ({origin}) changes nothing: etcd removed it long ago; {replacement} took its place"
         ));
         None
     }
 }
 
-/// The sentence about a key that no setting has.
+/// The message for an unknown key, with a suggestion if there is one.
 fn unknown(section: &str, path: &str) -> String {
     let last = path.rsplit('.').next().unwrap_or(path);
     if section.is_empty()
-        && let Some(setting) = table::by_flag(last).filter(|s| s.paths().next().is_none())
+        && let Some(setting) = settings::by_flag(last).filter(|s| s.paths().next().is_none())
     {
         let name = setting.name;
         return format!("{name} cannot be set in the file; use --{name}");
@@ -204,15 +225,15 @@ fn unknown(section: &str, path: &str) -> String {
     if invisible::find(path).is_some() {
         return format!("unknown key {path:?}{}", invisible::hint(path));
     }
-    // First among the neighbours, then among all keys: a key may have lost its section.
-    let known = || table::all().flat_map(Setting::paths);
+    // Prefer a similar key of the same section; otherwise the key may be in the wrong section.
+    let known = || settings::all().flat_map(Setting::paths);
     let inside = |path: &'static str| {
         let (parent, key) = path.rsplit_once('.').unwrap_or(("", path));
         parent.eq_ignore_ascii_case(section).then_some(key)
     };
-    let neighbour = table::nearest(last, known().filter_map(inside).chain(sections(section)));
+    let neighbour = nearest(last, known().filter_map(inside).chain(sections(section)));
     let moved = known().find(|path| path.rsplit('.').next() == Some(last));
-    let hint = match (neighbour, moved, table::nearest(path, known())) {
+    let hint = match (neighbour, moved, nearest(path, known())) {
         (Some(key), ..) => format!("; did you mean {}?", join(section, key)),
         (None, Some(path), _) | (None, None, Some(path)) => format!("; did you mean {path}?"),
         (None, None, None) => nested_hint(last, known()),
@@ -220,12 +241,12 @@ fn unknown(section: &str, path: &str) -> String {
     format!("unknown key {path}{hint}")
 }
 
-/// For a key that is misspelt and in the wrong section at once.
+/// The suggestion for a key that is both misspelt and in the wrong section.
 fn nested_hint(last: &str, known: impl Iterator<Item = &'static str>) -> String {
     let known: Vec<&'static str> = known.collect();
     let key = |path: &'static str| path.rsplit('.').next().unwrap_or(path);
-    table::nearest(last, known.iter().map(|path| key(path)))
-        .and_then(|nearest| known.iter().find(|path| key(path) == nearest))
+    nearest(last, known.iter().map(|path| key(path)))
+        .and_then(|similar| known.iter().find(|path| key(path) == similar))
         .map(|path| format!("; did you mean {path}?"))
         .unwrap_or_default()
 }
@@ -240,12 +261,12 @@ fn is_section(path: &str) -> bool {
         head.is_some_and(|head| head.eq_ignore_ascii_case(path))
             && known[path.len()..].starts_with('.')
     };
-    table::all().flat_map(Setting::paths).any(below)
+    settings::all().flat_map(Setting::paths).any(below)
 }
 
-/// Sections directly inside `section`.
+/// The names of the sections directly inside `section`.
 fn sections(section: &str) -> impl Iterator<Item = &'static str> {
-    table::all().flat_map(Setting::paths).filter_map(move |path| {
+    settings::all().flat_map(Setting::paths).filter_map(move |path| {
         let below = if section.is_empty() {
             path
         } else {
@@ -255,15 +276,15 @@ fn sections(section: &str) -> impl Iterator<Item = &'static str> {
     })
 }
 
-/// Whether an empty text in the file says nothing of this setting, as in etcd. Where the default is
-/// empty there is no difference, and the line is still who said it.
+/// Whether an empty value in the file keeps the setting's default, as in etcd. If the default is
+/// empty too, the entry is kept so that its line is the origin.
 fn keeps_default(setting: &Setting) -> bool {
     let never_empty = matches!(setting.kind, Kind::Urls | Kind::Origins | Kind::Choice(_));
     never_empty && !setting.default.is_empty()
 }
 
-/// The value as the flag would take it. Kinder than etcd: quotes do not change what a value is,
-/// a duration may also be written `5s`, a list as a comma-separated text and the other way round.
+/// Converts a YAML value to flag syntax. Unlike in etcd, quotes do not change a value's type, a
+/// duration may be written `5s`, and lists and comma-separated texts are interchangeable.
 fn text_of(kind: Kind, node: &Node) -> Result<String, String> {
     match (&node.content, kind) {
         (Content::Map(_), _) => Err("expected a value, found a section".into()),
@@ -279,7 +300,7 @@ fn text_of(kind: Kind, node: &Node) -> Result<String, String> {
         (Content::Scalar { text, .. }, Kind::Uint(_) | Kind::Int) => {
             Ok(whole(text).unwrap_or_else(|| text.clone()))
         }
-        // A bare number is nanoseconds, as in etcd.
+        // A duration without a unit is in nanoseconds, as in etcd.
         (Content::Scalar { text, .. }, Kind::Duration) => {
             Ok(whole(text).map_or_else(|| text.clone(), |number| format!("{number}ns")))
         }
@@ -287,7 +308,7 @@ fn text_of(kind: Kind, node: &Node) -> Result<String, String> {
     }
 }
 
-/// A whole number as a flag would take it. Templates write large ones as `8.589934592e+09`.
+/// Converts a YAML integer to flag syntax. Templates write large integers as `8.589934592e+09`.
 fn whole(text: &str) -> Option<String> {
     // YAML 1.1 allows underscores anywhere behind the first character.
     let text = if text.starts_with('_') { text.to_owned() } else { text.replace('_', "") };
@@ -298,7 +319,7 @@ fn whole(text: &str) -> Option<String> {
     Some(format!("{number:.0}"))
 }
 
-/// YAML's older words for a switch.
+/// Translates the booleans of YAML 1.1.
 fn switch(text: &str) -> &str {
     match text {
         "y" | "Y" | "yes" | "Yes" | "YES" | "on" | "On" | "ON" => "true",

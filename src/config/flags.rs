@@ -1,88 +1,74 @@
-//! The command line as Go's `flag` package reads it.
+//! The server's command line, in the syntax of Go's `flag` package.
 
 use std::ffi::OsString;
 
-use super::invisible;
-use super::layers::{Given, Origin};
-use super::table::{self, Kind, Setting};
+use super::schema::Setting;
+use super::stack::{Entry, Origin};
+use super::value::Kind;
+use super::{invisible, settings};
+use crate::args::suggest::nearest;
+use crate::args::{Dialect, FlagSet, SyntaxErrorKind, Token, Tokenizer};
 
-/// What the command line says.
 #[derive(Debug, Default)]
 pub(super) struct CommandLine {
-    /// Settings in the order they were given.
-    pub(super) given: Vec<Given>,
-    /// What follows the flags; etcd knows no such argument.
+    pub(super) entries: Vec<Entry>,
+    /// The arguments after the flags, which etcd refuses.
     pub(super) rest: Vec<String>,
-    /// Help was asked for.
     pub(super) help: bool,
 }
 
-/// Reads flags until the first argument that is none.
-///
-/// # Errors
-/// The first fault in Go's words.
+struct ServerFlags;
+
+impl FlagSet for ServerFlags {
+    type Flag = &'static Setting;
+
+    fn by_name(&self, name: &str) -> Option<Self::Flag> {
+        settings::by_flag(name)
+    }
+
+    fn is_bool(flag: &Self::Flag) -> bool {
+        matches!(flag.kind, Kind::Bool | Kind::Gate(_) | Kind::Removed)
+    }
+}
+
+/// Parses flags up to the first positional argument. The error is the first one, in Go's wording.
 pub(super) fn parse(args: &[OsString]) -> Result<CommandLine, String> {
     let mut line = CommandLine::default();
-    let mut args = args.iter().map(|arg| arg.to_string_lossy().into_owned());
-    while let Some(arg) = args.next() {
-        let Some(body) = arg.strip_prefix('-').filter(|body| !body.is_empty()) else {
-            line.rest.push(arg);
-            break;
-        };
-        if body == "-" {
-            break;
-        }
-        let body = body.strip_prefix('-').unwrap_or(body);
-        if body.starts_with(['-', '=']) {
-            return Err(format!("bad flag syntax: {arg}"));
-        }
-        let (flag, value) = match body.split_once('=') {
-            Some((flag, value)) => (flag, Some(value.to_owned())),
-            None => (body, None),
-        };
-        match table::by_flag(flag) {
-            Some(setting) => {
-                let value = match value {
-                    None if takes_no_argument(setting) => Some("true".to_owned()),
-                    None => args.next(),
-                    given => given,
-                };
-                let value = value.ok_or_else(|| format!("flag needs an argument: -{flag}"))?;
-                line.given.extend(read(setting, flag, &value)?);
+    let mut tokenizer = Tokenizer::new(Dialect::Go, args);
+    while let Some(token) = tokenizer.next_token(&ServerFlags) {
+        match token {
+            Ok(Token::Flag { flag, name, value }) => {
+                line.entries.extend(entries(flag, &name, &value)?)
             }
-            None if flag == "help" || flag == "h" => {
-                line.help = true;
-                return Ok(line);
+            Ok(Token::Argument(word)) => {
+                line.rest.push(word.to_string_lossy().into_owned());
+                break;
             }
-            None => return Err(undefined(flag)),
+            Ok(Token::Separator) => break,
+            Err(error) if error.kind != SyntaxErrorKind::UnknownFlag => return Err(error.message),
+            Err(error) if matches!(error.name.as_str(), "h" | "help") => {
+                return Ok(CommandLine { help: true, ..line });
+            }
+            Err(error) => {
+                let similar = nearest(&error.name, settings::all().flat_map(Setting::flags));
+                let hint = similar.map(|flag| format!("\ndid you mean --{flag}?"));
+                let invisible = invisible::hint(&error.name);
+                return Err(format!("{}{invisible}{}", error.message, hint.unwrap_or_default()));
+            }
         }
     }
-    line.rest.extend(args);
+    line.rest.extend(tokenizer.rest().iter().map(|word| word.to_string_lossy().into_owned()));
     Ok(line)
 }
 
-fn takes_no_argument(setting: &Setting) -> bool {
-    matches!(setting.kind, Kind::Bool | Kind::Gate(_) | Kind::Relic)
-}
-
-fn read(setting: &'static Setting, flag: &str, text: &str) -> Result<Vec<Given>, String> {
-    Given::read(setting, flag, text, &Origin::Flag(flag.into())).map_err(|reason| {
-        if takes_no_argument(setting) {
+fn entries(setting: &'static Setting, flag: &str, text: &str) -> Result<Vec<Entry>, String> {
+    settings::parse(setting, flag, text, &Origin::flag(flag)).map_err(|reason| {
+        if ServerFlags::is_bool(&setting) {
             format!("invalid boolean value {text:?} for -{flag}: {reason}")
         } else {
             format!("invalid value {text:?} for flag -{flag}: {reason}")
         }
     })
-}
-
-fn undefined(flag: &str) -> String {
-    let known = table::all().flat_map(Setting::flags);
-    let hint = table::nearest(flag, known).map(|flag| format!("\ndid you mean --{flag}?"));
-    format!(
-        "flag provided but not defined: -{flag}{}{}",
-        invisible::hint(flag),
-        hint.unwrap_or_default()
-    )
 }
 
 #[cfg(test)]
@@ -95,14 +81,14 @@ mod tests {
 
     fn names(args: &[&str]) -> Vec<String> {
         let line = run(args).unwrap_or_default();
-        line.given
+        line.entries
             .iter()
-            .map(|given| format!("{}={:?}", given.spelt, given.value.as_str()))
+            .map(|entry| format!("{}={:?}", entry.spelling, entry.value.as_str()))
             .collect()
     }
 
     #[test]
-    fn one_dash_is_two_and_values_come_joined_or_next() {
+    fn flags_take_one_or_two_dashes_and_a_joined_or_separate_value() {
         for args in [["-name", "x"].as_slice(), &["--name", "x"], &["-name=x"], &["--name=x"]] {
             assert_eq!(names(args), ["name=Some(\"x\")"], "{args:?}");
         }
@@ -115,16 +101,16 @@ mod tests {
     fn a_switch_takes_no_next_argument() {
         let line = run(&["--pre-vote", "true", "--name", "x"]).unwrap_or_default();
         assert_eq!(
-            (line.given.len(), line.rest),
+            (line.entries.len(), line.rest),
             (1, vec!["true".into(), "--name".into(), "x".into()])
         );
         let line = run(&["--snapshot", "5"]).unwrap_or_default();
-        assert_eq!((line.given.len(), line.rest), (1, vec!["5".to_owned()]));
+        assert_eq!((line.entries.len(), line.rest), (1, vec!["5".to_owned()]));
         assert_eq!(run(&["--snapshot=5"]).map(|line| line.rest), Ok(Vec::new()));
     }
 
     #[test]
-    fn reading_stops_where_go_stops() {
+    fn parsing_stops_at_the_first_positional_argument() {
         for (args, rest) in [
             (["--", "x"].as_slice(), ["x"].as_slice()),
             (&["-"], &["-"]),
@@ -140,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn faults_are_told_in_the_words_of_go() {
+    fn invalid_flags_get_the_error_texts_of_go() {
         for (args, message) in [
             (["---x"].as_slice(), "bad flag syntax: ---x"),
             (&["-=x"], "bad flag syntax: -=x"),
@@ -177,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn help_ends_the_reading_and_faults_before_it_count() {
+    fn help_ends_parsing_but_earlier_errors_count() {
         assert_eq!(run(&["-h", "--bogus"]).map(|line| line.help), Ok(true));
         assert!(run(&["--zzzzzz", "--help"]).is_err());
     }

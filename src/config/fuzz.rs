@@ -1,42 +1,44 @@
-//! The readers of configuration for hostile text.
+//! Fuzz targets for the configuration parsers.
 
+use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
 
-use super::{auth, cluster, env, file, flags, go_syntax, table, value};
+use super::settings::{self, auth, features, initial_cluster};
+use super::{env, file, flags};
 use crate::types::fuzz::Seed;
+use crate::types::go_formats::syntax as go_syntax;
 
-/// A configuration file.
 pub(crate) fn file(bytes: &[u8]) {
     let _ = file::parse("etcd.yaml", &String::from_utf8_lossy(bytes));
 }
 
-/// A command line, its words parted by zero bytes.
+/// Parses a command line whose arguments are separated by zero bytes.
 pub(crate) fn flags(bytes: &[u8]) {
     let words = bytes.split(|byte| *byte == 0).map(std::ffi::OsStr::from_bytes);
     let words: Vec<OsString> = words.map(ToOwned::to_owned).collect();
     let _ = flags::parse(&words);
 }
 
-/// The environment as the kernel shows it: `NAME=value`, each ended by a zero byte.
+/// Parses an environment in the format of `/proc/PID/environ`.
 pub(crate) fn variables(bytes: &[u8]) {
     let text = String::from_utf8_lossy(bytes);
     let pairs = text.split('\0').filter_map(|variable| variable.split_once('='));
     let pairs = pairs.map(|(name, text)| (name.to_owned(), text.to_owned()));
     let named = pairs.clone().filter(|(name, _)| name.starts_with("ETCD_")).count();
-    let found = env::parse(pairs);
-    let said = found.faults.len() + found.warnings.len();
-    assert!(said <= named, "{said} lines about {named} variables");
+    let found = env::parse(pairs, &BTreeMap::new());
+    let messages = found.errors.len() + found.warnings.len();
+    assert!(messages <= named, "{messages} lines about {named} variables");
 }
 
-/// One value in every form a setting may have; a duration that reads is shown so that it reads again.
+/// Parses the text as a value of every setting, and checks that durations survive a round trip.
 pub(crate) fn value(bytes: &[u8]) {
     let text = String::from_utf8_lossy(bytes);
-    for setting in table::all() {
-        let _ = value::parse(setting.kind, &text);
+    for setting in settings::all() {
+        let _ = setting.kind.parse(&text);
     }
-    let _ = (auth::token(&text), cluster::members(&text));
-    let _ = (value::gates(&text), go_syntax::boolean(&text), go_syntax::unsigned(&text));
+    let _ = (auth::token(&text), initial_cluster::members(&text));
+    let _ = (features::parse_gates(&text), go_syntax::boolean(&text), go_syntax::unsigned(&text));
     let _ = go_syntax::integer(&text);
     if let Ok(duration) = go_syntax::duration(&text) {
         assert_eq!(

@@ -1,8 +1,10 @@
-//! The text of `--help`, written from the table.
+//! The text of `etcd --help`, generated from the declarations.
 
 use std::fmt::Write as _;
 
-use super::table::{self, Kind, Setting, Status};
+use super::schema::Setting;
+use super::settings;
+use super::value::Kind;
 
 const HEAD: &str = "
 A distributed, reliable key-value store.
@@ -13,59 +15,62 @@ ETCD_DATA_DIR) and from the configuration file (data-dir: /var/lib/etcd). Flags 
 variables override the file, and the file overrides the defaults shown here.
 ";
 
-/// Everything a person may want to know about the flags.
-pub(super) fn text() -> String {
+const WIDTH: usize = 100;
+
+/// The description of all flags and feature gates.
+pub fn help() -> String {
     let mut out = String::from(HEAD);
-    for (title, settings) in table::SECTIONS {
-        section(&mut out, title, settings.iter().filter(|setting| setting.status == Status::Live));
-    }
-    out.push_str("\nFeature gates, for --feature-gates:\n");
-    for setting in table::all().filter(|setting| !setting.has_flag()) {
-        if setting.status == Status::Live {
-            let _ = writeln!(
-                out,
-                "  {} (default {})\n    {}",
-                setting.name, setting.default, setting.help
-            );
+    for (title, flags) in topics() {
+        let _ = writeln!(out, "\n{title}:");
+        for flag in flags {
+            let value = match flag.kind {
+                Kind::Bool if flag.default == "false" => String::new(),
+                Kind::Bool => format!("={}", flag.default),
+                _ => format!(" '{}'", flag.default),
+            };
+            let _ = write!(out, "  --{}{value}\n{}", flag.name, describe(flag));
         }
     }
-    names(&mut out, "\nNot served yet; refused unless left at the default:\n", |status| {
-        matches!(status, Status::Later(_))
-    });
-    names(&mut out, "\nAccepted with a warning, because they change nothing here:\n", |status| {
-        matches!(status, Status::Idle(_))
-    });
+    out.push_str("\nFeature gates, for --feature-gates:\n");
+    for gate in gates() {
+        let _ = write!(out, "  {} (default {})\n{}", gate.name, gate.default, describe(gate));
+    }
+    out.push_str("\nAccepted with a warning, because they change nothing here:\n");
+    for setting in settings::all().filter(|setting| setting.no_effect.is_some()) {
+        let prefix = if setting.is_gate() { "feature gate " } else { "--" };
+        let _ = writeln!(out, "  {prefix}{}", setting.name);
+    }
     out
 }
 
-fn section<'a>(out: &mut String, title: &str, settings: impl Iterator<Item = &'a Setting>) {
-    let mut settings = settings.peekable();
-    if settings.peek().is_none() {
-        return;
-    }
-    let _ = writeln!(out, "\n{title}:");
-    for setting in settings {
-        let value = match setting.kind {
-            Kind::Bool if setting.default == "false" => String::new(),
-            Kind::Bool => format!("={}", setting.default),
-            _ => format!(" '{}'", setting.default),
-        };
-        let _ = writeln!(out, "  --{}{value}\n    {}", setting.name, setting.help);
-        for old in setting.old {
-            let _ = writeln!(out, "    Older name: --{old}");
-        }
-    }
+fn describe(setting: &Setting) -> String {
+    let aliases = setting.aliases.iter().map(|alias| format!("    Older name: --{alias}\n"));
+    wrap("    ", setting.help) + &aliases.collect::<String>()
 }
 
-fn names(out: &mut String, title: &str, is: impl Fn(Status) -> bool) {
-    out.push_str(title);
-    for setting in table::all().filter(|setting| is(setting.status)) {
-        if setting.has_flag() {
-            let _ = writeln!(out, "  --{}", setting.name);
-        } else {
-            let _ = writeln!(out, "  feature gate {}", setting.name);
+/// The flags that have an effect, under their headings.
+pub(super) fn topics() -> Vec<(&'static str, Vec<&'static Setting>)> {
+    let flags: Vec<&Setting> =
+        settings::all().filter(|flag| flag.no_effect.is_none() && !flag.is_gate()).collect();
+    let topics = flags.chunk_by(|one, next| one.topic == next.topic);
+    topics.map(|flags| (flags[0].topic.title(), flags.to_vec())).collect()
+}
+
+/// The feature gates that have an effect.
+pub(super) fn gates() -> impl Iterator<Item = &'static Setting> {
+    settings::all().filter(|gate| gate.no_effect.is_none() && gate.is_gate())
+}
+
+/// Breaks `text` into lines that begin with `prefix`.
+pub(super) fn wrap(prefix: &str, text: &str) -> String {
+    let mut lines: Vec<String> = Vec::new();
+    for word in text.split(' ') {
+        match lines.last_mut() {
+            Some(line) if line.len() + word.len() < WIDTH => line.extend([" ", word]),
+            _ => lines.push(format!("{prefix}{word}")),
         }
     }
+    lines.join("\n") + "\n"
 }
 
 #[cfg(test)]
@@ -74,14 +79,10 @@ mod tests {
 
     #[test]
     fn every_setting_is_in_the_help() {
-        let text = text();
-        for setting in table::all() {
-            assert!(
-                text.contains(&format!(" {}", setting.name))
-                    || text.contains(&format!("--{}", setting.name)),
-                "{}",
-                setting.name
-            );
+        let text = help();
+        for Setting { name, .. } in settings::all() {
+            let is_listed = [" ", "--"].iter().any(|lead| text.contains(&format!("{lead}{name}")));
+            assert!(is_listed, "{name}");
         }
         assert!(text.lines().all(|line| line.chars().count() <= 125), "lines for a terminal");
     }

@@ -1,13 +1,13 @@
-//! Characters that look like a space, or like nothing. They come with text that is copied from web pages.
+//! Detects characters that look like a space or like nothing, as text copied from web pages has
+//! them.
 
-/// Whether a reader would take `character` for a space or not see it at all.
-pub(super) fn is_invisible(character: char) -> bool {
+fn is_invisible(character: char) -> bool {
     let has_no_width =
         matches!(character, '\u{ad}' | '\u{200b}'..='\u{200f}' | '\u{2060}' | '\u{feff}');
     has_no_width || (character.is_whitespace() && !character.is_ascii())
 }
 
-/// The name of the first such character in `text`.
+/// Describes the first invisible character in `text`.
 pub(super) fn find(text: &str) -> Option<String> {
     let character = text.chars().find(|character| is_invisible(*character))?;
     let name = match character {
@@ -17,7 +17,7 @@ pub(super) fn find(text: &str) -> Option<String> {
     Some(format!("{name} (U+{:04X})", u32::from(character)))
 }
 
-/// What to append to an error about `text`; empty if it has no such character.
+/// The hint to append to an error about `text`; empty if it has no invisible character.
 pub(super) fn hint(text: &str) -> String {
     find(text).map(|name| format!("; it contains {name}: type it again")).unwrap_or_default()
 }

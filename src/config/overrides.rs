@@ -1,108 +1,115 @@
-//! Variables that undo what the file says about TLS or data. etcd ignores variables beside a file, so images export
-//! defaults that nobody meant to count.
+//! Finds environment variables that undo the file's TLS settings or point away from its data. etcd
+//! ignores variables when it has a file, so container images export defaults that were never meant
+//! to apply.
 
 use std::path::Path;
 
 use figment::value::Value;
 
-use super::layers::{Given, Origin, Settings};
-use super::value;
+use super::settings;
+use super::settings::member::Member;
+use super::settings::tls::{ClientTls, PeerTls, TlsLimits};
+use super::stack::{Layer, Stack};
+use super::value::Kind;
 use crate::types::url::{Scheme, Url};
 
-/// A line for each such variable. Relative paths begin at `directory`.
-pub(super) fn find(file: &Settings, all: &Settings, directory: &Path) -> Vec<String> {
-    let mut lines = Vec::new();
-    for variable in all.tops().filter(|given| matches!(given.origin, Origin::Variable(_))) {
-        let name = variable.setting.name;
-        // Another port for clients gets around the TLS of the first.
-        let is_second_port = name == "listen-client-http-urls" && !file.is_given(name);
-        let covered = file.given_as(if is_second_port { "listen-client-urls" } else { name });
-        let in_file = |given: &&Given| matches!(given.origin, Origin::File { .. });
-        if let Some(covered) = covered.filter(in_file)
-            && let Some(effect) = weakens(name, &covered.value, &variable.value)
-        {
-            let [new, old] = [variable, covered].map(|given| {
-                format!("{} ({})", value::show(given.setting, &given.value), given.origin)
-            });
-            lines.push(format!("{name}: {new} overrides {old} and {effect}; unset the variable"));
+/// List settings in which an added item may admit more certificates.
+const ALLOW_LISTS: [&str; 8] = [
+    ClientTls::TRUSTED_CA_FILE.name,
+    ClientTls::CRL_FILE.name,
+    ClientTls::ALLOWED_CN.name,
+    ClientTls::ALLOWED_HOSTNAME.name,
+    PeerTls::TRUSTED_CA_FILE.name,
+    PeerTls::CRL_FILE.name,
+    PeerTls::ALLOWED_CN.name,
+    PeerTls::ALLOWED_HOSTNAME.name,
+];
+
+/// Returns a message for each variable that weakens the file's TLS or points away from its data.
+/// `file` holds defaults and file, and `all` every layer. Relative paths start at `directory`.
+pub(super) fn find(file: &Stack, all: &Stack, directory: &Path) -> Vec<String> {
+    let mut in_file = settings::effective(file);
+    in_file.retain(|(_, entry)| entry.origin.layer == Layer::File);
+    let mut messages = Vec::new();
+    for (setting, variable) in settings::effective(all) {
+        if variable.origin.layer != Layer::Environment || in_file.is_empty() {
+            continue;
         }
-        lines.extend(leaves_data(variable, file, all, directory));
+        let (name, http_urls) = (setting.name, Member::LISTEN_CLIENT_HTTP_URLS);
+        // A new plaintext HTTP client port would bypass the TLS of `--listen-client-urls`.
+        let is_second_port = name == http_urls.name && !http_urls.is_set(file);
+        let compared = if is_second_port { Member::LISTEN_CLIENT_URLS.name } else { name };
+        if let Some((_, overridden)) = in_file.iter().find(|(_, entry)| entry.key == compared)
+            && let Some(effect) = weakens(name, setting.kind, &overridden.value, &variable.value)
+        {
+            let [new, old] = [&variable, overridden]
+                .map(|entry| format!("{} ({})", settings::display(entry), entry.origin));
+            messages
+                .push(format!("{name}: {new} overrides {old} and {effect}; unset the variable"));
+        }
+        messages.extend(abandons_data(name, file, all, directory));
     }
-    lines
+    messages
 }
 
-/// What follows from `new` in the place of `old`, if that is less security.
-fn weakens(name: &str, old: &Value, new: &Value) -> Option<&'static str> {
-    let (old_words, new_words) = (words(old), words(new));
-    let mut added = new_words.iter().filter(|word| !old_words.contains(word));
+/// Describes how changing a setting from `old` to `new` reduces security, if it does.
+fn weakens(name: &str, kind: Kind, old: &Value, new: &Value) -> Option<&'static str> {
+    let (old_items, new_items) = (items(old), items(new));
+    let mut added = new_items.iter().filter(|item| !old_items.contains(item));
     let scheme = |url: &&str| Url::parse(url).ok().map(|url| url.scheme);
     let switched = old.to_bool().zip(new.to_bool());
-    let (is_weaker, effect) = match name {
-        "client-cert-auth" | "peer-client-cert-auth" => {
-            (switched == Some((true, false)), "turns certificate authentication off")
-        }
-        "require-tls" => (switched == Some((true, false)), "allows plaintext"),
-        "peer-skip-client-san-verification" => {
-            (switched == Some((false, true)), "skips a check of the peers' certificates")
-        }
-        "tls-min-version" => (old_words == ["TLS1.3"] && old != new, "allows an older TLS"),
-        "trusted-ca-file"
-        | "peer-trusted-ca-file"
-        | "client-crl-file"
-        | "peer-crl-file"
-        | "client-cert-allowed-cn"
-        | "client-cert-allowed-hostname"
-        | "peer-cert-allowed-cn"
-        | "peer-cert-allowed-hostname" => {
-            (!old_words.is_empty() && added.next().is_some(), "may accept other certificates")
-        }
-        "cipher-suites" => (!old_words.is_empty() && added.next().is_some(), "allows other suites"),
-        _ if name.ends_with("-urls") => {
-            let was_tls = old_words.iter().filter_map(scheme).any(Scheme::is_tls);
-            (was_tls && added.any(|url| scheme(url) == Some(Scheme::Http)), "brings in plaintext")
-        }
-        _ => return None,
+    let (is_weaker, effect) = if [ClientTls::CERT_AUTH.name, PeerTls::CERT_AUTH.name]
+        .contains(&name)
+    {
+        (switched == Some((true, false)), "turns certificate authentication off")
+    } else if name == TlsLimits::REQUIRED.name {
+        (switched == Some((true, false)), "allows plaintext")
+    } else if name == PeerTls::SKIP_SAN_VERIFICATION.name {
+        (switched == Some((false, true)), "skips a check of the peers' certificates")
+    } else if name == TlsLimits::MIN_VERSION.name {
+        (old_items == ["TLS1.3"] && old != new, "allows an older TLS")
+    } else if ALLOW_LISTS.contains(&name) {
+        (!old_items.is_empty() && added.next().is_some(), "may accept other certificates")
+    } else if name == TlsLimits::CIPHER_SUITES.name {
+        (!old_items.is_empty() && added.next().is_some(), "allows other suites")
+    } else {
+        let was_tls = kind == Kind::Urls && old_items.iter().filter_map(scheme).any(Scheme::is_tls);
+        (was_tls && added.any(|url| scheme(url) == Some(Scheme::Http)), "brings in plaintext")
     };
     is_weaker.then_some(effect)
 }
 
-/// The items of a list, or the one of a text.
-fn words(value: &Value) -> Vec<&str> {
+/// The non-empty items of a list; a single text counts as a list of one.
+fn items(value: &Value) -> Vec<&str> {
     let items = value.as_array().unwrap_or(std::slice::from_ref(value));
-    items.iter().filter_map(Value::as_str).filter(|word| !word.is_empty()).collect()
+    items.iter().filter_map(Value::as_str).filter(|item| !item.is_empty()).collect()
 }
 
-/// The line for a variable that leads from the data of the file to a directory without any.
-fn leaves_data(
-    variable: &Given,
-    file: &Settings,
-    all: &Settings,
-    directory: &Path,
-) -> Option<String> {
-    let (name, content) = match variable.setting.name {
-        "data-dir" => ("data-dir", "member"),
-        // The default data directory follows from the name.
-        "name" if all.get::<String>("data-dir").is_empty() => ("data-dir", "member"),
-        "wal-dir" => ("wal-dir", ""),
-        _ => return None,
-    };
-    let [old, new] = [file, all].map(|settings| match settings.get::<String>(name) {
-        path if path.is_empty() && name == "data-dir" => {
-            (format!("{}.etcd", settings.get::<String>("name")), settings.origin("name"))
+/// The message for a variable that replaces a directory with data by an empty one.
+fn abandons_data(name: &str, file: &Stack, all: &Stack, directory: &Path) -> Option<String> {
+    // The default data directory is derived from the member's name.
+    let moves_default = name == Member::NAME.name && Member::DATA_DIR.get(all).is_empty();
+    let is_data_dir = name == Member::DATA_DIR.name || moves_default;
+    if !is_data_dir && name != Member::WAL_DIR.name {
+        return None;
+    }
+    let (key, content) =
+        if is_data_dir { (Member::DATA_DIR, "member") } else { (Member::WAL_DIR, "") };
+    let [(old, old_origin), (new, new_origin)] = [file, all].map(|stack| match key.get(stack) {
+        path if path.is_empty() && is_data_dir => {
+            (format!("{}.etcd", Member::NAME.get(stack)), stack.describe(Member::NAME.name))
         }
-        path => (path, settings.origin(name)),
+        path => (path, stack.describe(key.name)),
     });
     let has_data = |path: &str| match std::fs::read_dir(directory.join(path).join(content)) {
         Ok(mut entries) => Some(entries.next().is_some()),
         Err(error) => (error.kind() == std::io::ErrorKind::NotFound).then_some(false),
     };
-    let has_file = file.given().iter().any(|given| matches!(given.origin, Origin::File { .. }));
-    let ((old, old_origin), (new, new_origin)) = (old, new);
-    let is_left = has_file && !old.is_empty() && has_data(&old)? && !has_data(&new)?;
-    is_left.then(|| {
+    (!old.is_empty() && has_data(&old)? && !has_data(&new)?).then(|| {
         format!(
-            "{name}: {new} ({new_origin}), which is empty, overrides {old} ({old_origin}), which \
-             holds data; unset the variable"
+            "{}: {new} ({new_origin}), which is empty, overrides {old} ({old_origin}), which holds \
+             data; unset the variable",
+            key.name
         )
     })
 }

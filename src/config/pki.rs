@@ -1,127 +1,118 @@
-//! `--pki-dir`: a directory in the layout of `etcd cert`, that provides the TLS settings which are not given.
-//! With it alone a server serves TLS on this machine's own address.
+//! `--pki-dir`: a directory made by `etcd cert`, which provides the TLS settings that are not
+//! configured. With it alone, a server serves mutual TLS on localhost.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-use figment::value::Value;
-
-use super::env::Environment;
-use super::flags::CommandLine;
-use super::layers::{Origin, Settings};
+use super::schema::Key;
+use super::settings::member::Member;
+use super::settings::process::General;
+use super::settings::tls::{ClientTls, PeerTls};
+use super::stack::{Layer, Stack};
+use super::value::{Bool, Text, Urls};
 use crate::types::url::{Scheme, Url};
 
-/// One side of the server: names of settings and of files in the directory.
+const FROM: &str = "--pki-dir";
+
+/// The URL and TLS settings of either the client or the peer listeners.
 struct Side {
-    listen: &'static str,
-    advertise: &'static str,
+    listen: Key<Urls>,
+    advertise: Key<Urls>,
     port: u16,
-    /// Certificate, key, trusted authorities, revocation list.
-    files: [(&'static str, &'static str); 4],
-    demand: &'static str,
-    auto: &'static str,
-    /// Whether etcd itself advertises its default whatever it listens on.
+    /// Each TLS file setting with the name of its file in `--pki-dir`.
+    files: [(Key<Text>, &'static str); 4],
+    cert_auth: Key<Bool>,
+    auto_tls: Key<Bool>,
+    /// Whether etcd advertises the default URL even when the listen URLs are configured.
     always_advertised: bool,
 }
 
 const SIDES: [Side; 2] = [
     Side {
-        listen: "listen-client-urls",
-        advertise: "advertise-client-urls",
+        listen: Member::LISTEN_CLIENT_URLS,
+        advertise: Member::ADVERTISE_CLIENT_URLS,
         port: 2379,
         files: [
-            ("cert-file", "server.crt"),
-            ("key-file", "server.key"),
-            ("trusted-ca-file", "client-ca.crt"),
-            ("client-crl-file", "client.crl"),
+            (ClientTls::CERT_FILE, "server.crt"),
+            (ClientTls::KEY_FILE, "server.key"),
+            (ClientTls::TRUSTED_CA_FILE, "client-ca.crt"),
+            (ClientTls::CRL_FILE, "client.crl"),
         ],
-        demand: "client-cert-auth",
-        auto: "auto-tls",
+        cert_auth: ClientTls::CERT_AUTH,
+        auto_tls: ClientTls::AUTO,
         always_advertised: false,
     },
     Side {
-        listen: "listen-peer-urls",
-        advertise: "initial-advertise-peer-urls",
+        listen: Member::LISTEN_PEER_URLS,
+        advertise: Member::ADVERTISE_PEER_URLS,
         port: 2380,
         files: [
-            ("peer-cert-file", "peer.crt"),
-            ("peer-key-file", "peer.key"),
-            ("peer-trusted-ca-file", "peer-ca.crt"),
-            ("peer-crl-file", "peer.crl"),
+            (PeerTls::CERT_FILE, "peer.crt"),
+            (PeerTls::KEY_FILE, "peer.key"),
+            (PeerTls::TRUSTED_CA_FILE, "peer-ca.crt"),
+            (PeerTls::CRL_FILE, "peer.crl"),
         ],
-        demand: "peer-client-cert-auth",
-        auto: "peer-auto-tls",
+        cert_auth: PeerTls::CERT_AUTH,
+        auto_tls: PeerTls::AUTO,
         always_advertised: true,
     },
 ];
 
-/// The configuration that `etcd cert join` and `init --config-out` write beside the directory, if the
-/// command line or the environment names the directory and the file is there.
-pub(super) fn configuration(line: &CommandLine, environment: &Environment) -> Option<String> {
-    let mut given = environment.given.iter().chain(&line.given);
-    let named = given.rfind(|given| given.setting.name == "pki-dir")?;
-    let dir = named.value.as_str().filter(|dir| !dir.is_empty())?;
+/// The configuration file that `etcd cert join` and `etcd cert init --config-out` write beside the
+/// directory, if it exists.
+pub(super) fn config_file(dir: &str) -> Option<String> {
     let file = Path::new(dir).with_file_name("etcd.conf.yml");
-    file.is_file().then(|| file.display().to_string())
+    (!dir.is_empty() && file.is_file()).then(|| file.display().to_string())
 }
 
-/// Lays what follows from the directory below everything that was given; returns a line to log.
-pub(super) fn lay(settings: &mut Settings) -> Option<String> {
-    let dir: String = settings.get("pki-dir");
+/// Derives the unset TLS settings and URLs from `--pki-dir`, and returns a note to log.
+pub(super) fn derive(stack: &mut Stack) -> Option<String> {
+    let dir = General::PKI_DIR.get(stack);
     if dir.is_empty() {
         return None;
     }
     for side in &SIDES {
-        side.lay(settings, Path::new(&dir));
+        side.derive(stack, Path::new(&dir));
     }
     Some(format!("certificates that nothing else names are those in {dir}"))
 }
 
 impl Side {
-    fn lay(&self, settings: &mut Settings, dir: &Path) {
-        let usual = || vec![format!("https://localhost:{}", self.port)];
-        let listens = settings.is_given(self.listen);
-        if !listens {
-            set(settings, self.listen, usual());
+    fn derive(&self, stack: &mut Stack, dir: &Path) {
+        let localhost = || vec![format!("https://localhost:{}", self.port)];
+        let has_listen_urls = self.listen.is_set(stack);
+        if !has_listen_urls {
+            self.listen.derive(stack, localhost(), FROM);
         }
-        let urls: Vec<String> = settings.get(self.listen);
         let is_tls = |url: &String| Url::parse(url).is_ok_and(|url| url.scheme.is_tls());
-        if !urls.iter().any(is_tls) {
+        if !self.listen.get(stack).iter().any(is_tls) {
             return;
         }
-        match settings.given_as(self.advertise).map(|given| given.origin.clone()) {
-            // The address of this machine, found for one that listens everywhere.
-            Some(Origin::Derived(_)) => {
-                let found: Vec<String> = settings.get(self.advertise);
-                set(
-                    settings,
-                    self.advertise,
-                    found.iter().map(|url| secure(url)).collect::<Vec<_>>(),
-                );
+        match self.advertise.layer(stack) {
+            // The advertise URL derived from a 0.0.0.0 listen URL is http; switch it to https.
+            Some(Layer::Derived) => {
+                let urls = self.advertise.get(stack).iter().map(|url| with_https(url)).collect();
+                self.advertise.derive(stack, urls, FROM);
             }
-            None if !listens || self.always_advertised => set(settings, self.advertise, usual()),
+            None if !has_listen_urls || self.always_advertised => {
+                self.advertise.derive(stack, localhost(), FROM);
+            }
             _ => {}
         }
-        let named = self.files.iter().any(|(setting, _)| settings.is_given(setting));
-        if named || settings.get(self.auto) {
+        if self.files.iter().any(|(key, _)| key.is_set(stack)) || self.auto_tls.get(stack) {
             return;
         }
-        for (setting, file) in self.files {
-            let path: PathBuf = dir.join(file);
-            set(settings, setting, path.display().to_string());
+        for (key, file) in self.files {
+            key.derive(stack, dir.join(file).display().to_string(), FROM);
         }
-        if !settings.is_given(self.demand) {
-            set(settings, self.demand, true);
+        if !self.cert_auth.is_set(stack) {
+            self.cert_auth.derive(stack, true, FROM);
         }
     }
 }
 
-fn secure(url: &str) -> String {
+fn with_https(url: &str) -> String {
     let parsed = Url::parse(url).map(|url| Url { scheme: Scheme::Https, ..url });
     parsed.map_or_else(|_| url.to_owned(), |url| url.to_string())
-}
-
-fn set(settings: &mut Settings, name: &'static str, value: impl Into<Value>) {
-    super::derive::lay(settings, name, value.into(), "--pki-dir");
 }
 
 #[cfg(test)]
@@ -141,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn told_nothing_else_a_server_is_encrypted_on_this_machine() {
+    fn pki_dir_alone_serves_mutual_tls_on_localhost() {
         let env = [("ETCD_PKI_DIR", "/nowhere/pki"), ("ETCD_REQUIRE_TLS", "true")];
         let config = run(&[], &env).config;
         let member = &config.member;
@@ -157,7 +148,7 @@ mod tests {
             assert_eq!(tls.trusted_ca_file.as_deref(), Some(trusted.as_ref()));
             assert!(tls.client_cert_auth && tls.crl_file.is_some());
         }
-        // A name and addresses are enough for a member of a cluster.
+        // With `--pki-dir`, a name and addresses are enough to configure a cluster member.
         let named = [
             "--name=db1",
             "--listen-peer-urls=https://10.0.0.5:2380",
@@ -168,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn whatever_is_named_holds() {
+    fn explicit_settings_override_the_pki_dir() {
         let pki = "--pki-dir=/nowhere/pki";
         let own = run(&[pki, "--cert-file=/a.crt", "--key-file=/a.key"], &[]).config;
         assert_eq!(own.client_tls.cert_file.as_deref(), Some("/a.crt".as_ref()));
@@ -190,11 +181,11 @@ mod tests {
 
     #[test]
     fn the_configuration_beside_the_directory_is_read_unless_another_is_named() {
-        let folder = tempfile::tempdir().unwrap();
-        std::fs::write(folder.path().join("etcd.conf.yml"), "name: db7\n").unwrap();
-        let pki = format!("--pki-dir={}", folder.path().join("pki").display());
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::write(dir.path().join("etcd.conf.yml"), "name: db7\n").unwrap();
+        let pki = format!("--pki-dir={}", dir.path().join("pki").display());
         assert_eq!(run(&[&pki], &[]).config.member.name, "db7");
-        let other = folder.path().join("other.yml");
+        let other = dir.path().join("other.yml");
         std::fs::write(&other, "name: db8\n").unwrap();
         let other = other.display().to_string();
         assert_eq!(run(&[&pki], &[("ETCD_CONFIG_FILE", &other)]).config.member.name, "db8");

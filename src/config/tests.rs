@@ -1,14 +1,15 @@
-//! The configuration as its users see it: arguments, variables and a file in, a configuration or an end out.
+//! Tests of [`load()`] from the outside: arguments, variables and a file in, a [`Config`] or an
+//! [`Exit`] out.
 
 use std::ffi::OsString;
 use std::io::Write as _;
 use std::time::Duration;
 
+use super::stack::Origin;
 use super::*;
 
-mod words;
+mod etcd_errors;
 
-/// A file of this text, removed with the value.
 fn file(text: &str) -> tempfile::NamedTempFile {
     let mut file = tempfile::NamedTempFile::new().unwrap();
     file.write_all(text.as_bytes()).unwrap();
@@ -20,8 +21,8 @@ fn run(args: &[&str], env: &[(&str, &str)]) -> Result<Loaded, Exit> {
     load(&args, env.iter().map(|(name, text)| ((*name).to_owned(), (*text).to_owned())))
 }
 
-/// The `error` of every fault.
-fn faults(args: &[&str], env: &[(&str, &str)]) -> (i32, Vec<String>) {
+/// The exit code and the errors of a configuration that is refused.
+fn refusal(args: &[&str], env: &[(&str, &str)]) -> (i32, Vec<String>) {
     let exit = run(args, env).expect_err("a fault");
     let errors = exit.stderr.lines().filter_map(|line| {
         let line: serde_json::Value = serde_json::from_str(line).ok()?;
@@ -37,7 +38,7 @@ fn origin(loaded: &Loaded, name: &str) -> String {
 }
 
 #[test]
-fn nothing_said_is_the_default_with_etcds_one_remark() {
+fn without_settings_the_defaults_apply_with_one_note() {
     let loaded = run(&[], &[]).unwrap();
     assert_eq!(loaded.config, Config::default());
     assert_eq!(loaded.notes, ["'data-dir' was empty; using default default.etcd"]);
@@ -46,7 +47,7 @@ fn nothing_said_is_the_default_with_etcds_one_remark() {
 }
 
 #[test]
-fn flags_cover_variables_cover_the_file_covers_defaults() {
+fn flags_override_variables_which_override_the_file() {
     let file = file("name: f\nwal-dir: /f\nsnapshot-count: 3\n");
     let path = file.path().to_str().unwrap();
     let env = [("ETCD_NAME", "v"), ("ETCD_WAL_DIR", "/v"), ("ETCD_CONFIG_FILE", path)];
@@ -79,9 +80,9 @@ fn the_flag_names_the_file_before_the_variable_does() {
     assert_eq!(loaded.config.member.name, "mine");
 }
 
-/// Wherever the empty text stands, a server listens for clients and members, as etcd does.
+/// As in etcd, an empty URL list in any source leaves the default listeners.
 #[test]
-fn no_url_at_all_is_the_default() {
+fn an_empty_url_list_keeps_the_default() {
     let file = file("listen-client-urls: ''\nlisten-peer-urls: []\nauto-compaction-mode: ''\n");
     let path = format!("--config-file={}", file.path().display());
     let flags = ["--listen-client-urls=", "--listen-peer-urls=", "--advertise-client-urls="];
@@ -92,7 +93,7 @@ fn no_url_at_all_is_the_default() {
 }
 
 #[test]
-fn every_branch_of_the_tree_is_reached_by_its_flags() {
+fn flags_set_the_fields_of_every_section() {
     let loaded = run(
         &[
             "--auto-compaction-mode=revision",
@@ -130,11 +131,11 @@ fn every_branch_of_the_tree_is_reached_by_its_flags() {
 }
 
 #[test]
-fn comparisons_are_off_until_asked_for_under_any_name() {
-    let usual = run(&[], &[]).unwrap().config.comparisons;
-    assert_eq!(usual, Comparisons::default());
-    assert!(!usual.initial && usual.everything.is_zero() && !usual.kept);
-    let all = Comparisons {
+fn corruption_checks_are_off_until_enabled_under_either_name() {
+    let default = run(&[], &[]).unwrap().config.comparisons;
+    assert_eq!(default, CorruptionChecks::default());
+    assert!(!default.initial && default.everything.is_zero() && !default.kept);
+    let all = CorruptionChecks {
         initial: true,
         everything: Duration::from_secs(3600),
         kept: true,
@@ -158,19 +159,19 @@ fn comparisons_are_off_until_asked_for_under_any_name() {
 }
 
 #[test]
-fn feature_gates_are_known_with_their_stage_and_what_stands_for_all_of_it() {
+fn feature_gates_are_listed_with_their_stage() {
     let on = |args: &[&str]| {
         let gates = run(args, &[]).unwrap().config.features.gates;
         let on = gates.into_iter().filter(|gate| gate.on);
         on.map(|gate| (gate.name, gate.stage)).collect::<Vec<_>>()
     };
-    let usual = [("TxnModeWriteWithSharedBuffer", "BETA"), ("FastLeaseKeepAlive", "BETA")];
-    assert_eq!(on(&[]), usual);
+    let default = [("TxnModeWriteWithSharedBuffer", "BETA"), ("FastLeaseKeepAlive", "BETA")];
+    assert_eq!(on(&[]), default);
     let one = on(&["--experimental-compact-hash-check-enabled"]);
     assert!(one.contains(&("CompactHashCheck", "ALPHA")) && one.len() == 3, "{one:?}");
     assert_eq!(on(&["--feature-gates=AllBeta=false"]), []);
     let beta = on(&["--feature-gates=AllBeta=true,FastLeaseKeepAlive=false"]);
-    assert_eq!(beta, [("AllBeta", "BETA"), usual[0]]);
+    assert_eq!(beta, [("AllBeta", "BETA"), default[0]]);
 }
 
 #[test]
@@ -197,42 +198,38 @@ fn tokens_are_configured_by_flag_variable_and_file_alike() {
     let loaded = run(&["--bcrypt-cost=3"], &[]).unwrap();
     assert_eq!(loaded.config.auth.bcrypt_cost, 10);
     assert_eq!(loaded.warnings, ["--bcrypt-cost=3 is not between 4 and 31; using 10"]);
-    let (code, errors) = faults(&["--auth-token=jwt,sign-method=RS256"], &[]);
+    let (code, errors) = refusal(&["--auth-token=jwt,sign-method=RS256"], &[]);
     assert_eq!((code, errors.len()), (1, 1));
     assert!(errors[0].starts_with("auth: invalid auth options: "), "{errors:?}");
 }
 
 #[test]
-fn a_setting_of_a_later_step_is_refused_in_one_line_unless_it_is_the_default() {
-    for args in [["--memory-mlock"].as_slice(), &["--enable-distributed-tracing"]] {
-        let (code, errors) = faults(args, &[]);
-        assert_eq!((code, errors.len()), (1, 1), "{args:?}: {errors:?}");
-    }
+fn settings_at_their_default_get_no_warning() {
     for args in [["--discovery="].as_slice(), &["--proxy=off"]] {
         assert!(run(args, &[]).is_ok_and(|loaded| loaded.warnings.is_empty()), "{args:?}");
     }
 }
 
 #[test]
-fn the_first_members_are_found_in_one_way() {
+fn only_one_bootstrap_method_may_be_set() {
     let found = run(&["--discovery=http://h:1/t"], &[]).unwrap().config.cluster;
     assert_eq!(
         found.discovery,
         Discovery::Url { url: "http://h:1/t".into(), proxy: String::new() }
     );
     assert!(found.initial_members.is_empty());
-    for (args, fault) in [
+    for (args, expected) in [
         (["--discovery=http://h:1/t", "--discovery-srv=d"].as_slice(), "multiple discovery"),
         (&["--discovery-srv=d", "--initial-cluster=a=http://a:1"], "multiple discovery"),
         (&["--discovery-token=t"], "both --discovery-token and --discovery-endpoints"),
     ] {
-        let (_, errors) = faults(args, &[]);
-        assert!(errors.iter().any(|error| error.contains(fault)), "{args:?}: {errors:?}");
+        let (_, errors) = refusal(args, &[]);
+        assert!(errors.iter().any(|error| error.contains(expected)), "{args:?}: {errors:?}");
     }
 }
 
 #[test]
-fn a_member_too_many_is_a_proxy_where_etcd_has_one() {
+fn a_surplus_member_falls_back_to_a_proxy_as_in_etcd() {
     for (args, falls_back) in [
         (["--discovery=http://h:1/t"].as_slice(), true),
         (&["--discovery=http://h:1/t", "--discovery-fallback=exit"], false),
@@ -242,19 +239,19 @@ fn a_member_too_many_is_a_proxy_where_etcd_has_one() {
         let proxying = run(args, &[]).unwrap().config.proxying;
         assert_eq!((proxying.mode, proxying.falls_back), (ProxyMode::Off, falls_back), "{args:?}");
     }
-    // A proxy advertises nothing.
+    // A proxy needs no advertise URLs.
     let proxy = ["--proxy=readonly", "--listen-client-urls=http://localhost:1"];
     assert_eq!(run(&proxy, &[]).unwrap().config.proxying.mode, ProxyMode::Readonly);
 }
 
 #[test]
-fn nothing_is_ignored_in_silence() {
+fn settings_without_effect_get_a_warning() {
     for (args, warning) in [
         ("--max-wals=3", "max-wals (flag --max-wals) changes nothing"),
         ("--snapshot", "snapshot (flag --snapshot) changes nothing"),
         ("--backend-batch-limit=3", "backend-batch-limit"),
         ("--proxy-failure-wait=7", "a proxy goes to another member at once"),
-        ("--peer-auto-tls", "scheme is HTTP while self-made certificates are asked for"),
+        ("--peer-auto-tls", "scheme is HTTP while auto TLS is enabled"),
         ("--cert-file=/c", "scheme is HTTP while key and cert files are present"),
         ("--client-cert-auth", "scheme is HTTP while client certificates are demanded"),
         ("--unsafe-no-fsync", "unsafe-no-fsync is set"),
@@ -269,7 +266,7 @@ fn nothing_is_ignored_in_silence() {
 }
 
 #[test]
-fn plaintext_that_others_can_reach_is_warned_of_or_ruled_out() {
+fn remote_plaintext_urls_get_a_warning_or_are_refused() {
     let reached =
         ["--listen-client-urls=http://0.0.0.0:2379", "--advertise-client-urls=http://a:2379"];
     let warnings = run(&reached, &[]).unwrap().warnings;
@@ -279,9 +276,12 @@ fn plaintext_that_others_can_reach_is_warned_of_or_ruled_out() {
     let metrics = metrics.map(|urls| format!("--listen-metrics-urls={urls}"));
     let warnings = run(&[&metrics[0]], &[]).unwrap().warnings;
     assert_eq!(warnings.len(), 2, "{warnings:?}");
-    assert!(warnings.iter().all(|told| told.contains("read metrics and health")), "{warnings:?}");
-    // The defaults listen and advertise on four URLs of this machine.
-    assert_eq!(faults(&["--require-tls"], &[]).1.len(), 4);
+    assert!(
+        warnings.iter().all(|warning| warning.contains("read metrics and health")),
+        "{warnings:?}"
+    );
+    // One error for each of the four default listen and advertise URLs, which are plaintext.
+    assert_eq!(refusal(&["--require-tls"], &[]).1.len(), 4);
     let tls = [
         "--require-tls",
         "--auto-tls",
@@ -294,19 +294,17 @@ fn plaintext_that_others_can_reach_is_warned_of_or_ruled_out() {
     ];
     assert!(run(&tls, &[]).unwrap().config.tls.required);
     let (code, errors) =
-        faults(&[&tls[..], &["--listen-metrics-urls=http://127.0.0.1:1"]].concat(), &[]);
+        refusal(&[&tls[..], &["--listen-metrics-urls=http://127.0.0.1:1"]].concat(), &[]);
     assert_eq!((code, errors.len()), (1, 1));
     assert!(errors[0].contains("write https://127.0.0.1:1"), "{errors:?}");
 }
 
 #[test]
-fn all_faults_of_all_layers_are_told_at_once() {
+fn errors_of_all_layers_are_reported_at_once() {
     let file = file("max-txn-ops: x\n");
     let path = format!("--config-file={}", file.path().display());
-    let (code, errors) = faults(
-        &[&path, "--heartbeat-interval=0", "--memory-mlock"],
-        &[("ETCD_SNAPSHOT_COUNT", "x")],
-    );
+    let (code, errors) =
+        refusal(&[&path, "--heartbeat-interval=0", "--logger=x"], &[("ETCD_SNAPSHOT_COUNT", "x")]);
     assert_eq!((code, errors.len()), (1, 4), "{errors:?}");
     assert!(
         errors[0].ends_with(":1: max-txn-ops: invalid value \"x\": parse error"),
@@ -316,9 +314,9 @@ fn all_faults_of_all_layers_are_told_at_once() {
 }
 
 #[test]
-fn secrets_are_neither_shown_nor_told() {
+fn secrets_appear_in_no_output() {
     let env = [("ETCD_DISCOVERY_PASSWORD", "hunter2")];
-    let exit = run(&["--memory-mlock"], &env).unwrap_err();
+    let exit = run(&["--logger=x"], &env).unwrap_err();
     assert!(!exit.stderr.contains("hunter2"), "{}", exit.stderr);
     assert!(!format!("{:?}", run(&[], &env).unwrap()).contains("hunter2"));
     let file = file("discovery-config: {client: {auth: {password: [hunter2]}}}");
@@ -326,7 +324,7 @@ fn secrets_are_neither_shown_nor_told() {
 }
 
 #[test]
-fn help_and_version_end_well_and_misuse_explains_itself() {
+fn help_and_version_succeed_and_misuse_prints_the_usage() {
     let help = run(&["--help"], &[]).unwrap_err();
     assert_eq!(help.code, 0);
     assert!(help.stdout.contains("--listen-client-urls") && help.stderr.starts_with("Usage:"));
@@ -341,13 +339,13 @@ fn help_and_version_end_well_and_misuse_explains_itself() {
 }
 
 #[test]
-fn the_sample_file_is_good_and_shows_the_defaults_of_the_code() {
+fn the_sample_file_is_valid_and_shows_the_defaults() {
     const SAMPLE: &str = include_str!("../../packaging/etcd.conf.yml");
     let sample = file(SAMPLE);
     let checked = check_file(sample.path().to_str().unwrap());
-    assert_eq!((checked.faults, checked.warnings), (Vec::new(), Vec::new()));
+    assert_eq!((checked.errors, checked.warnings), (Vec::new(), Vec::new()));
     assert_eq!(checked.config, Some(Config::default()));
-    // With every commented setting in force, it says what would hold without it.
+    // Uncommenting every setting of the sample configuration file must change nothing.
     let bare: String = SAMPLE
         .lines()
         .map(|line| match line.trim_start().strip_prefix('#') {
@@ -357,14 +355,113 @@ fn the_sample_file_is_good_and_shows_the_defaults_of_the_code() {
         .collect::<Vec<_>>()
         .join("\n");
     let contents = file::parse("sample", &bare);
-    assert_eq!((&contents.faults, &contents.mistakes), (&Vec::new(), &Vec::new()));
-    let shown: Vec<&str> = contents.given.iter().map(|given| given.setting.name).collect();
-    for given in &contents.given {
-        let usual = value::parse(given.setting.kind, given.setting.default);
-        assert_eq!(Ok(&given.value), usual.as_ref(), "{}", given.setting.name);
+    assert_eq!((&contents.errors, &contents.ignored), (&Vec::new(), &Vec::new()));
+    let keys: Vec<&str> = contents.entries.iter().map(|entry| entry.key).collect();
+    for entry in &contents.entries {
+        assert!(settings::is_default(entry), "{}", entry.key);
     }
-    for setting in table::all().filter(|setting| setting.status == Status::Live) {
-        let in_file = setting.has_flag() && setting.paths().next().is_some();
-        assert!(!in_file || shown.contains(&setting.name), "{} is not in the sample", setting.name);
+    for setting in settings::all().filter(|setting| setting.no_effect.is_none()) {
+        let in_file = !setting.is_gate() && setting.paths().next().is_some();
+        assert!(!in_file || keys.contains(&setting.name), "{} is not in the sample", setting.name);
+    }
+}
+
+#[test]
+fn origins_and_spellings_come_from_the_metadata_of_the_stack() {
+    let entries = |flag, text, origin| {
+        settings::parse(settings::by_flag(flag).unwrap(), flag, text, &origin).unwrap()
+    };
+    let name = Member::NAME;
+    let mut stack = settings::defaults();
+    assert_eq!((name.get(&stack), stack.describe("name")), ("default".into(), "default".into()));
+    stack.merge(entries("name", "f", Origin::file("e.yml", 3)));
+    assert_eq!(stack.describe("name"), "file e.yml:3");
+    stack.merge(entries("name", "v", Origin::variable("ETCD_NAME")));
+    stack.merge(entries("name", "a", Origin::flag("name")));
+    stack.merge(entries("name", "b", Origin::flag("name")));
+    assert_eq!((name.get(&stack), stack.describe("name")), ("b".into(), "flag --name".into()));
+    assert_eq!(
+        load::overridden(&stack),
+        ["name: flag --name holds and covers file e.yml:3, environment ETCD_NAME"]
+    );
+    assert_eq!(stack.describe("data-dir"), "default");
+    let alias = "experimental-compact-hash-check-time";
+    stack.merge(entries(alias, "1s", Origin::flag(alias)));
+    assert_eq!(CorruptionChecks::COMPACT_HASH_INTERVAL.spelling(&stack), alias);
+}
+
+#[test]
+fn a_list_replaces_the_list_below_it() {
+    let loaded = run(&[], &[("ETCD_CORS", "http://a:1")]).unwrap();
+    assert_eq!(loaded.config.member.cors, ["http://a:1"]);
+}
+
+#[test]
+fn a_gate_is_set_by_the_list_and_by_its_older_flag() {
+    let list = [("ETCD_FEATURE_GATES", "LeaseCheckpoint=true")];
+    let is_on = |args: &[&str]| run(args, &list).unwrap().config.features.lease_checkpoint;
+    assert!(is_on(&[]));
+    assert!(!is_on(&["--experimental-enable-lease-checkpoint=false"]));
+}
+
+#[test]
+fn every_feature_gate_is_accepted_and_those_that_only_tune_are_named_in_a_warning() {
+    let loaded = run(&["--feature-gates=AllAlpha=true,AllBeta=false"], &[]).unwrap();
+    let features = loaded.config.features;
+    assert!(features.priority_request && features.set_member_local_addr);
+    assert_eq!(features.gates.len(), 11);
+    assert!(features.gates.iter().all(|gate| gate.on == (gate.stage == "ALPHA")));
+    let warned: Vec<_> = loaded.warnings.iter().filter_map(|line| line.split(' ').next()).collect();
+    let tuning = ["StopGRPCServiceOnDefrag", "TxnModeWriteWithSharedBuffer", "FastLeaseKeepAlive"];
+    assert_eq!(warned, [&["LeaseCheckpointPersist"][..], &tuning].concat());
+}
+
+#[test]
+fn the_emulated_version_comes_from_flag_variable_or_file_and_shows_in_the_version() {
+    let file = file("emulated-version: 3.5\n");
+    let path = format!("--config-file={}", file.path().display());
+    let variable = [("ETCD_EMULATED_VERSION", "3.5")];
+    for (args, env, release) in [
+        (vec![], &[][..], "3.7.5"),
+        (vec!["--emulated-version=3.5"], &[], "3.5.33"),
+        (vec![], &variable, "3.5.33"),
+        (vec![&path], &[], "3.5.33"),
+        (vec!["--emulated-version=3.7"], &variable, "3.7.5"),
+    ] {
+        assert_eq!(run(&args, env).unwrap().config.member.emulated_version.release(), release);
+        let version = run(&[&["--version"], &args[..]].concat(), env).unwrap_err().stdout;
+        assert!(version.starts_with(&format!("etcd Version: {release}\n")), "{version}");
+    }
+    let refused = run(&["--emulated-version=3.6"], &[]).unwrap_err();
+    assert!(refused.code == 2 && refused.stderr.contains("must be one of: 3.5, 3.7"));
+    assert_eq!(Member::default().emulated_version, Default::default());
+}
+
+#[test]
+fn tracing_is_configured_under_both_names_and_its_rate_is_checked_when_enabled() {
+    for prefix in ["--", "--experimental-"] {
+        let flags = [
+            "enable-distributed-tracing",
+            "distributed-tracing-address=collector:1",
+            "distributed-tracing-service-name=store",
+            "distributed-tracing-instance-id=db1",
+            "distributed-tracing-sampling-rate=1000000",
+        ];
+        let flags = flags.map(|flag| format!("{prefix}{flag}"));
+        let loaded = run(&flags.each_ref().map(String::as_str), &[]).unwrap();
+        let expected = Tracing {
+            enabled: true,
+            address: "collector:1".into(),
+            service_name: "store".into(),
+            instance_id: "db1".into(),
+            sampling_rate: 1_000_000,
+        };
+        assert_eq!((loaded.config.tracing, loaded.warnings), (expected, vec![]));
+    }
+    for rate in [-1, 1_000_001] {
+        let flag = format!("--distributed-tracing-sampling-rate={rate}");
+        let (_, errors) = refusal(&[&flag, "--enable-distributed-tracing"], &[]);
+        assert!(errors[0].ends_with("it must be between 0 and 1000000"), "{errors:?}");
+        assert_eq!(run(&[&flag], &[]).unwrap().warnings.len(), 1);
     }
 }

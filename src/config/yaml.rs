@@ -1,4 +1,4 @@
-//! A YAML document as a tree in which every key and value knows its line.
+//! Parses a YAML document with saphyr into a tree that records the line of every key and value.
 
 pub(super) mod dialect;
 
@@ -10,38 +10,33 @@ use saphyr_parser::{Event, Parser, ScalarStyle, ScanError, Span, StrInput, Tag};
 
 /// Nesting beyond which a file is refused; etcd's deepest key is four levels down.
 const MAX_DEPTH: usize = 64;
-/// What all aliases of a file may stand for, as [`Node::size`] counts it.
+/// The limit on the total [`Node::size`] of expanded aliases, against "billion laughs" files.
 const MAX_ALIASED: usize = 1 << 20;
-/// How often a text is repaired and parsed again.
+/// Max times that a file is rewritten and reparsed for syntax that go-yaml accepts but saphyr not.
 const MAX_REPAIRS: usize = 1000;
 
-/// A value and where it stands.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Node {
-    /// Line, from one.
+    /// The line number in the YAML file, starting at 1.
     pub(crate) line: usize,
-    /// The value.
     pub(crate) content: Content,
 }
 
-/// What a value is.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Content {
-    /// A word or a number; quoted ones are never null or a switch.
+    /// A string, number, boolean or null, not yet interpreted.
     Scalar {
-        /// The text without its quotes.
         text: String,
-        /// Whether it stood without quotes.
+        /// Whether the scalar is unquoted; only then can it be null.
         plain: bool,
     },
-    /// A list.
     List(Vec<Node>),
-    /// Keys, their lines, and their values, in the order of the file.
+    /// A YAML mapping's entries as key, line number of the key, and value, in file order.
     Map(Vec<(String, usize, Node)>),
 }
 
 impl Node {
-    /// Whether it is nothing: `key:`, `~` or `null`.
+    /// Whether the value is YAML's null: empty, `~` or `null`.
     pub(crate) fn is_null(&self) -> bool {
         matches!(&self.content, Content::Scalar { text, plain: true }
             if matches!(text.as_str(), "" | "~" | "null" | "Null" | "NULL"))
@@ -59,7 +54,7 @@ impl Node {
         self.children().into_iter().map(|child| child.height() + 1).max().unwrap_or_default()
     }
 
-    /// About the bytes that a copy takes.
+    /// The approximate number of bytes that a clone takes.
     fn size(&self) -> usize {
         let text = match &self.content {
             Content::Scalar { text, .. } => text.len(),
@@ -70,12 +65,10 @@ impl Node {
     }
 }
 
-/// What is wrong with a document, and in which line.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct YamlError {
-    /// Line, from one.
+    /// The line number in the YAML file, starting at 1.
     pub(crate) line: usize,
-    /// The fault.
     pub(crate) text: String,
 }
 
@@ -91,10 +84,7 @@ impl From<ScanError> for YamlError {
     }
 }
 
-/// Reads the one document of a file; an empty file is an empty map.
-///
-/// # Errors
-/// The first fault of syntax, with its line.
+/// Parses a file that must have at most one document. An empty file is an empty map.
 pub(crate) fn parse(text: &str) -> Result<Node, YamlError> {
     match first_document(text)? {
         (document, None) => Ok(document),
@@ -104,10 +94,8 @@ pub(crate) fn parse(text: &str) -> Result<Node, YamlError> {
     }
 }
 
-/// Reads the first document, which is all that etcd reads, and finds the line at which other content follows.
-///
-/// # Errors
-/// The first fault of syntax in that document, with its line.
+/// Parses the first document, the only one that etcd reads. Also returns the line at which further
+/// content begins.
 pub(super) fn first_document(text: &str) -> Result<(Node, Option<usize>), YamlError> {
     let mut text = dialect::normalize(text);
     for _ in 0..MAX_REPAIRS {
@@ -140,7 +128,7 @@ pub(super) fn first_document(text: &str) -> Result<(Node, Option<usize>), YamlEr
 struct Reader<'a> {
     parser: Parser<'a, StrInput<'a>>,
     anchors: HashMap<usize, Node>,
-    /// The size of all that aliases have stood for.
+    /// The total size of the aliases expanded so far.
     aliased: usize,
 }
 
@@ -150,7 +138,7 @@ impl<'a> Reader<'a> {
         Ok(self.parser.next_event().transpose()?.unwrap_or((Event::StreamEnd, end)))
     }
 
-    /// The first event within the next document.
+    /// The first parser event within the next YAML document.
     fn next_root(&mut self) -> Result<Option<(Event<'a>, Span)>, YamlError> {
         loop {
             match self.next()? {
@@ -251,7 +239,8 @@ fn scalar(text: String, style: ScalarStyle, tag: Option<&Tag>) -> Content {
     }
 }
 
-/// The entries that the merge key `<<` stands for; of a list of maps, those of the first come last and so hold.
+/// The entries that the merge key `<<` adds. In a list of maps the first has precedence, so its
+/// entries come last.
 fn merge(value: Node) -> Result<Vec<(String, usize, Node)>, YamlError> {
     match value.content {
         Content::Map(entries) => Ok(entries),
@@ -308,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn faults_of_syntax_name_their_line() {
+    fn syntax_errors_name_their_line() {
         for (text, line) in [
             ("a: 1\nb: [x", 3),
             ("a: 1\n---\nb: 2\n", 3),
@@ -322,7 +311,7 @@ mod tests {
     }
 
     #[test]
-    fn aliases_cannot_blow_a_file_up() {
+    fn alias_expansion_is_limited() {
         let levels =
             (1..40).map(|level| format!("k{level}: &a{level} [*a{0}, *a{0}]\n", level - 1));
         let text = format!("k0: &a0 x\n{}", levels.collect::<String>());

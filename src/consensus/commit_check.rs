@@ -1,7 +1,7 @@
-//! Finds out for health checks whether a write can commit.
+//! Checks for the health endpoints that a write can commit.
 //!
-//! A linearizable read does not tell: members confirm their leader without touching the disk, also when theirs hangs or
-//! their log lags far behind. Only an entry that commits does.
+//! A linearizable read is not enough: followers confirm their leader without touching the disk,
+//! even when their disk hangs or their log lags far behind. Only a committed entry proves it.
 
 use std::time::{Duration, Instant};
 
@@ -12,33 +12,33 @@ use super::node::Node;
 use crate::proto::etcdserverpb::AlarmRequest;
 use crate::proto::internal::request::Op;
 
-/// How long a success holds for further checks. They need no login, and must not be a way to fill the log.
+/// How long a successful commit check is reused. Health checks need no login, so they must not be a
+/// way to fill the log.
 const VALID_FOR: Duration = Duration::from_millis(100);
 
-/// When the last check that succeeded began. Held during a check, so that there is one at a time.
+/// Start time of the last successful commit check. Locked during a check, so only one runs at a
+/// time.
 #[derive(Default)]
 pub(super) struct LastCommit(Mutex<Option<Instant>>);
 
 impl Node {
-    /// Waits until an entry commits and is applied here; proposes one that changes nothing. Call it after a
-    /// linearizable read, so that entries which had committed before do not count.
-    ///
-    /// # Errors
-    /// When none does within the time of a proposal.
+    /// Proposes a no-op and waits until any new entry is committed and applied locally. Call it
+    /// after a linearizable read, so that entries committed earlier do not count.
     pub async fn check_commit(&self) -> Result<(), ProposeError> {
-        // Its own disk is watched, and there is no other.
+        // A single-member cluster commits with only its own disk, which is monitored separately.
         if self.status().is_leader && self.members().len() == 1 {
             return Ok(());
         }
-        let (began, applied) = (self.shared.clock.now(), self.status().applied);
+        let (began, applied) = (Instant::now(), self.status().applied);
         let check = async {
             let mut last = self.last_commit.0.lock().await;
             if last.is_none_or(|last| last + VALID_FOR < began) {
-                let (now, proposer) = (self.shared.clock.now(), self.proposer());
+                let (now, proposer) = (Instant::now(), self.proposer());
                 tokio::select! {
                     () = self.applied(applied + 1) => {}
-                    // Listing the alarms goes through the log, as in etcd. An overloaded member refuses it, and then the
-                    // entries of clients tell.
+                    // The no-op proposal is an alarm listing, which goes through the log as in
+                    // etcd. An overloaded member refuses it, but then the entries of clients prove
+                    // that writes commit.
                     Ok(_) = proposer.propose(Op::Alarm(AlarmRequest::default())) => {}
                 }
                 *last = Some(now);

@@ -1,4 +1,5 @@
-//! `--force-new-cluster`: a member whose cluster has lost its quorum for good goes on alone.
+//! `--force-new-cluster`: turns a member whose cluster lost its quorum into a single-member
+//! cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -6,22 +7,19 @@ use std::io;
 use openraft::storage::RaftLogStorage;
 use openraft::{EntryPayload, RaftLogReader};
 
-use super::applying::state_machine::Durable;
-use super::origin::term_after;
+use super::applying::apply::Durable;
 use super::raft::log_store::LogStore;
 use super::raft::types::{LogEntry, LogId, Membership, Peer, StoredMembership, Vote};
-use crate::types::clock::Clock;
+use super::restore::term_after;
 use crate::types::ids::MemberId;
 
-/// Where a member is said to be reached whose addresses are not known: etcd's words for it.
+/// The peer URLs that etcd assumes for a member that is missing from its own membership.
 const UNKNOWN: [&str; 2] = ["http://localhost:2380", "http://localhost:7001"];
 
-/// Appends a configuration in which `id` is alone. Everything in the log stays: what of it had been
-/// committed is known only up to a mark that may be old, and clients were told of it. etcd drops what
-/// lies behind the mark.
+/// Appends a membership entry in which `id` is the only member.
 ///
-/// # Errors
-/// When the log cannot be read or written.
+/// Unlike etcd, this keeps the entries after the stored commit index: that index may be stale, and
+/// those entries may have been acknowledged to clients.
 pub(super) async fn forget_others(
     log: &mut LogStore,
     state: &Durable,
@@ -29,7 +27,7 @@ pub(super) async fn forget_others(
 ) -> io::Result<()> {
     let kept = log.last()?;
     let last = kept.max(state.applied);
-    // It died after it had taken over a state and before it cut its log, which goes on behind the state.
+    // If the member crashed between installing a snapshot and purging its log, purge the log now.
     if let Some(received) = last
         && last > kept
     {
@@ -46,14 +44,14 @@ pub(super) async fn forget_others(
     let voters = vec![BTreeSet::from([id.0])];
     let membership =
         Membership::new(voters, BTreeMap::from([(id.0, peer)])).map_err(io::Error::other)?;
-    // The others may have gone through terms that this member never heard of.
+    // Skip ahead in terms: the other members may have reached terms that this member never saw.
     let voted = log.newest().term().max(term);
-    log.save_vote(&Vote::new(term_after(voted, Clock), id.0)).await?;
+    log.save_vote(&Vote::new(term_after(voted), id.0)).await?;
     tracing::info!(member = %id, index = log_id.index + 1, "forcing restart member");
     log.append_durably(LogEntry { log_id, payload: EntryPayload::Membership(membership) }).await
 }
 
-/// The newest configuration in the log.
+/// The last membership entry in the log, if any.
 async fn newest(log: &mut LogStore, last: Option<LogId>) -> io::Result<Option<StoredMembership>> {
     let end = last.map_or(0, |last| last.index + 1);
     let mut from = 0;
@@ -89,13 +87,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_not_known_to_be_agreed_on_stays_too() {
-        let folder = tempfile::tempdir().unwrap();
-        let (wal, recovered) = Wal::open(folder.path(), WalOptions::default()).unwrap();
+    async fn entries_not_known_to_be_committed_are_kept() {
+        let dir = tempfile::tempdir().unwrap();
+        let (wal, recovered) = Wal::open(dir.path(), WalOptions::default()).unwrap();
         let mut log = LogStore::new(wal, &recovered, MemberId(2)).unwrap();
         let founded = EntryPayload::Membership(configuration(&[1, 2, 3]));
         log.append_durably(LogEntry { log_id: ID(0), payload: founded }).await.unwrap();
-        // A leader that is gone has answered its client; this member never heard of that.
+        // The old leader acknowledged this entry to a client, but this member never saw it
+        // committed.
         log.append_durably(LogEntry { log_id: ID(1), payload: EntryPayload::Blank }).await.unwrap();
         let state = Durable { applied: Some(ID(0)), membership: StoredMembership::default() };
 
@@ -108,9 +107,9 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_log_that_a_received_state_is_ahead_of_goes_on_behind_the_state() {
-        let folder = tempfile::tempdir().unwrap();
-        let (wal, recovered) = Wal::open(folder.path(), WalOptions::default()).unwrap();
+    async fn a_log_behind_an_installed_snapshot_continues_after_it() {
+        let dir = tempfile::tempdir().unwrap();
+        let (wal, recovered) = Wal::open(dir.path(), WalOptions::default()).unwrap();
         let mut log = LogStore::new(wal, &recovered, MemberId(2)).unwrap();
         log.append_durably(LogEntry { log_id: ID(0), payload: EntryPayload::Blank }).await.unwrap();
         let membership = StoredMembership::new(Some(ID(5)), configuration(&[1, 2, 3]));

@@ -1,4 +1,4 @@
-//! The decoders of log entries and of members' messages for hostile bytes.
+//! Fuzz entry points for the decoders of log entries and peer messages.
 
 use bytes::Bytes;
 use openraft::EntryPayload;
@@ -15,7 +15,7 @@ use crate::types::fuzz::Seed;
 
 pub(crate) use super::peers::fuzz::{append, message};
 
-/// An entry, an id, a vote and a membership; what reads as one of the short forms is written the same.
+/// Decodes `bytes` as an entry, a log ID, a vote and a membership. IDs and votes must round-trip.
 pub(crate) fn entry(bytes: &[u8]) {
     let _ = decode_entry(LogId::new_term_index(1, 1), Bytes::copy_from_slice(bytes));
     if let Ok(id) = decode_log_id(bytes) {

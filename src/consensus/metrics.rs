@@ -1,4 +1,4 @@
-//! Metrics of consensus, under etcd's names.
+//! Raft and proposal metrics, under etcd's names.
 
 use std::time::Duration;
 
@@ -7,7 +7,6 @@ use super::peers::PeerMetrics;
 use crate::state::KINDS;
 use crate::telemetry::metrics::{IntCounter, IntCounterVec, IntGauge, Registry, Timed};
 
-/// What consensus counts.
 #[derive(Clone, Debug)]
 pub(crate) struct Metrics {
     pub(crate) has_leader: IntGauge,
@@ -26,11 +25,10 @@ pub(crate) struct Metrics {
     pending: IntGauge,
     requests: Timed<KINDS>,
     installing: IntGauge,
-    /// What goes between members.
     pub(crate) peers: PeerMetrics,
 }
 
-/// Counts a proposal as pending, or a snapshot as being installed, until dropped.
+/// Decrements a gauge of pending proposals or snapshot installations when dropped.
 pub(crate) struct Pending<'a>(&'a IntGauge);
 
 impl Drop for Pending<'_> {
@@ -40,7 +38,6 @@ impl Drop for Pending<'_> {
 }
 
 impl Metrics {
-    /// Registers everything with `registry`.
     pub(crate) fn new(registry: &Registry) -> Self {
         Self {
             has_leader: registry.gauge("etcd_server_has_leader", "1 if a leader is known."),
@@ -86,7 +83,7 @@ impl Metrics {
         }
     }
 
-    /// Counts the results of learner promotions. Another leader counts its own.
+    /// Counts the result of a learner promotion, unless this member is not the leader.
     pub(crate) fn promotion<T>(&self, decided: &Result<T, ChangeError>) {
         match decided {
             Ok(_) => self.promoted.inc(),
@@ -101,8 +98,8 @@ impl Metrics {
         Pending(&self.installing)
     }
 
-    /// Counts a request that was proposed: how long it took until it was applied, or given up. One that was
-    /// refused when it was applied succeeded, as in etcd.
+    /// Records the duration of a proposal. As in etcd, a request that the state machine refused
+    /// counts as a success.
     pub(crate) fn requested(&self, (kind, name): (usize, &str), success: bool, took: Duration) {
         self.requests.observe(kind, &[name], success, took);
     }

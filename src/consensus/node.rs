@@ -1,10 +1,9 @@
-//! One member of a cluster: starts the parts of consensus, hands out their handles, stops them.
+//! One Raft member: starts the parts of consensus and hands out their handles.
 //!
-//! The core and its tasks run on the runtime that serves clients. On a thread of their own, the way
-//! of a request takes two more wake-ups of a thread; measured with one request in flight, that
-//! raised the processor time of a put from 170 to 290 microseconds, and on busy processors its
-//! latency many times over. What may block has threads of its own: the log,
-//! and the state but for what takes microseconds.
+//! openraft and its tasks run on the runtime that serves clients. A separate thread would add two
+//! wake-ups to each request; with one request in flight, that raised the CPU time of a put from 170
+//! to 290 µs, and its latency on a busy machine many times over. Blocking work has its own threads:
+//! the WAL, and all but the smallest writes to the state.
 
 use std::sync::Arc;
 #[cfg(test)]
@@ -14,27 +13,28 @@ use openraft::Raft;
 use openraft::async_runtime::WatchReceiver;
 use tokio::sync::{mpsc, oneshot, watch};
 
-use super::applying::apply::Apply;
-use super::applying::apply_thread::ApplyThread;
-use super::applying::state_machine::{Applier, Durable, Work, position};
+use super::applying::apply::{Apply, Durable};
+use super::applying::apply_thread::{ApplyThread, Work};
+use super::applying::state_machine::Applier;
 use super::commit_check::LastCommit;
 use super::error::{ConsensusError, ReadError};
-use super::member_parts::{Member, Parts};
 use super::members::Changes;
+use super::membership::{Member, members_of};
 use super::metrics::Metrics;
 use super::peers::{Host, Links, Network, PeerChannel, PeerService, RaftStatistics, Removal};
 use super::propose::proposer::{ProposeLimits, Proposer, Shared};
 use super::raft::raft_core::{RaftCoreParts, core_config, core_error};
-use super::raft::types::{Peer, StoredMembership, TypeConfig};
+use super::raft::types::{TypeConfig, position};
 use super::read::linearizable_reads::LinearReader;
 use super::recovery::open_log;
+use super::settings::Parts;
 use super::status::{Leadership, Reach, Status};
 use crate::tasks::Stage;
 use crate::types::ids::MemberId;
 
 pub(crate) type Core = Raft<TypeConfig, Applier>;
 
-/// A running member. Clones are handles of the same one.
+/// Handle of a running Raft member.
 #[derive(Clone)]
 pub struct Node {
     pub(super) shared: Arc<Shared>,
@@ -44,17 +44,16 @@ pub struct Node {
     peers: PeerService,
     links: Links,
     removal: Removal,
-    /// To the apply thread, which ends when all senders are dropped.
+    /// The apply thread's queue. Weak, because that thread ends when all strong senders are
+    /// dropped.
     work: mpsc::WeakSender<Work>,
     pub(super) id: MemberId,
     pub(super) last_commit: Arc<LastCommit>,
 }
 
 impl Node {
-    /// Starts the member. Returns as soon as it runs; see [`Self::ready`].
-    ///
-    /// # Errors
-    /// When log and state contradict each other, a thread cannot start, or the core refuses.
+    /// Starts the Raft member without waiting for a leader. Fails if its log and state machine
+    /// contradict each other.
     pub async fn start(mut parts: Parts) -> Result<Self, ConsensusError> {
         let (log, state) = open_log(&mut parts).await?;
         let intake = parts.machine.intake();
@@ -71,15 +70,15 @@ impl Node {
             slow: parts.settings.slow_apply,
             supervisor: parts.supervisor.clone(),
         };
-        apply.look_at_members();
+        apply.observe_members();
         let apply_queue = ApplyThread::start(apply).map_err(ConsensusError::Thread)?;
 
         let (identity, metrics) = (parts.identity, shared.metrics.peers.clone());
         let links = Links::new(identity, metrics, parts.supervisor.clone());
-        // The others are told at once that this member is there.
+        // Register the peers now, so that the first probe announces this member to them.
         links.learn(state.membership.membership());
-        let network =
-            Network::new(links.clone(), removal.clone(), apply_queue.work(), Arc::clone(&shared));
+        let (work, reader) = (apply_queue.work(), parts.reader.clone());
+        let network = Network::new(links.clone(), removal.clone(), work, shared.clone(), reader);
         let supervisor = parts.supervisor.clone();
         let raft = RaftCoreParts {
             id,
@@ -87,7 +86,7 @@ impl Node {
             settings: parts.settings,
             shared: Arc::clone(&shared),
             network,
-            beginning: parts.beginning,
+            bootstrap: parts.bootstrap,
             supervisor: parts.supervisor,
         };
         let work = apply_queue.work().downgrade();
@@ -103,7 +102,7 @@ impl Node {
             parts.settings.rules,
         );
         let stop = supervisor.stop_token(Stage::Consensus);
-        supervisor.spawn("replacement", Stage::Consensus, changes.clone().carry_on(stop));
+        supervisor.spawn("replacement", Stage::Consensus, changes.clone().run_replacements(stop));
         let peers = PeerService::new(
             core.clone(),
             Arc::clone(&shared),
@@ -115,10 +114,8 @@ impl Node {
         Ok(Self { shared, core, reader, changes, peers, links, removal, work, id, last_commit })
     }
 
-    /// Waits until a leader is known and this member, if it leads, has caught up with its log.
-    ///
-    /// # Errors
-    /// When that takes longer than `limit`, or the core stops.
+    /// Waits until a leader is known and, if that is this member, it has applied an entry of its
+    /// term.
     #[cfg(test)]
     pub async fn ready(&self, limit: Duration) -> Result<(), ConsensusError> {
         let mut leadership = self.shared.leadership.subscribe();
@@ -131,43 +128,40 @@ impl Node {
         }
     }
 
-    /// The way to propose changes.
     pub fn proposer(&self) -> Proposer {
         Proposer::new(Arc::clone(&self.shared))
     }
 
-    /// The way to make a read linearizable.
     pub fn linear(&self) -> LinearReader {
         self.reader.clone()
     }
 
-    /// The way to change who belongs to the cluster.
+    /// The handle for membership changes.
     pub fn changes(&self) -> &Changes {
         &self.changes
     }
 
-    /// What this member does for the others; to be served on the peer port at once, as without it
-    /// there may be no leader.
+    /// The Raft service for the peer port. Serve it at once: no leader may be electable without it.
     pub fn peers(&self) -> &PeerService {
         &self.peers
     }
 
-    /// The connection to another member for services of the layers above, if its addresses are known.
+    /// The gRPC channel to another member, if its peer URLs are known.
     pub fn peer(&self, id: MemberId) -> Option<PeerChannel> {
         self.links.to(id.0)
     }
 
-    /// Waits until this member is none any more.
+    /// Waits until this member is removed from the cluster.
     pub async fn removed(&self) {
         self.removal.removed().await;
     }
 
-    /// This member's id.
     pub fn id(&self) -> MemberId {
         self.id
     }
 
-    /// A snapshot of what this member knows; costs a few loads.
+    /// The current leader, term and indexes as this member sees them. Cheap: it does not call
+    /// openraft.
     pub fn status(&self) -> Status {
         let leadership = *self.shared.leadership.borrow();
         Status {
@@ -180,46 +174,43 @@ impl Node {
         }
     }
 
-    /// Whether this member lacks so much that another one is sending it the whole state.
+    /// Whether this member is receiving or installing a snapshot from the leader.
     pub fn is_receiving_snapshot(&self) -> bool {
         self.peers.is_receiving_snapshot()
     }
 
-    /// The member voted for in the present term; an elected leader counts as voted for.
+    /// The member that this one voted for in the current term; a known leader counts as voted for.
     pub fn vote(&self) -> Option<MemberId> {
         let server = self.core.server_metrics();
         let vote = server.borrow_watched().vote.leader_id;
         (vote.term > 0).then_some(MemberId(vote.voted_for))
     }
 
-    /// Changes with the leader, the term and the role.
+    /// Subscribes to changes of the leader, the term and this member's role.
     pub fn leadership(&self) -> watch::Receiver<Leadership> {
         self.shared.leadership.subscribe()
     }
 
-    /// The members of the cluster as they were published last, ascending by id.
+    /// The members in openraft's last published metrics, sorted by ID.
     pub fn members(&self) -> Vec<Member> {
         let server = self.core.server_metrics();
         let membership = Arc::clone(&server.borrow_watched().membership_config);
-        listed(&membership)
+        members_of(&membership)
     }
 
-    /// As [`Self::members`], from the consensus loop itself. It publishes only once it has done all there
-    /// was to do, and of that a change of members may be applied and answered before.
-    ///
-    /// # Errors
-    /// When the member has stopped, or the loop does not answer within the time of a proposal.
+    /// Like [`Self::members`], but read from openraft's core task. openraft publishes its metrics
+    /// late, so they can miss a membership change that was already acknowledged.
     pub async fn members_now(&self) -> Result<Vec<Member>, ReadError> {
-        let asked =
+        let request =
             self.core.with_raft_state(|state| Arc::clone(state.membership_state.effective()));
-        match tokio::time::timeout(self.shared.limits.timeout(), asked).await {
-            Ok(Ok(membership)) => Ok(listed(&membership)),
+        match tokio::time::timeout(self.shared.limits.timeout(), request).await {
+            Ok(Ok(membership)) => Ok(members_of(&membership)),
             Ok(Err(_)) => Err(ReadError::Stopped),
             Err(_) => Err(ReadError::Timeout),
         }
     }
 
-    /// How many voters there are, and how many of them are connected to this member or are itself.
+    /// Counts the voters, and those of them that this member is connected to (including itself).
     pub fn reach(&self) -> Reach {
         let members = self.members();
         let voters = members.iter().filter(|member| !member.is_learner);
@@ -229,23 +220,20 @@ impl Node {
         Reach { reached, voters, needed: voters / 2 + 1 }
     }
 
-    /// Waits until the consensus loop and then the apply thread have come to answer: as long as either is
-    /// stuck, this takes.
-    ///
-    /// # Errors
-    /// When the member has stopped.
-    pub async fn comes_round(&self) -> Result<(), ConsensusError> {
+    /// Waits until openraft's core task and then the apply thread respond; hangs while either is
+    /// stuck.
+    pub async fn ping(&self) -> Result<(), ConsensusError> {
         self.core.with_raft_state(|_| ()).await.map_err(core_error)?;
         let stopped = || ConsensusError::Core("the apply thread has stopped".into());
-        let (reply, answer) = oneshot::channel();
+        let (reply, response) = oneshot::channel();
         let work = self.work.upgrade().ok_or_else(stopped)?;
-        work.send(Work::Answer(reply)).await.map_err(|_| stopped())?;
+        work.send(Work::Ping(reply)).await.map_err(|_| stopped())?;
         drop(work);
-        answer.await.map_err(|_| stopped())
+        response.await.map_err(|_| stopped())
     }
 
-    /// What a leader knows of the others: the newest entry each has, counted from one, zero for none
-    /// known; ascending by id. Empty on a member that does not lead.
+    /// On the leader, the 1-based match index of every other member (0 if unknown), sorted by ID.
+    /// Empty on a follower.
     pub fn replicated(&self) -> Vec<(MemberId, u64)> {
         let metrics = self.core.metrics();
         let metrics = metrics.borrow_watched();
@@ -253,15 +241,14 @@ impl Node {
         others.map(|(id, matched)| (MemberId(*id), matched.map_or(0, position))).collect()
     }
 
-    /// Append requests and round trips since the start.
     pub fn statistics(&self) -> RaftStatistics {
         self.shared.metrics.peers.statistics()
     }
 
-    /// Waits until the entry at a position, counted from one, is applied here; for ever if it never is.
+    /// Waits until the entry with this 1-based index is applied locally, which may be never.
     pub async fn applied(&self, index: u64) {
         let mut applied = self.shared.progress.watch_applied();
-        // Fails only when the member stops.
+        // The applied index's sender is dropped only when the member stops.
         if applied.wait_for(|(newest, _)| *newest >= index).await.is_err() {
             std::future::pending::<()>().await;
         }
@@ -279,23 +266,13 @@ impl Node {
     }
 }
 
-pub(super) fn listed(membership: &StoredMembership) -> Vec<Member> {
-    let voters: Vec<u64> = membership.voter_ids().collect();
-    let member = |(id, peer): (&u64, &Peer)| Member {
-        id: MemberId(*id),
-        name: peer.name.clone(),
-        peer_urls: peer.peer_urls.clone(),
-        is_learner: !voters.contains(id),
-    };
-    membership.nodes().map(member).collect()
-}
-
 fn shared(parts: &Parts, state: &Durable) -> Arc<Shared> {
     let limits = ProposeLimits {
         request_bytes: parts.settings.max_request_bytes,
         base_timeout: parts.settings.request_timeout,
         election: parts.settings.election,
+        priority_requests: parts.settings.priority_requests,
     };
     let applied = state.applied.map_or(0, position);
-    Arc::new(Shared::new(applied, Metrics::new(&parts.registry), limits, parts.clock))
+    Arc::new(Shared::new(applied, Metrics::new(&parts.registry), limits))
 }

@@ -1,24 +1,23 @@
-//! Log and state as they were left, and whether they fit together.
+//! Opens the Raft log at startup and checks that it is consistent with the state machine.
 
-use super::applying::apply::applied_state;
-use super::applying::state_machine::{Durable, position};
+use super::applying::apply::{Durable, applied_state};
 use super::error::ConsensusError;
 use super::force_new_cluster;
-use super::member_parts::{Beginning, Parts};
 use super::raft::log_store::LogStore;
-use super::raft::types::decode_log_id;
+use super::raft::types::{decode_log_id, position};
+use super::settings::{Bootstrap, Parts};
 
-/// The log and the state, found to fit together.
+/// Opens the log, checks it against the state, and applies `--force-new-cluster` if requested.
 pub(super) async fn open_log(parts: &mut Parts) -> Result<(LogStore, Durable), ConsensusError> {
     let (wal, id) = (parts.wal.clone(), parts.identity.member);
     let mut log = LogStore::new(wal, &parts.recovered, id).map_err(ConsensusError::Log)?;
-    // What it starts with counts as a snapshot, and the log may be cut up to there.
+    // Sync the state first: it counts as a snapshot from now on, so the log may be purged up to it.
     if parts.machine.applied().is_some() {
         parts.machine.persist().map_err(|error| ConsensusError::Core(error.to_string()))?;
     }
     let state = applied_state(&parts.machine).map_err(ConsensusError::Log)?;
     check_log_covers(&log, &state, parts.machine.received().as_deref())?;
-    if parts.beginning == Beginning::Alone {
+    if parts.bootstrap == Bootstrap::Alone {
         force_new_cluster::forget_others(&mut log, &state, id)
             .await
             .map_err(ConsensusError::Log)?;
@@ -28,9 +27,9 @@ pub(super) async fn open_log(parts: &mut Parts) -> Result<(LogStore, Durable), C
     Ok((log, state))
 }
 
-/// The state never holds more than the log: an entry is durable there before it is applied. If it
-/// does, the end of the log was lost, and entries that clients were told of with it; unless the state
-/// is just as it was received from another member, and the log was not cut yet.
+/// Checks that the log reaches at least as far as the state, since entries are synced before they
+/// are applied. If not, acknowledged entries were lost. The exception is a state just installed
+/// from a snapshot, before the log was purged.
 pub(super) fn check_log_covers(
     log: &LogStore,
     state: &Durable,
@@ -40,7 +39,7 @@ pub(super) fn check_log_covers(
     let received = received.map(decode_log_id).transpose().map_err(ConsensusError::Log)?;
     match (state.applied, last) {
         (Some(applied), _) if Some(applied) == received => Ok(()),
-        // A restored state has a low term and a high index, so the log from before the restore sorts after it.
+        // Compare indexes too: a restored state's log ID can have a lower term but a higher index.
         (Some(applied), last)
             if last.is_none_or(|last| applied > last || applied.index > last.index) =>
         {
@@ -51,7 +50,7 @@ pub(super) fn check_log_covers(
     }
 }
 
-/// Nor is the state older than the oldest entry of the log: it is made durable before the log is cut.
+/// Checks that the state reaches the purged end of the log, since it is synced before every purge.
 fn check_state_reaches_log(log: &LogStore, applied: u64) -> Result<(), ConsensusError> {
     let purged = log.purged().map_err(ConsensusError::Log)?.map_or(0, position);
     if applied < purged {

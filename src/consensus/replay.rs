@@ -1,24 +1,21 @@
-//! Brings a state up to the end of its log without a cluster, for tools.
+//! Applies the rest of a member's log to its state offline, for the tools.
 
 use std::io;
 
 use super::applying::apply::{applied_state, state_entry};
 use super::error::ConsensusError;
 use super::raft::log_store::LogStore;
-use super::raft::types::{LogEntry, decode_entry, decode_log_id, encode_log_id};
+use super::raft::types::{decode_entry, decode_log_id, encode_log_id};
 use super::recovery::check_log_covers;
-use crate::state::Machine;
+use crate::state::{Entry, Machine};
 use crate::storage::wal::{Frame, Recovered, Wal};
 use crate::types::ids::MemberId;
 
-/// Bytes of entries that are applied at once.
+/// Bytes of log entries that the offline replay applies in one batch.
 const BATCH_BYTES: u64 = 4 << 20;
 
-/// Applies every entry that the log has beyond the state, as `--force-new-cluster` does: the commit index on disk may be
-/// older than what clients were told.
-///
-/// # Errors
-/// Log and state do not fit together, or one of them failed.
+/// Applies every log entry beyond the state, as `--force-new-cluster` does: the stored commit index
+/// may be older than what was acknowledged to clients.
 pub fn replay(
     wal: &Wal,
     recovered: &Recovered,
@@ -32,19 +29,21 @@ pub fn replay(
         && let Some(frame) = wal.read(applied.index..next)?.first()
         && frame.id != encode_log_id(applied)
     {
-        // The member had received a snapshot, and not yet dropped the log that it overrules.
+        // The member had installed a snapshot, but not yet purged the log that the snapshot
+        // supersedes.
         return Ok(());
     }
     loop {
         let frames = wal.read_some(next..u64::MAX, BATCH_BYTES)?;
         let Some(last) = frames.last() else { return Ok(()) };
         next = last.index + 1;
-        let entries = frames.into_iter().map(|frame| decode(frame).map(state_entry));
+        let entries = frames.into_iter().map(decode_frame);
         let entries = entries.collect::<io::Result<_>>().map_err(ConsensusError::Log)?;
         machine.apply(entries).map_err(|error| ConsensusError::Core(error.to_string()))?;
     }
 }
 
-fn decode(frame: Frame) -> io::Result<LogEntry> {
-    decode_entry(decode_log_id(&frame.id)?, frame.payload)
+/// Decodes a WAL frame into the entry that the state machine applies.
+pub fn decode_frame(frame: Frame) -> io::Result<Entry> {
+    decode_entry(decode_log_id(&frame.id)?, frame.payload).map(state_entry)
 }

@@ -1,4 +1,4 @@
-//! What a member knows about itself and its leader, for everyone to read without asking the core.
+//! This member's Raft status, readable without calling openraft.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
@@ -7,65 +7,53 @@ use tokio::sync::watch;
 
 use crate::types::ids::MemberId;
 
-/// A moment's view of consensus on this member.
+/// This member's leader, term, role and indexes at one moment.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Status {
-    /// Who leads, as far as is known here.
+    /// The leader, as far as this member knows.
     pub leader: Option<MemberId>,
-    /// The current term.
     pub term: u64,
-    /// Whether this member leads.
     pub is_leader: bool,
-    /// Whether this member has no vote.
     pub is_learner: bool,
-    /// Newest entry known to be committed, counted from one.
+    /// The highest 1-based index known to be committed.
     pub committed: u64,
-    /// Newest entry applied here, counted from one.
     pub applied: u64,
 }
 
-/// Which voters this member is connected with.
+/// How many voters this member is connected to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Reach {
-    /// Those that are, and itself.
+    /// Connected voters, including this member.
     pub reached: usize,
-    /// All of them.
     pub voters: usize,
-    /// So many decide.
+    /// The number of voters that form a quorum.
     pub needed: usize,
 }
 
-/// The leader; [`super::Node::leadership`] has the changes.
+/// The current leader and this member's role; [`super::Node::leadership`] reports changes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Leadership {
-    /// Who leads, as far as is known here.
     pub leader: Option<MemberId>,
-    /// The current term.
     pub term: u64,
     /// Whether this member leads and has applied an entry of its own term, so that it knows
     /// everything that was committed before.
     pub is_leader: bool,
-    /// Whether this member has no vote.
     pub is_learner: bool,
-    /// When a leader was last elected, as seen here.
+    /// When this member last learned of a newly elected leader.
     pub since: Option<Instant>,
 }
 
-/// Counters moved by the committing and the applying side.
+/// The commit and applied indexes (1-based), and the number of requests up to each.
 #[derive(Debug)]
 pub(crate) struct Progress {
-    /// Newest committed entry, from one.
     committed: AtomicU64,
-    /// Newest applied entry, from one, and its term.
+    /// The last applied index and the term of that entry.
     applied: watch::Sender<(u64, u64)>,
-    /// Requests inside committed entries since start.
     committed_requests: AtomicU64,
-    /// Requests inside applied entries since start.
     applied_requests: AtomicU64,
 }
 
 impl Progress {
-    /// Counters of a member that has applied the entry at `applied`, counted from one.
     pub(crate) fn new(applied: u64) -> Self {
         Self {
             committed: AtomicU64::new(applied),
@@ -75,29 +63,30 @@ impl Progress {
         }
     }
 
-    /// Notes entries up to `index` with `requests` in them as committed.
+    /// Records that the entries up to `index`, with `requests` new requests, are committed.
     pub(crate) fn commit(&self, index: u64, requests: u64) {
         self.committed_requests.fetch_add(requests, Ordering::Relaxed);
         self.committed.fetch_max(index, Ordering::Release);
     }
 
-    /// Notes entries up to `index` with `requests` in them as applied and readable.
+    /// Records that the entries up to `index`, with `requests` new requests, are applied and
+    /// readable.
     pub(crate) fn apply(&self, index: u64, term: u64, requests: u64) {
         self.applied_requests.fetch_add(requests, Ordering::Relaxed);
         self.applied.send_replace((index, term));
     }
 
-    /// Newest committed entry, from one.
     pub(crate) fn committed(&self) -> u64 {
         self.committed.load(Ordering::Acquire)
     }
 
-    /// Newest applied entry, from one, and its term; zero if none was applied since start.
+    /// The last applied index and its term; the term is 0 until an entry is applied after the
+    /// start.
     pub(crate) fn applied(&self) -> (u64, u64) {
         *self.applied.borrow()
     }
 
-    /// Changes with every advance of [`Self::applied`].
+    /// Subscribes to changes of [`Self::applied`].
     pub(crate) fn watch_applied(&self) -> watch::Receiver<(u64, u64)> {
         self.applied.subscribe()
     }

@@ -1,4 +1,4 @@
-//! One member in this process, over a real log and a real store.
+//! Tests of a single in-process member, with a real WAL and state database.
 
 use std::path::Path;
 use std::time::Duration;
@@ -7,37 +7,36 @@ use bytes::Bytes;
 use tempfile::TempDir;
 
 use super::{
-    Beginning, ConsensusError, Member, Node, Parts, PeerIdentity, ProposeError, Proposer,
+    Bootstrap, ConsensusError, Member, Node, Parts, PeerIdentity, ProposeError, Proposer,
     ReadError, Settings,
 };
 use crate::proto::etcdserverpb::{
-    AlarmRequest, AlarmType, CompactionRequest, PutRequest, RangeRequest,
+    AlarmRequest, AlarmType, CompactionRequest, LeaseGrantRequest, LeaseRevokeRequest, PutRequest,
+    RangeRequest,
 };
 use crate::proto::internal::request::Op;
+use crate::state::auth::Caller;
 use crate::state::{ApplyError, Machine, Options, Reader, Response};
 use crate::storage::datadir::{DataDir, segments};
 use crate::storage::engine::{self, Engine};
 use crate::storage::wal::{Wal, WalOptions};
 use crate::tasks::Supervisor;
 use crate::telemetry::metrics::Registry;
-use crate::types::clock::Clock;
 use crate::types::ids::{ClusterId, MemberId};
 
 const LONG: Duration = Duration::from_secs(20);
 
-/// A running member and what it runs on.
+/// A running test member and the components it runs on.
 pub(crate) struct Running {
     pub(crate) node: Node,
     pub(crate) reader: Reader,
     pub(crate) supervisor: Supervisor,
     pub(crate) registry: Registry,
     pub(crate) wal: Wal,
-    /// Holds the lock of the directory.
     data: DataDir,
 }
 
 impl Running {
-    /// Starts the member whose data is in `dir`.
     pub(crate) async fn start(dir: &Path, settings: Settings) -> Self {
         let running = Self::start_unready(dir, settings).await;
         running.node.ready(LONG).await.unwrap();
@@ -73,10 +72,10 @@ impl Running {
             is_learner: false,
         };
         let identity = PeerIdentity::new(ClusterId(1), id, None, settings.election);
-        let beginning = Beginning::Found(vec![me]);
+        let bootstrap = Bootstrap::Found(vec![me]);
         let parts = Parts {
             identity,
-            beginning,
+            bootstrap,
             wal,
             recovered,
             machine,
@@ -84,7 +83,6 @@ impl Running {
             settings,
             supervisor,
             registry,
-            clock: Clock,
         };
         (parts, (reader, data))
     }
@@ -112,7 +110,7 @@ async fn put_ok(proposer: &Proposer, key: String) -> i64 {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_proposed_is_applied_and_read_back() {
+async fn a_proposal_is_applied_and_read_back() {
     let dir = TempDir::new().unwrap();
     let running = Running::start(dir.path(), Settings::default()).await;
     let outcome = running.node.proposer().propose(put("k", "v")).await.unwrap();
@@ -156,17 +154,17 @@ async fn a_thousand_clients_get_a_revision_each() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn everything_answered_survives_a_stop() {
+async fn acknowledged_writes_survive_a_restart() {
     let dir = TempDir::new().unwrap();
     let running = Running::start(dir.path(), Settings::default()).await;
     let term = running.node.status().term;
     put_ok(&running.node.proposer(), "stopped".into()).await;
     running.stop().await;
 
-    // Who is alone does not wait for an election timeout, and finds its members in the log.
-    let patient = Settings { election: 2 * LONG, ..Settings::default() };
-    let (mut parts, (reader, data)) = Running::parts(dir.path(), patient);
-    parts.beginning = Beginning::Resume;
+    // A single member must not wait for the election timeout, and finds its membership in the log.
+    let long_election = Settings { election: 2 * LONG, ..Settings::default() };
+    let (mut parts, (reader, data)) = Running::parts(dir.path(), long_election);
+    parts.bootstrap = Bootstrap::Resume;
     let running = Running::run(parts, reader, data).await;
     running.node.ready(LONG).await.unwrap();
     assert_eq!(running.get("stopped"), Some("v".into()));
@@ -177,14 +175,13 @@ async fn everything_answered_survives_a_stop() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_log_alone_brings_back_everything_answered() {
+async fn acknowledged_writes_are_recovered_from_the_log_alone() {
     let dir = TempDir::new().unwrap();
     let running = Running::start(dir.path(), Settings::default()).await;
     let proposer = running.node.proposer();
     let clients = (0..300).map(|client| put_ok(&proposer, format!("k{client}")));
     futures::future::join_all(clients).await;
-    // The log as a power cut would leave it: no thread could finish its work, and the state, which is never
-    // synced for an answer, is gone.
+    // Simulate a power cut: copy only the WAL, since the state is not synced before a response.
     let crashed = TempDir::new().unwrap();
     let mut data = DataDir::open(crashed.path(), None).unwrap();
     data.mark_started(b"test").unwrap();
@@ -222,10 +219,10 @@ async fn clients_that_go_away_leave_nothing_behind() {
     let proposer = running.node.proposer();
     for round in 0..200 {
         let mut wait = Box::pin(proposer.propose(put(format!("k{round}"), "v")));
-        // One poll admits and queues the request; then its client is gone.
+        // One poll admits and queues the proposal; dropping the future then cancels it.
         assert!(futures::poll!(&mut wait).is_pending());
     }
-    // Requests are answered in order, so this one comes after all of them.
+    // Requests complete in order, so the put of "last" returns after all the cancelled puts.
     put_ok(&proposer, "last".into()).await;
     assert_eq!(proposer.waiting(), 0);
     assert_eq!(proposer.batches(), 0);
@@ -255,7 +252,6 @@ async fn a_stopping_member_says_so() {
     assert_eq!(error, ProposeError::Stopped);
     let alarm = AlarmRequest { alarm: AlarmType::Nospace as i32, ..Default::default() };
     assert_eq!(proposer.propose(Op::Alarm(alarm)).await.unwrap_err(), ProposeError::Stopped);
-    // The state is still what it was; whether a read may go ahead then is for the server to stop.
     drop(linear);
 }
 
@@ -270,11 +266,11 @@ async fn without_a_leader_requests_end_in_time_and_ready_says_why() {
         ..Settings::default()
     };
     let (mut parts, _others) = Running::parts(dir.path(), settings);
-    // A founding member that cannot be reached: there is never a quorum.
-    let Beginning::Found(founders) = &mut parts.beginning else { panic!("no founders") };
+    // Add an unreachable founding member, so that there is never a quorum.
+    let Bootstrap::Found(founders) = &mut parts.bootstrap else { panic!("no founders") };
     let mut absent = founders[0].clone();
     absent.id = MemberId(1);
-    // No process listens on the echo port.
+    // Port 7 (echo) makes the member unreachable, since no process listens on it.
     absent.peer_urls = vec!["http://127.0.0.1:7".into()];
     founders.push(absent);
     let supervisor = parts.supervisor.clone();
@@ -314,7 +310,7 @@ async fn snapshots_let_the_log_shrink_and_the_member_restart() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_the_leader_of_one_term_decided_is_proposed_in_that_term_alone() {
+async fn a_term_bound_proposal_is_refused_in_another_term() {
     let dir = TempDir::new().unwrap();
     let running = Running::start(dir.path(), Settings::default()).await;
     let term = running.node.status().term;
@@ -325,4 +321,38 @@ async fn what_the_leader_of_one_term_decided_is_proposed_in_that_term_alone() {
     assert_eq!(outcome.revision, 2);
     assert_eq!(running.get("k").as_deref(), Some(&b"now"[..]));
     running.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_lease_revocation_passes_under_overload_unless_priority_request_is_false() {
+    const REFUSED: Result<bool, ProposeError> = Err(ProposeError::TooManyRequests);
+    for (gate, of_a_client) in [
+        ("PriorityRequest=false", REFUSED),
+        ("PriorityRequest=true", Ok(true)),
+        ("LeaseCheckpoint=false", Ok(true)),
+    ] {
+        let (dir, flag) = (TempDir::new().unwrap(), format!("--feature-gates={gate}"));
+        let loaded = crate::config::load(&[flag.into()], []);
+        let config = loaded.unwrap_or_else(|exit| panic!("{}", exit.stderr)).config;
+        let running = Running::start(dir.path(), Settings::new(&config)).await;
+        let (proposer, term) = (running.node.proposer(), running.node.status().term);
+        let client = async |op| {
+            proposer.propose_for(&Caller::Nobody, op).await.map(|outcome| outcome.result.is_ok())
+        };
+        let revoke = |id| Op::LeaseRevoke(LeaseRevokeRequest { id });
+        for id in 1..=3 {
+            assert_eq!(client(Op::LeaseGrant(LeaseGrantRequest { id, ttl: 60 })).await, Ok(true));
+        }
+        // Count requests as committed that are never applied, as if applying lagged.
+        running.node.shared.progress.commit(0, 5_001);
+        assert_eq!(client(put("k", "v")).await, REFUSED);
+        assert_eq!(client(revoke(1)).await, of_a_client, "gate {gate}");
+        // The lessor's own revocation is admitted with or without the `PriorityRequest` gate.
+        let fence = proposer.fence_grants(term, Vec::new()).await.unwrap();
+        assert!(proposer.propose_in(term, revoke(2)).await.unwrap().result.is_ok());
+        drop(fence);
+        running.node.shared.progress.commit(0, 5_000);
+        assert_eq!(client(revoke(3)).await, REFUSED, "priority ends at twice the backlog");
+        running.stop().await;
+    }
 }

@@ -1,6 +1,5 @@
-//! Generated messages and services: etcd's client API and the project's own internal formats.
-//! Nothing here has behaviour, but that secrets are not printed; the `.proto` files beside this module are
-//! the source.
+//! Messages and services generated from the `.proto` files in `defs/`: etcd's client API and this
+//! project's internal formats.
 #![expect(
     missing_docs,
     unused_qualifications,
@@ -13,39 +12,39 @@
 
 mod secrets;
 
-/// Stored keys and events.
+/// etcd's `mvccpb` messages: stored key-value pairs and watch events.
 pub mod mvccpb {
     tonic::include_proto!("mvccpb");
 }
-/// Users, roles, permissions.
+/// etcd's `authpb` messages: users, roles and permissions.
 pub mod authpb {
     tonic::include_proto!("authpb");
 }
-/// The client API.
+/// The messages and gRPC services of etcd's v3 client API.
 pub mod etcdserverpb {
     tonic::include_proto!("etcdserverpb");
 }
-/// Locks.
+/// The messages and gRPC service of etcd's lock API.
 pub mod v3lockpb {
     tonic::include_proto!("v3lockpb");
 }
-/// Elections.
+/// The messages and gRPC service of etcd's election API.
 pub mod v3electionpb {
     tonic::include_proto!("v3electionpb");
 }
-/// Log entries and stored records of our own.
+/// Raft entries and stored records of this implementation.
 pub mod internal {
     tonic::include_proto!("internal");
 }
-/// What clients may ask beside etcd's API.
+/// Client methods beyond etcd's API.
 pub mod members {
     tonic::include_proto!("members");
 }
-/// What members say to each other.
+/// The messages and gRPC service that members use among themselves.
 pub mod peer {
     tonic::include_proto!("peer");
 }
-/// How members pass revocation lists on.
+/// The exchange of certificate revocation lists between members.
 pub mod revocation {
     tonic::include_proto!("revocation");
 }
@@ -53,7 +52,7 @@ pub mod revocation {
 pub mod health {
     tonic::include_proto!("grpc.health.v1");
 }
-/// How a machine gets its certificates.
+/// The protocol of the certificate issuer.
 pub mod enrol {
     tonic::include_proto!("enrol");
 }

@@ -1,5 +1,4 @@
-//! Messages with secrets in them, printed without: whatever ends in a log or in an error, passwords and
-//! tokens do not.
+//! `Debug` for messages that contain passwords or tokens, which must never reach a log or an error.
 
 use std::fmt;
 
@@ -10,8 +9,8 @@ use super::etcdserverpb::{
 };
 use super::internal::Authenticate;
 
-/// Prints of a message the fields that may be read.
-macro_rules! shown {
+/// Implements `Debug` with only the listed fields.
+macro_rules! redacted_debug {
     ($($message:ident: $($field:ident),+;)+) => {$(
         impl fmt::Debug for $message {
             fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -23,7 +22,7 @@ macro_rules! shown {
     )+};
 }
 
-shown! {
+redacted_debug! {
     User: name, roles, options;
     AuthenticateRequest: name;
     AuthenticateResponse: header;

@@ -1,9 +1,10 @@
-//! Answers to serializable ranges, kept for clients that ask the same again.
+//! Cache of responses to serializable range requests.
 //!
-//! A client gets only answers that the cluster gave to the same token. A write through the proxy removes the answers to
-//! all ranges that it touches, and those under way are not kept, so the client that wrote reads what it wrote. Other
-//! clients may write elsewhere: an answer is served for [`FRESH`], and then one call asks the cluster for all that
-//! wait, unless `refresh.rs` has done so ahead. While no member answers, an old answer is served.
+//! Entries are keyed by auth token, so a client only gets responses that the cluster gave to the
+//! same token. A write through the proxy evicts every range it touches, including fetches in
+//! flight, so a client reads its own writes. Writes that bypass the proxy show after [`FRESH`]:
+//! then one call fetches on behalf of all waiting calls, unless `refresh.rs` has refreshed the
+//! entry ahead of time. While no member responds, stale responses are served.
 
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Bound;
@@ -16,26 +17,23 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::telemetry::metrics::{IntCounter, IntGauge, Registry};
-use crate::types::clock::Clock;
 use crate::types::range::KeyRange;
 
-/// How long an answer is given without asking.
+/// How long a cached response is served without contacting the cluster.
 pub(super) const FRESH: Duration = Duration::from_secs(1);
-/// What is kept at most, in answers and in bytes of them and their requests.
+/// Capacity of the cache, in entries and in bytes of requests plus responses.
 const MAX_ENTRIES: usize = 4_096;
 const MAX_BYTES: usize = 64 << 20;
-/// Answers above this are not kept.
-pub(super) const MAX_ANSWER_BYTES: usize = 1 << 20;
-/// A request and its answer above this are not asked for ahead, together with others.
+/// Larger responses are not cached.
+pub(super) const MAX_RESPONSE_BYTES: usize = 1 << 20;
+/// Entries whose request plus response is larger are left out of the batched background refresh.
 const MAX_REFRESHED_BYTES: usize = 8 << 10;
 
-/// A request as it came, and the token it came with.
+/// The client's auth token and its encoded range request.
 pub(super) type CacheKey = (Option<HeaderValue>, Bytes);
 
-/// Shared by all calls.
 pub(super) struct Cache {
     state: Mutex<State>,
-    clock: Clock,
     hits: IntCounter,
     misses: IntCounter,
     keys: IntGauge,
@@ -43,48 +41,46 @@ pub(super) struct Cache {
 
 #[derive(Default)]
 struct State {
-    answers: HashMap<CacheKey, Entry>,
-    /// Those for one key, by it.
+    entries: HashMap<CacheKey, Entry>,
+    /// Index of the single-key entries by etcd key, for invalidation.
     single: BTreeMap<Bytes, Vec<CacheKey>>,
-    /// Those for several.
+    /// The cache entries whose request covers a key range instead of a single key.
     spans: HashMap<CacheKey, KeyRange>,
-    /// In the order they came, to let the oldest go.
+    /// The cache entries in insertion order, for eviction.
     order: BTreeMap<u64, CacheKey>,
     bytes: usize,
     next: u64,
 }
 
 struct Entry {
-    /// Tells it from an earlier one of the same request.
+    /// Distinguishes this entry from an evicted one with the same cache key.
     number: u64,
     range: KeyRange,
-    answer: Option<(Bytes, Instant)>,
-    /// Where the call that asks the cluster sends the answer to those that wait.
+    response: Option<(Bytes, Instant)>,
+    /// While a fetch is in flight, the channel on which waiting calls receive its response.
     fetch: Option<watch::Receiver<Option<Bytes>>>,
-    /// Whether the answer was given from here since it was last due.
+    /// Whether the entry had a cache hit since its last background refresh.
     is_used: bool,
 }
 
-/// An answer to ask for again.
+/// A cache entry that is due for a background refresh.
 pub(super) struct Due {
     pub(super) cache_key: CacheKey,
     number: u64,
-    /// When the answer came that is to be replaced.
-    answered: Instant,
-    asked: Instant,
+    /// When the cached response that this refresh replaces was fetched.
+    fetched_at: Instant,
+    requested_at: Instant,
 }
 
-/// What a call does about its range.
 pub(super) enum Lookup {
-    /// Returns this answer.
     Hit(Bytes),
-    /// Waits for the call that asks the cluster. If that gives up, it looks again.
+    /// Another call is fetching this uncached response. If it gives up, repeat the cache lookup.
     Wait(watch::Receiver<Option<Bytes>>),
-    /// Asks the cluster, for other calls as well.
+    /// A cache miss: the caller must fetch the response, also on behalf of later calls.
     Miss(Fetch),
 }
 
-/// The task to get an answer from the cluster, for all calls that wait for it.
+/// The duty to fetch one response from the cluster for all calls that wait for it.
 pub(super) struct Fetch {
     cache: Arc<Cache>,
     cache_key: CacheKey,
@@ -96,56 +92,56 @@ impl Cache {
     pub(super) fn new(registry: &Registry) -> Arc<Self> {
         Arc::new(Self {
             state: Mutex::default(),
-            clock: Clock,
             hits: registry.counter(
                 "etcd_grpc_proxy_cache_hits_total",
-                "Serializable ranges that were answered without asking the cluster.",
+                "Serializable ranges that were served from the cache.",
             ),
             misses: registry.counter(
                 "etcd_grpc_proxy_cache_misses_total",
-                "Serializable ranges that the cluster was asked for.",
+                "Serializable ranges that were sent to the cluster.",
             ),
-            keys: registry.gauge("etcd_grpc_proxy_cache_keys_total", "Answers that are kept."),
+            keys: registry.gauge("etcd_grpc_proxy_cache_keys_total", "Responses in the cache."),
         })
     }
 
-    /// The answer to a request that came before, if it is fresh.
+    /// The cached response, if it is younger than [`FRESH`].
     pub(super) fn fresh(&self, cache_key: &CacheKey) -> Option<Bytes> {
         let mut state = self.state.lock();
-        let entry = state.answers.get_mut(cache_key)?;
-        let (answer, at) = entry.answer.as_ref()?;
-        let answer = (self.clock.now() - *at < FRESH).then(|| answer.clone())?;
-        // A write would take the entry out of the other processors' caches at every get.
+        let entry = state.entries.get_mut(cache_key)?;
+        let (response, at) = entry.response.as_ref()?;
+        let response = (Instant::now() - *at < FRESH).then(|| response.clone())?;
+        // An unconditional store would invalidate this cache line on the other CPUs at every hit.
         if !entry.is_used {
             entry.is_used = true;
         }
         drop(state);
         self.hits.inc();
-        Some(answer)
+        Some(response)
     }
 
-    /// The last answer to a request, however old.
+    /// The cached response, however stale.
     pub(super) fn last(&self, cache_key: &CacheKey) -> Option<Bytes> {
         let state = self.state.lock();
-        Some(state.answers.get(cache_key)?.answer.as_ref()?.0.clone())
+        Some(state.entries.get(cache_key)?.response.as_ref()?.0.clone())
     }
 
-    /// How to come to the answer of a request for `range`.
+    /// Looks up a request for `range`, and on a miss registers the caller as the one who fetches
+    /// it.
     pub(super) fn look_up(self: &Arc<Self>, cache_key: &CacheKey, range: KeyRange) -> Lookup {
-        if let Some(answer) = self.fresh(cache_key) {
-            return Lookup::Hit(answer);
+        if let Some(response) = self.fresh(cache_key) {
+            return Lookup::Hit(response);
         }
         let mut state = self.state.lock();
-        let under_way = state.answers.get(cache_key).and_then(|entry| entry.fetch.clone());
-        // Its sender is gone if the client that asked gave up.
-        if let Some(under_way) = under_way.filter(|fetch| fetch.has_changed().is_ok()) {
+        let in_flight = state.entries.get(cache_key).and_then(|entry| entry.fetch.clone());
+        // The channel is closed if the client that started the fetch has cancelled its call.
+        if let Some(in_flight) = in_flight.filter(|fetch| fetch.has_changed().is_ok()) {
             self.hits.inc();
-            return Lookup::Wait(under_way);
+            return Lookup::Wait(in_flight);
         }
         self.misses.inc();
         let (sender, receiver) = watch::channel(None);
-        let number = state.ask(cache_key, range, receiver);
-        self.keys.set(i64::try_from(state.answers.len()).unwrap_or(i64::MAX));
+        let number = state.begin_fetch(cache_key, range, receiver);
+        self.keys.set(i64::try_from(state.entries.len()).unwrap_or(i64::MAX));
         Lookup::Miss(Fetch {
             cache: Arc::clone(self),
             cache_key: cache_key.clone(),
@@ -154,37 +150,39 @@ impl Cache {
         })
     }
 
-    /// The small answers for one key that have reached `age` and were used since they were last due.
+    /// The cache entries to refresh: small single-key ones that are at least `age` old and had a
+    /// hit since their last refresh.
     pub(super) fn take_due(&self, age: Duration) -> Vec<Due> {
-        let asked = self.clock.now();
+        let requested_at = Instant::now();
         let due = |(cache_key, entry): (&CacheKey, &mut Entry)| {
-            let (answer, answered) = entry.answer.as_ref()?;
-            let is_due = asked - *answered >= age
+            let (response, fetched_at) = entry.response.as_ref()?;
+            let is_due = requested_at - *fetched_at >= age
                 && matches!(entry.range, KeyRange::Single(_))
-                && cache_key.1.len() + answer.len() <= MAX_REFRESHED_BYTES
+                && cache_key.1.len() + response.len() <= MAX_REFRESHED_BYTES
                 && std::mem::take(&mut entry.is_used);
-            let (number, answered) = (entry.number, *answered);
-            is_due.then(|| Due { cache_key: cache_key.clone(), number, answered, asked })
+            let (number, fetched_at) = (entry.number, *fetched_at);
+            is_due.then(|| Due { cache_key: cache_key.clone(), number, fetched_at, requested_at })
         };
-        self.state.lock().answers.iter_mut().filter_map(due).collect()
+        self.state.lock().entries.iter_mut().filter_map(due).collect()
     }
 
-    /// Replaces an answer, unless its key was written or a call has asked for it meanwhile.
-    pub(super) fn refresh(&self, due: &Due, answer: Bytes) {
+    /// Stores a refreshed response, unless the key was written or fetched by a call in the
+    /// meantime.
+    pub(super) fn refresh(&self, due: &Due, response: Bytes) {
         let mut state = self.state.lock();
         let is_untouched = |entry: &Entry| {
             entry.fetch.is_none()
-                && entry.answer.as_ref().is_some_and(|(_, at)| *at == due.answered)
+                && entry.response.as_ref().is_some_and(|(_, at)| *at == due.fetched_at)
         };
-        if state.answers.get(&due.cache_key).is_some_and(is_untouched) {
-            state.keep(&due.cache_key, due.number, answer, due.asked);
+        if state.entries.get(&due.cache_key).is_some_and(is_untouched) {
+            state.keep(&due.cache_key, due.number, response, due.requested_at);
         }
     }
 
-    /// Forgets what a write touches.
+    /// Evicts all entries that overlap a written key range.
     pub(super) fn forget(&self, range: &KeyRange) {
         let mut state = self.state.lock();
-        if state.answers.is_empty() {
+        if state.entries.is_empty() {
             return;
         }
         let mut touched: Vec<CacheKey> = match range {
@@ -204,10 +202,10 @@ impl Cache {
         let spans = state.spans.iter().filter(|(_, span)| overlap(span, range));
         touched.extend(spans.map(|(cache_key, _)| cache_key.clone()));
         touched.iter().for_each(|cache_key| state.remove(cache_key));
-        self.keys.set(i64::try_from(state.answers.len()).unwrap_or(i64::MAX));
+        self.keys.set(i64::try_from(state.entries.len()).unwrap_or(i64::MAX));
     }
 
-    /// Forgets everything: what was done may have changed any key, or who may read it.
+    /// Evicts everything, after a request that may have changed any key or permission.
     pub(super) fn forget_all(&self) {
         let mut state = self.state.lock();
         *state = State { next: state.next, ..State::default() };
@@ -222,13 +220,13 @@ fn overlap(one: &KeyRange, other: &KeyRange) -> bool {
 }
 
 impl State {
-    fn ask(
+    fn begin_fetch(
         &mut self,
         cache_key: &CacheKey,
         range: KeyRange,
         receiver: watch::Receiver<Option<Bytes>>,
     ) -> u64 {
-        if let Some(entry) = self.answers.get_mut(cache_key) {
+        if let Some(entry) = self.entries.get_mut(cache_key) {
             entry.fetch = Some(receiver);
             return entry.number;
         }
@@ -244,33 +242,33 @@ impl State {
         }
         self.bytes += cache_key.1.len();
         self.order.insert(number, cache_key.clone());
-        let entry = Entry { number, range, answer: None, fetch: Some(receiver), is_used: false };
-        self.answers.insert(cache_key.clone(), entry);
-        self.make_room();
+        let entry = Entry { number, range, response: None, fetch: Some(receiver), is_used: false };
+        self.entries.insert(cache_key.clone(), entry);
+        self.evict();
         number
     }
 
-    /// Gives the entry of this number its answer, if it is still there.
-    fn keep(&mut self, cache_key: &CacheKey, number: u64, answer: Bytes, at: Instant) {
-        let entry = self.answers.get_mut(cache_key).filter(|entry| entry.number == number);
+    /// Caches a response, unless the cache entry with this `number` has been evicted meanwhile.
+    fn keep(&mut self, cache_key: &CacheKey, number: u64, response: Bytes, at: Instant) {
+        let entry = self.entries.get_mut(cache_key).filter(|entry| entry.number == number);
         let Some(entry) = entry else { return };
         entry.fetch = None;
-        self.bytes += answer.len();
-        self.bytes -= entry.answer.replace((answer, at)).map_or(0, |(before, _)| before.len());
-        self.make_room();
+        self.bytes += response.len();
+        self.bytes -= entry.response.replace((response, at)).map_or(0, |(before, _)| before.len());
+        self.evict();
     }
 
-    fn make_room(&mut self) {
-        while self.answers.len() > MAX_ENTRIES || self.bytes > MAX_BYTES {
+    fn evict(&mut self) {
+        while self.entries.len() > MAX_ENTRIES || self.bytes > MAX_BYTES {
             let Some((_, cache_key)) = self.order.pop_first() else { return };
             self.remove(&cache_key);
         }
     }
 
     fn remove(&mut self, cache_key: &CacheKey) {
-        let Some(entry) = self.answers.remove(cache_key) else { return };
+        let Some(entry) = self.entries.remove(cache_key) else { return };
         self.order.remove(&entry.number);
-        self.bytes -= cache_key.1.len() + entry.answer.map_or(0, |(answer, _)| answer.len());
+        self.bytes -= cache_key.1.len() + entry.response.map_or(0, |(response, _)| response.len());
         match &entry.range {
             KeyRange::Single(key) => {
                 if let Some(all) = self.single.get_mut(key) {
@@ -288,35 +286,36 @@ impl State {
 }
 
 impl Fetch {
-    /// Sends an answer to all calls that wait, and keeps it unless it is large or its range was written.
-    pub(super) fn answer(self, answer: &Bytes) {
-        if answer.len() > MAX_ANSWER_BYTES {
+    /// Sends the response to all waiting calls, and caches it unless it is too large or its range
+    /// was written meanwhile.
+    pub(super) fn complete(self, response: &Bytes) {
+        if response.len() > MAX_RESPONSE_BYTES {
             self.forget();
-            self.sender.send_replace(Some(answer.clone()));
+            self.sender.send_replace(Some(response.clone()));
             return;
         }
-        // A copy: as it came, it holds on to a whole buffer of the connection.
-        let (kept, now) = (Bytes::copy_from_slice(answer), self.cache.clock.now());
-        self.cache.state.lock().keep(&self.cache_key, self.number, kept, now);
-        self.sender.send_replace(Some(answer.clone()));
+        // Copy the response: the received `Bytes` would pin a whole read buffer of the connection.
+        let (copy, now) = (Bytes::copy_from_slice(response), Instant::now());
+        self.cache.state.lock().keep(&self.cache_key, self.number, copy, now);
+        self.sender.send_replace(Some(response.clone()));
     }
 
-    /// No member answers, so all calls that wait get the last answer.
-    pub(super) fn unanswered(self, last: &Bytes) {
+    /// Sends the stale cached response to all calls that wait for it, because no member responds.
+    pub(super) fn serve_stale(self, last: &Bytes) {
         self.sender.send_replace(Some(last.clone()));
     }
 
-    /// The cluster refuses the request, so the last answer to it is not given any more.
+    /// Evicts the stale response, because the cluster now refuses the request.
     pub(super) fn refused(self) {
         self.forget();
     }
 
     fn forget(&self) {
         let mut state = self.cache.state.lock();
-        if state.answers.get(&self.cache_key).is_some_and(|entry| entry.number == self.number) {
+        if state.entries.get(&self.cache_key).is_some_and(|entry| entry.number == self.number) {
             state.remove(&self.cache_key);
         }
-        self.cache.keys.set(i64::try_from(state.answers.len()).unwrap_or(i64::MAX));
+        self.cache.keys.set(i64::try_from(state.entries.len()).unwrap_or(i64::MAX));
     }
 }
 

@@ -1,9 +1,11 @@
-//! Leaves a member that cannot serve: one that is cut off from its peers, hangs, or has fallen behind.
+//! Fails over from a member that cannot serve: one that is partitioned, hangs, or has fallen
+//! behind.
 //!
-//! Such a member keeps its connections open, and a write that it holds must not be sent elsewhere. So each member in
-//! use is probed with a linearizable read, which succeeds only with a quorum. It is left only if another member
-//! passes the probe while it does not. That needs no knowledge of the cluster's timers, and an election or a slow
-//! network, which delays all members alike, breaks no connection.
+//! Such a member keeps its connections open, and a write that it holds must not be resent
+//! elsewhere. So each member in use is probed with a linearizable read, which succeeds only with a
+//! quorum. The proxy abandons it only if another member passes the probe while it does not. That
+//! needs no knowledge of the cluster's timers, and an election or a slow network, which delays all
+//! members alike, breaks no connection.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -19,16 +21,15 @@ use crate::client::Client;
 use crate::proto::etcdserverpb::RangeRequest;
 use crate::tasks::Stop;
 
-/// Between two probes of a member that serves.
+/// Time between two probes of a healthy member.
 const INTERVAL: Duration = Duration::from_millis(500);
 /// How long a member may fail the probe before the others are probed.
 const HEAD_START: Duration = Duration::from_millis(250);
-/// How much longer it may fail once another has passed.
+/// How much longer the member in use may fail the probe once another member has passed it.
 const GRACE: Duration = Duration::from_millis(500);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Runs until `stop`.
 pub(super) async fn monitor(upstream: Arc<Upstream>, stop: Stop) {
     let mut monitored = HashSet::new();
     let mut monitors = FuturesUnordered::new();
@@ -50,7 +51,7 @@ fn endpoints(upstream: &Upstream) -> Vec<String> {
     upstream.client().endpoints().iter().map(|endpoint| endpoint.text.clone()).collect()
 }
 
-/// Returns the endpoint once it is neither configured nor in use.
+/// Probes one endpoint until it is neither configured nor in use, then returns it.
 async fn monitor_endpoint(upstream: &Upstream, endpoint: String) -> String {
     let state = upstream.availability.of(&endpoint);
     let mut probe = None;
@@ -75,7 +76,7 @@ async fn monitor_endpoint(upstream: &Upstream, endpoint: String) -> String {
                 other = replacement(upstream, &others) => {
                     tracing::warn!(endpoint, other, "leaving a member that cannot serve while another can");
                     state.leave();
-                    // Its connection may be dead for good.
+                    // Reconnect for the next probe: the old connection may be dead for good.
                     probe = None;
                     false
                 }
@@ -94,14 +95,14 @@ fn probe_client(upstream: &Upstream, endpoint: &str) -> Option<Client> {
     client.inspect_err(|error| tracing::warn!(%error, endpoint, "cannot probe a member")).ok()
 }
 
-/// Resolves to another endpoint that serves, after the member in use has had time to do as well.
+/// Resolves to another endpoint that passes the probe, after a grace period for the member in use.
 async fn replacement<'a>(upstream: &Upstream, others: &'a [String]) -> &'a str {
     sleep(HEAD_START).await;
     let mut probes = FuturesUnordered::new();
     for other in others {
         let Some(client) = probe_client(upstream, other) else { continue };
         probes.push(async move {
-            // The first success may have waited for an election; the second shows how slow the cluster is.
+            // Time only the second successful probe: the first may have waited for an election.
             until_serving(&client).await;
             let start = Instant::now();
             until_serving(&client).await;
@@ -121,7 +122,8 @@ async fn until_serving(client: &Client) {
     }
 }
 
-/// The proxy has no user. A member checks permissions after it has confirmed the read, so a refusal counts.
+/// Probes with a linearizable read. The proxy has no credentials, but a member checks permissions
+/// only after it has confirmed the read index, so an authentication error counts as success.
 async fn is_serving(client: &Client) -> bool {
     let request =
         RangeRequest { key: "health".into(), count_only: true, ..RangeRequest::default() };

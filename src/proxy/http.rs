@@ -1,4 +1,4 @@
-//! What is served over HTTP: metrics and health, of the cluster and of the proxy.
+//! The proxy's HTTP endpoints: metrics and health, of the cluster and of the proxy itself.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,13 +17,13 @@ use tonic::Code;
 
 use super::http_forwarder::HttpForwarder;
 use super::upstream::Upstream;
-use crate::api::http::{answer, pprof};
+use crate::api::http::{pprof, respond};
 use crate::proto::etcdserverpb::RangeRequest;
 use crate::telemetry::metrics::{self, Registry};
 
-/// How long the cluster may take for a range, and for its metrics.
-const HEALTHY: Duration = Duration::from_secs(1);
-const PATIENCE: Duration = Duration::from_secs(10);
+/// Timeout of the range request behind `/health`.
+const HEALTH_TIMEOUT: Duration = Duration::from_secs(1);
+const METRICS_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Clone)]
 struct HttpState {
@@ -31,7 +31,6 @@ struct HttpState {
     registry: Registry,
 }
 
-/// What is served beside gRPC.
 pub(super) fn router(
     upstream: &Arc<Upstream>,
     registry: &Registry,
@@ -40,68 +39,72 @@ pub(super) fn router(
 ) -> Router {
     let state = HttpState { upstream: Arc::clone(upstream), registry: registry.clone() };
     let router = Router::new()
-        .route("/metrics", any(of_cluster))
+        .route("/metrics", any(member_metrics))
         .route("/health", any(health))
-        .route("/proxy/metrics", any(own))
+        .route("/proxy/metrics", any(proxy_metrics))
         .route("/proxy/health", any(health))
         .with_state(state);
     let router = if with_pprof { router.merge(pprof::router()) } else { router };
     match forwarder {
         Some(forwarder) => {
-            router.fallback(move |request: Request| forwarder.clone().answer(request))
+            router.fallback(move |request: Request| forwarder.clone().forward(request))
         }
-        None => router.fallback(answer::not_found_for),
+        None => router.fallback(respond::not_found_for),
     }
 }
 
-/// The metrics of one member, any of them.
-async fn of_cluster(State(state): State<HttpState>) -> Response {
-    // On a thread of its own: a connection that one question is asked on does not move between threads.
-    let asked = spawn_blocking(move || {
+/// Serves the `/metrics` page of any one member.
+async fn member_metrics(State(state): State<HttpState>) -> Response {
+    // The future of `Client::page` is not `Send`, so it runs on a blocking thread.
+    let fetched = spawn_blocking(move || {
         let client = state.upstream.client();
-        Handle::current().block_on(timeout(PATIENCE, client.page("/metrics")))
+        Handle::current().block_on(timeout(METRICS_TIMEOUT, client.page("/metrics")))
     });
-    match asked.await {
+    match fetched.await {
         Ok(Ok(Ok(text))) => page(text),
-        Ok(Ok(Err(why))) => unavailable(&format!("no member tells its metrics: {why}\n")),
-        Ok(Err(_)) => unavailable(&format!("no member told its metrics within {PATIENCE:?}\n")),
-        Err(error) => unavailable(&format!("the metrics cannot be asked for: {error}\n")),
+        Ok(Ok(Err(reason))) => {
+            unavailable(&format!("cannot fetch the metrics of a member: {reason}\n"))
+        }
+        Ok(Err(_)) => {
+            unavailable(&format!("no member sent its metrics within {METRICS_TIMEOUT:?}\n"))
+        }
+        Err(error) => unavailable(&format!("cannot fetch the metrics: {error}\n")),
     }
 }
 
 fn unavailable(text: &str) -> Response {
-    answer::text(StatusCode::INTERNAL_SERVER_ERROR, text.to_owned())
+    respond::text(StatusCode::INTERNAL_SERVER_ERROR, text.to_owned())
 }
 
-async fn own(State(state): State<HttpState>) -> Response {
+async fn proxy_metrics(State(state): State<HttpState>) -> Response {
     page(state.registry.render())
 }
 
 fn page(text: String) -> Response {
     let kind = HeaderValue::from_static(metrics::CONTENT_TYPE);
-    answer::with(StatusCode::OK, [(CONTENT_TYPE, kind)], text)
+    respond::with(StatusCode::OK, [(CONTENT_TYPE, kind)], text)
 }
 
-/// Whether the cluster answers the proxy.
+/// Reports healthy if the cluster responds to a range request.
 async fn health(State(state): State<HttpState>, method: Method) -> Response {
     if method != Method::GET {
-        return answer::method_not_allowed();
+        return respond::method_not_allowed();
     }
     let request = RangeRequest { key: "a".into(), ..RangeRequest::default() };
     let mut kv = state.upstream.client().once().kv();
-    let fault = match timeout(HEALTHY, kv.range(request)).await {
+    let error = match timeout(HEALTH_TIMEOUT, kv.range(request)).await {
         Ok(Ok(_)) => None,
-        // A cluster that wants to know who asks is one that answers.
+        // An authentication error proves that the cluster responds.
         Ok(Err(status)) if is_refusal(status.code()) => None,
         Ok(Err(status)) => Some(status.message().to_owned()),
         Err(_) => Some("context deadline exceeded".to_owned()),
     };
-    match fault {
-        None => answer::bare_text(json!({ "health": "true", "reason": "" }).to_string()),
-        Some(why) => {
-            tracing::warn!(error = why, "the cluster does not answer the proxy");
-            let report = json!({ "health": "false", "reason": format!("GET ERROR:{why}") });
-            answer::text(StatusCode::SERVICE_UNAVAILABLE, report.to_string())
+    match error {
+        None => respond::bare_text(json!({ "health": "true", "reason": "" }).to_string()),
+        Some(reason) => {
+            tracing::warn!(error = reason, "the cluster fails the health check of the proxy");
+            let report = json!({ "health": "false", "reason": format!("GET ERROR:{reason}") });
+            respond::text(StatusCode::SERVICE_UNAVAILABLE, report.to_string())
         }
     }
 }

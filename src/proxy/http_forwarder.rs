@@ -1,4 +1,4 @@
-//! What is asked over HTTP, which a member answers: keys of API version 2, the version, gRPC as JSON.
+//! Forwards HTTP requests to a member: the v2 API, `/version` and the JSON gateway.
 
 use std::io;
 use std::pin::Pin;
@@ -10,22 +10,19 @@ use axum::response::Response;
 use http::header::HOST;
 use http::uri::PathAndQuery;
 use http::{HeaderMap, HeaderValue, Request, StatusCode, Uri, Version};
-use hyper::body::Incoming;
-use hyper::client::conn::{http1, http2};
-use hyper_util::rt::{TokioExecutor, TokioIo};
 use serde_json::json;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::readonly;
 use super::upstream::Upstream;
-use crate::api::http::answer;
-use crate::tasks::{Stage, Supervisor};
+use crate::api::http::respond;
 use crate::transport::Connection;
+use crate::transport::http_client::{self, ResponseBody};
 
-/// Where members answer that, as it was with etcd's own proxy of API version 2.
-const ENDPOINTS: &str = "/v2/config/local/proxy";
-/// Headers about one connection, not about the request (RFC 9110, section 7.6.1).
-const OF_CONNECTION: [&str; 8] = [
+/// Lists the proxy's endpoints, as in etcd's v2 proxy.
+const ENDPOINTS_PATH: &str = "/v2/config/local/proxy";
+/// Headers that apply to one connection and must not be forwarded (RFC 9110, section 7.6.1).
+const HOP_BY_HOP_HEADERS: [&str; 8] = [
     "connection",
     "http2-settings",
     "keep-alive",
@@ -36,78 +33,62 @@ const OF_CONNECTION: [&str; 8] = [
     "upgrade",
 ];
 
-/// Passes requests on to any member that answers.
+/// Forwards each request to any reachable member.
 #[derive(Clone)]
 pub(super) struct HttpForwarder {
     pub(super) upstream: Arc<Upstream>,
-    pub(super) supervisor: Supervisor,
-    /// The largest request that is read to find out whether it changes something; `None` if all may pass.
+    /// In read-only mode, the largest body that is buffered to check it for writes; otherwise
+    /// `None`.
     pub(super) readonly_up_to: Option<usize>,
 }
 
 impl HttpForwarder {
-    pub(super) async fn answer(self, request: Request<Body>) -> Response {
-        if request.uri().path() == ENDPOINTS {
-            return answer::json(&json!({ "endpoints": self.upstream.endpoints() }));
+    pub(super) async fn forward(self, request: Request<Body>) -> Response {
+        if request.uri().path() == ENDPOINTS_PATH {
+            return respond::json(&json!({ "endpoints": self.upstream.endpoints() }));
         }
         let request = match self.readonly_up_to {
-            Some(max_bytes) => match readonly::let_through(request, max_bytes).await {
+            Some(max_bytes) => match readonly::admit(request, max_bytes).await {
                 Ok(request) => request,
                 Err(refused) => return refused,
             },
             None => request,
         };
-        match self.ask(request).await {
-            Ok(answered) => {
-                let (mut head, body) = answered.into_parts();
-                without_connection(&mut head.headers);
+        match self.send(request).await {
+            Ok(response) => {
+                let (mut head, body) = response.into_parts();
+                remove_hop_by_hop(&mut head.headers);
                 head.version = Version::default();
                 Response::from_parts(head, Body::new(body))
             }
-            Err(why) => {
+            Err(error) => {
                 let count = self.upstream.endpoints().len();
-                tracing::warn!(error = why, "no member answers what was asked over HTTP");
+                tracing::warn!(error = error, "cannot forward an HTTP request to any member");
                 let report = format!("httpproxy: unable to get response from {count} endpoint(s)");
-                let mut refused = answer::json(&json!({ "message": report }));
+                let mut refused = respond::json(&json!({ "message": report }));
                 *refused.status_mut() = StatusCode::BAD_GATEWAY;
                 refused
             }
         }
     }
 
-    async fn ask(&self, request: Request<Body>) -> Result<Response<Incoming>, String> {
+    async fn send(&self, request: Request<Body>) -> Result<Response<ResponseBody>, String> {
         let client = self.upstream.client();
         let is_tls = client.endpoints().first().is_some_and(|member| member.url.scheme.is_tls());
-        let connection = TokioIo::new(MemberConnection(client.connection().await?));
-        let request = for_member(request, is_tls)?;
-        let fault = |error: hyper::Error| error.to_string();
-        if is_tls {
-            // Encrypted connections are made for this.
-            let (mut sender, connection) =
-                http2::handshake(TokioExecutor::new(), connection).await.map_err(fault)?;
-            self.supervisor.spawn("an HTTP connection to a member", Stage::Serving, async move {
-                // The answer ends with the connection, and its error says why.
-                let _ended = connection.await;
-            });
-            sender.send_request(request).await.map_err(fault)
-        } else {
-            let (mut sender, connection) = http1::handshake(connection).await.map_err(fault)?;
-            self.supervisor.spawn("an HTTP connection to a member", Stage::Serving, async move {
-                let _ended = connection.await;
-            });
-            sender.send_request(request).await.map_err(fault)
-        }
+        let connection = Box::new(MemberConnection(client.connection().await?));
+        // Over TLS, the proxy's connections to members negotiate HTTP/2 by ALPN.
+        http_client::send(connection, for_member(request, is_tls)?).await
     }
 }
 
-/// The request as a member gets it. The host stays the client's: members check it.
+/// Rewrites a request for forwarding. The client's `Host` is kept, because members check it.
 fn for_member(request: Request<Body>, by_http2: bool) -> Result<Request<Body>, String> {
     let (mut head, body) = request.into_parts();
     let named = head.uri.authority().map(|authority| authority.as_str().to_owned());
     let host = head.headers.get(HOST).and_then(|host| host.to_str().ok()).map(str::to_owned);
     let host = host.or(named).unwrap_or_else(|| "localhost".to_owned());
     let path = head.uri.path_and_query().map_or("/", PathAndQuery::as_str);
-    without_connection(&mut head.headers);
+    remove_hop_by_hop(&mut head.headers);
     let uri = if by_http2 {
         head.headers.remove(HOST);
         format!("https://{host}{path}")
@@ -117,17 +98,18 @@ fn for_member(request: Request<Body>, by_http2: bool) -> Result<Request<Body>, S
         path.to_owned()
     };
     head.uri = uri.parse::<Uri>().map_err(|error| format!("{uri}: {error}"))?;
-    head.version = Version::default();
+    head.version = if by_http2 { Version::HTTP_2 } else { Version::HTTP_11 };
     Ok(Request::from_parts(head, body))
 }
 
-fn without_connection(headers: &mut HeaderMap) {
-    for name in OF_CONNECTION {
+fn remove_hop_by_hop(headers: &mut HeaderMap) {
+    for name in HOP_BY_HOP_HEADERS {
         headers.remove(name);
     }
 }
 
-/// A connection with a type of its own: the compiler does not see of a boxed one that tasks may have it.
+/// A named wrapper, because rustc cannot prove that a future holding the boxed trait object is
+/// `Send`.
 struct MemberConnection(Connection);
 
 impl AsyncRead for MemberConnection {
@@ -163,8 +145,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_member_gets_the_host_that_the_client_named_and_nothing_of_its_connection() {
-        let asked = || {
+    fn a_forwarded_request_keeps_its_host_and_loses_hop_by_hop_headers() {
+        let request = || {
             let request = Request::get("/v2/keys/a?wait=true").header(HOST, "etcd:2379");
             request
                 .header("connection", "keep-alive")
@@ -172,11 +154,11 @@ mod tests {
                 .body(Body::empty())
                 .unwrap()
         };
-        let plain = for_member(asked(), false).unwrap();
+        let plain = for_member(request(), false).unwrap();
         assert_eq!(plain.uri(), "/v2/keys/a?wait=true");
         assert_eq!(plain.headers()[HOST], "etcd:2379");
         assert!(!plain.headers().contains_key("connection") && plain.headers().contains_key("x-a"));
-        let encrypted = for_member(asked(), true).unwrap();
+        let encrypted = for_member(request(), true).unwrap();
         assert_eq!(encrypted.uri(), "https://etcd:2379/v2/keys/a?wait=true");
         assert!(!encrypted.headers().contains_key(HOST));
     }

@@ -1,4 +1,4 @@
-//! Ranges, and what writes mean for the answers that are kept.
+//! Serves range requests from the cache, and invalidates the cache on writes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,15 +9,15 @@ use prost::Message;
 use tokio::time::timeout;
 use tonic::{Code, Status};
 
-use super::answer;
 use super::cache::{Cache, CacheKey, Lookup};
 use super::leasing::Leasing;
 use super::metadata::{Caller, forwarded_metadata};
+use super::response;
 use super::services::{Call, Shared, framed, message_of};
+use crate::api::errors;
 use crate::api::grpc::Body;
-use crate::api::status;
 use crate::proto::etcdserverpb::request_op::Request;
-use crate::proto::etcdserverpb::response_op::Response as Answer;
+use crate::proto::etcdserverpb::response_op::Response as OpResponse;
 use crate::proto::etcdserverpb::{
     DeleteRangeRequest, DeleteRangeResponse, PutRequest, PutResponse, RangeRequest, TxnRequest,
     TxnResponse,
@@ -25,74 +25,73 @@ use crate::proto::etcdserverpb::{
 use crate::types::method::{Changes, Method};
 use crate::types::range::KeyRange;
 
-/// How long the cluster may take for a range while there is an old answer.
-const PATIENCE: Duration = Duration::from_secs(1);
+/// How long to wait for the cluster before falling back to a stale cached response.
+const STALE_FALLBACK_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The fresh answer to a range that was asked for before, unless the proxy may own its key or has to log the call.
-///
-/// # Errors
-/// The message, if there is none.
+/// Fast path: the fresh cached response to a range request. Hands the request back on a miss, or if
+/// leasing, call logging or `hasleader` rules the fast path out.
 pub(super) fn cached(shared: &Shared, headers: &HeaderMap, message: Bytes) -> Result<Bytes, Bytes> {
     let caller = Caller::of(headers);
     if caller.needs_leader || shared.leasing.is_some() || shared.logs_calls {
         return Err(message);
     }
-    let asked = (caller.token, message);
-    shared.cache.fresh(&asked).ok_or(asked.1)
+    let cache_key = (caller.token, message);
+    shared.cache.fresh(&cache_key).ok_or(cache_key.1)
 }
 
-/// A range: from the cache if any member's answer will do.
+/// Handles a range request; serializable ones go through the cache.
 pub(super) async fn range(call: Call, message: Bytes) -> Result<Response<Body>, Status> {
     let caller = call.caller();
-    let asked: CacheKey = (caller.token, message);
+    let cache_key: CacheKey = (caller.token, message);
     if caller.needs_leader || call.shared.highest_revision.is_some() {
-        return call.pass(asked.1).await;
+        return call.pass(cache_key.1).await;
     }
     let request =
-        RangeRequest::decode(asked.1.clone()).map_err(|error| status::undecodable(&error))?;
+        RangeRequest::decode(cache_key.1.clone()).map_err(|error| errors::undecodable(&error))?;
     if !request.serializable || request.key.is_empty() {
-        return call.pass(asked.1).await;
+        return call.pass(cache_key.1).await;
     }
     let range = KeyRange::new(request.key, request.range_end);
     loop {
-        let fetch = match call.shared.cache.look_up(&asked, range.clone()) {
-            Lookup::Hit(answer) => return call.reply(answer),
+        let fetch = match call.shared.cache.look_up(&cache_key, range.clone()) {
+            Lookup::Hit(response) => return call.reply(response),
             Lookup::Wait(mut received) => {
                 let received =
                     received.wait_for(Option::is_some).await.map(|received| received.clone());
                 match received {
-                    Ok(Some(answer)) => return call.reply(answer),
+                    Ok(Some(response)) => return call.reply(response),
                     _ => continue,
                 }
             }
             Lookup::Miss(fetch) => fetch,
         };
-        let inside = call.shared.namespace.enter(Method::Range, asked.1.clone())?;
-        // Once: if there is an old answer, the client need not wait for a member that comes back.
+        let inside = call.shared.namespace.prefix_request(Method::Range, cache_key.1.clone())?;
+        // No retries: with a stale response at hand, the client need not wait for a member to come
+        // back.
         let client = call.shared.upstream.client().once();
         let metadata = forwarded_metadata(call.headers.clone());
-        let asked_for = async {
+        let fetched = async {
             let received =
                 call.shared.acknowledged.call(&client, Method::Range, metadata, &inside).await?;
-            answer::whole(received, call.shared.max_response_bytes).await
+            response::read_unary(received, call.shared.max_response_bytes).await
         };
-        let old = call.shared.cache.last(&asked);
-        let patience = if old.is_some() { PATIENCE } else { Duration::MAX };
-        let received = timeout(patience, asked_for).await;
-        match received.unwrap_or_else(|_| Err(status::deadline_exceeded())) {
+        let stale = call.shared.cache.last(&cache_key);
+        let limit = if stale.is_some() { STALE_FALLBACK_TIMEOUT } else { Duration::MAX };
+        let received = timeout(limit, fetched).await;
+        match received.unwrap_or_else(|_| Err(errors::deadline_exceeded())) {
             Ok(received) => {
                 let received = translate(&call.shared, received)?;
-                fetch.answer(&received);
+                fetch.complete(&received);
                 return call.reply(received);
             }
-            Err(status) if is_silence(&status) => {
-                if let Some(old) = old {
-                    fetch.unanswered(&old);
-                    return call.reply(old);
+            Err(status) if is_unreachable(&status) => {
+                if let Some(stale) = stale {
+                    fetch.serve_stale(&stale);
+                    return call.reply(stale);
                 }
-                // Other calls need not wait for this one.
+                // Wake the calls waiting for the same range, then retry it without the cache.
                 drop(fetch);
-                return call.pass(asked.1).await;
+                return call.pass(cache_key.1).await;
             }
             Err(status) => {
                 fetch.refused();
@@ -102,20 +101,22 @@ pub(super) async fn range(call: Call, message: Bytes) -> Result<Response<Body>, 
     }
 }
 
-/// Whether no member has answered.
-fn is_silence(status: &Status) -> bool {
+/// Whether the error means that no member responded.
+fn is_unreachable(status: &Status) -> bool {
     matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded)
 }
 
 fn translate(shared: &Shared, received: Bytes) -> Result<Bytes, Status> {
-    if !shared.namespace.changes_answers(Method::Range) {
+    if !shared.namespace.rewrites_responses(Method::Range) {
         return Ok(received);
     }
-    let inner = shared.namespace.leave(Method::Range, message_of(&received))?;
+    let inner = shared.namespace.strip_response(Method::Range, message_of(&received))?;
     Ok(framed(&inner))
 }
 
-/// What may be answered from keys that the proxy owns, or must ask their owners first; with its prefix.
+/// Handles a request under `--experimental-leasing-prefix`: reads of owned keys are served locally,
+/// and writes first revoke other owners. Returns the length-prefixed response, or `None` if the
+/// request is to be forwarded as usual.
 pub(super) async fn leased(
     shared: &Shared,
     leasing: &Arc<Leasing>,
@@ -123,7 +124,7 @@ pub(super) async fn leased(
     metadata: HeaderMap,
     message: Bytes,
 ) -> Result<Option<Bytes>, Status> {
-    let undecodable = |error| status::undecodable(&error);
+    let undecodable = |error| errors::undecodable(&error);
     let request = match method {
         Method::Range => {
             let request = RangeRequest::decode(message).map_err(undecodable)?;
@@ -143,22 +144,26 @@ pub(super) async fn leased(
         return Ok(None);
     }
     let touched = Touched::These(ranges.clone());
-    let _written = Written { cache: Arc::clone(&shared.cache), touched };
+    let _invalidation = Invalidation { cache: Arc::clone(&shared.cache), touched };
     let (header, received) = leasing.write(&request, &ranges, &metadata).await?;
     shared.acknowledged.record(header.map_or(0, |header| header.revision));
     let received = match received {
-        Some(Answer::ResponsePut(received)) => PutResponse { header, ..received }.encode_to_vec(),
-        Some(Answer::ResponseDeleteRange(received)) => {
+        Some(OpResponse::ResponsePut(received)) => {
+            PutResponse { header, ..received }.encode_to_vec()
+        }
+        Some(OpResponse::ResponseDeleteRange(received)) => {
             DeleteRangeResponse { header, ..received }.encode_to_vec()
         }
-        Some(Answer::ResponseTxn(received)) => TxnResponse { header, ..received }.encode_to_vec(),
-        Some(Answer::ResponseRange(_)) | None => return Ok(None),
+        Some(OpResponse::ResponseTxn(received)) => {
+            TxnResponse { header, ..received }.encode_to_vec()
+        }
+        Some(OpResponse::ResponseRange(_)) | None => return Ok(None),
     };
     Ok(Some(framed(&received)))
 }
 
-/// What a call may change, which is forgotten when this is dropped.
-pub(super) struct Written {
+/// Evicts, when dropped, the cache entries that a request may have changed.
+pub(super) struct Invalidation {
     cache: Arc<Cache>,
     touched: Touched,
 }
@@ -166,11 +171,11 @@ pub(super) struct Written {
 enum Touched {
     Nothing,
     These(Vec<KeyRange>),
-    /// Any key, or any permission.
+    /// The request may change any key or any permission.
     Anything,
 }
 
-impl Drop for Written {
+impl Drop for Invalidation {
     fn drop(&mut self) {
         match &self.touched {
             Touched::Nothing => {}
@@ -180,23 +185,23 @@ impl Drop for Written {
     }
 }
 
-/// What a call may change.
-pub(super) fn written(shared: &Shared, method: Method, message: &Bytes) -> Written {
+/// Works out which cache entries a request may change.
+pub(super) fn invalidation(shared: &Shared, method: Method, message: &Bytes) -> Invalidation {
     let message = message.clone();
     let touched = match method {
         Method::Put => {
             PutRequest::decode(message).map(|put| Touched::These(vec![KeyRange::Single(put.key)]))
         }
         Method::DeleteRange => DeleteRangeRequest::decode(message)
-            .map(|asked| Touched::These(vec![KeyRange::new(asked.key, asked.range_end)])),
+            .map(|delete| Touched::These(vec![KeyRange::new(delete.key, delete.range_end)])),
         Method::Txn => TxnRequest::decode(message).map(|txn| Touched::These(written_by(txn))),
         _ => Ok(match method.changes() {
             Changes::Keys | Changes::AnyRead => Touched::Anything,
             Changes::Nothing | Changes::Other => Touched::Nothing,
         }),
     };
-    // What cannot be read is refused by the cluster.
-    Written { cache: Arc::clone(&shared.cache), touched: touched.unwrap_or(Touched::Nothing) }
+    // The cluster will reject a request that cannot be decoded, so it changes nothing.
+    Invalidation { cache: Arc::clone(&shared.cache), touched: touched.unwrap_or(Touched::Nothing) }
 }
 
 /// The keys that a transaction may write.
@@ -206,12 +211,12 @@ pub(super) fn written_by(txn: TxnRequest) -> Vec<KeyRange> {
     ranges
 }
 
-/// The keys that a request may write.
+/// Appends the key ranges that a request may write, including those of nested transactions.
 fn collect(request: &Request, ranges: &mut Vec<KeyRange>) {
     match request {
         Request::RequestPut(put) => ranges.push(KeyRange::Single(put.key.clone())),
-        Request::RequestDeleteRange(asked) => {
-            ranges.push(KeyRange::new(asked.key.clone(), asked.range_end.clone()));
+        Request::RequestDeleteRange(delete) => {
+            ranges.push(KeyRange::new(delete.key.clone(), delete.range_end.clone()));
         }
         Request::RequestTxn(txn) => {
             let operations = txn.success.iter().chain(&txn.failure);

@@ -1,7 +1,8 @@
-//! The proxies that clients find in a list of members, and this one's entry among them.
+//! The `MemberList` response of the proxy, and its registration under `--resolver-prefix`.
 //!
-//! An entry has the form of etcd's endpoint manager, so that clients in Go that resolve `etcd:///` names and other
-//! proxies find it: `PREFIX/ADDRESS` with the address in JSON, on a lease that ends when the proxy does.
+//! A registration has the format of etcd's endpoint manager, so that other proxies and Go clients
+//! that resolve `etcd:///` names find it: the key `PREFIX/ADDRESS` with the address in JSON, on a
+//! lease that expires when the proxy dies.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,13 +22,13 @@ use crate::proto::etcdserverpb::{
 use crate::tasks::Stop;
 use crate::types::range::prefix_end;
 
-/// Renewals of the lease in its life.
+/// How many keep-alives the proxy sends per TTL of its registration's lease.
 const RENEWALS: u32 = 3;
-/// The pause before a registration that failed is tried again, and the time to take it back in the end.
+/// Pause before a failed registration is retried.
 const PAUSE: Duration = Duration::from_secs(1);
-const FAREWELL: Duration = Duration::from_secs(1);
+const REVOKE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// What the address stands for in the list, as etcd's clients write it.
+/// The JSON value of a registration key, as etcd's endpoint manager writes it.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 struct Entry {
@@ -42,20 +43,17 @@ struct Metadata {
     name: String,
 }
 
-/// The answer to `member list`.
+/// Builds the `MemberList` response and keeps this proxy registered.
 pub(super) struct Members {
     pub(super) upstream: Arc<Upstream>,
     pub(super) namespace: Namespace,
-    /// Where clients reach this proxy; if it is empty, the members themselves are listed.
+    /// `--advertise-client-url`. If it is empty, `MemberList` is forwarded to the cluster.
     pub(super) advertised: String,
     pub(super) registration: Option<Registration>,
 }
 
 impl Members {
-    /// The proxies, in the place of members; `None` if the members are to be listed.
-    ///
-    /// # Errors
-    /// If the cluster does not list the registered proxies.
+    /// The registered proxies as a member list; `None` if the request is to be forwarded.
     pub(super) async fn list(&self) -> Result<Option<MemberListResponse>, Status> {
         if self.advertised.is_empty() {
             return Ok(None);
@@ -76,7 +74,7 @@ impl Members {
         self.namespace.span(&mut key, &mut range_end);
         let request = RangeRequest { key, range_end, ..RangeRequest::default() };
         let found = self.upstream.client().kv().range(request).await?.into_inner();
-        // Others may keep something else there.
+        // Skip keys under the prefix that are not registrations.
         let entries = found.kvs.iter().filter_map(|kv| serde_json::from_slice(&kv.value).ok());
         let members = entries.map(|Entry { addr, metadata, .. }| {
             let Metadata { name } = serde_json::from_str(&metadata).unwrap_or_default();
@@ -94,14 +92,14 @@ impl Members {
                 ended = self.register(&registration, &mut lease) => Some(ended),
             };
             let Some(ended) = ended else {
-                // Clients do not find this proxy any more. If that fails, the lease ends by itself.
+                // Deregister on shutdown. If the revocation fails, the lease expires anyway.
                 let revoked = LeaseRevokeRequest { id: lease };
                 let mut client = self.upstream.client().once().lease();
-                let _ = timeout(FAREWELL, client.lease_revoke(revoked)).await;
+                let _ = timeout(REVOKE_TIMEOUT, client.lease_revoke(revoked)).await;
                 return;
             };
-            let why = ended.err().map(|status| status.message().to_owned());
-            tracing::warn!(error = why, "the proxy is not registered; trying again");
+            let error = ended.err().map(|status| status.message().to_owned());
+            tracing::warn!(error = error, "the proxy is not registered; trying again");
             tokio::select! {
                 () = stop.stopped() => {}
                 () = sleep(PAUSE) => {}
@@ -130,9 +128,9 @@ impl Members {
             Some((LeaseKeepAliveRequest { id }, false))
         });
         let stream_client = self.upstream.stream_client()?;
-        let mut answers =
+        let mut responses =
             stream_client.lease().lease_keep_alive(Request::new(renewals)).await?.into_inner();
-        while let Some(renewed) = answers.message().await? {
+        while let Some(renewed) = responses.message().await? {
             if renewed.ttl <= 0 {
                 break;
             }

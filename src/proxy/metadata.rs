@@ -1,4 +1,4 @@
-//! What a client says about itself, and what of it goes on to the cluster.
+//! The gRPC metadata that the proxy reads from a client and forwards to the cluster.
 
 use http::header::{
     ACCEPT_ENCODING, CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, HOST, TE, TRANSFER_ENCODING,
@@ -7,15 +7,15 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 
 use crate::api::grpc::{needs_leader, token};
 
-/// Metadata about one connection or one encoding, which are others towards the cluster.
-const OWN: [&str; 3] = ["grpc-encoding", "grpc-accept-encoding", "keep-alive"];
+/// Metadata that applies only to the client's connection and its compression.
+const HOP_BY_HOP: [&str; 3] = ["grpc-encoding", "grpc-accept-encoding", "keep-alive"];
 
-/// Whom a call is made for, as far as its answer depends on that.
+/// The parts of a client's metadata on which the cluster's response depends.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Caller {
-    /// The token it shows.
+    /// The client's auth token.
     pub(super) token: Option<HeaderValue>,
-    /// Whether it is answered only while there is a leader.
+    /// Whether the client sent `hasleader`, so that its call fails while the cluster has no leader.
     pub(super) needs_leader: bool,
 }
 
@@ -24,9 +24,9 @@ impl Caller {
         Self { token: token(headers), needs_leader: needs_leader(headers) }
     }
 
-    /// The metadata of a call that the proxy makes for it.
+    /// The metadata for a call that the proxy makes on behalf of this client.
     pub(super) fn metadata(&self) -> HeaderMap {
-        let mut headers = plain();
+        let mut headers = grpc_headers();
         headers.extend(self.token.clone().map(|token| (HeaderName::from_static("token"), token)));
         if self.needs_leader {
             headers.insert("hasleader", HeaderValue::from_static("true"));
@@ -35,22 +35,22 @@ impl Caller {
     }
 }
 
-/// What every call says.
-fn plain() -> HeaderMap {
+/// The headers that every gRPC request needs.
+fn grpc_headers() -> HeaderMap {
     let mut headers = HeaderMap::with_capacity(4);
     headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
     headers.insert(TE, HeaderValue::from_static("trailers"));
     headers
 }
 
-/// What of a client's metadata goes on: all of it that is not about its connection.
+/// A client's metadata without the hop-by-hop headers.
 pub(super) fn forwarded_metadata(mut headers: HeaderMap) -> HeaderMap {
     for name in [HOST, CONNECTION, CONTENT_LENGTH, TRANSFER_ENCODING, ACCEPT_ENCODING] {
         headers.remove(name);
     }
-    for name in OWN {
+    for name in HOP_BY_HOP {
         headers.remove(name);
     }
-    headers.extend(plain());
+    headers.extend(grpc_headers());
     headers
 }

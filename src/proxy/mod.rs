@@ -1,10 +1,10 @@
-//! The gRPC proxy: stands between clients and a cluster, and takes work from its members.
+//! The gRPC proxy, which takes load off the members of a cluster.
 //!
-//! Most calls are forwarded (`services`) as they came, with the client's own token: the cluster alone checks
-//! permissions. Ranges for which any member's answer will do come from a cache. Many watchers of one range
-//! are one to the cluster. A namespace and the list of proxies (`members`) change what clients see.
+//! Calls are forwarded unchanged (`services`) with the client's own auth token, so only the cluster
+//! checks permissions. Serializable ranges are served from a cache, and watchers of the same range
+//! are coalesced into one upstream watcher. `namespace` rewrites keys, and `members` replaces the
+//! member list by the list of proxies.
 
-mod answer;
 mod cache;
 mod failover;
 mod http;
@@ -19,6 +19,7 @@ mod ordering;
 mod read_your_writes;
 mod readonly;
 mod refresh;
+mod response;
 mod services;
 mod settings;
 mod stream;
@@ -48,42 +49,30 @@ use crate::config::Tls;
 use crate::tasks::{Stage, Supervisor};
 use crate::telemetry::metrics::Registry;
 use crate::transport::{BindError, Bound, Credentials, Memory, Metrics, Serving, TlsError, serve};
-use crate::types::clock::Clock;
+use crate::types::clock::unix_time;
 
-/// Why a proxy does not start.
 #[derive(Debug, thiserror::Error)]
 pub enum ProxyError {
-    /// The cluster cannot be reached with these settings.
     #[error(transparent)]
     Client(#[from] ClientError),
-    /// A certificate cannot be made.
     #[error(transparent)]
     Certificate(#[from] CertError),
-    /// A certificate cannot be used.
     #[error(transparent)]
     Tls(#[from] TlsError),
-    /// An address cannot be served.
     #[error(transparent)]
     Bind(#[from] BindError),
 }
 
-/// A proxy that serves.
 pub struct Proxy(Arc<Upstream>);
 
 impl Proxy {
-    /// Sends calls to other members from now on.
-    ///
-    /// # Errors
-    /// If their addresses cannot be used.
+    /// Replaces the member endpoints to which the proxy forwards new calls.
     pub fn set_endpoints(&self, endpoints: Vec<String>) -> Result<(), ClientError> {
         self.0.set_endpoints(endpoints)
     }
 }
 
-/// Serves clients until the supervisor stops.
-///
-/// # Errors
-/// If a setting cannot be used; nothing is served then.
+/// Starts the tasks that serve clients until the supervisor stops.
 pub fn start(
     settings: &Settings,
     listening: Listening,
@@ -96,13 +85,12 @@ pub fn start(
     let services = Services(Arc::new(shared(settings, &upstream, &registry, supervisor)));
     let forwarder = settings.forwards_http.then(|| HttpForwarder {
         upstream: Arc::clone(&upstream),
-        supervisor: supervisor.clone(),
         readonly_up_to: settings
             .is_readonly
             .then_some(settings.max_request_bytes.saturating_mul(JSON_BYTES)),
     });
     let router = |with_pprof| http::router(&upstream, &registry, with_pprof, forwarder.clone());
-    // A listener for metrics alone is seldom protected.
+    // The metrics listener is seldom protected, so `etcd grpc-proxy` serves no profiles on it.
     let (for_http, for_clients) =
         (router(settings.pprof && settings.forwards_http), router(settings.pprof));
     for bound in listening.http {
@@ -115,14 +103,15 @@ pub fn start(
         tracing::info!(address, "listening for gRPC proxy client requests");
         serve(bound, serving.clone(), Service::new(services.clone(), for_clients.clone()))?;
     }
-    let refreshing = refresh::keep_fresh(services.0, supervisor.stop_token(Stage::Upkeep));
-    supervisor.spawn("refresh the cache", Stage::Upkeep, refreshing);
-    let monitor = failover::monitor(Arc::clone(&upstream), supervisor.stop_token(Stage::Upkeep));
-    supervisor.spawn("probe the members", Stage::Upkeep, monitor);
+    let refreshing = refresh::keep_fresh(services.0, supervisor.stop_token(Stage::Maintenance));
+    supervisor.spawn("refresh the cache", Stage::Maintenance, refreshing);
+    let monitor =
+        failover::monitor(Arc::clone(&upstream), supervisor.stop_token(Stage::Maintenance));
+    supervisor.spawn("probe the members", Stage::Maintenance, monitor);
     if !settings.sync_interval.is_zero() {
-        let stop = supervisor.stop_token(Stage::Upkeep);
+        let stop = supervisor.stop_token(Stage::Maintenance);
         let following = sync::follow_members(Arc::clone(&upstream), settings.sync_interval, stop);
-        supervisor.spawn("follow the members", Stage::Upkeep, following);
+        supervisor.spawn("follow the members", Stage::Maintenance, following);
     }
     Ok(Proxy(upstream))
 }
@@ -181,11 +170,11 @@ fn serving(
         None => None,
         Some(tls) => {
             let tls = if tls.auto && tls.cert_file.is_none() {
-                let folder = settings.data_dir.join("fixtures").join("proxy");
+                let dir = settings.data_dir.join("fixtures").join("proxy");
                 let years = settings.tls_limits.self_signed_cert_validity_years;
                 let urls = listening.clients.iter().map(Bound::url);
                 let hosts: Vec<String> = urls.map(|url| url.host().to_owned()).collect();
-                let pair = ensure_self_signed(&folder, &hosts, years, Clock.unix())?;
+                let pair = ensure_self_signed(&dir, &hosts, years, unix_time())?;
                 Tls { cert_file: Some(pair.certificate), key_file: Some(pair.key), ..tls.clone() }
             } else {
                 tls.clone()

@@ -1,11 +1,11 @@
-//! `--namespace`: clients see the keys below a prefix as if there were no others. Names of locks and elections are
-//! keys, too.
+//! `--namespace`: clients see only the keys below a prefix, without the prefix. This also applies
+//! to the names of locks and elections.
 
 use bytes::Bytes;
 use prost::Message;
 use tonic::Status;
 
-use crate::api::status;
+use crate::api::errors;
 use crate::proto::etcdserverpb::request_op::Request;
 use crate::proto::etcdserverpb::response_op::Response;
 use crate::proto::etcdserverpb::{
@@ -21,7 +21,7 @@ use crate::proto::v3lockpb::{LockRequest, LockResponse, UnlockRequest};
 use crate::types::method::{KeysIn, Method};
 use crate::types::range::{UNBOUNDED, prefix_end};
 
-/// The prefix; none leaves everything as it is.
+/// A key prefix. An empty one disables all rewriting.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Namespace(Bytes);
 
@@ -30,23 +30,19 @@ impl Namespace {
         Self(prefix)
     }
 
-    /// Whether clients see all keys.
-    pub(super) fn is_all(&self) -> bool {
+    pub(super) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// The request of a client as the cluster is to read it.
-    ///
-    /// # Errors
-    /// If it is none of the method's.
-    pub(super) fn enter(&self, method: Method, message: Bytes) -> Result<Bytes, Status> {
-        if self.is_all() {
+    /// Adds the prefix to the keys of an encoded request.
+    pub(super) fn prefix_request(&self, method: Method, message: Bytes) -> Result<Bytes, Status> {
+        if self.is_empty() {
             return Ok(message);
         }
         let inner = |leader: &mut Option<LeaderKey>| {
             if let Some(leader) = leader {
-                self.put_before(&mut leader.name);
-                self.put_before(&mut leader.key);
+                self.add_prefix(&mut leader.name);
+                self.add_prefix(&mut leader.key);
             }
         };
         match method {
@@ -61,16 +57,16 @@ impl Namespace {
             }),
             Method::Txn => rewrite(message, |request: &mut TxnRequest| self.txn(request)),
             Method::Lock => {
-                rewrite(message, |request: &mut LockRequest| self.put_before(&mut request.name))
+                rewrite(message, |request: &mut LockRequest| self.add_prefix(&mut request.name))
             }
             Method::Unlock => {
-                rewrite(message, |request: &mut UnlockRequest| self.put_before(&mut request.key))
+                rewrite(message, |request: &mut UnlockRequest| self.add_prefix(&mut request.key))
             }
             Method::Campaign => {
-                rewrite(message, |request: &mut CampaignRequest| self.put_before(&mut request.name))
+                rewrite(message, |request: &mut CampaignRequest| self.add_prefix(&mut request.name))
             }
             Method::Leader | Method::Observe => {
-                rewrite(message, |request: &mut LeaderRequest| self.put_before(&mut request.name))
+                rewrite(message, |request: &mut LeaderRequest| self.add_prefix(&mut request.name))
             }
             Method::Proclaim => {
                 rewrite(message, |request: &mut ProclaimRequest| inner(&mut request.leader))
@@ -82,18 +78,15 @@ impl Namespace {
         }
     }
 
-    /// Whether answers of a method name keys.
-    pub(super) fn changes_answers(&self, method: Method) -> bool {
-        matches!(method.keys_in(), KeysIn::Answer | KeysIn::Both) && !self.is_all()
+    /// Whether responses of this method contain keys that must be rewritten.
+    pub(super) fn rewrites_responses(&self, method: Method) -> bool {
+        matches!(method.keys_in(), KeysIn::Response | KeysIn::Both) && !self.is_empty()
     }
 
-    /// The answer of the cluster as the client is to read it.
-    ///
-    /// # Errors
-    /// If it is none of the method's.
-    pub(super) fn leave(&self, method: Method, message: Bytes) -> Result<Bytes, Status> {
+    /// Removes the prefix from the keys of an encoded response.
+    pub(super) fn strip_response(&self, method: Method, message: Bytes) -> Result<Bytes, Status> {
         match method {
-            _ if self.is_all() => Ok(message),
+            _ if self.is_empty() => Ok(message),
             Method::Range => {
                 rewrite(message, |received: &mut RangeResponse| self.records(&mut received.kvs))
             }
@@ -108,21 +101,23 @@ impl Namespace {
             Method::DeleteRange => rewrite(message, |received: &mut DeleteRangeResponse| {
                 self.records(&mut received.prev_kvs);
             }),
-            Method::Txn => rewrite(message, |received: &mut TxnResponse| self.outcome(received)),
+            Method::Txn => {
+                rewrite(message, |received: &mut TxnResponse| self.txn_response(received))
+            }
             Method::LeaseTimeToLive => {
                 rewrite(message, |received: &mut LeaseTimeToLiveResponse| {
-                    // A lease may hold keys outside, too.
+                    // A lease may also hold keys outside the namespace; those are hidden.
                     received.keys.retain(|key| key.starts_with(&self.0));
-                    received.keys.iter_mut().for_each(|key| self.cut(key));
+                    received.keys.iter_mut().for_each(|key| self.strip_prefix(key));
                 })
             }
             Method::Lock => {
-                rewrite(message, |received: &mut LockResponse| self.cut(&mut received.key))
+                rewrite(message, |received: &mut LockResponse| self.strip_prefix(&mut received.key))
             }
             Method::Campaign => rewrite(message, |received: &mut CampaignResponse| {
                 if let Some(leader) = &mut received.leader {
-                    self.cut(&mut leader.name);
-                    self.cut(&mut leader.key);
+                    self.strip_prefix(&mut leader.name);
+                    self.strip_prefix(&mut leader.key);
                 }
             }),
             Method::Leader | Method::Observe => {
@@ -132,23 +127,23 @@ impl Namespace {
         }
     }
 
-    /// The keys between two.
+    /// Adds the prefix to a key range.
     pub(super) fn span(&self, key: &mut Bytes, range_end: &mut Bytes) {
         if key.is_empty() && range_end.is_empty() {
-            // No key is asked for, which the cluster refuses.
+            // Leave an empty key empty, so that the cluster rejects the request.
             return;
         }
-        self.put_before(key);
+        self.add_prefix(key);
         if range_end == UNBOUNDED {
             *range_end = prefix_end(&self.0).unwrap_or_else(|| Bytes::from_static(UNBOUNDED));
         } else if !range_end.is_empty() {
-            self.put_before(range_end);
+            self.add_prefix(range_end);
         }
     }
 
-    /// Events, as a watcher is to read them.
+    /// Removes the prefix from the keys of watch events.
     pub(super) fn events(&self, events: &mut [Event]) {
-        for event in events.iter_mut().filter(|_| !self.is_all()) {
+        for event in events.iter_mut().filter(|_| !self.is_empty()) {
             self.records(&mut event.kv);
             self.records(&mut event.prev_kv);
         }
@@ -156,7 +151,7 @@ impl Namespace {
 
     fn put(&self, request: &mut PutRequest) {
         if !request.key.is_empty() {
-            self.put_before(&mut request.key);
+            self.add_prefix(&mut request.key);
         }
     }
 
@@ -179,31 +174,31 @@ impl Namespace {
         }
     }
 
-    fn outcome(&self, received: &mut TxnResponse) {
-        for answer in &mut received.responses {
-            match &mut answer.response {
+    fn txn_response(&self, received: &mut TxnResponse) {
+        for operation in &mut received.responses {
+            match &mut operation.response {
                 Some(Response::ResponseRange(received)) => self.records(&mut received.kvs),
                 Some(Response::ResponsePut(received)) => self.records(&mut received.prev_kv),
                 Some(Response::ResponseDeleteRange(received)) => {
                     self.records(&mut received.prev_kvs)
                 }
-                Some(Response::ResponseTxn(inner)) => self.outcome(inner),
+                Some(Response::ResponseTxn(inner)) => self.txn_response(inner),
                 None => {}
             }
         }
     }
 
     fn records<'a>(&self, records: impl IntoIterator<Item = &'a mut KeyValue>) {
-        records.into_iter().for_each(|record| self.cut(&mut record.key));
+        records.into_iter().for_each(|record| self.strip_prefix(&mut record.key));
     }
 
-    fn put_before(&self, name: &mut Bytes) {
-        if !self.is_all() {
+    fn add_prefix(&self, name: &mut Bytes) {
+        if !self.is_empty() {
             *name = [&*self.0, &**name].concat().into();
         }
     }
 
-    fn cut(&self, key: &mut Bytes) {
+    fn strip_prefix(&self, key: &mut Bytes) {
         if key.starts_with(&self.0) {
             *key = key.slice(self.0.len()..);
         }
@@ -214,7 +209,7 @@ fn rewrite<M: Message + Default>(
     message: Bytes,
     change: impl FnOnce(&mut M),
 ) -> Result<Bytes, Status> {
-    let mut message = M::decode(message).map_err(|error| status::undecodable(&error))?;
+    let mut message = M::decode(message).map_err(|error| errors::undecodable(&error))?;
     change(&mut message);
     Ok(message.encode_to_vec().into())
 }
@@ -224,15 +219,24 @@ mod tests {
     use super::*;
     use crate::types::method::Kind;
 
-    /// Bytes that are no message pass only where nothing is rewritten. Watches are rewritten in `watch`.
+    /// An undecodable message passes only if its method has no keys for the namespace to rewrite.
+    /// Watch streams are rewritten in the `watch` module.
     #[test]
     fn every_message_that_names_keys_is_rewritten() {
         let namespace = Namespace::new("p/".into());
         for &method in Method::ALL.iter().filter(|method| method.kind() != Kind::BidiStream) {
             let in_request = matches!(method.keys_in(), KeysIn::Request | KeysIn::Both);
-            assert_eq!(namespace.enter(method, "?".into()).is_err(), in_request, "{method:?}");
-            let in_answer = namespace.changes_answers(method);
-            assert_eq!(namespace.leave(method, "?".into()).is_err(), in_answer, "{method:?}");
+            assert_eq!(
+                namespace.prefix_request(method, "?".into()).is_err(),
+                in_request,
+                "{method:?}"
+            );
+            let in_response = namespace.rewrites_responses(method);
+            assert_eq!(
+                namespace.strip_response(method, "?".into()).is_err(),
+                in_response,
+                "{method:?}"
+            );
         }
     }
 

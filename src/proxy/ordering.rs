@@ -1,5 +1,5 @@
-//! `--experimental-serializable-ordering`: no answer is older than one that a client got before. A member that is
-//! behind may answer serializable ranges; then the proxy asks the next one.
+//! `--experimental-serializable-ordering`: no response has a lower revision than an earlier one. If
+//! a lagging member serves a serializable range, the proxy retries at the next member.
 
 use std::sync::atomic::{AtomicI64, Ordering};
 
@@ -8,29 +8,26 @@ use http::HeaderMap;
 use prost::Message;
 use tonic::Status;
 
-use super::answer;
+use super::response;
 use super::services::{Shared, message_of};
 use crate::proto::etcdserverpb::CompactionResponse;
 use crate::types::method::{Changes, Method};
 
-/// Rounds over all members before the proxy refuses because all are behind.
+/// How often each member is tried before the request fails.
 const ROUNDS: usize = 5;
 
-/// The highest revision in an answer to any client.
+/// The highest revision that the proxy has returned to any client.
 #[derive(Debug, Default)]
 pub(super) struct HighestRevision(AtomicI64);
 
 impl HighestRevision {
-    /// Whether answers of a method have the revision of the keys.
+    /// Whether the response header of this method carries the store's revision.
     pub(super) fn concerns(method: Method) -> bool {
         method == Method::Range || method.changes() == Changes::Keys
     }
 
-    /// The whole answer of a member that is not behind, with its prefix.
-    ///
-    /// # Errors
-    /// What the cluster refuses, or if every member is behind.
-    pub(super) async fn ask(
+    /// Returns the length-prefixed response of a member that is not behind; fails if all are.
+    pub(super) async fn call(
         &self,
         shared: &Shared,
         method: Method,
@@ -39,16 +36,17 @@ impl HighestRevision {
     ) -> Result<Bytes, Status> {
         let client = shared.upstream.client();
         for _ in 0..ROUNDS * client.endpoints().len() {
-            let seen = self.0.load(Ordering::Acquire);
+            let highest = self.0.load(Ordering::Acquire);
             let received =
                 shared.acknowledged.call(&client, method, metadata.clone(), message).await?;
-            let received = answer::whole(received, shared.max_response_bytes).await?;
-            // Every answer begins with its header, and this one is nothing else.
+            let received = response::read_unary(received, shared.max_response_bytes).await?;
+            // Every response has its header as field 1, and `CompactionResponse` has no other
+            // field.
             let header =
                 CompactionResponse::decode(message_of(&received)).ok().and_then(|it| it.header);
             let revision = header.map_or(0, |header| header.revision);
-            // A write is done, so its answer counts in any case.
-            if revision >= seen || method != Method::Range {
+            // Only a stale range is retried at another member: a write has already been applied.
+            if revision >= highest || method != Method::Range {
                 self.0.fetch_max(revision, Ordering::AcqRel);
                 return Ok(received);
             }

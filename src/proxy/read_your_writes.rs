@@ -1,8 +1,8 @@
-//! No read through the proxy is older than a write that the proxy has acknowledged.
+//! Ensures that no read through the proxy is older than a write that the proxy has acknowledged.
 //!
-//! Reads and writes may go to different members, and any member may answer a serializable read from its own state. So
-//! the proxy remembers the highest revision it has acknowledged. If a response is older, a linearizable read makes the
-//! member catch up, and the request is sent again.
+//! Reads and writes may go to different members, and any member may serve a serializable read from
+//! its own state. So the proxy remembers the highest revision it has acknowledged. If a response is
+//! older, a linearizable read makes the member catch up, and the request is sent again.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -18,32 +18,31 @@ use tonic::Status;
 use tonic::body::Body;
 
 use super::kv::written_by;
-use super::services::ask;
+use super::upstream::send_message;
 use crate::client::Client;
 use crate::proto::etcdserverpb::request_op::Request;
 use crate::proto::etcdserverpb::{RangeRequest, ResponseHeader, TxnRequest};
 use crate::types::method::{Changes, Method};
 
-/// More than one repetition is needed only if the connection moves to another member in between.
+/// Max attempts of a read whose response is stale; over two are needed only if the member changes.
 const MAX_ATTEMPTS: usize = 4;
-/// The gRPC prefix and the largest response header fit in this.
+/// Enough bytes for the gRPC length prefix and the largest response header.
 const HEAD_BYTES: usize = 64;
 const NOT_CAUGHT_UP: &str = "no member has caught up with the writes through this proxy";
 
-/// The highest revision in a response to a write.
+/// The highest revision of any write that the proxy has acknowledged to a client.
 #[derive(Debug, Default)]
 pub(super) struct Acknowledged(AtomicI64);
 
 impl Acknowledged {
-    /// Must come before the cache forgets the written keys, which comes before the client's response.
+    /// Records the revision of a write. Call this before the cache evicts the written keys, which
+    /// in turn precedes the response to the client.
     pub(super) fn record(&self, revision: i64) {
         self.0.fetch_max(revision, Ordering::AcqRel);
     }
 
-    /// As [`ask`]. Records the revision of a write, and repeats a read whose response is too old.
-    ///
-    /// # Errors
-    /// If no member responds that has caught up.
+    /// As [`send_message`]. Records the revision of a write, and repeats a read whose response is
+    /// too old.
     pub(super) async fn call(
         &self,
         client: &Client,
@@ -55,22 +54,20 @@ impl Acknowledged {
             Method::Range | Method::Txn => self.read(client, method, &metadata, message).await,
             Method::RangeStream => {
                 self.prepare_stream(client, &metadata, message).await?;
-                ask(client, method, metadata, message).await
+                send_message(client, method, metadata, message).await
             }
             _ if matches!(method.changes(), Changes::Keys | Changes::AnyRead) => {
                 let (revision, response) =
-                    peek(ask(client, method, metadata, message).await?).await;
+                    peek(send_message(client, method, metadata, message).await?).await;
                 self.record(revision.unwrap_or(0));
                 Ok(response)
             }
-            _ => ask(client, method, metadata, message).await,
+            _ => send_message(client, method, metadata, message).await,
         }
     }
 
-    /// A streamed range shows its revision too late, so a small range tests the member first.
-    ///
-    /// # Errors
-    /// As [`Self::call`].
+    /// Makes sure that the member has caught up before a serializable `RangeStream`, whose revision
+    /// arrives only with its last message.
     pub(super) async fn prepare_stream(
         &self,
         client: &Client,
@@ -81,7 +78,7 @@ impl Acknowledged {
         if request.serializable {
             let test =
                 self.read(client, Method::Range, metadata, &count(request.key, true)).await?;
-            // An error, such as the timeout of a member without a quorum, shows nothing about its revision.
+            // A failed test read, as without a quorum, does not show that the member has caught up.
             if let (None, failed) = peek(test).await {
                 let status = Status::from_header_map(failed.headers());
                 return Err(status.unwrap_or_else(|| Status::unavailable(NOT_CAUGHT_UP)));
@@ -99,7 +96,7 @@ impl Acknowledged {
     ) -> Result<Response<Body>, Status> {
         let mut required = self.0.load(Ordering::Acquire);
         for attempt in 0..MAX_ATTEMPTS {
-            let response = ask(client, method, metadata.clone(), message).await?;
+            let response = send_message(client, method, metadata.clone(), message).await?;
             let (revision, response) = peek(response).await;
             let is_behind = match revision {
                 Some(revision) => revision < required,
@@ -112,7 +109,8 @@ impl Acknowledged {
                 return Ok(response);
             };
             drop(response);
-            let barrier = ask(client, Method::Range, metadata.clone(), &count(key, false)).await?;
+            let barrier =
+                send_message(client, Method::Range, metadata.clone(), &count(key, false)).await?;
             let (current, barrier) = peek(barrier).await;
             let Some(current) = current else { return Ok(barrier) };
             if current < required {
@@ -136,7 +134,7 @@ fn is_future_revision(response: &Response<Body>) -> bool {
     status.is_some_and(|status| status.message().ends_with("is a future revision"))
 }
 
-/// A key that the request reads, so that its caller may read it too. `None` if the request may write.
+/// A key that the request reads, for a probe with the same permissions; `None` if it may write.
 fn key_if_read_only(method: Method, message: &Bytes) -> Option<Bytes> {
     if method == Method::Range {
         return RangeRequest::decode(message.clone()).ok().map(|range| range.key);
@@ -150,7 +148,8 @@ fn key_if_read_only(method: Method, message: &Bytes) -> Option<Bytes> {
     key.filter(|_| written_by(txn).is_empty())
 }
 
-/// The revision of a response, unless it is an error, and the response as it came. Only its beginning is waited for.
+/// Reads just enough of a response to find its revision (`None` for an error), and returns the
+/// response intact.
 async fn peek(response: Response<Body>) -> (Option<i64>, Response<Body>) {
     let (parts, mut rest) = response.into_parts();
     let (mut frames, mut head, mut revision) = (VecDeque::new(), Vec::new(), None);

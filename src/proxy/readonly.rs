@@ -1,4 +1,4 @@
-//! A proxy through which nothing is changed.
+//! `--proxy=readonly`: rejects every request that could change something.
 
 use axum::body::{Body, to_bytes};
 use axum::response::Response;
@@ -8,7 +8,7 @@ use prost::Message;
 use tonic::Status;
 
 use super::kv;
-use crate::api::http::answer;
+use crate::api::http::respond;
 use crate::api::json_gateway::{self, refuse};
 use crate::proto::etcdserverpb::alarm_request::AlarmAction;
 use crate::proto::etcdserverpb::{AlarmRequest, TxnRequest};
@@ -21,16 +21,13 @@ pub(super) fn changes(method: Method, message: &Bytes) -> bool {
             TxnRequest::decode(message.clone()).map_or(true, |txn| !kv::written_by(txn).is_empty())
         }
         Method::Alarm => AlarmRequest::decode(message.clone())
-            .map_or(true, |asked| asked.action != AlarmAction::Get as i32),
+            .map_or(true, |request| request.action != AlarmAction::Get as i32),
         _ => method.changes() != Changes::Nothing,
     }
 }
 
-/// Lets a request over HTTP through that only reads, as it came.
-///
-/// # Errors
-/// The answer to any other.
-pub(super) async fn let_through(
+/// Returns a read-only HTTP request unchanged, and the error response for any other.
+pub(super) async fn admit(
     request: Request<Body>,
     max_bytes: usize,
 ) -> Result<Request<Body>, Response> {
@@ -38,8 +35,8 @@ pub(super) async fn let_through(
         return Ok(request);
     }
     let Some(method) = json_gateway::rpc(request.uri().path()) else {
-        // As etcd's own proxy refuses changes of keys of version 2.
-        return Err(answer::text(StatusCode::NOT_IMPLEMENTED, Body::empty()));
+        // etcd's v2 proxy rejects writes in read-only mode with the same status.
+        return Err(respond::text(StatusCode::NOT_IMPLEMENTED, Body::empty()));
     };
     if !matches!(method, Method::Txn | Method::Alarm) {
         let is_change = changes(method, &Bytes::new());
@@ -47,8 +44,8 @@ pub(super) async fn let_through(
     }
     let (head, body) = request.into_parts();
     let Ok(text) = to_bytes(body, max_bytes).await else {
-        let told = format!("the request is cut off, or larger than {max_bytes} bytes");
-        return Err(refuse(&Status::invalid_argument(told)));
+        let reason = format!("the request is cut off, or larger than {max_bytes} bytes");
+        return Err(refuse(&Status::invalid_argument(reason)));
     };
     match json_gateway::message(head.uri.path(), &text).map(Bytes::from) {
         Ok(message) if changes(method, &message) => Err(refuse(&refusal())),
@@ -57,7 +54,7 @@ pub(super) async fn let_through(
     }
 }
 
-/// The error of such a call.
+/// The error for a write in read-only mode.
 pub(super) fn refusal() -> Status {
     Status::permission_denied(
         "this proxy is for reading only (--proxy=readonly): write through another endpoint",
@@ -79,8 +76,8 @@ mod tests {
         let reads = txn(Request::RequestRange(RangeRequest::default()));
         let writes = txn(Request::RequestPut(PutRequest::default()));
         let inner = txn(Request::RequestTxn(writes.clone()));
-        for (asked, is_change) in [(reads, false), (writes, true), (inner, true)] {
-            assert_eq!(changes(Method::Txn, &asked.encode_to_vec().into()), is_change);
+        for (request, is_change) in [(reads, false), (writes, true), (inner, true)] {
+            assert_eq!(changes(Method::Txn, &request.encode_to_vec().into()), is_change);
         }
         assert!(changes(Method::Txn, &Bytes::from_static(b"?")));
         assert!(changes(Method::Put, &Bytes::new()) && !changes(Method::Alarm, &Bytes::new()));

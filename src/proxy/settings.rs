@@ -1,4 +1,4 @@
-//! What a proxy needs to know. The command line fills it in.
+//! The proxy's settings, filled in by `etcd grpc-proxy` or by the server's `--proxy` mode.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -9,57 +9,50 @@ use crate::client::Options;
 use crate::config::{Tls, TlsLimits};
 use crate::transport::{Bound, Limits};
 
-/// How a proxy serves, and which cluster.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// How to reach the cluster.
     pub cluster: Options,
-    /// How often the cluster is asked for its members, which are then its endpoints; zero is never.
+    /// How often the endpoints are replaced by the cluster's member list; zero disables this.
     pub sync_interval: Duration,
-    /// Where clients reach this proxy; members are listed as it. If it is empty, the members are listed.
+    /// The address that `MemberList` reports for this proxy. If it is empty, the cluster's members
+    /// are reported.
     pub advertised: String,
-    /// Where proxies register.
     pub registration: Option<Registration>,
-    /// What all keys of the clients begin with in the cluster.
+    /// The prefix added to all keys of clients.
     pub namespace: Bytes,
-    /// Whether `/debug/pprof` is there.
+    /// Whether `/debug/pprof` is served.
     pub pprof: bool,
-    /// Where a certificate is kept that the proxy makes for itself.
+    /// Where the self-signed certificate of `--auto-tls` is stored.
     pub data_dir: PathBuf,
-    /// The largest request of a client.
     pub max_request_bytes: usize,
-    /// Certificates for clients; none serves them in plaintext.
+    /// TLS towards clients; `None` for plaintext.
     pub tls: Option<Tls>,
-    /// Versions and suites for that.
+    /// TLS versions and cipher suites towards clients.
     pub tls_limits: TlsLimits,
-    /// What the leasing keys of owned keys begin with; empty if none are to be owned.
+    /// The prefix of leasing keys; empty disables leasing.
     pub leasing_prefix: Bytes,
-    /// Whether no answer may be older than one that a client got before.
+    /// Whether the proxy ensures that no response has a lower revision than an earlier one.
     pub ordering: bool,
-    /// Whether every call is logged.
     pub logs_calls: bool,
-    /// Bounds of the listener.
     pub limits: Limits,
-    /// Whether writes are refused.
     pub is_readonly: bool,
-    /// Whether members answer what is asked over HTTP, beside metrics and health.
+    /// Whether HTTP requests other than metrics and health are forwarded to members.
     pub forwards_http: bool,
 }
 
-/// Sockets to serve.
 #[derive(Debug, Default)]
 pub struct Listening {
-    /// For clients: gRPC and HTTP.
+    /// Listeners for gRPC and HTTP.
     pub clients: Vec<Bound>,
-    /// For HTTP alone, as metrics and health are asked for.
+    /// Listeners for HTTP only (`--metrics-addr`).
     pub http: Vec<Bound>,
 }
 
-/// Where proxies register, so that clients find all of them.
+/// How the proxy registers in the cluster, so that clients find all proxies.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Registration {
-    /// What their keys begin with.
+    /// The key prefix that all proxies of a cluster share.
     pub prefix: String,
-    /// Seconds for which one is listed that has gone.
+    /// TTL of the registration's lease, in seconds.
     pub ttl: u64,
 }

@@ -1,5 +1,3 @@
-//! Calls with many messages.
-
 use futures::stream::poll_fn;
 use futures::{Stream, StreamExt};
 use http::{HeaderMap, Response};
@@ -7,34 +5,36 @@ use prost::Message;
 use tonic::metadata::MetadataMap;
 use tonic::{Extensions, Request, Status, Streaming};
 
-use super::answer;
 use super::metadata::forwarded_metadata;
-use super::services::{Call, ask_with, framed};
+use super::response;
+use super::services::{Call, framed};
+use super::upstream::send_body;
+use crate::api::errors;
 use crate::api::grpc::Body;
-use crate::api::status;
 use crate::proto::etcdserverpb::RangeRequest;
 use crate::proto::v3electionpb::LeaderRequest;
 use crate::types::method::Method;
 
-/// Passes messages on in both directions until either end has had enough.
-pub(super) async fn both_ways(call: Call) -> Result<Response<Body>, Status> {
+/// Forwards a bidirectional stream until either side ends it.
+pub(super) async fn bidirectional(call: Call) -> Result<Response<Body>, Status> {
     let Call { shared, method, headers, mut frames, charge, .. } = call;
     let stream_client = shared.upstream.stream_client()?;
     let messages = poll_fn(move |context| frames.poll_next(context));
     let messages = messages.map(|message| message.map(|message| framed(&message)));
     let body = tonic::body::Body::new(axum::body::Body::from_stream(messages));
-    let answered = ask_with(&stream_client, method, forwarded_metadata(headers), body).await?;
-    Ok(answer::pass(answered, shared.max_response_bytes, Some(stream_client), charge))
+    let received = send_body(&stream_client, method, forwarded_metadata(headers), body).await?;
+    Ok(response::pass(received, shared.max_response_bytes, Some(stream_client), charge))
 }
 
-/// An answer of many messages, with the keys that its client knows. The request has those of the cluster.
+/// Forwards a server stream (`Observe`, `RangeStream`) and strips the namespace from each message.
+/// `message` already has the namespace prefix.
 pub(super) async fn translated(
     call: Call,
     message: bytes::Bytes,
 ) -> Result<Response<Body>, Status> {
     let Call { shared, method, headers, account, charge, .. } = call;
     let stream_client = shared.upstream.stream_client()?;
-    let undecodable = |error| status::undecodable(&error);
+    let undecodable = |error| errors::undecodable(&error);
     let received = if method == Method::Observe {
         let request = LeaderRequest::decode(message).map_err(undecodable)?;
         encoded(stream_client.election().observe(with(headers, request)).await?.into_inner())
@@ -46,9 +46,9 @@ pub(super) async fn translated(
         encoded(stream_client.kv().range_stream(with(headers, request)).await?.into_inner()).boxed()
     };
     let received = received.map(move |message| {
-        message.and_then(|message| Ok(framed(&shared.namespace.leave(method, message)?)))
+        message.and_then(|message| Ok(framed(&shared.namespace.strip_response(method, message)?)))
     });
-    Ok(answer::stream(received, account, (stream_client, charge)))
+    Ok(response::stream(received, account, (stream_client, charge)))
 }
 
 fn with<M>(headers: HeaderMap, message: M) -> Request<M> {

@@ -1,4 +1,4 @@
-//! `--endpoints-auto-sync-interval`: the members are the endpoints.
+//! `--endpoints-auto-sync-interval`: keeps the endpoints in sync with the member list.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,10 +9,9 @@ use super::upstream::Upstream;
 use crate::proto::etcdserverpb::MemberListRequest;
 use crate::tasks::Stop;
 
-/// How long the cluster may take to list its members.
-const PATIENCE: Duration = Duration::from_secs(5);
+const LIST_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Asks for the members again and again, and goes to those who have a vote.
+/// Periodically replaces the endpoints by the client URLs of the voting members.
 pub(super) async fn follow_members(upstream: Arc<Upstream>, interval: Duration, stop: Stop) {
     loop {
         tokio::select! {
@@ -20,19 +19,20 @@ pub(super) async fn follow_members(upstream: Arc<Upstream>, interval: Duration, 
             () = sleep(interval) => {}
         }
         let mut cluster = upstream.client().cluster();
-        let asked = cluster.member_list(MemberListRequest { linearizable: false });
-        let members = match timeout(PATIENCE, asked).await {
-            Ok(Ok(answer)) => answer.into_inner().members,
+        let listed = cluster.member_list(MemberListRequest { linearizable: false });
+        let members = match timeout(LIST_TIMEOUT, listed).await {
+            Ok(Ok(response)) => response.into_inner().members,
             Ok(Err(status)) => {
                 tracing::warn!(error = status.message(), "cannot list the members");
                 continue;
             }
             Err(_) => {
-                tracing::warn!("the members were not listed within {PATIENCE:?}");
+                tracing::warn!("the members were not listed within {LIST_TIMEOUT:?}");
                 continue;
             }
         };
-        // A learner does not answer all, and one that has not started has no address yet.
+        // A learner does not serve all requests, and a member that has not started has no client
+        // URL yet.
         let voters = members.into_iter().filter(|member| !member.is_learner);
         let mut endpoints: Vec<String> = voters.flat_map(|member| member.client_ur_ls).collect();
         endpoints.sort_unstable();

@@ -1,5 +1,5 @@
-//! Connections to the cluster: one for calls that are answered at once, and more for streams, so that the limit of
-//! streams that a member has for a connection never lets the former wait for the latter.
+//! Connections to the cluster: one for unary calls and others for streams, so that streams never
+//! use up the member's per-connection stream limit and block unary calls.
 
 use std::sync::Arc;
 
@@ -10,30 +10,30 @@ use tonic::Status;
 use tonic::body::Body;
 use tower::Service;
 
+use super::services::framed;
 use crate::client::{Availability, Client, ClientError, Options};
+use crate::types::method::Method;
 
-/// Streams on one connection. HTTP/2 recommends that servers allow no fewer (RFC 9113, section 6.5.2).
+/// HTTP/2 recommends that servers allow at least this many concurrent streams (RFC 9113, section
+/// 6.5.2).
 const STREAMS_PER_CONNECTION: usize = 100;
-/// What the proxy holds of one answer that its client reads slowly.
+/// HTTP/2 stream window: how much of one response the proxy buffers for a slow client.
 pub(super) const STREAM_WINDOW: u32 = 1 << 20;
 
-/// Connections to the members that are known at the moment.
+/// The proxy's gRPC clients for the cluster's current endpoints.
 pub(super) struct Upstream {
     options: Mutex<Options>,
     current: ArcSwap<Client>,
-    /// Each with one reference for each of its streams.
+    /// The gRPC clients for streams. Each `Arc`'s strong count tracks that client's open streams.
     stream_clients: Mutex<Vec<Arc<Client>>>,
     pub(super) availability: Arc<Availability>,
 }
 
-/// A client with room for one stream, as long as this reference is held.
+/// A gRPC client; holding this reference reserves one of its connection's concurrent streams.
 pub(super) type StreamClient = Arc<Client>;
 
 impl Upstream {
-    /// Connects to nothing yet.
-    ///
-    /// # Errors
-    /// If the options cannot be used.
+    /// Creates the proxy's client of the cluster, without connecting yet.
     pub(super) fn new(options: Options) -> Result<Self, ClientError> {
         let options = Options { stream_window: STREAM_WINDOW, ..options };
         let availability = Arc::default();
@@ -46,15 +46,12 @@ impl Upstream {
         })
     }
 
-    /// For calls that are answered at once.
+    /// The gRPC client for unary calls to the cluster.
     pub(super) fn client(&self) -> Arc<Client> {
         self.current.load_full()
     }
 
-    /// For a stream.
-    ///
-    /// # Errors
-    /// If the files for TLS cannot be read any more.
+    /// A client with room for another gRPC stream. Fails if a new one cannot read the TLS files.
     pub(super) fn stream_client(&self) -> Result<StreamClient, Status> {
         let mut stream_clients = self.stream_clients.lock();
         stream_clients.retain(|client| Arc::strong_count(client) > 1);
@@ -69,10 +66,7 @@ impl Upstream {
         Ok(made)
     }
 
-    /// A client of one endpoint alone, whose connection does not count as a use of it.
-    ///
-    /// # Errors
-    /// If the files for TLS cannot be read any more.
+    /// A client for probing one endpoint, whose connection does not mark the endpoint as in use.
     pub(super) fn probe_client(&self, endpoint: &str) -> Result<Client, ClientError> {
         let options = self.options.lock().clone();
         Client::lazy(&Options {
@@ -82,15 +76,12 @@ impl Upstream {
         })
     }
 
-    /// The members that are asked, as they were given.
+    /// The endpoints as configured or last synced.
     pub(super) fn endpoints(&self) -> Vec<String> {
         self.options.lock().endpoints.clone()
     }
 
-    /// Goes to other members from now on; calls under way stay where they are. The files for TLS are read again.
-    ///
-    /// # Errors
-    /// If the options cannot be used.
+    /// Sends new calls to these endpoints; calls in flight are not moved. Rereads the TLS files.
     pub(super) fn set_endpoints(&self, endpoints: Vec<String>) -> Result<(), ClientError> {
         let mut options = self.options.lock();
         let changed = Options { endpoints, ..options.clone() };
@@ -105,30 +96,38 @@ fn unusable(error: &ClientError) -> Status {
     Status::unavailable(format!("the proxy cannot connect to the cluster: {error}"))
 }
 
-/// Makes one call of a method by its path.
-///
-/// # Errors
-/// If no member answers.
-pub(super) async fn call(
+/// Calls a method of the cluster with one request message.
+pub(super) async fn send_message(
     client: &Client,
-    path: &str,
+    method: Method,
+    metadata: HeaderMap,
+    message: &[u8],
+) -> Result<Response<Body>, Status> {
+    send_body(client, method, metadata, Body::new(axum::body::Body::from(framed(message)))).await
+}
+
+/// Calls a method of the cluster with a body of length-prefixed messages.
+pub(super) async fn send_body(
+    client: &Client,
+    method: Method,
     metadata: HeaderMap,
     body: Body,
 ) -> Result<Response<Body>, Status> {
+    let path = format!("/{}/{}", method.service(), method.name());
     let mut request = Request::new(body);
     *request.method_mut() = http::Method::POST;
     *request.version_mut() = http::Version::HTTP_2;
-    *request.uri_mut() = path.parse().map_err(|_| Status::internal("a path that is none"))?;
+    *request.uri_mut() = path.parse().map_err(|_| Status::internal("invalid method path"))?;
     *request.headers_mut() = metadata;
     client.transport().call(request).await.map_err(|error| unreached(client, &error))
 }
 
 fn unreached(client: &Client, error: &tonic::transport::Error) -> Status {
     let why = client.last_dial_error().unwrap_or_else(|| chain(error));
-    Status::unavailable(format!("no member of the cluster answers the proxy: {why}"))
+    Status::unavailable(format!("no member of the cluster responds to the proxy: {why}"))
 }
 
-/// An error with its causes, the last of which says what happened.
+/// An error followed by its sources; tonic's own message alone does not name the cause.
 fn chain(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut cause = error.source();

@@ -1,5 +1,4 @@
-//! How users show who they are on this server: which tokens it gives out and takes, and the keys of signed
-//! ones, which follow their files.
+//! Sets up authentication from the configuration: the token provider and password hashing.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,25 +7,22 @@ use super::error::ServerError;
 use crate::config::{Config, Token};
 use crate::tasks::{Stage, Supervisor};
 use crate::telemetry::metrics::Registry;
-use crate::tokens::{Jwts, Passwords, Provider, SimpleTokens};
+use crate::tokens::{JwtKeys, Passwords, Provider, SimpleTokens};
 
-/// How often the files of keys are looked at.
-const LOOK: Duration = Duration::from_secs(1);
+/// How often the JWT key files are checked for changes.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What was set up.
 #[derive(Clone)]
-pub(super) struct Access {
+pub(super) struct Authenticators {
     pub(super) provider: Provider,
     pub(super) passwords: Arc<Passwords>,
-    /// Simple tokens, which the state machine invalidates; empty where tokens are signed and need no memory.
+    /// The simple tokens, which the state machine invalidates. Empty if the server uses JWTs.
     pub(super) simple: Arc<SimpleTokens>,
 }
 
-impl Access {
-    /// Sets it up; before anything else is, so that a key that cannot be used costs nothing.
-    ///
-    /// # Errors
-    /// The keys of signed tokens cannot be used.
+impl Authenticators {
+    /// Fails if the JWT keys are unusable. Runs first in a start, so that such a failure changes
+    /// nothing on disk.
     pub(super) fn open(config: &Config, registry: &Registry) -> Result<Self, ServerError> {
         let auth = &config.auth;
         let simple = Arc::new(SimpleTokens::new(auth.ttl));
@@ -35,29 +31,28 @@ impl Access {
             Token::Nothing => Provider::Nothing,
             Token::Jwt(options) => {
                 let loose = config.tls.loose_keys;
-                Provider::Jwt(Jwts::open(options.clone(), loose, registry)?)
+                Provider::Jwt(JwtKeys::open(options.clone(), loose, registry)?)
             }
         };
         Ok(Self { provider, passwords: Passwords::new(auth.bcrypt_cost), simple })
     }
 
-    /// The keys of signed tokens, if there are any.
-    pub(super) fn keys(&self) -> Option<&Arc<Jwts>> {
+    pub(super) fn keys(&self) -> Option<&Arc<JwtKeys>> {
         match &self.provider {
             Provider::Jwt(keys) => Some(keys),
             Provider::Simple(_) | Provider::Nothing => None,
         }
     }
 
-    /// Starts to follow the files of the keys.
-    pub(super) fn follow(&self, supervisor: &Supervisor) {
+    /// Starts the task that reloads the JWT keys when their files change.
+    pub(super) fn watch_key_files(&self, supervisor: &Supervisor) {
         let Some(keys) = self.keys().cloned() else { return };
-        let stop = supervisor.stop_token(Stage::Upkeep);
-        supervisor.spawn("token-keys", Stage::Upkeep, async move {
+        let stop = supervisor.stop_token(Stage::Maintenance);
+        supervisor.spawn("token-keys", Stage::Maintenance, async move {
             loop {
                 tokio::select! {
                     () = stop.stopped() => return,
-                    () = tokio::time::sleep(LOOK) => keys.refresh(),
+                    () = tokio::time::sleep(POLL_INTERVAL) => keys.refresh(),
                 }
             }
         });

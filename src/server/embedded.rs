@@ -1,4 +1,4 @@
-//! A node inside another program, which keeps its own log, signals and file modes.
+//! A member embedded in another program, which keeps control of logging, signals and the umask.
 
 use std::sync::Arc;
 
@@ -10,8 +10,8 @@ use crate::systemd::Notifier;
 use crate::tasks::Supervisor;
 use crate::transport::Inherited;
 
-/// A node that serves until it is stopped, removed from its cluster, or cannot go on. Dropped without
-/// [`Self::stop`], its tasks end with the runtime they are on.
+/// A member that serves until it is stopped, is removed from its cluster, or fails. If it is
+/// dropped without [`Self::stop`], its tasks run until their tokio runtime ends.
 pub struct Embedded {
     running: Running,
     supervisor: Supervisor,
@@ -19,21 +19,27 @@ pub struct Embedded {
 }
 
 impl Embedded {
-    /// Starts a node and returns when it serves, which for one of several takes a quorum of them.
+    /// Starts a member and returns once it serves clients, which in a cluster requires a quorum.
     ///
     /// # Errors
-    /// If anything it needs is not as it must be, or fails meanwhile.
+    /// The data directory, a listener or a certificate is unusable, or a task fails during the
+    /// start.
     pub async fn start(loaded: &Loaded) -> Result<Self, ServerError> {
         if proxy_mode::is_proxy(&loaded.config) {
-            let told =
+            let message =
                 "the configuration or the data directory is that of a proxy, which is no node";
-            return Err(ServerError::Failed(told.to_owned()));
+            return Err(ServerError::Failed(message.to_owned()));
         }
-        let supervisor = Supervisor::attended().map_err(ServerError::Runtime)?;
+        if loaded.config.hardening.memory_mlock {
+            tracing::warn!(
+                "--memory-mlock changes nothing: an embedded member leaves its process alone"
+            );
+        }
+        let supervisor = Supervisor::with_stall_monitor().map_err(ServerError::Runtime)?;
         let notifier = Arc::new(Notifier::default());
         let started = tokio::select! {
             started = start(&loaded.config, &supervisor, &notifier, Inherited::default()) => started,
-            fault = supervisor.failed() => Err(ServerError::Failed(fault)),
+            error = supervisor.failed() => Err(ServerError::Failed(error)),
         };
         match started {
             Ok(running) => Ok(Self { running, supervisor, notifier }),
@@ -44,15 +50,16 @@ impl Embedded {
         }
     }
 
-    /// Waits until the node cannot go on, and returns why; also when it was removed from its cluster.
+    /// Waits until the member fails or is removed from its cluster, and returns the reason.
     pub async fn ended(&self) -> String {
         tokio::select! {
             () = self.running.node.removed() => "removed from the cluster".to_owned(),
-            fault = self.supervisor.failed() => fault,
+            error = self.supervisor.failed() => error,
         }
     }
 
-    /// Stops it in order: leadership is handed over, open requests are answered, files are closed.
+    /// Stops the member gracefully: transfers leadership, finishes open requests and closes its
+    /// files.
     pub async fn stop(self) {
         stop::stop(self.running, &self.supervisor, &self.notifier).await;
     }

@@ -1,10 +1,11 @@
-//! Why a node cannot start.
+//! The errors that prevent a server from starting.
 
 use std::path::PathBuf;
 
 use crate::bootstrap::{DiscoveryError, PlanError};
 use crate::certs::CertError;
 use crate::consensus::{ConsensusError, ProposeError};
+use crate::maintenance::HashMismatch;
 use crate::proxy::ProxyError;
 use crate::state::StateError;
 use crate::storage::StorageError;
@@ -13,84 +14,83 @@ use crate::storage::wal::WalError;
 use crate::telemetry::logging::LogError;
 use crate::tokens::KeyError;
 use crate::transport::{BindError, TlsError};
-use crate::upkeep::Differs;
 
-/// Every way a start can fail; the error of the layer below has the details.
+/// An error that prevents a server from starting.
 #[derive(Debug, thiserror::Error)]
 pub enum ServerError {
     /// Logging cannot be set up.
     #[error(transparent)]
     Log(#[from] LogError),
-    /// No runtime, no signals.
+    /// The tokio runtime or one of its helper threads cannot be started.
     #[error("cannot start the runtime: {0}")]
     Runtime(#[source] std::io::Error),
-    /// Signals cannot be received.
+    /// Signal handlers cannot be installed.
     #[error("cannot listen for signals: {0}")]
     Signals(#[source] std::io::Error),
-    /// The flags do not describe a node.
+    /// The bootstrap settings are inconsistent, or joining the cluster failed.
     #[error(transparent)]
     Plan(#[from] PlanError),
-    /// A proxy does not find its cluster.
+    /// In proxy mode, discovery of the cluster's members failed.
     #[error("cannot find the members: {0}")]
     Elsewhere(#[source] DiscoveryError),
-    /// A proxy cannot serve.
+    /// In proxy mode, the proxy cannot start.
     #[error(transparent)]
     Proxy(#[from] ProxyError),
-    /// The data directory or the database.
+    /// The data directory or the state database cannot be opened.
     #[error(transparent)]
     Storage(#[from] StorageError),
-    /// Others may look into the data directory.
+    /// Other users can access a data directory, and `--allow-loose-modes` is false.
     #[error(
         "the directory {directory} has mode {mode:04o}, so that other users of this machine can reach \
          what is stored in it; expected 0700: run `chmod 700 {directory}`, or set --allow-loose-modes=true where \
          it cannot be otherwise, as in some containers"
     )]
     LooseMode {
-        /// The directory.
+        /// The data or WAL directory that other users can access.
         directory: PathBuf,
-        /// Its mode.
+        /// The directory's permission bits.
         mode: u32,
     },
-    /// An empty store was not asked for, and there is a full one.
+    /// The default data directory is empty, and the data of a Go etcd lies near it.
     #[error(
         "{} holds the data of a Go etcd, which this etcd cannot read, and {} would be an empty store in its \
          place: {}; to begin empty, name the directory yourself: --data-dir {}, or ETCD_DATA_DIR={}",
         old.display(), new.display(), KEEP_KEYS, new.display(), new.display()
     )]
     InPlaceOf {
-        /// Where the full one is.
+        /// The data directory of the Go etcd.
         old: PathBuf,
-        /// Where the empty one would be.
+        /// The data directory that this server would create.
         new: PathBuf,
     },
-    /// The Raft log.
+    /// The write-ahead log cannot be opened.
     #[error(transparent)]
     Wal(#[from] WalError),
-    /// The state.
+    /// The state machine cannot be loaded.
     #[error(transparent)]
     State(#[from] StateError),
-    /// Consensus.
+    /// Raft cannot start.
     #[error(transparent)]
     Consensus(#[from] ConsensusError),
-    /// The first proposals.
+    /// The member cannot publish its name and client URLs to the cluster.
     #[error("cannot publish this member: {0}")]
     Publish(#[from] ProposeError),
-    /// What this member holds.
+    /// The initial corruption check found that this member's data differs from the others'.
     #[error(transparent)]
-    Differs(#[from] Differs),
-    /// Sockets.
+    Differs(#[from] HashMismatch),
+    /// A listener cannot be bound.
     #[error(transparent)]
     Bind(#[from] BindError),
-    /// TLS files.
+    /// A certificate, key or CRL is unusable.
     #[error(transparent)]
     Tls(#[from] TlsError),
-    /// Keys of signed tokens.
+    /// A JWT key is unusable.
     #[error(transparent)]
     Keys(#[from] KeyError),
-    /// Something failed while the rest was being started.
+    /// Any other failure during the start, such as that of a background task.
     #[error("{0}")]
     Failed(String),
-    /// Self-made certificates.
+    /// The self-signed certificate of `--auto-tls` cannot be generated.
     #[error(transparent)]
     Certs(#[from] CertError),
 }

@@ -1,8 +1,9 @@
-//! What the process gives up before it does anything, so that an attacker who controls it gains little: its
-//! memory cannot be dumped or traced, it gains no privileges, starts no programs, and writes only where it
-//! must. What the kernel or a container does not allow is done without; one line of the log says what holds.
+//! Restricts the process at its start, so that an attacker who controls it gains little: it cannot
+//! be dumped or traced, gain privileges or run programs, and it writes only in its own directories.
+//! A restriction that the kernel or container does not support is skipped and logged.
 
 mod landlock;
+mod memory_lock;
 mod modes;
 
 use std::fmt::Display;
@@ -13,58 +14,45 @@ use rustix::thread::set_no_new_privs;
 
 use crate::config::Config;
 
+pub(super) use memory_lock::lock_memory;
 pub(super) use modes::open_data_dir;
 
-/// Whatever is created is for its owner alone; certificates and data are secrets.
+/// New files are private to their owner, because they hold keys and data.
 const UMASK: u32 = 0o077;
 
-/// What holds from now on.
+/// The outcome of each process hardening step, for the log.
 pub(super) struct Hardened {
-    on: bool,
     undumpable: String,
     no_new_privileges: String,
     landlock: String,
 }
 
-/// Gives up what can be given up. Privileges and walls are a thread's own and are inherited by those it
-/// starts, so this comes before the first of them.
-pub(super) fn harden(config: &Config) -> Hardened {
+/// Applies the restrictions, or only the umask if `--harden-process` is off. `no_new_privs` and
+/// Landlock apply per thread and are inherited, so this must run before any thread is started.
+pub(super) fn harden(config: &Config) -> Option<Hardened> {
     let _inherited = umask(Mode::from_raw_mode(UMASK));
-    if !config.hardening.on {
-        let off = String::new;
-        return Hardened {
-            on: false,
-            undumpable: off(),
-            no_new_privileges: off(),
-            landlock: off(),
-        };
-    }
-    Hardened {
-        on: true,
-        undumpable: told(set_dumpable_behavior(DumpableBehavior::NotDumpable)),
-        no_new_privileges: told(set_no_new_privs(true)),
-        landlock: landlock::raise(config).unwrap_or_else(|why| format!("none: {why}")),
-    }
+    config.hardening.on.then(|| Hardened {
+        undumpable: outcome(set_dumpable_behavior(DumpableBehavior::NotDumpable)),
+        no_new_privileges: outcome(set_no_new_privs(true)),
+        landlock: landlock::restrict(config).unwrap_or_else(|reason| format!("none: {reason}")),
+    })
 }
 
-fn told(result: Result<(), impl Display>) -> String {
+fn outcome(result: Result<(), impl Display>) -> String {
     result.map_or_else(|error| format!("no: {error}"), |()| "yes".to_owned())
 }
 
-impl Hardened {
-    /// The one line.
-    pub(super) fn announce(&self) {
-        let umask = format!("{UMASK:03o}");
-        if self.on {
-            tracing::info!(
-                umask,
-                undumpable = self.undumpable,
-                "no-new-privileges" = self.no_new_privileges,
-                landlock = self.landlock,
-                "hardened the process"
-            );
-        } else {
-            tracing::warn!(umask, "the process is not hardened: --harden-process is off");
-        }
+/// Logs the result of [`harden`], which runs before there is a logger.
+pub(super) fn log(hardened: Option<Hardened>) {
+    let umask = format!("{UMASK:03o}");
+    match hardened {
+        Some(Hardened { undumpable, no_new_privileges, landlock }) => tracing::info!(
+            umask,
+            undumpable,
+            "no-new-privileges" = no_new_privileges,
+            landlock,
+            "hardened the process"
+        ),
+        None => tracing::warn!(umask, "the process is not hardened: --harden-process is off"),
     }
 }

@@ -1,18 +1,18 @@
-//! The sockets of a node: opened before anything else starts, served when everything runs.
+//! The server's listeners: bound early in the start, and served once the member is ready.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
 
-use super::certificate_renewal;
 use super::error::ServerError;
 use crate::api::grpc::Grpc;
-use crate::api::http::{Access, client_router, discovery_router, metrics_router, v2};
+use crate::api::http::{client_router, discovery_router, metrics_router, v2};
 use crate::api::json_gateway::Gateway;
 use crate::api::{Backend, Service};
 use crate::certs::ensure_self_signed;
 use crate::config::{Config, Tls};
+use crate::issuer;
 use crate::proxy::Listening;
 use crate::tasks::{Stage, Supervisor};
 use crate::telemetry::metrics::Registry;
@@ -20,47 +20,38 @@ use crate::transport::{
     BindOptions, Bound, Credentials, Inherited, Limits, Memory, Metrics, Serving, bind_or_take,
     open_file_limit, serve,
 };
-use crate::types::clock::Clock;
+use crate::types::clock::unix_time;
 use crate::types::url::Url;
 
-/// Shortest pause between pings to a client, as in gRPC.
-const SHORTEST_KEEPALIVE: Duration = Duration::from_secs(1);
+/// grpc-go's lower bound on the interval between server pings.
+const MIN_KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Opened sockets and what they prove their identity with.
+/// The bound sockets and their TLS credentials.
 pub(super) struct Listeners {
-    /// gRPC, and HTTP too unless that has listeners of its own.
+    /// The client listeners, which serve gRPC, and also HTTP if `client_http` is empty.
     client: Vec<Bound>,
-    /// HTTP without gRPC.
     client_http: Vec<Bound>,
-    /// Metrics and health alone.
     metrics: Vec<Bound>,
-    /// The other members.
     peer: Vec<Bound>,
     credentials: Option<Credentials>,
     peer_credentials: Option<Credentials>,
     counters: Metrics,
-    /// What all connections but those of members may hold.
+    /// The memory budget shared by all client and metrics connections.
     memory: Memory,
-    /// Bounds of each socket; together they leave the log and the store their files.
+    /// Connection limits per listener. Their sum leaves file descriptors for the WAL and fjall.
     limits: Limits,
 }
 
-/// Opens every socket of the configuration, or takes the one that was passed on for it.
-///
-/// # Errors
-/// If an address cannot be taken, or certificates that are needed cannot be used.
+/// Binds every configured URL, or takes over the matching socket from systemd's socket activation.
 pub(super) async fn bind(
     config: &Config,
     registry: &Registry,
     mut inherited: Inherited,
 ) -> Result<Listeners, ServerError> {
     let member = &config.member;
-    let options = BindOptions {
-        reuse_port: member.socket_reuse_port,
-        reuse_address: member.socket_reuse_address,
-    };
-    // Before the files are read.
-    certificate_renewal::complete(config);
+    let options = bind_options(config);
+    // A crash during a renewal may have left a key and a certificate that do not match.
+    issuer::complete_interrupted_renewals(config);
     let counters = Metrics::new(registry);
     for (listener, urls) in [
         ("client", &member.listen_client_urls),
@@ -99,19 +90,18 @@ pub(super) async fn bind(
     })
 }
 
-/// Opens what a proxy serves, and finds the certificates for it. Sockets for members are left alone.
-///
-/// # Errors
-/// If an address cannot be taken, or a certificate that is needed cannot be made.
+fn bind_options(config: &Config) -> BindOptions {
+    let member = &config.member;
+    BindOptions { reuse_port: member.socket_reuse_port, reuse_address: member.socket_reuse_address }
+}
+
+/// Binds the client and metrics URLs for proxy mode, and returns their TLS settings.
 pub(super) async fn bind_for_proxy(
     config: &Config,
     mut inherited: Inherited,
 ) -> Result<(Listening, Option<Tls>), ServerError> {
     let member = &config.member;
-    let options = BindOptions {
-        reuse_port: member.socket_reuse_port,
-        reuse_address: member.socket_reuse_address,
-    };
+    let options = bind_options(config);
     let mut open =
         async |name, urls: &[Url]| bind_or_take(urls, options, name, &mut inherited).await;
     let clients = open("client", &member.listen_client_urls).await?;
@@ -123,15 +113,12 @@ pub(super) async fn bind_for_proxy(
     Ok((Listening { clients, http }, tls.transpose()?))
 }
 
-/// Certificates of a proxy for asking members where all of them are.
-///
-/// # Errors
-/// They cannot be used.
+/// The peer credentials with which a proxy fetches the member list.
 pub(super) fn credentials_of_proxy(config: &Config) -> Result<Option<Credentials>, ServerError> {
     peer_credentials(config, &Metrics::new(&Registry::new()))
 }
 
-/// Certificates for the listeners that serve clients, if any of them needs some.
+/// The credentials of the client and metrics listeners, if any of them uses TLS.
 fn client_credentials(
     config: &Config,
     urls: &[Url],
@@ -144,8 +131,8 @@ fn client_credentials(
     Ok(Some(Credentials::open(tls, config.tls.clone(), counters.clone())?))
 }
 
-/// Certificates for serving and calling other members, if that is encrypted anywhere, or if there may
-/// be a member that is.
+/// The credentials for peer connections, if a peer URL uses TLS or peer certificates are
+/// configured.
 fn peer_credentials(
     config: &Config,
     counters: &Metrics,
@@ -162,9 +149,9 @@ fn peer_credentials(
     Ok(Some(Credentials::open_for_peers(tls, config.tls.clone(), counters.clone())?))
 }
 
-/// The certificates to use: self-made ones where they are asked for. Revocation lists that other members pass
-/// on are kept with the data: the configured file is its owner's, and may be in a directory that is not
-/// writable.
+/// Completes `tls` with a self-signed certificate if that is enabled, and with the file for CRLs
+/// from other members. That file is in the data directory, because the configured CRL belongs to
+/// the operator and may be read-only.
 fn certificates(config: &Config, side: &str, tls: &Tls, urls: &[Url]) -> Result<Tls, ServerError> {
     let passed = config.member.data_dir.join("revocations").join(format!("{side}.crl"));
     let tls = Tls { passed_crl_file: Some(passed), ..tls.clone() };
@@ -175,16 +162,16 @@ fn certificates(config: &Config, side: &str, tls: &Tls, urls: &[Url]) -> Result<
     }
 }
 
-/// The certificate `--auto-tls` and `--peer-auto-tls` make, in the data directory as etcd has it.
+/// Generates the certificate of `--auto-tls` or `--peer-auto-tls` under `fixtures/`, as etcd does.
 fn self_signed(config: &Config, side: &str, tls: &Tls, urls: &[Url]) -> Result<Tls, ServerError> {
-    let folder = config.member.data_dir.join("fixtures").join(side);
+    let dir = config.member.data_dir.join("fixtures").join(side);
     let hosts: Vec<String> = urls
         .iter()
         .filter(|url| url.scheme.is_tls() && !url.scheme.is_unix())
         .map(|url| url.host().to_owned())
         .collect();
     let years = config.tls.self_signed_cert_validity_years;
-    let pair = ensure_self_signed(&folder, &hosts, years, Clock.unix())?;
+    let pair = ensure_self_signed(&dir, &hosts, years, unix_time())?;
     if let Some(reason) = &pair.made_because {
         tracing::info!(
             certificate = %pair.certificate.display(),
@@ -196,25 +183,20 @@ fn self_signed(config: &Config, side: &str, tls: &Tls, urls: &[Url]) -> Result<T
 }
 
 impl Listeners {
-    /// Every set of certificates, for reloading.
+    /// The client and peer credentials.
     pub(super) fn credentials(&self) -> Vec<Credentials> {
         self.credentials.iter().chain(&self.peer_credentials).cloned().collect()
     }
 
-    /// Counters of every socket.
     pub(super) fn counters(&self) -> &Metrics {
         &self.counters
     }
 
-    /// Certificates for calling other members.
     pub(super) fn peer_credentials(&self) -> Option<&Credentials> {
         self.peer_credentials.as_ref()
     }
 
-    /// Starts serving the other members, as long as consensus needs them.
-    ///
-    /// # Errors
-    /// If an encrypted listener has no certificate.
+    /// Starts the peer listeners, which stop together with Raft.
     pub(super) fn serve_peers(
         &mut self,
         service: &Router,
@@ -222,7 +204,7 @@ impl Listeners {
     ) -> Result<(), ServerError> {
         let serving = Serving {
             credentials: self.peer_credentials.clone(),
-            // Streams of log entries never end by themselves; the stop does not wait for them.
+            // Raft's replication streams never end, so a shutdown does not drain them.
             limits: Limits { drain: Duration::ZERO, ..self.limits.clone() },
             memory: Memory::default(),
             stage: Stage::Consensus,
@@ -237,10 +219,7 @@ impl Listeners {
         Ok(())
     }
 
-    /// Starts serving metrics and health: they are needed also while the member waits for the others.
-    ///
-    /// # Errors
-    /// If an encrypted listener has no certificate.
+    /// Starts the metrics listeners, which must respond while the member still waits for a quorum.
     pub(super) fn serve_metrics(
         &mut self,
         backend: &Arc<Backend>,
@@ -253,7 +232,7 @@ impl Listeners {
         Ok(())
     }
 
-    /// What is the same for all sockets of a kind, as clients need it.
+    /// The options for serving a client listener.
     fn serving(&self, name: &'static str, supervisor: &Supervisor) -> Serving {
         Serving {
             name,
@@ -266,10 +245,7 @@ impl Listeners {
         }
     }
 
-    /// Starts serving clients on every other socket.
-    ///
-    /// # Errors
-    /// If an encrypted listener has no certificate.
+    /// Starts the client listeners.
     pub(super) fn serve(
         self,
         backend: &Arc<Backend>,
@@ -288,8 +264,8 @@ impl Listeners {
             announce(&bound, if split { "grpc" } else { "grpc+http" });
             let limits = Limits {
                 ping_interval: Some(config.member.grpc_keepalive_min_time),
-                // As in etcd, where another library serves such ports: clients that ping often work
-                // there, browsers and scrapers among them.
+                // etcd serves a TLS port that also has HTTP with Go's net/http, which does not
+                // limit pings. So clients that ping often must work there.
                 encrypted_ping_freely: !split,
                 ..serving.limits.clone()
             };
@@ -304,7 +280,7 @@ impl Listeners {
         Ok(())
     }
 
-    /// Strangers may come here, and read and write no other keys.
+    /// Serves only the discovery protocol, so that untrusted clients cannot reach other keys.
     fn serve_discovery(
         self,
         backend: &Arc<Backend>,
@@ -321,17 +297,12 @@ impl Listeners {
 }
 
 fn router(backend: &Arc<Backend>, config: &Config, grpc: &Grpc) -> Router {
-    let access = Access {
-        cors: config.member.cors.clone(),
-        host_whitelist: config.member.host_whitelist.clone(),
-        pprof: config.member.enable_pprof,
-    };
     let mut more = if config.member.enable_v2 { v2::router(backend) } else { v2::switched_off() };
     if config.member.enable_grpc_gateway {
-        let most = config.member.max_concurrent_streams;
-        more = more.merge(Gateway::new(grpc.clone(), Arc::clone(backend), most).router());
+        let max_streams = config.member.max_concurrent_streams;
+        more = more.merge(Gateway::new(grpc.clone(), Arc::clone(backend), max_streams).router());
     }
-    client_router(backend, access, more)
+    client_router(backend, more)
 }
 
 pub(super) fn limits(config: &Config, sockets: usize) -> Limits {
@@ -345,14 +316,14 @@ pub(super) fn limits(config: &Config, sockets: usize) -> Limits {
     };
     let (interval, timeout) = (member.grpc_keepalive_interval, member.grpc_keepalive_timeout);
     if interval.is_zero() || timeout.is_zero() {
-        // As in etcd, gRPC's own hold then, which are the defaults.
+        // As in etcd, a zero keepalive interval or timeout selects grpc-go's defaults for both.
         return limits;
     }
-    let keepalive_interval = interval.max(SHORTEST_KEEPALIVE);
+    let keepalive_interval = interval.max(MIN_KEEPALIVE_INTERVAL);
     Limits { keepalive_interval, keepalive_timeout: timeout, ..limits }
 }
 
-/// Says where clients are served, in etcd's words: scripts wait for them.
+/// Logs a client listener in etcd's words, which scripts wait for.
 fn announce(bound: &Bound, traffic: &str) {
     for url in bound.urls() {
         let address = &url.authority;
@@ -373,7 +344,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn clients_are_pinged_as_by_grpc_where_a_time_is_zero() {
+    fn a_zero_keepalive_setting_selects_the_grpc_defaults() {
         let seconds = |(interval, timeout)| {
             let mut config = Config::default();
             config.member.grpc_keepalive_interval = Duration::from_secs(interval);

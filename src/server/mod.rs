@@ -1,13 +1,11 @@
-//! Composition root of the daemon: builds a node from its parts, says when it serves, stops it in
-//! order. No rules of its own.
+//! The server's composition root: builds a member from the lower layers, reports readiness, and
+//! shuts it down in order.
 
 mod auth_tokens;
-mod certificate_renewal;
 mod certificates;
 mod embedded;
 mod error;
-mod first_start;
-mod go_etcd_data;
+mod free_memory;
 mod hardening;
 mod listeners;
 mod open_stores;
@@ -17,7 +15,6 @@ mod service_status;
 mod start;
 mod start_log;
 mod stop;
-mod trust_updates;
 mod watchdog;
 
 use std::sync::Arc;
@@ -27,53 +24,61 @@ use crate::config::{Exit, Loaded};
 use crate::systemd::Notifier;
 use crate::tasks::{Signal, Signals, Supervisor};
 use crate::telemetry::logging::{self, LogHandle};
-use crate::telemetry::panic::{self, Then};
+use crate::telemetry::panic::{self, OnPanic};
 use crate::transport::{Inherited, open_file_limit};
 
 pub use embedded::Embedded;
 pub use error::ServerError;
 
-/// How long a member goes on that was removed, as in etcd.
-const LAST_WORDS: Duration = Duration::from_secs(1);
-/// How long threads of the runtime may take to end that should have ended.
-const LAST_WAIT: Duration = Duration::from_secs(5);
+/// How long a removed member keeps running, as in etcd.
+const REMOVED_EXIT_DELAY: Duration = Duration::from_secs(1);
+/// How long the exit waits for tokio's threads.
+const RUNTIME_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How a run ended.
+/// Why [`run`] returned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ending {
-    /// Stopped in order because of this signal; the process should end by it, as etcd's does.
+    /// A signal stopped the server gracefully. The process should then die by that signal, as etcd
+    /// does.
     Signal(Signal),
     /// The member was removed from its cluster.
     Removed,
-    /// Could not start or go on; the log says why.
+    /// The server failed to start or to continue, and has logged the error.
     Failed,
 }
 
-/// Reads the configuration anew, from the same places as the first time.
+/// Loads the configuration again from its original sources, for SIGHUP.
 pub type Reread<'a> = dyn Fn() -> Result<Loaded, Exit> + Sync + 'a;
 
-/// Runs a node until it is asked to stop or fails.
+/// Runs a server until a signal stops it or it fails.
 ///
 /// # Errors
-/// If the log or the runtime cannot be set up; everything later is logged.
+/// The logger or the tokio runtime cannot be set up. Later errors are logged instead.
 pub fn run(loaded: Loaded, reread: &Reread<'_>) -> Result<Ending, ServerError> {
-    // While no other thread may look at the environment.
+    // Taking systemd's sockets changes the environment, so do it before any other thread exists.
     let inherited = Inherited::from_env()?;
     let hardened = hardening::harden(&loaded.config);
     let log = logging::init(&log_options(&loaded))?;
-    panic::install(log.clone(), Then::Abort);
-    start_log::introduce(&loaded);
-    hardened.announce();
+    panic::install(log.clone(), OnPanic::Abort);
+    start_log::configuration(&loaded);
+    hardening::log(hardened);
+    if loaded.config.hardening.memory_mlock
+        && let Err(error) = hardening::lock_memory()
+    {
+        tracing::error!(severity = "fatal", %error, "failed to start etcd");
+        log.flush();
+        return Ok(Ending::Failed);
+    }
     open_file_limit::raise_limit();
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .thread_name("etcd-worker")
         .enable_all()
         .build()
         .map_err(ServerError::Runtime)?;
-    let ending = runtime.block_on(live(loaded, log.clone(), reread, inherited));
+    let ending = runtime.block_on(serve(loaded, log.clone(), reread, inherited));
     log.flush();
-    // The supervisor has stopped all tasks; one that a dead disk blocks is not awaited for ever.
-    runtime.shutdown_timeout(LAST_WAIT);
+    // The tasks are stopped by now, but a thread may be blocked for ever on a dead disk.
+    runtime.shutdown_timeout(RUNTIME_SHUTDOWN_TIMEOUT);
     ending
 }
 
@@ -91,58 +96,58 @@ fn log_options(loaded: &Loaded) -> logging::Options {
     }
 }
 
-/// The life of the node: start, serve, reload on SIGHUP, stop.
-async fn live(
+/// Starts the member or proxy, serves until the end, and stops it.
+async fn serve(
     loaded: Loaded,
     log: LogHandle,
     reread: &Reread<'_>,
     inherited: Inherited,
 ) -> Result<Ending, ServerError> {
     let mut signals = Signals::listen().map_err(ServerError::Signals)?;
-    let supervisor = Supervisor::attended().map_err(ServerError::Runtime)?;
+    let supervisor = Supervisor::with_stall_monitor().map_err(ServerError::Runtime)?;
+    free_memory::start(&supervisor).map_err(ServerError::Runtime)?;
     let notifier = Arc::new(Notifier::from_env());
-    if proxy_mode::is_proxy(&loaded.config) {
-        let start = proxy_mode::Start { config: &loaded.config, first: None, inherited };
-        return proxy_mode::run(start, (&mut signals, &log), &notifier).await;
+    let config = &loaded.config;
+    if proxy_mode::is_proxy(config) {
+        return proxy_mode::run(config, None, inherited, &mut signals, &log, &notifier).await;
     }
     let spare = inherited.try_clone().map_err(ServerError::Runtime)?;
     let started = tokio::select! {
-        started = start::start(&loaded.config, &supervisor, &notifier, inherited) => started,
+        started = start::start(config, &supervisor, &notifier, inherited) => started,
         signal = stop_signal(&mut signals, &log) => {
             notifier.stopping("stopping before it served");
-            stop::before_serving(&supervisor, &loaded.config).await;
+            stop::before_serving(&supervisor, config).await;
             return Ok(Ending::Signal(signal));
         }
-        fault = supervisor.failed() => {
-            tracing::error!(severity = "fatal", error = fault, "the server cannot go on");
-            stop::before_serving(&supervisor, &loaded.config).await;
+        error = supervisor.failed() => {
+            tracing::error!(severity = "fatal", error = error, "the server cannot go on");
+            stop::before_serving(&supervisor, config).await;
             return Ok(Ending::Failed);
         }
     };
     let running = match started {
         Ok(running) => running,
         Err(error) => {
-            if let Some(members) = proxy_mode::members_instead(&loaded.config, &error) {
+            if let Some(members) = proxy_mode::fallback_peer_urls(config, &error) {
                 tracing::warn!(%error, "discovery cluster is full, falling back to proxy");
-                stop::before_serving(&supervisor, &loaded.config).await;
-                let (first, inherited) = (Some(members), spare);
-                let start = proxy_mode::Start { config: &loaded.config, first, inherited };
-                return proxy_mode::run(start, (&mut signals, &log), &notifier).await;
+                stop::before_serving(&supervisor, config).await;
+                let first = Some(members);
+                return proxy_mode::run(config, first, spare, &mut signals, &log, &notifier).await;
             }
             tracing::error!(severity = "fatal", %error, "failed to start etcd");
-            stop::before_serving(&supervisor, &loaded.config).await;
+            stop::before_serving(&supervisor, config).await;
             return Ok(Ending::Failed);
         }
     };
     drop(spare);
     let reloader = reload::Reloader::new(log, &running, reread);
-    let ending = end(&running, &supervisor, &mut signals, &reloader).await;
+    let ending = wait_for_end(&running, &supervisor, &mut signals, &reloader).await;
     stop::stop(running, &supervisor, &notifier).await;
     Ok(ending)
 }
 
-/// Waits for the end of a node that serves, and reloads on SIGHUP meanwhile.
-async fn end(
+/// Waits for a stop signal, the member's removal or a failure, and reloads on SIGHUP meanwhile.
+async fn wait_for_end(
     running: &start::Running,
     supervisor: &Supervisor,
     signals: &mut Signals,
@@ -158,8 +163,8 @@ async fn end(
                 }
             },
             () = running.node.removed() => {
-                // The client that removed it may still wait for an answer.
-                tokio::time::sleep(LAST_WORDS).await;
+                // Let the response to the MemberRemove request go out first.
+                tokio::time::sleep(REMOVED_EXIT_DELAY).await;
                 tracing::warn!(
                     error = "the member has been permanently removed from the cluster",
                     "server error"
@@ -167,16 +172,16 @@ async fn end(
                 tracing::warn!("data-dir used by this member must be removed");
                 break Ending::Removed;
             }
-            fault = supervisor.failed() => {
-                tracing::error!(severity = "fatal", error = fault, "the server cannot go on");
+            error = supervisor.failed() => {
+                tracing::error!(severity = "fatal", error = error, "the server cannot go on");
                 break Ending::Failed;
             }
         }
     }
 }
 
-/// The next signal that means the end. Log files are opened again meanwhile: log rotation does not wait until
-/// the member serves, and a proxy has nothing else to reload.
+/// Waits for SIGTERM or SIGINT. SIGHUP only reopens the log files, so that log rotation works
+/// during the start and in proxy mode.
 async fn stop_signal(signals: &mut Signals, log: &LogHandle) -> Signal {
     loop {
         match signals.next().await {

@@ -1,33 +1,50 @@
-//! Opens the Raft log and the state, once there is space for it.
+//! Opens the WAL and the state machine, once the disk has space for them.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::auth_tokens::Access;
+use super::auth_tokens::Authenticators;
 use super::error::ServerError;
-use super::service_status::{Moment, StatusReporter};
-use crate::config::Config;
+use super::service_status::{Phase, StatusReporter};
+use crate::config::{ClusterState, Config};
 use crate::failpoint::scaled;
-use crate::state::{self, CompactionThrottle, Intake, Machine, Reader};
+use crate::state::{self, CompactionThrottle, Machine, Reader, SnapshotInbox};
 use crate::storage::datadir::DataDir;
-use crate::storage::disk_space::{Room, Space};
+use crate::storage::disk_space::{FreeSpace, Space};
 use crate::storage::engine::{self, Engine};
+use crate::storage::go_etcd_data;
 use crate::storage::wal::{Recovered, Synced, Wal, WalOptions};
 use crate::tasks::Supervisor;
 use crate::telemetry::metrics::{Registry, buckets};
 
-/// A sync of the log that takes longer is worth a line, as in etcd.
+/// A WAL sync that takes longer is logged, as in etcd.
 const SLOW_SYNC: Duration = Duration::from_secs(1);
-/// How often a start that waits for space looks again.
-const LOOK_FOR_SPACE: Duration = Duration::from_millis(500);
+const SPACE_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Where the state lies.
-pub(super) struct Stores<'a> {
-    pub(super) data_dir: &'a DataDir,
-    pub(super) space: &'a Space,
+/// Refuses to bootstrap an empty store in a default directory near the data of a Go etcd, and warns
+/// if the directory is explicit. This server may have replaced that etcd, whose clients would then
+/// find their keys gone.
+pub(super) fn check_for_go_etcd_data(config: &Config) -> Result<(), ServerError> {
+    let member = &config.member;
+    // A joining member receives all data from the cluster.
+    if config.cluster.initial_cluster_state == ClusterState::Existing {
+        return Ok(());
+    }
+    let Some(old) = go_etcd_data::beside(&member.data_dir) else { return Ok(()) };
+    let new = std::path::absolute(&member.data_dir).unwrap_or_else(|_| member.data_dir.clone());
+    if member.data_dir_follows {
+        return Err(ServerError::InPlaceOf { old, new });
+    }
+    tracing::warn!(
+        "data-dir" = %new.display(),
+        found = %old.display(),
+        "beginning an empty store, as --data-dir names a new directory; the data of a Go etcd that was found near \
+         it is not read; {}",
+        go_etcd_data::KEEP_KEYS
+    );
+    Ok(())
 }
 
-/// Opens the Raft log.
 pub(super) fn open_wal(
     config: &Config,
     data_dir: &DataDir,
@@ -47,50 +64,51 @@ pub(super) fn open_wal(
     Ok((wal, recovered))
 }
 
-/// Opening needs some space, and a service has no user who could free it: a member that was stopped by a full
-/// disk comes back when there is some.
+/// Waits until the disk has space instead of failing, so that a member that a full disk has stopped
+/// recovers by itself.
 pub(super) async fn wait_for_space(space: &Space, reporter: &StatusReporter) {
-    let mut told = false;
-    while space.look() == Room::Full || !space.grants() {
-        if !told {
-            reporter.is(Moment::WaitsForSpace(space.clone()));
+    let mut is_reported = false;
+    while space.refresh() == FreeSpace::Full || !space.grants() {
+        if !is_reported {
+            reporter.set_phase(Phase::WaitingForSpace(space.clone()));
             tracing::error!(
                 free = space.free(),
                 "by-quota" = space.is_by_quota(),
                 "the disk is full; the start waits for space"
             );
-            told = true;
+            is_reported = true;
         }
-        tokio::time::sleep(LOOK_FOR_SPACE).await;
+        tokio::time::sleep(SPACE_POLL_INTERVAL).await;
     }
 }
 
-/// Opens the state as far as it was applied.
+/// Opens the state machine at its last durably applied entry.
 pub(super) fn open_state(
     config: &Config,
-    stores: &Stores<'_>,
-    access: &Access,
-    (supervisor, registry): (&Supervisor, &Registry),
+    data_dir: &DataDir,
+    space: &Space,
+    access: &Authenticators,
+    supervisor: &Supervisor,
+    registry: &Registry,
 ) -> Result<(Machine, Reader), ServerError> {
-    let options = engine::Options { space: stores.space.clone(), ..engine::Options::default() };
-    let engine = Engine::open(&stores.data_dir.state(), &options)?;
-    let generations = stores.data_dir.generations();
+    let engine = engine::Options { space: space.clone(), ..engine::Options::default() };
+    let generations = data_dir.generations();
     let options = state::Options {
         checkpoint: Some(generations.checkpoint()),
-        intake: Some(Intake { generations, engine: options }),
+        intake: Some(SnapshotInbox { generations, engine: engine.clone() }),
         quota: config.member.quota_backend_bytes,
         pace: pace(config),
         supervisor: Some(supervisor.clone()),
         tokens: Arc::clone(&access.simple),
         ..state::Options::default()
     };
-    Ok(Machine::open(engine, &options, registry)?)
+    Machine::open_with(|| Ok(Engine::open(&data_dir.state(), &engine)?), &options, registry)
 }
 
 fn pace(config: &Config) -> CompactionThrottle {
-    let usual = CompactionThrottle::default();
+    let default = CompactionThrottle::default();
     let compaction = &config.compaction;
-    let batch = Some(compaction.batch_limit).filter(|limit| *limit > 0).unwrap_or(usual.batch);
+    let batch = Some(compaction.batch_limit).filter(|limit| *limit > 0).unwrap_or(default.batch);
     CompactionThrottle { batch, pause: compaction.sleep_interval }
 }
 

@@ -1,11 +1,11 @@
-//! A server that is no member: it serves clients as a proxy of the cluster that it was to belong to. `--proxy` asks for
-//! that, and so does a discovered cluster that has all its members.
+//! etcd's legacy proxy mode: the server forwards client requests to a cluster instead of being a
+//! member. `--proxy` selects it, and so does discovery that finds the cluster full.
 
 use std::time::Duration;
 
 use super::error::ServerError;
 use super::{Ending, listeners, stop_signal};
-use crate::bootstrap::{DiscoveryError, Elsewhere, PlanError, first_members, members_behind};
+use crate::bootstrap::{ClusterUrls, DiscoveryError, PlanError, cluster_urls, initial_peer_urls};
 use crate::client::Options;
 use crate::config::{Config, ProxyMode, Tls, initial_members};
 use crate::proxy::{self, Proxy, Settings};
@@ -16,29 +16,21 @@ use crate::telemetry::logging::LogHandle;
 use crate::transport::{Credentials, Inherited};
 use crate::types::url::Url;
 
-/// Pause between looks for a cluster that does not serve yet; none is shorter.
-const RETRY: Duration = Duration::from_secs(1);
-/// Time to end in, for each group of tasks.
-const GRACE: Duration = Duration::from_secs(5);
-/// How long a member may be silent while a call is under way.
-const SILENCE: Duration = Duration::from_secs(30);
+/// The interval between attempts to reach the cluster, and the minimum refresh interval.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// How long each shutdown stage may take.
+const STAGE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The idle time after which the connection to a member is pinged.
+const KEEPALIVE_TIME: Duration = Duration::from_secs(30);
 
-/// What a proxy begins with.
-pub(super) struct Start<'a> {
-    pub(super) config: &'a Config,
-    /// The peer URLs of the members, if they are known already.
-    pub(super) first: Option<Vec<Url>>,
-    pub(super) inherited: Inherited,
-}
-
-/// Whether this server is a proxy: it was one before, or is to become one. As in etcd, a member stays a member.
+/// Whether to run as a proxy. As in etcd, an existing data directory overrides `--proxy`.
 pub(super) fn is_proxy(config: &Config) -> bool {
-    let asked = config.proxying.mode != ProxyMode::Off;
+    let is_requested = config.proxying.mode != ProxyMode::Off;
     match owner(&config.member.data_dir) {
         Owner::Proxy => true,
-        Owner::Nobody => asked,
+        Owner::Nobody => is_requested,
         Owner::Member => {
-            if asked {
+            if is_requested {
                 let dir = config.member.data_dir.display();
                 tracing::warn!("data-dir" = %dir, "--proxy changes nothing: the data directory is a member's");
             }
@@ -47,8 +39,9 @@ pub(super) fn is_proxy(config: &Config) -> bool {
     }
 }
 
-/// Where the members are if a member could not start because there are enough, and is to be a proxy then.
-pub(super) fn members_instead(config: &Config, error: &ServerError) -> Option<Vec<Url>> {
+/// The cluster's peer URLs, if `error` says that the discovered cluster is full and the fallback is
+/// proxy mode.
+pub(super) fn fallback_peer_urls(config: &Config, error: &ServerError) -> Option<Vec<Url>> {
     let ServerError::Plan(PlanError::Discovery(DiscoveryError::Full { members, .. })) = error
     else {
         return None;
@@ -57,16 +50,28 @@ pub(super) fn members_instead(config: &Config, error: &ServerError) -> Option<Ve
     Some(members.into_iter().flat_map(|(_, urls)| urls).collect())
 }
 
-/// Serves until a signal comes.
+/// Serves until a signal or a failure. `first` has the members' peer URLs if discovery has found
+/// them.
 pub(super) async fn run(
-    start: Start<'_>,
-    (signals, log): (&mut Signals, &LogHandle),
+    config: &Config,
+    first: Option<Vec<Url>>,
+    inherited: Inherited,
+    signals: &mut Signals,
+    log: &LogHandle,
     notifier: &Notifier,
 ) -> Result<Ending, ServerError> {
-    let supervisor = Supervisor::attended().map_err(ServerError::Runtime)?;
+    let supervisor = Supervisor::with_stall_monitor().map_err(ServerError::Runtime)?;
+    let serve_until_error = async {
+        match start(config, first, inherited, &supervisor).await {
+            Ok(running) => {
+                notifier.ready("serving as a proxy");
+                running.follow(config.proxying.refresh_interval.max(RETRY_INTERVAL)).await
+            }
+            Err(error) => error,
+        }
+    };
     let ending = tokio::select! {
-        // Returns only if it fails.
-        error = serve(start, &supervisor, notifier) => {
+        error = serve_until_error => {
             tracing::error!(severity = "fatal", %error, "failed to start the proxy");
             Ending::Failed
         }
@@ -74,36 +79,25 @@ pub(super) async fn run(
             tracing::info!(signal = signal.name(), "received signal; shutting down");
             Ending::Signal(signal)
         }
-        fault = supervisor.failed() => {
-            tracing::error!(severity = "fatal", error = fault, "the proxy cannot go on");
+        error = supervisor.failed() => {
+            tracing::error!(severity = "fatal", error = error, "the proxy cannot go on");
             Ending::Failed
         }
     };
     notifier.stopping("ending calls");
-    supervisor.shutdown(GRACE).await;
+    supervisor.shutdown(STAGE_TIMEOUT).await;
     Ok(ending)
 }
 
-async fn serve(start: Start<'_>, supervisor: &Supervisor, notifier: &Notifier) -> ServerError {
-    let Start { config, first, inherited } = start;
-    match begin(config, first, inherited, supervisor).await {
-        Ok(serving) => {
-            notifier.ready("serving as a proxy");
-            serving.follow(config.proxying.refresh_interval.max(RETRY)).await
-        }
-        Err(error) => error,
-    }
-}
-
-/// A proxy that serves, and what it knows of its cluster.
+/// A running proxy and the members that it currently forwards to.
 struct Running {
     proxy: Proxy,
     dir: ProxyDir,
-    members: Elsewhere,
+    members: ClusterUrls,
     credentials: Option<Credentials>,
 }
 
-async fn begin(
+async fn start(
     config: &Config,
     first: Option<Vec<Url>>,
     inherited: Inherited,
@@ -120,18 +114,18 @@ async fn begin(
             tracing::info!(%file, "proxy using peer URLS from cluster file; without it this server is no proxy");
             known
         }
-        None => first_members(config).await.map_err(ServerError::Elsewhere)?,
+        None => initial_peer_urls(config).await.map_err(ServerError::Elsewhere)?,
     };
     let members = loop {
-        match members_behind(&first, credentials.as_ref()).await {
+        match cluster_urls(&first, credentials.as_ref()).await {
             Some(members) => break members,
             None => {
                 let urls: Vec<String> = first.iter().map(ToString::to_string).collect();
                 tracing::warn!(
                     "peer-urls" = urls.join(","),
-                    "no member serves clients yet; asking again"
+                    "no member serves clients yet; retrying"
                 );
-                tokio::time::sleep(RETRY).await;
+                tokio::time::sleep(RETRY_INTERVAL).await;
             }
         }
     };
@@ -149,13 +143,13 @@ fn parsed(urls: &[String]) -> Vec<Url> {
 }
 
 impl Running {
-    /// Goes where the members go, and remembers it: after a restart the first ones may be gone. Ends only if that
-    /// cannot be written.
+    /// Periodically refreshes and stores the proxy's member list, since the initial members may be
+    /// gone after a restart. Returns only if storing fails.
     async fn follow(mut self, pause: Duration) -> ServerError {
         loop {
             tokio::time::sleep(pause).await;
             let urls = parsed(&self.members.peer_urls);
-            let Some(members) = members_behind(&urls, self.credentials.as_ref()).await else {
+            let Some(members) = cluster_urls(&urls, self.credentials.as_ref()).await else {
                 continue;
             };
             if members.peer_urls != self.members.peer_urls
@@ -178,11 +172,12 @@ impl Running {
     }
 }
 
-fn settings(config: &Config, tls: Option<Tls>, members: &Elsewhere, sockets: usize) -> Settings {
+fn settings(config: &Config, tls: Option<Tls>, members: &ClusterUrls, sockets: usize) -> Settings {
     let Config { member, client_tls, peer_tls, proxying, .. } = config;
     let is_encrypted =
         members.client_urls.iter().any(|url| Url::parse(url).is_ok_and(|url| url.scheme.is_tls()));
-    // As in etcd, what is for clients counts also here, and what is for members where there is nothing else.
+    // As in etcd, the proxy dials members with the client TLS files, or with the peer files if
+    // there are none.
     let own = if client_tls.is_empty() { peer_tls } else { client_tls };
     let own = Tls {
         cert_file: own.cert_file.clone(),
@@ -196,11 +191,11 @@ fn settings(config: &Config, tls: Option<Tls>, members: &Elsewhere, sockets: usi
             tls: is_encrypted.then_some(own),
             insecure_skip_verify: client_tls.auto,
             dial_timeout: proxying.dial_timeout,
-            keepalive_time: SILENCE,
+            keepalive_time: KEEPALIVE_TIME,
             persistent: true,
             ..Options::default()
         },
-        // It follows them by their peer URLs, which need no login.
+        // No endpoint sync: `Running::follow` refreshes them via the peer URLs, without a login.
         sync_interval: Duration::ZERO,
         advertised: String::new(),
         registration: None,

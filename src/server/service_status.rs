@@ -1,5 +1,5 @@
-//! What the service manager shows of the node: one line for each moment of its life, and, until it
-//! serves, the wish for more time as long as it gets on.
+//! Keeps the line in `systemctl status` up to date, and extends systemd's start timeout while the
+//! start makes progress.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,38 +14,34 @@ use crate::storage::disk_space::Space;
 use crate::systemd::Notifier;
 use crate::tasks::{Stage, Supervisor};
 use crate::transport::{Credentials, Expiry};
-use crate::types::clock::Clock;
+use crate::types::clock::unix_time;
 use crate::types::ids::MemberId;
 
-/// How often to look, and to ask for time.
-const LOOK: Duration = Duration::from_secs(1);
-/// Time asked for at each look: so much is left when a start stands still.
+const REPORT_INTERVAL: Duration = Duration::from_secs(1);
+/// How far each progress report extends systemd's start timeout; a stalled start is then killed.
 const EXTENSION: Duration = Duration::from_secs(60);
-/// Processor time between two looks that shows work; looking itself takes far less.
-const WORK: Duration = Duration::from_millis(1);
+/// The least CPU time between reports to systemd that counts as progress; reporting takes far less.
+const MIN_BUSY_TIME: Duration = Duration::from_millis(1);
 const DAY: i64 = 86_400;
 
-/// Where the node is in its life.
+/// The phase of the server's start.
 #[derive(Clone)]
-pub(super) enum Moment {
-    /// It does something that takes as long as there is data.
-    Works(&'static str),
-    /// It waits for space on the disk.
-    WaitsForSpace(Space),
-    /// It waits for other members.
-    Waits(&'static str),
-    /// It runs, and applies what its log holds and what the others agree on.
-    Joins {
-        /// Consensus.
+pub(super) enum Phase {
+    /// The start is doing local work whose duration grows with the data, such as opening the WAL.
+    Working(&'static str),
+    WaitingForSpace(Space),
+    /// The start is waiting for other members.
+    Waiting(&'static str),
+    /// Raft is running, and the member is replaying its log or catching up with the leader.
+    Joining {
         node: Node,
-        /// The newest entry the log held at the start, counted from one.
+        /// The number of entries in the Raft log when the server started.
         logged: u64,
     },
-    /// It serves.
-    Serves(Serving),
+    Serving(Serving),
 }
 
-/// What is shown of a node that serves.
+/// The handles from which a serving member's line in `systemctl status` is built.
 #[derive(Clone)]
 pub(super) struct Serving {
     pub(super) node: Node,
@@ -53,123 +49,124 @@ pub(super) struct Serving {
     pub(super) credentials: Vec<Credentials>,
 }
 
-/// Reports to the service manager; clones share one connection.
+/// Reports the current [`Phase`] to systemd.
 #[derive(Clone)]
 pub(super) struct StatusReporter {
     notifier: Arc<Notifier>,
-    moment: watch::Sender<Moment>,
+    phase: watch::Sender<Phase>,
 }
 
 impl StatusReporter {
-    /// Starts reporting, if there is a service manager.
+    /// Starts the task that reports the server's status to systemd, if it runs under systemd.
     pub(super) fn start(notifier: Arc<Notifier>, supervisor: &Supervisor) -> Self {
-        let (moment, changes) = watch::channel(Moment::Works("opening the data directory"));
-        if notifier.is_heard() {
-            let (own, stop) = (Arc::clone(&notifier), supervisor.stop_token(Stage::Upkeep));
-            supervisor.spawn("status", Stage::Upkeep, async move {
+        let (phase, changes) = watch::channel(Phase::Working("opening the data directory"));
+        if notifier.is_connected() {
+            let (own, stop) = (Arc::clone(&notifier), supervisor.stop_token(Stage::Maintenance));
+            supervisor.spawn("status", Stage::Maintenance, async move {
                 tokio::select! {
                     () = stop.stopped() => {}
                     () = report_changes(&own, changes) => {}
                 }
             });
         }
-        Self { notifier, moment }
+        Self { notifier, phase }
     }
 
-    /// The node is somewhere else in its life now.
-    pub(super) fn is(&self, moment: Moment) {
-        self.moment.send_replace(moment);
+    pub(super) fn set_phase(&self, phase: Phase) {
+        self.phase.send_replace(phase);
     }
 
-    /// The node serves from now on.
-    pub(super) fn begins(&self, serving: Serving) {
-        self.is(Moment::Serves(serving));
-        self.serves("");
+    pub(super) fn start_serving(&self, serving: Serving) {
+        self.set_phase(Phase::Serving(serving));
+        self.ready("");
     }
 
-    /// The node serves, from now on or again; `note` is what else there is to say.
-    pub(super) fn serves(&self, note: &str) {
-        self.notifier.ready(&format!("{}{note}", describe(&self.moment.borrow())));
+    /// Sends `READY=1` with the status line followed by `note`.
+    pub(super) fn ready(&self, note: &str) {
+        self.notifier.ready(&format!("{}{note}", describe(&self.phase.borrow())));
     }
 
-    /// A reload begins.
-    pub(super) fn reloads(&self) {
+    pub(super) fn reloading(&self) {
         self.notifier.reloading();
     }
 }
 
-/// Reports changes, and asks for time as long as anything moves, until the node has stopped.
-async fn report_changes(notifier: &Notifier, mut changes: watch::Receiver<Moment>) {
-    let (mut shown, mut worked) = (String::new(), Duration::ZERO);
+/// Sends systemd the status line whenever it changes, and extends the start timeout while the
+/// server's start makes progress.
+async fn report_changes(notifier: &Notifier, mut changes: watch::Receiver<Phase>) {
+    let (mut last_status, mut cpu_time) = (String::new(), Duration::ZERO);
     loop {
-        let moment = changes.borrow_and_update().clone();
-        let text = describe(&moment);
-        if !matches!(moment, Moment::Serves(_)) {
-            let now = processor_time();
-            if gets_on(&moment, now.saturating_sub(worked)) {
-                notifier.extend(EXTENSION);
+        let phase = changes.borrow_and_update().clone();
+        let text = describe(&phase);
+        if !matches!(phase, Phase::Serving(_)) {
+            let now = process_cpu_time();
+            if makes_progress(&phase, now.saturating_sub(cpu_time)) {
+                notifier.extend_timeout(EXTENSION);
             }
-            worked = now;
+            cpu_time = now;
         }
-        if text != shown {
+        if text != last_status {
             notifier.status(&text);
-            shown = text;
+            last_status = text;
         }
-        drop(moment);
+        drop(phase);
         tokio::select! {
             changed = changes.changed() => if changed.is_err() { return },
-            () = tokio::time::sleep(LOOK) => {}
+            () = tokio::time::sleep(REPORT_INTERVAL) => {}
         }
     }
 }
 
-/// Whether more time would help. A start that waits for other members may take long; one that works must use
-/// processor time, as a disk that does not answer is no reason to wait.
-fn gets_on(moment: &Moment, worked: Duration) -> bool {
-    match moment {
-        Moment::Works(_) => worked >= WORK,
-        Moment::Joins { node, logged } => node.status().applied >= *logged || worked >= WORK,
+/// Whether the server's start is making progress. Waiting for other members or for disk space
+/// always counts; local work must use CPU time, so that a start which hangs on a dead disk times
+/// out.
+fn makes_progress(phase: &Phase, cpu_time: Duration) -> bool {
+    match phase {
+        Phase::Working(_) => cpu_time >= MIN_BUSY_TIME,
+        Phase::Joining { node, logged } => {
+            node.status().applied >= *logged || cpu_time >= MIN_BUSY_TIME
+        }
         _ => true,
     }
 }
 
-fn processor_time() -> Duration {
+fn process_cpu_time() -> Duration {
     let used = clock_gettime(ClockId::ProcessCPUTime);
     Duration::new(used.tv_sec.cast_unsigned(), u32::try_from(used.tv_nsec).unwrap_or_default())
 }
 
-fn describe(moment: &Moment) -> String {
-    match moment {
-        Moment::Works(what) => format!("starting: {what}"),
-        Moment::WaitsForSpace(space) => {
+fn describe(phase: &Phase) -> String {
+    match phase {
+        Phase::Working(what) => format!("starting: {what}"),
+        Phase::WaitingForSpace(space) => {
             format!("waiting for space on the disk: {} MiB are free", space.free() >> 20)
         }
-        Moment::Waits(what) => format!("waiting: {what}"),
-        Moment::Joins { node, logged } => {
+        Phase::Waiting(what) => format!("waiting: {what}"),
+        Phase::Joining { node, logged } => {
             let status = node.status();
             match status.leader {
-                // Before there is a leader it is unknown how much of the log is committed. A state from the leader
-                // takes the place of entries that are not applied.
+                // Report log replay only with a leader: without one, it is unknown how much of the
+                // log is committed. A snapshot from the leader makes the replay unnecessary.
                 Some(_) if status.applied < *logged && !node.is_receiving_snapshot() => {
                     format!("starting: replaying the log: {} of {logged}", status.applied)
                 }
                 Some(leader) => format!(
                     "starting: catching up with {}: {} of {}",
-                    named(node, leader),
+                    member_name(node, leader),
                     status.applied,
                     status.committed.max(status.applied)
                 ),
                 None => leaderless(node.reach()),
             }
         }
-        Moment::Serves(serving) => serving.describe(),
+        Phase::Serving(serving) => serving.describe(),
     }
 }
 
 fn leaderless(reach: Reach) -> String {
     let Reach { reached, voters, needed } = reach;
     if voters == 0 {
-        "waiting to be told who belongs to the cluster".to_owned()
+        "waiting for the member list from the leader".to_owned()
     } else if reached < needed {
         format!("waiting for quorum: {reached} of {voters} members reachable, {needed} needed")
     } else {
@@ -177,7 +174,7 @@ fn leaderless(reach: Reach) -> String {
     }
 }
 
-fn named(node: &Node, id: MemberId) -> String {
+fn member_name(node: &Node, id: MemberId) -> String {
     let found = node.members().into_iter().find(|member| member.id == id);
     let name = found.map(|member| member.name).filter(|name| !name.is_empty());
     name.map_or_else(|| id.to_string(), |name| format!("{name} ({id})"))
@@ -192,7 +189,7 @@ impl Serving {
             Some(_) if status.is_leader => format!("serving as leader in term {term}"),
             Some(leader) => {
                 let role = if status.is_learner { " as learner" } else { "" };
-                format!("serving{role}, led by {} in term {term}", named(&self.node, leader))
+                format!("serving{role}, led by {} in term {term}", member_name(&self.node, leader))
             }
         };
         let count = self.node.members().len();
@@ -206,12 +203,12 @@ impl Serving {
         }
         let expiries: Vec<_> =
             self.credentials.iter().flat_map(|held| held.live().expiries.to_vec()).collect();
-        text + &first_end(&expiries, Clock.unix().as_secs().cast_signed())
+        text + &first_expiry(&expiries, unix_time().as_secs().cast_signed())
     }
 }
 
-/// What is to be said of the certificate or authority that ends first.
-fn first_end(expiries: &[Expiry], now: i64) -> String {
+/// The part of the status line about the certificate or CA that expires first.
+fn first_expiry(expiries: &[Expiry], now: i64) -> String {
     let certificates = expiries.iter().filter(|expiry| expiry.kind != "revocations");
     let Some(first) = certificates.min_by_key(|expiry| expiry.not_after) else {
         return String::new();
@@ -229,7 +226,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_first_end_is_told_in_days_and_at_last_in_hours() {
+    fn the_first_expiry_is_shown_in_days_or_hours() {
         let expiry = |file: &str, kind: &'static str, not_after: i64| Expiry {
             file: file.into(),
             kind,
@@ -243,28 +240,28 @@ mod tests {
             expiry("/pki/peer.crt", "certificate", 91 * DAY),
             expiry("/pki/client.crl", "revocations", DAY),
         ];
-        let at = |days: i64| first_end(&all, days * DAY);
+        let at = |days: i64| first_expiry(&all, days * DAY);
         assert_eq!(at(0), "; server.crt expires in 90 days");
         assert_eq!(at(89), "; server.crt expires in 24 hours");
         assert_eq!(at(95), "; server.crt EXPIRED 5 days ago");
-        assert_eq!(first_end(&[], 0), "");
+        assert_eq!(first_expiry(&[], 0), "");
     }
 
     #[test]
-    fn a_quorum_that_is_missing_is_told_apart_from_an_election() {
+    fn a_missing_quorum_and_an_election_have_different_statuses() {
         let reach = |reached| leaderless(Reach { reached, voters: 3, needed: 2 });
         let nobody = leaderless(Reach { reached: 0, voters: 0, needed: 1 });
-        assert_eq!(nobody, "waiting to be told who belongs to the cluster");
+        assert_eq!(nobody, "waiting for the member list from the leader");
         assert_eq!(reach(1), "waiting for quorum: 1 of 3 members reachable, 2 needed");
         assert_eq!(reach(2), "waiting for an election: 2 of 3 members reachable");
     }
 
     #[test]
-    fn whoever_stands_still_gets_no_more_time() {
+    fn a_stalled_start_gets_no_timeout_extension() {
         let (idle, busy) = (Duration::from_micros(100), Duration::from_millis(20));
-        let works = Moment::Works("opening the log");
-        assert!(!gets_on(&works, idle) && gets_on(&works, busy));
-        assert!(gets_on(&Moment::WaitsForSpace(Space::unlimited()), idle));
-        assert!(gets_on(&Moment::Waits("others"), idle));
+        let works = Phase::Working("opening the log");
+        assert!(!makes_progress(&works, idle) && makes_progress(&works, busy));
+        assert!(makes_progress(&Phase::WaitingForSpace(Space::unlimited()), idle));
+        assert!(makes_progress(&Phase::Waiting("others"), idle));
     }
 }

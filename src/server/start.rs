@@ -1,20 +1,25 @@
-//! A list of calls: open, plan, start, bind, serve, say so.
+//! Starts a member: opens storage and listeners, starts Raft and the background tasks, then serves.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::{Semaphore, watch};
 
-use super::auth_tokens::Access;
+use super::auth_tokens::Authenticators;
 use super::error::ServerError;
 use super::listeners::Listeners;
-use super::open_stores::{Stores, open_state, open_wal, wait_for_space};
-use super::service_status::{Moment, Serving, StatusReporter};
-use super::{certificates, first_start, go_etcd_data, hardening, listeners, start_log, watchdog};
-use crate::api::{Backend, Health, Limits, peer};
-use crate::bootstrap::{Identity, Plan, moved, plan};
-use crate::config::{Config, Features, MetricsMode};
-use crate::consensus::{self, Node, PeerIdentity, Rules, Settings};
+use super::open_stores::{check_for_go_etcd_data, open_state, open_wal, wait_for_space};
+use super::service_status::{Phase, Serving, StatusReporter};
+use super::{certificates, hardening, listeners, start_log, watchdog};
+use crate::api::{Backend, Health, Tracer, peer};
+use crate::bootstrap::{Identity, Plan, local_address, peer_url_mismatch, plan};
+use crate::config::Config;
+use crate::consensus::{self, Node, PeerIdentity, Settings};
+use crate::lessor::{Lessor, LessorParts};
+use crate::maintenance::{
+    AutoCompaction, CorruptionChecker, CorruptionCheckerParts, CrlExchange, CrlExchangeParts,
+    DefragmentParts, Defragmenter, DiskParts, DiskWatch, QuotaWatch, publish,
+};
 use crate::state::Reader;
 use crate::storage::datadir::DataDir;
 use crate::storage::disk_space::Space;
@@ -23,72 +28,58 @@ use crate::systemd::Notifier;
 use crate::tasks::Supervisor;
 use crate::telemetry::metrics::Registry;
 use crate::transport::{Credentials, Inherited};
-use crate::types::clock::Clock;
+use crate::types::clock::unix_time;
 use crate::types::ids::{MemberId, RequestIds};
-use crate::upkeep::{
-    AutoCompaction, Comparing, ComparisonParts, CrlExchange, DefragmentParts, Defragmenter,
-    DiskParts, DiskWatch, Lessor, LessorParts, PassingParts, QuotaWatch, publish,
-};
 use crate::watch::Hub;
 
-/// A node that serves.
+/// A member that serves clients.
 pub(super) struct Running {
-    /// Consensus.
     pub(super) node: Node,
-    /// The Raft log.
     pub(super) wal: Wal,
-    /// The lock on the data directory.
+    /// Holds the lock on the data directory.
     pub(super) data_dir: DataDir,
-    /// All certificates.
     pub(super) credentials: Vec<Credentials>,
-    /// How users show who they are.
-    pub(super) access: Access,
-    /// What health checks answer.
+    pub(super) access: Authenticators,
+    /// The status that health checks report.
     pub(super) health: watch::Sender<Health>,
-    /// Who we are.
     pub(super) member: MemberId,
-    /// Bounds how long the end may take.
+    /// The election timeout, from which the deadlines of the shutdown are derived.
     pub(super) election_timeout: Duration,
-    /// Shows the node to the service manager.
     pub(super) reporter: StatusReporter,
 }
 
-/// Starts a node and returns when it serves.
-///
-/// # Errors
-/// If anything it needs is not as it must be; nothing is served then.
+/// Starts a member and returns once it serves clients.
 pub(super) async fn start(
     config: &Config,
     supervisor: &Supervisor,
     notifier: &Arc<Notifier>,
     inherited: Inherited,
 ) -> Result<Running, ServerError> {
-    let registry = registry(&config.features);
+    let registry = registry(config);
     let reporter = StatusReporter::start(Arc::clone(notifier), supervisor);
     let opened = open(config, &registry, &reporter, inherited).await?;
     let Opened { mut data_dir, mut bound, plan, space, wal, recovered, access } = opened;
     let identity = plan.identity();
-    let stores = Stores { data_dir: &data_dir, space: &space };
-    let (machine, reader) = open_state(config, &stores, &access, (supervisor, &registry))?;
+    let (machine, reader) = open_state(config, &data_dir, &space, &access, supervisor, &registry)?;
     let logged = recovered.last.as_ref().map_or(0, |last| last.index + 1);
     let served_before = !plan.is_new();
-    // Before the first vote, and after log and state are there: docs/architecture.md says why here.
-    remember(&mut data_dir, &plan)?;
+    // The identity is recorded after the WAL and state exist and before the first vote; see "First
+    // start" in docs/architecture.md.
+    record_identity(&mut data_dir, &plan)?;
     let node = Node::start(consensus::Parts {
         identity: peer_identity(config, &plan, bound.peer_credentials().cloned()),
-        beginning: plan.beginning(config),
+        bootstrap: plan.bootstrap(config),
         wal: wal.clone(),
         recovered,
         machine,
         reader: reader.clone(),
-        settings: settings(config),
+        settings: Settings::new(config),
         supervisor: supervisor.clone(),
         registry: registry.clone(),
-        clock: Clock,
     })
     .await?;
-    reporter.is(Moment::Joins { node: node.clone(), logged });
-    let (health, told) = watch::channel(Health::Serving);
+    reporter.set_phase(Phase::Joining { node: node.clone(), logged });
+    let (health, health_receiver) = watch::channel(Health::Serving);
     let parts = Shared {
         node: &node,
         reader: &reader,
@@ -99,20 +90,21 @@ pub(super) async fn start(
         credentials: bound.credentials(),
         access: &access,
     };
-    let backend = Arc::new(backend(config, identity, &parts, told));
-    // Before the others are needed: their trusted authorities may have changed while this member was down.
+    let backend = Arc::new(backend(config, identity, &parts, health_receiver)?);
+    // Start the certificate tasks before waiting for a quorum, because the cluster's CAs may have
+    // changed while this member was down.
     let credentials = certificates::start(&bound, config, identity.member, &registry, supervisor);
-    serve_first(&mut bound, config, served_before, &backend, supervisor).await?;
-    start_log::locate(identity, config);
+    serve_before_quorum(&mut bound, config, served_before, &backend, supervisor).await?;
+    start_log::urls(identity, config);
     publish_self(config, &node, &reader, supervisor).await?;
-    // What a crash took from the state was applied anew by now, and with it who had logged in.
+    // Replaying the log has revived simple tokens from before the restart; invalidate them.
     access.simple.end_all();
     confirm(&mut data_dir)?;
     bound.serve(&backend, config, supervisor)?;
-    reporter.begins(shown(&parts));
-    // After it is ready: until then the service manager waits for that, and for no pulse.
-    watchdog::start(notifier, watched(&parts), supervisor);
-    first_start::advise(config, served_before);
+    reporter.start_serving(status_sources(&parts));
+    // systemd expects watchdog pings only after `READY=1`.
+    watchdog::start(notifier, watchdog_parts(&parts), supervisor);
+    start_log::next_steps(config, served_before);
     Ok(Running {
         node,
         wal,
@@ -126,15 +118,15 @@ pub(super) async fn start(
     })
 }
 
-/// Records who a new member is.
-fn remember(data_dir: &mut DataDir, plan: &Plan) -> Result<(), ServerError> {
+/// Stores the member and cluster IDs of a new member.
+fn record_identity(data_dir: &mut DataDir, plan: &Plan) -> Result<(), ServerError> {
     if plan.is_new() {
         data_dir.mark_started(plan.identity().to_text().as_bytes())?;
     }
     Ok(())
 }
 
-/// Records that the cluster has accepted this member. On a full disk a later start does.
+/// Records in the data directory that the cluster accepted this member; a full disk defers this.
 fn confirm(data_dir: &mut DataDir) -> Result<(), ServerError> {
     match data_dir.confirm() {
         Err(error) if !error.is_no_space() => Err(error.into()),
@@ -142,7 +134,7 @@ fn confirm(data_dir: &mut DataDir) -> Result<(), ServerError> {
     }
 }
 
-/// Sockets, plan and log, before anything runs.
+/// What a starting server opens before any task runs, such as its data directory and listeners.
 struct Opened {
     data_dir: DataDir,
     bound: Listeners,
@@ -150,7 +142,7 @@ struct Opened {
     space: Space,
     wal: Wal,
     recovered: Recovered,
-    access: Access,
+    access: Authenticators,
 }
 
 async fn open(
@@ -159,26 +151,27 @@ async fn open(
     reporter: &StatusReporter,
     inherited: Inherited,
 ) -> Result<Opened, ServerError> {
-    let access = Access::open(config, registry)?;
-    go_etcd_data::check(config)?;
+    let access = Authenticators::open(config, registry)?;
+    check_for_go_etcd_data(config)?;
     let data_dir = hardening::open_data_dir(config)?;
-    // Before the log is touched: a port that is taken should not cost a founded cluster.
+    // Bind before the WAL is written, so that a port in use does not leave a half-bootstrapped
+    // member.
     let bound = listeners::bind(config, registry, inherited).await?;
     let peer_credentials = bound.peer_credentials();
-    reporter.is(Moment::Waits("looking for the other members"));
+    reporter.set_phase(Phase::Waiting("looking for the other members"));
     let plan = plan(config, data_dir.identity(), peer_credentials).await?;
     let space = Space::new(&data_dir.state(), &data_dir.wal());
     wait_for_space(&space, reporter).await;
-    reporter.is(Moment::Works("opening the log"));
+    reporter.set_phase(Phase::Working("opening the log"));
     let (wal, recovered) = open_wal(config, &data_dir, registry)?;
     let plan = plan.with_log(recovered.is_empty(), config, peer_credentials).await?;
-    start_log::identify(plan.identity(), !plan.is_new(), registry);
-    reporter.is(Moment::Works("opening the state"));
+    start_log::member_ids(plan.identity(), !plan.is_new(), registry);
+    reporter.set_phase(Phase::Working("opening the state"));
     Ok(Opened { data_dir, bound, plan, space, wal, recovered, access })
 }
 
-/// Serves members and health checks before there is a leader.
-async fn serve_first(
+/// Starts the peer and metrics listeners, which must work before there is a leader.
+async fn serve_before_quorum(
     bound: &mut Listeners,
     config: &Config,
     served_before: bool,
@@ -190,13 +183,13 @@ async fn serve_first(
     if served_before {
         warn_if_moved(config, &backend.node).await;
     }
-    compare_first(config, served_before, backend).await?;
-    // A member that waits for a quorum is alive, and says that it is not ready.
+    initial_corruption_check(config, served_before, backend).await?;
+    // Health checks report a member that waits for a quorum as live but not ready.
     bound.serve_metrics(backend, supervisor)
 }
 
-/// Whether this member holds what the others do, before it serves clients; if the flag is set.
-async fn compare_first(
+/// With `InitialCorruptCheck`, compares this member's hash with the other members' before serving.
+async fn initial_corruption_check(
     config: &Config,
     served_before: bool,
     backend: &Backend,
@@ -205,15 +198,15 @@ async fn compare_first(
         return Ok(());
     }
     tokio::select! {
-        compared = backend.comparing.before_serving(backend.limits.request_timeout()) => {
+        compared = backend.corruption_checker.before_serving(backend.request_timeout()) => {
             Ok(compared?)
         }
-        // The caller reports it.
+        // The member was removed from the cluster, which `wait_for_end` reports.
         () = backend.node.removed() => Ok(()),
     }
 }
 
-/// Says how to mend it if the others look for this member where it is not.
+/// Warns, with the remedy, if the member list lacks this member or has other peer URLs for it.
 async fn warn_if_moved(config: &Config, node: &Node) {
     let members = node.members();
     let Some(own) = members.iter().find(|member| member.id == node.id()) else {
@@ -227,7 +220,7 @@ async fn warn_if_moved(config: &Config, node: &Node) {
         }
         return;
     };
-    if let Some(moved) = moved(config, node.id(), &own.peer_urls).await {
+    if let Some(moved) = peer_url_mismatch(config, node.id(), &own.peer_urls).await {
         tracing::warn!(
             "local-member-id" = %node.id(),
             "listed-peer-urls" = own.peer_urls.join(","),
@@ -239,47 +232,40 @@ async fn warn_if_moved(config: &Config, node: &Node) {
     }
 }
 
-/// How the other members know this one, and it them.
 fn peer_identity(config: &Config, plan: &Plan, credentials: Option<Credentials>) -> PeerIdentity {
-    let (Identity { cluster, member }, told) = (plan.identity(), plan.peers().to_vec());
-    let patience = config.member.election_timeout;
-    PeerIdentity { told, ..PeerIdentity::new(cluster, member, credentials, patience) }
+    let (Identity { cluster, member }, initial_peers) = (plan.identity(), plan.peers().to_vec());
+    let timeout = config.member.election_timeout;
+    let local_address = local_address(config);
+    if let Some(address) = local_address {
+        tracing::info!("LocalAddr" = %address, "setting member local address");
+    } else if config.features.set_member_local_addr {
+        tracing::warn!(
+            "unable to set a member local address due to lack of suitable local addresses"
+        );
+    }
+    PeerIdentity {
+        initial_peers,
+        local_address,
+        ..PeerIdentity::new(cluster, member, credentials, timeout)
+    }
 }
 
-/// The metrics, with the facts they carry as labels.
-fn registry(features: &Features) -> Registry {
+/// The metrics registry, with the constant metrics for version and feature gates.
+fn registry(config: &Config) -> Registry {
     let registry = Registry::new();
     registry.watch_process();
-    let version = crate::types::version::ETCD_API;
+    let version = config.member.emulated_version.release();
     registry.fact("etcd_server_version", "Which version is running.", "server_version", version);
     let help = "Whether or not a feature is enabled. 1 is enabled, 0 is not.";
     let enabled = registry.gauge_vec("etcd_server_feature_enabled", help, &["name", "stage"]);
-    for gate in &features.gates {
+    for gate in &config.features.gates {
         enabled.with_label_values(&[gate.name, gate.stage]).set(i64::from(gate.on));
     }
     registry
 }
 
-fn settings(config: &Config) -> Settings {
-    Settings {
-        heartbeat: config.member.heartbeat_interval,
-        election: config.member.election_timeout,
-        pre_vote: config.cluster.pre_vote,
-        early_election: config.cluster.early_election,
-        max_request_bytes: config.member.max_request_bytes,
-        request_timeout: Settings::default().request_timeout,
-        snapshot_count: config.member.snapshot_count,
-        snapshot_catchup_entries: config.member.snapshot_catchup_entries,
-        slow_apply: config.member.warning_apply_duration,
-        rules: Rules {
-            max_learners: config.cluster.max_learners,
-            strict: config.cluster.strict_reconfig_check,
-        },
-    }
-}
-
-/// Publishes this member's name and client URLs, so that member lists show them before clients arrive. That takes a
-/// leader, and so a quorum of the members; a learner's leader writes it into the log for it.
+/// Publishes this member's name and client URLs through Raft, so that the member list has them
+/// before clients arrive. This waits for a leader.
 async fn publish_self(
     config: &Config,
     node: &Node,
@@ -293,14 +279,14 @@ async fn publish_self(
         published = publish::attributes(&proposer, &linear, reader, node.id(), &config.member.name, &urls) => {
             published?;
         }
-        // The caller reports it.
+        // The member was removed from the cluster, which `wait_for_end` reports.
         () = node.removed() => return Ok(()),
     }
     publish::cluster_version(proposer, reader.clone(), node.leadership(), supervisor).await?;
     Ok(())
 }
 
-fn shown(parts: &Shared<'_>) -> Serving {
+fn status_sources(parts: &Shared<'_>) -> Serving {
     Serving {
         node: parts.node.clone(),
         reader: parts.reader.clone(),
@@ -308,7 +294,7 @@ fn shown(parts: &Shared<'_>) -> Serving {
     }
 }
 
-fn watched(parts: &Shared<'_>) -> watchdog::Parts {
+fn watchdog_parts(parts: &Shared<'_>) -> watchdog::Parts {
     watchdog::Parts {
         node: parts.node.clone(),
         reader: parts.reader.clone(),
@@ -324,23 +310,22 @@ fn watch_disk(config: &Config, parts: &Shared<'_>) -> DiskWatch {
         election: config.member.election_timeout,
         supervisor: parts.supervisor.clone(),
         registry: parts.registry.clone(),
-        clock: Clock,
         node: parts.node.clone(),
     })
 }
 
-fn compare(config: &Config, parts: &Shared<'_>) -> Comparing {
-    Comparing::start(ComparisonParts {
+fn start_corruption_checker(config: &Config, parts: &Shared<'_>) -> CorruptionChecker {
+    CorruptionChecker::start(CorruptionCheckerParts {
         node: parts.node.clone(),
         reader: parts.reader.clone(),
         proposer: parts.node.proposer(),
-        when: config.comparisons,
+        checks: config.comparisons,
         supervisor: parts.supervisor.clone(),
     })
 }
 
-fn pass_lists(parts: &Shared<'_>) -> CrlExchange {
-    CrlExchange::start(PassingParts {
+fn start_crl_exchange(parts: &Shared<'_>) -> CrlExchange {
+    CrlExchange::start(CrlExchangeParts {
         node: parts.node.clone(),
         credentials: parts.credentials.clone(),
         supervisor: parts.supervisor.clone(),
@@ -348,14 +333,13 @@ fn pass_lists(parts: &Shared<'_>) -> CrlExchange {
     })
 }
 
-/// The jobs that look after the state.
-fn start_upkeep(config: &Config, parts: &Shared<'_>) -> Lessor {
+/// Starts automatic compaction, the quota alarm and the lessor.
+fn start_maintenance(config: &Config, parts: &Shared<'_>) -> Lessor {
     AutoCompaction {
         retention: config.compaction.retention,
         reader: parts.reader.clone(),
         proposer: parts.node.proposer(),
         leadership: parts.node.leadership(),
-        clock: Clock,
     }
     .start(parts.supervisor);
     QuotaWatch {
@@ -373,11 +357,10 @@ fn start_upkeep(config: &Config, parts: &Shared<'_>) -> Lessor {
         checkpoint: config.features.lease_checkpoint,
         supervisor: parts.supervisor.clone(),
         registry: parts.registry.clone(),
-        clock: Clock,
     })
 }
 
-/// What the upper layers are built from.
+/// The handles from which the API backend and the background tasks are built.
 struct Shared<'a> {
     node: &'a Node,
     reader: &'a Reader,
@@ -386,7 +369,7 @@ struct Shared<'a> {
     supervisor: &'a Supervisor,
     registry: &'a Registry,
     credentials: Vec<Credentials>,
-    access: &'a Access,
+    access: &'a Authenticators,
 }
 
 fn backend(
@@ -394,11 +377,10 @@ fn backend(
     identity: Identity,
     parts: &Shared<'_>,
     health: watch::Receiver<Health>,
-) -> Backend {
-    let member = &config.member;
-    parts.access.follow(parts.supervisor);
-    let started = u64::try_from(Clock.unix().as_millis()).unwrap_or_default();
-    Backend {
+) -> Result<Backend, ServerError> {
+    parts.access.watch_key_files(parts.supervisor);
+    let started = u64::try_from(unix_time().as_millis()).unwrap_or_default();
+    Ok(Backend {
         cluster: identity.cluster,
         member: identity.member,
         node: parts.node.clone(),
@@ -413,26 +395,26 @@ fn backend(
             supervisor: parts.supervisor.clone(),
             registry: parts.registry.clone(),
         }),
-        lessor: start_upkeep(config, parts),
-        comparing: compare(config, parts),
-        crl_exchange: pass_lists(parts),
+        lessor: start_maintenance(config, parts),
+        corruption_checker: start_corruption_checker(config, parts),
+        crl_exchange: start_crl_exchange(parts),
         provider: parts.access.provider.clone(),
         passwords: Arc::clone(&parts.access.passwords),
         certificates_name_users: config.client_tls.client_cert_auth,
         ids: RequestIds::new(identity.member, started),
-        limits: Limits {
-            max_request_bytes: member.max_request_bytes,
-            max_txn_ops: member.max_txn_ops,
-            watch_progress_interval: member.watch_progress_notify_interval,
-            election_timeout: member.election_timeout,
-            range_bytes_in_flight: Limits::RANGE_BYTES_IN_FLIGHT,
-            slow_request: member.warning_unary_request_duration,
-            slow_apply: member.warning_apply_duration,
-            extensive_metrics: member.metrics == MetricsMode::Extensive,
-        },
+        settings: config.member.clone(),
+        tracer: start_tracer(config, parts)?,
         health,
         registry: parts.registry.clone(),
         hashes: Arc::new(Semaphore::new(Backend::HASHES)),
         snapshots: Arc::new(Semaphore::new(Backend::SNAPSHOTS)),
-    }
+        measures_snapshots: false.into(),
+    })
+}
+
+/// The exporter flushes its spans itself when the supervisor stops it.
+fn start_tracer(config: &Config, parts: &Shared<'_>) -> Result<Option<Tracer>, ServerError> {
+    let tracing = &config.tracing;
+    let tracer = tracing.enabled.then(|| Tracer::start(tracing, parts.supervisor, parts.registry));
+    tracer.transpose().map_err(|error| ServerError::Failed(error.to_string()))
 }

@@ -1,15 +1,15 @@
-//! What a member says of itself as it starts, in etcd's words: people look for these lines.
+//! The log lines of a start. Operators search for them, so they keep etcd's wording.
 
 use crate::bootstrap::Identity;
 use crate::config::{ClusterState, Config, Loaded, Retention};
 use crate::state::quota;
-use crate::telemetry::logging::Took;
 use crate::telemetry::metrics::Registry;
+use crate::types::go_formats;
 use crate::types::url::Url;
 use crate::types::version;
 
-/// The command line, what is to be said about it, and the settings that hold.
-pub(super) fn introduce(loaded: &Loaded) {
+/// Logs the command line, the notes and warnings from loading, and the effective settings.
+pub(super) fn configuration(loaded: &Loaded) {
     let arguments: Vec<String> = std::env::args().collect();
     tracing::info!(args = ?arguments, "Running: ");
     for note in &loaded.notes {
@@ -22,23 +22,23 @@ pub(super) fn introduce(loaded: &Loaded) {
 }
 
 fn settings(config: &Config) {
-    let Config { member, cluster, comparisons, compaction, .. } = config;
+    let Config { member, cluster, comparisons: checks, compaction, .. } = config;
     let existing = cluster.initial_cluster_state == ClusterState::Existing;
     let (mode, retention) = match compaction.retention {
-        Retention::Periodic(time) => ("periodic", Took(time).to_string()),
+        Retention::Periodic(time) => ("periodic", go_formats::duration(time)),
         Retention::Revision(count) => ("revision", count.to_string()),
     };
     let wal_dir = member.wal_dir.as_ref().map(|dir| dir.display().to_string());
     tracing::info!(
-        "etcd-version" = version::ETCD_API,
+        "etcd-version" = member.emulated_version.release(),
         implementation = version::IMPLEMENTATION,
         version = version::OURS,
         name = member.name,
         "data-dir" = %member.data_dir.display(),
         "wal-dir" = wal_dir.unwrap_or_default(),
         "force-new-cluster" = cluster.force_new,
-        "heartbeat-interval" = %Took(member.heartbeat_interval),
-        "election-timeout" = %Took(member.election_timeout),
+        "heartbeat-interval" = %go_formats::duration(member.heartbeat_interval),
+        "election-timeout" = %go_formats::duration(member.election_timeout),
         "snapshot-count" = member.snapshot_count,
         "snapshot-catchup-entries" = member.snapshot_catchup_entries,
         "initial-advertise-peer-urls" = ?texts(&member.initial_advertise_peer_urls),
@@ -55,17 +55,17 @@ fn settings(config: &Config) {
         "max-request-bytes" = member.max_request_bytes,
         "max-concurrent-streams" = member.max_concurrent_streams,
         "pre-vote" = cluster.pre_vote,
-        "initial-corrupt-check" = comparisons.initial,
-        "corrupt-check-time-interval" = %Took(comparisons.everything),
-        "compact-check-time-enabled" = comparisons.kept,
+        "initial-corrupt-check" = checks.initial,
+        "corrupt-check-time-interval" = %go_formats::duration(checks.everything),
+        "compact-check-time-enabled" = checks.kept,
         "auto-compaction-mode" = mode,
         "auto-compaction-retention" = retention,
         "starting an etcd server"
     );
 }
 
-/// Who it is, once that is known.
-pub(super) fn identify(identity: Identity, served_before: bool, registry: &Registry) {
+/// Logs the member and cluster IDs, and exports `etcd_server_id`.
+pub(super) fn member_ids(identity: Identity, served_before: bool, registry: &Registry) {
     let (member, cluster) = (identity.member, identity.cluster);
     let which = if served_before { "restarting local member" } else { "starting local member" };
     tracing::info!("local-member-id" = %member, "cluster-id" = %cluster, "{which}");
@@ -73,8 +73,8 @@ pub(super) fn identify(identity: Identity, served_before: bool, registry: &Regis
     registry.fact("etcd_server_id", "Server or member ID in hexadecimal format.", "server_id", &id);
 }
 
-/// Where it can be reached.
-pub(super) fn locate(identity: Identity, config: &Config) {
+/// Logs the listen and advertise URLs.
+pub(super) fn urls(identity: Identity, config: &Config) {
     let member = &config.member;
     tracing::info!(
         "local-member-id" = %identity.member,
@@ -89,4 +89,28 @@ pub(super) fn locate(identity: Identity, config: &Config) {
 
 fn texts(urls: &[Url]) -> Vec<String> {
     urls.iter().map(ToString::to_string).collect()
+}
+
+/// On a first start with certificates from `etcd cert init` on this machine, logs the commands that
+/// an operator needs next.
+pub(super) fn next_steps(config: &Config, served_before: bool) {
+    let dir = config.pki_dir.as_ref().filter(|dir| !served_before && dir.join("ca").is_dir());
+    let Some(dir) = dir else { return };
+    let is_default_dir = dir.as_os_str() == "/etc/etcd/pki";
+    let (admin, flag) = (dir.join("clients/admin"), format!(" --pki-dir {}", dir.display()));
+    let flag = if is_default_dir { "" } else { flag.as_str() };
+    let flags = if is_default_dir {
+        String::new()
+    } else {
+        let (ca, admin) = (dir.join("ca.crt"), admin.display());
+        format!(" --cacert {} --cert {admin}.crt --key {admin}.key", ca.display())
+    };
+    let endpoint = config.member.advertise_client_urls.first().map(ToString::to_string);
+    let endpoint = endpoint.unwrap_or_default();
+    tracing::info!(
+        "try-it" = format!("etcdctl --endpoints {endpoint}{flags} put foo bar"),
+        "let-a-program-in" = format!("etcd cert issue client NAME{flag}"),
+        "see-what-ends-when" = format!("etcd cert status{flag}"),
+        "this member is new; next, as root or the user of the service"
+    );
 }

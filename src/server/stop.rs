@@ -1,5 +1,4 @@
-//! The end, in order. The stages themselves, and why they are in that order, are
-//! [`crate::tasks::Stage`]'s.
+//! Graceful shutdown. [`crate::tasks::Stage`] explains the order of the stages.
 
 use std::time::Duration;
 
@@ -10,17 +9,18 @@ use crate::consensus::Member;
 use crate::systemd::Notifier;
 use crate::tasks::Supervisor;
 
-/// What a stage gets beyond two election timeouts, as etcd gives its clients.
+/// A shutdown stage may take this long plus two election timeouts, which is etcd's request timeout.
 const GRACE: Duration = Duration::from_secs(5);
-/// The stages, and handing over before them.
+/// The number of shutdown stages: the supervisor's five, plus the leadership transfer before them.
 const STAGES: u32 = 6;
 
-/// Stops a node that serves.
 pub(super) async fn stop(running: Running, supervisor: &Supervisor, notifier: &Notifier) {
     let deadline = GRACE + 2 * running.election_timeout;
-    notifier.stopping("stopping: handing leadership over, answering what was asked");
-    notifier.extend(deadline * STAGES);
-    // Fails health checks, so that traffic moves away while the rest still works.
+    notifier.stopping("stopping: handing leadership over, finishing open requests");
+    notifier.extend_timeout(deadline * STAGES);
+    notifier.flush();
+    // Fail the health checks first, so that load balancers move traffic away while requests still
+    // work.
     running.health.send_replace(Health::NotServing);
     let is_other_voter = |member: &Member| member.id != running.member && !member.is_learner;
     if running.node.members().iter().any(is_other_voter) {
@@ -29,7 +29,7 @@ pub(super) async fn stop(running: Running, supervisor: &Supervisor, notifier: &N
         tracing::info!("skipped leadership transfer for single voting member cluster");
     }
     tracing::info!("local-member-id" = %running.member, "closing etcd server");
-    // Handles of the log and of the state must be gone before the lock on the directory.
+    // The WAL and the state must be closed before the data directory is unlocked.
     let Running { node, wal, data_dir, .. } = running;
     let overrun = supervisor.shutdown(deadline).await;
     drop(node);
@@ -43,7 +43,7 @@ pub(super) async fn stop(running: Running, supervisor: &Supervisor, notifier: &N
     tracing::info!("closed etcd server");
 }
 
-/// Stops whatever of a node had been started when its start was broken off.
+/// Stops the tasks of a start that failed or was interrupted.
 pub(super) async fn before_serving(supervisor: &Supervisor, config: &Config) {
     let _overrun = supervisor.shutdown(GRACE + 2 * config.member.election_timeout).await;
 }

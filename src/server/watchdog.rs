@@ -1,18 +1,17 @@
-//! Feeds the service manager's watchdog as long as the node is alive: the consensus loop and the apply thread
-//! have come round, and the threads that write log and state are not stuck. A part that does not answer keeps
-//! the pulse back, and the service manager ends the process.
+//! Pings systemd's watchdog while the Raft loop and the apply thread respond and no write to the
+//! WAL or the state is stuck. Otherwise the pings stop, and systemd kills the process.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use crate::consensus::Node;
 use crate::state::Reader;
-use crate::storage::disk_space::{Room, Space};
+use crate::storage::disk_space::{FreeSpace, Space};
 use crate::storage::wal::Wal;
 use crate::systemd::Notifier;
 use crate::tasks::{Stage, Supervisor};
 
-/// Whose life is looked at.
+/// The components whose liveness is checked before each ping of systemd's watchdog.
 pub(super) struct Parts {
     pub(super) node: Node,
     pub(super) reader: Reader,
@@ -20,12 +19,12 @@ pub(super) struct Parts {
     pub(super) space: Space,
 }
 
-/// Starts the pulse, if the service manager asked for one.
+/// Starts the watchdog task, if the unit has `WatchdogSec`.
 pub(super) fn start(notifier: &Arc<Notifier>, parts: Parts, supervisor: &Supervisor) {
     let Some(interval) = notifier.watchdog_interval() else { return };
     let notifier = Arc::clone(notifier);
-    let stop = supervisor.stop_token(Stage::Upkeep);
-    supervisor.spawn("watchdog", Stage::Upkeep, async move {
+    let stop = supervisor.stop_token(Stage::Maintenance);
+    supervisor.spawn("watchdog", Stage::Maintenance, async move {
         loop {
             tokio::select! {
                 () = stop.stopped() => return,
@@ -40,37 +39,36 @@ pub(super) fn start(notifier: &Arc<Notifier>, parts: Parts, supervisor: &Supervi
 }
 
 impl Parts {
-    /// Returns once every part has shown that it works; a member without a leader works.
+    /// Returns once every component has responded. Having no leader does not count as a failure.
     async fn alive(&self, interval: Duration) {
         tokio::select! {
-            () = self.work(interval) => {}
-            // It waits on purpose: started anew it would only wait again.
-            () = self.until_excused(interval) => {}
+            () = self.responsive(interval) => {}
+            // A restart would not end a wait for disk space or defragmentation, so keep pinging.
+            () = self.until_wait_is_expected(interval) => {}
         }
     }
 
-    async fn work(&self, interval: Duration) {
-        // What has stopped says so elsewhere, and ends the process.
-        let _ = self.node.comes_round().await;
+    async fn responsive(&self, interval: Duration) {
+        // If Raft has stopped, the supervisor reports that and ends the process.
+        let _ = self.node.ping().await;
         while self.wal.at_work().max(self.reader.at_work()) >= interval {
             tokio::time::sleep(pause(interval)).await;
         }
     }
 
-    /// Returns once a part may be stuck on purpose.
-    async fn until_excused(&self, interval: Duration) {
+    async fn until_wait_is_expected(&self, interval: Duration) {
         while !may_wait(&self.space, &self.reader) {
             tokio::time::sleep(pause(interval)).await;
         }
     }
 }
 
-/// Whether writes may have to wait for long: there is no space, or the disk is being defragmented.
+/// Whether writes may legitimately block for long: the disk is full or is being defragmented.
 fn may_wait(space: &Space, reader: &Reader) -> bool {
-    space.room() == Room::Full || reader.is_defragmenting()
+    space.room() == FreeSpace::Full || reader.is_defragmenting()
 }
 
-/// Well within the interval, so that one late wake-up is no death.
+/// The pause between watchdog pings: half of `interval`, so that one late wake-up does no harm.
 fn pause(interval: Duration) -> Duration {
     interval / 2
 }

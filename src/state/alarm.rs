@@ -1,38 +1,37 @@
-//! Active alarms.
+//! The cluster's active alarms, such as `NOSPACE` and `CORRUPT`, in the state machine.
 
 use std::collections::BTreeSet;
 
-use super::changes::Changes;
+use super::persistence::changes::Changes;
 use crate::proto::etcdserverpb::{AlarmMember, AlarmType};
 use crate::storage::engine::Space;
 use crate::types::ids::MemberId;
 
-/// The alarms that are raised; a copy is published to readers.
+/// The set of raised alarms. Readers get an immutable copy.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Alarms {
-    /// Member id and kind, so that lists come out in the same order everywhere.
+    /// Member ID and alarm type, ordered so that every member lists alarms in the same order.
     raised: BTreeSet<(u64, i32)>,
 }
 
 impl Alarms {
-    /// The raised alarms of one kind, all of them for [`AlarmType::None`]; ascending by member.
+    /// Lists the alarms of one type, or all for [`AlarmType::None`], sorted by member ID.
     pub fn list(&self, kind: AlarmType) -> Vec<AlarmMember> {
         let wanted = |alarm: i32| kind == AlarmType::None || alarm == kind as i32;
         let raised = self.raised.iter().filter(|(_, alarm)| wanted(*alarm));
         raised.map(|(member, alarm)| message(*member, *alarm)).collect()
     }
 
-    /// Whether any member raised an alarm of this kind.
     pub fn any(&self, kind: AlarmType) -> bool {
         self.raised.iter().any(|(_, alarm)| *alarm == kind as i32)
     }
 
-    /// Whether a member has this alarm.
+    /// Whether `member` has raised an alarm of this type.
     pub fn is_raised(&self, member: u64, kind: AlarmType) -> bool {
         self.raised.contains(&(member, kind as i32))
     }
 
-    /// Raises an alarm, here and in the batch; raising it again changes nothing.
+    /// Raises an alarm and stages it for storage. Idempotent.
     pub(in crate::state) fn raise(
         &mut self,
         member: u64,
@@ -46,7 +45,7 @@ impl Alarms {
         message(member, kind as i32)
     }
 
-    /// Clears an alarm, here and in the batch; `None` if it was not raised.
+    /// Clears an alarm and stages the deletion. Returns `None` if it was not raised.
     pub(in crate::state) fn clear(
         &mut self,
         member: u64,
@@ -60,7 +59,7 @@ impl Alarms {
         })
     }
 
-    /// Adds an alarm read from storage; `false` if the key is not one.
+    /// Loads an alarm from its storage key. Returns `false` if the key is malformed.
     pub(in crate::state) fn restore(&mut self, key: &[u8]) -> bool {
         let Some((member, kind)) = key.split_first_chunk::<8>() else { return false };
         let Ok(kind) = <[u8; 4]>::try_from(kind) else { return false };

@@ -1,4 +1,4 @@
-//! What the log hands to the state machine.
+//! The committed Raft entries that the state machine applies.
 
 use std::sync::Arc;
 
@@ -10,26 +10,24 @@ use crate::types::ids::MemberId;
 /// One committed log entry.
 #[derive(Clone, Debug)]
 pub struct Entry {
-    /// The entry's id as its owner encodes it; kept and given back, never read.
+    /// The Raft log ID as consensus encodes it; opaque to the state machine.
     pub log_id: Bytes,
-    /// The entry's position in the log, from one; entries arrive in this order.
+    /// Raft index, starting at 1. Entries arrive in index order.
     pub index: u64,
-    /// What the entry asks for.
     pub payload: Payload,
 }
 
-/// The content of a log entry.
 #[derive(Clone, Debug)]
 pub enum Payload {
-    /// Nothing; a new leader's first entry.
+    /// The empty first entry of a new leader.
     Blank,
-    /// A configuration of the cluster.
+    /// A change of cluster membership.
     Membership {
-        /// As its owner encodes it; kept and given back, never read.
+        /// The membership as consensus encodes it; opaque to the state machine.
         record: Bytes,
-        /// The ids of all members it names, voters and learners.
+        /// IDs of all voters and learners in the new membership.
         members: Vec<MemberId>,
     },
-    /// Requests of clients.
+    /// A batch of client requests.
     Batch(Arc<ProposalBatch>),
 }

@@ -1,30 +1,25 @@
-//! Why the state machine refuses a request, and why it must stop.
+//! Errors of the state machine: rejected requests, failed reads and fatal storage errors.
 
-use super::mvcc::checkpoint::CheckpointError;
+use std::io;
+use std::path::PathBuf;
+
 use crate::storage::StorageError;
 use crate::types::revision::Revision;
 
 /// The state on disk cannot be read, written or trusted: the process must stop.
 #[derive(Debug, thiserror::Error)]
 pub enum StateError {
-    /// The engine failed.
     #[error("state on disk: {0}")]
     Storage(#[from] StorageError),
-    /// A record the index names is gone although no compaction took it.
+    /// The index refers to a record that is missing although no compaction deleted it.
     #[error(
         "record of revision {}.{} is missing; restore the data directory from a backup",
         .0.main, .0.sub
     )]
     MissingRecord(Revision),
-    /// Bytes that do not read as what they should be.
     #[error("{what} cannot be decoded ({why}); restore the data directory from a backup")]
-    Damaged {
-        /// Which record.
-        what: String,
-        /// What is wrong with it.
-        why: String,
-    },
-    /// The parts of the state do not fit together: some of what was written is gone.
+    Damaged { what: String, why: String },
+    /// The stored state is inconsistent, which means that some written data is lost.
     #[error(
         "the state is not whole: {0}; restore the data directory from a backup, or replace this \
          member"
@@ -33,49 +28,61 @@ pub enum StateError {
     /// The disk failed while an index checkpoint was written.
     #[error(transparent)]
     Checkpoint(#[from] CheckpointError),
-    /// Log entries arrived with a hole between them.
+    /// A Raft index was skipped in the entries given to apply.
     #[error("log entry {got} arrived to be applied where {expected} should follow")]
-    Gap {
-        /// The index that should have come.
-        expected: u64,
-        /// The index that came.
-        got: u64,
-    },
+    Gap { expected: u64, got: u64 },
 }
 
-/// Why a read has no answer.
+/// Why an index checkpoint could not be written or loaded.
+#[derive(Debug, thiserror::Error)]
+pub enum CheckpointError {
+    #[error("cannot {action} the index checkpoint {path}: {source}")]
+    Io { action: &'static str, path: PathBuf, source: io::Error },
+    #[error(
+        "index checkpoint {path} is damaged at byte {offset}: {what}; it is not used, the index is \
+         rebuilt from the records"
+    )]
+    Damaged {
+        path: PathBuf,
+        /// Byte offset of the damaged header or block in the index checkpoint file.
+        offset: u64,
+        what: &'static str,
+    },
+    #[error(
+        "index checkpoint {path} has format {found}, this release reads format {supported}; it is not \
+         used, the index is rebuilt from the records"
+    )]
+    Format { path: PathBuf, found: u32, supported: u32 },
+}
+
+/// Why a read failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ReadError {
-    /// The revision asked for is below the compacted one.
+    /// The requested revision is below the compacted revision.
     #[error("required revision has been compacted")]
     Compacted,
-    /// The revision asked for has not been written yet.
+    /// The requested revision has not been written yet.
     #[error("required revision is a future revision")]
     FutureRevision,
-    /// A sort order or target outside the known ones.
     #[error("sort order or target is not a known one")]
     InvalidSortOption,
-    /// The answer would take more bytes than it may.
-    #[error("the answer would take more than {0} bytes")]
+    #[error("the response would take more than {0} bytes")]
     TooLarge(usize),
-    /// A transaction that writes was handed to a reader.
-    #[error("a transaction that writes cannot be answered by a read")]
+    #[error("a transaction that writes cannot be served as a read")]
     NotReadOnly,
     /// The state on disk failed; the node is about to stop.
     #[error(transparent)]
     State(#[from] StateError),
 }
 
-/// Why a request was refused at apply. The same on every member.
+/// Why a request was rejected during apply. Deterministic, so the same on every member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ApplyError {
-    /// A put that keeps the value or lease of a key that does not exist, or an empty operation.
+    /// A put with `ignore_value` or `ignore_lease` on a missing key, or an empty txn operation.
     #[error("key not found")]
     KeyNotFound,
-    /// No such lease.
     #[error("requested lease not found")]
     LeaseNotFound,
-    /// A lease of this id exists.
     #[error("lease already exists")]
     LeaseExists,
     /// The time to live is above [`super::lease::MAX_TTL`].
@@ -87,31 +94,29 @@ pub enum ApplyError {
     /// The revision has not been written yet.
     #[error("required revision is a future revision")]
     FutureRevision,
-    /// The space quota is used up, or the alarm about it is raised.
+    /// The space quota is used up, or the NOSPACE alarm is raised.
     #[error("database space exceeded")]
     NoSpace,
-    /// The corruption alarm is raised.
     #[error("corrupt cluster")]
     Corrupt,
-    /// A sort order or target outside the known ones.
+    /// A range request has an unknown sort order or sort target.
     #[error("invalid sort option")]
     InvalidSortOption,
     /// A key is empty; requests are checked for this before they are proposed.
     #[error("key is not provided")]
     EmptyKey,
-    /// With auth enabled, a caller that has not logged in; or a user without a name is added.
+    /// Authentication is enabled and the caller has not logged in, or a user to be added has no
+    /// name.
     #[error("user name is empty")]
     UserEmpty,
-    /// The caller may not do it.
     #[error("permission denied")]
     PermissionDenied,
-    /// The caller was known before users or roles last changed.
+    /// The caller authenticated before the last change to users or roles.
     #[error("revision of auth store is old")]
     AuthOldRevision,
-    /// A token is requested while authentication is disabled.
     #[error("authentication is not enabled")]
     AuthNotEnabled,
-    /// No such user, or another password.
+    /// The user does not exist or the password is wrong.
     #[error("authentication failed, invalid user ID or password")]
     AuthFailed,
     /// A password for a user that has none, or a hash that is not base64.
@@ -120,40 +125,32 @@ pub enum ApplyError {
     /// Auth cannot be enabled without the user root.
     #[error("root user does not exist")]
     RootUserNotExist,
-    /// Nor if that has not the role root.
+    /// Auth cannot be enabled unless the user root has the role root.
     #[error("root user does not have root role")]
     RootRoleNotExist,
-    /// The user is there already.
     #[error("user name already exists")]
     UserExists,
-    /// No such user.
     #[error("user name not found")]
     UserNotFound,
-    /// The role is there already.
     #[error("role name already exists")]
     RoleExists,
-    /// No such role.
     #[error("role name not found")]
     RoleNotFound,
-    /// A role without a name.
     #[error("role name is empty")]
     RoleEmpty,
-    /// The user has not the role that is to be taken.
     #[error("role is not granted to the user")]
     RoleNotGranted,
-    /// A grant without a permission.
     #[error("permission not given")]
     PermissionNotGiven,
-    /// The role has not the permission that is to be taken.
     #[error("permission is not granted to the role")]
     PermissionNotGranted,
-    /// The root user or role would go while auth is enabled, or a range has no keys.
+    /// The request would remove the root user or role while auth is enabled, or grants an empty
+    /// range.
     #[error("invalid auth management")]
     InvalidAuthMgmt,
-    /// The name of a user or a role is longer than any store takes.
     #[error("name is too long")]
     NameTooLong,
-    /// Users and roles take all the memory they may.
+    /// Users and roles have reached their total size limit.
     #[error("too many users and roles")]
     TooManyUsers,
     /// The entry carries an operation this version does not know.
@@ -161,7 +158,7 @@ pub enum ApplyError {
     UnknownOperation,
 }
 
-/// What ends the work on one request: a refusal, or a failure that ends the process.
+/// Why applying a request stopped: it was rejected, or storage failed and the process must stop.
 #[derive(Debug)]
 pub(super) enum Failure {
     Refused(ApplyError),
@@ -192,7 +189,7 @@ impl From<ReadError> for Failure {
             ReadError::Compacted => Self::Refused(ApplyError::Compacted),
             ReadError::FutureRevision => Self::Refused(ApplyError::FutureRevision),
             ReadError::InvalidSortOption => Self::Refused(ApplyError::InvalidSortOption),
-            // What is too large at apply is read later; see `Outcome::late`.
+            // Reads during apply never fail like this: oversized ones are deferred.
             ReadError::NotReadOnly | ReadError::TooLarge(_) => {
                 Self::Refused(ApplyError::UnknownOperation)
             }

@@ -1,26 +1,26 @@
-//! The decoders of stored state for hostile bytes.
+//! Fuzz targets for the decoders of stored state.
 
 use bytes::Bytes;
 
 use super::alarm::Alarms;
 use super::auth::Auth;
+use super::hash::rolling::RollingHash;
 use super::lease::Lease;
 use super::membership::Members;
 use super::mvcc::index::checkpoint;
 use super::mvcc::record;
-use super::progress::{Compactions, Progress};
-use super::rolling_hash::Rolling;
+use super::persistence::progress::{Compactions, Progress};
 use super::snapshot::chunk;
 use super::snapshot::chunk::{Body, Builder, Chunk, Totals};
 use crate::proto::authpb::User;
 use crate::proto::internal::MemberAttributes;
 use crate::proto::mvccpb::KeyValue;
 use crate::storage::engine::Space;
-use crate::types::fuzz::{Seed, in_folder};
+use crate::types::fuzz::{Seed, in_temp_dir};
 use crate::types::ids::LeaseId;
 use crate::types::revision::Revision;
 
-/// A record and the key it is stored under.
+/// Decodes the input as an MVCC record and as a record's storage key.
 pub(crate) fn record(bytes: &[u8]) {
     let at = Revision::new(1, 0);
     if let Ok(kv) = record::decode(at, Bytes::copy_from_slice(bytes)) {
@@ -29,11 +29,11 @@ pub(crate) fn record(bytes: &[u8]) {
     let _ = record::read_key(bytes);
 }
 
-/// What stands beside the records: progress, compactions and leases; members, alarms and users, of which
-/// the first byte parts key and value.
+/// Decodes the input as progress, compaction and lease records, and as a member, alarm or user
+/// record whose first byte is the key length.
 pub(crate) fn tables(bytes: &[u8]) {
     let whole = Bytes::copy_from_slice(bytes);
-    let _ = (Progress::decode(&whole), Rolling::decode(&whole));
+    let _ = (Progress::decode(&whole), RollingHash::decode(&whole));
     if let Some(compactions) = Compactions::decode(bytes) {
         assert_eq!(compactions.encode(), bytes);
     }
@@ -47,19 +47,19 @@ pub(crate) fn tables(bytes: &[u8]) {
     let _ = (members.restore(key, value), alarms.restore(key), auth.restore(key, value));
 }
 
-/// A whole index checkpoint, and the entries inside a block, which no checksum guards here.
+/// Decodes the input as an index checkpoint file, and as a block's entries without the checksum.
 pub(crate) fn checkpoint(bytes: &[u8]) {
     checkpoint::read_unchecked(bytes);
-    in_folder(|folder| {
-        let path = folder.join("checkpoint");
+    in_temp_dir(|dir| {
+        let path = dir.join("checkpoint");
         if std::fs::write(&path, bytes).is_ok() {
             let _ = checkpoint::load(&path);
         }
     });
 }
 
-/// A piece of another member's state, and the pairs in one, which no checksum guards here.
-pub(crate) fn piece(bytes: &[u8]) {
+/// Decodes the input as a snapshot chunk, and as a chunk's pairs without the checksum.
+pub(crate) fn snapshot_chunk(bytes: &[u8]) {
     let bytes = Bytes::copy_from_slice(bytes);
     chunk::pairs(bytes.clone()).for_each(drop);
     let Ok(read) = Chunk::decode(bytes.clone()) else { return };
@@ -102,26 +102,26 @@ pub(crate) fn seeds() -> Vec<Seed> {
     let lease = Lease { id: LeaseId(7), ttl: 60, remaining: 9 };
     let compactions = Compactions { scheduled: 7, finished: -1 };
     let mut pairs = Builder::new(7, 0);
-    // An empty piece is one as well, if they should not fit.
+    // Ignore errors: these small pairs fit in a snapshot chunk, and an empty chunk is a seed too.
     let _ = pairs.push(Space::Records, &Revision::new(3, 0).to_bytes(), &record::encode(&kv));
     let _ = pairs.push(Space::Meta, b"progress", b"value");
-    let totals = Totals { pieces: 2, pairs: 2, sum: 99 };
+    let totals = Totals { chunks: 2, pairs: 2, sum: 99 };
     let mut seeds = vec![
         Seed::new("record", "put", record::encode(&kv).to_vec()),
         Seed::new("tables", "compactions", compactions.encode()),
         Seed::new("tables", "lease", lease.encode()),
         Seed::new("tables", "member", members),
         Seed::new("tables", "user", [&[7][..], b"u/alice", &user.encode_to_vec()].concat()),
-        Seed::new("piece", "pairs", pairs.finish().to_vec()),
-        Seed::new("piece", "end", chunk::end(7, 1, totals).to_vec()),
+        Seed::new("snapshot_chunk", "pairs", pairs.finish().to_vec()),
+        Seed::new("snapshot_chunk", "end", chunk::end(7, 1, totals).to_vec()),
     ];
     let mut index = super::mvcc::index::Index::new();
     for number in 0..40 {
         let key = Bytes::from(format!("key{:02}", number % 10));
         index.put(&key, Revision::new(number + 2, 0), number % 3);
     }
-    let written = in_folder(|folder| {
-        let path = folder.join("checkpoint");
+    let written = in_temp_dir(|dir| {
+        let path = dir.join("checkpoint");
         let stamp = checkpoint::Stamp { revision: 41, compacted: -1 };
         checkpoint::write(&index.root(), stamp, &path).ok()?;
         std::fs::read(&path).ok()

@@ -22,12 +22,12 @@ use crate::proto::mvccpb::KeyValue;
 use crate::types::ids::LeaseId;
 use crate::types::range::{KeyRange, UNBOUNDED};
 
-/// All keys of the queue of this name.
+/// The key range that holds the queue of the named lock or election.
 pub fn keys_of(name: &[u8]) -> KeyRange {
     KeyRange::prefix([name, b"/"].concat().into())
 }
 
-/// The `key` and `range_end` of requests.
+/// Converts a range to the `key` and `range_end` fields of a request.
 pub fn bounds(range: &KeyRange) -> (&[u8], &[u8]) {
     match range {
         KeyRange::Single(key) => (key, b""),
@@ -36,17 +36,15 @@ pub fn bounds(range: &KeyRange) -> (&[u8], &[u8]) {
     }
 }
 
-/// The revisions of a key; both are zero if it does not exist.
+/// Create and mod revision of a key; both are zero if it does not exist.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Revisions {
-    /// Its create revision.
     pub created: i64,
-    /// Its mod revision.
     pub modified: i64,
 }
 
 impl Revisions {
-    /// As this member has applied them.
+    /// Reads a key's revisions from this member's applied state.
     pub fn read(reader: &Reader, key: &Bytes) -> Self {
         let mut found = Self::default();
         reader.created(&KeyRange::Single(key.clone()), |_, created, modified| {
@@ -55,7 +53,6 @@ impl Revisions {
         found
     }
 
-    /// Of a key that a transaction returned.
     pub fn of(kv: &KeyValue) -> Self {
         Self { created: kv.create_revision, modified: kv.mod_revision }
     }
@@ -67,7 +64,7 @@ pub fn delete(key: &Bytes, modified: i64) -> Op {
     if_unchanged(key, modified, vec![Request::RequestDeleteRange(delete)])
 }
 
-/// Writes a key if its mod revision is still `modified`.
+/// Builds a transaction that writes a lock or election key if its mod revision is `modified`.
 pub fn update(put: PutRequest, modified: i64) -> Op {
     if_unchanged(&put.key.clone(), modified, vec![Request::RequestPut(put)])
 }
@@ -89,20 +86,20 @@ fn if_unchanged(key: &Bytes, modified: i64, then: Vec<Request>) -> Op {
     })
 }
 
-/// The result of one of this module's transactions.
+/// The result of a conditional transaction on a lock or election key.
 #[derive(Debug, PartialEq)]
 pub enum Attempt {
-    /// The key was as expected.
+    /// The key's mod revision matched, and the transaction took effect.
     Applied {
-        /// Whether a write of [`Claim::write`] met a key that existed and was first in its queue.
+        /// Whether [`Claim::write`] found an existing key that was first in its queue.
         was_first: bool,
     },
-    /// Nothing was done, because the key is now this; all zero if it does not exist.
+    /// The lock key's mod revision did not match. Holds the current key, all zero if it is absent.
     Conflict(KeyValue),
 }
 
 impl Attempt {
-    /// `None` if the response is not that of a transaction.
+    /// Interprets the response of a lock transaction; `None` for any other kind of response.
     pub fn of(response: Response) -> Option<Self> {
         let Response::Txn(mut txn) = response else { return None };
         Some(match txn.responses.pop().and_then(|last| last.response) {
@@ -117,44 +114,43 @@ impl Attempt {
     }
 }
 
-/// Where a call stands in its queue.
+/// The position of a Lock or Campaign call in its queue.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Position {
-    /// Its key was deleted.
+    /// The key of the Lock or Campaign call was deleted.
     Gone,
-    /// Behind this key, the youngest of the older ones.
+    /// The Lock or Campaign call waits for this key, its immediate predecessor in the queue.
     Behind(Bytes),
-    /// Its key is first, but was last written by someone else: the call must write it before it is granted.
+    /// The key of the Lock or Campaign call is first in the queue, but another call wrote it last,
+    /// so it must be rewritten before the grant.
     Contested,
-    /// It may be granted, if the state that was read is current.
+    /// The Lock or Campaign call may be granted, provided the state that was read is current.
     First,
 }
 
 /// What one Lock or Campaign call knows of its key.
 #[derive(Clone, Debug)]
 pub struct Claim {
-    /// The keys of the lock or election.
     pub queue: KeyRange,
-    /// The call's key among them.
     pub key: Bytes,
-    /// The lease that names and holds the key.
+    /// The lease that the lock key is named after and attached to.
     pub lease: i64,
-    /// The key as last seen.
+    /// The lock key's create and mod revision when it was last read.
     pub seen: Revisions,
-    /// The mod revision at which the key is this call's.
+    /// The mod revision at which this Lock or Campaign call owns its key.
     owned: i64,
-    /// Whether no other call can have been granted the key as long as its mod revision is `owned`.
+    /// Whether no other call can have been granted the lock while its key is at revision `owned`.
     is_exclusive: bool,
 }
 
 impl Claim {
-    /// Of a call that has proposed nothing yet.
+    /// Creates the state of a Lock or Campaign call that has proposed nothing yet.
     pub fn new(queue: KeyRange, lease: i64) -> Self {
         let key = [queue.start(), LeaseId(lease).to_string().as_bytes()].concat().into();
         Self { queue, key, lease, seen: Revisions::default(), owned: 0, is_exclusive: false }
     }
 
-    /// Creates the key, or takes over the one that was last seen. Without a value, an existing key keeps its own.
+    /// Creates the lock key or takes over the one last seen, keeping its value if none is given.
     pub fn write(&self, value: Option<Bytes>) -> Op {
         let (key, lease) = (self.key.clone(), self.lease);
         let keeps = value.is_none() && self.seen.created != 0;
@@ -179,7 +175,7 @@ impl Claim {
         if_unchanged(&self.key, self.seen.modified, then)
     }
 
-    /// Takes in the result of [`Self::write`], which was applied at `revision`.
+    /// Records the outcome of the lock key's [`Self::write`], which was applied at `revision`.
     pub fn record(&mut self, revision: i64, attempt: &Attempt) {
         match attempt {
             Attempt::Conflict(current) => self.seen = Revisions::of(current),
@@ -191,13 +187,13 @@ impl Claim {
         }
     }
 
-    /// Takes over the key that was last seen without writing it. Only safe if no proposal for it is under way at
-    /// any member.
+    /// Takes over the lock key as last seen, without writing it. Only safe if no proposal for it is
+    /// under way at any member.
     pub fn adopt(&mut self) {
         (self.owned, self.is_exclusive) = (self.seen.modified, false);
     }
 
-    /// The position in the newest state of this member, and the revision of that state.
+    /// Returns the call's queue position in this member's newest state, and that state's revision.
     pub fn position(&mut self, reader: &Reader) -> (Position, i64) {
         let (mut own, mut predecessor) = (None, None);
         let revision = reader.created(&self.queue, |key, created, modified| {
@@ -222,12 +218,13 @@ impl Claim {
         (position, revision)
     }
 
-    /// The mod revision at which the key is this call's.
+    /// The mod revision at which this Lock or Campaign call owns its key.
     pub fn owned(&self) -> i64 {
         self.owned
     }
 
-    /// What to propose if the call ends without being granted. It is safe at any later time, and more than once.
+    /// The deletion of its key that a Lock or Campaign call proposes if it ends without acquiring
+    /// the lock. It is safe at any later time, and idempotent.
     pub fn cleanup(&self) -> Option<Op> {
         self.is_exclusive.then(|| delete(&self.key, self.owned))
     }

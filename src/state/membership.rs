@@ -1,59 +1,56 @@
-//! Who belongs to the cluster and who no longer does, what members publish about themselves, and the
-//! version the cluster agreed on.
+//! Replicated membership data: current and removed members, their published attributes, and the
+//! cluster version.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use prost::Message;
 
-use super::changes::Changes;
+use super::persistence::changes::Changes;
 use crate::proto::internal::MemberAttributes;
 use crate::storage::engine::Space;
 use crate::types::ids::MemberId;
 
-/// What one member published once it served. Peer addresses are not here: they belong to the
-/// consensus membership.
+/// The attributes that a member publishes once it serves. Peer URLs are part of the Raft membership
+/// instead.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Published {
-    /// Its name.
     pub name: String,
-    /// Where clients reach it.
     pub client_urls: Vec<String>,
-    /// What its version understands of the log, as [`LEVEL`].
+    /// The log format level that the member supports; see [`LEVEL`].
     pub level: u32,
 }
 
-/// The members, as far as the state remembers them; a copy is published to readers.
+/// Membership data in the state machine. Readers get an immutable copy.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Members {
     published: BTreeMap<MemberId, Published>,
     cluster_version: Option<String>,
-    /// All members of the newest configuration; empty where an earlier release applied it.
+    /// The members of the newest configuration; empty if an earlier release applied that
+    /// configuration.
     present: BTreeSet<MemberId>,
-    /// All members of earlier configurations that a later one left out.
     removed: BTreeSet<MemberId>,
 }
 
-/// What this version understands of the log. An entry of a level that a member does not understand would leave it
-/// with another state than the others, so none is proposed before all do.
+/// The log format level of this release. An entry is proposed only once all members support its
+/// level, because a member that did not would diverge.
 pub const LEVEL: u32 = TRIM_V2_LEVEL;
-/// The level of entries about users and roles.
+/// The log format level that added users and roles.
 pub const AUTH_LEVEL: u32 = 1;
-/// The level of entries that trim the history of API version 2.
+/// The log format level that added trims of the v2 API's history.
 pub const TRIM_V2_LEVEL: u32 = 2;
 
-/// Where the cluster version is stored; kept beside the 8-byte member ids.
+/// Storage key of the cluster version, in the same keyspace as the 8-byte member IDs.
 const VERSION_KEY: &[u8] = b"cluster_version";
-/// Where the ids of the present and of the removed members are stored, ascending.
+/// Storage keys of the sorted ID lists of current and of removed members.
 const PRESENT_KEY: &[u8] = b"present";
 const REMOVED_KEY: &[u8] = b"removed";
 
 impl Members {
-    /// What a member published; `None` before it first served.
     pub fn get(&self, id: MemberId) -> Option<&Published> {
         self.published.get(&id)
     }
 
-    /// What all members published, ascending by id.
+    /// The published attributes of all members, sorted by ID.
     pub fn iter(&self) -> impl Iterator<Item = (MemberId, &Published)> {
         self.published.iter().map(|(id, one)| (*id, one))
     }
@@ -63,17 +60,16 @@ impl Members {
         self.cluster_version.as_deref()
     }
 
-    /// Whether every member that ever served understands entries of a level.
+    /// Whether every member that has published its attributes supports this log format level.
     pub fn all_understand(&self, level: u32) -> bool {
         self.published.values().all(|one| one.level >= level)
     }
 
-    /// All members of the cluster, ascending by id.
     pub fn present(&self) -> impl Iterator<Item = MemberId> {
         self.present.iter().copied()
     }
 
-    /// Whether a member was removed. That is for ever: an id never comes back.
+    /// Whether a member was removed. Removal is permanent: IDs are never reused.
     pub fn is_removed(&self, id: MemberId) -> bool {
         self.removed.contains(&id)
     }
@@ -83,8 +79,8 @@ impl Members {
         self.removed.iter().copied()
     }
 
-    /// Takes a new configuration, here and into the batch: `members` are all it names, voters and
-    /// learners. What the others published goes.
+    /// Applies and stages a new configuration of voters and learners. Members left out of it count
+    /// as removed and lose their attributes.
     pub(in crate::state) fn configure(&mut self, members: &[MemberId], changes: &mut Changes) {
         let present: BTreeSet<MemberId> = members.iter().copied().collect();
         if present == self.present {
@@ -104,8 +100,8 @@ impl Members {
         self.present = present;
     }
 
-    /// Takes what a member published, here and into the batch. What a removed one says is not heard:
-    /// it may have said it before it was removed.
+    /// Stores a member's attributes. Ignored for a removed member, whose proposal may predate its
+    /// removal.
     pub(in crate::state) fn publish(
         &mut self,
         attributes: &MemberAttributes,
@@ -119,13 +115,13 @@ impl Members {
         self.published.insert(MemberId(id), read(attributes.clone()));
     }
 
-    /// Takes the version the cluster agreed on, here and into the batch.
+    /// Sets the cluster version and stages it for storage.
     pub(in crate::state) fn set_cluster_version(&mut self, version: &str, changes: &mut Changes) {
         changes.put(Space::Members, VERSION_KEY, version.as_bytes());
         self.cluster_version = Some(version.to_owned());
     }
 
-    /// Adds a record read from storage; `false` if it is not one of ours.
+    /// Loads one stored membership record. Returns `false` if it is malformed.
     pub(in crate::state) fn restore(&mut self, key: &[u8], value: &[u8]) -> bool {
         if key == VERSION_KEY {
             self.cluster_version = Some(String::from_utf8_lossy(value).into_owned());

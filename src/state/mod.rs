@@ -1,62 +1,67 @@
-//! The replicated state machine: keys and their history, leases, alarms, users, what members publish.
+//! The replicated state machine: keys and their history, leases, alarms, users and member
+//! attributes.
 //!
-//! Deterministic: the same log gives the same revisions, leases and hashes on every member, so nothing here
-//! reads a clock, rolls dice, talks to the network or depends on the order of a hash map.
-//! [`machine::Machine`] is the single writer, in one thread at a time; [`reader::Reader`] is for all other
-//! threads and never makes it wait.
+//! It is deterministic: the same log gives the same revisions, leases and hashes on every member,
+//! so results never depend on clocks, randomness, the network or hash map order. [`Machine`] is the
+//! single writer; [`Reader`] serves all other threads and never blocks it.
 
 pub mod alarm;
-mod answered_hashes;
 mod apply;
 pub mod auth;
-mod background_thread;
-mod changes;
 pub mod command;
-mod deferred_reads;
 pub mod error;
 #[cfg(any(test, fuzzing))]
 pub(crate) mod fuzz;
-mod index_checkpoints;
-mod inline_apply;
+mod hash;
 pub mod lease;
-mod load;
 pub mod lock_queue;
 pub mod machine;
 pub mod membership;
 mod metrics;
 pub mod mvcc;
-mod options;
 pub mod outcome;
-mod progress;
+mod persistence;
 mod published;
 pub mod quota;
 pub mod reader;
-mod recent_hashes;
-mod request_kind;
 mod request_text;
-mod rolling_hash;
+mod response;
+mod shared;
 mod snapshot;
 pub mod v2;
-mod write_behind;
 
 pub use apply::check_permission::Demand;
+pub use apply::deferred_reads::DeferredRead;
 pub use command::{Entry, Payload};
-pub use deferred_reads::DeferredRead;
 pub use error::{ApplyError, ReadError, StateError};
-pub use machine::{Machine, Persisting, Upkeep};
+pub use machine::options::Options;
+pub use machine::{Machine, Maintenance, Persisting};
 pub use metrics::Ranges;
 pub use mvcc::compaction::CompactionThrottle;
-pub use options::Options;
-pub use outcome::{Outcome, Response};
+pub use mvcc::read::has_filters;
+pub use outcome::Outcome;
 pub use reader::{Hash, Reader, hash_history};
-pub use request_kind::{KINDS, kind};
-pub use request_text::Shown;
-pub use rolling_hash::AppliedHash;
+pub use response::Response;
+
+pub use hash::rolling::AppliedHash;
+pub use request_text::{KINDS, RequestText, kind};
 pub use snapshot::build::{Built, StateMetadata, build};
 pub use snapshot::capture::Image;
-pub use snapshot::chunk::PieceFault;
-pub use snapshot::contents::{Contents, History, Kept};
-pub use snapshot::receive::{Intake, ReceiveError, Received, Receiver, Taken};
+pub use snapshot::chunk::ChunkError;
+pub use snapshot::contents::{CompactionGuard, Contents, History};
+pub use snapshot::receive::{ChunkOutcome, ReceiveError, Received, Receiver, SnapshotInbox};
 
 #[cfg(test)]
 mod tests;
+
+/// Settings for a repeatable property test: a fixed seed and no failure files.
+#[cfg(test)]
+pub(crate) fn proptest_config(cases: u32, seed: u64) -> proptest::test_runner::Config {
+    proptest::test_runner::Config {
+        cases,
+        rng_seed: proptest::test_runner::RngSeed::Fixed(seed),
+        failure_persistence: None,
+        max_shrink_time: 60_000,
+        ..Default::default()
+    }
+}

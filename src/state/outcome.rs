@@ -1,63 +1,25 @@
-//! What applying one request came to.
-
-use std::fmt;
+//! The result of applying one request.
 
 use tokio::sync::oneshot;
 
-use super::deferred_reads::DeferredRead;
+use super::apply::deferred_reads::DeferredRead;
 use super::error::ApplyError;
-use crate::proto::etcdserverpb::{
-    AlarmResponse, DeleteRangeResponse, LeaseGrantResponse, PutResponse, TxnResponse,
-};
+use super::response::Response;
 
-/// The answer to one request of a batch.
+/// The result of one request of a batch.
 #[derive(Debug)]
 pub struct Outcome {
-    /// The revision for the header of the reply: of this write, or the current one if nothing
-    /// was written.
+    /// The revision for the response header: that of this write, or the current one if nothing was
+    /// written.
     pub revision: i64,
-    /// The reply, or why the request was refused. A refused request changed nothing, except one
-    /// refused for [`ApplyError::NoSpace`] by the quota, which was carried out, as etcd does.
+    /// The response, or why the request was rejected. A rejected request changes nothing, except
+    /// that one which crosses the quota is applied and still gets [`ApplyError::NoSpace`], as in
+    /// etcd.
     pub result: Result<Response, ApplyError>,
-    /// For a compaction that asked to wait: resolves when the last record is deleted. Dropped
-    /// unresolved when the node stops.
+    /// For a physical compaction: resolves when the last record is deleted. Dropped unresolved if
+    /// the node stops.
     pub physical: Option<oneshot::Receiver<()>>,
-    /// What is left out of the reply because it is large; [`Reader::complete`](super::Reader::complete)
-    /// reads it.
+    /// Reads too large to do during apply, which [`Reader::complete`](super::Reader::complete) adds
+    /// to the response later.
     pub late: Vec<DeferredRead>,
-}
-
-/// A reply without its outer header; headers inside transactions are filled as etcd fills them.
-#[derive(Clone, Debug, PartialEq)]
-pub enum Response {
-    /// To a put.
-    Put(PutResponse),
-    /// To a deletion.
-    DeleteRange(DeleteRangeResponse),
-    /// To a transaction.
-    Txn(TxnResponse),
-    /// To a compaction.
-    Compact,
-    /// To a lease grant.
-    LeaseGrant(LeaseGrantResponse),
-    /// To a lease revocation.
-    LeaseRevoke,
-    /// To a lease checkpoint.
-    LeaseCheckpoint,
-    /// To an alarm request.
-    Alarm(AlarmResponse),
-    /// To a user that has shown its password.
-    Authenticate(Issued),
-    /// To what has no reply of its own: member attributes, cluster version, changes of users and roles.
-    Done,
-}
-
-/// A token that was given to a user, which is as good as its password and is not shown.
-#[derive(Clone, PartialEq, Eq)]
-pub struct Issued(pub String);
-
-impl fmt::Debug for Issued {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.write_str("Issued(..)")
-    }
 }

@@ -1,19 +1,19 @@
-//! The space quota: what a request costs, and whether there is room for it. `api/grpc/propose.rs` refuses a write
-//! before it is proposed, `apply/preconditions.rs` when it is applied.
+//! The space quota: the cost of a request and whether it fits. The API checks a write before
+//! proposing it, and `apply/preconditions.rs` checks it again during apply.
 
-use crate::proto::etcdserverpb::request_op::Request as Inner;
+use crate::proto::etcdserverpb::request_op::Request as OpRequest;
 use crate::proto::etcdserverpb::{PutRequest, RequestOp, TxnRequest};
 use crate::proto::internal::request::Op;
 
 /// The quota when none is set: 2 GiB.
 pub const DEFAULT_BYTES: u64 = 2 << 30;
-/// What a key costs beside its own bytes and its value's.
+/// Bytes charged per put besides its key and value.
 const KEY_COST: u64 = 256;
-/// What a lease costs.
+/// Bytes charged for a LeaseGrant request.
 const LEASE_COST: u64 = 64;
 
-/// What a lease that is held takes: its place in the tables of leases and of deadlines. Leases are no
-/// records, so without it nothing would bound their number.
+/// Bytes counted for each existing lease, for its entries in the lease and deadline tables. Leases
+/// are not records, so nothing else would bound their number.
 const HELD_LEASE: u64 = 256;
 
 /// What counts against the quota: live bytes of records, and the leases.
@@ -21,7 +21,7 @@ pub(super) fn used(live: u64, leases: usize) -> u64 {
     live.saturating_add((leases as u64).saturating_mul(HELD_LEASE))
 }
 
-/// The quota in bytes that a setting means: zero is the default, below zero is no limit.
+/// Converts `--quota-backend-bytes` to bytes: zero is the default, negative is unlimited.
 pub fn bytes(setting: i64) -> u64 {
     match setting {
         0 => DEFAULT_BYTES,
@@ -29,7 +29,7 @@ pub fn bytes(setting: i64) -> u64 {
     }
 }
 
-/// Bytes a request is reckoned to add; zero for what never needs room.
+/// Estimated bytes that a request adds; zero for requests that are exempt from the quota.
 pub fn cost(op: &Op) -> u64 {
     match op {
         Op::Put(put) => put_cost(put),
@@ -39,16 +39,16 @@ pub fn cost(op: &Op) -> u64 {
     }
 }
 
-/// Bytes a transaction is reckoned to add: the dearer of its branches. Nested transactions count,
-/// or wrapping a put into one would get it past the quota.
+/// Estimated bytes that a transaction adds: the cost of its larger branch. Nested transactions
+/// count, so that wrapping a put in one does not bypass the quota.
 pub(super) fn txn_cost(txn: &TxnRequest) -> u64 {
     branch_cost(&txn.success).max(branch_cost(&txn.failure))
 }
 
 fn branch_cost(ops: &[RequestOp]) -> u64 {
     let cost = |op: &RequestOp| match &op.request {
-        Some(Inner::RequestPut(put)) => put_cost(put),
-        Some(Inner::RequestTxn(txn)) => txn_cost(txn),
+        Some(OpRequest::RequestPut(put)) => put_cost(put),
+        Some(OpRequest::RequestTxn(txn)) => txn_cost(txn),
         _ => 0,
     };
     ops.iter().map(cost).sum()
@@ -70,13 +70,13 @@ mod tests {
 
     fn put(value: &'static str) -> RequestOp {
         let put = PutRequest { key: "k".into(), value: value.into(), ..Default::default() };
-        RequestOp { request: Some(Inner::RequestPut(put)) }
+        RequestOp { request: Some(OpRequest::RequestPut(put)) }
     }
 
     #[test]
     fn a_transaction_costs_as_much_as_its_dearer_branch() {
         let inner = TxnRequest { success: vec![put("12345")], ..Default::default() };
-        let nested = RequestOp { request: Some(Inner::RequestTxn(inner)) };
+        let nested = RequestOp { request: Some(OpRequest::RequestTxn(inner)) };
         let txn = TxnRequest {
             compare: vec![],
             success: vec![put("1"), put("22")],

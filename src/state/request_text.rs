@@ -1,50 +1,79 @@
-//! Requests as text, for the log: laid out as etcd's are, with the size of a value in place of the value. What
-//! may hold a secret shows its kind alone.
+//! Request types under etcd's names, and requests as text.
+//!
+//! Formats requests for log lines in etcd's layout. Values appear only as sizes, and requests that
+//! may hold secrets only as their type.
 
 use std::fmt::{Display, Write};
 
-use super::request_kind::kind;
 use crate::proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use crate::proto::etcdserverpb::range_request::{SortOrder, SortTarget};
-use crate::proto::etcdserverpb::request_op::Request as Inner;
+use crate::proto::etcdserverpb::request_op::Request as OpRequest;
 use crate::proto::etcdserverpb::{
     Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest,
 };
 use crate::proto::internal::request::Op;
 
-/// Bytes from which on nothing is added: a transaction may hold a thousand keys.
-const MOST: usize = 2048;
+pub const KINDS: usize = 23;
 
-/// A request as text.
+/// The request type's index below [`KINDS`], and etcd's name for it.
+pub const fn kind(op: &Op) -> (usize, &'static str) {
+    match op {
+        Op::Put(_) => (0, "Put"),
+        Op::DeleteRange(_) => (1, "DeleteRange"),
+        Op::Txn(_) => (2, "Txn"),
+        Op::Compaction(_) => (3, "Compaction"),
+        Op::LeaseGrant(_) => (4, "LeaseGrant"),
+        Op::LeaseRevoke(_) => (5, "LeaseRevoke"),
+        Op::LeaseCheckpoint(_) => (6, "LeaseCheckpoint"),
+        Op::Alarm(_) => (7, "Alarm"),
+        Op::MemberAttributes(_) => (8, "ClusterMemberAttrSet"),
+        Op::ClusterVersion(_) => (9, "ClusterVersionSet"),
+        Op::AuthEnable(_) => (10, "AuthEnable"),
+        Op::AuthDisable(_) => (11, "AuthDisable"),
+        Op::Authenticate(_) => (12, "Authenticate"),
+        Op::UserAdd(_) => (13, "AuthUserAdd"),
+        Op::UserDelete(_) => (14, "AuthUserDelete"),
+        Op::UserChangePassword(_) => (15, "AuthUserChangePassword"),
+        Op::UserGrantRole(_) => (16, "AuthUserGrantRole"),
+        Op::UserRevokeRole(_) => (17, "AuthUserRevokeRole"),
+        Op::RoleAdd(_) => (18, "AuthRoleAdd"),
+        Op::RoleDelete(_) => (19, "AuthRoleDelete"),
+        Op::RoleGrantPermission(_) => (20, "AuthRoleGrantPermission"),
+        Op::RoleRevokePermission(_) => (21, "AuthRoleRevokePermission"),
+        Op::TrimV2(_) => (22, "TrimV2"),
+    }
+}
+
+/// Length at which the text of a request is truncated; a transaction may hold a thousand keys.
+const MAX_LENGTH: usize = 2048;
+
 #[derive(Debug, Default)]
-pub struct Shown(String);
+pub struct RequestText(String);
 
-impl Shown {
-    /// Several that were applied together.
+impl RequestText {
+    /// Formats several operations that were applied together.
     pub fn all<'a>(ops: impl IntoIterator<Item = &'a Op>) -> String {
-        let mut shown = Self::default();
-        ops.into_iter().for_each(|op| shown.op(op));
-        shown.finish()
+        let mut out = Self::default();
+        ops.into_iter().for_each(|op| out.op(op));
+        out.finish()
     }
 
-    /// A range.
     pub fn of_range(request: &RangeRequest) -> String {
-        let mut shown = Self::default();
-        shown.range(request);
-        shown.finish()
+        let mut out = Self::default();
+        out.range(request);
+        out.finish()
     }
 
-    /// A transaction.
     pub fn of_txn(request: &TxnRequest) -> String {
-        let mut shown = Self::default();
-        shown.txn(request);
-        shown.finish()
+        let mut out = Self::default();
+        out.txn(request);
+        out.finish()
     }
 
     fn finish(mut self) -> String {
-        if self.0.len() > MOST {
-            // It is all ASCII.
-            self.0.truncate(MOST);
+        if self.0.len() > MAX_LENGTH {
+            // Truncating cannot split a character, because the text is ASCII.
+            self.0.truncate(MAX_LENGTH);
             self.0.push_str("...");
         }
         self.0
@@ -52,19 +81,19 @@ impl Shown {
 
     fn op(&mut self, op: &Op) {
         match op {
-            Op::Put(put) => self.within("put", |shown| shown.put(put)),
-            Op::DeleteRange(delete) => self.within("delete_range", |shown| shown.delete(delete)),
-            Op::Txn(txn) => self.within("txn", |shown| shown.txn(txn)),
-            Op::Compaction(compaction) => self.within("compaction", |shown| {
-                shown.number("revision", compaction.revision);
-                shown.flag("physical", compaction.physical);
+            Op::Put(put) => self.within("put", |out| out.put(put)),
+            Op::DeleteRange(delete) => self.within("delete_range", |out| out.delete(delete)),
+            Op::Txn(txn) => self.within("txn", |out| out.txn(txn)),
+            Op::Compaction(compaction) => self.within("compaction", |out| {
+                out.number("revision", compaction.revision);
+                out.flag("physical", compaction.physical);
             }),
-            Op::LeaseGrant(grant) => self.within("lease_grant", |shown| {
-                shown.field("ttl", format_args!("{}-second", grant.ttl));
-                shown.field("id", format_args!("{:016x}", grant.id));
+            Op::LeaseGrant(grant) => self.within("lease_grant", |out| {
+                out.field("ttl", format_args!("{}-second", grant.ttl));
+                out.field("id", format_args!("{:016x}", grant.id));
             }),
-            Op::LeaseRevoke(revoke) => self.within("lease_revoke", |shown| {
-                shown.field("id", format_args!("{:016x}", revoke.id));
+            Op::LeaseRevoke(revoke) => self.within("lease_revoke", |out| {
+                out.field("id", format_args!("{:016x}", revoke.id));
             }),
             other => {
                 let (_, name) = kind(other);
@@ -109,24 +138,24 @@ impl Shown {
     }
 
     fn txn(&mut self, request: &TxnRequest) {
-        self.within("compare", |shown| {
-            request.compare.iter().for_each(|compare| shown.compare(compare));
+        self.within("compare", |out| {
+            request.compare.iter().for_each(|compare| out.compare(compare));
         });
-        self.within("success", |shown| shown.branch(&request.success));
-        self.within("failure", |shown| shown.branch(&request.failure));
+        self.within("success", |out| out.branch(&request.success));
+        self.within("failure", |out| out.branch(&request.failure));
     }
 
     fn branch(&mut self, operations: &[RequestOp]) {
         for operation in operations.iter().filter_map(|operation| operation.request.as_ref()) {
             match operation {
-                Inner::RequestRange(range) => {
-                    self.within("request_range", |shown| shown.range(range));
+                OpRequest::RequestRange(range) => {
+                    self.within("request_range", |out| out.range(range));
                 }
-                Inner::RequestPut(put) => self.within("request_put", |shown| shown.put(put)),
-                Inner::RequestDeleteRange(delete) => {
-                    self.within("request_delete_range", |shown| shown.delete(delete));
+                OpRequest::RequestPut(put) => self.within("request_put", |out| out.put(put)),
+                OpRequest::RequestDeleteRange(delete) => {
+                    self.within("request_delete_range", |out| out.delete(delete));
                 }
-                Inner::RequestTxn(txn) => self.within("request_txn", |shown| shown.txn(txn)),
+                OpRequest::RequestTxn(txn) => self.within("request_txn", |out| out.txn(txn)),
             }
         }
     }
@@ -154,8 +183,8 @@ impl Shown {
     fn keys(&mut self, key: &[u8], range_end: &[u8]) {
         for (name, bytes) in [("key", key), ("range_end", range_end)] {
             if !bytes.is_empty() {
-                // Of a longer one nothing more would be kept.
-                let start = bytes.get(..MOST).unwrap_or(bytes);
+                // Escape only the start of a long key: the log text is cut at `MAX_LENGTH` anyway.
+                let start = bytes.get(..MAX_LENGTH).unwrap_or(bytes);
                 self.field(name, format_args!("\"{}\"", start.escape_ascii()));
             }
         }
@@ -178,7 +207,7 @@ impl Shown {
     }
 
     fn within(&mut self, name: &str, fill: impl FnOnce(&mut Self)) {
-        if self.0.len() > MOST {
+        if self.0.len() > MAX_LENGTH {
             return;
         }
         self.0.push_str(name);
@@ -188,8 +217,8 @@ impl Shown {
     }
 
     fn field(&mut self, name: &str, value: impl Display) {
-        if self.0.len() <= MOST {
-            // A string takes everything.
+        if self.0.len() <= MAX_LENGTH {
+            // Writing to a `String` cannot fail.
             let _ = write!(self.0, "{name}:{value} ");
         }
     }
@@ -205,8 +234,8 @@ mod tests {
     }
 
     #[test]
-    fn keys_are_told_and_values_are_not() {
-        let one = Shown::all([&Op::Put(PutRequest { lease: 7, ..put("a\0\"b", "secret") })]);
+    fn request_text_shows_keys_but_no_values() {
+        let one = RequestText::all([&Op::Put(PutRequest { lease: 7, ..put("a\0\"b", "secret") })]);
         assert_eq!(one, "put:<key:\"a\\x00\\\"b\" value_size:6 lease:7 > ");
         let compare = Compare {
             target: CompareTarget::Value as i32,
@@ -214,9 +243,9 @@ mod tests {
             target_union: Some(TargetUnion::Value("secret".into())),
             ..Compare::default()
         };
-        let success = vec![RequestOp { request: Some(Inner::RequestPut(put("k", "secret"))) }];
+        let success = vec![RequestOp { request: Some(OpRequest::RequestPut(put("k", "secret"))) }];
         let txn = TxnRequest { compare: vec![compare], success, failure: Vec::new() };
-        let text = Shown::of_txn(&txn);
+        let text = RequestText::of_txn(&txn);
         let expected = "compare:<target:VALUE key:\"k\" value_size:6 > \
                         success:<request_put:<key:\"k\" value_size:6 > > failure:<> ";
         assert_eq!(text, expected);
@@ -225,14 +254,14 @@ mod tests {
     #[test]
     fn a_long_one_is_cut_and_a_secret_one_only_named() {
         let many: Vec<Op> = (0..1000).map(|number| Op::Put(put(&number.to_string(), ""))).collect();
-        let text = Shown::all(&many);
-        assert!(text.len() < MOST + 8 && text.ends_with("..."), "{text}");
+        let text = RequestText::all(&many);
+        assert!(text.len() < MAX_LENGTH + 8 && text.ends_with("..."), "{text}");
         let range = RangeRequest { key: vec![b'k'; 1 << 20].into(), ..RangeRequest::default() };
-        assert!(Shown::of_range(&range).len() < MOST + 8);
+        assert!(RequestText::of_range(&range).len() < MAX_LENGTH + 8);
         let ops = [
             Op::UserAdd(AuthUserAddRequest::default()),
             Op::UserChangePassword(AuthUserChangePasswordRequest::default()),
         ];
-        assert_eq!(Shown::all(&ops), "AuthUserAdd:<> AuthUserChangePassword:<> ");
+        assert_eq!(RequestText::all(&ops), "AuthUserAdd:<> AuthUserChangePassword:<> ");
     }
 }

@@ -7,44 +7,43 @@ use prost::Message;
 use super::lease::Lease;
 use crate::types::ids::LeaseId;
 
-/// The key of the [`Numbering`]. It is outside of the range of the nodes.
+/// The key of the [`Numbering`] of v2 indexes. It is outside the key range of the v2 nodes.
 pub const NUMBERING_KEY: &str = "/_etcd/v2.index";
-/// The upper half of the IDs of the leases that imported nodes are attached to.
+/// Upper 32 bits of the IDs of the leases that imported v2 nodes are attached to.
 const IMPORTED_LEASES: i64 = i32::from_be_bytes(*b"v2tl") as i64;
-/// A Unix time in 2001. An imported lease has a later one in the place of its TTL.
+/// A Unix time in 2001. An imported lease stores a later one, its expiry time, in its TTL field.
 const MIN_UNIX_TIME: i64 = 1_000_000_000;
 
-/// The value of a node's key.
+/// The stored value of a v2 node.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Record {
-    /// What made it so.
+    /// The v2 action that wrote this version of the node, such as `compareAndSwap`.
     #[prost(string, tag = "1")]
     pub action: String,
-    /// Whether it is a directory.
     #[prost(bool, tag = "2")]
     pub dir: bool,
-    /// Empty for a directory.
+    /// The node's value; empty for a directory.
     #[prost(string, tag = "3")]
     pub value: String,
-    /// The index at which the node was created; zero if by this very change.
+    /// The node's `createdIndex`; zero if this very change created it.
     #[prost(int64, tag = "4")]
     pub created: i64,
-    /// When it ends, in nanoseconds since 1970; zero for never.
+    /// Expiry time in Unix nanoseconds; zero for never.
     #[prost(uint64, tag = "5")]
     pub expires: u64,
-    /// The index of its last change in the Go etcd; zero if it was written here.
+    /// The node's `modifiedIndex` in the Go etcd; zero if it was written after the import.
     #[prost(int64, tag = "6")]
     pub modified: i64,
 }
 
-/// How revisions become the indexes that clients of version 2 see. They are the same unless nodes were imported: the Go
-/// etcd counts its index apart from its revision, and the index must not fall.
+/// Maps MVCC revisions to the indexes that v2 API clients see. They are equal unless v2 nodes were
+/// imported: the Go etcd counts its v2 index apart from its revision, and the index must not fall.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct Numbering {
-    /// The last index of the Go etcd.
+    /// The last v2 index of the Go etcd that was imported.
     #[prost(int64, tag = "1")]
     pub imported_index: i64,
-    /// The revision at which the import was complete.
+    /// The MVCC revision at which the import of the Go etcd's v2 nodes was complete.
     #[prost(int64, tag = "2")]
     pub imported_revision: i64,
 }
@@ -54,12 +53,13 @@ impl Numbering {
         self.imported_index.saturating_sub(self.imported_revision).max(0)
     }
 
-    /// The index at a revision.
+    /// Converts an MVCC revision to a v2 index.
     pub fn index(self, revision: i64) -> i64 {
         revision.saturating_add(self.offset())
     }
 
-    /// The revision at which the changes from an index on begin; `None` if some of them were made in the Go etcd.
+    /// The first revision that holds changes from v2 index `index` on; `None` if that index
+    /// predates the import.
     pub fn revision(self, index: i64) -> Option<i64> {
         let first = self.imported_revision.saturating_add(1);
         (index > self.imported_index).then(|| index.saturating_sub(self.offset()).max(first))
@@ -74,7 +74,7 @@ pub fn imported_lease(number: u32, expires: Duration) -> Lease {
     Lease { id: LeaseId(IMPORTED_LEASES << 32 | i64::from(number)), ttl, remaining: 0 }
 }
 
-/// An [`imported_lease`] with the seconds it has left at the Unix time `now`; any other lease as it is.
+/// Converts an [`imported_lease`]'s TTL, a Unix expiry time, to seconds left; others are unchanged.
 pub fn with_relative_ttl(lease: Lease, now: Duration) -> Lease {
     if lease.id.0 >> 32 != IMPORTED_LEASES || lease.ttl < MIN_UNIX_TIME {
         return lease;

@@ -1,17 +1,4 @@
-//! The data directory: who may use it, what it is, and where things lie in it.
-//!
-//! ```text
-//! <data-dir>/lock               held while a process uses the directory
-//! <data-dir>/format             a copy of member/format, for earlier releases
-//! <data-dir>/member/            the whole member; a directory without it is empty
-//! <data-dir>/member/format      format version, identity and store ID
-//! <data-dir>/member/wal/        Raft log segments, unless a separate folder is given; STORE names their store
-//! <data-dir>/member/state/N/    state database; CURRENT names the valid N
-//! <data-dir>/member/index/      checkpoints of the key index, checkpoint-N of state N; may be deleted
-//!                               at any time
-//! <data-dir>/revocations/       revocation lists that other members passed on
-//! <data-dir>/proxy/cluster      where the members are that a proxy serves for; there is no member then
-//! ```
+//! The data directory: locking, layout and first start. `docs/format.md` lists its files.
 
 mod first_start;
 mod headers;
@@ -23,9 +10,14 @@ use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf, absolute};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::thread;
+use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use rustix::fs::{FlockOperation, flock};
-use rustix::io::retry_on_intr;
+use rustix::io::{Errno, retry_on_intr};
 use tracing::warn;
 
 use super::error::StorageError;
@@ -45,12 +37,17 @@ pub(super) const LOCK: &str = "lock";
 pub(super) const FORMAT: &str = "format";
 pub(super) const MEMBER: &str = "member";
 pub(super) const PROXY: &str = "proxy";
-/// Everything etcd makes in a data directory, and what a file system's own root comes with.
+/// Every name that etcd creates in a data directory, plus `lost+found`.
 pub const OWN: [&str; 7] = [LOCK, FORMAT, MEMBER, PROXY, "revocations", "fixtures", "lost+found"];
-/// What an empty folder may hold: files of ours that hold no data, and what a file system's own root comes with.
+/// Names that do not make a directory non-empty: our files without data, and `lost+found`.
 const IGNORED: [&str; 5] = [LOCK, STORE, STORE_UNFINISHED, "format.tmp", "lost+found"];
-/// As in etcd, only the owner has access.
+/// Mode of the data directory: as in etcd, only the owner has access.
 const MODE: u32 = 0o700;
+/// Interval between attempts to take a lock, as in bbolt.
+const LOCK_RETRY: Duration = Duration::from_millis(50);
+
+static LOCK_TIMEOUT: Mutex<Option<Duration>> = Mutex::new(Some(Duration::ZERO));
+static LOCK_CANCEL: OnceLock<Arc<AtomicBool>> = OnceLock::new();
 
 /// A data directory, locked for this process until dropped.
 #[derive(Debug)]
@@ -62,29 +59,26 @@ pub struct DataDir {
 }
 
 impl DataDir {
-    /// Opens or creates the directory; the log lies in `wal_dir` if given. What an interrupted
-    /// first start left behind is removed, and a store of an earlier release gets its header in `member/`.
+    /// Opens or creates the directory; the WAL is in `wal_dir` if given. Removes the remains of an
+    /// interrupted first start, and adds `member/format` to a store of an earlier release.
     pub fn open(root: &Path, wal_dir: Option<&Path>) -> Result<Self, StorageError> {
         let layout = Layout::new(root, wal_dir);
         let (found, locks) = lock_and_find(&layout, wal_dir)?;
         let Some(mut header) = found else { return Self::begin(layout, locks) };
         header.store = Some(header.store.map_or_else(|| new_store_id(root), Ok)?);
         match headers::write(&layout, &header) {
-            // The start waits for space later, and `confirm` makes up for this.
+            // Ignore a full disk: startup waits for space and writes the format header again later.
             Err(error) if error.is_no_space() => {}
             written => written?,
         }
         Self::with_folders(layout, header, locks)
     }
 
-    /// Opens the directory of a member that has been started, and makes none. It writes no header: a tool may run as
-    /// root, whose files the member could not read.
-    ///
-    /// # Errors
-    /// There is none, or it is in use.
+    /// Opens the data directory of a member that has been started before. Writes no format header,
+    /// because a tool may run as root and the member could not read root's files.
     pub fn open_existing(root: &Path, wal_dir: Option<&Path>) -> Result<Self, StorageError> {
         let layout = Layout::new(root, wal_dir);
-        // Locking creates the directory.
+        // Check that a member exists before locking, because locking would create the directory.
         headers::find(&layout)?.ok_or_else(|| no_member(&layout))?;
         let (found, locks) = lock_and_find(&layout, wal_dir)?;
         let header = found.ok_or_else(|| no_member(&layout))?;
@@ -123,38 +117,36 @@ impl DataDir {
         Ok(Self { layout, generations, header, _locks: locks })
     }
 
-    /// The directory itself.
     pub fn root(&self) -> &Path {
         &self.layout.root
     }
 
-    /// The folder of the Raft log.
     pub fn wal(&self) -> PathBuf {
         self.layout.wal.clone()
     }
 
-    /// The folder of the valid state database.
+    /// The directory of the current state database.
     pub fn state(&self) -> PathBuf {
         self.generations.state()
     }
 
-    /// The folders of the state database, of which one is valid.
+    /// The numbered state directories, of which one is current.
     pub fn generations(&self) -> Generations {
         self.generations.clone()
     }
 
-    /// The folder for checkpoints of the key index.
+    /// The directory for checkpoints of the key index.
     pub fn checkpoint(&self) -> PathBuf {
         self.layout.indexes()
     }
 
-    /// What [`Self::mark_started`] was given, if the first start was ever completed.
+    /// The identity passed to [`Self::mark_started`]; `None` until a first start has completed.
     pub fn identity(&self) -> Option<&[u8]> {
         self.header.identity()
     }
 
-    /// Records that the member exists from now on, as `identity`: from here on nothing in the
-    /// directory is removed at open, and log and state must be there. At most 16 KiB.
+    /// Records that the first start is complete, with the member's identity (at most 16 KiB). From
+    /// then on opening never clears the directory, and requires the WAL and the state to exist.
     pub fn mark_started(&mut self, identity: &[u8]) -> Result<(), StorageError> {
         failpoint::hit(Point::StartUnmarked);
         self.header.phase = Phase::Started(identity.to_vec());
@@ -164,24 +156,22 @@ impl DataDir {
         Ok(())
     }
 
-    /// Records that the identity is known to be right, so that no header beside `member/` overrules it.
-    ///
-    /// # Errors
-    /// The file system refused.
+    /// Marks the member's identity as verified, so that the top-level `format` cannot override it.
     pub fn confirm(&mut self) -> Result<(), StorageError> {
         self.header.confirmed = true;
         headers::write(&self.layout, &self.header)
     }
 }
 
-/// Locks the directory and its log, and returns the header of its member, if it has one.
+/// Locks the data directory and the WAL directory, and returns the member's header, if there is
+/// one.
 fn lock_and_find(
     layout: &Layout,
     wal_dir: Option<&Path>,
 ) -> Result<(Option<Header>, Vec<Lock>), StorageError> {
     layout.check_wal_dir()?;
     let mut locks = vec![claim(&layout.root, "data-dir")?];
-    // Before the folder of the log gets a lock file: it may be the Go etcd's.
+    // Check for a Go etcd's WAL before creating a lock file in the WAL directory.
     let mut found = headers::find(layout)?;
     locks.extend(claim_wal(&layout.root, wal_dir)?);
     if let Some(header) = &mut found {
@@ -190,7 +180,8 @@ fn lock_and_find(
     Ok((found, locks))
 }
 
-/// Locks the folder that `--wal-dir` names, unless that is the data directory, which is locked already.
+/// Locks the directory that `--wal-dir` names, unless that is the data directory, which is locked
+/// already.
 fn claim_wal(root: &Path, wal_dir: Option<&Path>) -> Result<Option<Lock>, StorageError> {
     wal_dir.filter(|wal| !is_same(wal, root)).map(|wal| claim(wal, "wal-dir")).transpose()
 }
@@ -204,8 +195,8 @@ fn no_member(layout: &Layout) -> StorageError {
     StorageError::NoMember { dir: layout.root.clone(), header: layout.header() }
 }
 
-/// Makes a directory that a flag names, if it is missing, and locks it. If it cannot be written, the error
-/// has its full path and the flag that names another.
+/// Creates the directory named by `flag` if it is missing, and locks it. If it is not writable, the
+/// error has the absolute path and the flag.
 pub(super) fn claim(directory: &Path, flag: &'static str) -> Result<Lock, StorageError> {
     let claimed = create_private(directory).and_then(|()| lock(&directory.join(LOCK)));
     claimed.map_err(|error| match error {
@@ -217,15 +208,39 @@ pub(super) fn claim(directory: &Path, flag: &'static str) -> Result<Lock, Storag
     })
 }
 
-/// A lock that ends with this value, not with the last copy of its file: a program that is being started
-/// holds copies of all files for a moment.
+/// An `flock` that is released explicitly on drop. Closing the file is not enough: a child process
+/// holds copies of all descriptors between `fork` and `exec`.
 #[derive(Debug)]
 pub(super) struct Lock(File);
 
 impl Drop for Lock {
     fn drop(&mut self) {
-        // If it fails, closing the file ends the lock.
+        // If unlocking fails, closing the file releases the lock.
         let _ = flock(&self.0, FlockOperation::Unlock);
+    }
+}
+
+/// Sets how long this process waits for a data directory that another process has locked; `None`
+/// waits for ever. The default is not to wait.
+pub fn set_lock_timeout(timeout: Option<Duration>) {
+    *LOCK_TIMEOUT.lock() = timeout;
+}
+
+/// Makes this process stop waiting for locks once `flag` is set, as by a signal handler.
+pub fn cancel_lock_waits_on(flag: &Arc<AtomicBool>) {
+    LOCK_CANCEL.get_or_init(|| Arc::clone(flag));
+}
+
+/// Retries a non-blocking `flock` until it succeeds or the [lock timeout](set_lock_timeout) passes.
+pub(crate) fn flock_with_timeout(file: &File, operation: FlockOperation) -> Result<(), Errno> {
+    let (start, timeout) = (Instant::now(), *LOCK_TIMEOUT.lock());
+    let is_cancelled = || LOCK_CANCEL.get().is_some_and(|flag| flag.load(Ordering::Relaxed));
+    let may_wait = || timeout.is_none_or(|timeout| start.elapsed() < timeout) && !is_cancelled();
+    loop {
+        match retry_on_intr(|| flock(file, operation)) {
+            Err(Errno::WOULDBLOCK) if may_wait() => thread::park_timeout(LOCK_RETRY),
+            result => return result,
+        }
     }
 }
 
@@ -237,16 +252,14 @@ fn lock(path: &Path) -> Result<Lock, StorageError> {
 }
 
 fn lock_file(file: File, path: &Path) -> Result<Lock, StorageError> {
-    match retry_on_intr(|| flock(&file, FlockOperation::NonBlockingLockExclusive)) {
+    match flock_with_timeout(&file, FlockOperation::NonBlockingLockExclusive) {
         Ok(()) => Ok(Lock(file)),
-        Err(e) if e == rustix::io::Errno::WOULDBLOCK => {
-            Err(StorageError::Locked { path: path.to_path_buf() })
-        }
+        Err(e) if e == Errno::WOULDBLOCK => Err(StorageError::Locked { path: path.to_path_buf() }),
         Err(e) => Err(StorageError::io("lock", path)(e.into())),
     }
 }
 
-/// Creates a folder for the owner alone; warns about an existing one that is open to others.
+/// Creates a directory with mode 0700; warns if an existing one is accessible to others.
 pub(super) fn create_private(path: &Path) -> Result<(), StorageError> {
     let mut builder = DirBuilder::new();
     builder.recursive(true).mode(MODE);
@@ -263,15 +276,12 @@ pub(super) fn create_private(path: &Path) -> Result<(), StorageError> {
     Ok(())
 }
 
-/// Whether a folder holds nothing worth keeping.
-///
-/// # Errors
-/// If it cannot be read.
+/// Whether a directory holds nothing but `IGNORED` names.
 pub fn is_empty(folder: &Path) -> Result<bool, StorageError> {
     Ok(list(folder)?.iter().all(|path| is_ignored(path)))
 }
 
-/// Whether a file worth keeping is in a folder, at any depth.
+/// Whether a directory holds a file other than the [`IGNORED`] ones, at any depth.
 pub(crate) fn holds_files(folder: &Path) -> Result<bool, StorageError> {
     for path in list(folder)?.iter().filter(|path| !is_ignored(path)) {
         if !path.is_dir() || holds_files(path)? {
@@ -281,13 +291,12 @@ pub(crate) fn holds_files(folder: &Path) -> Result<bool, StorageError> {
     Ok(false)
 }
 
-/// Whether a file is one that an empty folder may hold.
 pub(crate) fn is_ignored(path: &Path) -> bool {
     IGNORED.iter().any(|name| path.ends_with(name))
 }
 
-/// Contents of a folder; empty if it does not exist.
-pub(super) fn list(folder: &Path) -> Result<Vec<PathBuf>, StorageError> {
+/// The paths in a directory; empty if it does not exist.
+pub(crate) fn list(folder: &Path) -> Result<Vec<PathBuf>, StorageError> {
     let entries = match fs::read_dir(folder) {
         Ok(entries) => entries,
         Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
@@ -297,8 +306,8 @@ pub(super) fn list(folder: &Path) -> Result<Vec<PathBuf>, StorageError> {
     paths.map_err(StorageError::io("list", folder))
 }
 
-/// Removes a log and the name of its store. The folder may have been chosen by hand, and by mistake, so that
-/// nothing else in it is touched.
+/// Removes the WAL's segments and `STORE` file. Other files stay, because `--wal-dir` may name the
+/// wrong directory.
 pub(super) fn clear_log(folder: &Path) -> Result<(), StorageError> {
     wal::remove(folder)?;
     for path in [STORE, STORE_UNFINISHED].map(|name| folder.join(name)) {

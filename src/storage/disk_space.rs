@@ -1,9 +1,9 @@
-//! Room on the disks: what must be free so that nothing accepted fails for lack of it.
+//! Tracks free disk space, so that an accepted write does not fail for lack of it.
 //!
-//! The state database has to be reopened once a write has failed, and what it holds in memory must still find
-//! its way to disk. So writes stop while there is room for all of that: first new ones are refused at the
-//! door, and if another program fills the disk all the same, writers wait. Both end by themselves when space
-//! returns; reads need none.
+//! After a failed write fjall must be reopened, and its memtables still have to reach the disk. So
+//! writes stop while there is space for both. First new requests are refused; if another program
+//! fills the disk anyway, writers wait. Both end automatically when space returns. Reads are
+//! unaffected.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -16,33 +16,31 @@ use rustix::fs::{FallocateFlags, Mode, OFlags, fallocate, open, statvfs};
 use rustix::io::{Errno, retry_on_intr};
 use tokio::sync::watch;
 
-use super::filesystem_quota::{Left, Part, Quotas};
+use super::filesystem_quota::{Available, Capacity, Quotas};
 
-/// What stays free beside the memory buffers: a merge of tables writes about so much before it
-/// frees anything, and two segments of the log fit in as well.
+/// Bytes kept free in addition to the memtables: about what a fjall compaction writes before it
+/// frees anything, plus two WAL segments.
 const MARGIN: u64 = 256 << 20;
-/// On a small disk the margin is this part of it.
-const SHARE: u64 = 10;
-/// So many files more can be made: each flush and each merge of tables makes some, the log its segments. On a file
-/// system for few files it is a part of them, as with bytes.
+/// On a small disk the free space kept in reserve is the disk's size divided by this.
+const MARGIN_DIVISOR: u64 = 10;
+/// Inodes kept free for fjall's tables and WAL segments. Scaled down on small file systems, like
+/// the byte margin.
 const FILES: u64 = 512;
-/// Below this part of the margin nothing is given to the state database.
-const LAST: u64 = 8;
-/// How often waiting looks again.
+/// Writes to the state database stop when free space is below the reserve divided by this.
+const FULL_DIVISOR: u64 = 8;
+/// Polling interval while waiting for disk space.
 pub(super) const STEP: Duration = Duration::from_millis(100);
 
-/// How much room there is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Room {
-    /// Nothing may be written, not even what is accepted.
+pub enum FreeSpace {
+    /// The disk is so full that even accepted writes must wait.
     Full,
-    /// Nothing new may be accepted that needs space.
+    /// Disk space is low, so new requests that need space are refused.
     Low,
-    /// Enough.
     Ample,
 }
 
-impl Room {
+impl FreeSpace {
     fn of(code: u8) -> Self {
         match code {
             0 => Self::Full,
@@ -52,7 +50,7 @@ impl Room {
     }
 }
 
-/// Watches the disks of a data directory. Clones share it.
+/// Monitors the disks of the state database and the WAL. Clones share the measurements.
 #[derive(Clone, Debug)]
 pub struct Space {
     inner: Arc<Inner>,
@@ -60,11 +58,11 @@ pub struct Space {
 
 #[derive(Debug)]
 struct Inner {
-    /// The first is that of the state database.
-    places: Vec<Place>,
+    /// The state database's volume first, then the WAL's.
+    volumes: Vec<Volume>,
     room: AtomicU8,
     free: AtomicU64,
-    /// Whether a quota grants less than the file systems have.
+    /// Whether a disk quota, rather than the file system, limits the free space.
     quota: AtomicBool,
     buffered: AtomicU64,
     log_is_short: AtomicBool,
@@ -72,65 +70,66 @@ struct Inner {
     state_is_stalled: AtomicBool,
 }
 
-/// A folder on a disk, and the quotas there.
+/// A directory on a monitored disk, with the quotas of that disk.
 #[derive(Debug)]
-struct Place {
+struct Volume {
     folder: PathBuf,
     quotas: Option<Quotas>,
 }
 
-impl Place {
+impl Volume {
     fn new(folder: PathBuf) -> Self {
         Self { quotas: Quotas::at(&folder), folder }
     }
 
-    /// What the file system has for all, and what quotas leave of it. A disk that does not answer counts as one with
-    /// room: whatever is wrong with it will show.
-    fn left(&self) -> impl Iterator<Item = Left> {
-        // A signal may interrupt the question.
-        let disk = retry_on_intr(|| statvfs(&self.folder)).ok().map(|disk| Left {
-            bytes: Part {
+    /// The free space of the file system, followed by what each quota leaves. If `statvfs` fails
+    /// the disk counts as having space; a real fault will surface on write.
+    fn left(&self) -> impl Iterator<Item = Available> {
+        // A signal can interrupt `statvfs`.
+        let disk = retry_on_intr(|| statvfs(&self.folder)).ok().map(|disk| Available {
+            bytes: Capacity {
                 free: disk.f_bavail.saturating_mul(disk.f_frsize),
                 total: disk.f_blocks.saturating_mul(disk.f_frsize),
             },
-            // File systems without a limit tell none.
+            // File systems without an inode limit report a total of zero.
             files: match disk.f_files {
-                0 => Part { free: u64::MAX, total: u64::MAX },
-                total => Part { free: disk.f_favail, total },
+                0 => Capacity { free: u64::MAX, total: u64::MAX },
+                total => Capacity { free: disk.f_favail, total },
             },
         });
         disk.into_iter().chain(self.quotas.iter().flat_map(Quotas::left))
     }
 
-    /// Why the disk does not grant a file what must be there for anything to be written, if it has no room for it.
+    /// Tries to allocate the minimum space that writes need, in a temporary file. Returns `ENOSPC`
+    /// or `EDQUOT` if the disk refuses.
     fn refusal(&self) -> Option<Errno> {
         let total = self.left().map(|left| left.bytes.total).min()?;
         let flags = OFlags::TMPFILE | OFlags::WRONLY | OFlags::CLOEXEC;
-        // Not every file system can do either; it will show when something is written.
+        // Not every file system supports `O_TMPFILE` and `fallocate`; then the probe is skipped.
         let file = open(&self.folder, flags, Mode::RUSR | Mode::WUSR).ok()?;
-        let size = MARGIN.min(total / SHARE) / LAST;
+        let size = MARGIN.min(total / MARGIN_DIVISOR) / FULL_DIVISOR;
         let granted = retry_on_intr(|| fallocate(&file, FallocateFlags::empty(), 0, size));
         granted.err().filter(|error| matches!(*error, Errno::NOSPC | Errno::DQUOT))
     }
 }
 
 impl Space {
-    /// Watches the disk of the state database and that of the log. The folder `state` may be replaced by
-    /// another one beside it.
+    /// Monitors the disks of the state database and the WAL. The parent of `state` is watched,
+    /// because a received snapshot replaces `state` with a sibling directory.
     pub fn new(state: &Path, log: &Path) -> Self {
         let beside = state.parent().unwrap_or(state);
-        Self::of(vec![Place::new(beside.to_path_buf()), Place::new(log.to_path_buf())])
+        Self::of(vec![Volume::new(beside.to_path_buf()), Volume::new(log.to_path_buf())])
     }
 
-    /// Room without end, for tests and tools.
+    /// Always reports ample space; for tests and offline tools.
     pub fn unlimited() -> Self {
         Self::of(Vec::new())
     }
 
-    fn of(places: Vec<Place>) -> Self {
+    fn of(volumes: Vec<Volume>) -> Self {
         let inner = Inner {
-            places,
-            room: AtomicU8::new(Room::Ample as u8),
+            volumes,
+            room: AtomicU8::new(FreeSpace::Ample as u8),
             free: AtomicU64::new(u64::MAX),
             quota: AtomicBool::new(false),
             buffered: AtomicU64::new(0),
@@ -141,25 +140,25 @@ impl Space {
         Self { inner: Arc::new(inner) }
     }
 
-    /// The room there was at the last look; costs a load.
-    pub fn room(&self) -> Room {
-        Room::of(self.inner.room.load(Ordering::Relaxed))
+    /// The level of free disk space at the last [`Self::refresh`]; one atomic load.
+    pub fn room(&self) -> FreeSpace {
+        FreeSpace::of(self.inner.room.load(Ordering::Relaxed))
     }
 
-    /// Bytes that were free at the last look, on the disk that has less.
+    /// Free bytes on the fuller disk at the last [`Self::refresh`].
     pub fn free(&self) -> u64 {
         self.inner.free.load(Ordering::Relaxed)
     }
 
-    /// Whether a quota of the user or the group left less at the last look than the file systems have free.
+    /// Whether a user or group quota was the tighter limit at the last [`Self::refresh`].
     pub fn is_by_quota(&self) -> bool {
         self.inner.quota.load(Ordering::Relaxed)
     }
 
-    /// How many files more can be made on the disk of the state database.
+    /// Free inodes on the disk of the state database.
     fn files_left(&self) -> Option<u64> {
         self.inner
-            .places
+            .volumes
             .first()?
             .left()
             .map(|left| left.files.free)
@@ -167,83 +166,84 @@ impl Space {
             .filter(|free| *free < u64::MAX)
     }
 
-    /// Whether the disks grant what must be there for anything to be written. Some limits are known by refusals alone,
-    /// as those of btrfs. For a moment it takes that room from others: only for when nothing is written yet.
+    /// Whether the disks really grant the minimum space that writes need. Some limits, such as
+    /// btrfs quotas, show only as failed allocations. The probe briefly occupies that space, so
+    /// call it only while nothing is being written.
     pub fn grants(&self) -> bool {
-        let refusal = self.inner.places.iter().find_map(Place::refusal);
+        let refusal = self.inner.volumes.iter().find_map(Volume::refusal);
         if refusal == Some(Errno::DQUOT) {
             self.inner.quota.store(true, Ordering::Relaxed);
         }
         refusal.is_none()
     }
 
-    /// Says whether the log could not get space for its next segment.
+    /// Records whether the WAL failed to allocate its next segment.
     pub fn log_is_short(&self, short: bool) {
         self.inner.log_is_short.store(short, Ordering::Relaxed);
     }
 
-    /// Says whether a write of the log waits for space.
+    /// Records whether a WAL write is waiting for space.
     pub fn set_log_stalled(&self, stalled: bool) {
         self.inner
             .log_is_stalled
             .send_if_modified(|was| std::mem::replace(was, stalled) != stalled);
     }
 
-    /// Follows whether a write of the log waits for space.
+    /// Subscribes to whether a WAL write is waiting for space.
     pub(crate) fn log_stalls(&self) -> watch::Receiver<bool> {
         self.inner.log_is_stalled.subscribe()
     }
 
-    /// Says whether the state database cannot be written, whatever the file system reports as free.
+    /// Records whether the state database cannot be written, regardless of the reported free space.
     pub(super) fn set_state_stalled(&self, stalled: bool) {
         self.inner.state_is_stalled.store(stalled, Ordering::Relaxed);
-        self.look();
+        self.refresh();
     }
 
-    /// Whether these are the disks of a member, which waits for space where a tool gives up.
+    /// Whether free disk space is monitored, so that a full disk makes writes wait, not fail.
     pub(super) fn is_watched(&self) -> bool {
-        !self.inner.places.is_empty()
+        !self.inner.volumes.is_empty()
     }
 
-    /// Whether so many bytes more would leave enough free on the disk of the state database.
+    /// Whether the disk of the state database would still have ample space after `bytes` more.
     pub fn takes(&self, bytes: u64) -> bool {
         let buffered = self.inner.buffered.load(Ordering::Relaxed);
-        let mut left = self.inner.places.iter().take(1).flat_map(Place::left);
-        left.all(|Left { bytes: Part { free, total }, files }| {
-            let bytes = Part { free: free.saturating_sub(bytes), total };
-            judge(bytes, buffered, false).min(judge_files(files, false)) == Room::Ample
+        let mut left = self.inner.volumes.iter().take(1).flat_map(Volume::left);
+        left.all(|Available { bytes: Capacity { free, total }, files }| {
+            let bytes = Capacity { free: free.saturating_sub(bytes), total };
+            classify(bytes, buffered, false).min(classify_inodes(files, false)) == FreeSpace::Ample
         })
     }
 
-    /// Asks the file systems.
-    pub fn look(&self) -> Room {
+    /// Measures the free disk space again, and returns its level: ample, low or full.
+    pub fn refresh(&self) -> FreeSpace {
         self.poll_disks();
         self.room()
     }
 
-    /// As [`Self::look`], but returns what the file systems alone say: the log and the state database must not wait
-    /// for each other.
-    pub(super) fn poll_disks(&self) -> Room {
+    /// Measures free disk space like [`Self::refresh`], but the result ignores whether WAL or state
+    /// database writes are stalled, so that the two never wait for each other.
+    pub(super) fn poll_disks(&self) -> FreeSpace {
         let inner = &*self.inner;
         let buffered = inner.buffered.load(Ordering::Relaxed);
-        let was_ample = self.room() == Room::Ample;
-        let (mut room, mut least, mut by_quota) = (Room::Ample, u64::MAX, false);
-        for (place, buffered) in inner.places.iter().zip([buffered, 0]) {
-            for (number, Left { bytes, files }) in place.left().enumerate() {
-                room = room.min(judge(bytes, buffered, was_ample));
-                room = room.min(judge_files(files, was_ample));
+        let was_ample = self.room() == FreeSpace::Ample;
+        let (mut room, mut least, mut by_quota) = (FreeSpace::Ample, u64::MAX, false);
+        for (volume, buffered) in inner.volumes.iter().zip([buffered, 0]) {
+            for (number, Available { bytes, files }) in volume.left().enumerate() {
+                room = room.min(classify(bytes, buffered, was_ample));
+                room = room.min(classify_inodes(files, was_ample));
                 if bytes.free < least {
-                    // The file system comes first, then the quotas on it.
+                    // Item 0 is the file system's free space; later items are disk quotas.
                     (least, by_quota) = (bytes.free, number > 0);
                 }
             }
         }
         let on_disks = room;
         if inner.log_is_short.load(Ordering::Relaxed) {
-            room = room.min(Room::Low);
+            room = room.min(FreeSpace::Low);
         }
         if *inner.log_is_stalled.borrow() || inner.state_is_stalled.load(Ordering::Relaxed) {
-            room = Room::Full;
+            room = FreeSpace::Full;
         }
         inner.free.store(least, Ordering::Relaxed);
         inner.quota.store(by_quota, Ordering::Relaxed);
@@ -251,13 +251,14 @@ impl Space {
         on_disks
     }
 
-    /// Waits until something may be written, while `buffered` bytes wait in memory for the disk.
+    /// Blocks while the disk is full. `buffered` is the size of the memtables that have yet to be
+    /// flushed.
     pub(crate) fn wait(&self, buffered: u64) {
         self.inner.buffered.store(buffered, Ordering::Relaxed);
-        if self.poll_disks() > Room::Full {
+        if self.poll_disks() > FreeSpace::Full {
             return;
         }
-        let dir = self.inner.places.first().map(|place| place.folder.display().to_string());
+        let dir = self.inner.volumes.first().map(|volume| volume.folder.display().to_string());
         let files = self.files_left();
         tracing::error!(
             dir,
@@ -266,7 +267,7 @@ impl Space {
             "by-quota" = self.is_by_quota(),
             "the disk is full; the state waits for space"
         );
-        while self.poll_disks() == Room::Full {
+        while self.poll_disks() == FreeSpace::Full {
             thread::park_timeout(STEP);
         }
         tracing::warn!(
@@ -277,26 +278,27 @@ impl Space {
     }
 }
 
-/// Somewhat more must become free than must stay free, so that writes do not stop and go.
-fn judge(bytes: Part, buffered: u64, was_ample: bool) -> Room {
-    measure(bytes.free, MARGIN.min(bytes.total / SHARE), buffered, was_ample)
+/// Classifies free bytes. Returning to `Ample` takes more space than staying there, so that writes
+/// do not flap.
+fn classify(bytes: Capacity, buffered: u64, was_ample: bool) -> FreeSpace {
+    measure(bytes.free, MARGIN.min(bytes.total / MARGIN_DIVISOR), buffered, was_ample)
 }
 
-/// The same of files: a disk with bytes to spare may have no room for one more (inodes).
-fn judge_files(files: Part, was_ample: bool) -> Room {
-    measure(files.free, FILES.min(files.total / SHARE), 0, was_ample)
+/// Classifies free inodes, which can run out while bytes are still free.
+fn classify_inodes(files: Capacity, was_ample: bool) -> FreeSpace {
+    measure(files.free, FILES.min(files.total / MARGIN_DIVISOR), 0, was_ample)
 }
 
-fn measure(free: u64, margin: u64, buffered: u64, was_ample: bool) -> Room {
+fn measure(free: u64, margin: u64, buffered: u64, was_ample: bool) -> FreeSpace {
     let enough = buffered + if was_ample { margin } else { margin + margin / 8 };
     match free {
-        free if free < margin / LAST => Room::Full,
-        free if free < enough => Room::Low,
-        _ => Room::Ample,
+        free if free < margin / FULL_DIVISOR => FreeSpace::Full,
+        free if free < enough => FreeSpace::Low,
+        _ => FreeSpace::Ample,
     }
 }
 
-/// Whether an operation failed because there was no space, and may succeed when there is.
+/// Whether an I/O error is `ENOSPC` or `EDQUOT`, so that a retry may succeed later.
 pub(crate) fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
@@ -310,16 +312,17 @@ mod tests {
     #[test]
     fn what_is_buffered_must_fit_and_something_must_stay_free() {
         let large = 1 << 40;
-        let judge =
-            |free, total, buffered, was_ample| judge(Part { free, total }, buffered, was_ample);
-        assert_eq!(judge(256 * MIB, large, 0, true), Room::Ample);
-        assert_eq!(judge(256 * MIB, large, MIB, true), Room::Low);
-        assert_eq!(judge(257 * MIB, large, MIB, false), Room::Low);
-        assert_eq!(judge(289 * MIB, large, MIB, false), Room::Ample);
-        assert_eq!(judge(32 * MIB, large, 0, true), Room::Low);
-        assert_eq!(judge(32 * MIB - 1, large, 0, true), Room::Full);
-        assert_eq!(judge(10 * MIB, 100 * MIB, 0, true), Room::Ample);
-        assert_eq!(judge(MIB, 100 * MIB, 0, true), Room::Full);
+        let classify = |free, total, buffered, was_ample| {
+            classify(Capacity { free, total }, buffered, was_ample)
+        };
+        assert_eq!(classify(256 * MIB, large, 0, true), FreeSpace::Ample);
+        assert_eq!(classify(256 * MIB, large, MIB, true), FreeSpace::Low);
+        assert_eq!(classify(257 * MIB, large, MIB, false), FreeSpace::Low);
+        assert_eq!(classify(289 * MIB, large, MIB, false), FreeSpace::Ample);
+        assert_eq!(classify(32 * MIB, large, 0, true), FreeSpace::Low);
+        assert_eq!(classify(32 * MIB - 1, large, 0, true), FreeSpace::Full);
+        assert_eq!(classify(10 * MIB, 100 * MIB, 0, true), FreeSpace::Ample);
+        assert_eq!(classify(MIB, 100 * MIB, 0, true), FreeSpace::Full);
     }
 
     #[test]
@@ -335,10 +338,10 @@ mod tests {
     #[test]
     fn a_log_without_room_for_its_next_segment_is_low() {
         let space = Space::unlimited();
-        assert_eq!(space.look(), Room::Ample);
+        assert_eq!(space.refresh(), FreeSpace::Ample);
         space.log_is_short(true);
-        assert_eq!((space.look(), space.room()), (Room::Low, Room::Low));
+        assert_eq!((space.refresh(), space.room()), (FreeSpace::Low, FreeSpace::Low));
         space.log_is_short(false);
-        assert_eq!(space.look(), Room::Ample);
+        assert_eq!(space.refresh(), FreeSpace::Ample);
     }
 }

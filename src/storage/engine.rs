@@ -1,9 +1,8 @@
-//! The state database: keyspaces of sorted bytes with atomic batches, on fjall.
+//! The state database: sorted keyspaces with atomic batches, on fjall.
 //!
-//! What is committed reaches the operating system, not the disk: it survives a killed process, and after
-//! a power cut the newest batches may be gone. What is only [left](Batch::leave) a killed process loses,
-//! too. It is always a whole suffix of batches, and the Raft log fills it in again; [`Engine::persist`] is
-//! called before that log is purged.
+//! A committed batch has reached the OS but not the disk: it survives a killed process, not a power
+//! cut. A [staged](Batch::stage) batch survives neither. What is lost is always a suffix of whole
+//! batches, which the WAL replays. [`Engine::persist`] is called before the WAL is purged.
 
 use std::ops::Bound;
 use std::path::{Path, PathBuf};
@@ -15,86 +14,87 @@ use bytes::Bytes;
 use fjall::Keyspace;
 use parking_lot::{Mutex, RwLock};
 
-use super::buffer_release::Buffers;
 use super::disk_space::Space as DiskSpace;
-pub use super::engine_snapshot::{Scan, View};
 use super::error::StorageError;
+use super::fjall_workarounds::journal_repair;
+use super::fjall_workarounds::memtable_release::Memtables;
+use super::fjall_workarounds::pending_writes::{Changes, Pending};
+use super::fjall_workarounds::verify::{self, is_damage};
+use super::fjall_workarounds::writeback::Writeback;
 use super::gradual_removal;
-use super::journal_repair;
 pub use super::keyspace::Space;
-use super::pending_writes::{Changes, Pending};
-use super::verify::{self, is_damage};
-use super::writeback::Writeback;
 use crate::failpoint::{self, Point, scaled};
 pub(super) use database::Database;
 use database::check_cut;
+pub use runs::Run;
+use runs::{BoundedRun, RunQueue};
+pub use view::{Scan, View};
 
-/// Items per internal batch of [`Engine::delete_many`]: bounds how long readers' views see it half
-/// done to a millisecond.
+/// Keys per batch of [`Engine::delete_many`]; one such batch takes about a millisecond.
 const DELETE_CHUNK: usize = 4096;
-/// Bytes that may wait to be given to the database; a writer that leaves more commits them itself. Enough for
-/// what is written while fjall holds its locks for a tenth of a second.
-const MOST_LEFT: u64 = 16 << 20;
+/// Staged bytes above which the writer commits them itself. Enough for the writes that arrive while
+/// fjall holds its locks for 100 ms.
+const MAX_STAGED_BYTES: u64 = 16 << 20;
 
-/// How to open an [`Engine`].
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Memory for blocks read from disk, in bytes.
+    /// Size of fjall's block cache.
     pub cache_bytes: u64,
-    /// Background threads that flush and merge; at least 1.
+    /// fjall's threads for flushes and compactions; at least 1.
     pub worker_threads: usize,
-    /// The room there is for what is written.
     pub space: DiskSpace,
 }
 
 impl Default for Options {
-    /// 32 MiB of cache, as the system caches the files too; one thread flushes, one merges, and one takes the
-    /// other merges that are asked for: as long as one of them waits, the first would ask for it over and over.
+    /// A cache of 32 MiB, since the OS caches the files too. Three threads: one flushes, one
+    /// compacts, and one takes further compaction requests, which fjall would otherwise requeue in
+    /// a busy loop.
     fn default() -> Self {
         Self { cache_bytes: 32 << 20, worker_threads: 3, space: DiskSpace::unlimited() }
     }
 }
 
-/// The state database. Clones share it; it is closed when the last clone, view and batch is gone.
+/// The state database. Clones share it; it closes when the last clone, view and batch is dropped.
 #[derive(Clone)]
 pub struct Engine {
     inner: Arc<Inner>,
 }
 
 struct Inner {
-    /// None once reopening has failed.
+    /// The open fjall database; `None` after reopening it has failed.
     database: RwLock<Option<Arc<Database>>>,
     reopened_at: Mutex<Option<Instant>>,
-    buffers: Buffers,
+    memtables: Memtables,
     pending: Pending,
+    runs: RunQueue,
     options: Options,
-    /// Whether all tables of a space are being merged.
     merges: AtomicBool,
-    /// Whether a failure is ignored: its data is not needed any more.
+    /// Whether the process survives a failed write, because this database can be discarded.
     expendable: AtomicBool,
     dir: PathBuf,
     _writeback: Option<Writeback>,
 }
 
 impl Engine {
-    /// Opens the database in `dir`, creating it if there is none, and waits until data recovered
-    /// after a crash is settled.
+    /// Opens or creates the database in `dir`, and waits until memtables recovered from the
+    /// journals are flushed.
     pub fn open(dir: &Path, options: &Options) -> Result<Self, StorageError> {
         verify::manifests(dir)?;
         let cut = journal_repair::repair(dir)?;
         let database = Database::open(dir, options)?;
         if let Some(cut) = cut {
-            // A journal is synced before anything in it goes into a table. So whatever a table holds was on
-            // disk in the journal too, and was no unfinished end.
+            // fjall syncs a journal before flushing its batches to a table. So if a table holds a
+            // batch that journal repair cut off, the repair removed damage, not a torn write.
             check_cut(&cut, database.newest_in_tables())?;
-            journal_repair::passed(dir)?;
+            journal_repair::clear_cut(dir)?;
         }
         let tables = database.space(Space::Records).path().join("tables");
         let inner = Inner {
             database: RwLock::new(Some(Arc::new(database))),
             reopened_at: Mutex::new(None),
-            buffers: Buffers::default(),
+            memtables: Memtables::default(),
             pending: Pending::default(),
+            runs: RunQueue::default(),
             options: options.clone(),
             merges: AtomicBool::new(false),
             expendable: AtomicBool::new(false),
@@ -103,42 +103,46 @@ impl Engine {
         };
         let engine = Self { inner: Arc::new(inner) };
         engine.retry_while_full(reopen::flush_recovered)?;
+        engine.undo_runs()?;
         failpoint::hit(Point::StartState);
         Ok(engine)
     }
 
-    /// Gives the database everything that was left for it, as one batch, which a killed process does not
-    /// lose. May wait for the disk, seconds in bad times, and for as long as it is full.
+    /// Commits all staged changes to fjall as one batch. May block for seconds on a busy disk, and
+    /// for as long as the disk is full.
     ///
-    /// # Errors
-    /// The database failed. It takes no more writes then and the process must stop.
+    /// After an error the database takes no more writes, and the process must stop.
     pub fn commit_pending(&self) -> Result<(), StorageError> {
         self.inner.pending.commit_pending(|changes| {
+            self.write_runs()?;
             failpoint::hit(Point::ApplyUncommitted);
-            self.write(changes).inspect_err(|_| self.give_up())?;
+            self.write_or_bypass(changes).inspect_err(|_| self.give_up())?;
             failpoint::hit(Point::ApplyCommitted);
             Ok(())
         })
     }
 
-    /// How long the present commit to the database has taken; zero without one, and while a
-    /// [merge](Self::merge) may hold that up.
+    /// How long the current commit has been running. Zero if there is none, or while
+    /// [`Self::merge`] may be delaying it.
     pub fn at_work(&self) -> Duration {
-        if self.is_merging() { Duration::ZERO } else { self.inner.pending.at_work() }
+        if self.is_merging() {
+            return Duration::ZERO;
+        }
+        self.inner.pending.at_work().min(self.inner.runs.since_advanced())
     }
 
-    /// Whether all tables of a space are being merged. Deletions should wait for that: each table of
-    /// them would lie across all others.
+    /// Whether [`Self::merge`] is running. Bulk deletions should wait for its end, because each
+    /// table of tombstones would overlap all other tables.
     pub fn is_merging(&self) -> bool {
         self.inner.merges.load(Ordering::Acquire)
     }
 
-    /// Whether a few kilobytes can be [left](Batch::leave) now without waiting for the database.
+    /// Whether a few kilobytes can be [staged](Batch::stage) now without blocking on fjall.
     pub fn takes_more(&self) -> bool {
-        self.inner.pending.waiting() < scaled(MOST_LEFT) / 2
+        self.inner.pending.waiting() < scaled(MAX_STAGED_BYTES) / 2
     }
 
-    /// The open database; waits while it is being reopened.
+    /// The open fjall database; blocks while it is being reopened.
     pub(super) fn database(&self) -> Result<Arc<Database>, StorageError> {
         self.inner.database.read().clone().ok_or_else(|| self.closed())
     }
@@ -147,8 +151,9 @@ impl Engine {
         StorageError::Closed { dir: self.inner.dir.clone() }
     }
 
-    /// The error of a read; of damage it names the file.
-    pub(super) fn unread(
+    /// Converts fjall's error from a read. If it indicates corruption, finds and names the damaged
+    /// table.
+    pub(super) fn read_error(
         &self,
         database: &Database,
         what: &'static str,
@@ -160,8 +165,9 @@ impl Engine {
         }
     }
 
-    /// Says whether the process goes on without this database when a write fails, as while a state is received into
-    /// it. Then it is closed and removed like any other.
+    /// Sets whether the process survives a failed write to this database, as it does while a
+    /// snapshot is received into it. An expendable database is closed and removed normally after a
+    /// failure.
     pub fn set_expendable(&self, expendable: bool) {
         self.inner.expendable.store(expendable, Ordering::Release);
     }
@@ -170,14 +176,14 @@ impl Engine {
         self.inner.expendable.load(Ordering::Acquire)
     }
 
-    /// A write has failed. That ends the process, and until then the database must not be closed: that would
-    /// write and sync once more what has failed.
+    /// Handles a failed write, which ends the process. Leaks the database, because closing it would
+    /// repeat the failed write and sync.
     fn give_up(&self) {
         if self.is_expendable() {
             return;
         }
         std::mem::forget(self.clone());
-        journal_repair::doubt(&self.inner.dir);
+        journal_repair::mark_unsynced(&self.inner.dir);
     }
 
     /// The newest value of `key`. It may share memory with a cached block of a few KiB.
@@ -185,29 +191,34 @@ impl Engine {
         if let Some(value) = self.inner.pending.get(space, key) {
             return Ok(value);
         }
+        if let Some(value) = self.inner.runs.unwritten().get(space, key) {
+            return Ok(Some(value));
+        }
         let database = self.database()?;
         let value = database.space(space).get(key);
-        Ok(value.map_err(|error| self.unread(&database, "read", error))?.map(Bytes::from))
+        Ok(value.map_err(|error| self.read_error(&database, "read", error))?.map(Bytes::from))
     }
 
-    /// Starts an empty batch.
+    /// Starts an empty write batch.
     pub fn batch(&self) -> Batch {
-        Batch { engine: self.clone(), changes: Changes::default() }
+        Batch { engine: self.clone(), changes: Changes::default(), runs: Vec::new() }
     }
 
-    /// The pairs with keys between the bounds, in key order, as of now.
+    /// Iterates in key order over a range of the current contents.
     pub fn scan(&self, space: Space, from: Bound<&[u8]>, to: Bound<&[u8]>) -> Scan {
         self.view().scan(space, from, to)
     }
 
-    /// Everything as of now, in constant time. While a view lives, nothing that was there at its
-    /// moment or came since is given up: merged and deleted tables stay on disk, and memory buffers
-    /// written out since stay in memory too. Keep one no longer than it takes to read it.
+    /// Takes a consistent snapshot of the database in constant time.
+    ///
+    /// While a view exists, fjall keeps obsolete tables on disk and flushed memtables in memory.
+    /// Drop it as soon as it has been read.
     pub fn view(&self) -> View {
         let database = self.database().ok();
         let snapshot = || database.map(|database| (database.db.snapshot(), database));
-        let (pending, stored) = self.inner.pending.with(snapshot);
-        View::new(self.clone(), stored, pending)
+        let (pending, (runs, stored)) =
+            self.inner.pending.with(|| (self.inner.runs.unwritten(), snapshot()));
+        View::new(self.clone(), stored, pending, runs)
     }
 
     /// Deletes many keys, in several batches: not atomic as a whole, but bounded in memory.
@@ -227,8 +238,8 @@ impl Engine {
         batch.commit()
     }
 
-    /// Writes pairs in ascending key order straight into tables, for filling an empty database;
-    /// returns how many. The pairs are visible and on disk together, when this returns.
+    /// Bulk-loads ascending pairs directly into tables of an empty database, and returns their
+    /// number. They become visible and durable together.
     pub fn load<E: From<StorageError>>(
         &self,
         space: Space,
@@ -245,6 +256,8 @@ impl Engine {
             if last.is_some_and(|last| last >= key) {
                 return Err(StorageError::Unsorted { space: space.name(), position: count }.into());
             }
+            // A table's index holds keys until it is complete; a slice would pin its whole buffer.
+            let key = Bytes::copy_from_slice(&key);
             last = Some(key.clone());
             ingestion.write(key, value).map_err(|e| E::from(failed()(e)))?;
             count += 1;
@@ -258,8 +271,8 @@ impl Engine {
         Arc::strong_count(&self.inner) == 1
     }
 
-    /// Closes the database and removes its folder, unless another handle is open. A folder that cannot be
-    /// removed is only logged. Waits for merges under way.
+    /// Closes the database and deletes its directory, unless another handle exists. Waits for
+    /// running compactions. A failure to delete is only logged.
     pub fn remove(self) {
         let Ok(inner) = Arc::try_unwrap(self.inner) else { return };
         let dir = inner.dir.clone();
@@ -269,8 +282,7 @@ impl Engine {
         }
     }
 
-    /// Bytes of all tables plus the buffers not yet written as tables. Journals are not counted:
-    /// their size on disk is preallocated and says nothing about the data.
+    /// Size of all tables and memtables. Journals are left out, because they are preallocated.
     pub fn disk_bytes(&self) -> u64 {
         let Ok(database) = self.database() else { return 0 };
         let tables: u64 = database.spaces.iter().map(Keyspace::disk_space).sum();
@@ -278,10 +290,11 @@ impl Engine {
     }
 }
 
-/// Changes that become visible and recoverable together or not at all.
+/// Changes that become visible and durable atomically.
 pub struct Batch {
     engine: Engine,
     changes: Changes,
+    runs: Vec<BoundedRun>,
 }
 
 impl Batch {
@@ -300,39 +313,39 @@ impl Batch {
         self.changes.set(space, Bytes::copy_from_slice(key), None);
     }
 
-    /// How many keys it changes.
+    /// Number of keys that the batch changes.
     pub fn len(&self) -> usize {
         self.changes.len()
     }
 
-    /// Whether there is nothing to commit.
     pub fn is_empty(&self) -> bool {
         self.changes.is_empty()
     }
 
-    /// Makes the changes visible and gives them to the database, as [`Engine::commit_pending`] does.
-    ///
-    /// # Errors
-    /// As there.
+    /// Makes the changes visible, then calls [`Engine::commit_pending`].
     pub fn commit(self) -> Result<(), StorageError> {
-        self.engine.inner.pending.leave(self.changes);
+        self.engine.inner.runs.add(self.runs);
+        self.engine.inner.pending.stage(self.changes);
         self.engine.commit_pending()
     }
 
-    /// Makes the changes visible and leaves it to the next [`Engine::commit_pending`] to give them to the
-    /// database: a killed process loses them until then. Waits for that itself if too many are left.
-    ///
-    /// # Errors
-    /// As there.
-    pub fn leave(self) -> Result<(), StorageError> {
-        let waiting = self.engine.inner.pending.leave(self.changes);
-        if waiting > scaled(MOST_LEFT) { self.engine.commit_pending() } else { Ok(()) }
+    /// Makes the changes visible without waiting for fjall. Until the next
+    /// [`Engine::commit_pending`] a killed process loses them. Commits at once if too many bytes
+    /// are staged.
+    pub fn stage(self) -> Result<(), StorageError> {
+        self.engine.inner.runs.add(self.runs);
+        let waiting = self.engine.inner.pending.stage(self.changes);
+        let limit = scaled(MAX_STAGED_BYTES);
+        if waiting > limit { self.engine.throttle(limit) } else { Ok(()) }
     }
 }
 
 mod database;
+mod journal_bypass;
 mod reopen;
+mod runs;
+mod view;
 mod writing;
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

@@ -1,47 +1,46 @@
-//! What quotas leave to the user and the group of this process. A file system tells what is free for all users, and
-//! nothing of them.
+//! Reads the user and group disk quotas of this process with `quotactl(2)`. `statvfs` does not
+//! reflect them.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Once;
 use std::time::Duration;
 
+use crate::types::clock::unix_time;
 use nix::errno::Errno;
 use nix::sys::quota::{Dqblk, QuotaType, quotactl_get};
 use rustix::fs::{major, minor, stat};
 use rustix::process::{getegid, geteuid};
 
-use crate::types::clock::Clock;
-
-/// Limits are told in blocks of so many bytes.
+/// The unit of `quotactl`'s block limits, in bytes.
 const BLOCK: u64 = 1024;
-/// So long before a soft limit holds it counts as one that does.
+/// A soft limit counts as enforced this long before its grace period ends.
 const AHEAD: Duration = Duration::from_secs(3600);
 
-/// What is granted, and what is left of it.
+/// Free and total bytes and inodes of a file system or quota.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Left {
-    pub(super) bytes: Part,
-    pub(super) files: Part,
+pub(super) struct Available {
+    pub(super) bytes: Capacity,
+    pub(super) files: Capacity,
 }
 
-/// Of bytes or of files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Part {
+pub(super) struct Capacity {
     pub(super) free: u64,
     pub(super) total: u64,
 }
 
-/// The quotas on one device.
+/// The disk quotas of one block device.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Quotas {
     device: PathBuf,
-    /// Whether the options of the mount name quotas. They can be turned on without.
+    /// Whether the mount options mention quotas. Quotas can also be enabled without such an option.
     are_expected: bool,
 }
 
 impl Quotas {
-    /// Of the file system that a folder is on; none if it is on no device.
+    /// Finds the block device of the file system that holds `folder`; `None` if it has none, as
+    /// with tmpfs.
     pub(super) fn at(folder: &Path) -> Option<Self> {
         let number = stat(folder).ok()?.st_dev;
         let mounts = fs::read_to_string("/proc/self/mountinfo").ok()?;
@@ -55,19 +54,19 @@ impl Quotas {
         Some(quotas)
     }
 
-    /// What is left to this process, as its user and as its group. Nothing where no quotas are kept, or where they
-    /// cannot be read.
-    pub(super) fn left(&self) -> impl Iterator<Item = Left> {
+    /// What the user quota and the group quota leave to this process. Omits quotas that are
+    /// disabled or unreadable.
+    pub(super) fn left(&self) -> impl Iterator<Item = Available> {
         let user = (QuotaType::USRQUOTA, geteuid().as_raw());
         let group = (QuotaType::GRPQUOTA, getegid().as_raw());
         [user, group].into_iter().filter_map(|(kind, id)| {
-            let told = quotactl_get(kind, &self.device, id.cast_signed());
-            let told = told.inspect_err(|error| self.report(*error)).ok()?;
-            Some(left(&told, Clock.unix().as_secs()))
+            let quota = quotactl_get(kind, &self.device, id.cast_signed());
+            let quota = quota.inspect_err(|error| self.report(*error)).ok()?;
+            Some(left(&quota, unix_time().as_secs()))
         })
     }
 
-    /// Logs the first error of the process that means more than that there is no quota.
+    /// Logs a `quotactl` error once per process, unless it only means that there is no quota.
     fn report(&self, error: Errno) {
         const MESSAGE: &str =
             "cannot read disk quotas; one that is used up will come without warning";
@@ -95,7 +94,7 @@ impl Quotas {
     }
 }
 
-/// Those of the device with this number among the mounted ones.
+/// Finds the device with number `major:minor` in the text of `/proc/self/mountinfo`.
 fn mounted(mounts: &str, number: &str) -> Option<Quotas> {
     let mut lines = mounts.lines().filter(|line| line.split(' ').nth(2) == Some(number));
     let (_, source) = lines.next()?.split_once(" - ")?;
@@ -106,39 +105,39 @@ fn mounted(mounts: &str, number: &str) -> Option<Quotas> {
     Some(Quotas { device, are_expected })
 }
 
-fn left(told: &Dqblk, now: u64) -> Left {
+fn left(quota: &Dqblk, now: u64) -> Available {
     let bytes = Limits {
-        hard: told.blocks_hard_limit().map(|blocks| blocks.saturating_mul(BLOCK)),
-        soft: told.blocks_soft_limit().map(|blocks| blocks.saturating_mul(BLOCK)),
-        soft_holds_at: told.block_time_limit(),
+        hard: quota.blocks_hard_limit().map(|blocks| blocks.saturating_mul(BLOCK)),
+        soft: quota.blocks_soft_limit().map(|blocks| blocks.saturating_mul(BLOCK)),
+        soft_holds_at: quota.block_time_limit(),
     };
     let files = Limits {
-        hard: told.inodes_hard_limit(),
-        soft: told.inodes_soft_limit(),
-        soft_holds_at: told.inode_time_limit(),
+        hard: quota.inodes_hard_limit(),
+        soft: quota.inodes_soft_limit(),
+        soft_holds_at: quota.inode_time_limit(),
     };
-    Left {
-        bytes: bytes.leave(told.occupied_space().unwrap_or_default(), now),
-        files: files.leave(told.allocated_inodes().unwrap_or_default(), now),
+    Available {
+        bytes: bytes.capacity(quota.occupied_space().unwrap_or_default(), now),
+        files: files.capacity(quota.allocated_inodes().unwrap_or_default(), now),
     }
 }
 
-/// Zero stands for none.
+/// The limits of one quota; zero means no limit.
 struct Limits {
     hard: Option<u64>,
     soft: Option<u64>,
-    /// Who is above the soft limit may grow until then.
+    /// Unix time at which the soft limit's grace period ends.
     soft_holds_at: Option<u64>,
 }
 
 impl Limits {
-    fn leave(&self, used: u64, now: u64) -> Part {
+    fn capacity(&self, used: u64, now: u64) -> Capacity {
         let is_set = |limit: &u64| *limit > 0;
         let holds = self.soft_holds_at.filter(is_set).is_some_and(|at| at <= now + AHEAD.as_secs());
         let soft = self.soft.filter(is_set).filter(|soft| used > *soft && holds);
         match soft.or(self.hard.filter(is_set)) {
-            Some(limit) => Part { free: limit.saturating_sub(used), total: limit },
-            None => Part { free: u64::MAX, total: u64::MAX },
+            Some(limit) => Capacity { free: limit.saturating_sub(used), total: limit },
+            None => Capacity { free: u64::MAX, total: u64::MAX },
         }
     }
 }
@@ -162,7 +161,7 @@ mod tests {
     fn a_soft_limit_counts_when_its_time_is_nearly_over() {
         const NOW: u64 = 1_000_000;
         let limits = |hard, soft, at| Limits { hard, soft, soft_holds_at: at };
-        let part = |free, total| Part { free, total };
+        let part = |free, total| Capacity { free, total };
         let none = part(u64::MAX, u64::MAX);
         for (limits, used, left) in [
             (limits(None, None, None), 5, none),
@@ -174,7 +173,7 @@ mod tests {
             (limits(Some(100), Some(50), Some(NOW + 60)), 60, part(0, 50)),
             (limits(Some(0), Some(50), Some(NOW - 60)), 60, part(0, 50)),
         ] {
-            assert_eq!(limits.leave(used, NOW), left);
+            assert_eq!(limits.capacity(used, NOW), left);
         }
     }
 }

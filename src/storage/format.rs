@@ -1,6 +1,7 @@
-//! The header file of a data directory: format version, how far the first start came, and the store ID.
+//! The `format` header of a data directory: format version, progress of the first start, and store
+//! ID.
 //!
-//! Text, so that people can read it; the last line is a checksum over the lines before.
+//! It is text for operators to read; the last line is a checksum of the preceding lines.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
@@ -11,34 +12,35 @@ use super::error::StorageError;
 use crate::failpoint::{self, Point};
 use crate::types::hex::{hex, unhex};
 
-/// The format this build reads and writes.
+/// The data directory format version that this build reads and writes.
 pub(crate) const VERSION: u64 = 1;
 const TITLE: &str = "etcd data directory";
 const CONFIRMED: &str = "confirmed: yes";
-/// Longer files are not ours; bounds what is read.
+/// Size limit for reading the data directory's `format` file; a valid one is far smaller.
 const MAX_BYTES: u64 = 64 << 10;
 
-/// How far the first start of a member came.
+/// Progress of a member's first start.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Phase {
-    /// The member has acknowledged nothing to clients or members yet.
+    /// The first start is incomplete: the member has acknowledged nothing to clients or peers yet.
     Starting,
-    /// The member exists; the bytes identify it.
+    /// The member's first start is complete; the bytes encode its member and cluster IDs.
     Started(Vec<u8>),
 }
 
-/// The contents of the file. Earlier releases write the phase alone, and skip the lines after it.
+/// A parsed `format` file. Earlier releases write only the phase, and ignore the lines after it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Header {
     pub(crate) phase: Phase,
-    /// Drawn at random for each first start and restore; the log names it, too.
+    /// The store ID, chosen at random by each first start or restore. The WAL's `STORE` file
+    /// repeats it.
     pub(crate) store: Option<u64>,
-    /// The member has served under this identity, or a tool has made it so.
+    /// Whether the member has served under the stored IDs, or a tool made the directory with them.
     pub(crate) confirmed: bool,
 }
 
 impl Header {
-    /// Who the member is, once it exists.
+    /// The member's identity, once the first start is complete.
     pub(crate) fn identity(&self) -> Option<&[u8]> {
         match &self.phase {
             Phase::Starting => None,
@@ -53,7 +55,7 @@ impl From<Phase> for Header {
     }
 }
 
-/// Reads the header; `None` if there is no such file.
+/// Reads the data directory's `format` file; `None` if it does not exist.
 pub(crate) fn read(path: &Path) -> Result<Option<Header>, StorageError> {
     let size = match fs::metadata(path) {
         Ok(meta) => meta.len(),
@@ -77,7 +79,7 @@ pub(super) fn decode(path: &Path, text: &str) -> Result<Header, StorageError> {
     if title != TITLE {
         return Err(damaged(path, &format!("the first line is not {TITLE:?}")));
     }
-    // The version comes before the checksum: a newer format may check itself differently.
+    // Check the version before the checksum, because a newer format may compute it differently.
     let (version, _) = rest.split_once('\n').unwrap_or((rest, ""));
     let found = version.strip_prefix("version: ").and_then(|v| v.parse().ok());
     let found: u64 = found.ok_or_else(|| damaged(path, "the second line names no version"))?;
@@ -120,7 +122,7 @@ fn checksum(body: &str) -> String {
     format!("{:08x}\n", crc32c::crc32c(body.as_bytes()))
 }
 
-/// Replaces the header atomically and durably.
+/// Replaces the data directory's `format` file atomically and durably.
 pub(crate) fn write(path: &Path, header: &Header) -> Result<(), StorageError> {
     write_atomically(path, encode(header).as_bytes())
 }
@@ -139,7 +141,7 @@ pub(crate) fn write_atomically(path: &Path, contents: &[u8]) -> Result<(), Stora
     path.parent().map_or(Ok(()), sync_dir)
 }
 
-/// Makes created, renamed and removed names in a folder durable.
+/// Makes created, renamed and removed names in a directory durable.
 pub(crate) fn sync_dir(dir: &Path) -> Result<(), StorageError> {
     let sync = || File::open(dir)?.sync_all();
     sync().map_err(StorageError::io("fsync", dir))

@@ -1,14 +1,16 @@
-//! The decoders of the data directory and of the state database's own files for hostile bytes.
+//! Fuzz targets for the data directory's files, fjall's journal and bbolt.
 
 use std::path::Path;
 
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::fjall_workarounds::{journal, verify};
 use super::format::{self, Phase};
-use super::{bbolt, generations, journal, verify};
-use crate::types::fuzz::{Seed, in_folder};
+use super::{bbolt, generations};
+use crate::types::fuzz::{Seed, in_temp_dir};
 
-/// The small files: what reads as a header is written the same; the others hold a number and a checksum.
+/// Fuzzes the parsers of `format`, `CURRENT` and fjall's `current`. Whatever parses must survive a
+/// round trip.
 pub(crate) fn format(bytes: &[u8]) {
     let text = String::from_utf8_lossy(bytes);
     if let Ok(header) = format::decode(Path::new("header"), &text) {
@@ -20,14 +22,14 @@ pub(crate) fn format(bytes: &[u8]) {
     if let Some(number) = generations::read_current(&text) {
         assert_eq!(generations::current_text(number), text);
     }
-    // The manifest it names is not there.
+    // Verification must fail, because the fjall manifest that the input names does not exist.
     assert!(verify::manifest(Path::new("/nowhere"), "current".into(), bytes).is_err());
 }
 
-/// A journal as the newest one, which is whole once it was mended, and as an older one, which is whole
-/// or damaged.
+/// Fuzzes journal repair. As the newest journal the input must be intact after one repair; as an
+/// older journal it must be accepted only if it is intact.
 pub(crate) fn journal(bytes: &[u8]) {
-    in_folder(|folder| {
+    in_temp_dir(|folder| {
         let older = folder.join("1.jnl");
         if std::fs::write(&older, bytes).is_err() {
             return;
@@ -47,21 +49,21 @@ pub(crate) fn journal(bytes: &[u8]) {
     });
 }
 
-/// A bbolt file, read from beginning to end. Its first pages are made whole, as their checksum would keep everything
-/// else from being looked at.
+/// Fuzzes the bbolt reader. The meta pages are replaced with valid ones, because their checksum
+/// would reject nearly every input.
 pub(crate) fn bolt(bytes: &[u8]) {
     let mut bytes = bytes.to_vec();
     let sample = bbolt::sample::file();
     let meta = ..2 * bbolt::sample::PAGE;
-    if let (Some(place), Some(whole)) = (bytes.get_mut(meta), sample.get(meta)) {
-        place.copy_from_slice(whole);
+    if let (Some(target), Some(whole)) = (bytes.get_mut(meta), sample.get(meta)) {
+        target.copy_from_slice(whole);
     }
-    in_folder(|folder| {
+    in_temp_dir(|folder| {
         let path = folder.join("db");
         let written = std::fs::write(&path, &bytes).and_then(|()| std::fs::File::open(&path));
         let Ok(file) = written else { return };
         let Ok(bolt) = bbolt::read::Bolt::open(file, bytes.len() as u64, &path) else { return };
-        let whole = bolt.faults().is_empty();
+        let whole = bolt.check_pages().is_empty();
         let mut pairs =
             bolt.buckets().map(|bucket| bucket.map(|(_, pairs)| pairs.map(|pair| pair.is_ok())));
         let read = pairs.all(|pairs| pairs.is_ok_and(|mut pairs| pairs.all(|pair| pair)));
@@ -86,7 +88,7 @@ pub(crate) fn seeds() -> Vec<Seed> {
     ]
 }
 
-/// A batch as the state database writes it.
+/// Encodes a batch in fjall's journal format.
 fn batch(number: u64, items: &[Vec<u8>]) -> Vec<u8> {
     let count = u32::try_from(items.len()).unwrap_or_default();
     let items = items.concat();

@@ -1,8 +1,9 @@
-//! The numbered folders of the state database: one is valid, a replacement is built beside it.
+//! The numbered directories of the state database. One is current; a replacement is built beside
+//! it.
 //!
-//! CURRENT names the valid one and is replaced atomically, so that a crash leaves the old database or
-//! the new one. A checkpoint of the key index belongs to one database and carries its number, so that
-//! the checkpoint of one never meets the records of the other.
+//! The file `CURRENT` names the current one and is replaced atomically, so a crash leaves either
+//! the old or the new database. Index checkpoints carry the same number, so that a checkpoint is
+//! never used with another database.
 
 use std::fs;
 use std::io;
@@ -21,8 +22,7 @@ use super::format;
 pub(super) const CURRENT: &str = "CURRENT";
 const CHECKPOINT: &str = "checkpoint";
 
-/// The folders of the state database in a data directory. Clones share them; they are used under the data
-/// directory's lock.
+/// The numbered state database directories in a locked data directory. Clones share them.
 #[derive(Clone, Debug)]
 pub struct Generations {
     inner: Arc<Inner>,
@@ -38,14 +38,14 @@ struct Inner {
 #[derive(Debug)]
 struct Numbers {
     valid: u64,
-    /// The highest number that was ever given out: none is given twice, so that two replacements
-    /// that are built at once do not meet.
+    /// The highest state directory number handed out. Numbers are never reused, so concurrent
+    /// replacements of the database cannot collide.
     newest: u64,
 }
 
 impl Generations {
-    /// Finds the valid folder in `states` and removes the others, and the checkpoints in `indexes`
-    /// that belong to them. Without CURRENT the first one begins, unless `must_exist`.
+    /// Finds the current state directory in `states`, and removes all others and their checkpoints
+    /// in `indexes`. If `CURRENT` is missing, creates directory number 1 unless `must_exist`.
     pub(super) fn open(
         states: &Path,
         indexes: &Path,
@@ -61,7 +61,9 @@ impl Generations {
         let kept = checkpoint(valid);
         for entry in list(indexes)? {
             let name = entry.file_name().and_then(|name| name.to_str()).unwrap_or_default();
-            if name.starts_with(CHECKPOINT) && name != kept {
+            let increment = name.strip_prefix(&kept).and_then(|rest| rest.strip_prefix('.'));
+            let is_kept = name == kept || increment.is_some_and(|n| n.parse::<u64>().is_ok());
+            if name.starts_with(CHECKPOINT) && !is_kept {
                 fs::remove_file(&entry).map_err(StorageError::io("remove", &entry))?;
             }
         }
@@ -74,20 +76,17 @@ impl Generations {
         Ok(Self { inner: Arc::new(inner) })
     }
 
-    /// The folder of the valid state database.
+    /// The directory of the current state database.
     pub fn state(&self) -> PathBuf {
         self.folder(self.inner.numbers.lock().valid)
     }
 
-    /// The file for the checkpoint of the key index over the valid state database.
+    /// The path of the current state database's index checkpoint.
     pub fn checkpoint(&self) -> PathBuf {
         self.inner.indexes.join(checkpoint(self.inner.numbers.lock().valid))
     }
 
-    /// An empty folder beside the valid one, for building a replacement.
-    ///
-    /// # Errors
-    /// The file system refused.
+    /// Creates an empty directory in which to build a replacement database.
     pub fn begin(&self) -> Result<Fresh, StorageError> {
         let mut numbers = self.inner.numbers.lock();
         numbers.newest += 1;
@@ -105,10 +104,10 @@ impl Generations {
 
     fn make_valid(&self, number: u64) -> Result<(), StorageError> {
         let mut numbers = self.inner.numbers.lock();
-        // The folder's own name must be durable before anything names it.
+        // The new directory's name must be durable before `CURRENT` refers to it.
         format::sync_dir(&self.inner.states)?;
         let current = self.inner.states.join(CURRENT);
-        // Consensus has decided on this state, so a full disk is waited out.
+        // Raft has already accepted this snapshot, so wait out a full disk instead of failing.
         while let Err(error) = format::write_atomically(&current, current_text(number).as_bytes()) {
             if !error.is_no_space() {
                 return Err(error);
@@ -120,8 +119,8 @@ impl Generations {
     }
 }
 
-/// A folder for a state database that is not valid yet. If it never is, it is removed with the last clone;
-/// a crash leaves it to the next start.
+/// The directory of a replacement database. Unless it is made current, it is removed when the last
+/// clone is dropped, or at the next start after a crash.
 #[derive(Clone, Debug)]
 pub struct Fresh {
     folder: Arc<Folder>,
@@ -135,24 +134,24 @@ struct Folder {
 }
 
 impl Fresh {
-    /// The folder.
     pub fn path(&self) -> PathBuf {
         self.folder.path()
     }
 
-    /// Where the checkpoint of its key index will lie.
+    /// The path that the key index checkpoint of this replacement state database will have.
     pub fn checkpoint(&self) -> PathBuf {
         let Folder { generations, number, .. } = &*self.folder;
         generations.inner.indexes.join(checkpoint(*number))
     }
 
-    /// Makes it the valid one, atomically and durably; its contents must be durable. The one that was
-    /// valid stays, because it may still be in use; it is removed at the next start at the latest.
+    /// Atomically and durably makes this database the current one; its contents must be durable
+    /// already. The previous one may still be in use, and is removed at the next start at the
+    /// latest.
     ///
-    /// # Errors
-    /// The file system refused; which of the two is valid is then unknown, and the process must stop.
+    /// After an error it is unknown which database is current, and the process must stop.
     pub fn make_valid(self) -> Result<(), StorageError> {
-        // Whatever comes of the write, CURRENT may name this folder from here on.
+        // Even if the write fails, `CURRENT` may now name this directory, so it must not be
+        // removed.
         self.folder.kept.store(true, Ordering::Release);
         self.folder.generations.make_valid(self.folder.number)
     }
@@ -182,14 +181,14 @@ fn checkpoint(number: u64) -> String {
     format!("{CHECKPOINT}-{number}")
 }
 
-/// The folder of the valid state database in `states`, without opening it.
+/// The directory of the current state database in `states`, found without changing anything.
 pub(super) fn valid_state(states: &Path) -> Result<PathBuf, StorageError> {
     Ok(states.join(valid(&states.join(CURRENT), true)?.to_string()))
 }
 
 fn valid(current: &Path, must_exist: bool) -> Result<u64, StorageError> {
     match fs::read(current) {
-        // A flipped bit may leave bytes that are no text.
+        // A flipped bit can make the contents invalid UTF-8.
         Ok(bytes) => {
             read_current(&String::from_utf8_lossy(&bytes)).ok_or_else(|| StorageError::Damaged {
                 path: current.to_path_buf(),
@@ -208,7 +207,7 @@ fn valid(current: &Path, must_exist: bool) -> Result<u64, StorageError> {
     }
 }
 
-/// What CURRENT holds: the number decides what is removed, so that it must be beyond doubt.
+/// The text of `CURRENT`: a state directory's number, with a checksum as all others get deleted.
 pub(super) fn current_text(number: u64) -> String {
     let number = number.to_string();
     format!("{number} {:08x}\n", crc32c::crc32c(number.as_bytes()))
@@ -265,7 +264,7 @@ mod tests {
         fs::write(dropped.join("data"), "new").unwrap();
         drop(one);
         assert!(!dropped.exists());
-        // As after a crash: without cleaning up.
+        // Leave the unfinished state directory behind, as a crash would.
         std::mem::forget(other);
         fs::write(crashed.join("data"), "new").unwrap();
         drop(dir);
@@ -295,13 +294,15 @@ mod tests {
         let dir = started(root.path());
         let (own, folder) = (dir.generations().checkpoint(), dir.checkpoint());
         assert_eq!(own, folder.join("checkpoint-1"));
-        let others = ["checkpoint", "checkpoint-2", "checkpoint-1.tmp"].map(|n| folder.join(n));
-        for path in others.iter().chain([&own]) {
+        let others = ["", "-2", "-12", "-2.1", "-1.tmp", "-1.1.tmp"];
+        let others = others.map(|end| folder.join(format!("checkpoint{end}")));
+        let increment = folder.join("checkpoint-1.1");
+        for path in others.iter().chain([&own, &increment]) {
             fs::write(path, "x").unwrap();
         }
         drop(dir);
         drop(DataDir::open(root.path(), None).unwrap());
-        assert!(own.exists());
+        assert!(own.exists() && increment.exists());
         assert!(others.iter().all(|path| !path.exists()));
     }
 }

@@ -1,16 +1,16 @@
-//! Stores of the Go etcd: how they are recognized, and where one may lie that a new directory would take the
-//! place of.
+//! Detects data directories of the Go etcd, so that an empty store is never started in place of
+//! one.
 
 use std::path::{Path, PathBuf};
 
 use super::datadir::{Layout, MEMBER, find_member, is_within, list};
 use super::error::StorageError;
 
-/// How the keys of such a store get into one of ours.
+/// Advice on importing a Go etcd's data, for error messages.
 pub const KEEP_KEYS: &str = "to keep its keys, stop its server and make a directory of this etcd from it, with \
      `etcdutl import --from OLD-DIRECTORY --data-dir NEW-DIRECTORY`";
 
-/// Refuses a data directory, or a separate folder of its log, in which the Go etcd keeps a member.
+/// Fails if the data directory or the WAL directory holds a member of the Go etcd.
 pub(super) fn refuse(root: &Path, wal: &Path) -> Result<(), StorageError> {
     let member = root.join(MEMBER);
     let snap = member.join("snap");
@@ -26,8 +26,8 @@ pub(super) fn refuse(root: &Path, wal: &Path) -> Result<(), StorageError> {
     }
 }
 
-/// The store of a Go etcd inside or beside a data directory in which nothing of ours has begun yet: around it, in it,
-/// or in its neighbours. `None` also if it holds such a store itself, which opening it refuses.
+/// Searches the parent, siblings and children of an unused data directory for a Go etcd's store.
+/// Returns `None` if `root` itself is such a store, since opening it fails anyway.
 pub fn beside(root: &Path) -> Option<PathBuf> {
     let root = std::path::absolute(root).ok()?;
     let begun = matches!(find_member(&Layout::new(&root, None)), Ok(Some(_)));
@@ -35,20 +35,21 @@ pub fn beside(root: &Path) -> Option<PathBuf> {
         return None;
     }
     let around = root.parent()?.to_path_buf();
-    // A directory that cannot be listed belongs to another user.
+    // Skip directories that cannot be listed; they belong to another user.
     let mut near = [&around, &root].map(|folder| list(folder).unwrap_or_default()).concat();
     near.sort();
     std::iter::once(around).chain(near).find(|folder| is_store(folder))
 }
 
-/// Whether a folder is a data directory that the Go etcd has written to. Its log may be elsewhere.
+/// Whether a directory is a data directory that the Go etcd has written to. Its log may be
+/// elsewhere.
 fn is_store(folder: &Path) -> bool {
     let member = folder.join(MEMBER);
     member.join("snap/db").is_file()
         || segments(&member.join("wal")).is_ok_and(|found| !found.is_empty())
 }
 
-/// `0000000000000000-0000000000000000.wal`: sequence and first index, as the Go etcd names them.
+/// The Go etcd's WAL segments in a directory, recognized by their `SEQUENCE-INDEX.wal` names.
 fn segments(folder: &Path) -> Result<Vec<PathBuf>, StorageError> {
     let is_segment = |path: &PathBuf| {
         let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
@@ -88,19 +89,19 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_that_has_begun_looks_at_nobody() {
+    fn a_directory_in_use_ignores_neighbouring_go_stores() {
         let parent = tempfile::tempdir().unwrap();
         let root = parent.path().join("default.etcd");
         put(parent.path().join("default/member/snap/db"));
         let mut dir = DataDir::open(&root, None).unwrap();
-        // An interrupted first start is none.
+        // The data directory counts as unused until `mark_started`, so the Go data is still found.
         assert!(beside(&root).is_some());
         dir.mark_started(b"me").unwrap();
         assert_eq!(beside(&root), None);
     }
 
     #[test]
-    fn a_store_in_the_very_place_is_left_to_the_refusal_at_opening() {
+    fn a_go_store_in_the_directory_itself_is_refused_at_open() {
         let parent = tempfile::tempdir().unwrap();
         let root = parent.path().join("default.etcd");
         put(parent.path().join("default/member/snap/db"));

@@ -1,8 +1,8 @@
-//! Gives the space of removed files back bit by bit.
+//! Frees the disk space of deleted files in small steps.
 //!
-//! A disk that is told of free space (`mount -o discard`) is busy with it for about a millisecond per megabyte, and
-//! no sync ends meanwhile. A file of 64 MiB, given back at once, kept clients waiting for 60 ms, and a compaction
-//! removes dozens.
+//! With `mount -o discard` the disk needs about 1 ms per freed megabyte, and no fsync completes
+//! meanwhile. Freeing a 64 MiB file at once delayed clients by 60 ms, and a compaction deletes
+//! dozens of such files.
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
@@ -11,16 +11,13 @@ use std::path::Path;
 use std::thread;
 use std::time::Duration;
 
-/// Bytes given back at a time.
+/// Bytes truncated from a deleted file per step, to free its disk space gradually.
 const STEP: u64 = 1 << 20;
-/// Between two steps, for which the disk is left to others. It makes 200 MB/s.
+/// Pause between truncation steps, which limits the rate to about 200 MB/s.
 const PAUSE: Duration = Duration::from_millis(4);
 
-/// Takes its space from a removed file; returns when it has none. Who closes it before gives the rest back at once.
-/// One that has another name, in a copy of the data directory made of links, keeps what it holds.
-///
-/// # Errors
-/// The file system refused.
+/// Truncates an unlinked file to zero in steps. A file that still has a hard link, as in a backup
+/// made with `cp -l`, is left unchanged.
 pub(crate) fn give_back(file: &File) -> io::Result<()> {
     let mut left = if is_removed(file)? { file.metadata()?.len() } else { 0 };
     while left > 0 {
@@ -36,18 +33,12 @@ fn pause() {
     thread::sleep(PAUSE);
 }
 
-/// Whether a file has no name any more, so that it cannot be opened.
-///
-/// # Errors
-/// The file system refused.
+/// Whether an open file has no links left.
 pub(super) fn is_removed(file: &File) -> io::Result<bool> {
     Ok(file.metadata()?.nlink() == 0)
 }
 
-/// Removes a folder with its contents, none of which is open.
-///
-/// # Errors
-/// The file system refused; some of it may be left.
+/// Deletes a directory tree, freeing each file's space in steps. None of its files may be in use.
 pub(super) fn remove_folder(dir: &Path) -> io::Result<()> {
     empty(dir)?;
     fs::remove_dir_all(dir)

@@ -8,35 +8,32 @@ use fjall::config::{
 
 use crate::failpoint::scaled;
 
-/// Part of the state database with its own key order.
+/// A fjall keyspace of the state database. `docs/format.md` lists the contents of each.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Space {
     /// Revision records of the key-value store.
     Records,
-    /// Leases.
     Leases,
-    /// Applied log id, revision, compaction marks and the like.
+    /// State machine metadata: applied Raft log ID, current revision, compaction progress and such.
     Meta,
     /// Cluster members, present and removed.
     Members,
-    /// Active alarms.
     Alarms,
-    /// Users and roles.
     Auth,
 }
 
-/// Records arrive in key order and are large; a big buffer means few, non-overlapping tables. Writing
-/// one out holds up the log's sync, twice as big twice as long; half as big costs a load of millions
-/// of keys a fifth more processor time.
+/// Records are large and arrive in key order, so a big memtable yields few, non-overlapping tables.
+/// A flush delays the WAL's fsync in proportion to its size; half this size costs 20% more CPU when
+/// loading millions of keys.
 const RECORDS_MEMTABLE: u64 = 32 << 20;
-/// A small store has smaller buffers, down to this: two of them are in memory at any time, and what merging
-/// costs depends on their share of the store.
-const LEAST_MEMTABLE: u64 = 4 << 20;
+/// Minimum memtable size. Small stores get smaller memtables, because two are in memory at any time
+/// and compaction cost depends on their share of the store.
+const MIN_MEMTABLE: u64 = 4 << 20;
 const STORED_PER_BUFFERED: u64 = 16;
-/// Bytes of a block of records, which are read in rows: in blocks of 4 KiB, fjall's default, a range
-/// looks up four times as many. A database keeps what it was made with.
+/// Block size for records, which are mostly read sequentially. fjall's default of 4 KiB needs four
+/// times as many block lookups per range. An existing database keeps its original size.
 const RECORDS_BLOCK: u32 = 16 << 10;
-/// Everything else is small; a small buffer lets old journals go early.
+/// Memtable size of the small keyspaces; frequent flushes let fjall remove old journals early.
 const OTHER_MEMTABLE: u64 = 8 << 20;
 
 impl Space {
@@ -44,7 +41,7 @@ impl Space {
     pub const ALL: [Self; 6] =
         [Self::Records, Self::Leases, Self::Meta, Self::Members, Self::Alarms, Self::Auth];
 
-    /// The name on disk; changing one is a format change.
+    /// The keyspace's name on disk; changing one is a format change.
     pub(crate) const fn name(self) -> &'static str {
         match self {
             Self::Records => "records",
@@ -56,7 +53,7 @@ impl Space {
         }
     }
 
-    /// Position in [`Self::ALL`].
+    /// The keyspace's position in [`Self::ALL`].
     pub(crate) const fn slot(self) -> usize {
         match self {
             Self::Records => 0,
@@ -68,35 +65,35 @@ impl Space {
         }
     }
 
-    /// The space at a position of [`Self::ALL`], if there is one.
     pub(crate) fn from_slot(slot: u8) -> Option<Self> {
         Self::ALL.get(usize::from(slot)).copied()
     }
 
-    /// Bytes after which a memory buffer is written out, beside tables of `stored` bytes.
+    /// The size at which we seal a memtable, given `stored` bytes of tables in the keyspace.
     pub(crate) fn flush_bytes(self, stored: u64) -> u64 {
-        (stored / STORED_PER_BUFFERED).max(LEAST_MEMTABLE).min(self.buffer_bytes())
+        (stored / STORED_PER_BUFFERED).max(MIN_MEMTABLE).min(self.max_memtable_bytes())
     }
 
-    /// Bytes of the largest memory buffer: above them fjall seals it by itself.
-    pub(crate) fn buffer_bytes(self) -> u64 {
+    /// The size at which fjall would seal a memtable by itself.
+    pub(crate) fn max_memtable_bytes(self) -> u64 {
         scaled(if self == Self::Records { RECORDS_MEMTABLE } else { OTHER_MEMTABLE })
     }
 
     pub(crate) fn tuning(self) -> KeyspaceCreateOptions {
-        let options = KeyspaceCreateOptions::default().max_memtable_size(self.buffer_bytes());
+        let options = KeyspaceCreateOptions::default().max_memtable_size(self.max_memtable_bytes());
         match self {
-            // The key index never asks for a record that does not exist, so filters on the
-            // last level would be memory without use. A filter in one piece is made when its table
-            // ends, under the lock that every read and commit needs: a second for the millions of
-            // deletions that a compaction leaves in one table.
+            // The key index never requests a missing record, so the last level needs no Bloom
+            // filters. Filters are partitioned: fjall builds an unpartitioned one under the lock
+            // that all reads and commits need, which took a second for a table with millions of
+            // tombstones.
             Self::Records => options
                 .data_block_size_policy(BlockSizePolicy::all(RECORDS_BLOCK))
                 .filter_block_partitioning_policy(PartitioningPolicy::all(true))
-                // Tables of records seldom overlap, so they move down the levels as they were written: fjall's
-                // 19 bits a key for the first level would be those of all, and crowd the block cache.
+                // Record tables rarely overlap and move down the levels unchanged, so fjall's 19
+                // bits per key for level 0 would apply everywhere and crowd the block cache.
                 .filter_policy(FilterPolicy::all(FilterPolicyEntry::Bloom(BitsPerKey(10.0))))
-                // A table's index is a five-hundredth of it, and four times as dear to read again as a block.
+                // Pin index blocks: they are 0.2% of a table, and cost four times as much to reload
+                // as a data block.
                 .index_block_pinning_policy(PinningPolicy::all(true))
                 .expect_point_read_hits(true),
             _ => options,

@@ -1,34 +1,28 @@
-//! Bytes on disk: the data directory, the state database and the Raft log.
+//! Bytes on disk: the data directory, the state database and the WAL. `docs/format.md` has the
+//! layouts.
 //!
-//! This room knows no protobuf, no Raft and none of etcd's rules: keys, values, log ids and votes
-//! are opaque bytes to it. Any error it returns from a write is fatal for the process, because
-//! what reached the disk is then unknown. A write that finds no space waits for some; no other failed
-//! write is retried, and no fsync. The next start writes the journals again (`journal_repair.rs`).
+//! This layer knows nothing of protobuf, Raft or etcd's rules: keys, values, log IDs and votes are
+//! opaque bytes. An error from a write is fatal for the process, because what reached the disk is
+//! then unknown. A write on a full disk waits for space; no other failed write, and no fsync, is
+//! retried.
 
 pub mod bbolt;
-mod buffer_release;
+pub mod bulk_load;
 pub mod datadir;
 pub mod disk_space;
 pub mod engine;
-mod engine_snapshot;
 mod error;
 mod filesystem_quota;
+mod fjall_workarounds;
 mod format;
 #[cfg(any(test, fuzzing))]
 pub(crate) mod fuzz;
 pub mod generations;
 pub mod go_etcd_data;
 pub(crate) mod gradual_removal;
-mod journal;
-mod journal_repair;
 mod keyspace;
 pub mod new_data_dir;
-mod pending_writes;
 pub mod proxy_dir;
-mod table_archive;
-mod verify;
 pub mod wal;
-mod write_stall;
-mod writeback;
 
 pub use error::StorageError;

@@ -1,4 +1,4 @@
-//! A data directory that a tool fills before any member uses it. It appears as a whole or not at all.
+//! A data directory that an offline tool fills. It appears atomically, or not at all.
 
 use std::fs::{self, File};
 use std::io;
@@ -11,40 +11,39 @@ use super::datadir::{
 use super::error::StorageError;
 use super::format;
 
-/// The name under which it is built, inside its directory if there is one already, else beside it.
-const BUILT: &str = ".unfinished";
-/// The name that a file without one has for a moment.
+/// Name of the staging directory: inside the target if that exists, otherwise a suffix of the
+/// target's name.
+const STAGING: &str = ".unfinished";
+/// Name of a scratch file between its creation and its unlinking.
 const SCRATCH: &str = "scratch";
-/// A file in a folder for the log outside of the directory, as long as that is filled. After a power cut it tells that
-/// the log there belongs to no member.
+/// Marker file in an external WAL directory while it is filled. After a crash it shows that the WAL
+/// belongs to no member.
 const MARK: &str = "unfinished.tmp";
 
-/// A data directory that is being filled. Dropped before [`Self::finish`], it leaves nothing behind.
+/// A data directory that is being filled. Dropped before [`Self::finish`], it leaves nothing
+/// behind.
 pub struct NewDataDir {
-    /// Locked as long as it is filled.
+    /// The staging directory, locked while it is filled.
     dir: Option<DataDir>,
     target: PathBuf,
-    built: PathBuf,
-    /// A folder outside of it for the log, and whether that was there before.
+    staging: PathBuf,
+    /// The external WAL directory, and whether it existed before.
     wal: Option<(PathBuf, bool)>,
-    /// The lock of a directory that was there before, so that no member begins in it meanwhile.
+    /// The lock on a preexisting data directory, so that no member starts in it while it is filled.
     held: Option<datadir::Lock>,
-    /// Files and folders made on the way to it, outermost first.
+    /// Files and directories created on the path to the target, outermost first.
     made: Vec<PathBuf>,
-    /// Its `member/` is in the directory.
+    /// Whether `member/` has been moved from the staging directory into the data directory.
     is_moved: bool,
     is_finished: bool,
 }
 
 impl NewDataDir {
-    /// Begins to fill `target`, with the log in `wal` if that is given. Each is missing, or a folder without a member,
-    /// which may be a mount point.
-    ///
-    /// # Errors
-    /// One of them holds something, or cannot be written.
+    /// Starts to fill `target`, with the WAL in `wal` if given. Each must be missing or hold no
+    /// member, and may be a mount point.
     pub fn begin(target: &Path, wal: Option<&Path>) -> Result<Self, StorageError> {
         Layout::new(target, wal).check_wal_dir()?;
-        // A log inside `member/` is built and moved with it.
+        // A WAL inside `member/` is built in the staging directory and moves with it.
         let in_member = |wal: &Path| {
             Some(resolve(wal).strip_prefix(resolve(&target.join(MEMBER))).ok()?.to_owned())
         };
@@ -54,12 +53,12 @@ impl NewDataDir {
         let in_place = target.exists() || wal_inside.is_some();
         let beside = || {
             let mut name = target.file_name().unwrap_or_default().to_owned();
-            name.push(BUILT);
+            name.push(STAGING);
             target.with_file_name(name)
         };
-        let built = if in_place { target.join(BUILT) } else { beside() };
-        if built.exists() {
-            clear_rest(&built, target, wal)?;
+        let staging = if in_place { target.join(STAGING) } else { beside() };
+        if staging.exists() {
+            clear_killed_run(&staging, target, wal)?;
         }
         check_is_vacant(target, wal)?;
         let missing = |path: &&Path| !path.as_os_str().is_empty() && !path.exists();
@@ -67,7 +66,7 @@ impl NewDataDir {
         let mut made: Vec<PathBuf> = above.map(Path::to_path_buf).collect();
         made.reverse();
         let wal_existed = wal.map(|wal| (wal.to_path_buf(), wal.exists()));
-        // A directory that is also the folder of the log is locked as that.
+        // Lock the data directory here unless it is also the WAL directory, which is locked anyway.
         let locks = in_place && !wal.is_some_and(|wal| is_same(wal, target));
         let lock = target.join(LOCK);
         made.extend((locks && !lock.exists()).then_some(lock));
@@ -77,13 +76,13 @@ impl NewDataDir {
             held,
             target: target.to_path_buf(),
             wal: wal_existed,
-            built,
+            staging,
             made,
             is_moved: false,
             is_finished: false,
         };
-        let inner_wal = inner_wal.map(|path| new.built.join(MEMBER).join(path));
-        new.dir = Some(DataDir::open(&new.built, wal.or(inner_wal.as_deref()))?);
+        let inner_wal = inner_wal.map(|path| new.staging.join(MEMBER).join(path));
+        new.dir = Some(DataDir::open(&new.staging, wal.or(inner_wal.as_deref()))?);
         if let Some(wal) = wal {
             let mark = wal.join(MARK);
             File::create(&mark).map_err(StorageError::io("create", &mark))?;
@@ -92,27 +91,22 @@ impl NewDataDir {
         Ok(new)
     }
 
-    /// The folder of the state database.
     pub fn state(&self) -> PathBuf {
         self.dir.as_ref().map(DataDir::state).unwrap_or_default()
     }
 
-    /// The folder of the log.
     pub fn wal(&self) -> PathBuf {
         self.dir.as_ref().map(DataDir::wal).unwrap_or_default()
     }
 
-    /// The file in which the index is found quickly at the next start.
+    /// The path of the index checkpoint, which speeds up the first start.
     pub fn checkpoint(&self) -> Option<PathBuf> {
         Some(self.dir.as_ref()?.generations().checkpoint())
     }
 
-    /// A new file on its disk that has no name, and so is gone when it is closed.
-    ///
-    /// # Errors
-    /// The file system refused.
+    /// Creates an unlinked scratch file on the target's disk; it vanishes when closed.
     pub fn scratch(&self) -> Result<File, StorageError> {
-        let path = self.built.join(SCRATCH);
+        let path = self.staging.join(SCRATCH);
         let mut options = File::options();
         let options = options.read(true).write(true).create_new(true).mode(0o600);
         let file = options.open(&path).map_err(StorageError::io("create", &path))?;
@@ -120,15 +114,14 @@ impl NewDataDir {
         Ok(file)
     }
 
-    /// A free name for a folder on its disk, which must be gone before [`Self::finish`].
+    /// An unused path for a scratch directory on the target's disk. Remove it before
+    /// [`Self::finish`].
     pub fn scratch_folder(&self) -> PathBuf {
-        self.built.join(SCRATCH).with_extension("d")
+        self.staging.join(SCRATCH).with_extension("d")
     }
 
-    /// Makes it the data directory of a member, which `identity` names. What is in it must be durable and closed.
-    ///
-    /// # Errors
-    /// The file system refused.
+    /// Turns the staging directory into the data directory of the member `identity`. Its contents
+    /// must be durable and closed.
     pub fn finish(mut self, identity: &[u8]) -> Result<(), StorageError> {
         if let Some(mut dir) = self.dir.take() {
             dir.mark_started(identity)?;
@@ -137,26 +130,26 @@ impl NewDataDir {
         let exists = self.target.exists();
         let owner = fs::metadata(&self.target).ok().map(|there| (there.uid(), there.gid()));
         if let Some(owner) = owner {
-            // Its user would not be able to read what root writes for it.
-            give(&self.built, owner)?;
+            // The data directory's owner could not read files written by root, so chown them.
+            chown_tree(&self.staging, owner)?;
             for made in self.made.iter().filter(|made| is_within(made, &self.target)) {
-                give(made, owner)?;
+                chown_tree(made, owner)?;
             }
             if let Some((wal, _)) = &self.wal {
-                give(wal, owner)?;
+                chown_tree(wal, owner)?;
             }
         }
         if exists {
-            // The first step makes the member. Earlier releases need the second, too.
+            // Moving `member/` commits the new data directory; old releases also need `format`.
             for name in [MEMBER, FORMAT] {
-                rename(&self.built.join(name), &self.target.join(name))?;
+                rename(&self.staging.join(name), &self.target.join(name))?;
                 self.is_moved = true;
                 format::sync_dir(&self.target)?;
             }
             self.is_finished = true;
-            fs::remove_dir_all(&self.built).map_err(StorageError::io("remove", &self.built))?;
+            fs::remove_dir_all(&self.staging).map_err(StorageError::io("remove", &self.staging))?;
         } else {
-            rename(&self.built, &self.target)?;
+            rename(&self.staging, &self.target)?;
             self.is_finished = true;
             let above = self.target.parent().filter(|above| !above.as_os_str().is_empty());
             format::sync_dir(above.unwrap_or(Path::new(".")))?;
@@ -177,8 +170,8 @@ impl Drop for NewDataDir {
             return;
         }
         self.dir = None;
-        // Nothing more can be done about what cannot be removed: the error on its way says what is wrong.
-        let _ = fs::remove_dir_all(&self.built);
+        // Cleanup is best effort: the error that caused this drop is already being reported.
+        let _ = fs::remove_dir_all(&self.staging);
         if self.is_moved {
             let _ = fs::remove_dir_all(self.target.join(MEMBER));
             let _ = fs::remove_file(self.target.join(FORMAT));
@@ -199,7 +192,8 @@ impl Drop for NewDataDir {
     }
 }
 
-/// Refuses folders that hold something. What a member keeps beside `member/` is in nobody's way, nor is the folder of the log.
+/// Refuses a target or WAL directory that is not empty. etcd's own files beside `member/`, and the
+/// path to the WAL directory, are allowed.
 fn check_is_vacant(target: &Path, wal: Option<&Path>) -> Result<(), StorageError> {
     let is_harmless = |path: &PathBuf| {
         if path.ends_with(FORMAT) {
@@ -221,16 +215,17 @@ fn check_is_vacant(target: &Path, wal: Option<&Path>) -> Result<(), StorageError
     }
 }
 
-/// Removes what a run has left that was killed. A lock in it says whether it is still at work.
-fn clear_rest(built: &Path, target: &Path, wal: Option<&Path>) -> Result<(), StorageError> {
-    let _idle = datadir::claim(built, "data-dir")?;
-    let (header, moved) = (built.join(FORMAT), target.join(MEMBER));
+/// Removes the remains of a killed run. Fails if the staging directory is still locked by a live
+/// one.
+fn clear_killed_run(staging: &Path, target: &Path, wal: Option<&Path>) -> Result<(), StorageError> {
+    let _idle = datadir::claim(staging, "data-dir")?;
+    let (header, moved) = (staging.join(FORMAT), target.join(MEMBER));
     let has_member =
         moved.join(FORMAT).exists() || (moved.exists() && target.join(FORMAT).exists());
     if !has_member {
-        // An earlier release, killed between moving `member/` and its header.
+        // Undo a tool of an older release, killed after moving `member/` but before `format`.
         let is_complete = format::read(&header)?.is_some_and(|header| header.identity().is_some());
-        if is_complete && !built.join(MEMBER).exists() && moved.exists() {
+        if is_complete && !staging.join(MEMBER).exists() && moved.exists() {
             fs::remove_dir_all(&moved).map_err(StorageError::io("remove", &moved))?;
         }
         if let Some(wal) = wal.filter(|wal| wal.join(MARK).exists()) {
@@ -240,17 +235,17 @@ fn clear_rest(built: &Path, target: &Path, wal: Option<&Path>) -> Result<(), Sto
             fs::remove_file(wal.join(MARK)).map_err(StorageError::io("remove", &wal.join(MARK)))?;
         }
     }
-    // The header first: what is left of the rest must not look complete.
+    // Remove the format file first, so that a half-removed staging directory never looks complete.
     let _absent = fs::remove_file(&header);
-    fs::remove_dir_all(built).map_err(StorageError::io("remove", built))
+    fs::remove_dir_all(staging).map_err(StorageError::io("remove", staging))
 }
 
 fn rename(from: &Path, to: &Path) -> Result<(), StorageError> {
     fs::rename(from, to).map_err(StorageError::io("rename to", to))
 }
 
-/// Gives a folder with its contents to whom the directory belongs that it becomes a part of; only root can.
-fn give(path: &Path, (user, group): (u32, u32)) -> Result<(), StorageError> {
+/// Changes the owner of a directory tree. Does nothing without the privilege to do so.
+fn chown_tree(path: &Path, (user, group): (u32, u32)) -> Result<(), StorageError> {
     let own = fs::symlink_metadata(path).map_err(StorageError::io("inspect", path))?;
     if (own.uid(), own.gid()) != (user, group) {
         match lchown(path, Some(user), Some(group)) {
@@ -259,7 +254,7 @@ fn give(path: &Path, (user, group): (u32, u32)) -> Result<(), StorageError> {
         }
     }
     if own.is_dir() {
-        list(path)?.iter().try_for_each(|inner| give(inner, (user, group)))?;
+        list(path)?.iter().try_for_each(|inner| chown_tree(inner, (user, group)))?;
     }
     Ok(())
 }
@@ -276,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn it_appears_as_a_whole_where_nothing_was_and_in_an_empty_folder() {
+    fn a_new_data_dir_appears_atomically_at_a_new_path_and_in_an_empty_directory() {
         let parent = tempfile::tempdir().unwrap();
         let (missing, empty) = (parent.path().join("a/b"), parent.path().join("mounted"));
         fs::create_dir_all(empty.join("lost+found")).unwrap();
@@ -294,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_finished_leaves_nothing() {
+    fn an_unfinished_data_dir_leaves_nothing() {
         let parent = tempfile::tempdir().unwrap();
         let (missing, empty) = (parent.path().join("a/b"), parent.path().join("mounted"));
         let (new_log, log) = (parent.path().join("new"), parent.path().join("log"));
@@ -311,13 +306,13 @@ mod tests {
     }
 
     #[test]
-    fn what_a_killed_run_left_is_in_nobodys_way_and_a_running_one_is() {
+    fn a_killed_run_is_cleaned_up_and_a_live_one_is_refused() {
         let parent = tempfile::tempdir().unwrap();
         let target = parent.path().join("d");
         let running = NewDataDir::begin(&target, None).unwrap();
         let second = NewDataDir::begin(&target, None).err().unwrap();
         assert!(matches!(second, StorageError::Locked { .. }), "{second}");
-        let left = running.built.clone();
+        let left = running.staging.clone();
         drop(running);
         fs::create_dir_all(left.join(MEMBER)).unwrap();
         NewDataDir::begin(&target, None).unwrap().finish(b"me").unwrap();

@@ -1,4 +1,5 @@
-//! The data directory of a proxy: where the members of its cluster are, in the file that etcd has for it.
+//! The data directory of a v2 proxy. It holds the members' peer URLs in `proxy/cluster`, in the Go
+//! etcd's format.
 
 use std::fs::File;
 use std::io::Read;
@@ -12,10 +13,10 @@ use super::datadir::{
 use super::error::StorageError;
 use super::format;
 
-/// Longer files are not ours; thousands of members fit in.
+/// Size limit for reading `proxy/cluster`; enough for thousands of members.
 const MAX_BYTES: u64 = 1 << 20;
 
-/// Such a directory, locked for this process until dropped.
+/// A proxy's data directory, locked until this value is dropped.
 #[derive(Debug)]
 pub struct ProxyDir {
     file: PathBuf,
@@ -28,24 +29,21 @@ struct Cluster {
     peer_urls: Vec<String>,
 }
 
-/// Whose a data directory is.
+/// What kind of process a data directory belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Owner {
-    /// Not in use yet.
     Nobody,
-    /// A member's, which has served.
     Member,
-    /// A proxy's.
     Proxy,
 }
 
-/// Whose a data directory is.
+/// Determines whether a data directory belongs to a member or a proxy, or is unused.
 pub fn owner(root: &Path) -> Owner {
     match find_member(&Layout::new(root, None)) {
         Ok(None) | Err(StorageError::Foreign { .. }) if file(root).exists() => Owner::Proxy,
         Ok(None) => Owner::Nobody,
-        // What cannot be read is no reason to forget a member, and the Go etcd starts no more where a proxy's folder
-        // is beside its store.
+        // An unreadable directory counts as a member's. So does a Go etcd's store, because that
+        // etcd refuses to start once `proxy/` exists beside it.
         Ok(Some(_)) | Err(_) => Owner::Member,
     }
 }
@@ -55,11 +53,8 @@ fn file(root: &Path) -> PathBuf {
 }
 
 impl ProxyDir {
-    /// Opens or creates the directory. What the first start of a member left behind that found no place in its
-    /// cluster is removed.
-    ///
-    /// # Errors
-    /// It is in use, or cannot be written.
+    /// Opens or creates a proxy's data directory. Removes the remains of a first start that failed
+    /// to join a cluster as a member.
     pub fn open(root: &Path, wal_dir: Option<&Path>) -> Result<Self, StorageError> {
         let lock = claim(root, "data-dir")?;
         discard_first_start(root, wal_dir)?;
@@ -67,13 +62,12 @@ impl ProxyDir {
         Ok(Self { file: file(root), _lock: lock })
     }
 
-    /// The file that makes this a proxy's directory.
+    /// The path of `proxy/cluster`, whose existence marks the directory as a proxy's.
     pub fn file(&self) -> &Path {
         &self.file
     }
 
-    /// The peer URLs of the members as they were last known; none if that cannot be read, as after a crash of
-    /// another program.
+    /// The members' last known peer URLs; empty if the file is missing or unreadable.
     pub fn peer_urls(&self) -> Vec<String> {
         let mut text = Vec::new();
         let read =
@@ -84,17 +78,14 @@ impl ProxyDir {
                 tracing::warn!(path = %self.file.display(), %error, "cannot read where the members are; looking for them as the flags say");
                 Vec::new()
             }
-            // There is none before the first start.
+            // The file of stored peer URLs does not exist before the proxy's first start.
             Err(_) => Vec::new(),
         }
     }
 
-    /// Replaces them.
-    ///
-    /// # Errors
-    /// They cannot be written.
+    /// Atomically replaces the stored peer URLs.
     pub fn remember(&self, peer_urls: &[String]) -> Result<(), StorageError> {
-        // A list of texts can always be written.
+        // Serializing a list of strings cannot fail.
         let cluster = Cluster { peer_urls: peer_urls.to_vec() };
         let text = serde_json::to_vec(&cluster).unwrap_or_default();
         format::write_atomically(&self.file, &text)
@@ -112,7 +103,7 @@ mod tests {
     fn the_members_are_remembered_in_etcds_form() {
         let home = tempfile::tempdir().unwrap();
         let urls = vec!["http://a:1".to_owned(), "http://b:1".to_owned()];
-        // A member that was refused.
+        // Leave behind the files of a member that was refused at its first start.
         drop(DataDir::open(home.path(), None).unwrap());
         assert_eq!(owner(home.path()), Owner::Nobody);
         let dir = ProxyDir::open(home.path(), None).unwrap();

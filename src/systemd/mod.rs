@@ -1,4 +1,4 @@
-//! The service manager's notify protocol.
+//! systemd's notification protocol, sd_notify(3).
 
 mod notify;
 

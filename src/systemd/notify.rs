@@ -1,155 +1,173 @@
-//! Reports the state of the daemon to the service manager, one datagram per message.
+//! Sends readiness, status and watchdog messages to systemd through the sd-notify crate.
+//!
+//! Two gaps of sd-notify 0.5 are covered here:
+//! * Its send blocks without a timeout while systemd's queue is full, which must not stall a tokio
+//!   worker. So a thread of its own sends the messages.
+//! * It treats `NOTIFY_SOCKET=@name` as a path, whereas sd_notify(3) defines it as an abstract
+//!   socket. See [`send_abstract`].
 
-use std::ffi::OsStr;
 use std::io;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
-use std::sync::Arc;
+use std::sync::mpsc::{self, Sender};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use rustix::time::{ClockId, clock_gettime};
+use sd_notify::NotifyState;
 
-/// How long a message that changes what the manager takes the daemon for waits to get through.
-const PATIENCE: Duration = Duration::from_secs(1);
+/// Timeout for sending a notification of a state change to systemd.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
+/// Periodic systemd notifications are dropped while this many are queued.
+const MAX_QUEUED: usize = 64;
 
-/// The daemon's line to the service manager; without one, every call does nothing.
+/// The connection to the service manager. Without one, every method does nothing.
 ///
-/// Messages are sent on the caller. Those that come again anyway never wait; those that come once wait a
-/// second for a manager that does not listen. What does not get through is logged, and the daemon goes on, as
-/// etcd does.
+/// As in etcd, a message that cannot be sent is logged and the server carries on.
 #[derive(Clone, Debug, Default)]
 pub struct Notifier {
-    manager: Option<Arc<Manager>>,
+    queue: Option<Arc<Sender<Job>>>,
     watchdog: Option<Duration>,
 }
 
-#[derive(Debug)]
-struct Manager {
-    socket: UnixDatagram,
-    /// For what must arrive: waits at most [`PATIENCE`] for room in the manager's queue.
-    patient: UnixDatagram,
-    address: SocketAddr,
+enum Job {
+    Send {
+        states: Vec<NotifyState<'static>>,
+        status: Option<String>,
+        /// Held only so that the weak count of the queue's `Arc` counts unsent notifications.
+        _queued: Weak<Sender<Job>>,
+    },
+    /// Asks the sending thread to reply once all earlier systemd notifications are sent.
+    Flush(Sender<()>),
 }
 
 impl Notifier {
-    /// Reads `NOTIFY_SOCKET`, `WATCHDOG_USEC` and `WATCHDOG_PID`, which are left as they are.
+    /// Reads `NOTIFY_SOCKET`, `WATCHDOG_USEC` and `WATCHDOG_PID`, and leaves them set.
     pub fn from_env() -> Self {
-        let var = |name| std::env::var_os(name).filter(|value| !value.is_empty());
-        let notifier = var("NOTIFY_SOCKET").map_or_else(Self::default, |socket| Self::to(&socket));
-        let text = |name| var(name).and_then(|value| value.into_string().ok());
-        let pid = text("WATCHDOG_PID");
-        notifier.with_watchdog(text("WATCHDOG_USEC").as_deref(), pid.as_deref())
-    }
-
-    /// A notifier that talks to `socket`: a path, or an abstract name after `@`.
-    pub fn to(socket: &OsStr) -> Self {
-        let manager = match open(socket) {
-            Ok(manager) => Some(Arc::new(manager)),
-            Err(error) => {
-                tracing::warn!(?socket, error = %error, "cannot talk to the service manager");
-                None
-            }
+        let socket = std::env::var_os("NOTIFY_SOCKET").filter(|socket| !socket.is_empty());
+        let Some(socket) = socket else { return Self::default() };
+        let notifier = match socket.as_bytes().strip_prefix(b"@").map(<[u8]>::to_vec) {
+            Some(name) => Self::start(move |states| send_abstract(&name, states)),
+            None => Self::start(sd_notify::notify),
         };
-        Self { manager, watchdog: None }
+        Self {
+            watchdog: sd_notify::watchdog_enabled().filter(|limit| !limit.is_zero()),
+            ..notifier
+        }
     }
 
-    /// Takes the watchdog period from what the variables say; it counts only for this process.
-    #[must_use]
-    pub fn with_watchdog(mut self, usec: Option<&str>, pid: Option<&str>) -> Self {
-        let ours = pid.is_none_or(|pid| pid == std::process::id().to_string());
-        let period = usec.and_then(|usec| usec.parse().ok()).filter(|usec| *usec > 0 && ours);
-        self.watchdog = period.map(Duration::from_micros);
-        self
+    /// Starts the thread that notifies systemd; it ends when the last notifier clone is dropped.
+    fn start(send: impl Fn(&[NotifyState<'_>]) -> io::Result<()> + Send + 'static) -> Self {
+        let (queue, jobs) = mpsc::channel();
+        let thread = std::thread::Builder::new().name("sd-notify".into()).spawn(move || {
+            for job in jobs {
+                match job {
+                    Job::Send { states, status, _queued } => {
+                        let status = status.as_deref().map(NotifyState::Status);
+                        let states = [&states[..], status.as_slice()].concat();
+                        if let Err(error) = send(&states) {
+                            tracing::error!(%error, ?states, "failed to notify systemd");
+                        }
+                    }
+                    Job::Flush(done) => _ = done.send(()),
+                }
+            }
+        });
+        if let Err(error) = &thread {
+            tracing::warn!(%error, "cannot talk to the service manager");
+        }
+        Self { queue: thread.is_ok().then(|| Arc::new(queue)), watchdog: None }
     }
 
-    /// The daemon serves now (also after a reload).
+    /// Whether a service manager is listening.
+    pub fn is_connected(&self) -> bool {
+        self.queue.is_some()
+    }
+
+    /// Reports that the server is serving, after its start or after a reload.
     pub fn ready(&self, status: &str) {
-        self.insist(&format!("READY=1\nSTATUS={}", one_line(status)));
+        self.enqueue(vec![NotifyState::Ready], Some(status));
+        self.flush();
     }
 
-    /// One line for people, shown by `systemctl status`.
-    pub fn status(&self, status: &str) {
-        self.send(&format!("STATUS={}", one_line(status)));
-    }
-
-    /// Asks for so much time from now on, whatever the limit of the present phase; service managers before
-    /// systemd 236 do not hear it.
-    pub fn extend(&self, time: Duration) {
-        self.send(&format!("EXTEND_TIMEOUT_USEC={}", time.as_micros()));
-    }
-
-    /// Whether there is a service manager.
-    pub fn is_heard(&self) -> bool {
-        self.manager.is_some()
-    }
-
-    /// A reload begins; [`Self::ready`] ends it.
+    /// Reports that a reload has begun; [`Self::ready`] ends it.
     pub fn reloading(&self) {
-        let now = clock_gettime(ClockId::Monotonic);
-        let usec = i128::from(now.tv_sec) * 1_000_000 + i128::from(now.tv_nsec) / 1_000;
-        self.insist(&format!("RELOADING=1\nMONOTONIC_USEC={usec}"));
+        let mut states = vec![NotifyState::Reloading];
+        states.extend(NotifyState::monotonic_usec_now());
+        self.enqueue(states, None);
+        self.flush();
     }
 
-    /// The daemon begins to stop.
     pub fn stopping(&self, status: &str) {
-        self.insist(&format!("STOPPING=1\nSTATUS={}", one_line(status)));
+        self.enqueue(vec![NotifyState::Stopping], Some(status));
+        self.flush();
     }
 
-    /// How often [`Self::ping`] is due: half of what the manager allows; `None` if it watches not.
+    /// Sets the line that `systemctl status` shows.
+    pub fn status(&self, status: &str) {
+        self.enqueue_periodic(Vec::new(), Some(status));
+    }
+
+    /// Extends the timeout of the current start or stop to `time` from now. Needs systemd 236.
+    pub fn extend_timeout(&self, time: Duration) {
+        let micros = u32::try_from(time.as_micros()).unwrap_or(u32::MAX);
+        self.enqueue_periodic(vec![NotifyState::ExtendTimeoutUsec(micros)], None);
+    }
+
+    /// How often [`Self::ping`] is due: half of `WatchdogSec`, as sd_watchdog_enabled(3) advises.
     pub fn watchdog_interval(&self) -> Option<Duration> {
-        self.manager.as_ref().and(self.watchdog).map(|period| period / 2)
+        self.watchdog.map(|limit| limit / 2)
     }
 
-    /// Feeds the watchdog.
+    /// Resets the watchdog timer.
     pub fn ping(&self) {
-        self.send("WATCHDOG=1");
+        self.enqueue_periodic(vec![NotifyState::Watchdog], None);
     }
 
-    fn send(&self, message: &str) {
-        if let Some(manager) = &self.manager {
-            manager.send(&manager.socket, message);
+    /// Blocks until the queued messages are sent, for at most [`FLUSH_TIMEOUT`].
+    pub fn flush(&self) {
+        let (done, sent) = mpsc::channel();
+        if self.queue.as_ref().is_some_and(|queue| queue.send(Job::Flush(done)).is_ok()) {
+            let _ = sent.recv_timeout(FLUSH_TIMEOUT);
         }
     }
 
-    fn insist(&self, message: &str) {
-        if let Some(manager) = &self.manager {
-            manager.send(&manager.patient, message);
+    fn enqueue_periodic(&self, states: Vec<NotifyState<'static>>, status: Option<&str>) {
+        if self.queue.as_ref().is_some_and(|queue| Arc::weak_count(queue) < MAX_QUEUED) {
+            self.enqueue(states, status);
         }
+    }
+
+    fn enqueue(&self, states: Vec<NotifyState<'static>>, status: Option<&str>) {
+        let Some(queue) = &self.queue else { return };
+        // A line break in the status would start another `NAME=value` line of sd_notify(3).
+        let status = status.map(|status| status.replace(['\n', '\r'], " "));
+        let _ = queue.send(Job::Send { states, status, _queued: Arc::downgrade(queue) });
     }
 }
 
-impl Manager {
-    fn send(&self, socket: &UnixDatagram, message: &str) {
-        if let Err(error) = socket.send_to_addr(message.as_bytes(), &self.address) {
-            tracing::error!(%error, message, "failed to notify systemd");
-        }
-    }
-}
-
-fn open(socket: &OsStr) -> io::Result<Manager> {
-    let address = match socket.as_bytes().strip_prefix(b"@") {
-        Some(name) => SocketAddr::from_abstract_name(name)?,
-        None => SocketAddr::from_pathname(socket)?,
-    };
-    let socket = UnixDatagram::unbound()?;
-    // A full queue of the manager must not hold up a reload or the watchdog.
-    socket.set_nonblocking(true)?;
-    let patient = UnixDatagram::unbound()?;
-    patient.set_write_timeout(Some(PATIENCE))?;
-    Ok(Manager { socket, patient, address })
-}
-
-/// A line break would begin another assignment.
-fn one_line(text: &str) -> String {
-    text.replace(['\n', '\r'], " ")
+/// `sd_notify::notify` for a socket in Linux's abstract namespace.
+fn send_abstract(name: &[u8], states: &[NotifyState<'_>]) -> io::Result<()> {
+    let lines: Vec<String> = states.iter().map(ToString::to_string).collect();
+    let address = SocketAddr::from_abstract_name(name)?;
+    UnixDatagram::unbound()?.send_to_addr(lines.join("\n").as_bytes(), &address).map(drop)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    const LONG: Duration = Duration::from_secs(10);
+    const LONG: Duration = Duration::from_secs(60);
+
+    /// A notifier and the abstract socket that it sends to.
+    fn connected(test: &str) -> (Notifier, UnixDatagram) {
+        let directory = tempfile::tempdir().unwrap();
+        let name = format!("{test}{}", directory.path().file_name().unwrap().display());
+        let socket =
+            UnixDatagram::bind_addr(&SocketAddr::from_abstract_name(&name).unwrap()).unwrap();
+        socket.set_read_timeout(Some(LONG)).unwrap();
+        (Notifier::start(move |states| send_abstract(name.as_bytes(), states)), socket)
+    }
 
     fn received(socket: &UnixDatagram) -> String {
         let mut buffer = [0; 512];
@@ -158,71 +176,40 @@ mod tests {
     }
 
     #[test]
-    fn a_manager_hears_the_whole_life() {
-        let dir = tempfile::tempdir().unwrap();
-        let path = dir.path().join("notify");
-        let manager = UnixDatagram::bind(&path).unwrap();
-        manager.set_read_timeout(Some(LONG)).unwrap();
-        let notifier = Notifier::to(path.as_os_str());
+    fn every_state_reaches_an_abstract_socket() {
+        let (notifier, manager) = connected("states");
         notifier.ready("serving\nREADY=0");
         assert_eq!(received(&manager), "READY=1\nSTATUS=serving READY=0");
         notifier.reloading();
         let reload = received(&manager);
         let usec = reload.strip_prefix("RELOADING=1\nMONOTONIC_USEC=").unwrap();
         assert!(usec.parse::<u64>().unwrap() > 0);
-        notifier.extend(LONG);
+        notifier.extend_timeout(Duration::from_secs(10));
         assert_eq!(received(&manager), "EXTEND_TIMEOUT_USEC=10000000");
         notifier.ping();
         assert_eq!(received(&manager), "WATCHDOG=1");
-        notifier.stopping("told to");
-        assert_eq!(received(&manager), "STOPPING=1\nSTATUS=told to");
+        notifier.status("up");
+        assert_eq!(received(&manager), "STATUS=up");
+        notifier.stopping("signal");
+        assert_eq!(received(&manager), "STOPPING=1\nSTATUS=signal");
     }
 
     #[test]
-    fn what_comes_once_waits_for_a_manager_that_is_busy() {
-        let dir = tempfile::tempdir().unwrap();
-        let path = dir.path().join("notify");
-        let manager = UnixDatagram::bind(&path).unwrap();
-        manager.set_read_timeout(Some(LONG)).unwrap();
-        let notifier = Notifier::to(path.as_os_str());
-        // More than the queue of any socket takes.
-        (0..10_000).for_each(|_| notifier.ping());
+    fn a_busy_manager_loses_pings_but_not_readiness() {
+        let (notifier, manager) = connected("busy");
+        // Send more watchdog pings than any socket can queue.
+        (0..100_000).for_each(|_| notifier.ping());
         let ready = std::thread::spawn(move || notifier.ready("up"));
-        while received(&manager) == "WATCHDOG=1" {}
+        let pings = (0..).take_while(|_| received(&manager) == "WATCHDOG=1").count();
+        assert!(pings < 100_000);
         ready.join().unwrap();
     }
 
     #[test]
-    fn abstract_sockets_work() {
-        let name = format!("etcd-notify-test-{}", std::process::id());
-        let address = SocketAddr::from_abstract_name(&name).unwrap();
-        let manager = UnixDatagram::bind_addr(&address).unwrap();
-        manager.set_read_timeout(Some(LONG)).unwrap();
-        Notifier::to(OsStr::new(&format!("@{name}"))).status("up");
-        assert_eq!(received(&manager), "STATUS=up");
-    }
-
-    #[test]
-    fn the_watchdog_counts_for_this_process_only() {
-        let dir = tempfile::tempdir().unwrap();
-        let path = dir.path().join("notify");
-        let _manager = UnixDatagram::bind(&path).unwrap();
-        let of = |usec, pid: Option<&str>| {
-            Notifier::to(path.as_os_str()).with_watchdog(usec, pid).watchdog_interval()
-        };
-        let own = std::process::id().to_string();
-        assert_eq!(of(Some("3000000"), Some(&own)), Some(Duration::from_millis(1500)));
-        assert_eq!(of(Some("3000000"), None), Some(Duration::from_millis(1500)));
-        assert_eq!(of(Some("3000000"), Some("1")), None);
-        assert_eq!(of(Some("0"), None), None);
-        assert_eq!(of(None, None), None);
-    }
-
-    #[test]
-    fn without_a_manager_nothing_happens() {
-        let silent = Notifier::default().with_watchdog(Some("1000"), None);
+    fn a_missing_manager_is_harmless() {
+        let silent = Notifier::default();
         silent.ready("up");
         assert_eq!(silent.watchdog_interval(), None);
-        Notifier::to(OsStr::new("/nonexistent/notify")).ready("nobody listens");
+        Notifier::start(|_| Err(io::ErrorKind::NotFound.into())).ready("nobody listens");
     }
 }

@@ -1,8 +1,8 @@
-//! Runs futures that mostly wake each other as one task of the runtime.
+//! Runs openraft's futures, which mostly wake each other, inside one tokio task.
 //!
-//! Waking one of them is a push onto a queue then. Were each a task, the second that is woken within one turn would
-//! have the runtime wake another thread to run it, which costs more than what they do for a small request. In return
-//! no two of them run at the same time.
+//! As separate tasks, the second one woken during a poll would make tokio unpark another worker,
+//! which costs more than the work for a small request. Here a wake-up is a push onto a queue. The
+//! price is that the futures never run in parallel. See docs/decisions.md.
 
 use std::future::{Future, poll_fn};
 use std::mem::take;
@@ -19,75 +19,81 @@ use tokio::runtime::Handle;
 use super::Repoll;
 
 tokio::task_local! {
-    /// The crew whose member runs.
-    static CREW: Arc<FutureSet>;
+    /// The set of futures sharing one tokio task to which [`spawn`] currently adds.
+    static CURRENT_SET: Arc<FutureSet>;
 }
 
-type Member = Pin<Box<dyn Future<Output = ()> + Send>>;
+type BoxedFuture = Pin<Box<dyn Future<Output = ()> + Send>>;
 
-/// Futures that run together for as long as there are any.
+/// Futures that share one tokio task, which exists while the set is not empty.
 #[derive(Default)]
 pub(crate) struct FutureSet {
-    new: Mutex<New>,
+    incoming: Mutex<Incoming>,
     task: AtomicWaker,
 }
 
 #[derive(Default)]
-struct New {
-    members: Vec<Member>,
-    /// The task of the crew runs, and looks here again before it ends.
-    is_at_work: bool,
+struct Incoming {
+    queue: Vec<BoxedFuture>,
+    /// Whether the tokio task that polls these futures exists; it rechecks the queue before ending.
+    is_running: bool,
 }
 
 impl FutureSet {
-    /// Has whatever `founder` spawns with [`spawn`], and what that spawns in turn, run as one task. The founder
-    /// itself is none of them.
-    pub(crate) async fn found<F: Future>(founder: F) -> F::Output {
-        CREW.scope(Arc::default(), founder).await
+    /// Runs `parent` so that the futures it passes to [`spawn`], and their descendants, share one
+    /// task. `parent` itself stays in the caller's task.
+    pub(crate) async fn scope<F: Future>(parent: F) -> F::Output {
+        CURRENT_SET.scope(Arc::default(), parent).await
     }
 
-    fn join(self: &Arc<Self>, member: Member) {
-        let mut new = self.new.lock();
-        new.members.push(member);
-        if new.is_at_work {
-            drop(new);
+    fn join(self: &Arc<Self>, future: BoxedFuture) {
+        let mut incoming = self.incoming.lock();
+        incoming.queue.push(future);
+        if incoming.is_running {
+            drop(incoming);
             self.task.wake();
         } else {
-            new.is_at_work = true;
-            drop(new);
-            start(Arc::clone(self).work());
+            incoming.is_running = true;
+            drop(incoming);
+            start(Arc::clone(self).run());
         }
     }
 
-    async fn work(self: Arc<Self>) {
-        let mut members = FuturesUnordered::new();
-        poll_fn(|context| CREW.sync_scope(Arc::clone(&self), || self.turn(&mut members, context)))
-            .await;
+    async fn run(self: Arc<Self>) {
+        let mut queue = FuturesUnordered::new();
+        poll_fn(|context| {
+            CURRENT_SET.sync_scope(Arc::clone(&self), || self.poll_all(&mut queue, context))
+        })
+        .await;
     }
 
-    /// Polls all woken futures; ready when none is left.
-    fn turn(&self, members: &mut FuturesUnordered<Member>, context: &mut Context<'_>) -> Poll<()> {
+    /// Polls all woken futures of the set; ready when every future has completed.
+    fn poll_all(
+        &self,
+        queue: &mut FuturesUnordered<BoxedFuture>,
+        context: &mut Context<'_>,
+    ) -> Poll<()> {
         self.task.register(context.waker());
         loop {
             {
-                let mut new = self.new.lock();
-                members.extend(take(&mut new.members));
-                if members.is_empty() {
-                    new.is_at_work = false;
+                let mut incoming = self.incoming.lock();
+                queue.extend(take(&mut incoming.queue));
+                if queue.is_empty() {
+                    incoming.is_running = false;
                     return Poll::Ready(());
                 }
             }
-            if members.poll_next_unpin(context).is_pending() {
+            if queue.poll_next_unpin(context).is_pending() {
                 return Poll::Pending;
             }
         }
     }
 }
 
-/// Runs `future` to its end, joined to the calling task's group or, without one, as a task.
+/// Adds `future` to the current [`FutureSet`], or spawns a tokio task if there is none.
 pub(crate) fn spawn(future: impl Future<Output = ()> + Send + 'static) {
-    match CREW.try_with(Arc::clone) {
-        Ok(crew) => crew.join(Box::pin(future)),
+    match CURRENT_SET.try_with(Arc::clone) {
+        Ok(set) => set.join(Box::pin(future)),
         Err(_) => start(future),
     }
 }
@@ -103,42 +109,41 @@ mod tests {
 
     use super::*;
 
-    /// Tells in which task it runs.
-    fn tell(ids: &mpsc::UnboundedSender<Id>) -> impl Future<Output = ()> + Send + 'static {
+    fn send_task_id(ids: &mpsc::UnboundedSender<Id>) -> impl Future<Output = ()> + Send + 'static {
         let ids = ids.clone();
         async move { ids.send(id()).unwrap() }
     }
 
     #[tokio::test]
-    async fn what_a_founder_spawns_and_what_that_spawns_is_one_task() {
-        let (ids, mut told) = mpsc::unbounded_channel();
+    async fn queuespawned_within_a_scope_share_one_task() {
+        let (ids, mut received) = mpsc::unbounded_channel();
         let (go, gone) = oneshot::channel::<()>();
-        FutureSet::found(async {
-            spawn(tell(&ids));
+        FutureSet::scope(async {
+            spawn(send_task_id(&ids));
             let ids = ids.clone();
             spawn(async move {
                 gone.await.unwrap();
-                spawn(tell(&ids));
+                spawn(send_task_id(&ids));
                 ids.send(id()).unwrap();
             });
         })
         .await;
-        spawn(tell(&ids));
-        let first = [told.recv().await.unwrap(), told.recv().await.unwrap()];
+        spawn(send_task_id(&ids));
+        let first = [received.recv().await.unwrap(), received.recv().await.unwrap()];
         assert_ne!(first[0], first[1], "one was spawned outside");
         go.send(()).unwrap();
-        let then = [told.recv().await.unwrap(), told.recv().await.unwrap()];
+        let then = [received.recv().await.unwrap(), received.recv().await.unwrap()];
         assert_eq!(then[0], then[1]);
         assert!(first.contains(&then[0]));
     }
 
     #[tokio::test]
-    async fn a_crew_that_has_ended_begins_anew() {
-        let (ids, mut told) = mpsc::unbounded_channel();
-        FutureSet::found(async {
+    async fn an_empty_set_restarts_its_task() {
+        let (ids, mut received) = mpsc::unbounded_channel();
+        FutureSet::scope(async {
             for _ in 0..3 {
-                spawn(tell(&ids));
-                told.recv().await.unwrap();
+                spawn(send_task_id(&ids));
+                received.recv().await.unwrap();
             }
         })
         .await;

@@ -1,9 +1,8 @@
-//! Supervised tasks and the order they stop in.
+//! Supervised tasks, and the order in which they stop.
 //!
-//! Every task and thread of the daemon is started by a [`Supervisor`]: it has a name, belongs to a
-//! [`Stage`], learns from a [`Stop`] when to end, and is named in the log when it overruns the
-//! deadline of its stage. A panic or a storage fault in any of them is a fault of the whole process.
-//! [`Signals`] turns the signals of the operating system into values.
+//! A [`Supervisor`] starts every task and thread of the server. Each has a name and a [`Stage`],
+//! and ends when its [`Stop`] token fires. A panic or storage error in any of them stops the
+//! process.
 
 pub(crate) mod joined;
 mod requeue;

@@ -1,8 +1,8 @@
-//! Lets a task go on that was woken while it ran.
+//! Polls a task again at once if it was woken during its own poll.
 //!
-//! The runtime takes such a task for one that gives way to others: it goes to the end of the queue, and if another
-//! thread sleeps, it is woken to run it. Most of our tasks are woken so all the time, a connection by each of its own
-//! answers, and on a server with little to do those threads cost more than the answers.
+//! tokio treats such a task as yielding: it moves it to the back of the run queue and unparks an
+//! idle worker. Our connection tasks wake themselves with every response, and on a lightly loaded
+//! server the unparking costs more than the response. See docs/decisions.md.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -12,25 +12,25 @@ use std::task::{Context, Poll, Wake, Waker};
 
 use futures::task::AtomicWaker;
 
-/// How often a task may go on before others have their turn.
-const TURNS: usize = 8;
+/// The limit on consecutive polls, after which the task yields to tokio.
+const MAX_POLLS: usize = 8;
 
-/// A future that is polled again at once when it was woken meanwhile.
+/// A future that is polled again at once if it was woken during its poll.
 pub(crate) struct Repoll<F> {
     future: Pin<Box<F>>,
     wakeup: Arc<TaskWaker>,
     waker: Waker,
 }
 
-/// Wakes the task, unless it runs.
+/// Forwards a wake-up to tokio only while the future is not being polled.
 struct TaskWaker {
     state: AtomicU8,
     task: AtomicWaker,
 }
 
-/// The future is polled.
-const RUNS: u8 = 1;
-/// It was woken since its last turn began.
+/// State bit: the future is being polled.
+const POLLING: u8 = 1;
+/// State bit: the future was woken since its last poll began.
 const WOKEN: u8 = 2;
 
 impl<F: Future> Repoll<F> {
@@ -47,11 +47,12 @@ impl<F: Future> Future for Repoll<F> {
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<F::Output> {
         let Self { future, wakeup, waker } = &mut *self;
         wakeup.task.register(context.waker());
-        for _ in 0..TURNS {
-            // Always a read and a write, here and where it is woken: what was done before the wake-up is seen.
-            wakeup.state.swap(RUNS, Ordering::AcqRel);
+        for _ in 0..MAX_POLLS {
+            // This swap and `wake_by_ref` are both read-modify-write operations, so the poll sees
+            // all writes made before a wake-up.
+            wakeup.state.swap(POLLING, Ordering::AcqRel);
             let polled = future.as_mut().poll(&mut Context::from_waker(waker));
-            if polled.is_ready() || wakeup.rests() {
+            if polled.is_ready() || wakeup.try_idle() {
                 return polled;
             }
         }
@@ -62,9 +63,9 @@ impl<F: Future> Future for Repoll<F> {
 }
 
 impl TaskWaker {
-    /// Ends a turn, unless the task was woken.
-    fn rests(&self) -> bool {
-        self.state.compare_exchange(RUNS, 0, Ordering::AcqRel, Ordering::Acquire).is_ok()
+    /// Clears the `POLLING` state bit; returns `false` if the future was woken during its poll.
+    fn try_idle(&self) -> bool {
+        self.state.compare_exchange(POLLING, 0, Ordering::AcqRel, Ordering::Acquire).is_ok()
     }
 }
 
@@ -74,7 +75,7 @@ impl Wake for TaskWaker {
     }
 
     fn wake_by_ref(self: &Arc<Self>) {
-        if self.state.fetch_or(WOKEN, Ordering::AcqRel) & RUNS == 0 {
+        if self.state.fetch_or(WOKEN, Ordering::AcqRel) & POLLING == 0 {
             self.task.wake();
         }
     }
@@ -88,7 +89,7 @@ mod tests {
 
     use super::*;
 
-    /// Counts who is woken.
+    /// A waker that counts its wake-ups.
     #[derive(Default)]
     struct Count(AtomicU8);
 
@@ -98,11 +99,15 @@ mod tests {
         }
     }
 
-    /// Wakes itself so many times, then waits; keeps the waker it was polled with.
-    fn restless(times: usize, kept: &Arc<AtomicWaker>) -> Repoll<impl Future<Output = ()> + use<>> {
-        let (mut left, kept) = (times, Arc::clone(kept));
+    /// A future that wakes itself in its first `times` polls, never completes, and stores its
+    /// waker.
+    fn self_waking(
+        times: usize,
+        last_waker: &Arc<AtomicWaker>,
+    ) -> Repoll<impl Future<Output = ()> + use<>> {
+        let (mut left, last_waker) = (times, Arc::clone(last_waker));
         Repoll::new(poll_fn(move |context| {
-            kept.register(context.waker());
+            last_waker.register(context.waker());
             if left > 0 {
                 left -= 1;
                 context.waker().wake_by_ref();
@@ -112,27 +117,27 @@ mod tests {
     }
 
     #[test]
-    fn a_task_woken_while_it_runs_goes_on_and_wakes_nobody() {
-        let (count, kept) = (Arc::new(Count::default()), Arc::default());
+    fn a_task_woken_during_its_poll_is_polled_again_without_rescheduling() {
+        let (count, last_waker) = (Arc::new(Count::default()), Arc::default());
         let waker = Waker::from(Arc::clone(&count));
-        let mut task = restless(TURNS - 1, &kept);
+        let mut task = self_waking(MAX_POLLS - 1, &last_waker);
         assert!(Pin::new(&mut task).poll(&mut Context::from_waker(&waker)).is_pending());
         assert_eq!(count.0.load(Ordering::Relaxed), 0);
-        kept.wake();
+        last_waker.wake();
         assert_eq!(count.0.load(Ordering::Relaxed), 1, "a task that rests is woken");
     }
 
     #[test]
-    fn a_task_that_never_rests_lets_others_have_their_turn() {
-        let (count, kept) = (Arc::new(Count::default()), Arc::default());
+    fn a_task_that_always_wakes_itself_yields() {
+        let (count, last_waker) = (Arc::new(Count::default()), Arc::default());
         let waker = Waker::from(Arc::clone(&count));
-        let mut task = restless(usize::MAX, &kept);
+        let mut task = self_waking(usize::MAX, &last_waker);
         assert!(Pin::new(&mut task).poll(&mut Context::from_waker(&waker)).is_pending());
         assert_eq!(count.0.load(Ordering::Relaxed), 1);
     }
 
     #[test]
-    fn a_result_comes_through() {
+    fn the_output_is_returned() {
         let mut task = Repoll::new(std::future::ready(7));
         let polled = Pin::new(&mut task).poll(&mut Context::from_waker(&noop_waker()));
         assert_eq!(polled, Poll::Ready(7));

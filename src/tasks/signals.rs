@@ -1,11 +1,11 @@
-//! The signals the programs listen to, as values.
+//! SIGTERM, SIGINT and SIGHUP as an async stream.
 
 use std::io;
 
 use futures::future::OptionFuture;
 use tokio::signal::unix::{Signal as Stream, SignalKind, signal};
 
-/// What the operating system asked for.
+/// A signal that the programs handle.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Signal {
     /// SIGTERM: stop gracefully.
@@ -17,7 +17,7 @@ pub enum Signal {
 }
 
 impl Signal {
-    /// The name etcd logs for it.
+    /// Go's name of the signal, which etcd logs.
     pub fn name(self) -> &'static str {
         match self {
             Self::Terminate => "terminated",
@@ -26,7 +26,6 @@ impl Signal {
         }
     }
 
-    /// Its number on Linux.
     pub fn number(self) -> i32 {
         match self {
             Self::Terminate => 15,
@@ -36,7 +35,7 @@ impl Signal {
     }
 }
 
-/// A stream of signals; from its creation on they no longer end the process by themselves.
+/// A stream of signals. Creating it replaces their default action of ending the process.
 #[derive(Debug)]
 pub struct Signals {
     terminate: Stream,
@@ -45,19 +44,13 @@ pub struct Signals {
 }
 
 impl Signals {
-    /// Starts listening; must be called inside the runtime.
-    ///
-    /// # Errors
-    /// If the operating system refuses a signal handler.
+    /// Installs handlers for all three signals. Must be called inside the tokio runtime.
     pub fn listen() -> io::Result<Self> {
         Ok(Self { hangup: Some(signal(SignalKind::hangup())?), ..Self::listen_to_stops()? })
     }
 
-    /// The same for programs that have nothing to read again. SIGHUP means that their terminal is
-    /// gone, which ends them, or does not if `nohup` started them.
-    ///
-    /// # Errors
-    /// If the operating system refuses a signal handler.
+    /// Handles only SIGTERM and SIGINT, for programs with nothing to reload. SIGHUP keeps its
+    /// inherited action, so `nohup` works.
     pub fn listen_to_stops() -> io::Result<Self> {
         Ok(Self {
             terminate: signal(SignalKind::terminate())?,
@@ -66,7 +59,7 @@ impl Signals {
         })
     }
 
-    /// Waits for the next signal; a request to stop comes before a request to reload.
+    /// Waits for the next signal. A pending stop signal takes precedence over SIGHUP.
     pub async fn next(&mut self) -> Signal {
         let hangup = OptionFuture::from(self.hangup.as_mut().map(Stream::recv));
         tokio::select! {

@@ -1,4 +1,4 @@
-//! The token by which a task is asked to stop.
+//! A cancellation token for both async tasks and threads.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,8 +14,8 @@ pub struct Stop {
 
 #[derive(Debug)]
 struct Inner {
-    // Two signals for one fact: tasks wait on the channel, threads without a runtime on the condition.
-    asked: watch::Sender<bool>,
+    // The stop flag is kept twice: async tasks wait on the channel, threads on the condvar.
+    requested: watch::Sender<bool>,
     flag: Mutex<bool>,
     changed: Condvar,
 }
@@ -27,33 +27,31 @@ impl Default for Stop {
 }
 
 impl Stop {
-    /// A token that was not asked to stop yet.
     pub fn new() -> Self {
         let inner = Inner {
-            asked: watch::Sender::new(false),
+            requested: watch::Sender::new(false),
             flag: Mutex::new(false),
             changed: Condvar::new(),
         };
         Self { inner: Arc::new(inner) }
     }
 
-    /// Asks to stop; asking again changes nothing.
+    /// Requests the stop. Idempotent.
     pub fn stop(&self) {
         *self.inner.flag.lock() = true;
         self.inner.changed.notify_all();
-        self.inner.asked.send_replace(true);
+        self.inner.requested.send_replace(true);
     }
 
-    /// Whether a stop was requested.
     pub fn is_stopped(&self) -> bool {
-        *self.inner.asked.borrow()
+        *self.inner.requested.borrow()
     }
 
     /// Waits until a stop is requested; returns at once if that has happened.
     pub async fn stopped(&self) {
-        let mut asked = self.inner.asked.subscribe();
+        let mut requested = self.inner.requested.subscribe();
         // The sender lives in `self`, so the channel cannot close while we wait.
-        let _ = asked.wait_for(|stop| *stop).await;
+        let _ = requested.wait_for(|stop| *stop).await;
     }
 
     /// Blocks a thread until a stop is requested or `limit` has passed; true if it was requested.

@@ -1,8 +1,8 @@
-//! Wakes a thread of the runtime that sleeps while another one is stuck.
+//! Keeps tokio's I/O driver running while one worker is blocked.
 //!
-//! A single thread of the runtime waits for the network. When something comes it runs the task that wants it,
-//! and wakes another thread only if there is more to do. If that task then waits for a slow disk, clients are
-//! not served any more, though other threads are free.
+//! Only one parked worker polls for I/O. When an event arrives, it runs the woken task itself and
+//! unparks another worker only if more work is queued. If that task blocks on a slow disk, no
+//! worker polls for I/O, and all clients stall although workers are idle. See docs/decisions.md.
 
 use std::io;
 use std::time::Duration;
@@ -11,22 +11,20 @@ use tokio::runtime::Handle;
 
 use super::{Stage, Supervisor};
 
-/// Between two looks. Each takes some microseconds, and wakes a processor that may have nothing else to do.
-const PAUSE: Duration = Duration::from_millis(20);
+/// Checking for a blocked worker takes microseconds, but wakes a CPU that might otherwise sleep.
+const CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Looks after `runtime` until the last stage stops.
-///
-/// # Errors
-/// If the operating system refuses another thread.
+/// Starts the thread that monitors `runtime` until the last shutdown stage.
 pub(super) fn start(supervisor: &Supervisor, runtime: Handle) -> io::Result<()> {
-    supervisor.thread("lookout", Stage::Storage, move |stop| {
+    supervisor.thread("stall-monitor", Stage::Storage, move |stop| {
         let metrics = runtime.metrics();
-        let look = || (0..metrics.num_workers()).map(|n| metrics.worker_park_unpark_count(n));
-        let mut before: Vec<u64> = look().collect();
-        while !stop.wait(PAUSE) {
-            let now: Vec<u64> = look().collect();
+        let park_counts =
+            || (0..metrics.num_workers()).map(|n| metrics.worker_park_unpark_count(n));
+        let mut before: Vec<u64> = park_counts().collect();
+        while !stop.wait(CHECK_INTERVAL) {
+            let now: Vec<u64> = park_counts().collect();
             if is_one_stuck(&before, &now) {
-                // The thread that wakes finds nothing else to do, and waits for the network.
+                // An empty task unparks a worker, which then takes over the I/O driver.
                 runtime.spawn(async {});
             }
             before = now;
@@ -34,8 +32,8 @@ pub(super) fn start(supervisor: &Supervisor, runtime: Handle) -> io::Result<()> 
     })
 }
 
-/// Whether one thread is at work since the last look, while another sleeps. How often a thread has gone to sleep and
-/// woken up is odd while it sleeps.
+/// Whether one worker has been busy since the last check while another is parked. tokio's
+/// park-unpark count of a worker is odd while it is parked.
 fn is_one_stuck(before: &[u64], now: &[u64]) -> bool {
     let sleeps = |count: &u64| !count.is_multiple_of(2);
     let works = now.iter().zip(before).any(|(now, before)| now == before && !sleeps(now));
@@ -47,7 +45,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_works_on_while_others_sleep_is_stuck() {
+    fn a_worker_that_stays_busy_while_another_is_parked_is_stuck() {
         assert!(is_one_stuck(&[4, 7], &[4, 7]));
         assert!(!is_one_stuck(&[4, 7], &[6, 7]), "it has slept meanwhile");
         assert!(!is_one_stuck(&[4, 8], &[4, 8]), "nobody is free");

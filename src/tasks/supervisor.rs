@@ -19,21 +19,21 @@ use super::{Repoll, Stop, stuck_thread};
 /// The stages of a shutdown, in the order they stop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Stage {
-    /// Listeners and client connections: first, so that nothing new is asked.
+    /// Listeners and client connections stop first, so that no new requests arrive.
     Serving,
-    /// Watch fan-out: after the connections it feeds, so that streams end with a clear status.
+    /// Watch delivery stops after the connections, so that watch streams end with a proper status.
     Watching,
-    /// Lessor, compactor, quota: before consensus, so that nothing new is proposed.
-    Upkeep,
-    /// Raft and apply: after all proposers have stopped, so that accepted requests are still answered.
+    /// The lessor, compaction and alarms stop before Raft, so that nothing new is proposed.
+    Maintenance,
+    /// Raft and applying stop after all proposers, so that accepted requests still get a response.
     Consensus,
-    /// Sync and flush threads: last, so that everything applied reaches the disk.
+    /// The sync and flush threads stop last, so that everything applied reaches the disk.
     Storage,
 }
 
 impl Stage {
     const ALL: [Self; 5] =
-        [Self::Serving, Self::Watching, Self::Upkeep, Self::Consensus, Self::Storage];
+        [Self::Serving, Self::Watching, Self::Maintenance, Self::Consensus, Self::Storage];
 }
 
 /// The owner of every task and thread of a node; clones share one set.
@@ -44,8 +44,8 @@ pub struct Supervisor {
 
 struct Inner {
     stages: [StageTasks; Stage::ALL.len()],
-    fault: watch::Sender<Option<String>>,
-    /// The runtime it was made in, so that plain threads can spawn tasks too.
+    failure: watch::Sender<Option<String>>,
+    /// The runtime in which the supervisor was created, so that plain threads can spawn tasks too.
     runtime: Option<Handle>,
 }
 
@@ -58,7 +58,7 @@ struct StageTasks {
 #[derive(Default)]
 struct Running {
     next: u64,
-    /// The second half is the way to end a task that overran; threads have none.
+    /// The name and abort handle of each task by ID. Threads have no abort handle.
     tasks: HashMap<u64, (&'static str, Option<AbortHandle>)>,
 }
 
@@ -83,7 +83,7 @@ impl StageTasks {
         self.count.send_replace(running.tasks.len());
     }
 
-    /// Ends what is still running and names it, with a count when several share a name.
+    /// Aborts the remaining tasks and returns their names, with a count for repeated names.
     fn abort(&self) -> Vec<String> {
         let running = self.running.lock();
         let mut names: BTreeMap<&'static str, usize> = BTreeMap::new();
@@ -93,12 +93,12 @@ impl StageTasks {
                 abort.abort();
             }
         }
-        let shown = |(name, n)| if n == 1 { String::from(name) } else { format!("{name} (x{n})") };
-        names.into_iter().map(shown).collect()
+        let label = |(name, n)| if n == 1 { String::from(name) } else { format!("{name} (x{n})") };
+        names.into_iter().map(label).collect()
     }
 }
 
-/// Takes its task off the list, however the task ends: return, panic or abort.
+/// A guard that unregisters its task on return, panic or abort.
 struct Entry {
     inner: Arc<Inner>,
     stage: Stage,
@@ -113,16 +113,16 @@ impl Drop for Entry {
 
 impl Inner {
     fn stage(&self, stage: Stage) -> &StageTasks {
-        // The discriminants of `Stage` are the places in the array.
+        // The array is indexed by the discriminant of `Stage`.
         &self.stages[stage as usize]
     }
 
     fn fail(&self, name: &str, error: &str) {
         tracing::error!(task = name, error, "task failed; the server must stop");
-        self.fault.send_if_modified(|fault| {
-            let first = fault.is_none();
+        self.failure.send_if_modified(|failure| {
+            let first = failure.is_none();
             if first {
-                *fault = Some(format!("{name}: {error}"));
+                *failure = Some(format!("{name}: {error}"));
             }
             first
         });
@@ -136,28 +136,23 @@ impl Default for Supervisor {
 }
 
 impl Supervisor {
-    /// A supervisor without tasks; inside a runtime it remembers that runtime for [`Self::spawn`].
+    /// Creates a supervisor that remembers the current tokio runtime, if any, for [`Self::spawn`].
     pub fn new() -> Self {
         let stages = std::array::from_fn(|_| StageTasks::new());
         let runtime = Handle::try_current().ok();
-        Self { inner: Arc::new(Inner { stages, fault: watch::Sender::new(None), runtime }) }
+        Self { inner: Arc::new(Inner { stages, failure: watch::Sender::new(None), runtime }) }
     }
 
-    /// As [`Self::new`], inside a runtime, which serves clients even if one of its threads is stuck.
-    ///
-    /// # Errors
-    /// If the operating system refuses another thread.
-    pub fn attended() -> io::Result<Self> {
+    /// Like [`Self::new`], and starts the thread that keeps the current runtime polling for I/O
+    /// while a worker is blocked.
+    pub fn with_stall_monitor() -> io::Result<Self> {
         let supervisor = Self::new();
         stuck_thread::start(&supervisor, Handle::current())?;
         Ok(supervisor)
     }
 
-    /// Starts a task; a panic in it is reported through [`Self::failed`].
-    ///
-    /// The task takes its [`Stop`] from [`Self::stop_token`] beforehand. From a thread outside the
-    /// runtime this works only if the supervisor was made inside it; otherwise the task is not
-    /// started and a fault is reported.
+    /// Spawns a task, which should watch [`Self::stop_token`]. A panic is reported through
+    /// [`Self::failed`], and so is a call when no tokio runtime is known.
     pub fn spawn<F>(&self, name: &'static str, stage: Stage, fut: F)
     where
         F: Future<Output = ()> + Send + 'static,
@@ -180,10 +175,7 @@ impl Supervisor {
         }
     }
 
-    /// Starts a named thread and hands it the stop token of its stage.
-    ///
-    /// # Errors
-    /// If the operating system refuses another thread.
+    /// Starts a named thread and passes it the stop token of its stage.
     pub fn thread<F>(&self, name: &'static str, stage: Stage, f: F) -> io::Result<()>
     where
         F: FnOnce(Stop) + Send + 'static,
@@ -191,7 +183,7 @@ impl Supervisor {
         let tasks = self.inner.stage(stage);
         let stop = tasks.stop.clone();
         let id = tasks.enter(name);
-        // Made here, so that it leaves the list as well when the thread does not start.
+        // Created outside the closure, so that it unregisters the thread even if spawning fails.
         let entry = Entry { inner: Arc::clone(&self.inner), stage, id };
         std::thread::Builder::new().name(String::from(name)).spawn(move || {
             if let Err(panic) = catch_unwind(AssertUnwindSafe(|| f(stop))) {
@@ -202,24 +194,24 @@ impl Supervisor {
         Ok(())
     }
 
-    /// The token by which the tasks of `stage` are asked to stop.
+    /// The token that fires when `stage` is to stop.
     pub fn stop_token(&self, stage: Stage) -> Stop {
         self.inner.stage(stage).stop.clone()
     }
 
-    /// Reports a fault after which the process must not go on; the first one is kept.
+    /// Reports a failure that must stop the process. Only the first one is kept.
     #[expect(clippy::needless_pass_by_value, reason = "callers hand over a message they made")]
     pub fn fail(&self, name: &str, error: String) {
         self.inner.fail(name, &error);
     }
 
-    /// Waits for the first fault and returns it as `name: error`.
+    /// Waits for the first failure and returns it as `name: error`.
     pub async fn failed(&self) -> String {
-        let mut fault = self.inner.fault.subscribe();
-        let first = fault.wait_for(Option::is_some).await.map(|fault| fault.clone());
+        let mut failure = self.inner.failure.subscribe();
+        let first = failure.wait_for(Option::is_some).await.map(|failure| failure.clone());
         match first {
-            Ok(fault) => fault.unwrap_or_default(),
-            // The sender lives in `self`; without it nothing can fail any more.
+            Ok(failure) => failure.unwrap_or_default(),
+            // Unreachable while `self` owns the sender; with no sender, no failure can arrive.
             Err(_) => std::future::pending().await,
         }
     }
@@ -278,23 +270,23 @@ mod tests {
         for _ in 0..3 {
             supervisor.spawn("deaf", Stage::Serving, std::future::pending());
         }
-        let (told, heard) = mpsc::channel();
+        let (sender, receiver) = mpsc::channel();
         supervisor
             .thread("writer", Stage::Storage, move |stop| {
                 assert!(stop.wait(LONG), "the stop token of the stage is handed over");
-                told.send(()).unwrap();
+                sender.send(()).unwrap();
             })
             .unwrap();
         assert_eq!(supervisor.shutdown(Duration::from_millis(20)).await, ["deaf (x3)"]);
-        heard.recv_timeout(LONG).unwrap();
+        receiver.recv_timeout(LONG).unwrap();
     }
 
     #[tokio::test]
-    async fn a_panic_is_a_fault_and_the_first_fault_is_kept() {
+    async fn a_panic_is_a_failure_and_the_first_failure_is_kept() {
         let supervisor = Supervisor::new();
         supervisor.thread("apply", Stage::Consensus, |_| panic!("disk {}", "gone")).unwrap();
         assert_eq!(supervisor.failed().await, "apply: panicked: disk gone");
-        supervisor.spawn("late", Stage::Upkeep, async { panic!("second") });
+        supervisor.spawn("late", Stage::Maintenance, async { panic!("second") });
         assert!(supervisor.shutdown(LONG).await.is_empty());
         assert_eq!(supervisor.failed().await, "apply: panicked: disk gone");
     }
@@ -304,18 +296,21 @@ mod tests {
         let supervisor = Supervisor::new();
         let (sent, received) = tokio::sync::oneshot::channel();
         let inner = supervisor.clone();
-        let spawn = move |_| {
-            inner.spawn("child", Stage::Upkeep, async move { sent.send(7).unwrap_or_default() });
-        };
-        supervisor.thread("parent", Stage::Upkeep, spawn).unwrap();
+        let spawn =
+            move |_| {
+                inner.spawn("child", Stage::Maintenance, async move {
+                    sent.send(7).unwrap_or_default()
+                });
+            };
+        supervisor.thread("parent", Stage::Maintenance, spawn).unwrap();
         assert_eq!(received.await.unwrap(), 7);
     }
 
     #[test]
-    fn without_a_runtime_spawning_is_a_fault() {
+    fn spawning_without_a_runtime_is_a_failure() {
         let supervisor = Supervisor::new();
         supervisor.spawn("lost", Stage::Serving, async {});
-        let fault = supervisor.inner.fault.borrow().clone().unwrap();
-        assert!(fault.starts_with("lost: cannot start"), "{fault}");
+        let failure = supervisor.inner.failure.borrow().clone().unwrap();
+        assert!(failure.starts_with("lost: cannot start"), "{failure}");
     }
 }

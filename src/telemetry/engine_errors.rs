@@ -1,7 +1,7 @@
 //! Counts the errors that fjall logs, by cause.
 //!
-//! When a background thread of fjall fails, callers only learn that the database is poisoned. The log line is the one
-//! place that has the cause, and a full disk must be told from a broken one.
+//! When a background thread of fjall fails, callers only learn that the database is poisoned. Only
+//! fjall's log line has the cause, which is needed to distinguish a full disk from a broken one.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -12,12 +12,12 @@ static NO_SPACE: AtomicU64 = AtomicU64::new(0);
 static OTHER: AtomicU64 = AtomicU64::new(0);
 static JOURNAL_SYNC: OnceLock<String> = OnceLock::new();
 
-/// Errors of all databases of this process so far.
+/// The errors that fjall has logged in this process, across all databases.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct EngineErrors {
-    /// Writes that found no space.
+    /// Writes that failed with `ENOSPC` or `EDQUOT`.
     pub(crate) no_space: u64,
-    /// All others, and failed syncs whatever their cause.
+    /// fjall's errors other than a full disk, and its failed syncs whatever their cause.
     pub(crate) other: u64,
 }
 
@@ -39,7 +39,7 @@ pub(super) fn count(record: &Record<'_>) {
     }
 }
 
-/// What fjall logged if a sync of its journal has failed, which is final.
+/// fjall's log message about a failed journal sync, from which there is no recovery.
 pub(crate) fn failed_journal_sync() -> Option<&'static str> {
     JOURNAL_SYNC.get().map(String::as_str)
 }

@@ -1,4 +1,4 @@
-//! The metrics of one node: made by name, rendered in the Prometheus text format 0.0.4.
+//! The Prometheus metrics of one member, rendered in text format 0.0.4.
 
 #[cfg(test)]
 mod manual;
@@ -21,75 +21,74 @@ pub use timed::Timed;
 /// The media type of [`Registry::render`].
 pub const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
-/// Bucket bounds as etcd has them, by the kind of thing measured; seconds unless said otherwise.
+/// etcd's histogram buckets, in seconds unless stated otherwise.
 pub mod buckets {
-    /// Syncs, writes and commits on disk: 1 ms doubling 13 times, up to 8.192 s.
+    /// Buckets for disk syncs, writes and commits: 1 ms doubling 13 times, up to 8.192 s.
     pub fn disk() -> Vec<f64> {
         doubling(0.001, 14)
     }
 
-    /// Applies and ranges: 0.1 ms doubling 19 times, up to 52 s.
+    /// Buckets for apply and range latency: 0.1 ms doubling 19 times, up to 52 s.
     pub fn apply() -> Vec<f64> {
         doubling(0.0001, 20)
     }
 
-    /// Round trips between members: 0.1 ms doubling 15 times, up to 3.3 s.
+    /// Buckets for round trips between members: 0.1 ms doubling 15 times, up to 3.3 s.
     pub fn round_trip() -> Vec<f64> {
         doubling(0.0001, 16)
     }
 
-    /// Hashes over the whole store: 10 ms doubling 14 times, up to 164 s.
+    /// Buckets for the time to hash the whole store: 10 ms doubling 14 times, up to 164 s.
     pub fn hash() -> Vec<f64> {
         doubling(0.01, 15)
     }
 
-    /// Snapshots of the store: 10 ms doubling 16 times, up to 655 s.
+    /// Buckets for the time to snapshot the store: 10 ms doubling 16 times, up to 655 s.
     pub fn snapshot() -> Vec<f64> {
         doubling(0.01, 17)
     }
 
-    /// Defragmentation, and snapshots between members: 0.1 s doubling 12 times, up to 410 s.
+    /// Buckets for defragmentation and snapshot transfers: 0.1 s doubling 12 times, up to 410 s.
     pub fn defrag() -> Vec<f64> {
         doubling(0.1, 13)
     }
 
-    /// Storing a received snapshot: 0.1 s doubling 9 times, up to 51 s.
+    /// Buckets for the time to store a received snapshot: 0.1 s doubling 9 times, up to 51 s.
     pub fn received() -> Vec<f64> {
         doubling(0.1, 10)
     }
 
-    /// Whole requests, as the stock gRPC interceptor buckets them: 5 ms to 10 s.
+    /// Buckets for gRPC request latency, as in the stock gRPC interceptor: 5 ms to 10 s.
     pub fn grpc() -> Vec<f64> {
         vec![0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0]
     }
 
-    /// Pauses of a compaction in milliseconds: `start` (1 for the store, 0.5 for the index) doubling.
+    /// Buckets for compaction pauses in ms: `start` (1 for the store, 0.5 for the index) doubling.
     pub fn compaction_pause_ms(start: f64, count: usize) -> Vec<f64> {
         doubling(start, count)
     }
 
-    /// Whole compactions in milliseconds: 100 doubling 13 times.
+    /// Buckets for the duration of a whole compaction, in milliseconds: 100 doubling 13 times.
     pub fn compaction_total_ms() -> Vec<f64> {
         doubling(100.0, 14)
     }
 
-    /// Times to live of leases in seconds: 1 doubling 23 times.
+    /// Buckets for lease TTLs: 1 s doubling 23 times.
     pub fn lease_ttl() -> Vec<f64> {
         doubling(1.0, 24)
     }
 
-    /// `count` bounds, each twice the one before.
+    /// `count` histogram bucket bounds from `start` on, each twice the one before.
     pub fn doubling(start: f64, count: usize) -> Vec<f64> {
         std::iter::successors(Some(start), |bound| Some(bound * 2.0)).take(count).collect()
     }
 }
 
-/// All metrics of one node; clones share them.
+/// The metrics of one member, shared by its clones.
 ///
-/// Asking twice for one name gives the same metric, so that two listeners can share a counter.
-///
-/// Names, labels and buckets are literals of this program: a malformed one is a mistake in the code
-/// that the first start finds, and the only thing here that panics.
+/// Registering a name twice returns the same metric, so that two listeners can share a counter.
+/// Names, labels and buckets are literals, so an invalid one is a bug that panics at the first
+/// start.
 #[derive(Clone)]
 pub struct Registry {
     inner: prometheus::Registry,
@@ -103,32 +102,28 @@ impl Default for Registry {
 }
 
 impl Registry {
-    /// An empty registry.
     pub fn new() -> Self {
         Self { inner: prometheus::Registry::new(), made: Arc::default() }
     }
 
-    /// A counter without labels.
     pub fn counter(&self, name: &str, help: &str) -> IntCounter {
         self.make(name, || IntCounter::new(name, help))
     }
 
-    /// A counter per combination of label values; a combination appears when first used.
+    /// A labelled counter. A series appears when it is first used.
     pub fn counter_vec(&self, name: &str, help: &str, labels: &[&str]) -> IntCounterVec {
         self.make(name, || IntCounterVec::new(Opts::new(name, help), labels))
     }
 
-    /// A whole-numbered gauge without labels.
     pub fn gauge(&self, name: &str, help: &str) -> IntGauge {
         self.make(name, || IntGauge::new(name, help))
     }
 
-    /// A whole-numbered gauge per combination of label values.
     pub fn gauge_vec(&self, name: &str, help: &str, labels: &[&str]) -> IntGaugeVec {
         self.make(name, || IntGaugeVec::new(Opts::new(name, help), labels))
     }
 
-    /// By file, whether every user of the machine can read a private key in use.
+    /// The gauge of world-readable private keys, by file.
     pub fn exposed_keys(&self) -> IntGaugeVec {
         self.gauge_vec(
             "etcd_rs_private_key_exposed",
@@ -137,13 +132,12 @@ impl Registry {
         )
     }
 
-    /// A histogram without labels; see [`buckets`] for the bounds etcd uses.
+    /// A histogram; [`buckets`] has etcd's bounds.
     pub fn histogram(&self, name: &str, help: &str, bounds: Vec<f64>) -> Histogram {
         let options = HistogramOpts::new(name, help).buckets(bounds);
         self.make(name, || Histogram::with_opts(options))
     }
 
-    /// A histogram per combination of label values.
     pub fn histogram_vec(
         &self,
         name: &str,
@@ -155,33 +149,33 @@ impl Registry {
         self.make(name, || HistogramVec::new(options, labels))
     }
 
-    /// Requests of clients and members by type and success: writes from their proposal on, and reads.
+    /// Request latency by type and success. Writes are timed from their proposal.
     pub fn request_durations(&self) -> HistogramVec {
         self.histogram_vec(
             "etcd_server_request_duration_seconds",
-            "How long requests took until they were answered, in seconds.",
+            "How long requests took until their response, in seconds.",
             buckets::disk(),
             &["type", "success"],
         )
     }
 
-    /// Reads and applied batches that took too long.
+    /// Counts reads and applied batches slower than `--warning-apply-duration`.
     pub fn slow_applies(&self) -> IntCounter {
         let help =
             "Reads, and batches that were applied, that took longer than the warning threshold.";
         self.counter("etcd_server_slow_apply_total", help)
     }
 
-    /// Adds what the operating system reports about this process: processor time, memory, files, start
-    /// time, and what goes over the network.
+    /// Registers the `process_` and `os_fd_` metrics: CPU, memory, file descriptors, start time and
+    /// network traffic.
     pub fn watch_process(&self) {
-        // A second call would only fail on the names already present.
+        // Registering the collector twice would fail on duplicate names.
         if self.made.lock().insert(String::from(process::KEY), Box::new(())).is_none() {
             process::register(&self.inner);
         }
     }
 
-    /// Adds a gauge that is always 1 and has a fact in its label, such as a version.
+    /// Registers an info metric: a gauge of 1 whose label carries a value such as a version.
     pub fn fact(&self, name: &str, help: &str, label: &str, value: &str) {
         self.gauge_vec(name, help, &[label]).with_label_values(&[value]).set(1);
     }

@@ -1,9 +1,8 @@
-//! Logs and metrics.
+//! Logs, metrics and profiles.
 //!
-//! [`logging`] writes etcd's log layouts, [`metrics`] keeps one registry per node. Modules log through
-//! the macros of `tracing` and register their own metrics; nothing here knows what they mean.
-//! [`mod@panic`] gives a crash its last words, [`profile`] shows where the processor time goes,
-//! [`rate_limited_log`] limits repeated lines that strangers cause.
+//! [`logging`] writes etcd's log layouts, and [`metrics`] keeps one registry per member; modules
+//! register their own metrics. [`mod@panic`] logs panics, [`profile`] samples CPU time, and
+//! [`rate_limited_log`] limits log lines that remote parties can trigger.
 
 pub(crate) mod engine_errors;
 pub mod logging;

@@ -13,31 +13,25 @@ use prost::Message;
 /// Samples per second of processor time, as Go's profiler takes them.
 const FREQUENCY: i32 = 100;
 
-/// Why there is no profile.
 #[derive(Debug, thiserror::Error)]
 pub enum ProfileError {
-    /// One profile at a time: they share the signal that samples.
+    /// Only one profile can run at a time, because profiles share `SIGPROF`.
     #[error("cpu profiling already in use")]
     Busy,
-    /// The profiler did not work.
     #[error("{0}")]
     Profiler(pprof::Error),
-    /// The thread that evaluates the samples ended early.
     #[error("evaluating the samples failed: {0}")]
     Evaluation(tokio::task::JoinError),
-    /// The result could not be packed.
     #[error("packing the profile failed: {0}")]
     Pack(#[from] io::Error),
 }
 
-/// Samples all threads for `duration` and returns a gzipped profile with its symbols.
-///
-/// # Errors
-/// If another profile is running or the profiler does not work on this machine.
+/// Samples all threads for `duration` and returns a gzipped profile with symbols.
 pub async fn cpu(duration: Duration) -> Result<Vec<u8>, ProfileError> {
     let guard = start()?;
     tokio::time::sleep(duration).await;
-    // Finding symbols reads the debug information of the program: too long for a runtime thread.
+    // Symbolization reads the program's debug information, which would block a runtime thread for
+    // too long.
     let evaluate = tokio::task::spawn_blocking(move || evaluate(&guard));
     evaluate.await.map_err(ProfileError::Evaluation)?
 }
@@ -45,7 +39,8 @@ pub async fn cpu(duration: Duration) -> Result<Vec<u8>, ProfileError> {
 fn start() -> Result<ProfilerGuard<'static>, ProfileError> {
     ProfilerGuardBuilder::default()
         .frequency(FREQUENCY)
-        // Interrupted there, walking the stack could wait for a lock its own thread holds.
+        // Unwinding from inside these libraries could deadlock on a lock that the interrupted
+        // thread holds.
         .blocklist(&["libc", "libgcc", "pthread", "vdso"])
         .build()
         .map_err(|error| match error {
@@ -75,7 +70,6 @@ mod tests {
         let stop = Arc::new(AtomicBool::new(false));
         let spinner = Arc::clone(&stop);
         let busy = std::thread::spawn(move || spin_for_the_profile(&spinner));
-        // The first profile of a process may start while another test holds the profiler.
         let packed = cpu(Duration::from_millis(300)).await.unwrap();
         stop.store(true, Ordering::Relaxed);
         assert!(busy.join().unwrap() > 0);

@@ -1,4 +1,4 @@
-//! What strangers may show as a token.
+//! Fuzz targets for the parsers of auth tokens and JWT keys.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,15 +8,15 @@ use super::provider::Provider;
 use super::simple::SimpleTokens;
 use crate::types::fuzz::Seed;
 
-/// A token of either kind that was never issued.
-pub(crate) fn shown(bytes: &[u8]) {
+/// Parses the bytes as a simple token and as a JWT.
+pub(crate) fn token(bytes: &[u8]) {
     let text = String::from_utf8_lossy(bytes);
     let simple = Provider::Simple(Arc::new(SimpleTokens::new(Duration::from_secs(1))));
-    let _ = simple.whose(&text, 0);
+    let _ = simple.owner_of(&text, 0);
     jwt::fuzz(&text, bytes);
 }
 
-/// Keys that sign and verify tokens.
+/// Parses the bytes as JWT key files.
 pub(crate) fn pem(bytes: &[u8]) {
     jwt::fuzz_keys(bytes);
 }

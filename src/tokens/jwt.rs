@@ -1,5 +1,5 @@
-//! Signed tokens: who a user is, at which auth revision, until when; signed by the member that saw the
-//! password, verified by all that have the key.
+//! JWT auth tokens (RFC 7519) with etcd's claims: user name, auth revision and expiry. The member
+//! that checked the password signs a token; every member with the key can verify it.
 
 mod keys;
 
@@ -15,72 +15,65 @@ use serde_json::Number;
 use crate::config::Jwt;
 use crate::files::{Stamp, loose_mode};
 use crate::telemetry::metrics::{IntCounterVec, IntGaugeVec, Registry};
-use crate::types::clock::Clock;
+use crate::types::clock::unix_time;
 #[cfg(any(test, fuzzing))]
 use crate::types::der;
 
 pub use keys::KeyError;
 use keys::Keys;
 
-/// Why no token is signed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SignError {
-    /// There is only a public key.
     #[error("auth: token signing attempted with verify-only key")]
     VerifyOnly,
-    /// The key does not sign.
     #[error("auth: the token could not be signed")]
     Failed,
 }
 
-/// What a token says, under etcd's names. Some writers have only numbers with a point.
+/// The claims of a JWT. The numbers may be floats, because some JWT libraries write no integers.
 #[derive(Debug, Serialize, Deserialize)]
 struct Claims {
     username: String,
     revision: Number,
-    /// When it ends, in seconds of Unix time.
+    /// The JWT's expiry time in Unix seconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     exp: Option<Number>,
-    /// When it begins.
+    /// The start of validity in Unix seconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     nbf: Option<Number>,
-    /// How many restores the signer's cluster had behind it; etcd has no such claim.
+    /// How often the signer's cluster had been restored from a snapshot; etcd has no such claim.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     etcd_epoch: Option<u64>,
 }
 
-/// Keys that follow their files.
-pub struct Jwts {
+/// The keys for signing and verifying JWTs, reloaded when their files change.
+pub struct JwtKeys {
     options: Jwt,
     loose: bool,
     live: ArcSwap<Keys>,
-    seen: Mutex<Seen>,
+    state: Mutex<FileState>,
     reloads: IntCounterVec,
     exposed: IntGaugeVec,
-    clock: Clock,
 }
 
-struct Seen {
+struct FileState {
     stamp: Stamp,
-    /// The last fault, so that it is logged once.
-    fault: Option<String>,
+    /// The last error from reloading the JWT keys, kept so that it is logged only once.
+    error: Option<String>,
 }
 
-impl std::fmt::Debug for Jwts {
-    /// Tells the files; what is in them is secret.
+impl std::fmt::Debug for JwtKeys {
+    /// Prints the JWT options, with the paths of the key files, but not the key material.
     fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         out.debug_struct("Jwts").field("options", &self.options).finish_non_exhaustive()
     }
 }
 
-impl Jwts {
-    /// Reads the keys for the first time; `loose` uses private keys that every user of the machine can
-    /// read.
-    ///
-    /// # Errors
-    /// They cannot be used.
+impl JwtKeys {
+    /// Loads the keys; `loose` accepts a private key file that all users can read.
     pub fn open(options: Jwt, loose: bool, registry: &Registry) -> Result<Arc<Self>, KeyError> {
-        // The stamp first: a file replaced while we read is then seen as changed, not missed.
+        // Record the key files' metadata before reading them, so that a concurrent replacement is
+        // seen at the next check for changes.
         let stamp = Stamp::take(Self::files(&options));
         let keys = Keys::load(&options, loose)?;
         let reloads = registry.counter_vec(
@@ -91,22 +84,19 @@ impl Jwts {
         for result in ["success", "failure"] {
             reloads.with_label_values(&[result]).inc_by(0);
         }
-        let seen = Mutex::new(Seen { stamp, fault: None });
+        let state = Mutex::new(FileState { stamp, error: None });
         let live = ArcSwap::from_pointee(keys);
         let exposed = registry.exposed_keys();
-        let jwts = Self { options, loose, live, seen, reloads, exposed, clock: Clock };
-        jwts.tell_modes();
-        Ok(Arc::new(jwts))
+        let opened = Self { options, loose, live, state, reloads, exposed };
+        opened.report_key_mode();
+        Ok(Arc::new(opened))
     }
 
-    /// Signs a token for a user that has shown its password.
-    ///
-    /// # Errors
-    /// There is no key to sign with.
+    /// Signs a token for an authenticated user; fails if there is only a public key.
     pub fn sign(&self, user: &str, revision: u64, epoch: u64) -> Result<String, SignError> {
         let keys = self.live.load();
         let signer = keys.signer.as_ref().ok_or(SignError::VerifyOnly)?;
-        let exp = self.clock.unix().saturating_add(self.options.ttl).as_secs();
+        let exp = unix_time().saturating_add(self.options.ttl).as_secs();
         let claims = Claims {
             username: user.to_owned(),
             revision: revision.into(),
@@ -117,20 +107,21 @@ impl Jwts {
         encode(&Header::new(keys.algorithm), &claims, signer).map_err(|_| SignError::Failed)
     }
 
-    /// Whose token it is, and at which auth revision it was signed.
+    /// Returns the user name and auth revision of a valid token.
     pub fn verify(&self, token: &str, epoch: u64) -> Option<(Arc<str>, u64)> {
         let keys = self.live.load();
         let claims = keys.claims(token)?;
-        // A restore takes users and the auth revision back, so the name may be another user's by now. A member
-        // that cannot sign takes the tokens of a cluster with a history of its own.
+        // A restore rolls back users and the auth revision, so an earlier token's name may now be
+        // another user's. A member that cannot sign accepts tokens of another cluster, whose epoch
+        // is unrelated.
         if keys.signer.is_some() && claims.etcd_epoch.is_some_and(|signed| signed < epoch) {
             return None;
         }
-        let now = self.clock.unix().as_secs_f64();
-        // Fractions of a second do not count, as in etcd.
+        let now = unix_time().as_secs_f64();
+        // Fractions of a second in the JWT's `nbf` and `exp` are ignored, as in etcd.
         let has_come = |time: &Number| time.as_f64().is_some_and(|time| time.floor() <= now);
         let begun = claims.nbf.as_ref().is_none_or(has_come);
-        // A token without an end has none, as in etcd.
+        // A token without `exp` never expires, as in etcd.
         let over = claims.exp.as_ref().is_some_and(has_come);
         if over || !begun {
             return None;
@@ -141,48 +132,44 @@ impl Jwts {
         Some((claims.username.into(), revision?))
     }
 
-    /// Reads the files again, changed or not.
-    ///
-    /// # Errors
-    /// They cannot be used; what is in use is kept.
+    /// Reloads the key files whether or not they changed; on an error the current keys stay.
     pub fn reload(&self) -> Result<(), KeyError> {
-        let mut seen = self.seen.lock();
-        self.replace(&mut seen)
+        let mut state = self.state.lock();
+        self.replace(&mut state)
     }
 
-    /// Reads the files again if they changed since they were last looked at, or were not good then.
-    /// Faults are logged and counted.
+    /// Reloads the key files if they changed or were invalid last time; errors are logged and
+    /// counted.
     pub fn refresh(&self) {
-        let mut seen = self.seen.lock();
-        if seen.fault.is_some() || Stamp::take(Self::files(&self.options)) != seen.stamp {
-            let _ = self.replace(&mut seen);
+        let mut state = self.state.lock();
+        if state.error.is_some() || Stamp::take(Self::files(&self.options)) != state.stamp {
+            let _ = self.replace(&mut state);
         }
     }
 
-    /// Why the files as they are now are not used; none when they are.
+    /// Why the last reload of the JWT keys failed; `None` if it succeeded.
     pub fn fault(&self) -> Option<String> {
-        self.seen.lock().fault.clone()
+        self.state.lock().error.clone()
     }
 
-    fn tell_modes(&self) {
+    fn report_key_mode(&self) {
         if let Some(key) = &self.options.private_key {
             let gauge = self.exposed.with_label_values(&[key.display().to_string().as_str()]);
             gauge.set(i64::from(loose_mode(key).is_some()));
         }
     }
 
-    /// The files there are.
     fn files(options: &Jwt) -> impl Iterator<Item = &PathBuf> {
         [&options.public_key, &options.private_key].into_iter().flatten()
     }
 
-    fn replace(&self, seen: &mut Seen) -> Result<(), KeyError> {
-        seen.stamp = Stamp::take(Self::files(&self.options));
+    fn replace(&self, state: &mut FileState) -> Result<(), KeyError> {
+        state.stamp = Stamp::take(Self::files(&self.options));
         match Keys::load(&self.options, self.loose) {
             Ok(keys) => {
                 self.live.store(Arc::new(keys));
-                seen.fault = None;
-                self.tell_modes();
+                state.error = None;
+                self.report_key_mode();
                 self.reloads.with_label_values(&["success"]).inc();
                 tracing::info!(method = self.options.method, "keys of signed tokens reloaded");
                 Ok(())
@@ -190,12 +177,12 @@ impl Jwts {
             Err(error) => {
                 self.reloads.with_label_values(&["failure"]).inc();
                 let text = error.to_string();
-                if seen.fault.as_ref() != Some(&text) {
+                if state.error.as_ref() != Some(&text) {
                     tracing::error!(
                         error = %text,
                         "keys of signed tokens refused; those in use are kept"
                     );
-                    seen.fault = Some(text);
+                    state.error = Some(text);
                 }
                 Err(error)
             }
@@ -203,19 +190,18 @@ impl Jwts {
     }
 }
 
-/// Bytes as files with keys.
 #[cfg(any(test, fuzzing))]
 pub(super) fn fuzz_keys(bytes: &[u8]) {
     keys::fuzz(bytes);
 }
 
-/// Bytes as a token and as a private key in its envelope.
+/// Parses fuzz input as a token and as a PKCS#8 key.
 #[cfg(any(test, fuzzing))]
 pub(super) fn fuzz(text: &str, bytes: &[u8]) {
-    let _ = (Keys::secret(b"a secret").claims(text), der::inner_key(bytes));
+    let _ = (Keys::secret(b"a secret").map(|keys| keys.claims(text)), der::inner_key(bytes));
 }
 
-/// A token of the secret above.
+/// A fuzz seed: a token that is valid under the secret which [`fuzz`] uses.
 #[cfg(any(test, fuzzing))]
 pub(super) fn signed() -> String {
     let claims = Claims {
@@ -225,7 +211,7 @@ pub(super) fn signed() -> String {
         nbf: None,
         etcd_epoch: None,
     };
-    let keys = Keys::secret(b"a secret");
+    let Some(keys) = Keys::secret(b"a secret") else { return Default::default() };
     let signed = keys.signer.map(|signer| encode(&Header::new(keys.algorithm), &claims, &signer));
     signed.and_then(Result::ok).unwrap_or_default()
 }

@@ -1,7 +1,7 @@
-//! How users show who they are: passwords, simple tokens, signed tokens.
+//! User authentication: bcrypt passwords, simple tokens and JWTs.
 //!
-//! Nothing here is replicated and nothing is stored. The state machine adds issued tokens to [`SimpleTokens`] and
-//! removes ended ones; the gRPC services look up the user of a token.
+//! Nothing here is replicated or stored. The state machine adds tokens to [`SimpleTokens`] and
+//! removes them; the gRPC services look up the user of a token.
 
 #[cfg(any(test, fuzzing))]
 pub(crate) mod fuzz;
@@ -10,7 +10,7 @@ mod password;
 mod provider;
 mod simple;
 
-pub use jwt::{Jwts, KeyError, SignError};
+pub use jwt::{JwtKeys, KeyError, SignError};
 pub use password::{PasswordError, Passwords};
 pub use provider::{Provider, TokenOwner};
 pub use simple::{SimpleTokens, prefix};

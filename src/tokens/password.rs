@@ -1,8 +1,8 @@
-//! Passwords: hashed and compared on threads of their own kind, few at a time.
+//! Hashes and verifies passwords with bcrypt on tokio's blocking threads, a few at a time.
 //!
-//! A hash is slow by design, and callers need not have authenticated. So there are fewer turns than
-//! processors, a bounded queue for them, and a request that finds no place in it is refused at once. Each
-//! address has a line of its own there, so that password guessing neither blocks nor delays others.
+//! bcrypt is slow by design and its callers are not authenticated yet. So there are fewer workers
+//! than CPUs, the queue is bounded, and a request that does not fit is refused at once. Each client
+//! address has its own queue, so that password guessing neither blocks nor delays others.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -16,59 +16,53 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::spawn_blocking;
 use zeroize::Zeroizing;
 
-/// What the cost of a hash may be: each step doubles the work.
+/// The range of the bcrypt cost; each step doubles the work.
 pub const MIN_COST: u32 = 4;
-/// The highest cost.
 pub const MAX_COST: u32 = 31;
-/// What a hash is made from; Go's library refuses longer passwords too.
-const MOST_BYTES: usize = 72;
-/// Requests that may be in a queue, those that have their turn included.
-const PLACES: usize = 256;
+/// bcrypt uses at most 72 bytes; Go's bcrypt also refuses longer passwords.
+const MAX_PASSWORD_BYTES: usize = 72;
+/// The most requests in a queue, including those being hashed.
+const MAX_QUEUED: usize = 256;
 
-/// Why there is no answer about a password.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PasswordError {
-    /// Too many others wait.
     #[error("too many passwords are being checked")]
     Busy,
-    /// There is more of it than can be hashed.
     #[error("bcrypt: password length exceeds 72 bytes")]
     TooLong,
-    /// No randomness, or the process stops.
+    /// Hashing failed: there was no randomness for the salt, or the runtime is shutting down.
     #[error("the password could not be hashed")]
     Failed,
 }
 
-/// Hashes and compares.
 #[derive(Debug)]
 pub struct Passwords {
     cost: u32,
-    /// For logins.
+    /// The bcrypt queue for verifying passwords at login.
     checks: Arc<Queue>,
-    /// For callers that set a password and may do so: they do not wait behind unauthenticated logins.
+    /// The queue for authorised password changes, which must not wait behind unauthenticated
+    /// logins.
     hashes: Arc<Queue>,
 }
 
 impl Passwords {
-    /// With hashes of this cost, which is held to what there is.
+    /// Creates a password hasher; `cost` is clamped to the range that bcrypt allows.
     pub fn new(cost: u32) -> Arc<Self> {
-        // One processor is left to those who have shown who they are.
-        let turns = available_parallelism().map_or(1, |count| count.get().saturating_sub(1)).max(1);
+        // Keep one CPU free of bcrypt work, for authenticated clients.
+        let workers =
+            available_parallelism().map_or(1, |count| count.get().saturating_sub(1)).max(1);
         let cost = cost.clamp(MIN_COST, MAX_COST);
-        Arc::new(Self { cost, checks: Queue::new(turns), hashes: Queue::new(1) })
+        Arc::new(Self { cost, checks: Queue::new(workers), hashes: Queue::new(1) })
     }
 
-    /// The hash of a password, in the text form that the log carries, for a caller at this address.
-    ///
-    /// # Errors
-    /// As [`PasswordError`].
+    /// Hashes a password for a client at `from`. The result is base64, as Raft entries carry it.
     pub async fn hash(
         &self,
         from: Option<IpAddr>,
         password: String,
     ) -> Result<String, PasswordError> {
         let password = Zeroizing::new(password);
-        if password.len() > MOST_BYTES {
+        if password.len() > MAX_PASSWORD_BYTES {
             return Err(PasswordError::TooLong);
         }
         let cost = self.cost;
@@ -79,12 +73,9 @@ impl Passwords {
         Ok(STANDARD.encode(hashed.await?))
     }
 
-    /// Whether a password that was shown from this address is the one that was hashed; `None` is an unknown
-    /// user, for which the answer takes as long.
-    ///
-    /// # Errors
-    /// As [`PasswordError`].
-    pub async fn is(
+    /// Verifies a password from a client at `from`. For an unknown user `hashed` is `None`, and the
+    /// check takes just as long.
+    pub async fn verify(
         &self,
         from: Option<IpAddr>,
         password: String,
@@ -98,89 +89,90 @@ impl Passwords {
                 return Ok(false);
             };
             let hashed = std::str::from_utf8(&hashed).unwrap_or_default();
-            // A text that is no hash matches no password.
+            // A malformed hash matches no password.
             Ok(bcrypt::verify(password.as_bytes(), hashed).unwrap_or(false))
         });
         checked.await
     }
 }
 
-/// Those who wait for a turn, in a line for each address; callers without an address share one. No more of a
-/// line than there are turns waits together with others, so that a long one holds up itself alone.
+/// A fair queue for the bcrypt workers. Each address, and all clients without one, may have at most
+/// `width` requests competing for a worker, so a long backlog delays only its own address.
 #[derive(Debug)]
 struct Queue {
     width: usize,
-    turns: Arc<Semaphore>,
-    lines: Mutex<HashMap<Option<IpAddr>, Line>>,
+    workers: Arc<Semaphore>,
+    by_address: Mutex<HashMap<Option<IpAddr>, AddressQueue>>,
 }
 
 #[derive(Debug)]
-struct Line {
+struct AddressQueue {
     length: usize,
     front: Arc<Semaphore>,
 }
 
-/// A turn, given back when dropped: among all, among those of its line, and the place.
-type Turn = (OwnedSemaphorePermit, OwnedSemaphorePermit, Place);
+/// What a running bcrypt job holds: a worker permit, a per-client-address permit and a queue slot.
+type Permits = (OwnedSemaphorePermit, OwnedSemaphorePermit, Slot);
 
 impl Queue {
-    fn new(turns: usize) -> Arc<Self> {
-        let lines = Mutex::default();
-        Arc::new(Self { width: turns, turns: Arc::new(Semaphore::new(turns)), lines })
+    fn new(workers: usize) -> Arc<Self> {
+        let by_address = Mutex::default();
+        Arc::new(Self { width: workers, workers: Arc::new(Semaphore::new(workers)), by_address })
     }
 
-    /// Does the work on a thread of its kind when its turn has come.
+    /// Waits for a worker, then runs `work` on a blocking thread.
     async fn run<T: Send + 'static>(
         self: &Arc<Self>,
         from: Option<IpAddr>,
         work: impl FnOnce() -> Result<T, PasswordError> + Send + 'static,
     ) -> Result<T, PasswordError> {
-        let turn = self.turn(from).await?;
-        // It goes along: the work goes on when its client has gone away.
+        let permit = self.acquire(from).await?;
+        // The permits move into the closure, because the work continues if the client disconnects.
         let done = spawn_blocking(move || {
-            let _held = turn;
+            let _held = permit;
             work()
         });
         done.await.map_err(|_| PasswordError::Failed)?
     }
 
-    async fn turn(self: &Arc<Self>, from: Option<IpAddr>) -> Result<Turn, PasswordError> {
-        let (place, front) = self.place(from).ok_or(PasswordError::Busy)?;
+    async fn acquire(self: &Arc<Self>, from: Option<IpAddr>) -> Result<Permits, PasswordError> {
+        let (slot, front) = self.slot(from).ok_or(PasswordError::Busy)?;
         let front = front.acquire_owned().await.map_err(|_| PasswordError::Failed)?;
-        let turn = Arc::clone(&self.turns).acquire_owned().await;
-        Ok((turn.map_err(|_| PasswordError::Failed)?, front, place))
+        let permit = Arc::clone(&self.workers).acquire_owned().await;
+        Ok((permit.map_err(|_| PasswordError::Failed)?, front, slot))
     }
 
-    /// A place in the line of an address, and what to wait for there. A line has no more places than it
-    /// leaves to others.
-    fn place(self: &Arc<Self>, from: Option<IpAddr>) -> Option<(Place, Arc<Semaphore>)> {
-        let mut lines = self.lines.lock();
-        let taken: usize = lines.values().map(|line| line.length).sum();
-        let own = lines.get(&from).map_or(0, |line| line.length);
-        if own >= PLACES.saturating_sub(taken) {
+    /// Reserves a bcrypt queue slot for a client address and returns that address's semaphore. An
+    /// address gets another slot only while it holds fewer than remain free.
+    fn slot(self: &Arc<Self>, from: Option<IpAddr>) -> Option<(Slot, Arc<Semaphore>)> {
+        let mut by_address = self.by_address.lock();
+        let taken: usize = by_address.values().map(|own_queue| own_queue.length).sum();
+        let own = by_address.get(&from).map_or(0, |own_queue| own_queue.length);
+        if own >= MAX_QUEUED.saturating_sub(taken) {
             return None;
         }
-        let line = lines
-            .entry(from)
-            .or_insert_with(|| Line { length: 0, front: Arc::new(Semaphore::new(self.width)) });
-        line.length += 1;
-        Some((Place { queue: Arc::clone(self), from }, Arc::clone(&line.front)))
+        let own_queue = by_address.entry(from).or_insert_with(|| AddressQueue {
+            length: 0,
+            front: Arc::new(Semaphore::new(self.width)),
+        });
+        own_queue.length += 1;
+        Some((Slot { queue: Arc::clone(self), from }, Arc::clone(&own_queue.front)))
     }
 }
 
-/// A place in a line, given back when dropped.
-struct Place {
+/// A request's place in a bounded bcrypt queue, released on drop.
+struct Slot {
     queue: Arc<Queue>,
     from: Option<IpAddr>,
 }
 
-impl Drop for Place {
+impl Drop for Slot {
     fn drop(&mut self) {
-        let mut lines = self.queue.lines.lock();
-        if let Some(line) = lines.get_mut(&self.from) {
-            line.length -= 1;
-            if line.length == 0 {
-                lines.remove(&self.from);
+        let mut by_address = self.queue.by_address.lock();
+        if let Some(own_queue) = by_address.get_mut(&self.from) {
+            own_queue.length -= 1;
+            if own_queue.length == 0 {
+                by_address.remove(&self.from);
             }
         }
     }
@@ -199,7 +191,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_the_password_that_was_hashed_is_it() {
+    async fn only_the_hashed_password_verifies() {
         let passwords = Passwords::new(4);
         let text = passwords.hash(None, "hunter2".to_owned()).await.unwrap();
         let hashed = bytes::Bytes::from(STANDARD.decode(text).unwrap());
@@ -211,7 +203,7 @@ mod tests {
             ("hunter2", None, false),
             ("", Some(bytes::Bytes::new()), false),
         ] {
-            let checked = passwords.is(None, password.to_owned(), of).await;
+            let checked = passwords.verify(None, password.to_owned(), of).await;
             assert_eq!(checked, Ok(right), "{password:?}");
         }
         let long = passwords.hash(None, "x".repeat(73)).await;
@@ -219,26 +211,26 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn whoever_guesses_too_much_is_refused_at_once_and_others_are_not() {
+    async fn an_address_that_floods_logins_is_refused_and_others_are_served() {
         let passwords = Passwords::new(4);
         let (guesser, other) = (address(1), address(2));
-        let guesses: Vec<_> = std::iter::from_fn(|| passwords.checks.place(guesser)).collect();
-        assert_eq!(guesses.len(), PLACES / 2);
-        let check = |from| passwords.is(from, "a".to_owned(), None);
+        let guesses: Vec<_> = std::iter::from_fn(|| passwords.checks.slot(guesser)).collect();
+        assert_eq!(guesses.len(), MAX_QUEUED / 2);
+        let check = |from| passwords.verify(from, "a".to_owned(), None);
         assert_eq!(check(guesser).await, Err(PasswordError::Busy));
         assert_eq!(check(other).await, Ok(false));
         assert!(passwords.hash(guesser, "a".to_owned()).await.is_ok(), "that is for root alone");
         drop(guesses);
         assert_eq!(check(guesser).await, Ok(false));
-        assert!(passwords.checks.lines.lock().is_empty());
+        assert!(passwords.checks.by_address.lock().is_empty());
     }
 
     #[tokio::test]
-    async fn a_long_line_at_one_address_holds_up_nobody_else() {
+    async fn a_long_queue_of_one_address_does_not_delay_others() {
         let queue = Queue::new(1);
-        let guess = queue.turn(address(1)).await.unwrap();
-        let mut next = pin!(queue.turn(address(1)));
-        let mut other = pin!(queue.turn(address(2)));
+        let guess = queue.acquire(address(1)).await.unwrap();
+        let mut next = pin!(queue.acquire(address(1)));
+        let mut other = pin!(queue.acquire(address(2)));
         assert!(poll!(next.as_mut()).is_pending() && poll!(other.as_mut()).is_pending());
         drop(guess);
         assert!(poll!(next.as_mut()).is_pending() && poll!(other.as_mut()).is_ready());

@@ -1,53 +1,48 @@
-//! Which tokens are given out and taken.
+//! Resolves an auth token to its user, with the provider that `--auth-token` selects.
 
 use std::sync::Arc;
 
-use super::jwt::Jwts;
+use super::jwt::JwtKeys;
 use super::simple::SimpleTokens;
 
-/// Whose a token is.
+/// The result of looking up an auth token.
 #[derive(Debug, PartialEq, Eq)]
 pub enum TokenOwner {
-    /// This user's. What the token says itself was said at an auth revision; any other holds at the
-    /// present one.
     User {
-        /// The name.
         name: Arc<str>,
-        /// The auth revision, if the token has it.
+        /// The auth revision in a JWT; a simple token has none and counts at the current revision.
         revision: Option<u64>,
     },
-    /// Not known; the entry at this position of the log would have issued it.
+    /// A simple token that this member does not know (yet); the Raft entry at this index would have
+    /// issued it.
     Issued(u64),
-    /// Unknown or expired.
-    Nobodys,
+    /// The token is invalid or has expired.
+    Unknown,
 }
 
-/// How users show that they have shown their password before.
+/// The kind of auth token in use.
 #[derive(Clone, Debug)]
 pub enum Provider {
-    /// By tokens that members remember.
     Simple(Arc<SimpleTokens>),
-    /// By tokens that are signed.
-    Jwt(Arc<Jwts>),
-    /// Not at all.
+    Jwt(Arc<JwtKeys>),
     Nothing,
 }
 
 impl Provider {
-    /// Whose token it is, in a cluster that was restored `epoch` times.
-    pub fn whose(&self, token: &str, epoch: u64) -> TokenOwner {
+    /// Looks up a token in a cluster that has been restored `epoch` times.
+    pub fn owner_of(&self, token: &str, epoch: u64) -> TokenOwner {
         match self {
-            Self::Nothing => TokenOwner::Nobodys,
+            Self::Nothing => TokenOwner::Unknown,
             Self::Jwt(keys) => match keys.verify(token, epoch) {
                 Some((name, revision)) => TokenOwner::User { name, revision: Some(revision) },
-                None => TokenOwner::Nobodys,
+                None => TokenOwner::Unknown,
             },
             Self::Simple(tokens) => {
                 if let Some(name) = tokens.user_of(token) {
                     return TokenOwner::User { name, revision: None };
                 }
                 let index = token.split_once('.').and_then(|(_, index)| index.parse().ok());
-                index.map_or(TokenOwner::Nobodys, TokenOwner::Issued)
+                index.map_or(TokenOwner::Unknown, TokenOwner::Issued)
             }
         }
     }

@@ -1,7 +1,7 @@
-//! Simple tokens: random letters, a dot, and the position in the log of the entry that issued them.
+//! Simple auth tokens: random letters, a dot, and the index of the Raft entry that issued them.
 //!
-//! Every member learns of each as it applies that entry, and forgets it when it was not used there for a
-//! while. They are in memory alone: after a restart clients show their password again.
+//! Every member learns a token when it applies that entry, and forgets it when it has not been used
+//! there for the TTL. Tokens exist only in memory, so clients log in again after a restart.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -9,19 +9,16 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-use crate::types::clock::Clock;
-
-/// Tokens of all users together, each a few hundred bytes at most beside its user's name. Beyond, a token of
-/// the user with the most ends: many clients may share a user, but do not push out those of others.
-const MOST: usize = 65_536;
-/// Letters before the dot.
+/// The most tokens kept, at a few hundred bytes each. Beyond it the user with the most tokens loses
+/// one, so many clients may share a user without evicting the tokens of others.
+const MAX_TOKENS: usize = 65_536;
+/// The length of a token's random prefix.
 const LETTERS: usize = 16;
 
-/// The tokens that hold on this member.
+/// The simple tokens that are valid on this member.
 #[derive(Debug)]
 pub struct SimpleTokens {
     ttl: Duration,
-    clock: Clock,
     inner: Mutex<Inner>,
 }
 
@@ -29,8 +26,8 @@ pub struct SimpleTokens {
 struct Inner {
     tokens: HashMap<String, Token>,
     users: HashMap<Arc<str>, usize>,
-    /// When those that ended were last removed.
-    tidied: Option<Instant>,
+    /// When expired tokens were last removed.
+    last_sweep: Option<Instant>,
 }
 
 struct Token {
@@ -39,33 +36,32 @@ struct Token {
 }
 
 impl std::fmt::Debug for Inner {
-    /// Tells how many there are: each is as good as a password.
+    /// Prints only the count, because a token is as good as a password.
     fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         out.debug_struct("Inner").field("tokens", &self.tokens.len()).finish_non_exhaustive()
     }
 }
 
 impl SimpleTokens {
-    /// None yet; each holds for `ttl` after it was last shown.
+    /// Tokens expire `ttl` after their last use.
     pub fn new(ttl: Duration) -> Self {
-        Self { ttl, clock: Clock, inner: Mutex::default() }
+        Self { ttl, inner: Mutex::default() }
     }
 
-    /// Lets a token stand for a user.
     pub fn issue(&self, user: &str, token: String) {
-        let now = self.clock.now();
+        let now = Instant::now();
         let mut inner = self.inner.lock();
         let inner = &mut *inner;
-        if inner.tidied.is_none_or(|then| now - then >= Duration::from_secs(1)) {
-            inner.tidied = Some(now);
+        if inner.last_sweep.is_none_or(|then| now - then >= Duration::from_secs(1)) {
+            inner.last_sweep = Some(now);
             inner.retain(|token| token.until > now);
         }
         let user: Arc<str> = match inner.users.get_key_value(user) {
             Some((known, _)) => Arc::clone(known),
             None => user.into(),
         };
-        if inner.tokens.len() >= MOST {
-            inner.end_one();
+        if inner.tokens.len() >= MAX_TOKENS {
+            inner.evict_one();
         }
         *inner.users.entry(Arc::clone(&user)).or_default() += 1;
         let until = now + self.ttl;
@@ -74,16 +70,15 @@ impl SimpleTokens {
         }
     }
 
-    /// Whose token it is; it holds as long again from now on.
+    /// Returns the user of a valid token and restarts its TTL.
     pub fn user_of(&self, token: &str) -> Option<Arc<str>> {
-        let now = self.clock.now();
+        let now = Instant::now();
         let mut inner = self.inner.lock();
         let found = inner.tokens.get_mut(token).filter(|found| found.until > now)?;
         found.until = now + self.ttl;
         Some(Arc::clone(&found.user))
     }
 
-    /// Ends the tokens of a user.
     pub fn end_of(&self, user: &str) {
         let mut inner = self.inner.lock();
         if inner.users.contains_key(user) {
@@ -91,12 +86,10 @@ impl SimpleTokens {
         }
     }
 
-    /// Ends all tokens.
     pub fn end_all(&self) {
         *self.inner.lock() = Inner::default();
     }
 
-    /// How many there are.
     #[cfg(test)]
     fn len(&self) -> usize {
         self.inner.lock().tokens.len()
@@ -115,8 +108,8 @@ impl Inner {
         });
     }
 
-    /// Ends the one that was not shown for longest, of the user with the most.
-    fn end_one(&mut self) {
+    /// Evicts the least recently used token of the user who has the most.
+    fn evict_one(&mut self) {
         let Some((user, _)) = self.users.iter().max_by_key(|(_, count)| **count) else { return };
         let own = self.tokens.iter().filter(|(_, token)| token.user == *user);
         let Some((oldest, _)) = own.min_by_key(|(_, token)| token.until) else { return };
@@ -140,13 +133,13 @@ fn discount(users: &mut HashMap<Arc<str>, usize>, user: &Arc<str>) {
     }
 }
 
-/// The random letters a token begins with; none when the system has no randomness.
+/// Generates a token's random prefix; `None` if the system has no randomness.
 pub fn prefix() -> Option<String> {
     const ALPHABET: &[u8; 52] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
     let mut random = [0; 2 * LETTERS];
     getrandom::fill(&mut random).ok()?;
     let (pairs, _) = random.as_chunks::<2>();
-    // Of 65,536 values some letters get one more in a thousand: which helps no attacker.
+    // The modulo bias in picking a token's letters is under 0.1 %, too small to help an attacker.
     let letter = |pair: &[u8; 2]| {
         ALPHABET.get(usize::from(u16::from_le_bytes(*pair)) % ALPHABET.len()).copied()
     };
@@ -162,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_holds_until_it_was_not_shown_for_long_or_is_ended() {
+    fn a_token_is_valid_until_it_idles_out_or_is_revoked() {
         let tokens = SimpleTokens::new(Duration::from_secs(300));
         tokens.issue("alice", "a.1".to_owned());
         tokens.issue("alice", "b.2".to_owned());
@@ -182,23 +175,23 @@ mod tests {
     }
 
     #[test]
-    fn a_user_may_have_all_tokens_but_those_that_others_need() {
+    fn eviction_takes_the_oldest_token_of_the_largest_user() {
         let tokens = SimpleTokens::new(Duration::from_secs(300));
         tokens.issue("bob", "b.0".to_owned());
-        for number in 1..MOST {
+        for number in 1..MAX_TOKENS {
             tokens.issue("alice", format!("a.{number}"));
         }
-        assert_eq!(tokens.len(), MOST);
+        assert_eq!(tokens.len(), MAX_TOKENS);
         assert!(tokens.user_of("a.1").is_some());
         tokens.issue("carol", "c.0".to_owned());
-        assert_eq!(tokens.len(), MOST);
-        // The first was shown a moment ago, so that the second is the oldest.
+        assert_eq!(tokens.len(), MAX_TOKENS);
+        // Token "a.1" was just used, so "a.2" was the least recently used one and was evicted.
         assert!(tokens.user_of("a.1").is_some() && tokens.user_of("a.2").is_none());
         assert!(tokens.user_of("b.0").is_some() && tokens.user_of("c.0").is_some());
     }
 
     #[test]
-    fn a_token_begins_with_letters_that_never_come_again() {
+    fn token_prefixes_are_random_letters() {
         let (one, other) = (prefix().unwrap(), prefix().unwrap());
         assert!(one.len() == LETTERS && one.bytes().all(|byte| byte.is_ascii_alphabetic()));
         assert_ne!(one, other);

@@ -1,9 +1,9 @@
-//! What clients may make this process hold, counted in bytes per connection and in total.
+//! Bounds the memory that clients can make the server hold, per connection and in total.
 //!
-//! Calls, requests on their way in, watchers and answers on their way out are charged to the connection they
-//! belong to. A connection may hold so much, and an eighth more for messages that its streams send; what all
-//! connections hold together is bounded too, but the first bytes of each are always granted, so that no
-//! connection can keep others from being served.
+//! Calls, incoming requests, watchers and outgoing responses are charged to their connection. A
+//! connection has a limit, plus a reserve of one eighth for messages that its streams send. The sum
+//! over all connections is limited too, but the first bytes of each are always granted, so that no
+//! connection can starve the others.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -11,41 +11,40 @@ use std::task::{Context, Poll, Waker};
 
 use parking_lot::Mutex;
 
-/// Bounds in bytes.
+/// Memory limits, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MemoryLimits {
-    /// What one connection may hold.
     pub connection: usize,
-    /// What every connection is granted even if others have taken everything else.
+    /// Bytes of memory that every connection may use even when the `total` limit is exhausted.
     pub granted: usize,
-    /// What all connections may hold together beyond that.
+    /// The memory limit for all connections together, beyond the bytes guaranteed to each.
     pub total: usize,
-    /// Receive windows of HTTP/2 connections together, beyond the least the protocol allows.
+    /// The sum of all HTTP/2 receive windows, beyond the protocol's minimum for each connection.
     pub windows: usize,
 }
 
 impl Default for MemoryLimits {
-    /// 128 MiB for a connection: thirty thousand idle calls, a quarter of a million watchers, or
-    /// sixty requests of the largest size, each far above what clients do. 1 GiB for all: eight such
-    /// connections. 256 KiB granted: sixty calls, more than a client that does no harm has waiting.
+    /// A memory limit of 128 MiB per connection holds 30,000 idle calls, 250,000 watchers or 60
+    /// requests of the maximum size, each far above normal use. The total of 1 GiB is eight such
+    /// connections. The guaranteed 256 KiB hold 60 calls, more than a normal client has pending.
     fn default() -> Self {
         Self { connection: 128 << 20, granted: 256 << 10, total: 1 << 30, windows: 512 << 20 }
     }
 }
 
 impl MemoryLimits {
-    /// What a connection may hold beyond `connection`, for messages that its streams send.
-    const fn kept(&self) -> usize {
+    /// Bytes that a connection may hold beyond its limit, for messages that its streams send.
+    const fn reserve(&self) -> usize {
         self.connection / 8
     }
 }
 
-/// The share of the free receive windows that one connection gets; the first get the most.
+/// A new connection gets at most 1/64 of the receive window bytes that are still free.
 const WINDOW_SHARE: usize = 64;
-/// The receive window no HTTP/2 connection can be denied.
-const LEAST_WINDOW: usize = (64 << 10) - 1;
+/// HTTP/2's initial connection window, which cannot be reduced (RFC 9113, section 6.9.2).
+const MIN_WINDOW: usize = (64 << 10) - 1;
 
-/// The memory of all connections. Clones share it.
+/// The memory budget of all connections; clones share it.
 #[derive(Clone, Debug, Default)]
 pub struct Memory {
     pool: Arc<Pool>,
@@ -77,13 +76,14 @@ impl Pool {
         }
     }
 
-    /// What of `held` bytes of one connection counts against the total.
+    /// How many of a connection's `held` bytes count against the total limit.
     fn counted(&self, held: usize) -> usize {
         held.saturating_sub(self.limits.granted)
     }
 
     fn wake(&self) {
-        // A look first: every call comes by here, and processors contend for what they write.
+        // Load the `waiting` flag before swapping it: every request runs this code, and writes
+        // would contend for the cache line.
         if self.waiting.load(Ordering::SeqCst) && self.waiting.swap(false, Ordering::SeqCst) {
             std::mem::take(&mut *self.waiters.lock()).into_iter().for_each(Waker::wake);
         }
@@ -91,32 +91,29 @@ impl Pool {
 }
 
 impl Memory {
-    /// Memory with bounds of its own.
     pub fn new(limits: MemoryLimits) -> Self {
         Self { pool: Arc::new(Pool::new(limits)) }
     }
 
-    /// The account of a new connection.
     pub fn account(&self) -> Account {
         Account { inner: Arc::new(Inner { pool: Arc::clone(&self.pool), held: Mutex::new(0) }) }
     }
 
-    /// A receive window of at most `wanted` bytes, given back when dropped.
+    /// Reserves an HTTP/2 receive window of at most `wanted` bytes until the result is dropped.
     pub(super) fn window(&self, wanted: u32) -> Window {
-        let wanted = usize::try_from(wanted).unwrap_or(usize::MAX).saturating_sub(LEAST_WINDOW);
+        let wanted = usize::try_from(wanted).unwrap_or(usize::MAX).saturating_sub(MIN_WINDOW);
         let mut taken = 0;
         let take = |free: usize| {
-            // Falls with what is free, so that there is always something left for the next.
+            // Take only part of the HTTP/2 window budget, to leave some for later connections.
             taken = wanted.min(free / WINDOW_SHARE);
             Some(free - taken)
         };
-        // It never refuses: the closure always has an answer.
+        // `fetch_update` cannot fail, because the closure always returns `Some`.
         let _ = self.pool.windows.fetch_update(Ordering::AcqRel, Ordering::Acquire, take);
         Window { pool: Arc::clone(&self.pool), taken }
     }
 }
 
-/// Part of the receive windows.
 #[derive(Debug)]
 pub(super) struct Window {
     pool: Arc<Pool>,
@@ -124,9 +121,8 @@ pub(super) struct Window {
 }
 
 impl Window {
-    /// Bytes the client may send ahead.
     pub(super) fn bytes(&self) -> u32 {
-        u32::try_from(LEAST_WINDOW + self.taken).unwrap_or(u32::MAX)
+        u32::try_from(MIN_WINDOW + self.taken).unwrap_or(u32::MAX)
     }
 }
 
@@ -136,18 +132,16 @@ impl Drop for Window {
     }
 }
 
-/// There is no room for what was to be held.
+/// The memory limit that a charge would exceed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Full {
-    /// This connection holds all it may.
     #[error("the calls of this connection hold all of the {0} bytes it may use")]
     Connection(usize),
-    /// All connections together do.
     #[error("all connections together hold all of the {0} bytes kept for them")]
     Total(usize),
 }
 
-/// What one connection holds. Clones share it.
+/// The memory charged to one connection; clones share it.
 #[derive(Clone, Debug)]
 pub struct Account {
     inner: Arc<Inner>,
@@ -160,22 +154,20 @@ struct Inner {
 }
 
 impl Account {
-    /// Charges `bytes` until the result is dropped.
-    ///
-    /// # Errors
-    /// When the connection, or all of them, hold too much already.
+    /// Charges `bytes` to the connection until the result is dropped.
     pub fn charge(&self, bytes: usize) -> Result<Charge, Full> {
         self.inner.take(bytes, self.inner.pool.limits.connection)?;
         Ok(Charge { inner: Arc::clone(&self.inner), bytes })
     }
 
-    /// As [`Self::charge`], but waits for room, of which some is kept for those who wait: they send what others
-    /// may be waiting for. More than is kept waits for no more: it could never be had otherwise.
+    /// Like [`Self::charge`], but waits for memory and may use the connection's reserve, because
+    /// sending a message is often what frees other charges. `bytes` is capped at the reserve, since
+    /// a larger charge might never succeed.
     pub fn poll_charge(&self, context: &mut Context<'_>, bytes: usize) -> Poll<Charge> {
         let pool = &self.inner.pool;
-        let bytes = bytes.min(pool.limits.kept()).min(pool.limits.total / 2);
+        let bytes = bytes.min(pool.limits.reserve()).min(pool.limits.total / 2);
         let charge = || {
-            self.inner.take(bytes, pool.limits.connection + pool.limits.kept()).ok()?;
+            self.inner.take(bytes, pool.limits.connection + pool.limits.reserve()).ok()?;
             Some(Charge { inner: Arc::clone(&self.inner), bytes })
         };
         if let Some(charge) = charge() {
@@ -183,24 +175,22 @@ impl Account {
         }
         pool.waiters.lock().push(context.waker().clone());
         pool.waiting.store(true, Ordering::SeqCst);
-        // Between the look and the registration something may have been given back.
+        // Try again: memory may have been released before the waker was registered.
         charge().map_or(Poll::Pending, Poll::Ready)
     }
 
-    /// Bytes charged now.
     pub fn held(&self) -> usize {
         *self.inner.held.lock()
     }
 }
 
 impl Inner {
-    /// Holds more, up to `most` in all.
-    fn take(&self, bytes: usize, most: usize) -> Result<(), Full> {
+    fn take(&self, bytes: usize, limit: usize) -> Result<(), Full> {
         let limits = self.pool.limits;
         let mut held = self.held.lock();
         let after = held.saturating_add(bytes);
-        if after > most {
-            return Err(Full::Connection(most));
+        if after > limit {
+            return Err(Full::Connection(limit));
         }
         let more = self.pool.counted(after) - self.pool.counted(*held);
         let take = |free: usize| free.checked_sub(more);
@@ -213,7 +203,7 @@ impl Inner {
         Ok(())
     }
 
-    fn give_back(&self, bytes: usize) {
+    fn release(&self, bytes: usize) {
         let mut held = self.held.lock();
         let after = held.saturating_sub(bytes);
         let less = self.pool.counted(*held) - self.pool.counted(after);
@@ -226,7 +216,7 @@ impl Inner {
     }
 }
 
-/// Bytes held for a connection; given back when dropped.
+/// Bytes charged to a connection; released on drop.
 #[derive(Debug)]
 pub struct Charge {
     inner: Arc<Inner>,
@@ -234,31 +224,28 @@ pub struct Charge {
 }
 
 impl Charge {
-    /// Bytes of this charge.
     pub fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// Makes it `bytes` large.
-    ///
-    /// # Errors
-    /// As [`Account::charge`]; it is unchanged then. Making it smaller never fails.
+    /// Changes the number of bytes charged to the connection. Growing can fail and then changes
+    /// nothing; shrinking cannot fail.
     pub fn resize(&mut self, bytes: usize) -> Result<(), Full> {
         match bytes.checked_sub(self.bytes) {
             Some(0) => {}
             Some(more) => self.inner.take(more, self.inner.pool.limits.connection)?,
-            None => self.inner.give_back(self.bytes - bytes),
+            None => self.inner.release(self.bytes - bytes),
         }
         self.bytes = bytes;
         Ok(())
     }
 
-    /// Takes in another charge of the same connection.
+    /// Absorbs another memory charge, which must belong to the same connection.
     pub fn merge(&mut self, mut other: Self) {
         self.bytes += std::mem::take(&mut other.bytes);
     }
 
-    /// Parts with `bytes` of it, or with all there is.
+    /// Splits up to `bytes` off this memory charge into a separate one.
     pub fn split(&mut self, bytes: usize) -> Self {
         let bytes = bytes.min(self.bytes);
         self.bytes -= bytes;
@@ -269,7 +256,7 @@ impl Charge {
 impl Drop for Charge {
     fn drop(&mut self) {
         if self.bytes > 0 {
-            self.inner.give_back(self.bytes);
+            self.inner.release(self.bytes);
         }
     }
 }
@@ -282,12 +269,12 @@ mod tests {
         MemoryLimits { connection: 100, granted: 10, total: 150, windows: 64 << 20 };
 
     #[test]
-    fn a_connection_holds_so_much_and_all_of_them_no_more_than_the_total() {
+    fn connection_and_total_limits_are_enforced() {
         let memory = Memory::new(LIMITS);
         let (first, second, third) = (memory.account(), memory.account(), memory.account());
         let mut held = first.charge(100).unwrap();
         assert_eq!(first.charge(1).unwrap_err(), Full::Connection(100));
-        // 90 of the total are gone, so the second gets the other 60 and what is granted to it.
+        // Each connection is guaranteed 10 bytes. The first uses 90 of 150 shared, leaving 60.
         assert_eq!(second.charge(71).unwrap_err(), Full::Total(150));
         let rest = second.charge(70).unwrap();
         assert!(third.charge(11).is_err());
@@ -314,7 +301,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_waits_has_a_part_of_its_own_and_is_woken_when_something_is_given_back() {
+    async fn waiters_use_the_reserve_and_wake_on_release() {
         let account = Memory::new(LIMITS).account();
         let _all = account.charge(100).unwrap();
         let wait = || Box::pin(std::future::poll_fn(|cx| account.poll_charge(cx, 1_000)));
@@ -330,11 +317,11 @@ mod tests {
     fn windows_shrink_as_connections_come_and_never_run_out() {
         let memory = Memory::new(LIMITS);
         let first = memory.window(16 << 20);
-        assert_eq!(first.bytes() as usize, LEAST_WINDOW + (1 << 20));
+        assert_eq!(first.bytes() as usize, MIN_WINDOW + (1 << 20));
         let many: Vec<_> = (0..10_000).map(|_| memory.window(16 << 20)).collect();
         let taken: usize = many.iter().map(|window| window.taken).sum();
         assert!(taken < LIMITS.windows);
-        assert!(many.iter().all(|window| window.bytes() as usize >= LEAST_WINDOW));
+        assert!(many.iter().all(|window| window.bytes() as usize >= MIN_WINDOW));
         drop((first, many));
         assert_eq!(memory.pool.windows.load(Ordering::Acquire), LIMITS.windows);
     }

@@ -1,46 +1,49 @@
-//! The readers of keys, certificates and frame heads for hostile bytes.
+//! Fuzz targets and seeds for the parsers of PEM files, CRLs and HTTP/2 frames.
 
 use prost::Message;
 
-use super::frames::Frames;
-use super::http2_authority::Heads;
-use super::identity::PeerCertificate;
-use super::{RevocationList, enforced_crls, pem, system_roots};
+use super::RevocationList;
+use super::http2::authority::Heads;
+use super::http2::frames::Frames;
+use super::tls::crl;
+use super::tls::pem;
+use super::tls::system_roots;
 use crate::proto::revocation::{Authority, Lists, Wanted};
-use crate::types::fuzz::{Seed, in_folder};
+use crate::types::certificate::CertificateInfo;
+use crate::types::fuzz::{Seed, in_temp_dir};
 
-/// One file read as each kind of file there is, and as a bare certificate.
+/// Parses the bytes as a DER certificate and as every kind of TLS file.
 pub(crate) fn pem(bytes: &[u8]) {
-    let _ = PeerCertificate::from_der(bytes);
-    in_folder(|folder| {
-        let path = folder.join("file.pem");
+    let _ = CertificateInfo::parse(bytes);
+    in_temp_dir(|dir| {
+        let path = dir.join("file.pem");
         if std::fs::write(&path, bytes).is_err() {
             return;
         }
         for certificate in pem::certificates("certificate", &path).unwrap_or_default() {
-            let _ = PeerCertificate::from_der(&certificate);
+            let _ = CertificateInfo::parse(&certificate);
         }
-        let _ =
-            (pem::private_key(&path), enforced_crls::read(&path), system_roots::from_file(&path));
+        let _ = (pem::private_key(&path), crl::read(&path), system_roots::from_file(&path));
     });
 }
 
-/// The revocation lists a member is sent, and what it is asked for: none is newer than itself.
-pub(crate) fn passed(bytes: &[u8]) {
+/// Parses the messages of the CRL exchange between members; no CRL may be newer than itself.
+pub(crate) fn revocation(bytes: &[u8]) {
     let wanted = Wanted::decode(bytes).unwrap_or_default();
     for der in Lists::decode(bytes).unwrap_or_default().lists {
         let Ok(list) = RevocationList::from_der(&der) else { continue };
         assert!(!list.is_newer_than(list.number()), "{list:?}");
-        let _ = wanted.authorities.iter().any(|authority| list.is_newer_than(&authority.number));
+        let _ = wanted.authorities.iter().any(|ca| list.is_newer_than(&ca.number));
     }
 }
 
-/// What a client sends, whole and in pieces of the length the first byte says: the same heads come out.
+/// The frame scanner must find the same frame headers however the input is split. The first byte is
+/// the chunk size.
 pub(crate) fn http2(bytes: &[u8]) {
     let Some((size, bytes)) = bytes.split_first() else { return };
-    let heads = |piece: usize| {
+    let heads = |chunk: usize| {
         let (mut frames, mut heads) = (Frames::after_preface(), Vec::new());
-        for part in bytes.chunks(piece.max(1)) {
+        for part in bytes.chunks(chunk.max(1)) {
             frames.read(part, |head| heads.push(head));
         }
         (heads, frames.at_most())
@@ -50,12 +53,13 @@ pub(crate) fn http2(bytes: &[u8]) {
     assert_eq!(whole, heads(usize::from(*size)));
 }
 
-/// The heads of requests, whole and in such pieces: the same comes out, and as much as went in.
+/// The `:authority` repair must keep the length, and give the same bytes however the input is
+/// split.
 pub(crate) fn authority(bytes: &[u8]) {
     let Some((size, bytes)) = bytes.split_first() else { return };
-    let mended = |piece: usize| {
+    let repaired = |chunk: usize| {
         let (mut heads, mut held, mut out) = (Heads::default(), Vec::new(), Vec::new());
-        for part in bytes.chunks(piece.max(1)) {
+        for part in bytes.chunks(chunk.max(1)) {
             held.extend_from_slice(part);
             let free = heads.read(&mut held);
             out.extend(held.drain(..free));
@@ -63,9 +67,9 @@ pub(crate) fn authority(bytes: &[u8]) {
         out.extend(held);
         out
     };
-    let whole = mended(bytes.len());
+    let whole = repaired(bytes.len());
     assert_eq!(whole.len(), bytes.len());
-    assert_eq!(whole, mended(usize::from(*size)));
+    assert_eq!(whole, repaired(usize::from(*size)));
 }
 
 pub(crate) fn seeds() -> Vec<Seed> {
@@ -76,8 +80,8 @@ pub(crate) fn seeds() -> Vec<Seed> {
         b"\0\0\x03\x01\x05\0\0\0\x01abc",
     ];
     let path = [bytes[0], b"\0\0\x0e\x01\x05\0\0\0\x01\x83\x41\x06/a.sck\x04\x02/x\x86"].concat();
-    let authority = Authority { key: vec![7; 20].into(), number: vec![1, 0].into() };
-    let wanted = Wanted { authorities: vec![authority] };
+    let ca = Authority { key: vec![7; 20].into(), number: vec![1, 0].into() };
+    let wanted = Wanted { authorities: vec![ca] };
     vec![
         Seed::new("authority", "path", path),
         Seed::new("http2", "ping", bytes.concat()),

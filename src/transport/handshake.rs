@@ -1,5 +1,5 @@
-//! From an accepted socket to a stream that speaks HTTP: looks at the first bytes, encrypts,
-//! identifies the peer, and says what went wrong otherwise.
+//! Turns an accepted socket into a stream that is ready for HTTP: sniffs the protocol, performs the
+//! TLS handshake, identifies the client and explains failures.
 
 use std::io;
 use std::sync::Arc;
@@ -12,51 +12,51 @@ use tokio::io::AsyncWriteExt;
 use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::server::TlsStream;
 
-use super::credentials::Credentials;
-use super::identity::{Identity, PeerCertificate, serials};
-use super::server_name::{Greeting, greeted};
-use super::stream::{Prefixed, Stream};
-use super::{certificate_faults, peer_address, verify};
-use crate::types::clock::moment;
+use super::identity::Identity;
+use super::socket::stream::{Prefixed, Stream};
+use super::tls::certificate_errors;
+use super::tls::credentials::Credentials;
+use super::tls::peer_address;
+use super::tls::server_name::{RewrittenHello, with_hello};
+use super::tls::verify;
+use crate::types::certificate::{CertificateInfo, serials};
+use crate::types::clock::rfc3339;
+use crate::types::hex::hex;
 
-/// First byte of every TLS connection.
+/// The TLS record type `handshake`, the first byte of every TLS connection (RFC 8446, section 5.1).
 const TLS_HANDSHAKE: u8 = 0x16;
-/// HTTP/2 begins with these; no HTTP/1 method does.
+/// The start of the HTTP/2 connection preface, which no HTTP/1 method shares.
 const HTTP2: &[u8] = b"PRI ";
-const ANSWER_TO_PLAINTEXT: &[u8] = b"HTTP/1.0 400 Bad Request\r\nContent-Type: text/plain; \
+const RESPONSE_TO_PLAINTEXT: &[u8] = b"HTTP/1.0 400 Bad Request\r\nContent-Type: text/plain; \
     charset=utf-8\r\nConnection: close\r\n\r\nClient sent an HTTP request to an HTTPS server.\n";
 
-/// Which HTTP a connection speaks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Protocol {
-    /// HTTP/1.0 and 1.1.
     Http1,
-    /// HTTP/2, and so gRPC.
     Http2,
 }
 
-/// A connection ready to be served.
+/// A connection whose handshake is complete and whose HTTP version is known.
 pub(super) struct Ready {
     pub(super) stream: Prefixed<Stream>,
     pub(super) protocol: Protocol,
     pub(super) identity: Identity,
-    /// Serial numbers of the certificates it showed.
+    /// The serial numbers of the client's certificate chain, watched for revocation.
     pub(super) serials: Vec<Vec<u8>>,
-    /// Whether a TLS handshake was made.
-    pub(super) encrypted: bool,
+    /// The name of the negotiated key exchange group; `None` without TLS.
+    pub(super) group: Option<&'static str>,
 }
 
-/// Why a connection came to nothing.
+/// Why a connection was refused before its first request.
 #[derive(Debug)]
 pub(super) struct Rejected {
-    /// One word of a fixed set, for metrics.
+    /// The `reason` label of the failure metric; one of a fixed set.
     pub(super) reason: &'static str,
-    /// The whole story, for the log.
+    /// Why the connection was refused, for the log.
     pub(super) error: String,
-    /// The name the client asked for.
+    /// The SNI host name that the client sent.
     pub(super) server_name: String,
-    /// The certificate it presented.
-    pub(super) certificate: Option<Arc<PeerCertificate>>,
+    pub(super) certificate: Option<Arc<CertificateInfo>>,
 }
 
 impl Rejected {
@@ -65,49 +65,48 @@ impl Rejected {
     }
 }
 
-/// What may be spoken on a socket.
+/// Whether a socket accepts plaintext, TLS or both.
 #[derive(Clone)]
-pub(super) struct Terms {
-    /// Unencrypted connections are served.
+pub(super) struct Accepts {
     pub(super) plain: bool,
-    /// Encrypted ones are, with these.
+    /// The TLS credentials; `None` if the socket does not accept TLS.
     pub(super) credentials: Option<Credentials>,
 }
 
-/// Greets a new connection within `patience`.
-pub(super) async fn greet(
+/// Detects the protocol of a new connection and performs the TLS handshake, all within `timeout`.
+pub(super) async fn negotiate(
     stream: Stream,
     remote: Arc<str>,
-    terms: &Terms,
-    patience: Duration,
+    accepts: &Accepts,
+    timeout: Duration,
 ) -> Result<Ready, Rejected> {
-    match tokio::time::timeout(patience, greet_unhurried(stream, remote, terms)).await {
+    match tokio::time::timeout(timeout, sniff_and_handshake(stream, remote, accepts)).await {
         Ok(result) => result,
         Err(_) => Err(Rejected::new(
             "timeout",
-            format!("no complete handshake or request line within {patience:?}"),
+            format!("no complete handshake or request line within {timeout:?}"),
         )),
     }
 }
 
-/// A client that has not begun to speak.
-pub(super) fn silent(patience: Duration) -> Rejected {
-    Rejected::new("timeout", format!("no HTTP/2 within {patience:?} of the handshake"))
+/// The rejection of a client that sent no HTTP/2 preface after the handshake.
+pub(super) fn silent(timeout: Duration) -> Rejected {
+    Rejected::new("timeout", format!("no HTTP/2 within {timeout:?} of the handshake"))
 }
 
-async fn greet_unhurried(
+async fn sniff_and_handshake(
     stream: Stream,
     remote: Arc<str>,
-    terms: &Terms,
+    accepts: &Accepts,
 ) -> Result<Ready, Rejected> {
-    let is_tls = |seen: &[u8]| seen.first() == Some(&TLS_HANDSHAKE);
+    let is_tls = |bytes: &[u8]| bytes.first() == Some(&TLS_HANDSHAKE);
     let stream = Prefixed::sniff(stream, HTTP2.len(), is_tls).await.map_err(|e| lost(&e))?;
-    match &terms.credentials {
+    match &accepts.credentials {
         _ if stream.first_bytes().is_empty() => Err(Rejected::new("closed", "EOF")),
         Some(credentials) if is_tls(stream.first_bytes()) => {
             encrypt(stream, remote, credentials).await
         }
-        _ if !terms.plain => Err(refuse_plaintext(stream).await),
+        _ if !accepts.plain => Err(refuse_plaintext(stream).await),
         None if is_tls(stream.first_bytes()) => Err(Rejected::new(
             "tls_on_plaintext",
             "client sent a TLS handshake to a plaintext listener; use http:// in the client's endpoint, \
@@ -116,7 +115,7 @@ async fn greet_unhurried(
         _ => {
             let protocol = by_first_bytes(&stream);
             let identity = Identity { certificate: None, remote, tls: false };
-            Ok(Ready { stream, protocol, identity, serials: Vec::new(), encrypted: false })
+            Ok(Ready { stream, protocol, identity, serials: Vec::new(), group: None })
         }
     }
 }
@@ -128,8 +127,8 @@ fn by_first_bytes<S: tokio::io::AsyncRead + Unpin>(stream: &Prefixed<S>) -> Prot
 async fn refuse_plaintext(mut stream: Prefixed<Stream>) -> Rejected {
     let http2 = by_first_bytes(&stream) == Protocol::Http2;
     if !http2 {
-        // Best effort: the peer may be gone already, and is refused either way.
-        let _ = stream.write_all(ANSWER_TO_PLAINTEXT).await;
+        // Write errors do not matter: the client is refused either way.
+        let _ = stream.write_all(RESPONSE_TO_PLAINTEXT).await;
         let _ = stream.shutdown().await;
     }
     Rejected::new(
@@ -145,27 +144,28 @@ async fn encrypt(
     credentials: &Credentials,
 ) -> Result<Ready, Rejected> {
     credentials.refresh();
-    let config =
-        credentials.server().map_err(|e| Rejected::new("no_certificate", e.to_string()))?;
-    let (stream, changed) = Greeting::of(stream).await.map_err(|error| failed(&error))?;
+    let configs =
+        credentials.server_configs().map_err(|e| Rejected::new("no_certificate", e.to_string()))?;
+    let (stream, rewritten) = RewrittenHello::of(stream).await.map_err(|error| failed(&error))?;
     let hello = LazyConfigAcceptor::new(rustls::server::Acceptor::default(), stream);
     let start = hello.await.map_err(|error| failed(&error))?;
-    let server_name = match &changed {
-        Some(greeting) => greeting.name.clone(),
+    let server_name = match &rewritten {
+        Some(hello) => hello.name.clone(),
         None => start.client_hello().server_name().unwrap_or_default().to_owned(),
     };
-    let handshake = greeted(changed, async { start.into_stream(config).await });
-    let (result, shown) = verify::watching(handshake).await;
+    let config = configs.select(&start.client_hello(), rewritten.as_deref());
+    let handshake = with_hello(rewritten, async { start.into_stream(config).await });
+    let (result, peer) = verify::record_presented(handshake).await;
     let tls = result.map_err(|error| Rejected {
-        error: shown.refusal.unwrap_or_else(|| match alert(&error) {
+        error: peer.refusal.unwrap_or_else(|| match alert(&error) {
             Some(alert) => distrusted(alert, &error, &server_name, credentials),
-            None => explain_for(&error, shown.certificate.as_deref()),
+            None => explain_for(&error, peer.certificate.as_deref()),
         }),
-        certificate: shown.certificate.clone(),
+        certificate: peer.certificate.clone(),
         server_name: server_name.clone(),
         ..failed(&error)
     })?;
-    let certificate = match shown.certificate {
+    let certificate = match peer.certificate {
         Some(certificate) => Some(certificate),
         None => presented(&tls)?,
     };
@@ -182,29 +182,32 @@ async fn encrypt(
     let (least, by_alpn) = match negotiated.as_deref() {
         Some(b"h2") => (0, Some(Protocol::Http2)),
         Some(_) => (0, Some(Protocol::Http1)),
-        // Clients without ALPN are served by what they say.
+        // Without ALPN, the first bytes decide between HTTP/1.1 and HTTP/2.
         None => (HTTP2.len(), None),
     };
+    // A resumed TLS 1.2 session has no key exchange.
+    let group = tls.get_ref().1.negotiated_key_exchange_group();
+    let group = group.and_then(|group| group.name().as_str()).unwrap_or("none");
     let stream: Stream = Box::new(tls);
     let stream = Prefixed::sniff(stream, least, |_| false).await.map_err(|error| failed(&error))?;
     let protocol = by_alpn.unwrap_or_else(|| by_first_bytes(&stream));
-    Ok(Ready { stream, protocol, identity, serials, encrypted: true })
+    Ok(Ready { stream, protocol, identity, serials, group: Some(group) })
 }
 
-/// The certificate of a session that was taken up again, when the verifier was not asked.
-fn presented<S>(tls: &TlsStream<S>) -> Result<Option<Arc<PeerCertificate>>, Rejected> {
+/// The client certificate of a resumed session, for which rustls does not call the verifier.
+fn presented<S>(tls: &TlsStream<S>) -> Result<Option<Arc<CertificateInfo>>, Rejected> {
     let Some(leaf) = tls.get_ref().1.peer_certificates().and_then(<[_]>::first) else {
         return Ok(None);
     };
-    match PeerCertificate::from_der(leaf) {
+    match CertificateInfo::parse(leaf) {
         Ok(certificate) => Ok(Some(Arc::new(certificate))),
         Err(error) => Err(Rejected::new("other", error)),
     }
 }
 
-/// Why there were no first bytes to look at.
+/// Classifies a read error before a connection's first byte, for the log of rejected connections.
 fn lost(error: &io::Error) -> Rejected {
-    // Load balancers that only check the port often end with a reset.
+    // TCP health checks of load balancers often end with a reset; treat it like EOF.
     let left = error.kind() == io::ErrorKind::ConnectionReset;
     Rejected::new("closed", if left { "EOF".to_owned() } else { error.to_string() })
 }
@@ -213,19 +216,20 @@ fn failed(error: &io::Error) -> Rejected {
     Rejected::new(reason(error), explain(error))
 }
 
-/// As [`explain`], with the name in the certificate: addresses of clients change, and proxies hide them.
-fn explain_for(error: &io::Error, certificate: Option<&PeerCertificate>) -> String {
-    let Some(shown) = certificate else { return explain(error) };
-    let name = match shown.user() {
-        "" => shown.dns_names.first().map_or("", String::as_str),
+/// Like [`explain`], plus the name in the client certificate, since addresses change and proxies
+/// hide them.
+fn explain_for(error: &io::Error, certificate: Option<&CertificateInfo>) -> String {
+    let Some(peer) = certificate else { return explain(error) };
+    let name = match peer.user() {
+        "" => peer.dns_names.first().map_or("", String::as_str),
         user => user,
     };
-    format!("{}; the client is {name:?}, serial {}", explain(error), shown.serial)
+    format!("{}; the client is {name:?}, serial {}", explain(error), hex(&peer.serial))
 }
 
-/// The fault in the words of Go's library, which operators search for, and what to do about it.
+/// Describes a handshake error with Go's wording, which operators search for, and a remedy.
 fn explain(error: &io::Error) -> String {
-    if let Some(dates) = outside_its_time(error) {
+    if let Some(dates) = validity_error(error) {
         return match reason(error) {
             "expired" => {
                 format!("{dates}; issue the client a new one, or reload it if it has one already")
@@ -253,28 +257,28 @@ fn explain(error: &io::Error) -> String {
              the address"
         }
         "no_common_suite" => "tls: no cipher suite supported by both client and server",
-        _ => return certificate_faults::of_handshake(error).unwrap_or_else(|| error.to_string()),
+        _ => return certificate_errors::of_handshake(error).unwrap_or_else(|| error.to_string()),
     };
     format!("{known} ({error})")
 }
 
-/// That a certificate is not valid now, if that is the fault: as Go's library says it, with both times.
-pub(super) fn outside_its_time(error: &io::Error) -> Option<String> {
+/// Go's text for a certificate that has expired or is not valid yet; `None` for other errors.
+pub(super) fn validity_error(error: &io::Error) -> Option<String> {
     let cause = error.get_ref()?.downcast_ref::<RustlsError>()?;
-    let RustlsError::InvalidCertificate(fault) = cause else { return None };
-    let (now, is, limit) = match fault {
+    let RustlsError::InvalidCertificate(problem) = cause else { return None };
+    let (now, is, limit) = match problem {
         CertificateError::ExpiredContext { time, not_after } => (time, "after", not_after),
         CertificateError::NotValidYetContext { time, not_before } => (time, "before", not_before),
         _ => return None,
     };
-    let [now, limit] = [now, limit].map(|time| moment(time.as_secs().cast_signed()));
+    let [now, limit] = [now, limit].map(|time| rfc3339(time.as_secs().cast_signed()));
     Some(format!(
         "tls: failed to verify certificate: x509: certificate has expired or is not yet valid: current time \
          {now} is {is} {limit}"
     ))
 }
 
-/// What the client had against our certificate, if that is what it ended the handshake for.
+/// The TLS alert with which the client rejected our certificate, if that ended the handshake.
 fn alert(error: &io::Error) -> Option<AlertDescription> {
     match error.get_ref()?.downcast_ref::<RustlsError>()? {
         RustlsError::AlertReceived(
@@ -288,22 +292,22 @@ fn alert(error: &io::Error) -> Option<AlertDescription> {
     }
 }
 
-/// Why a client may not take our certificate. Few say it exactly: Go's library has one word for an
-/// authority it does not know and for a name that is missing, so the log has both lists of names.
+/// Explains why a client may have rejected our certificate. Go sends the same alert for an unknown
+/// CA and for a name mismatch, so the text lists both the SNI and our SANs.
 fn distrusted(
     alert: AlertDescription,
     error: &io::Error,
-    asked: &str,
+    sni: &str,
     credentials: &Credentials,
 ) -> String {
     let ours = credentials.certificate().unwrap_or_default();
-    let PeerCertificate { dns_names, ip_addresses, .. } = &ours;
+    let CertificateInfo { dns_names, ip_addresses, .. } = &ours;
     let names =
         format!("this server's certificate is valid for {dns_names:?} and {ip_addresses:?}");
-    let authority = "give it our CA (--cacert)";
+    let advice = "give it our CA (--cacert)";
     let why = match alert {
         AlertDescription::UnknownCA => {
-            format!("the client does not trust this server: {authority}")
+            format!("the client does not trust this server: {advice}")
         }
         AlertDescription::CertificateExpired => {
             "to the client this server's certificate is over: renew it, or compare the clocks"
@@ -314,28 +318,28 @@ fn distrusted(
              --peer-cert-allowed-cn and --peer-cert-allowed-hostname",
             ours.common_name
         ),
-        _ if !asked.is_empty() && !ours.is_for(asked) => format!(
-            "the client asked for {asked:?}, and {names}: use one of these in its endpoint, or add the \
+        _ if !sni.is_empty() && !ours.has_dns_name(sni) => format!(
+            "the client asked for {sni:?}, and {names}: use one of these in its endpoint, or add the \
              name to the certificate"
         ),
-        _ if !asked.is_empty() => format!("the client does not trust this server: {authority}"),
-        // Clients that connect by address send no server name.
+        _ if !sni.is_empty() => format!("the client does not trust this server: {advice}"),
+        // Clients that connect to an IP address send no SNI (RFC 6066, section 3).
         _ => format!(
-            "the client does not trust this server: {authority}; or its endpoint is an address that is \
+            "the client does not trust this server: {advice}; or its endpoint is an address that is \
              missing: {names}"
         ),
     };
     format!("remote error: tls: bad certificate; {why} ({error})")
 }
 
-/// One word for why a handshake failed.
+/// The `reason` label for a failed handshake.
 fn reason(error: &io::Error) -> &'static str {
     let Some(cause) = error.get_ref().and_then(|inner| inner.downcast_ref::<RustlsError>()) else {
         return if error.kind() == io::ErrorKind::UnexpectedEof { "closed" } else { "io" };
     };
     match cause {
         RustlsError::NoCertificatesPresented => "no_certificate",
-        RustlsError::InvalidCertificate(fault) => certificate_reason(fault),
+        RustlsError::InvalidCertificate(problem) => certificate_reason(problem),
         RustlsError::PeerIncompatible(
             PeerIncompatible::Tls12NotOffered
             | PeerIncompatible::Tls12NotOfferedOrEnabled
@@ -353,8 +357,8 @@ fn reason(error: &io::Error) -> &'static str {
     }
 }
 
-fn certificate_reason(fault: &CertificateError) -> &'static str {
-    match fault {
+fn certificate_reason(problem: &CertificateError) -> &'static str {
+    match problem {
         CertificateError::Expired | CertificateError::ExpiredContext { .. } => "expired",
         CertificateError::NotValidYet | CertificateError::NotValidYetContext { .. } => {
             "not_yet_valid"
@@ -383,10 +387,11 @@ mod tests {
         let (stream, remote) = listener.accept().await.unwrap();
         probe.set_zero_linger().unwrap();
         drop(probe);
-        let terms = Terms { plain: true, credentials: None };
+        let accepts = Accepts { plain: true, credentials: None };
         let remote = Arc::from(remote.to_string());
-        let greeted = greet(Box::new(stream), remote, &terms, Duration::from_secs(60)).await;
-        let rejected = greeted.err().unwrap();
+        let negotiated =
+            negotiate(Box::new(stream), remote, &accepts, Duration::from_secs(60)).await;
+        let rejected = negotiated.err().unwrap();
         assert_eq!((rejected.reason, &*rejected.error), ("closed", "EOF"));
     }
 }

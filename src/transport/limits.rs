@@ -1,45 +1,45 @@
-//! Bounds on what strangers may cost us.
+//! Limits on the resources that clients of a listener can use.
 
 use std::time::Duration;
 
-/// Bounds of one listener.
 #[derive(Clone, Debug)]
 pub struct Limits {
-    /// Time from accept to a finished handshake and a recognised protocol.
+    /// The time from accept until the TLS handshake is done and the HTTP version is known.
     pub handshake_deadline: Duration,
-    /// Handshakes under way at once; more wait in the kernel's queue.
+    /// The maximum of concurrent handshakes; further connections wait in the kernel's accept queue.
     pub max_handshakes: usize,
-    /// Open connections; more are closed at once.
+    /// The maximum number of open connections; further ones are closed at once.
     pub max_connections: usize,
-    /// Requests under way on one HTTP/2 connection.
+    /// The maximum number of concurrent streams on one HTTP/2 connection.
     pub max_concurrent_streams: u32,
-    /// Bytes a client may send ahead on one stream. Holds most requests whole, so that no put waits
-    /// for a window update.
+    /// The HTTP/2 receive window of a stream. Most requests fit, so that a put need not wait for a
+    /// window update.
     pub stream_window: u32,
-    /// Bytes a client may send ahead on one connection; less when there are many connections.
+    /// The HTTP/2 receive window of a connection; it shrinks when there are many connections.
     pub connection_window: u32,
-    /// Largest HTTP/2 frame accepted. Above 16 KiB big values need fewer frames; small enough that
-    /// no stream holds up the others for long.
+    /// The largest HTTP/2 frame accepted: big values need fewer frames than with the default 16
+    /// KiB, yet no stream blocks the others for long.
     pub max_frame: u32,
-    /// Bytes of answers kept per stream while a client does not read.
+    /// Response bytes buffered per stream while the client does not read.
     pub send_buffer: usize,
-    /// Bytes of headers in one request.
+    /// The maximum size of a request's headers, in bytes.
     pub max_headers: u32,
-    /// Streams a client may reset as soon as it has opened them, per connection; above it the
-    /// connection is closed (the rapid-reset attack). As many as it may have open.
+    /// Early stream resets tolerated per connection before it is closed as a rapid reset attack; as
+    /// many as it may have streams open.
     pub max_pending_resets: usize,
-    /// Silence after which an HTTP/2 connection is asked for a sign of life.
+    /// The idle time after which the server pings an HTTP/2 connection.
     pub keepalive_interval: Duration,
-    /// Time to answer that.
+    /// The time that a client has to acknowledge the server's ping.
     pub keepalive_timeout: Duration,
-    /// Shortest time between a client's own pings on a gRPC connection; none lets them ping freely.
+    /// The minimum time between a client's own pings; `None` allows any rate.
     pub ping_interval: Option<Duration>,
-    /// Whether encrypted connections are exempt from that.
+    /// Whether TLS connections are exempt from `ping_interval`.
     pub encrypted_ping_freely: bool,
-    /// Time for an HTTP/1 request head to arrive, waiting for the next request included. Longer than reverse
-    /// proxies keep idle connections: a request they send while we close one is lost.
+    /// The time for the headers of an HTTP/1 request to arrive, including idle time between
+    /// requests. It exceeds the idle timeouts of reverse proxies, which would lose a request sent
+    /// while we close.
     pub header_timeout: Duration,
-    /// Time connections get to finish their requests when the server stops.
+    /// The time that connections get to finish their requests when the server stops.
     pub drain: Duration,
 }
 
@@ -72,7 +72,7 @@ mod tests {
 
     #[test]
     fn idle_connections_outlast_the_pools_of_reverse_proxies() {
-        // The longest that is common, of load balancers in clouds.
+        // 600 s is the longest common idle timeout of a proxy, that of cloud load balancers.
         let pool = Duration::from_secs(600);
         assert!(Limits::default().header_timeout > pool);
     }

@@ -1,46 +1,40 @@
-//! What is counted about sockets and certificates.
+//! Prometheus metrics of connections, TLS handshakes and certificates.
 
-use super::client_expiry::ClientEnds;
+use std::time::Instant;
+
+use super::tls::client_expiry::ClientExpiries;
 use crate::telemetry::metrics::{
     HistogramVec, IntCounterVec, IntGauge, IntGaugeVec, Registry, buckets,
 };
-use crate::types::clock::Clock;
+use crate::types::clock::unix_time;
 use crate::types::url::Url;
 
-/// Counters of all listeners of a node; made once per registry, clones share them.
+/// The metrics of all listeners of a member; clones share them.
 #[derive(Clone)]
 pub struct Metrics {
-    /// Open connections by listener.
     pub(super) connections: IntGaugeVec,
-    /// Handshakes that came to nothing, by listener and reason.
+    pub(super) handshakes: IntCounterVec,
     pub(super) handshake_failures: IntCounterVec,
-    /// Seconds from the first byte to an encrypted connection, by listener.
     pub(super) handshake_seconds: HistogramVec,
-    /// Reloads by result.
     pub(super) reloads: IntCounterVec,
-    /// How many times credentials have been replaced.
     pub(super) generation: IntGauge,
-    /// End of each certificate, authority and list in use.
     pub(super) not_after: IntGaugeVec,
-    /// Private keys that every user of the machine can read.
     pub(super) exposed: IntGaugeVec,
-    /// Connections closed because their certificate was revoked, by listener.
     pub(super) revoked: IntCounterVec,
-    /// The ends of the certificates of clients that are known.
-    pub(super) clients: ClientEnds,
-    /// Listeners without encryption that are reached from elsewhere.
+    pub(super) clients: ClientExpiries,
     plaintext: IntGaugeVec,
 }
 
 impl Metrics {
-    /// Registers them, or finds them registered.
+    /// Registers the metrics, or reuses them if the registry has them already.
     pub fn new(registry: &Registry) -> Self {
         let reloads = registry.counter_vec(
             "etcd_rs_tls_reload_total",
             "The total number of times TLS files were read again, by result.",
             &["result"],
         );
-        // To Prometheus a counter that appears with its first failure has not increased.
+        // Start the success and failure series at zero: Prometheus sees no increase in a counter
+        // that first appears as 1.
         for result in ["success", "failure"] {
             reloads.with_label_values(&[result]);
         }
@@ -49,6 +43,11 @@ impl Metrics {
                 "etcd_rs_network_connections",
                 "The number of open connections by listener.",
                 &["listener"],
+            ),
+            handshakes: registry.counter_vec(
+                "etcd_rs_tls_handshakes_total",
+                "The total number of successful TLS handshakes, by listener and key exchange group.",
+                &["listener", "group"],
             ),
             handshake_failures: registry.counter_vec(
                 "etcd_rs_tls_handshake_failures_total",
@@ -68,7 +67,7 @@ impl Metrics {
             ),
             not_after: registry.gauge_vec(
                 "etcd_rs_tls_certificate_not_after_timestamp_seconds",
-                "The end of validity of a certificate, authority or revocation list in use, Unix \
+                "The end of validity of a certificate, CA or revocation list in use, Unix \
                  seconds.",
                 &["file", "kind"],
             ),
@@ -79,7 +78,7 @@ impl Metrics {
                  listener.",
                 &["listener"],
             ),
-            clients: ClientEnds::new(registry),
+            clients: ClientExpiries::new(registry),
             plaintext: registry.gauge_vec(
                 "etcd_rs_network_plaintext_listeners",
                 "The number of listeners other machines reach without encryption, by listener.",
@@ -88,12 +87,12 @@ impl Metrics {
         }
     }
 
-    /// Tells how long the certificates of clients that are known have left; to be asked often.
-    pub fn look_at_clients(&self) {
-        self.clients.look(Clock.now(), Clock.unix());
+    /// Recomputes the gauges for the expiry of client certificates; call it periodically.
+    pub fn update_client_expiry(&self) {
+        self.clients.update(Instant::now(), unix_time());
     }
 
-    /// Counts, for one listener, how many of its URLs other machines reach without encryption.
+    /// Sets the gauge of a listener's plaintext URLs that other machines can reach.
     pub fn set_plaintext(&self, listener: &str, urls: &[Url]) {
         let open = urls.iter().filter(|url| !url.scheme.is_tls() && !url.is_local()).count();
         let gauge = self.plaintext.with_label_values(&[listener]);

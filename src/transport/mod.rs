@@ -1,76 +1,54 @@
-//! Everything about sockets and TLS: material and its live renewal, listeners, handshakes with a
-//! deadline, HTTP/1.1 and HTTP/2 on one port, the identity of the peer.
+//! Sockets, TLS and HTTP: listeners that serve HTTP/1.1 and HTTP/2 on one port, certificates that
+//! reload without a restart, and outgoing connections.
 //!
-//! Nothing here knows what is served: a service goes in, requests with an [`Identity`] come out.
+//! Nothing here knows etcd's API. A listener passes requests, each with the client's [`Identity`],
+//! to a tower service.
 
-mod algorithms;
-mod certificate_faults;
-mod chain;
-mod client_departure;
-mod client_expiry;
 mod connection_memory;
-mod credentials;
-mod dialer;
 pub(crate) mod dns;
-mod enforced_crls;
 mod error;
-mod file_expiry;
-mod forward;
-mod frames;
 #[cfg(any(test, fuzzing))]
 pub(crate) mod fuzz;
 mod handshake;
-mod http2_answer;
-mod http2_authority;
-mod http2_connection;
-mod http_upgrade;
+mod http1;
+mod http2;
+pub(crate) mod http_client;
 mod identity;
-mod inherited;
-mod keepalive_pings;
 mod limits;
-mod listener;
 mod metrics;
-pub mod open_file_limit;
-mod peer_address;
-mod pem;
-mod pinned;
-mod probe;
-mod provider;
 mod request_body;
 mod serve;
-mod server_name;
-mod server_pings;
-mod stream;
-mod system_roots;
-mod tls_files;
-mod verify;
-mod write_coalescing;
+mod socket;
+mod tls;
 
-pub use client_departure::{Departure, DisconnectGuard};
+pub use crate::types::signatures::signed_by;
 pub use connection_memory::{Account, Charge, Full, Memory, MemoryLimits};
-pub use credentials::{Credentials, Live};
-pub use dialer::{Connection, DialError, dial, dial_as, dial_over, dial_with, greet};
 pub use dns::{Resolver, Service};
-pub use enforced_crls::{ListRefused, MAX_LIST_BYTES, RevocationList, Signed};
 pub use error::{BindError, TlsError};
-pub use file_expiry::Expiry;
-pub(crate) use forward::{forward_ends, forward_writes};
-pub use http_upgrade::Takeover;
-pub use identity::{Identity, PeerCertificate};
-pub use inherited::Inherited;
+pub use http1::disconnect::{Departure, DisconnectGuard};
+pub use http1::upgrade::Takeover;
+pub use http2::write_coalescing::{Coalescing, Outbox, gather};
+pub use identity::Identity;
 pub use limits::Limits;
-pub use listener::{BindOptions, Bound, bind, bind_all, bind_or_take, keep_alive};
 pub use metrics::Metrics;
-pub use pinned::{Pin, pinned};
-pub use probe::{
-    ChainFault, Distrust, HandshakeFault, Seen, probe, speaks_plaintext, verify_chain,
-};
-pub use provider::{Sha256, random, sha256, signed_by};
 pub use request_body::RequestBody;
 pub use serve::{Serving, serve};
-pub use stream::Duplex;
-pub use tls_files::Material;
-pub use write_coalescing::{Gathered, Outbox, gather};
+pub use socket::dialer::{
+    Connection, DialError, check_http2, dial, dial_as, dial_from, dial_over, dial_with,
+};
+pub(crate) use socket::forward::{forward_ends, forward_writes};
+pub use socket::inherited::Inherited;
+pub use socket::listener::{BindOptions, Bound, bind, bind_all, bind_or_take, keep_alive};
+pub use socket::open_file_limit;
+pub use socket::stream::Duplex;
+pub use tls::credentials::{Credentials, Live};
+pub use tls::crl::{ListRefused, MAX_LIST_BYTES, RevocationList, Signed};
+pub use tls::file_expiry::Expiry;
+pub use tls::material::Material;
+pub use tls::pinned::{Pin, pinned};
+pub use tls::probe::{
+    ChainError, HandshakeFailure, ProbeResult, VerifyFailure, probe, speaks_plaintext, verify_chain,
+};
+pub use tls::provider::{Sha256, random, sha256};
 
-/// Why a service or a body has failed.
 type BoxError = Box<dyn std::error::Error + Send + Sync>;

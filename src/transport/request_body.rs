@@ -1,4 +1,4 @@
-//! The body of a request, over either version of HTTP.
+//! A request body of either HTTP/1.1 (hyper) or HTTP/2 (h2).
 
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -9,12 +9,11 @@ use hyper::body::{Body, Frame, Incoming, SizeHint};
 
 use super::BoxError;
 
-/// What a client sends behind the head of a request. Trailers of HTTP/2 are left unread.
+/// The body of an incoming request. HTTP/2 trailers are not read.
 #[derive(Debug)]
 pub enum RequestBody {
-    /// Over HTTP/1.1.
     Http1(Incoming),
-    /// Over HTTP/2: the client may send as much again as was read.
+    /// An HTTP/2 body; each read returns as many bytes of flow-control window to the client.
     Http2(RecvStream),
 }
 
@@ -32,7 +31,7 @@ impl Body for RequestBody {
                 let Some(data) = ready!(stream.poll_data(context)?) else {
                     return Poll::Ready(None);
                 };
-                // It fails only for more than was read.
+                // `release_capacity` fails only when given more than was read.
                 let _ = stream.flow_control().release_capacity(data.len());
                 Poll::Ready(Some(Ok(Frame::data(data))))
             }

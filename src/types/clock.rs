@@ -1,27 +1,14 @@
-//! The only place that reads a clock. Everything else is handed a [`Clock`] or a time.
+//! Wall-clock time.
 
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// Where the time comes from.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Clock;
-
-impl Clock {
-    /// A monotonic instant, for deadlines and durations.
-    #[expect(clippy::disallowed_methods, reason = "this is the one reader of the monotonic clock")]
-    pub fn now(self) -> Instant {
-        Instant::now()
-    }
-
-    /// Time since the Unix epoch by the wall clock; zero if the wall clock is before it.
-    #[expect(clippy::disallowed_methods, reason = "this is the one reader of the wall clock")]
-    pub fn unix(self) -> Duration {
-        SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
-    }
+/// Time since the Unix epoch; zero if the system clock is set to before it.
+pub fn unix_time() -> Duration {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
 }
 
-/// A moment as people and Go's library write it, from Unix seconds.
-pub fn moment(seconds: i64) -> String {
+/// Formats Unix seconds as an RFC 3339 timestamp in UTC.
+pub fn rfc3339(seconds: i64) -> String {
     let time = time::OffsetDateTime::from_unix_timestamp(seconds).ok();
     let text =
         time.and_then(|time| time.format(&time::format_description::well_known::Rfc3339).ok());

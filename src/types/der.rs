@@ -1,15 +1,14 @@
-//! As much of DER, in which certificates and keys are written, as it takes to put parts of them together anew; and
-//! the envelope around private keys (PKCS#8), without which older tools write them.
+//! A minimal DER reader and writer (X.690) for re-encoding parts of certificates and for wrapping
+//! private keys in PKCS#8 (RFC 5958).
 
-/// The tag of a sequence.
 pub const SEQUENCE: u8 = 0x30;
-/// The tag of a string of bits.
+/// The tag of a BIT STRING.
 pub const BITS: u8 = 0x03;
 const OCTETS: u8 = 0x04;
-/// The version, zero.
+/// The encoded version field of PKCS#8 v1.
 const VERSION: &[u8] = &[0x02, 0x01, 0x00];
 
-/// Puts a key into its envelope.
+/// Wraps a private key in PKCS#8; `kind` is its encoded `AlgorithmIdentifier`.
 pub fn envelope(kind: &[u8], key: &[u8]) -> Vec<u8> {
     let mut inner = Vec::with_capacity(key.len() + 64);
     inner.extend_from_slice(VERSION);
@@ -21,7 +20,7 @@ pub fn envelope(kind: &[u8], key: &[u8]) -> Vec<u8> {
     whole
 }
 
-/// The key inside of an envelope.
+/// The `privateKey` octets of a PKCS#8 key.
 pub fn inner_key(envelope: &[u8]) -> Option<&[u8]> {
     let (_, content, _) = read(envelope)?;
     let (_, _version, rest) = read(content)?;
@@ -30,7 +29,7 @@ pub fn inner_key(envelope: &[u8]) -> Option<&[u8]> {
     (tag == OCTETS).then_some(key)
 }
 
-/// Appends a tag, the length of its content, and the content.
+/// Appends one DER element: tag, length and content.
 pub fn write(out: &mut Vec<u8>, tag: u8, content: &[u8]) {
     out.push(tag);
     let length = content.len();
@@ -46,7 +45,7 @@ pub fn write(out: &mut Vec<u8>, tag: u8, content: &[u8]) {
     out.extend_from_slice(content);
 }
 
-/// Tag, content and what follows.
+/// Reads one DER element; returns its tag, its content and the remaining bytes.
 pub fn read(bytes: &[u8]) -> Option<(u8, &[u8], &[u8])> {
     let (tag, rest) = bytes.split_first()?;
     let (first, rest) = rest.split_first()?;
@@ -64,7 +63,7 @@ pub fn read(bytes: &[u8]) -> Option<(u8, &[u8], &[u8])> {
     Some((*tag, content, rest))
 }
 
-/// Everything that stands in a row, as tags and contents; what is no DER ends it.
+/// Iterates over consecutive DER elements as tag and content; stops at malformed input.
 pub fn each(mut rest: &[u8]) -> impl Iterator<Item = (u8, &[u8])> {
     std::iter::from_fn(move || {
         let (tag, content, behind) = read(rest)?;
@@ -78,7 +77,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_put_into_an_envelope_comes_out_again() {
+    fn a_key_survives_pkcs8_wrapping() {
         for length in [0, 1, 100, 127, 128, 255, 256, 70_000] {
             let key = vec![7; length];
             assert_eq!(inner_key(&envelope(&[SEQUENCE, 0], &key)), Some(&key[..]), "{length}");

@@ -1,9 +1,9 @@
-//! What the fuzz targets of all modules share.
+//! Helpers shared by the fuzz targets of all modules.
 
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Bytes a real encoder wrote, for a target to begin with.
+/// A valid input with which a fuzz target's corpus starts.
 pub(crate) struct Seed {
     pub(crate) target: &'static str,
     pub(crate) name: &'static str,
@@ -16,15 +16,15 @@ impl Seed {
     }
 }
 
-/// Runs `work` with a folder of its own that is gone afterwards.
-pub(crate) fn in_folder<T>(work: impl FnOnce(&Path) -> T) -> T {
+/// Runs `work` with a temporary directory that is removed afterwards.
+pub(crate) fn in_temp_dir<T>(work: impl FnOnce(&Path) -> T) -> T {
     static NUMBER: AtomicU64 = AtomicU64::new(0);
     let number = NUMBER.fetch_add(1, Ordering::Relaxed);
     let name = format!("etcd-fuzz-{}-{number}", std::process::id());
-    let folder = std::env::temp_dir().join(name);
-    // A folder that cannot be made shows in what is done in it.
-    let _ = std::fs::create_dir(&folder);
-    let result = work(&folder);
-    let _ = std::fs::remove_dir_all(&folder);
+    let dir = std::env::temp_dir().join(name);
+    // If the temporary directory cannot be created, the file operations in `work` will fail.
+    let _ = std::fs::create_dir(&dir);
+    let result = work(&dir);
+    let _ = std::fs::remove_dir_all(&dir);
     result
 }

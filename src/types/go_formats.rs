@@ -1,4 +1,4 @@
-//! How Go spells and reads numbers, durations and quoted text: scripts know these forms.
+//! Go's syntax for numbers, durations and quoted strings, on which scripts for etcd rely.
 
 pub(crate) mod syntax;
 
@@ -34,9 +34,9 @@ fn push_quoted(out: &mut String, character: char) {
         '\r' => out.push_str("\\r"),
         '\t' => out.push_str("\\t"),
         '\x0b' => out.push_str("\\v"),
-        shown if is_printable(shown) => out.push(shown),
-        hidden => {
-            let code = u32::from(hidden);
+        printable if is_printable(printable) => out.push(printable),
+        other => {
+            let code = u32::from(other);
             let _ = match code {
                 0..=0x7f => write!(out, "\\x{code:02x}"),
                 0x80..=0xffff => write!(out, "\\u{code:04x}"),
@@ -46,9 +46,9 @@ fn push_quoted(out: &mut String, character: char) {
     }
 }
 
-/// Reads a quoted text at the beginning as Go's `%q` scans it: in double quotes with escapes, or in
-/// backquotes without. Hands back the text and what stands behind it; `None` if there is none. Bytes
-/// that are not UTF-8 stay as they are, where Go would replace them.
+/// Scans a quoted string at the start of `text`, like Go's `%q`: in double quotes with escapes, or
+/// in backquotes without. Returns the string and the rest of the input. Invalid UTF-8 is kept,
+/// where Go would replace it.
 pub(crate) fn scan_quoted(text: &[u8]) -> Option<(Vec<u8>, &[u8])> {
     let (quote, mut rest) = text.split_first()?;
     if *quote == b'`' {
@@ -73,7 +73,7 @@ pub(crate) fn scan_quoted(text: &[u8]) -> Option<(Vec<u8>, &[u8])> {
     }
 }
 
-/// Adds what an escape stands for; `text` begins behind its backslash. Hands back the rest.
+/// Decodes the escape sequence after a backslash into `out`, and returns the rest of the input.
 fn unescape<'a>(text: &'a [u8], out: &mut Vec<u8>) -> Option<&'a [u8]> {
     let (letter, rest) = text.split_first()?;
     let (digits, radix) = match letter {
@@ -96,7 +96,7 @@ fn unescape<'a>(text: &'a [u8], out: &mut Vec<u8>) -> Option<&'a [u8]> {
             return Some(rest);
         }
     };
-    // Octal digits have no letter in front of them.
+    // An octal escape has no letter before its digits.
     let (code, rest) = if radix == 8 { text } else { rest }.split_at_checked(digits)?;
     let code = std::str::from_utf8(code).ok().filter(|code| !code.starts_with('+'))?;
     let code = u32::from_str_radix(code, radix).ok()?;
@@ -108,17 +108,17 @@ fn unescape<'a>(text: &'a [u8], out: &mut Vec<u8>) -> Option<&'a [u8]> {
     Some(rest)
 }
 
-/// A lease as etcdctl prints it: sixteen hex digits.
+/// Formats a lease ID as etcdctl does (`%016x`).
 pub(crate) fn hex_id(id: i64) -> String {
     let sign = if id < 0 { "-" } else { "" };
-    // Go counts the sign among the sixteen.
+    // Go's `%016x` counts the sign towards the width.
     format!("{sign}{:0width$x}", id.unsigned_abs(), width = 16 - sign.len())
 }
 
-/// Letters, marks, numbers, punctuation, symbols and the ASCII space, by Unicode's categories.
+/// Go's `unicode.IsPrint`: letters, marks, numbers, punctuation, symbols and the ASCII space.
 fn is_printable(character: char) -> bool {
-    // The standard library knows the categories only through its own quoting. It also quotes a mark
-    // that has nothing to sit on, hence the letter in front, and these three, which Go leaves alone.
+    // Rust exposes the Unicode categories only through `escape_debug`. That also escapes a leading
+    // combining mark, hence the base letter, and the three characters below, which are printable.
     let mut with_base = String::from("x");
     with_base.push(character);
     matches!(character, '\'' | '"' | '\\') || with_base.escape_debug().eq(with_base.chars())
@@ -126,48 +126,18 @@ fn is_printable(character: char) -> bool {
 
 /// A duration as Go prints it: `3.348641ms`, `1m0.5s`, `0s`.
 pub(crate) fn duration(value: Duration) -> String {
-    let nanos = value.as_nanos();
-    match nanos {
-        0 => "0s".to_owned(),
-        1..1_000 => format!("{nanos}ns"),
-        1_000..1_000_000 => format!("{}µs", fraction(nanos, 1_000)),
-        1_000_000..1_000_000_000 => format!("{}ms", fraction(nanos, 1_000_000)),
-        _ => {
-            let (minutes, rest) = (nanos / 60_000_000_000, nanos % 60_000_000_000);
-            let seconds = fraction(rest, 1_000_000_000);
-            match (minutes / 60, minutes % 60) {
-                (0, 0) => format!("{seconds}s"),
-                (0, minutes) => format!("{minutes}m{seconds}s"),
-                (hours, minutes) => format!("{hours}h{minutes}m{seconds}s"),
-            }
-        }
-    }
+    syntax::show_duration(i64::try_from(value.as_nanos()).unwrap_or(i64::MAX))
 }
 
-/// `value / unit` with as many decimals as it takes and no trailing zeros; `unit` is a power of ten.
-fn fraction(value: u128, unit: u128) -> String {
-    let (whole, rest) = (value / unit, value % unit);
-    if rest == 0 {
-        return whole.to_string();
-    }
-    let digits = unit.ilog10() as usize;
-    let text = format!("{whole}.{rest:0digits$}");
-    text.trim_end_matches('0').to_owned()
-}
-
-/// Reads a duration as Go does: `300ms`, `1.5h`, `2h45m`. One below zero is zero, as for Go's timers.
-///
-/// # Errors
-/// Go's own words.
+/// Go's `time.ParseDuration`, with its error messages. A negative duration becomes zero, as for
+/// Go's timers.
 pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
     let nanoseconds = syntax::duration(text)?;
     Ok(Duration::from_nanos(u64::try_from(nanoseconds).unwrap_or_default()))
 }
 
-/// Reads a 64-bit integer; base 0 means that a prefix such as `0x` decides.
-///
-/// # Errors
-/// Go's own words.
+/// Go's `strconv.ParseInt` for 64 bits, with its error messages. With base 0 a prefix such as `0x`
+/// sets the base.
 pub(crate) fn parse_int(text: &str, base: u32) -> Result<i64, String> {
     let value = match (base, text.strip_prefix('-')) {
         (0, _) => syntax::integer(text),
@@ -178,10 +148,7 @@ pub(crate) fn parse_int(text: &str, base: u32) -> Result<i64, String> {
     value.map_err(|error| number_error("ParseInt", text, error))
 }
 
-/// Reads an unsigned 64-bit integer; base 0 as with [`parse_int`].
-///
-/// # Errors
-/// Go's own words.
+/// Go's `strconv.ParseUint` for 64 bits, with its error messages.
 pub(crate) fn parse_uint(text: &str, base: u32) -> Result<u64, String> {
     let value = match base {
         0 => syntax::unsigned(text),
@@ -191,7 +158,7 @@ pub(crate) fn parse_uint(text: &str, base: u32) -> Result<u64, String> {
     value.map_err(|error| number_error("ParseUint", text, error))
 }
 
-/// Digits without sign, prefix or underscores.
+/// Parses digits without sign, prefix or underscores.
 fn in_base(digits: &str, base: u32) -> Result<i128, NumberError> {
     if digits.is_empty() || !digits.chars().all(|digit| digit.is_digit(base)) {
         return Err(NumberError::Syntax);
@@ -200,29 +167,26 @@ fn in_base(digits: &str, base: u32) -> Result<i128, NumberError> {
 }
 
 fn number_error(function: &str, text: &str, error: NumberError) -> String {
-    let why = match error {
+    let reason = match error {
         NumberError::Syntax => "invalid syntax",
         NumberError::Range => "value out of range",
     };
-    format!("strconv.{function}: parsing {}: {why}", quote(text.as_bytes()))
+    format!("strconv.{function}: parsing {}: {reason}", quote(text.as_bytes()))
 }
 
-/// Reads a truth value.
-///
-/// # Errors
-/// Go's own words.
+/// Go's `strconv.ParseBool`, with its error message.
 pub(crate) fn parse_bool(text: &str) -> Result<bool, String> {
     syntax::boolean(text).ok_or_else(|| number_error("ParseBool", text, NumberError::Syntax))
 }
 
-/// What Go says for an error of the operating system.
+/// Formats an operating system error as Go does.
 pub(crate) fn io_error(error: &std::io::Error) -> String {
     match error.kind() {
         std::io::ErrorKind::NotFound => return "no such file or directory".to_owned(),
         std::io::ErrorKind::PermissionDenied => return "permission denied".to_owned(),
         _ => {}
     }
-    // The system's words, without their number and with a small letter.
+    // Go's text is that of `strerror` with a lower-case first letter and without the error number.
     let text = error.to_string();
     let words = text.split(" (os error").next().unwrap_or_default();
     words.chars().take(1).flat_map(char::to_lowercase).chain(words.chars().skip(1)).collect()

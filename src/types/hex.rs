@@ -1,6 +1,6 @@
-//! Bytes as text, two digits each.
+//! Hexadecimal encoding.
 
-/// Bytes in lower-case hex.
+/// Encodes bytes as lower-case hex.
 pub fn hex(bytes: &[u8]) -> String {
     use std::fmt::Write as _;
     bytes.iter().fold(String::with_capacity(bytes.len() * 2), |mut text, byte| {
@@ -10,7 +10,7 @@ pub fn hex(bytes: &[u8]) -> String {
     })
 }
 
-/// The bytes behind a text of hex digits, upper or lower case; none if it is anything else.
+/// Decodes hex digits of either case; `None` for any other text.
 pub fn unhex(text: &str) -> Option<Vec<u8>> {
     if !text.len().is_multiple_of(2) || !text.bytes().all(|digit| digit.is_ascii_hexdigit()) {
         return None;
@@ -24,7 +24,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_written_is_read_and_nothing_else() {
+    fn hex_round_trips_and_rejects_other_text() {
         let bytes: Vec<u8> = (0..=255).collect();
         assert_eq!(hex(&bytes[..3]), "000102");
         assert_eq!(unhex(&hex(&bytes)), Some(bytes));

@@ -1,12 +1,13 @@
-//! Host names as certificates hold them, and whose an address is.
+//! Host name matching for certificates, and grouping of client addresses.
 
 use std::net::{IpAddr, Ipv6Addr};
 
-/// Among the names of a certificate that was made for a server. It may connect as well, since etcd calls
-/// itself with it, but our own servers accept no client with this name.
+/// The URI SAN that marks a server certificate. Such a certificate also allows `clientAuth`,
+/// because the Go etcd dials itself with it, but our servers refuse it from clients.
 pub const SERVER_URI: &str = "urn:etcd:server";
 
-/// What one machine or household has of addresses, for limits that count by address: with IPv6 it has 2^64 of them.
+/// The key for per-address limits: an IPv4 address, or the /64 prefix of an IPv6 address, since one
+/// host can use all of it.
 pub fn site(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(all) => Ipv6Addr::from_bits(all.to_bits() & !u128::from(u64::MAX)).into(),
@@ -14,9 +15,9 @@ pub fn site(address: IpAddr) -> IpAddr {
     }
 }
 
-/// Whether the name in a certificate stands for a host, whatever the case of either: one `*` may be in the place
-/// of the first label (RFC 6125, section 6.4.3).
-pub fn stands_for(name: &str, host: &str) -> bool {
+/// Whether a DNS SAN matches a host, ignoring case. `*` matches exactly the first label (RFC 6125,
+/// section 6.4.3).
+pub fn name_matches(name: &str, host: &str) -> bool {
     let below = |suffix: &str| {
         let parts = host.split_once('.');
         parts.is_some_and(|(first, rest)| !first.is_empty() && rest.eq_ignore_ascii_case(suffix))

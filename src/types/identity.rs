@@ -1,17 +1,13 @@
-//! Who a node is, as its data directory remembers it.
+//! The member id and cluster id that a data directory belongs to.
 
 use super::ids::{ClusterId, MemberId};
 
-/// A member of a cluster, for ever.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Identity {
-    /// The member.
     pub member: MemberId,
-    /// The cluster it belongs to.
     pub cluster: ClusterId,
 }
 
-/// The remembered text is not one we wrote.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "the data directory's identity is {found:?}, expected \"member=<hex> cluster=<hex>\"; \
@@ -22,15 +18,12 @@ pub struct IdentityError {
 }
 
 impl Identity {
-    /// The text to remember.
+    /// The member and cluster id as the text that is stored in the data directory.
     pub fn to_text(self) -> String {
         format!("member={} cluster={}", self.member, self.cluster)
     }
 
-    /// Reads what [`Self::to_text`] wrote.
-    ///
-    /// # Errors
-    /// If it is anything else.
+    /// Parses the output of [`Self::to_text`].
     pub fn from_text(bytes: &[u8]) -> Result<Self, IdentityError> {
         let text = String::from_utf8_lossy(bytes);
         let word = |text: &str, name| u64::from_str_radix(text.strip_prefix(name)?, 16).ok();

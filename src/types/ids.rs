@@ -29,7 +29,7 @@ impl fmt::Display for ClusterId {
 }
 
 impl fmt::Display for LeaseId {
-    /// Hex the way etcd prints it: a minus sign, then the magnitude.
+    /// Formats a lease ID in hex as etcd does: a minus sign if negative, then the magnitude.
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let sign = if self.0 < 0 { "-" } else { "" };
         write!(out, "{sign}{:x}", self.0.unsigned_abs())
@@ -37,7 +37,7 @@ impl fmt::Display for LeaseId {
 }
 
 impl MemberId {
-    /// What to do about a member that has lost data.
+    /// Advice for the operator of a member that has lost data.
     pub(crate) fn replacement_advice(self) -> String {
         format!(
             "A member cannot rejoin without all its data: stop it, run `etcdctl member replace {self} \
@@ -97,7 +97,6 @@ impl RequestIds {
         Self { prefix: member.0 << 48, suffix: std::sync::atomic::AtomicU64::new(suffix) }
     }
 
-    /// The next id.
     pub fn next_id(&self) -> u64 {
         let next = self.suffix.fetch_add(1, std::sync::atomic::Ordering::Relaxed).wrapping_add(1);
         self.prefix | (next & Self::SUFFIX_MASK)

@@ -1,41 +1,52 @@
-//! Private keys, however they were written, in the one form that every library here reads: PKCS#8 with the public
-//! half in it.
+//! Converts private keys to PKCS#8, the one encoding that rustls, rcgen and jsonwebtoken all read.
 
-use p256::pkcs8::{DecodePrivateKey, EncodePrivateKey};
+use aws_lc_rs::signature::{
+    ECDSA_P256_SHA256_ASN1_SIGNING, ECDSA_P384_SHA384_ASN1_SIGNING, ECDSA_P521_SHA512_ASN1_SIGNING,
+    EcdsaKeyPair,
+};
 use rustls::pki_types::PrivateKeyDer;
 use zeroize::Zeroizing;
 
 use super::der;
 
-/// What stands before an RSA key in its envelope.
+/// The `AlgorithmIdentifier` of an RSA key (RFC 8017, appendix A.1).
 const RSA: &[u8] =
     &[0x30, 0x0d, 0x06, 0x09, 0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 0x01, 0x01, 0x01, 0x05, 0x00];
+/// The `AlgorithmIdentifier` of an Ed25519 key (RFC 8410).
+const ED25519: &[u8] = &[0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70];
 
-/// A key in PKCS#8, with a public half worked out where Java, `openssl ec -no_public` and others left it out;
-/// wiped from memory when it is dropped. What is no key comes back as it is, or empty, for its reader to refuse.
-pub fn whole(key: &PrivateKeyDer<'_>) -> Zeroizing<Vec<u8>> {
-    // The key, if it is on the curve of this library.
-    macro_rules! on {
-        ($curve:ident) => {{
-            let secret = match key {
-                PrivateKeyDer::Pkcs8(key) => {
-                    $curve::SecretKey::from_pkcs8_der(key.secret_pkcs8_der()).ok()
-                }
-                PrivateKeyDer::Sec1(key) => {
-                    $curve::SecretKey::from_sec1_der(key.secret_sec1_der()).ok()
-                }
-                _ => None,
-            };
-            secret.and_then(|secret| secret.to_pkcs8_der().ok()).map(|whole| whole.to_bytes())
-        }};
-    }
-    on!(p256).or_else(|| on!(p384)).or_else(|| on!(p521)).unwrap_or_else(|| {
-        Zeroizing::new(match key {
-            PrivateKeyDer::Pkcs8(key) => key.secret_pkcs8_der().to_vec(),
-            PrivateKeyDer::Pkcs1(key) => der::envelope(RSA, key.secret_pkcs1_der()),
-            _ => Vec::new(),
-        })
-    })
+/// Converts a PKCS#1 or SEC1 key to PKCS#8. An invalid key comes back unchanged or empty, so that
+/// the code that loads it reports the error.
+pub fn to_pkcs8(key: &PrivateKeyDer<'_>) -> Zeroizing<Vec<u8>> {
+    let encoded = key.secret_der();
+    let converted = match key {
+        PrivateKeyDer::Pkcs8(_) => from_legacy_ed25519(encoded).or_else(|| Some(encoded.to_vec())),
+        PrivateKeyDer::Pkcs1(_) => Some(der::envelope(RSA, encoded)),
+        _ => from_sec1(encoded),
+    };
+    Zeroizing::new(converted.unwrap_or_default())
+}
+
+fn from_sec1(key: &[u8]) -> Option<Vec<u8>> {
+    let curves = [
+        &ECDSA_P256_SHA256_ASN1_SIGNING,
+        &ECDSA_P384_SHA384_ASN1_SIGNING,
+        &ECDSA_P521_SHA512_ASN1_SIGNING,
+    ];
+    let pair =
+        curves.iter().find_map(|curve| EcdsaKeyPair::from_private_key_der(curve, key).ok())?;
+    Some(pair.to_pkcs8v1().ok()?.as_ref().to_vec())
+}
+
+/// Drops the public key from an Ed25519 key that has it under an explicit tag, contrary to RFC 5958.
+/// Tools built on ring before 0.17 wrote such keys.
+fn from_legacy_ed25519(key: &[u8]) -> Option<Vec<u8>> {
+    const EXPLICIT_PUBLIC_KEY: u8 = 0xa1;
+    let (_, fields, _) = der::read(key)?;
+    let (_, _version, rest) = der::read(fields)?;
+    let has_tag = der::each(rest).any(|(tag, _)| tag == EXPLICIT_PUBLIC_KEY);
+    let seed = der::inner_key(key).filter(|_| has_tag && rest.starts_with(ED25519))?;
+    Some(der::envelope(ED25519, seed))
 }
 
 #[cfg(test)]
@@ -46,8 +57,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_public_half_is_worked_out_where_it_is_missing() {
-        for (kind, width) in [(&PKCS_ECDSA_P256_SHA256, 32), (&PKCS_ECDSA_P384_SHA384, 48)] {
+    fn ec_keys_load_with_and_without_their_public_key() {
+        for (kind, width) in [
+            (&PKCS_ECDSA_P256_SHA256, 32),
+            (&PKCS_ECDSA_P384_SHA384, 48),
+            (&rcgen::PKCS_ECDSA_P521_SHA512, 66),
+        ] {
             let pair = KeyPair::generate_for(kind).unwrap();
             let known = pair.serialize_der();
             let sec1 = der::inner_key(&known).unwrap();
@@ -67,16 +82,35 @@ mod tests {
                 PrivateKeyDer::Sec1(PrivateSec1KeyDer::from(bare_key)),
                 PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(known.clone())),
             ] {
-                let read = KeyPair::try_from(whole(&key).as_slice()).unwrap();
+                let read = KeyPair::try_from(to_pkcs8(&key).as_slice()).unwrap();
                 assert_eq!(read.public_key_raw(), pair.public_key_raw());
             }
         }
     }
 
     #[test]
-    fn other_kinds_stay_as_they_are() {
+    fn other_pkcs8_keys_are_unchanged() {
         let known = KeyPair::generate_for(&PKCS_ED25519).unwrap().serialize_der();
         let key = PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(known.clone()));
-        assert_eq!(*whole(&key), known);
+        assert_eq!(*to_pkcs8(&key), known);
+    }
+
+    #[test]
+    fn ed25519_keys_load_in_every_encoding_that_ring_accepted() {
+        let pair = KeyPair::generate_for(&PKCS_ED25519).unwrap();
+        let (generated, public) = (pair.serialize_der(), pair.public_key_raw());
+        let seed = der::inner_key(&generated).unwrap();
+        // PKCS#8 v1; v2 as in RFC 5958; v2 with the explicit tag that ring wrote before 0.17.
+        for (version, public_tag) in
+            [(0, &[][..]), (1, &[0x81, 0x21, 0]), (1, &[0xa1, 0x23, 3, 0x21, 0])]
+        {
+            let appended = if version == 0 { &[][..] } else { public };
+            let fields = [&[2, 1, version][..], ED25519, &[4, 34], seed, public_tag, appended];
+            let mut encoded = Vec::new();
+            der::write(&mut encoded, der::SEQUENCE, &fields.concat());
+            let key = to_pkcs8(&PrivateKeyDer::Pkcs8(encoded.into()));
+            let loaded = KeyPair::try_from(key.as_slice()).unwrap();
+            assert_eq!(loaded.public_key_raw(), public, "{public_tag:?}");
+        }
     }
 }

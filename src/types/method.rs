@@ -1,17 +1,13 @@
-//! The methods of all gRPC services: one row each, with everything that the server and the client have to
-//! know about it. A new method needs a row here, a handler in `api/grpc` and a decoder for the fuzz tests;
-//! the compiler asks for each.
+//! The table of all gRPC methods, with what the server, the proxy and the client need to know about
+//! each. A new method needs a row here, a handler in `api/grpc` and a decoder in the fuzz target;
+//! the compiler enforces all three.
 
 use super::roles;
 
-/// Who sends how many messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// One each.
     Unary,
-    /// The server many.
     ServerStream,
-    /// Both many.
     BidiStream,
 }
 
@@ -29,98 +25,90 @@ impl Kind {
 /// Who may call a method while auth is enabled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Guard {
-    /// Every client, with or without a login.
+    /// Any client may call the method, with or without a login.
     Open,
-    /// Every user who has logged in; checked before the call is carried out. What the request touches
-    /// beyond that is checked when it is read or applied.
+    /// Any authenticated user, checked before the handler runs. Key permissions are checked when
+    /// the request is read or applied.
     User,
-    /// Users with the role root or with [`Method::role`]; checked before the call is carried out.
+    /// Only users with the role root or [`Method::role`] may call; checked before the handler runs.
     Root,
-    /// The same, but refused with etcd's inner errors, whose texts clients compare.
-    Inner,
-    /// Users with the permissions that the request needs; checked when it is read or applied.
-    Within,
+    /// Requires the root role; refuses with etcd's raw `auth:` error texts, which clients match.
+    RootRaw,
+    /// Users with the permissions that the particular request needs, checked when it is read or
+    /// applied.
+    PerKey,
 }
 
 /// Whether the audit log has a line for every call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Audit {
-    /// Yes: it changes the cluster or its users, or copies all data.
+    /// Calls are audit-logged, as the method changes members or users, or copies all data.
     Logged,
-    /// No.
     Silent,
 }
 
-/// Where the answer comes from.
+/// Whether a method's response comes from the member's stored data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Source {
-    /// The stored data of the asked member, which refuses while that is known to be corrupt.
+    /// The method reads stored data, so a member with a CORRUPT alarm rejects it.
     Data,
-    /// Anything else.
     Other,
 }
 
-/// Which members answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Answers {
-    /// Learners too. Of ranges only serializable ones.
+pub enum ServedBy {
+    /// Learners serve the method too, though of range requests only serializable ones.
     Learner,
-    /// Voting members only.
+    /// Only voting members serve the method.
     Voter,
 }
 
-/// When a client repeats a failed call by itself.
+/// When the client retries a failed call automatically.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Repeat {
-    /// After any failure of the connection or the leader: it does no harm twice.
+    /// Retried after any failure of the connection or the leader, as the method is idempotent.
     Always,
-    /// Only if it was refused before anything was done.
+    /// Retried only if the server rejected the call before executing it.
     IfRefused,
-    /// Never: its caller has the requests of the stream.
+    /// Never retried: only the caller can replay a stream's requests.
     Stream,
 }
 
-/// How much memory a request takes decoded, beyond its own bytes.
+/// What makes a decoded request larger than its encoding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Decoded {
-    /// None worth counting.
     Flat,
-    /// That of a list of texts.
+    /// The request has a list of strings, which takes more memory decoded than encoded.
     Texts,
-    /// That of the lists of a transaction.
+    /// The request has a transaction's lists, which take more memory decoded than encoded.
     Txn,
 }
 
-/// What a call may change, for proxies that cache or only read.
+/// What a call may change, for caching and read-only proxies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Changes {
-    /// It only reads.
     Nothing,
-    /// The keys that its request names.
+    /// A call may change only the keys named in its request.
     Keys,
-    /// The answer to any range: it writes keys that it does not name, compacts, or changes who may read.
+    /// A call may change the result of any range request: it writes keys not named in the request,
+    /// compacts, or changes permissions.
     AnyRead,
-    /// Something that no range shows.
+    /// A call changes only state that no range request returns, such as members or leases.
     Other,
 }
 
-/// Which messages name keys, for proxies that serve a namespace.
+/// Which messages of a method contain keys, for the gRPC proxy's `--namespace`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum KeysIn {
-    /// None.
     Neither,
-    /// Requests.
     Request,
-    /// Answers.
-    Answer,
-    /// Requests and answers.
+    Response,
     Both,
 }
 
 macro_rules! methods {
     ($($method:ident: $service:literal $name:literal $kind:ident $guard:ident $audit:ident
-       $source:ident $answers:ident $repeat:ident $decoded:ident $changes:ident $keys:ident;)*) => {
-        /// A method of a gRPC service.
+       $source:ident $served_by:ident $repeat:ident $decoded:ident $changes:ident $keys:ident;)*) => {
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         #[expect(missing_docs, reason = "the names are those of the services")]
         pub enum Method {
@@ -128,10 +116,9 @@ macro_rules! methods {
         }
 
         impl Method {
-            /// All of them, in the order of their discriminants.
+            /// All methods, in the order of their discriminants.
             pub const ALL: &'static [Self] = &[$(Self::$method,)*];
 
-            /// The method of a request path.
             pub fn find(path: &str) -> Option<Self> {
                 match path {
                     $(concat!("/", $service, "/", $name) => Some(Self::$method),)*
@@ -139,77 +126,66 @@ macro_rules! methods {
                 }
             }
 
-            /// The service's full name.
             pub const fn service(self) -> &'static str {
                 match self {
                     $(Self::$method => $service,)*
                 }
             }
 
-            /// The method's name inside its service.
             pub const fn name(self) -> &'static str {
                 match self {
                     $(Self::$method => $name,)*
                 }
             }
 
-            /// Who sends how many messages.
             pub const fn kind(self) -> Kind {
                 match self {
                     $(Self::$method => Kind::$kind,)*
                 }
             }
 
-            /// Who may call it.
             pub const fn guard(self) -> Guard {
                 match self {
                     $(Self::$method => Guard::$guard,)*
                 }
             }
 
-            /// Whether the audit log has a line for every call.
             pub const fn audit(self) -> Audit {
                 match self {
                     $(Self::$method => Audit::$audit,)*
                 }
             }
 
-            /// Where the answer comes from.
             pub const fn source(self) -> Source {
                 match self {
                     $(Self::$method => Source::$source,)*
                 }
             }
 
-            /// Which members answer.
-            pub const fn answers(self) -> Answers {
+            pub const fn served_by(self) -> ServedBy {
                 match self {
-                    $(Self::$method => Answers::$answers,)*
+                    $(Self::$method => ServedBy::$served_by,)*
                 }
             }
 
-            /// When a client repeats a failed call by itself.
             pub const fn repeat(self) -> Repeat {
                 match self {
                     $(Self::$method => Repeat::$repeat,)*
                 }
             }
 
-            /// What a call may change.
             pub const fn changes(self) -> Changes {
                 match self {
                     $(Self::$method => Changes::$changes,)*
                 }
             }
 
-            /// Which messages name keys.
             pub const fn keys_in(self) -> KeysIn {
                 match self {
                     $(Self::$method => KeysIn::$keys,)*
                 }
             }
 
-            /// How much memory a request takes decoded.
             pub const fn decoded(self) -> Decoded {
                 match self {
                     $(Self::$method => Decoded::$decoded,)*
@@ -220,68 +196,67 @@ macro_rules! methods {
 }
 
 methods! {
-    // method             service                     name                    kind         guard  audit  source answers repeat    decoded changes keys in
-    Range:                "etcdserverpb.KV"           "Range"                 Unary        Within Silent Data   Learner Always    Flat    Nothing Both;
-    RangeStream:          "etcdserverpb.KV"           "RangeStream"           ServerStream Within Silent Data   Voter   Always    Flat    Nothing Both;
-    Put:                  "etcdserverpb.KV"           "Put"                   Unary        Within Silent Other  Voter   IfRefused Flat    Keys    Both;
-    DeleteRange:          "etcdserverpb.KV"           "DeleteRange"           Unary        Within Silent Other  Voter   IfRefused Flat    Keys    Both;
-    Txn:                  "etcdserverpb.KV"           "Txn"                   Unary        Within Silent Data   Voter   IfRefused Txn     Keys    Both;
-    Compact:              "etcdserverpb.KV"           "Compact"               Unary        Root   Silent Other  Voter   IfRefused Flat    AnyRead Neither;
-    Watch:                "etcdserverpb.Watch"        "Watch"                 BidiStream   Within Silent Data   Voter   Stream    Flat    Nothing Both;
-    LeaseGrant:           "etcdserverpb.Lease"        "LeaseGrant"            Unary        User   Silent Other  Voter   Always    Flat    Other   Neither;
-    LeaseRevoke:          "etcdserverpb.Lease"        "LeaseRevoke"           Unary        User   Silent Other  Voter   Always    Flat    AnyRead Neither;
-    LeaseKeepAlive:       "etcdserverpb.Lease"        "LeaseKeepAlive"        BidiStream   Within Silent Other  Voter   Stream    Flat    Other   Neither;
-    LeaseTimeToLive:      "etcdserverpb.Lease"        "LeaseTimeToLive"       Unary        User   Silent Data   Voter   Always    Flat    Nothing Answer;
-    LeaseLeases:          "etcdserverpb.Lease"        "LeaseLeases"           Unary        User   Silent Data   Voter   Always    Flat    Nothing Neither;
-    MemberAdd:            "etcdserverpb.Cluster"      "MemberAdd"             Unary        Root   Logged Other  Voter   IfRefused Texts   Other   Neither;
-    MemberRemove:         "etcdserverpb.Cluster"      "MemberRemove"          Unary        Root   Logged Other  Voter   IfRefused Flat    Other   Neither;
-    MemberUpdate:         "etcdserverpb.Cluster"      "MemberUpdate"          Unary        Root   Logged Other  Voter   IfRefused Texts   Other   Neither;
-    MemberList:           "etcdserverpb.Cluster"      "MemberList"            Unary        User   Silent Other  Voter   Always    Flat    Nothing Neither;
-    MemberPromote:        "etcdserverpb.Cluster"      "MemberPromote"         Unary        Root   Logged Other  Voter   IfRefused Flat    Other   Neither;
-    Alarm:                "etcdserverpb.Maintenance"  "Alarm"                 Unary        User   Silent Other  Voter   Always    Flat    Other   Neither;
-    Status:               "etcdserverpb.Maintenance"  "Status"                Unary        User   Silent Other  Learner Always    Flat    Nothing Neither;
-    Defragment:           "etcdserverpb.Maintenance"  "Defragment"            Unary        Inner  Logged Other  Voter   IfRefused Flat    Other   Neither;
-    Hash:                 "etcdserverpb.Maintenance"  "Hash"                  Unary        Inner  Silent Other  Voter   Always    Flat    Nothing Neither;
-    HashKv:               "etcdserverpb.Maintenance"  "HashKV"                Unary        Inner  Silent Other  Voter   Always    Flat    Nothing Neither;
-    Snapshot:             "etcdserverpb.Maintenance"  "Snapshot"              ServerStream Inner  Logged Data   Learner Always    Flat    Nothing Neither;
-    MoveLeader:           "etcdserverpb.Maintenance"  "MoveLeader"            Unary        Root   Logged Other  Voter   Always    Flat    Other   Neither;
-    Downgrade:            "etcdserverpb.Maintenance"  "Downgrade"             Unary        Root   Logged Other  Voter   IfRefused Flat    Other   Neither;
-    AuthEnable:           "etcdserverpb.Auth"         "AuthEnable"            Unary        Within Logged Other  Voter   IfRefused Flat    AnyRead Neither;
-    AuthDisable:          "etcdserverpb.Auth"         "AuthDisable"           Unary        Within Logged Other  Voter   IfRefused Flat    AnyRead Neither;
-    AuthStatus:           "etcdserverpb.Auth"         "AuthStatus"            Unary        Open   Silent Other  Voter   Always    Flat    Nothing Neither;
-    Authenticate:         "etcdserverpb.Auth"         "Authenticate"          Unary        Open   Silent Other  Voter   IfRefused Flat    Nothing Neither;
-    UserAdd:              "etcdserverpb.Auth"         "UserAdd"               Unary        Within Logged Other  Voter   IfRefused Flat    Other   Neither;
-    UserGet:              "etcdserverpb.Auth"         "UserGet"               Unary        Within Silent Other  Voter   Always    Flat    Nothing Neither;
-    UserList:             "etcdserverpb.Auth"         "UserList"              Unary        Within Silent Other  Voter   Always    Flat    Nothing Neither;
-    UserDelete:           "etcdserverpb.Auth"         "UserDelete"            Unary        Within Logged Other  Voter   IfRefused Flat    AnyRead Neither;
-    UserChangePassword:   "etcdserverpb.Auth"         "UserChangePassword"    Unary        Within Logged Other  Voter   IfRefused Flat    AnyRead Neither;
-    UserGrantRole:        "etcdserverpb.Auth"         "UserGrantRole"         Unary        Within Logged Other  Voter   IfRefused Flat    AnyRead Neither;
-    UserRevokeRole:       "etcdserverpb.Auth"         "UserRevokeRole"        Unary        Within Logged Other  Voter   IfRefused Flat    AnyRead Neither;
-    RoleAdd:              "etcdserverpb.Auth"         "RoleAdd"               Unary        Within Logged Other  Voter   IfRefused Flat    Other   Neither;
-    RoleGet:              "etcdserverpb.Auth"         "RoleGet"               Unary        Within Silent Other  Voter   Always    Flat    Nothing Neither;
-    RoleList:             "etcdserverpb.Auth"         "RoleList"              Unary        Within Silent Other  Voter   Always    Flat    Nothing Neither;
-    RoleDelete:           "etcdserverpb.Auth"         "RoleDelete"            Unary        Within Logged Other  Voter   IfRefused Flat    AnyRead Neither;
-    RoleGrantPermission:  "etcdserverpb.Auth"         "RoleGrantPermission"   Unary        Within Logged Other  Voter   IfRefused Flat    AnyRead Neither;
-    RoleRevokePermission: "etcdserverpb.Auth"         "RoleRevokePermission"  Unary        Within Logged Other  Voter   IfRefused Flat    AnyRead Neither;
-    MemberReplace:        "members.Members"           "Replace"               Unary        Root   Logged Other  Voter   IfRefused Texts   Other   Neither;
-    Lock:                 "v3lockpb.Lock"             "Lock"                  Unary        Within Silent Data   Voter   IfRefused Flat    AnyRead Both;
-    Unlock:               "v3lockpb.Lock"             "Unlock"                Unary        Within Silent Other  Voter   IfRefused Flat    AnyRead Request;
-    Campaign:             "v3electionpb.Election"     "Campaign"              Unary        Within Silent Data   Voter   IfRefused Flat    AnyRead Both;
-    Proclaim:             "v3electionpb.Election"     "Proclaim"              Unary        Within Silent Other  Voter   IfRefused Flat    AnyRead Request;
-    Leader:               "v3electionpb.Election"     "Leader"                Unary        Within Silent Data   Voter   Always    Flat    Nothing Both;
-    Observe:              "v3electionpb.Election"     "Observe"               ServerStream Within Silent Data   Voter   Stream    Flat    Nothing Both;
-    Resign:               "v3electionpb.Election"     "Resign"                Unary        Within Silent Other  Voter   IfRefused Flat    AnyRead Request;
-    HealthCheck:          "grpc.health.v1.Health"     "Check"                 Unary        Open   Silent Other  Voter   IfRefused Flat    Nothing Neither;
-    HealthWatch:          "grpc.health.v1.Health"     "Watch"                 ServerStream Open   Silent Other  Voter   Stream    Flat    Nothing Neither;
+    // method             service                     name                    kind         guard   audit  source served  repeat    decoded changes keys in
+    Range:                "etcdserverpb.KV"           "Range"                 Unary        PerKey  Silent Data   Learner Always    Flat    Nothing Both;
+    RangeStream:          "etcdserverpb.KV"           "RangeStream"           ServerStream PerKey  Silent Data   Voter   Always    Flat    Nothing Both;
+    Put:                  "etcdserverpb.KV"           "Put"                   Unary        PerKey  Silent Other  Voter   IfRefused Flat    Keys    Both;
+    DeleteRange:          "etcdserverpb.KV"           "DeleteRange"           Unary        PerKey  Silent Other  Voter   IfRefused Flat    Keys    Both;
+    Txn:                  "etcdserverpb.KV"           "Txn"                   Unary        PerKey  Silent Data   Voter   IfRefused Txn     Keys    Both;
+    Compact:              "etcdserverpb.KV"           "Compact"               Unary        Root    Silent Other  Voter   IfRefused Flat    AnyRead Neither;
+    Watch:                "etcdserverpb.Watch"        "Watch"                 BidiStream   PerKey  Silent Data   Voter   Stream    Flat    Nothing Both;
+    LeaseGrant:           "etcdserverpb.Lease"        "LeaseGrant"            Unary        User    Silent Other  Voter   Always    Flat    Other   Neither;
+    LeaseRevoke:          "etcdserverpb.Lease"        "LeaseRevoke"           Unary        User    Silent Other  Voter   Always    Flat    AnyRead Neither;
+    LeaseKeepAlive:       "etcdserverpb.Lease"        "LeaseKeepAlive"        BidiStream   PerKey  Silent Other  Voter   Stream    Flat    Other   Neither;
+    LeaseTimeToLive:      "etcdserverpb.Lease"        "LeaseTimeToLive"       Unary        User    Silent Data   Voter   Always    Flat    Nothing Response;
+    LeaseLeases:          "etcdserverpb.Lease"        "LeaseLeases"           Unary        User    Silent Data   Voter   Always    Flat    Nothing Neither;
+    MemberAdd:            "etcdserverpb.Cluster"      "MemberAdd"             Unary        Root    Logged Other  Voter   IfRefused Texts   Other   Neither;
+    MemberRemove:         "etcdserverpb.Cluster"      "MemberRemove"          Unary        Root    Logged Other  Voter   IfRefused Flat    Other   Neither;
+    MemberUpdate:         "etcdserverpb.Cluster"      "MemberUpdate"          Unary        Root    Logged Other  Voter   IfRefused Texts   Other   Neither;
+    MemberList:           "etcdserverpb.Cluster"      "MemberList"            Unary        User    Silent Other  Voter   Always    Flat    Nothing Neither;
+    MemberPromote:        "etcdserverpb.Cluster"      "MemberPromote"         Unary        Root    Logged Other  Voter   IfRefused Flat    Other   Neither;
+    Alarm:                "etcdserverpb.Maintenance"  "Alarm"                 Unary        User    Silent Other  Voter   Always    Flat    Other   Neither;
+    Status:               "etcdserverpb.Maintenance"  "Status"                Unary        User    Silent Other  Learner Always    Flat    Nothing Neither;
+    Defragment:           "etcdserverpb.Maintenance"  "Defragment"            Unary        RootRaw Logged Other  Voter   IfRefused Flat    Other   Neither;
+    Hash:                 "etcdserverpb.Maintenance"  "Hash"                  Unary        RootRaw Silent Other  Voter   Always    Flat    Nothing Neither;
+    HashKv:               "etcdserverpb.Maintenance"  "HashKV"                Unary        RootRaw Silent Other  Voter   Always    Flat    Nothing Neither;
+    Snapshot:             "etcdserverpb.Maintenance"  "Snapshot"              ServerStream RootRaw Logged Data   Learner Always    Flat    Nothing Neither;
+    MoveLeader:           "etcdserverpb.Maintenance"  "MoveLeader"            Unary        Root    Logged Other  Voter   Always    Flat    Other   Neither;
+    Downgrade:            "etcdserverpb.Maintenance"  "Downgrade"             Unary        Root    Logged Other  Voter   IfRefused Flat    Other   Neither;
+    AuthEnable:           "etcdserverpb.Auth"         "AuthEnable"            Unary        PerKey  Logged Other  Voter   IfRefused Flat    AnyRead Neither;
+    AuthDisable:          "etcdserverpb.Auth"         "AuthDisable"           Unary        PerKey  Logged Other  Voter   IfRefused Flat    AnyRead Neither;
+    AuthStatus:           "etcdserverpb.Auth"         "AuthStatus"            Unary        Open    Silent Other  Voter   Always    Flat    Nothing Neither;
+    Authenticate:         "etcdserverpb.Auth"         "Authenticate"          Unary        Open    Silent Other  Voter   IfRefused Flat    Nothing Neither;
+    UserAdd:              "etcdserverpb.Auth"         "UserAdd"               Unary        PerKey  Logged Other  Voter   IfRefused Flat    Other   Neither;
+    UserGet:              "etcdserverpb.Auth"         "UserGet"               Unary        PerKey  Silent Other  Voter   Always    Flat    Nothing Neither;
+    UserList:             "etcdserverpb.Auth"         "UserList"              Unary        PerKey  Silent Other  Voter   Always    Flat    Nothing Neither;
+    UserDelete:           "etcdserverpb.Auth"         "UserDelete"            Unary        PerKey  Logged Other  Voter   IfRefused Flat    AnyRead Neither;
+    UserChangePassword:   "etcdserverpb.Auth"         "UserChangePassword"    Unary        PerKey  Logged Other  Voter   IfRefused Flat    AnyRead Neither;
+    UserGrantRole:        "etcdserverpb.Auth"         "UserGrantRole"         Unary        PerKey  Logged Other  Voter   IfRefused Flat    AnyRead Neither;
+    UserRevokeRole:       "etcdserverpb.Auth"         "UserRevokeRole"        Unary        PerKey  Logged Other  Voter   IfRefused Flat    AnyRead Neither;
+    RoleAdd:              "etcdserverpb.Auth"         "RoleAdd"               Unary        PerKey  Logged Other  Voter   IfRefused Flat    Other   Neither;
+    RoleGet:              "etcdserverpb.Auth"         "RoleGet"               Unary        PerKey  Silent Other  Voter   Always    Flat    Nothing Neither;
+    RoleList:             "etcdserverpb.Auth"         "RoleList"              Unary        PerKey  Silent Other  Voter   Always    Flat    Nothing Neither;
+    RoleDelete:           "etcdserverpb.Auth"         "RoleDelete"            Unary        PerKey  Logged Other  Voter   IfRefused Flat    AnyRead Neither;
+    RoleGrantPermission:  "etcdserverpb.Auth"         "RoleGrantPermission"   Unary        PerKey  Logged Other  Voter   IfRefused Flat    AnyRead Neither;
+    RoleRevokePermission: "etcdserverpb.Auth"         "RoleRevokePermission"  Unary        PerKey  Logged Other  Voter   IfRefused Flat    AnyRead Neither;
+    MemberReplace:        "members.Members"           "Replace"               Unary        Root    Logged Other  Voter   IfRefused Texts   Other   Neither;
+    Lock:                 "v3lockpb.Lock"             "Lock"                  Unary        PerKey  Silent Data   Voter   IfRefused Flat    AnyRead Both;
+    Unlock:               "v3lockpb.Lock"             "Unlock"                Unary        PerKey  Silent Other  Voter   IfRefused Flat    AnyRead Request;
+    Campaign:             "v3electionpb.Election"     "Campaign"              Unary        PerKey  Silent Data   Voter   IfRefused Flat    AnyRead Both;
+    Proclaim:             "v3electionpb.Election"     "Proclaim"              Unary        PerKey  Silent Other  Voter   IfRefused Flat    AnyRead Request;
+    Leader:               "v3electionpb.Election"     "Leader"                Unary        PerKey  Silent Data   Voter   Always    Flat    Nothing Both;
+    Observe:              "v3electionpb.Election"     "Observe"               ServerStream PerKey  Silent Data   Voter   Stream    Flat    Nothing Both;
+    Resign:               "v3electionpb.Election"     "Resign"                Unary        PerKey  Silent Other  Voter   IfRefused Flat    AnyRead Request;
+    HealthCheck:          "grpc.health.v1.Health"     "Check"                 Unary        Open    Silent Other  Voter   IfRefused Flat    Nothing Neither;
+    HealthWatch:          "grpc.health.v1.Health"     "Watch"                 ServerStream Open    Silent Other  Voter   Stream    Flat    Nothing Neither;
 }
 
 impl Method {
-    /// Whether any method of this service is known.
     pub fn has_service(service: &str) -> bool {
         Self::ALL.iter().any(|method| method.service() == service)
     }
 
-    /// The role that may call it beside root.
+    /// The role that may call the method besides root.
     pub const fn role(self) -> Option<&'static str> {
         match self {
             Self::Snapshot => Some(roles::SNAPSHOT),
@@ -290,7 +265,8 @@ impl Method {
         }
     }
 
-    /// Whether a call may take as long as other clients please, which says nothing of the server.
+    /// Whether a call blocks on other clients, so that a long duration does not indicate a slow
+    /// server.
     pub const fn waits_for_others(self) -> bool {
         matches!(self, Self::Lock | Self::Campaign)
     }
@@ -302,10 +278,10 @@ mod tests {
 
     #[test]
     fn methods_are_found_by_their_paths() {
-        for (place, method) in Method::ALL.iter().enumerate() {
+        for (index, method) in Method::ALL.iter().enumerate() {
             let path = format!("/{}/{}", method.service(), method.name());
             assert_eq!(Method::find(&path), Some(*method));
-            assert_eq!(*method as usize, place);
+            assert_eq!(*method as usize, index);
         }
         assert_eq!(Method::find("/etcdserverpb.KV/Rang"), None);
         assert!(Method::has_service("etcdserverpb.KV") && !Method::has_service("etcdserverpb"));
@@ -337,7 +313,7 @@ mod tests {
                 }
             }
         }
-        // One is our own.
+        // `MemberReplace` is not part of etcd's API.
         assert_eq!(found, Method::ALL.len() - 1);
     }
 }

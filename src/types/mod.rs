@@ -1,7 +1,7 @@
-//! Shared types: ids, revisions, hex, DER, private keys, host names, key ranges, URLs, methods, roles, signatures,
-//! versions, clocks, sizes, Go's formats. No I/O.
+//! Types and pure functions that all layers share; no I/O.
 
 pub mod byte_size;
+pub mod certificate;
 pub mod clock;
 pub mod der;
 #[cfg(any(test, fuzzing))]
@@ -13,7 +13,6 @@ pub mod identity;
 pub mod ids;
 pub mod keys;
 pub mod method;
-pub mod p521;
 pub mod range;
 pub mod revision;
 pub mod roles;

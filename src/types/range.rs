@@ -2,21 +2,20 @@
 
 use bytes::Bytes;
 
-/// A set of neighbouring keys.
+/// A contiguous set of keys.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum KeyRange {
-    /// Exactly this key.
     Single(Bytes),
-    /// Keys at or above the first and below the second; empty when the second is not above.
+    /// Keys from the first bound up to, but excluding, the second; empty unless that is greater.
     Between(Bytes, Bytes),
-    /// Keys at or above this one.
+    /// All keys at or above the given key.
     From(Bytes),
 }
 
 /// The `range_end` that means "no upper bound".
 pub const UNBOUNDED: &[u8] = b"\0";
 
-/// What the keys of API version 2 begin with.
+/// The prefix of the v3 keys under which the v2 API's nodes are stored.
 pub const V2_PREFIX: &[u8] = b"/_etcd/v2/";
 
 impl KeyRange {
@@ -46,7 +45,6 @@ impl KeyRange {
         }
     }
 
-    /// Whether `key` lies in the range.
     pub fn contains(&self, key: &[u8]) -> bool {
         match self {
             Self::Single(only) => key == only,
@@ -65,7 +63,7 @@ impl KeyRange {
     }
 }
 
-/// The very next key.
+/// The smallest key that is greater than `key`.
 pub fn next_key(key: &[u8]) -> Bytes {
     [key, b"\0"].concat().into()
 }

@@ -1,12 +1,10 @@
-//! Revisions and their byte form.
+//! MVCC revisions and their binary encoding.
 
 /// A position in the history of the store: `main` counts write transactions, `sub` the changes
 /// inside one. Clients only ever see `main`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Revision {
-    /// The write transaction.
     pub main: i64,
-    /// The change inside it, from zero.
     pub sub: i64,
 }
 
@@ -18,7 +16,6 @@ const SEPARATOR: u8 = b'_';
 const TOMBSTONE: u8 = b't';
 
 impl Revision {
-    /// A revision from its two parts.
     pub const fn new(main: i64, sub: i64) -> Self {
         Self { main, sub }
     }

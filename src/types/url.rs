@@ -2,21 +2,17 @@
 
 use std::fmt;
 
-/// How a URL is spoken to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Scheme {
-    /// TCP, plaintext.
     Http,
-    /// TCP, TLS.
+    /// TCP with TLS.
     Https,
-    /// Unix socket, plaintext.
     Unix,
-    /// Unix socket, TLS.
+    /// A Unix socket with TLS.
     Unixs,
 }
 
 impl Scheme {
-    /// The word before `://`.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Http => "http",
@@ -26,12 +22,10 @@ impl Scheme {
         }
     }
 
-    /// Whether connections are encrypted.
     pub const fn is_tls(self) -> bool {
         matches!(self, Self::Https | Self::Unixs)
     }
 
-    /// Whether the URL names a Unix socket.
     pub const fn is_unix(self) -> bool {
         matches!(self, Self::Unix | Self::Unixs)
     }
@@ -41,34 +35,26 @@ impl Scheme {
 /// path of the socket, which etcd writes as `unix://host:port` or `unix:///path`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Url {
-    /// How to speak.
     pub scheme: Scheme,
     /// `host:port`, or the socket's path.
     pub authority: String,
 }
 
-/// Why a text is not such a URL. The texts are etcd's, which scripts know.
+/// Why a URL is invalid. The texts are etcd's, which scripts match.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum UrlError {
-    /// The list was empty.
     #[error("no valid URLs given")]
     Empty,
-    /// Not `scheme://…` with a known scheme.
     #[error("URL scheme must be http, https, unix, or unixs: {0}")]
     Scheme(String),
-    /// No `host:port`.
     #[error("URL address does not have the form \"host:port\": {0}")]
     Authority(String),
-    /// Something behind the port.
     #[error("URL must not contain a path: {0}")]
     Path(String),
 }
 
 impl Url {
-    /// Reads one URL; surrounding blanks are dropped.
-    ///
-    /// # Errors
-    /// Says which part is not as it must be, with the text it was given.
+    /// Parses one URL, ignoring surrounding whitespace.
     pub fn parse(text: &str) -> Result<Self, UrlError> {
         let text = text.trim();
         let (scheme, rest) =
@@ -99,10 +85,7 @@ impl Url {
         Ok(Self { scheme, authority: authority.to_owned() })
     }
 
-    /// Reads a comma-separated list, sorted as etcd sorts it.
-    ///
-    /// # Errors
-    /// The first URL that does not parse, or an empty list.
+    /// Parses a non-empty, comma-separated list of URLs and sorts it as etcd does.
     pub fn parse_list(text: &str) -> Result<Vec<Self>, UrlError> {
         if text.trim().is_empty() {
             return Err(UrlError::Empty);
@@ -119,7 +102,7 @@ impl Url {
         host.trim_start_matches('[').trim_end_matches(']')
     }
 
-    /// Whether only this machine is reached by it: a Unix socket or a loopback address.
+    /// Whether the URL is local to this machine: a Unix socket or a loopback address.
     pub fn is_local(&self) -> bool {
         let host = self.host();
         self.scheme.is_unix()
@@ -127,7 +110,6 @@ impl Url {
             || host.parse::<std::net::IpAddr>().is_ok_and(|address| address.is_loopback())
     }
 
-    /// Port of a TCP URL.
     pub fn port(&self) -> Option<u16> {
         self.authority.rsplit_once(':').and_then(|(_, port)| port.parse().ok())
     }
@@ -174,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn refused_urls_name_their_fault() {
+    fn invalid_urls_give_the_matching_error() {
         assert!(matches!(Url::parse("ftp://a:1"), Err(UrlError::Scheme(_))));
         assert!(matches!(Url::parse("localhost:2379"), Err(UrlError::Scheme(_))));
         assert!(matches!(Url::parse("http://localhost"), Err(UrlError::Authority(_))));

@@ -1,19 +1,90 @@
-//! Versions: ours, and the etcd API level we answer with.
+//! The version of this implementation, and the etcd versions that it reports.
 
 use std::fmt;
 
-/// The etcd release whose API, errors and text formats this server speaks.
-pub const ETCD_API: &str = "3.5.21";
-/// The cluster version a cluster of such servers decides on.
+/// The etcd release that the server reports by default. The packages take their version from this
+/// line.
+pub const DEFAULT_RELEASE: &str = "3.7.5";
+/// The cluster version that is stored, sent on the peer port and written into snapshots, at every
+/// [`Level`]. Raising it would make existing clusters appear to be downgrading, keep released
+/// members from joining, and keep etcd 3.5 from restoring snapshots.
 pub const CLUSTER: &str = "3.5.0";
-/// The storage version: that of the snapshot files such a server writes. No downgrade changes it.
-pub const STORAGE: &str = "3.5.0";
-/// The lowest cluster version such a server joins.
+/// The lowest version of a cluster that a member joins.
 pub const MIN_CLUSTER: &str = "3.0.0";
-/// This implementation's name, as printed beside the API level.
+/// The name of this implementation, printed by `--version`.
 pub const IMPLEMENTATION: &str = "etcd in Rust";
 /// This implementation's own version.
 pub const OURS: &str = env!("CARGO_PKG_VERSION");
+
+/// The etcd release line that the programs present themselves as (`--emulated-version`).
+///
+/// The level changes only what is reported to clients. The stored cluster version, the peer protocol
+/// and snapshot files are those of [`CLUSTER`] at every level.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Level {
+    V3_5,
+    #[default]
+    V3_7,
+}
+
+impl Level {
+    /// Parses the etcd release line to emulate: `3.5` or `3.7`.
+    pub fn parse(text: &str) -> Option<Self> {
+        [Self::V3_5, Self::V3_7].into_iter().find(|level| level.minor() == text)
+    }
+
+    /// The release that is reported, such as `3.7.5`. Clients such as Patroni parse it as three
+    /// integers, so it never has a suffix.
+    pub const fn release(self) -> &'static str {
+        match self {
+            Self::V3_5 => "3.5.33",
+            Self::V3_7 => DEFAULT_RELEASE,
+        }
+    }
+
+    /// The cluster and storage version that is reported, such as `3.7.0`.
+    pub const fn cluster(self) -> &'static str {
+        match self {
+            Self::V3_5 => "3.5.0",
+            Self::V3_7 => "3.7.0",
+        }
+    }
+
+    /// The major and minor version of the emulated etcd release, such as `3.7`.
+    pub const fn minor(self) -> &'static str {
+        match self {
+            Self::V3_5 => "3.5",
+            Self::V3_7 => "3.7",
+        }
+    }
+
+    /// The cluster version that clients see while no downgrade is under way.
+    pub const fn current(self) -> Minor {
+        match self {
+            Self::V3_5 => Minor { major: 3, minor: 5 },
+            Self::V3_7 => Minor { major: 3, minor: 7 },
+        }
+    }
+
+    /// The previous minor version of etcd, which is the only valid target of a cluster downgrade.
+    pub const fn previous(self) -> Minor {
+        let Minor { major, minor } = self.current();
+        Minor { major, minor: minor - 1 }
+    }
+
+    /// Translates the stored cluster version into the one that clients see: [`Self::previous`]
+    /// during a downgrade, at whichever level it was enabled. `None` before the cluster has a
+    /// version.
+    pub fn reported(self, stored: Option<&str>) -> Option<Minor> {
+        stored.map(|_| if is_downgrading(stored) { self.previous() } else { self.current() })
+    }
+}
+
+impl fmt::Display for Level {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str(self.minor())
+    }
+}
 
 /// A major and a minor version, which is what members of a cluster agree on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -23,7 +94,7 @@ pub struct Minor {
 }
 
 impl Minor {
-    /// Reads `3.5`, `3.5.1` or `3.5.1-rc.0`, as etcd does.
+    /// Parses `3.5`, `3.5.1` or `3.5.1-rc.0`, as etcd does.
     pub fn read(text: &str) -> Option<Self> {
         let numbers = text.split(['-', '+']).next()?;
         let mut parts = numbers.splitn(3, '.').map(str::parse);
@@ -32,12 +103,11 @@ impl Minor {
         patch.is_none_or(|patch| patch.is_ok()).then_some(Self { major, minor })
     }
 
-    /// The one a cluster may go back to.
     pub fn before(self) -> Option<Self> {
         Some(Self { minor: self.minor.checked_sub(1)?, ..self })
     }
 
-    /// The form of cluster versions, such as `3.5.0`.
+    /// Formats major and minor version as a cluster version, such as `3.5.0`.
     pub fn whole(self) -> String {
         format!("{self}.0")
     }
@@ -49,11 +119,9 @@ impl fmt::Display for Minor {
     }
 }
 
-/// The version that a cluster of this version is to go back to; `None` if no downgrade is under way. A cluster
-/// whose version is lower than that of its members is being downgraded.
-pub fn downgrade_target(cluster: Option<&str>) -> Option<Minor> {
-    let (cluster, own) = (Minor::read(cluster?)?, Minor::read(CLUSTER)?);
-    (cluster < own).then_some(cluster)
+/// Whether a downgrade is under way, which is stored as a cluster version below [`CLUSTER`].
+pub fn is_downgrading(stored: Option<&str>) -> bool {
+    stored.and_then(Minor::read).is_some_and(|stored| stored < Level::V3_5.current())
 }
 
 #[cfg(test)]
@@ -68,8 +136,19 @@ mod tests {
         for text in ["", "a", "3", "3.", "3.4.", "3.4.0.1", "v3.4.0", "3.-4"] {
             assert_eq!(Minor::read(text), None, "{text}");
         }
-        assert_eq!(downgrade_target(Some(CLUSTER)), None);
-        let target = Minor::read(CLUSTER).and_then(Minor::before).unwrap();
-        assert_eq!(downgrade_target(Some(&target.whole())), Some(target));
+    }
+
+    #[test]
+    fn each_level_translates_the_stored_cluster_version() {
+        assert_eq!(Level::default().release(), DEFAULT_RELEASE);
+        assert_eq!(Level::V3_5.cluster(), CLUSTER);
+        for (level, downgraded) in [(Level::V3_5, "3.4.0"), (Level::V3_7, "3.6.0")] {
+            let reported = |stored| level.reported(stored).map(Minor::whole);
+            assert_eq!(reported(None), None);
+            assert_eq!(reported(Some(CLUSTER)).as_deref(), Some(level.cluster()));
+            assert_eq!(reported(Some("3.4.0")).as_deref(), Some(downgraded));
+            assert_eq!(Minor::read(level.release()), Some(level.current()));
+            assert_eq!(Level::parse(level.minor()), Some(level));
+        }
     }
 }

@@ -1,56 +1,47 @@
-//! How watchers that are behind reach the present again.
+//! Catch-up: how unsynced watchers become synced again.
 //!
-//! A round musters watchers whose streams have room, finds the revisions they miss once for all of
-//! them, and gives each its part as one response. If memory reaches back far enough the round is done
-//! at once; otherwise watchers that stand near each other share a read of history. A watcher that
-//! has reached the dispatched revision under the lock is live: nothing can slip between.
+//! A round selects watchers whose streams have room, fetches the revisions they missed once for all
+//! of them, and gives each its events in one response. Revisions come from the in-memory ring if it
+//! reaches back far enough; otherwise watchers at nearby revisions share one read of stored
+//! history. A watcher becomes synced under the table lock, so no event can be missed.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use bytes::Bytes;
-
+use super::encoded::Events;
 use super::event_source::Source;
-use super::limits::{COHORT, REPLAYED_BYTES, REPLAYED_REVISIONS, WINDOW};
+use super::history::{CatchUpGroup, Found, Member, Subs};
+use super::large_revision::LargeRevision;
+use super::limits::{
+    MAX_GROUP_WATCHERS, MERGED_REVISIONS, REPLAYED_BYTES, REPLAYED_REVISIONS, WINDOW,
+};
 use super::send_queue::{Item, Part, Revision};
-use super::watcher_table::{Core, places};
+use super::watcher::Watcher;
+use super::watcher_table::{WatcherTable, indexes};
 use crate::state::mvcc::recent_events::RevisionEvents;
-use crate::types::range::{KeyRange, next_key};
 
-/// Watchers looked at when one round is mustered.
-const MUSTERED: usize = 8_192;
+/// Maximum unsynced watchers examined at the start of a catch-up round.
+const MAX_SCANNED: usize = 8_192;
 
-/// How a round goes on.
+/// The result of trying to catch up unsynced watchers from the events in memory.
 pub(super) enum Round {
-    /// No unsynced watcher has room.
+    /// No unsynced watcher has room in its send queue.
     Idle,
-    /// It is done, and there may be others.
+    /// This round of catching up unsynced watchers is finished, and another may be needed.
     Done,
-    /// History must be read for these.
-    Read(Cohort),
+    /// Stored history must be read to catch up these unsynced watchers.
+    Read(CatchUpGroup),
 }
 
-/// The watchers of one round and what must be read for them.
-#[derive(Debug)]
-pub(super) struct Cohort {
-    round: u64,
-    members: Vec<u32>,
-    /// The lowest revision one of them misses.
-    pub(super) from: i64,
-    /// The newest revision the live watchers had when the round began.
-    pub(super) to: i64,
-    /// A range that holds all of theirs.
-    pub(super) hull: KeyRange,
-    /// Whether one of them wants previous values.
-    pub(super) prev_kv: bool,
-}
-
-/// What one watcher gets in a round.
+/// The events that one watcher gets in a catch-up round.
 #[derive(Default)]
 struct Missed {
+    /// Events from memory, and their size.
     parts: Vec<Part>,
     bytes: usize,
-    /// The first revision that is left for another round.
+    /// Events from stored history. A round has only one of the two kinds.
+    stored: Events,
+    /// The watcher's first missed revision that is left for a later catch-up round.
     rest: Option<i64>,
 }
 
@@ -68,16 +59,16 @@ impl Missed {
     }
 }
 
-impl Core {
-    /// Begins a round; those that lost their place to the compaction are ended on the way.
+impl WatcherTable {
+    /// Starts a catch-up round, and cancels watchers whose next revision is compacted.
     pub(super) fn round(&mut self, source: &dyn Source) -> Round {
         let ready = self.ready();
         let Some(first) = ready.first() else {
-            if self.barren < self.behind.len() {
-                // Those looked at are not all there are.
+            if self.scanned_without_room < self.unsynced.len() {
+                // Some unsynced watchers have not been examined yet.
                 return Round::Done;
             }
-            self.barren = 0;
+            self.scanned_without_room = 0;
             return Round::Idle;
         };
         self.cursor = first.wrapping_add(1);
@@ -87,21 +78,23 @@ impl Core {
             self.end_by_compaction(number, source.compacted());
         }
         let Some((turn, number)) = ready.first().copied() else { return Round::Done };
-        // Neighbours below come along, as far as one round can see up to the one whose turn it is.
+        // Replay events from a revision low enough to also serve watchers that lag a little more
+        // than the first in line, as long as the `WINDOW` replayed revisions still reach that one.
         for base in [lowest_near(&ready, turn, WINDOW), turn] {
             if let Some(batches) = source.recent(base - 1) {
-                // It keeps its turn until it is synced, so that every round completes a watcher.
+                // Later catch-up rounds begin with this watcher too, until it is synced.
                 self.cursor = number;
                 let (revisions, end) = window(batches, self.dispatched);
-                let members = self.enlist(&ready, (base, i64::MAX), usize::MAX);
+                let members = self.assign_to_round(&ready, (base, i64::MAX), usize::MAX);
                 self.replay(&members, self.round, &revisions, end);
                 return Round::Done;
             }
         }
-        Round::Read(self.muster(&ready, turn))
+        Round::Read(self.select_group(ready, (turn, number)))
     }
 
-    /// Splits watchers into those whose next revision is gone and the others, with that revision.
+    /// Splits watchers into those whose next revision is compacted and the others, paired with
+    /// their next revision.
     fn part_at(&self, ready: &[u32], compacted: i64) -> (Vec<u32>, Vec<(i64, u32)>) {
         let (mut lost, mut rest) = (Vec::new(), Vec::new());
         for number in ready {
@@ -114,27 +107,33 @@ impl Core {
         (lost, rest)
     }
 
-    /// Watchers behind whose streams have room, beginning where the last round left off. If there are none
-    /// among those looked at, the next round goes on behind them.
+    /// Returns unsynced watchers whose streams have room, in round-robin order. If it finds none,
+    /// the next round continues after those examined.
     fn ready(&mut self) -> Vec<u32> {
-        let around = self.behind.range(self.cursor..).chain(self.behind.range(..self.cursor));
-        let looked: Vec<u32> = around.take(MUSTERED).copied().collect();
+        let around = self.unsynced.range(self.cursor..).chain(self.unsynced.range(..self.cursor));
+        let scanned: Vec<u32> = around.take(MAX_SCANNED).copied().collect();
         let has_room = |number: &u32| {
-            let stream = self.watchers.get(*number).map(|watcher| watcher.stream);
-            let entry = stream.and_then(|stream| self.streams.get(stream));
-            entry.is_some_and(|entry| entry.outbox.is_ready())
+            let watcher = self.watchers.get(*number).filter(|watcher| !watcher.has_transfer);
+            let entry = watcher.and_then(|watcher| self.streams.get(watcher.stream));
+            entry.is_some_and(|entry| entry.send_queue.is_ready())
         };
-        let ready: Vec<u32> = looked.iter().copied().filter(has_room).collect();
-        self.barren = if ready.is_empty() { self.barren + looked.len() } else { 0 };
-        if let (true, Some(last)) = (ready.is_empty(), looked.last()) {
+        let ready: Vec<u32> = scanned.iter().copied().filter(has_room).collect();
+        self.scanned_without_room =
+            if ready.is_empty() { self.scanned_without_room + scanned.len() } else { 0 };
+        if let (true, Some(last)) = (ready.is_empty(), scanned.last()) {
             self.cursor = last.wrapping_add(1);
         }
         ready
     }
 
-    /// Marks those that stand between two revisions as members of this round.
-    fn enlist(&mut self, ready: &[(i64, u32)], (from, to): (i64, i64), most: usize) -> Vec<u32> {
-        let near = ready.iter().filter(|(next, _)| (from..=to).contains(next)).take(most);
+    /// Assigns up to `max` watchers whose next revision is in `from..=to` to this catch-up round.
+    fn assign_to_round(
+        &mut self,
+        ready: &[(i64, u32)],
+        (from, to): (i64, i64),
+        max: usize,
+    ) -> Vec<u32> {
+        let near = ready.iter().filter(|(next, _)| (from..=to).contains(next)).take(max);
         let members: Vec<u32> = near.map(|(_, number)| *number).collect();
         for number in &members {
             if let Some(watcher) = self.watchers.get_mut(*number) {
@@ -144,49 +143,103 @@ impl Core {
         members
     }
 
-    /// Chooses the watchers to read history for: the first, and others within reach of one read.
-    fn muster(&mut self, ready: &[(i64, u32)], turn: i64) -> Cohort {
-        let base = lowest_near(ready, turn, REPLAYED_REVISIONS);
-        let members = self.enlist(ready, (base, reach(base, REPLAYED_REVISIONS)), COHORT);
-        let watchers = members.iter().filter_map(|number| self.watchers.get(*number));
-        let (mut hull, mut prev_kv) = (None, false);
-        for watcher in watchers {
-            prev_kv |= watcher.wishes.prev_kv;
-            hull = Some(hull_of(hull, &watcher.range));
-        }
-        let hull = hull.unwrap_or_else(|| KeyRange::Single(Bytes::new()));
-        Cohort { round: self.round, members, from: base, to: self.dispatched, hull, prev_kv }
-    }
-
-    /// Gives the cohort what was read for it up to `end`, and what was dispatched meanwhile.
-    pub(super) fn finish(
+    /// Chooses the unsynced watchers that share one read of history. Every other round begins at
+    /// the watcher whose turn it is, so that nobody starves. The others begin at the watcher that
+    /// lags furthest behind it, so that watchers which arrived one after another come together.
+    fn select_group(
         &mut self,
-        cohort: &Cohort,
-        source: &dyn Source,
-        mut revisions: Vec<Arc<Revision>>,
-        mut end: i64,
-    ) {
-        if end < self.dispatched
-            && let Some(batches) = source.recent(end)
-        {
-            let (newer, newer_end) = window(batches, self.dispatched);
-            revisions.extend(newer);
-            end = newer_end;
+        mut ready: Vec<(i64, u32)>,
+        (turn, number): (i64, u32),
+    ) -> CatchUpGroup {
+        let merges = self.round.is_multiple_of(2);
+        let from = if merges { lowest_near(&ready, turn, MERGED_REVISIONS) } else { turn };
+        if from < turn {
+            self.cursor = number;
         }
-        self.replay(&cohort.members, cohort.round, &revisions, end);
+        ready.sort_by_key(|(next, _)| *next);
+        // A deletion of millions of keys is never dispatched, so that all watchers miss it at once.
+        // It takes seconds to scan, which must not be repeated for each group.
+        let (last, max, to) = if (from..=reach(from, WINDOW)).contains(&self.skipped) {
+            (self.skipped, usize::MAX, self.skipped)
+        } else {
+            (reach(from, MERGED_REVISIONS), MAX_GROUP_WATCHERS, self.dispatched)
+        };
+        let numbers = self.assign_to_round(&ready, (from, last), max);
+        let member = |number: u32| {
+            let Watcher { range, next, options, .. } = self.watchers.get(number)?;
+            Some(Member { number, range: range.clone(), next: *next, options: *options })
+        };
+        let members = numbers.into_iter().filter_map(member).collect();
+        CatchUpGroup { round: self.round, members, from, to }
     }
 
-    /// Gives members what they miss up to `end`, all of which is in `revisions`.
+    /// Delivers the history that was read for the watchers of a catch-up round.
+    pub(super) fn finish(&mut self, group: &CatchUpGroup, found: Found) {
+        let members = group.members.iter().map(|member| member.number);
+        match found {
+            Found::Events { events, end } => {
+                for (number, stored) in members.zip(events) {
+                    self.advance(number, group.round, Missed { stored, ..Missed::default() }, end);
+                }
+            }
+            Found::Large { revision, subs } => {
+                for (number, subs) in members.zip(subs) {
+                    match subs {
+                        Some(subs) => self.begin_transfer(number, group.round, revision, subs),
+                        None => self.advance(number, group.round, Missed::default(), revision),
+                    }
+                }
+            }
+        }
+        self.count();
+    }
+
+    /// Queues a large revision for a watcher that misses no event before it.
+    fn begin_transfer(&mut self, number: u32, round: u64, revision: i64, subs: Subs) {
+        let watcher = self.watchers.get_mut(number);
+        let Some(watcher) = watcher.filter(|it| it.round == round && it.next <= revision) else {
+            return;
+        };
+        let Some(entry) = self.streams.get(watcher.stream) else { return };
+        let large = LargeRevision {
+            watcher: (number, round),
+            id: watcher.id,
+            options: watcher.options,
+            range: watcher.range.clone(),
+            revision,
+            subs,
+            header: self.dispatched,
+        };
+        watcher.next = revision;
+        watcher.has_transfer = entry.send_queue.offer(Item::Large(Box::new(large)));
+    }
+
+    /// Returns a watcher to catch-up after its large revision was sent, or could not be read.
+    pub(super) fn end_transfer(&mut self, large: &LargeRevision, is_sent: bool) {
+        let (number, round) = large.watcher;
+        let Some(watcher) = self.watchers.get_mut(number).filter(|it| it.round == round) else {
+            return;
+        };
+        watcher.has_transfer = false;
+        if is_sent {
+            watcher.quiet = false;
+            self.advance(number, round, Missed::default(), large.revision);
+            self.count();
+        }
+    }
+
+    /// Queues for each watcher of a catch-up round its missed events up to revision `end`, all of
+    /// which are in `revisions`.
     fn replay(&mut self, members: &[u32], round: u64, revisions: &[Arc<Revision>], end: i64) {
         let mut missed: BTreeMap<u32, Missed> = BTreeMap::new();
         for revision in revisions {
             let at = revision.batch.revision;
             let hits = self.hits(&revision.batch, |watcher| {
-                watcher.round == round && !watcher.live && watcher.next <= at
+                watcher.round == round && !watcher.synced && watcher.next <= at
             });
             for run in hits.chunk_by(|a, b| a.0 == b.0) {
                 let Some((number, _)) = run.first() else { continue };
-                let part = Part { revision: Arc::clone(revision), places: places(run) };
+                let part = Part { revision: Arc::clone(revision), indexes: indexes(run) };
                 missed.entry(*number).or_default().add(part);
             }
             self.recycle(hits);
@@ -198,67 +251,52 @@ impl Core {
         self.count();
     }
 
-    /// Moves one member past `end`, unless its stream has no room for what it missed.
+    /// Queues a watcher's missed events and advances it past `end`, unless its send queue is full.
     fn advance(&mut self, number: u32, round: u64, missed: Missed, end: i64) {
-        // The place may have a new owner, or none, since the round began.
+        // The watcher may have been cancelled, and its slot reused, since the round began.
         let Some(watcher) = self.watchers.get_mut(number).filter(|it| it.round == round) else {
             return;
         };
         watcher.round = 0;
-        if !missed.parts.is_empty() {
+        let Missed { parts, stored, rest, .. } = missed;
+        let (id, options, revision) = (watcher.id, watcher.options, self.dispatched);
+        let item = match parts.is_empty() {
+            true => Item::Stored { id, options, revision, events: Box::new(stored) },
+            false => Item::Replay { id, options, revision, parts },
+        };
+        let events = item.events();
+        if events > 0 {
             let Some(entry) = self.streams.get(watcher.stream) else { return };
-            let parts = missed.parts;
-            let events = parts.iter().map(|part| part.places.as_slice().len() as u64).sum();
-            let (id, wishes, revision) = (watcher.id, watcher.wishes, self.dispatched);
-            if !entry.outbox.offer(Item::Replay { id, wishes, revision, parts }) {
+            if !entry.send_queue.offer(item) {
                 return;
             }
             watcher.quiet = false;
-            self.metrics.events.inc_by(events);
+            self.metrics.events.inc_by(events as u64);
         }
-        watcher.next = watcher.next.max(missed.rest.unwrap_or(end + 1));
+        watcher.next = watcher.next.max(rest.unwrap_or(end + 1));
         if watcher.next > self.dispatched {
-            watcher.live = true;
-            self.behind.remove(&number);
+            watcher.synced = true;
+            self.unsynced.remove(&number);
         }
     }
 }
 
-/// The lowest missing revision from which one round of `span` revisions still holds `turn`.
+/// The oldest revision that a `ready` watcher needs next, among the `span` revisions up to `turn`.
 fn lowest_near(ready: &[(i64, u32)], turn: i64, span: usize) -> i64 {
     let near = ready.iter().map(|(next, _)| *next);
     near.filter(|next| *next <= turn && reach(*next, span) >= turn).min().unwrap_or(turn)
 }
 
-/// The last of `span` revisions.
+/// The last revision of a window of `span` revisions that starts at `from`.
 fn reach(from: i64, span: usize) -> i64 {
     from.saturating_add(i64::try_from(span).unwrap_or(i64::MAX) - 1)
 }
 
-/// The first revisions of a list up to `to`, as many as one round looks at, and how far they reach.
+/// Takes the events of at most `WINDOW` revisions, up to revision `to`, for replay to unsynced
+/// watchers. Also returns the last revision that the result covers.
 fn window(batches: Vec<Arc<RevisionEvents>>, to: i64) -> (Vec<Arc<Revision>>, i64) {
     let cut = batches.get(WINDOW).map(|batch| batch.revision - 1);
     let end = cut.map_or(to, |cut| cut.min(to));
     let inside = batches.into_iter().take(WINDOW).filter(|batch| batch.revision <= end);
     (inside.map(|batch| Arc::new(Revision::new(batch))).collect(), end)
-}
-
-fn hull_of(hull: Option<KeyRange>, range: &KeyRange) -> KeyRange {
-    let Some(hull) = hull else { return range.clone() };
-    if hull == *range {
-        return hull;
-    }
-    let start = hull.start().min(range.start()).clone();
-    match (end_of(&hull), end_of(range)) {
-        (Some(a), Some(b)) => KeyRange::Between(start, a.max(b)),
-        _ => KeyRange::From(start),
-    }
-}
-
-fn end_of(range: &KeyRange) -> Option<Bytes> {
-    match range {
-        KeyRange::Single(key) => Some(next_key(key)),
-        KeyRange::Between(_, end) => Some(end.clone()),
-        KeyRange::From(_) => None,
-    }
 }

@@ -1,48 +1,30 @@
-//! Where events come from.
+//! The interface through which the watch hub reads events from the store.
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use tokio::sync::watch;
 
 use crate::proto::mvccpb::KeyValue;
 use crate::state::mvcc::recent_events::RevisionEvents;
-use crate::state::reader::Limits;
+use crate::state::reader::{Change, Changes, Choose};
 use crate::state::{ReadError, Reader};
-use crate::types::range::KeyRange;
-
-/// How much of history to read at once; at least one revision is always read.
-#[derive(Clone, Copy, Debug)]
-pub struct HistoryLimits {
-    /// Revisions.
-    pub revisions: usize,
-    /// Bytes of keys and values, about.
-    pub bytes: usize,
-}
-
-/// A stretch of history.
-#[derive(Debug)]
-pub struct History {
-    /// The revisions that touched the range, with only the events inside it.
-    pub batches: Vec<Arc<RevisionEvents>>,
-    /// The last revision the stretch covers, whether or not it touched the range.
-    pub end: i64,
-}
+use crate::types::revision::Revision;
 
 /// Why history could not be read.
 #[derive(Debug, thiserror::Error)]
 pub enum HistoryError {
-    /// The first revision asked for is gone.
+    /// The first requested revision is compacted.
     #[error("history before revision {compacted} is compacted")]
     Compacted {
         /// The oldest revision that can still be read.
         compacted: i64,
     },
-    /// The store could not be read.
     #[error("history cannot be read: {0}")]
     Store(String),
 }
 
-/// What the hub needs to know of the store; nothing here writes.
+/// Read-only access to the store for the watch hub.
 pub trait Source: Send + Sync + 'static {
     /// The newest committed revision.
     fn revision(&self) -> i64;
@@ -50,28 +32,29 @@ pub trait Source: Send + Sync + 'static {
     /// The last compacted revision, -1 when there was none.
     fn compacted(&self) -> i64;
 
-    /// Changes whenever a newer revision is committed.
+    /// Subscribes to the newest revision whose events are available.
     fn published(&self) -> watch::Receiver<i64>;
 
-    /// The revisions after `revision`, all of them and in order, from memory; `None` when memory
-    /// does not reach back that far.
+    /// The events of all revisions after `revision`, in order, from the in-memory cache; `None` if
+    /// the cache does not reach back that far.
     fn recent(&self, revision: i64) -> Option<Vec<Arc<RevisionEvents>>>;
 
-    /// Reads the changes of `range` in the revisions of `span`, both ends included, oldest first,
-    /// within limits. Blocks on the disk.
-    ///
-    /// # Errors
-    /// If the first revision is compacted or the store cannot be read.
+    /// Reads the changes that `choose` takes, oldest first, from position `from` up to revision
+    /// `to`. Blocks on disk, and fails if `from` is compacted.
     fn history(
         &self,
-        range: &KeyRange,
-        span: (i64, i64),
-        limits: HistoryLimits,
-    ) -> Result<History, HistoryError>;
+        from: Revision,
+        to: i64,
+        choose: &mut Choose<'_>,
+    ) -> Result<Changes, HistoryError>;
 
-    /// The key of the event at `place` as it was before the revision; `None` when it was absent or
-    /// that is compacted. May read the disk.
-    fn previous(&self, batch: &RevisionEvents, place: usize) -> Option<KeyValue>;
+    /// The previous value of the key of event `index`; `None` if there was none or it is compacted.
+    /// May read from disk.
+    fn previous(&self, batch: &RevisionEvents, index: usize) -> Option<KeyValue>;
+
+    /// The encoded previous values of changes. Blocks on disk. `None` if they exceed `limit` bytes,
+    /// or if one of them cannot be read.
+    fn previous_records(&self, changes: &[Change], limit: usize) -> Option<Vec<Option<Bytes>>>;
 }
 
 impl Source for Reader {
@@ -93,24 +76,26 @@ impl Source for Reader {
 
     fn history(
         &self,
-        range: &KeyRange,
-        (from, to): (i64, i64),
-        limits: HistoryLimits,
-    ) -> Result<History, HistoryError> {
-        let HistoryLimits { revisions, bytes } = limits;
-        // Below the first revision there is nothing, but clients may ask for it.
-        let (from, limits) = (from.max(1), Limits { revisions, bytes, ..Limits::default() });
-        match Self::history(self, range, from, to, limits) {
-            Ok(page) => Ok(History { batches: page.revisions, end: page.next - 1 }),
-            Err(ReadError::Compacted) => {
-                Err(HistoryError::Compacted { compacted: Self::compacted(self) })
-            }
-            Err(error) => Err(HistoryError::Store(error.to_string())),
-        }
+        from: Revision,
+        to: i64,
+        choose: &mut Choose<'_>,
+    ) -> Result<Changes, HistoryError> {
+        self.scan_history(from, to, choose).map_err(|error| match error {
+            ReadError::Compacted => HistoryError::Compacted { compacted: Self::compacted(self) },
+            error => HistoryError::Store(error.to_string()),
+        })
     }
 
-    fn previous(&self, batch: &RevisionEvents, place: usize) -> Option<KeyValue> {
-        let at = batch.prev.get(place).copied().flatten()?;
+    fn previous_records(&self, changes: &[Change], limit: usize) -> Option<Vec<Option<Bytes>>> {
+        let records = self.prev_records(changes, limit);
+        if let (Err(error), [change]) = (&records, changes) {
+            tracing::error!(%error, revision = change.at.main, "cannot read a previous value");
+        }
+        records.ok()
+    }
+
+    fn previous(&self, batch: &RevisionEvents, index: usize) -> Option<KeyValue> {
+        let at = batch.prev.get(index).copied().flatten()?;
         self.prev_record(at, batch.revision).unwrap_or_else(|error| {
             tracing::error!(%error, revision = batch.revision, "cannot read a previous value");
             None

@@ -1,8 +1,8 @@
-//! The watchers of one range.
+//! The set of watchers that watch the same key range.
 
 use std::collections::BTreeSet;
 
-/// A set of watcher numbers that costs nothing extra for the usual case of one.
+/// A set of watchers, by their slot in the watcher table; no allocation for the usual single one.
 #[derive(Debug)]
 pub(super) enum Group {
     One(u32),
@@ -19,7 +19,7 @@ impl Group {
         }
     }
 
-    /// Takes a number out; true when none is left and the group should go.
+    /// Removes a watcher. Returns `true` if the group is now empty and should be dropped.
     pub(super) fn remove(&mut self, number: u32) -> bool {
         match self {
             Self::One(only) => *only == number,

@@ -1,31 +1,36 @@
-//! The hub: follows the store, owns the table, runs the catch-up.
+//! The watch hub: follows committed revisions, owns the watcher table and runs catch-up.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::sync::{Notify, watch};
+use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::task::spawn_blocking;
 
-use super::catchup::{Cohort, Round};
-use super::event_source::{History, HistoryError, HistoryLimits, Source};
-use super::limits::{REPLAYED_BYTES, REPLAYED_REVISIONS};
+use super::catchup::Round;
+use super::event_source::{HistoryError, Source};
+use super::history::{self, CatchUpGroup, Found};
+use super::large_revision::{Step, Transfer};
 use super::metrics::Metrics;
-use super::send_queue::{Outbox, Revision, Totals, kv_bytes};
+use super::send_queue::{SendQueue, Totals};
 use super::stream::{StreamOptions, WatchStream};
-use super::watcher_table::{Core, Store};
+use super::watcher_table::{Store, WatcherTable};
 use crate::proto::etcdserverpb::WatchCreateRequest;
 use crate::state::Ranges;
 use crate::tasks::{Stage, Stop, Supervisor};
-use crate::telemetry::metrics::Registry;
+use crate::telemetry::metrics::{IntCounter, Registry};
 
-/// Pause after a failed read of history; the store itself stops the node if it is broken.
+/// Pause before retrying a failed history read for watchers. A broken store stops the member.
 const RETRY: Duration = Duration::from_millis(500);
 
-/// Revisions dispatched under one hold of the table's lock.
+/// Max revisions dispatched to watchers before the watcher table's lock is released.
 const STEP: usize = 256;
 
-/// Fans committed revisions out to watch streams; clones share one.
+/// A transfer that needs its next page, the size of its fragments, and where it goes back to.
+type PageRequest = (Box<Transfer>, usize, oneshot::Sender<(Box<Transfer>, Step)>);
+pub(super) type PageReply = oneshot::Receiver<(Box<Transfer>, Step)>;
+
+/// Fans the events of committed revisions out to watch streams. Clones share their state.
 #[derive(Clone)]
 pub struct Hub {
     inner: Arc<Inner>,
@@ -33,30 +38,35 @@ pub struct Hub {
 
 pub(super) struct Inner {
     pub(super) source: Arc<dyn Source>,
-    /// The newest revision whose events can be had. The store may show one more already.
+    /// The newest revision whose events are available. The store's revision may already be higher.
     published: watch::Receiver<i64>,
-    core: Mutex<Core>,
+    table: Mutex<WatcherTable>,
     totals: Arc<Totals>,
-    /// Previous values are read like any others.
+    /// Counts reads of events' previous values in the metrics of range requests.
     pub(super) ranges: Ranges,
-    /// There is a stream after a time without any.
+    pub(super) events: IntCounter,
+    /// Holds at most one request for each stream.
+    pages: mpsc::UnboundedSender<PageRequest>,
+    /// Notified when a watch stream opens while no other is open.
     opened: Notify,
-    /// An unsynced watcher has room.
+    /// Notified when an unsynced watcher may have room in its send queue.
     catch_up: Notify,
 }
 
 impl Hub {
-    /// Starts following `source`. When serving stops, every stream ends after what it has queued.
+    /// Starts dispatching `source`'s events. At shutdown, watch streams drain their queues and end.
     pub fn start(source: impl Source, supervisor: &Supervisor, registry: &Registry) -> Self {
         let metrics = Metrics::new(registry);
-        // First the ear, then the look: what is committed in between must not go unheard.
+        // Subscribe before reading the revision, so that no commit falls between the two.
         let published = source.published();
         let totals = Arc::new(Totals::new(metrics.pending.clone()));
-        let ranges = metrics.ranges.clone();
-        let core = Mutex::new(Core::new(*published.borrow(), metrics));
+        let (ranges, events) = (metrics.ranges.clone(), metrics.events.clone());
+        let (pages, requests) = mpsc::unbounded_channel();
+        let table = Mutex::new(WatcherTable::new(*published.borrow(), metrics));
         let source: Arc<dyn Source> = Arc::new(source);
         let (opened, catch_up) = Default::default();
-        let inner = Inner { source, published, core, totals, ranges, opened, catch_up };
+        let inner =
+            Inner { source, published, table, totals, ranges, events, pages, opened, catch_up };
         let inner = Arc::new(inner);
         let stop = supervisor.stop_token(Stage::Watching);
         let serving = supervisor.stop_token(Stage::Serving);
@@ -64,6 +74,10 @@ impl Hub {
             let (inner, stop) = (Arc::clone(&inner), stop.clone());
             let published = inner.published.clone();
             async move { inner.follow(published, &stop, &serving).await }
+        });
+        supervisor.spawn("watch-large-revisions", Stage::Watching, {
+            let (inner, stop) = (Arc::clone(&inner), stop.clone());
+            async move { inner.run_transfers(requests, &stop).await }
         });
         supervisor.spawn("watch-catch-up", Stage::Watching, {
             let inner = Arc::clone(&inner);
@@ -74,9 +88,9 @@ impl Hub {
 
     /// Opens a stream; dropping it cancels its watchers.
     pub fn stream(&self, options: StreamOptions) -> WatchStream {
-        let outbox = Arc::new(Outbox::new(Arc::clone(&self.inner.totals)));
-        let number = self.inner.open(Arc::clone(&outbox));
-        WatchStream::new(Arc::clone(&self.inner), number, outbox, options)
+        let send_queue = Arc::new(SendQueue::new(Arc::clone(&self.inner.totals)));
+        let number = self.inner.open(Arc::clone(&send_queue));
+        WatchStream::new(Arc::clone(&self.inner), number, send_queue, options)
     }
 }
 
@@ -84,56 +98,59 @@ impl Inner {
     async fn follow(&self, mut published: watch::Receiver<i64>, stop: &Stop, serving: &Stop) {
         let mut open = true;
         loop {
-            // To be woken by every write costs more than the write, when there are no watchers.
-            let is_heard = !self.core.lock().streams.is_empty();
+            // While no watch stream is open, do not wake up for each new revision: that would cost
+            // more than the write itself.
+            let has_streams = !self.table.lock().streams.is_empty();
             tokio::select! {
                 () = stop.stopped() => break,
                 () = serving.stopped(), if open => {
-                    // Connections end only when their streams do.
+                    // End all watch streams, because their connections cannot shut down before they
+                    // do.
                     open = false;
-                    self.core.lock().stop();
+                    self.table.lock().stop();
                 }
                 () = self.opened.notified() => {}
-                changed = published.changed(), if is_heard => {
+                changed = published.changed(), if has_streams => {
                     if changed.is_err() {
                         break;
                     }
                     published.borrow_and_update();
-                    self.pump();
+                    self.dispatch_pending();
                 }
             }
         }
-        self.core.lock().stop();
+        self.table.lock().stop();
     }
 
-    /// Read by itself: a writer waits while it is being read.
+    /// The newest committed revision, copied because borrowing the channel blocks its sender.
     fn published(&self) -> i64 {
         *self.published.borrow()
     }
 
-    fn open(&self, outbox: Arc<Outbox>) -> Option<u32> {
-        let mut core = self.core.lock();
-        if core.streams.is_empty() {
-            // There were no watchers, so no event was missed.
-            core.lose_touch(self.published());
+    fn open(&self, send_queue: Arc<SendQueue>) -> Option<u32> {
+        let mut table = self.table.lock();
+        if table.streams.is_empty() {
+            // Revisions were not followed while no watch stream was open; skip to the current one.
+            table.skip_to(self.published());
             self.opened.notify_one();
         }
-        core.open(outbox)
+        table.open(send_queue)
     }
 
-    /// Dispatches whatever is committed and not dispatched yet, and lets others in between.
-    fn pump(&self) {
-        let waiting = self.source.recent(self.core.lock().dispatched);
+    /// Dispatches all committed revisions that are not dispatched yet, releasing the table lock
+    /// between steps.
+    fn dispatch_pending(&self) {
+        let waiting = self.source.recent(self.table.lock().dispatched);
         let Some(batches) = waiting else {
-            self.core.lock().lose_touch(self.published());
+            self.table.lock().skip_to(self.published());
             self.catch_up.notify_one();
             return;
         };
         let mut refused = false;
         for step in batches.chunks(STEP) {
-            let mut core = self.core.lock();
+            let mut table = self.table.lock();
             for batch in step {
-                refused |= core.dispatch(batch);
+                refused |= table.dispatch(batch);
             }
         }
         if refused {
@@ -148,81 +165,104 @@ impl Inner {
                 () = self.catch_up.notified() => {}
             }
             while !stop.is_stopped() && self.catch_up_round().await {
-                // A round may have cost some milliseconds of this worker.
+                // Yield: catching up watchers may have kept this tokio worker for milliseconds.
                 tokio::task::yield_now().await;
             }
         }
     }
 
-    /// One round; false when no unsynced watcher has room.
+    /// Runs one catch-up round. Returns `false` if no unsynced watcher has room in its send queue.
     async fn catch_up_round(&self) -> bool {
-        let cohort = match self.core.lock().round(&*self.source) {
+        let group = match self.table.lock().round(&*self.source) {
             Round::Idle => return false,
             Round::Done => return true,
-            Round::Read(cohort) => cohort,
+            Round::Read(group) => Arc::new(group),
         };
-        match self.read_history(&cohort).await {
-            Ok((revisions, end)) => {
-                self.core.lock().finish(&cohort, &*self.source, revisions, end);
-            }
-            // The next round ends those that lost their place.
+        match self.read_history(&group).await {
+            Ok(found) => self.table.lock().finish(&group, found),
+            // The next round cancels the watchers whose revision is compacted.
             Err(HistoryError::Compacted { .. }) => {}
             Err(HistoryError::Store(error)) => {
-                tracing::error!(error, from = cohort.from, "cannot read history for watchers");
+                tracing::error!(error, from = group.from, "cannot read history for watchers");
                 tokio::time::sleep(RETRY).await;
             }
         }
         true
     }
 
-    async fn read_history(
-        &self,
-        cohort: &Cohort,
-    ) -> Result<(Vec<Arc<Revision>>, i64), HistoryError> {
-        let source = Arc::clone(&self.source);
-        let (hull, span, prev_kv) = (cohort.hull.clone(), (cohort.from, cohort.to), cohort.prev_kv);
-        let read = spawn_blocking(move || {
-            let limits = HistoryLimits { revisions: REPLAYED_REVISIONS, bytes: REPLAYED_BYTES };
-            let History { batches, end } = source.history(&hull, span, limits)?;
-            let revisions: Vec<_> =
-                batches.into_iter().map(|batch| Arc::new(Revision::new(batch))).collect();
-            Ok(if prev_kv { with_previous(revisions, end, &*source) } else { (revisions, end) })
-        });
+    async fn read_history(&self, group: &Arc<CatchUpGroup>) -> Result<Found, HistoryError> {
+        let (source, group) = (Arc::clone(&self.source), Arc::clone(group));
+        let read = spawn_blocking(move || history::read(&group, &*source));
         read.await.map_err(|error| HistoryError::Store(error.to_string()))?
+    }
+
+    /// Reads the pages of large revisions in the order of their requests. One at a time, because a
+    /// large deletion reaches all streams at once, and they would take every blocking thread.
+    async fn run_transfers(&self, mut requests: mpsc::UnboundedReceiver<PageRequest>, stop: &Stop) {
+        loop {
+            let request = tokio::select! {
+                () = stop.stopped() => None,
+                request = requests.recv() => request,
+            };
+            let Some((mut transfer, fragment_bytes, reply)) = request else { return };
+            let source = Arc::clone(&self.source);
+            let read = spawn_blocking(move || {
+                let step = transfer.step(&*source, fragment_bytes);
+                // The stream may have been closed meanwhile.
+                let _ = reply.send((transfer, step));
+            });
+            // A failure drops `reply`, which ends the stream.
+            let _ = read.await;
+        }
+    }
+
+    /// Requests the next page of a large revision.
+    pub(super) fn read_page(&self, transfer: Box<Transfer>, fragment_bytes: usize) -> PageReply {
+        let (reply, receiver) = oneshot::channel();
+        // After the hub has stopped, the request is dropped and the receiver reports that.
+        let _ = self.pages.send((transfer, fragment_bytes, reply));
+        receiver
+    }
+
+    pub(super) fn end_transfer(&self, transfer: &Transfer, is_sent: bool) {
+        self.table.lock().end_transfer(&transfer.of, is_sent);
+        self.catch_up.notify_one();
     }
 
     pub(super) fn create(&self, stream: u32, request: &WatchCreateRequest) {
         if request.start_revision > 0 {
-            // What is committed by now is history to this watcher, and sent to it in one piece.
-            self.pump();
+            // Dispatch the committed revisions first, so that the new watcher gets all of them in
+            // one catch-up response.
+            self.dispatch_pending();
         }
-        let mut core = self.core.lock();
-        if core.create(stream, request, self.store()) {
+        let mut table = self.table.lock();
+        if table.create(stream, request, self.store()) {
             self.catch_up.notify_one();
         }
     }
 
     pub(super) fn cancel(&self, stream: u32, id: i64) {
-        let mut core = self.core.lock();
-        core.cancel(stream, id, self.source.revision());
+        let mut table = self.table.lock();
+        table.cancel(stream, id, self.source.revision());
     }
 
     pub(super) fn bytes(&self, stream: u32) -> usize {
-        self.core.lock().bytes(stream)
+        self.table.lock().bytes(stream)
     }
 
     pub(super) fn progress(&self, stream: u32) {
-        // A client that asks right after its write expects to hear of that write.
-        self.pump();
-        self.core.lock().progress(stream);
+        // Dispatch pending events first: a client that requests watch progress right after its
+        // write expects that revision.
+        self.dispatch_pending();
+        self.table.lock().progress(stream);
     }
 
     pub(super) fn tick(&self, stream: u32) {
-        self.core.lock().tick(stream);
+        self.table.lock().tick(stream);
     }
 
     pub(super) fn close(&self, stream: u32) {
-        self.core.lock().close(stream);
+        self.table.lock().close(stream);
     }
 
     pub(super) fn room(&self) {
@@ -232,26 +272,4 @@ impl Inner {
     fn store(&self) -> Store {
         Store { revision: self.source.revision(), compacted: self.source.compacted() }
     }
-}
-
-/// Looks previous values up here, where the disk may be waited for; where responses are written it should not
-/// be. Ends the stretch where they become many.
-fn with_previous(
-    mut revisions: Vec<Arc<Revision>>,
-    end: i64,
-    source: &dyn Source,
-) -> (Vec<Arc<Revision>>, i64) {
-    let mut bytes = 0;
-    for at in 0..revisions.len() {
-        let Some(revision) = revisions.get(at) else { break };
-        if bytes >= REPLAYED_BYTES {
-            let end = revision.batch.revision - 1;
-            revisions.truncate(at);
-            return (revisions, end);
-        }
-        let places = 0..revision.batch.events.len();
-        let previous = places.filter_map(|place| revision.previous(place, source));
-        bytes += previous.map(|kv| kv_bytes(&kv)).sum::<usize>();
-    }
-    (revisions, end)
 }

@@ -1,8 +1,8 @@
-//! Which ranges hold a key: an interval tree.
+//! An interval tree that finds the watched ranges containing a key.
 //!
-//! A treap ordered by (start, end) in which every node knows the highest end below it, so that a
-//! key finds its k ranges among n in about O(log n + k) instead of looking at each. Nodes live in
-//! one vector and point to each other by number.
+//! It is a treap ordered by (start, end) in which every node stores the highest end in its subtree,
+//! so finding k of n ranges takes about O(log n + k). Nodes live in one vector and refer to each
+//! other by index.
 
 use std::cmp::Ordering;
 
@@ -39,19 +39,19 @@ struct Node {
     members: Group,
 }
 
-/// Ranges and the watchers on each.
+/// An interval tree of the watched key ranges, each with its watchers.
 #[derive(Debug)]
 pub(super) struct Intervals {
     nodes: Vec<Node>,
     free: Vec<u32>,
     root: u32,
-    random: u64,
+    rng: fastrand::Rng,
 }
 
 impl Default for Intervals {
     fn default() -> Self {
-        // Any odd seed does: priorities only have to look unrelated to the keys.
-        Self { nodes: Vec::new(), free: Vec::new(), root: NIL, random: 0x9e37_79b9_7f4a_7c15 }
+        // A fixed seed suffices: treap priorities only have to be unrelated to the keys.
+        Self { nodes: Vec::new(), free: Vec::new(), root: NIL, rng: fastrand::Rng::with_seed(1) }
     }
 }
 
@@ -61,7 +61,7 @@ impl Intervals {
         self.root = self.insert_below(self.root, (start, end), member);
     }
 
-    /// Takes a watcher off a range; nothing happens if it was not there.
+    /// Removes a watcher of a key range from the interval tree; does nothing if it is not there.
     pub(super) fn remove(&mut self, start: &Bytes, end: &End, member: u32) {
         self.root = self.remove_below(self.root, (start, end), member);
     }
@@ -109,7 +109,8 @@ impl Intervals {
         }
     }
 
-    /// Restores the heap order between a node and a child that changed; returns who is on top now.
+    /// Restores the heap order between a node and a changed child by rotation. Returns the new root
+    /// of the subtree.
     fn restore_heap_order(&mut self, at: u32, child: u32) -> u32 {
         if self.nodes[child as usize].priority <= self.nodes[at as usize].priority {
             self.refresh(at);
@@ -151,7 +152,7 @@ impl Intervals {
         at
     }
 
-    /// Joins two trees of which every range of the first sorts below those of the second.
+    /// Joins two treaps; every key range in `low` must sort below those in `high`.
     fn merge(&mut self, low: u32, high: u32) -> u32 {
         let (Some(first), Some(second)) =
             (self.nodes.get(low as usize), self.nodes.get(high as usize))
@@ -182,17 +183,13 @@ impl Intervals {
     }
 
     fn new_node(&mut self, (start, end): (&Bytes, &End), member: u32) -> u32 {
-        // xorshift64: cheap; predicting it only slows a client's own watches.
-        self.random ^= self.random << 13;
-        self.random ^= self.random >> 7;
-        self.random ^= self.random << 17;
         let node = Node {
             start: start.clone(),
             end: end.clone(),
             highest: end.clone(),
             left: NIL,
             right: NIL,
-            priority: self.random,
+            priority: self.rng.u64(..),
             members: Group::One(member),
         };
         if let Some(at) = self.free.pop() {
@@ -200,13 +197,13 @@ impl Intervals {
             return at;
         }
         self.nodes.push(node);
-        // Watchers are bounded far below 2^32, and so are their ranges.
+        // The number of watchers, and so of watched ranges, is bounded far below 2^32.
         u32::try_from(self.nodes.len() - 1).unwrap_or(NIL)
     }
 
     fn release(&mut self, at: u32) {
         let node = &mut self.nodes[at as usize];
-        // The keys may be long: they go now, not when the place is used again.
+        // Free the range's start and end keys now, not when the node is reused: they may be long.
         node.start = Bytes::new();
         node.end = End::Never;
         node.highest = End::Never;
@@ -216,10 +213,13 @@ impl Intervals {
 
 #[cfg(test)]
 mod tests {
+    use proptest::prelude::*;
+
     use super::*;
+    use crate::state::proptest_config;
 
     fn key(number: u64) -> Bytes {
-        Bytes::from(format!("{:03}", number % 200))
+        Bytes::from(format!("{number:03}"))
     }
 
     fn found(tree: &Intervals, key: &[u8]) -> Vec<u32> {
@@ -231,14 +231,18 @@ mod tests {
 
     #[test]
     fn finds_what_a_linear_search_finds_while_ranges_come_and_go() {
+        let step = prop::option::weighted(0.99, [0..200_u64, 0..200_u64, 0..200_u64]);
+        let steps = prop::collection::vec(step, 3_100);
+        proptest!(proptest_config(1, 1), |(steps in steps)| compare_with_linear_search(steps));
+    }
+
+    /// Checks the interval tree against a list: inserts ranges, removes some, and looks up keys.
+    fn compare_with_linear_search(steps: Vec<Option<[u64; 3]>>) {
         let mut tree = Intervals::default();
         let mut plain: Vec<(Bytes, End, u32)> = Vec::new();
-        let mut random = 1_u64;
-        for step in 0..3_000_u32 {
-            random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-            let (a, b) = (random >> 33, random >> 45);
+        for (step, [a, b, probe]) in (0_u32..).zip(steps.into_iter().flatten()) {
             if step % 3 == 2 && !plain.is_empty() {
-                let (start, end, member) = plain.swap_remove(a as usize % plain.len());
+                let (start, end, member) = plain.swap_remove(a as usize * plain.len() / 200);
                 tree.remove(&start, &end, member);
             } else {
                 let start = key(a);
@@ -249,7 +253,7 @@ mod tests {
                 tree.insert(&start, &end, step);
                 plain.push((start, end, step));
             }
-            let probe = key(random >> 50);
+            let probe = key(probe);
             let mut expected: Vec<u32> = plain
                 .iter()
                 .filter(|(start, end, _)| *start <= probe && end.is_above(&probe))

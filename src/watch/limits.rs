@@ -1,39 +1,63 @@
-//! How much watchers may take, and why each bound is where it is.
+//! Resource limits for watchers, with their reasons.
 
-/// Watchers on one stream. Busy operators hold some thousands; etcd has no bound, which lets one
-/// client exhaust the server.
+/// The max number of watchers on one stream. Busy operators hold some thousands; etcd has no limit,
+/// which lets one client exhaust the server.
 pub const WATCHERS_PER_STREAM: usize = 65_536;
 
-/// What a watcher takes beside the keys of its range: its rows in the tables of the hub. The owner of the
-/// stream charges this to the connection, which bounds the watchers of a client and of all.
+/// Bytes of bookkeeping per watcher, besides its key and range end. They are charged to the
+/// connection's memory limit, which bounds watchers per client and in total.
 pub const WATCHER_BYTES: usize = 512;
 
 /// Bytes of keys and range ends held for the watchers of one stream. Keys may be as long as a
 /// request, so a count alone bounds nothing.
 pub const RANGE_BYTES_PER_STREAM: usize = 32 << 20;
 
-/// Responses waiting on one stream before its watchers fall behind. What they weigh is bounded by
-/// bytes; this bounds their number, and is large enough that a stream with thousands of watchers
-/// need not catch up in thousands of rounds.
+/// Responses queued on one stream before its watchers become unsynced. Large enough that a stream
+/// with thousands of watchers does not need thousands of catch-up rounds.
 pub const QUEUED_RESPONSES: usize = 1_024;
 
-/// Bytes of events waiting on one stream before its watchers fall behind. One response may be
-/// larger: an empty queue takes any.
+/// Bytes of events queued on one stream before its watchers become unsynced. An empty queue accepts
+/// a response of any size.
 pub const QUEUED_BYTES: usize = 4 << 20;
 
-/// Bytes of events waiting on all streams together. Above it only empty queues take a response, so
-/// that slow readers cannot add up to the memory of the machine.
+/// Bytes of events queued on all streams together. Above it only empty queues accept a response, so
+/// that slow clients cannot exhaust memory.
 pub const QUEUED_BYTES_IN_ALL: usize = 256 << 20;
 
-/// Watchers served by one catch-up round: they share one read of history.
-pub const COHORT: usize = 512;
+/// The most unsynced watchers served by one catch-up round: they share one read of history.
+pub const MAX_GROUP_WATCHERS: usize = 512;
 
-/// Revisions looked at in one catch-up round from memory, under the lock of the table.
+/// Revisions replayed from memory in one catch-up round, while the table lock is held.
 pub const WINDOW: usize = 2_048;
 
 /// Revisions in one catch-up response, as in etcd.
 pub const REPLAYED_REVISIONS: usize = 1_000;
 
-/// Bytes of events read from history in one round, and of previous values in one round or response. At least
-/// one revision is always there.
+/// The byte limit for events read from history in one watch catch-up round, and for previous values
+/// in one round or response. At least one revision is always included.
 pub const REPLAYED_BYTES: usize = 2 << 20;
+
+/// Records that one read of history scans, wanted or not: a few milliseconds, so that the first of
+/// many watchers that arrive together does not get far ahead on its own.
+pub const SCANNED_RECORDS: usize = 16_384;
+
+/// How many revisions apart watchers may be for a catch-up round to serve both. Rounds go to the
+/// one behind until they have met, after which each record is read once for both.
+pub const MERGED_REVISIONS: usize = 1 << 16;
+
+/// Bytes of a queued event besides its key and value: the numeric fields and the bookkeeping.
+pub const EVENT_BYTES: usize = 64;
+
+/// The memory for one revision's events from stored history, above which each stream reads them in
+/// pages. A transaction of puts within the default request limit stays below it.
+pub const LARGE_REVISION_BYTES: usize = 4 << 20;
+
+/// Events in one page of a large revision.
+pub const PAGE_EVENTS: usize = 2_048;
+
+/// Bytes of records in one page of a large revision, and of their previous values. Each stream
+/// holds a page of its own.
+pub const PAGE_BYTES: usize = 256 << 10;
+
+/// The largest message that grpc-go can receive, less room for the fields beside the events.
+pub const MAX_MESSAGE_BYTES: usize = i32::MAX as usize - 128;

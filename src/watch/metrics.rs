@@ -1,17 +1,16 @@
-//! What the hub counts, under etcd's names.
+//! Watch metrics, under etcd's names.
 
 use crate::state::Ranges;
 use crate::telemetry::metrics::{IntCounter, IntGauge, Registry};
 
-/// Counters and gauges of one hub.
 #[derive(Clone)]
 pub(super) struct Metrics {
     pub(super) events: IntCounter,
     pub(super) pending: IntGauge,
-    pub(super) behind: IntGauge,
+    pub(super) unsynced: IntGauge,
     pub(super) streams: IntGauge,
     pub(super) watchers: IntGauge,
-    /// Previous values that watchers asked for.
+    /// Counts reads of events' previous values in the metrics of range requests.
     pub(super) ranges: Ranges,
 }
 
@@ -26,7 +25,7 @@ impl Metrics {
                 "etcd_debugging_mvcc_pending_events_total",
                 "Total number of pending events to be sent.",
             ),
-            behind: registry.gauge(
+            unsynced: registry.gauge(
                 "etcd_debugging_mvcc_slow_watcher_total",
                 "Total number of unsynced slow watchers.",
             ),

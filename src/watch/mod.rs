@@ -1,21 +1,25 @@
-//! Sends events to watchers.
+//! Delivers events to watchers.
 //!
-//! One [`Hub`] per node follows the committed revisions and hands each to the streams whose watchers
-//! it concerns. Writers never wait for it: the hub pulls from a ring of recent revisions, and a
-//! watcher whose stream is full, or that begins in the past, is *behind* until a catch-up round has
-//! read the missing revisions from the ring or from history. No event is ever dropped; a watcher
-//! can only lose its place to a compaction, which cancels it with the compacted revision.
+//! One [`Hub`] per node follows the committed revisions and queues each for the streams with
+//! matching watchers. Writers never wait for it: the hub pulls from a ring of recent revisions. A
+//! watcher whose stream is full, or that starts in the past, is *unsynced* until catch-up has
+//! replayed the missed revisions from the ring or from stored history. No event is ever dropped; if
+//! a compaction overtakes a watcher, it is cancelled with the compacted revision.
 //!
-//! A watcher is a small record in a table. There is no task per watcher and none per stream: a
-//! [`WatchStream`] is polled by the connection it belongs to.
+//! A watcher is a small record in a table. There is no task per watcher or stream: a
+//! [`WatchStream`] is polled by its connection.
 
 mod catchup;
+mod encoded;
 mod event_source;
 mod group;
+mod history;
 mod hub;
 mod intervals;
+mod large_revision;
 pub mod limits;
 mod metrics;
+mod previous;
 mod response;
 mod send_queue;
 mod slab;
@@ -27,5 +31,7 @@ mod watcher_table;
 #[cfg(test)]
 mod tests;
 
+pub use encoded::Output;
 pub use hub::Hub;
+pub use large_revision::Failure;
 pub use stream::{StreamOptions, WatchStream};

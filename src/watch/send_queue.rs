@@ -1,4 +1,4 @@
-//! What waits to be sent on one stream, and how much of it may.
+//! The bounded queue of responses waiting to be sent on one watch stream.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -7,19 +7,22 @@ use std::sync::{Arc, OnceLock};
 use futures::task::AtomicWaker;
 use parking_lot::Mutex;
 
+use super::encoded::Events;
 use super::event_source::Source;
-use super::limits::{QUEUED_BYTES, QUEUED_BYTES_IN_ALL, QUEUED_RESPONSES};
+use super::large_revision::LargeRevision;
+use super::limits::{EVENT_BYTES, QUEUED_BYTES, QUEUED_BYTES_IN_ALL, QUEUED_RESPONSES};
 use super::watcher::WatchOptions;
 use crate::proto::etcdserverpb::WatchResponse;
 use crate::proto::mvccpb::{Event, KeyValue};
 use crate::state::mvcc::recent_events::RevisionEvents;
 use crate::telemetry::metrics::IntGauge;
 
-/// One revision on its way to any number of streams, which share what is looked up for it.
+/// One revision's events, shared by all streams that receive them, with a cache of previous values.
 #[derive(Debug)]
 pub(super) struct Revision {
     pub(super) batch: Arc<RevisionEvents>,
-    /// Made by the first who wants a previous value; most revisions never have it.
+    /// Previous values by event index, allocated on first use because most revisions never need
+    /// them.
     previous: OnceLock<Box<[OnceLock<Option<KeyValue>>]>>,
 }
 
@@ -28,103 +31,112 @@ impl Revision {
         Self { batch, previous: OnceLock::new() }
     }
 
-    /// The key of an event as it was before; looked up for the first watcher that wants it.
-    pub(super) fn previous(&self, place: usize, source: &dyn Source) -> Option<KeyValue> {
+    /// The previous value of an event's key, read once and then cached for other watchers.
+    pub(super) fn previous(&self, index: usize, source: &dyn Source) -> Option<KeyValue> {
         let unknown = || self.batch.events.iter().map(|_| OnceLock::new()).collect();
-        let known = self.previous.get_or_init(unknown).get(place)?;
-        known.get_or_init(|| source.previous(&self.batch, place)).clone()
+        let known = self.previous.get_or_init(unknown).get(index)?;
+        known.get_or_init(|| source.previous(&self.batch, index)).clone()
     }
 }
 
-/// The events of one revision that one watcher gets, by their place in the revision.
+/// The events of one revision that go to one watcher.
 #[derive(Debug)]
 pub(super) struct Part {
     pub(super) revision: Arc<Revision>,
-    pub(super) places: Places,
+    pub(super) indexes: EventIndexes,
 }
 
-/// Places of events in a revision. Nearly always there is one.
+/// Indexes of events within a revision, without an allocation for the usual single event.
 #[derive(Debug)]
-pub(super) enum Places {
+pub(super) enum EventIndexes {
     One(u32),
     Several(Box<[u32]>),
 }
 
-impl Places {
+impl EventIndexes {
     pub(super) fn as_slice(&self) -> &[u32] {
         match self {
-            Self::One(place) => std::slice::from_ref(place),
-            Self::Several(places) => places,
+            Self::One(index) => std::slice::from_ref(index),
+            Self::Several(indexes) => indexes,
         }
     }
 }
 
 impl Part {
     pub(super) fn events(&self) -> impl Iterator<Item = (usize, &Event)> {
-        let places = self.places.as_slice().iter().map(|place| *place as usize);
-        places.filter_map(|place| Some((place, self.revision.batch.events.get(place)?)))
+        let indexes = self.indexes.as_slice().iter().map(|index| *index as usize);
+        indexes.filter_map(|index| Some((index, self.revision.batch.events.get(index)?)))
     }
 
-    /// Bytes of keys and values, which is what responses are made of.
+    /// Approximate size of these events in a watch response, in bytes.
     pub(super) fn bytes(&self) -> usize {
         self.events().filter_map(|(_, event)| event.kv.as_ref()).map(kv_bytes).sum()
     }
 }
 
 pub(super) fn kv_bytes(kv: &KeyValue) -> usize {
-    // The constant stands for the numbers and the bookkeeping of a queued event.
-    kv.key.len() + kv.value.len() + 64
+    kv.key.len() + kv.value.len() + EVENT_BYTES
 }
 
-/// A response that is not written out yet.
+/// A queued watch response that has not been built yet.
 #[derive(Debug)]
 pub(super) enum Item {
-    /// Anything but events.
-    Note(Box<WatchResponse>),
-    /// Events of one revision.
-    Live { id: i64, wishes: WatchOptions, part: Part },
-    /// Events of several revisions, with the newest revision at that time.
-    Replay { id: i64, wishes: WatchOptions, revision: i64, parts: Vec<Part> },
+    /// A response without events: created, cancelled or progress.
+    Control(Box<WatchResponse>),
+    /// Events of one revision, for a synced watcher.
+    Synced { id: i64, options: WatchOptions, part: Part },
+    /// Events of several past revisions, for a watcher that is catching up. `revision`, for the
+    /// response header, is the newest one dispatched to watchers.
+    Replay { id: i64, options: WatchOptions, revision: i64, parts: Vec<Part> },
+    /// Like `Replay`, for events from stored history.
+    Stored { id: i64, options: WatchOptions, revision: i64, events: Box<Events> },
+    /// A revision that the stream reads from stored history when its turn has come.
+    Large(Box<LargeRevision>),
 }
 
 impl Item {
     fn cost(&self) -> usize {
         match self {
-            Self::Note(_) => size_of::<WatchResponse>(),
-            Self::Live { part, .. } => part.bytes(),
+            Self::Control(_) => size_of::<WatchResponse>(),
+            Self::Synced { part, .. } => part.bytes(),
             Self::Replay { parts, .. } => parts.iter().map(Part::bytes).sum(),
+            // The larger of the two parts, so that one round never fills a half-empty queue.
+            Self::Stored { events, .. } => {
+                events.previous_bytes.max(events.bytes.len() - events.previous_bytes)
+            }
+            Self::Large(_) => size_of::<LargeRevision>(),
         }
     }
 
-    fn events(&self) -> usize {
+    pub(super) fn events(&self) -> usize {
         match self {
-            Self::Note(_) => 0,
-            Self::Live { part, .. } => part.places.as_slice().len(),
+            Self::Stored { events, .. } => events.count,
+            Self::Control(_) | Self::Large(_) => 0,
+            Self::Synced { part, .. } => part.indexes.as_slice().len(),
             Self::Replay { parts, .. } => {
-                parts.iter().map(|part| part.places.as_slice().len()).sum()
+                parts.iter().map(|part| part.indexes.as_slice().len()).sum()
             }
         }
     }
 }
 
-/// Counts over all streams.
+/// Queued bytes and events, summed over all watch streams.
 #[derive(Debug)]
 pub(super) struct Totals {
     bytes: AtomicUsize,
-    /// Shown to operators, so never late.
+    /// The pending events gauge, updated on every push and pop.
     events: IntGauge,
 }
 
 impl Totals {
-    /// Nothing waits; `events` follows the events that do.
     pub(super) fn new(events: IntGauge) -> Self {
         Self { bytes: AtomicUsize::new(0), events }
     }
 }
 
-/// The queue between the hub and one stream.
+/// The queue of responses waiting to be sent on one watch stream.
 #[derive(Debug)]
-pub(super) struct Outbox {
+pub(super) struct SendQueue {
     queue: Mutex<Queue>,
     reader: AtomicWaker,
     totals: Arc<Totals>,
@@ -134,34 +146,38 @@ pub(super) struct Outbox {
 struct Queue {
     items: VecDeque<(usize, Item)>,
     bytes: usize,
-    /// A watcher of this stream waits for room.
+    /// A watcher found this queue full, so catch-up must be woken once it drains.
     starved: bool,
     closed: bool,
 }
 
-/// What a reader gets from its outbox.
+impl Queue {
+    fn is_half_empty(&self) -> bool {
+        self.items.len() <= QUEUED_RESPONSES / 2 && self.bytes <= QUEUED_BYTES / 2
+    }
+}
+
 pub(super) enum Taken {
-    /// The next response; the flag asks to wake the catch-up, for which there is room again.
+    /// The next queued response, and whether the queue has drained enough to wake watcher catch-up.
     Item(Item, bool),
-    /// Nothing yet.
+    /// The watch stream's send queue is empty but still open.
     Empty,
-    /// Nothing ever again.
     Closed,
 }
 
-impl Outbox {
+impl SendQueue {
     pub(super) fn new(totals: Arc<Totals>) -> Self {
         Self { queue: Mutex::default(), reader: AtomicWaker::new(), totals }
     }
 
-    /// Queues a response that must not be refused. The stream reads requests only while
-    /// [`Self::is_short`], which bounds these.
-    pub(super) fn note(&self, response: WatchResponse) {
-        self.push(&mut self.queue.lock(), Item::Note(Box::new(response)));
+    /// Queues a watch response without events, regardless of limits. Their number is bounded
+    /// because the stream reads requests only while [`Self::is_short`].
+    pub(super) fn push_control(&self, response: WatchResponse) {
+        self.push(&mut self.queue.lock(), Item::Control(Box::new(response)));
         self.reader.wake();
     }
 
-    /// Queues events if there is room; otherwise the catch-up is woken once there is.
+    /// Queues watch events if there is room; otherwise watcher catch-up is woken once there is.
     pub(super) fn offer(&self, item: Item) -> bool {
         let mut queue = self.queue.lock();
         if !self.has_room(&queue) {
@@ -174,26 +190,26 @@ impl Outbox {
         true
     }
 
-    /// Whether events would be taken now; if not, the catch-up is woken once they would.
+    /// Whether the send queue has room for a round of catch-up, which is woken once it has. With
+    /// less room, history would be read for watchers whose events are then refused.
     pub(super) fn is_ready(&self) -> bool {
         let mut queue = self.queue.lock();
-        let ready = self.has_room(&queue);
+        let ready = self.has_room(&queue) && queue.is_half_empty();
         queue.starved |= !ready;
         ready
     }
 
-    /// Whether few enough responses wait that more requests may be read.
+    /// Whether the queue is short enough for the stream to read more requests.
     pub(super) fn is_short(&self) -> bool {
         self.queue.lock().items.len() < QUEUED_RESPONSES
     }
 
-    /// Whether a reader would find nothing, not even the end.
     pub(super) fn is_empty(&self) -> bool {
         let queue = self.queue.lock();
         queue.items.is_empty() && !queue.closed
     }
 
-    /// Lets the reader take what is queued and then end.
+    /// Closes the queue. The stream still sends what is queued, then ends.
     pub(super) fn close(&self) {
         self.queue.lock().closed = true;
         self.reader.wake();
@@ -207,15 +223,12 @@ impl Outbox {
         queue.bytes -= cost;
         self.totals.bytes.fetch_sub(cost, Ordering::Relaxed);
         self.totals.events.sub(signed(item.events()));
-        // Half empty, so that the catch-up finds room for more than one response.
-        let wake = queue.starved
-            && queue.items.len() <= QUEUED_RESPONSES / 2
-            && queue.bytes <= QUEUED_BYTES / 2;
+        let wake = queue.starved && queue.is_half_empty();
         queue.starved &= !wake;
         Taken::Item(item, wake)
     }
 
-    /// Who is woken when something is queued.
+    /// The waker of the task that polls this stream.
     pub(super) fn reader(&self) -> &AtomicWaker {
         &self.reader
     }
@@ -236,7 +249,7 @@ impl Outbox {
     }
 }
 
-impl Drop for Outbox {
+impl Drop for SendQueue {
     fn drop(&mut self) {
         let queue = self.queue.get_mut();
         let events = queue.items.iter().map(|(_, item)| item.events()).sum();

@@ -1,46 +1,46 @@
-//! A table whose places are reused.
+//! A slab: a vector whose freed slots are reused.
 
-/// Values under small numbers; a freed number is given out again.
+/// A slab: stores values under small integer keys, and reuses freed keys.
 #[derive(Debug)]
-pub(super) struct Slots<T> {
-    places: Vec<Option<T>>,
+pub(super) struct Slab<T> {
+    entries: Vec<Option<T>>,
     free: Vec<u32>,
 }
 
-impl<T> Default for Slots<T> {
+impl<T> Default for Slab<T> {
     fn default() -> Self {
-        Self { places: Vec::new(), free: Vec::new() }
+        Self { entries: Vec::new(), free: Vec::new() }
     }
 }
 
-impl<T> Slots<T> {
-    /// Stores a value and returns its number; `None` when all 2^32 numbers are taken.
+impl<T> Slab<T> {
+    /// Stores a value and returns its slab key; `None` when all 2^32 keys are taken.
     pub(super) fn insert(&mut self, value: T) -> Option<u32> {
         if let Some(number) = self.free.pop() {
-            *self.places.get_mut(number as usize)? = Some(value);
+            *self.entries.get_mut(number as usize)? = Some(value);
             return Some(number);
         }
-        let number = u32::try_from(self.places.len()).ok()?;
-        self.places.push(Some(value));
+        let number = u32::try_from(self.entries.len()).ok()?;
+        self.entries.push(Some(value));
         Some(number)
     }
 
     pub(super) fn get(&self, number: u32) -> Option<&T> {
-        self.places.get(number as usize)?.as_ref()
+        self.entries.get(number as usize)?.as_ref()
     }
 
     pub(super) fn get_mut(&mut self, number: u32) -> Option<&mut T> {
-        self.places.get_mut(number as usize)?.as_mut()
+        self.entries.get_mut(number as usize)?.as_mut()
     }
 
     pub(super) fn remove(&mut self, number: u32) -> Option<T> {
-        let value = self.places.get_mut(number as usize)?.take()?;
+        let value = self.entries.get_mut(number as usize)?.take()?;
         self.free.push(number);
         Some(value)
     }
 
     pub(super) fn len(&self) -> usize {
-        self.places.len() - self.free.len()
+        self.entries.len() - self.free.len()
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -48,7 +48,7 @@ impl<T> Slots<T> {
     }
 
     pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = (u32, &mut T)> {
-        (0..).zip(&mut self.places).filter_map(|(number, place)| Some((number, place.as_mut()?)))
+        (0..).zip(&mut self.entries).filter_map(|(number, entry)| Some((number, entry.as_mut()?)))
     }
 }
 
@@ -58,7 +58,7 @@ mod tests {
 
     #[test]
     fn freed_numbers_are_used_again() {
-        let mut slots = Slots::default();
+        let mut slots = Slab::default();
         assert_eq!((slots.insert('a'), slots.insert('b')), (Some(0), Some(1)));
         assert_eq!((slots.remove(0), slots.remove(0)), (Some('a'), None));
         assert_eq!((slots.insert('c'), slots.len()), (Some(0), 2));

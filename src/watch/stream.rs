@@ -2,27 +2,29 @@
 
 use std::collections::VecDeque;
 use std::future::Future;
-use std::hash::{BuildHasher, RandomState};
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use prost::Message;
 use tokio::time::{Sleep, sleep};
 
-use super::hub::Inner;
+use super::encoded::{Output, take_fragments};
+use super::hub::{Inner, PageReply};
+use super::large_revision::{Failure, Step, Transfer};
 use super::limits::WATCHER_BYTES;
 use super::response;
-use super::send_queue::{Item, Outbox, Taken};
+use super::send_queue::{Item, SendQueue, Taken};
 use crate::proto::etcdserverpb::{WatchCreateRequest, WatchResponse};
 
-/// What the server's configuration says about watch streams.
+/// Server settings for watch streams.
 #[derive(Clone, Copy, Debug)]
 pub struct StreamOptions {
-    /// Size in bytes from which a response is cut, for watchers that ask for fragments.
+    /// Size in bytes at which a response is split, for watchers that requested fragments.
     pub fragment_bytes: usize,
-    /// Time between progress notifications, for watchers that ask for them; up to a tenth is added
-    /// so that streams do not tick together.
+    /// Interval between progress notifications. Up to 10 % of jitter is added, so that streams do
+    /// not tick together.
     pub progress_interval: Duration,
 }
 
@@ -30,31 +32,52 @@ pub struct StreamOptions {
 pub struct WatchStream {
     hub: Arc<Inner>,
     number: Option<u32>,
-    outbox: Arc<Outbox>,
+    send_queue: Arc<SendQueue>,
     options: StreamOptions,
     pending: VecDeque<WatchResponse>,
-    /// What follows these.
+    /// The unsent rest of an event batch too large for one response; it follows `pending`.
     rest: Option<Item>,
-    /// Runs once a watcher has asked for progress notifications.
+    history: History,
+    /// Timer for progress notifications, started by the first watcher that requests them.
     ticker: Option<Pin<Box<Sleep>>>,
+}
+
+/// Events from stored history that a stream is sending. Nothing else is sent meanwhile.
+#[derive(Default)]
+struct History {
+    outputs: VecDeque<Output>,
+    /// A large revision between two pages. The next is requested once `outputs` have been taken.
+    transfer: Option<Box<Transfer>>,
+    reading: Option<PageReply>,
+    /// The response that [`WatchStream::poll_next`] is putting together, and its missing bytes.
+    joined: Option<Box<(WatchResponse, usize)>>,
 }
 
 impl WatchStream {
     pub(super) fn new(
         hub: Arc<Inner>,
         number: Option<u32>,
-        outbox: Arc<Outbox>,
+        send_queue: Arc<SendQueue>,
         options: StreamOptions,
     ) -> Self {
-        Self { hub, number, outbox, options, pending: VecDeque::new(), rest: None, ticker: None }
+        Self {
+            hub,
+            number,
+            send_queue,
+            options,
+            pending: VecDeque::new(),
+            rest: None,
+            history: History::default(),
+            ticker: None,
+        }
     }
 
-    /// Whether requests may be handed in; if not, responses must be taken first.
+    /// Whether the watch stream accepts more requests; if not, its responses must be read first.
     pub fn is_open_for_requests(&self) -> bool {
-        self.outbox.is_short()
+        self.send_queue.is_short()
     }
 
-    /// Creates a watcher; the answer, a refusal included, comes as a response.
+    /// Creates a watcher. The result, also a rejection, is delivered as a response on the stream.
     pub fn create(&mut self, request: &WatchCreateRequest) {
         let Some(number) = self.number else { return };
         self.hub.create(number, request);
@@ -63,19 +86,19 @@ impl WatchStream {
         }
     }
 
-    /// Bytes its watchers take.
+    /// Memory that this stream's watchers use, in bytes.
     pub fn bytes(&self) -> usize {
         self.number.map_or(0, |number| self.hub.bytes(number))
     }
 
-    /// Bytes the watcher of a create request would take.
+    /// The memory in bytes that the watcher created by `request` would use.
     pub fn cost(request: &WatchCreateRequest) -> usize {
         WATCHER_BYTES + request.key.len().max(1) + request.range_end.len()
     }
 
-    /// Answers a create request with a refusal of the caller's own, such as a missing permission.
+    /// Rejects a request to create a watcher with `reason`, such as a missing permission.
     pub fn refuse(&mut self, reason: String) {
-        self.outbox.note(response::refused(self.hub.source.revision(), reason));
+        self.send_queue.push_control(response::refused(self.hub.source.revision(), reason));
     }
 
     /// Cancels a watcher; an unknown id is ignored.
@@ -85,24 +108,68 @@ impl WatchStream {
         }
     }
 
-    /// Asks for a progress response, which comes if all watchers of the stream are up to date.
+    /// Requests a progress response, which is sent only if all watchers of the stream are synced.
     pub fn request_progress(&mut self) {
         if let Some(number) = self.number {
             self.hub.progress(number);
         }
     }
 
-    /// The next response, `None` once the server stops. Its header carries only the revision.
+    /// The next response as a whole, whatever its size; `None` once the stream has ended.
     pub fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Option<WatchResponse>> {
         loop {
-            if let Some(response) = self.pending.pop_front() {
+            let Some(Ok(output)) = ready!(self.poll_output(context)) else {
+                return Poll::Ready(None);
+            };
+            let (mut response, events, rest) = match (output, self.history.joined.take()) {
+                (Output::Response(response), _) => return Poll::Ready(Some(response)),
+                (Output::Encoded { response, events, rest }, _) => (response, events, rest),
+                (Output::More(events), joined) => {
+                    let (response, missing) = *joined.unwrap_or_default();
+                    let rest = missing.saturating_sub(events.len());
+                    (response, events, rest)
+                }
+            };
+            if let Err(error) = response.merge(events) {
+                tracing::error!(%error, "cannot read history for watchers");
+                return Poll::Ready(None);
+            }
+            if rest == 0 {
                 return Poll::Ready(Some(response));
+            }
+            self.history.joined = Some(Box::new((response, rest)));
+        }
+    }
+
+    /// The next response or chunk of one, `None` once the server stops. A header carries only the
+    /// revision.
+    pub fn poll_output(
+        &mut self,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Output, Failure>>> {
+        loop {
+            if let Some(response) = self.pending.pop_front() {
+                return Poll::Ready(Some(Ok(Output::Response(response))));
+            }
+            if let Some(output) = self.history.outputs.pop_front() {
+                return Poll::Ready(Some(Ok(output)));
+            }
+            if let Some(transfer) = self.history.transfer.take() {
+                self.history.reading =
+                    Some(self.hub.read_page(transfer, self.options.fragment_bytes));
+            }
+            if let Some(reading) = &mut self.history.reading {
+                let read = ready!(Pin::new(reading).poll(context));
+                self.history.reading = None;
+                let Ok((transfer, step)) = read else { return Poll::Ready(None) };
+                self.accept(transfer, step)?;
+                continue;
             }
             if let Some(item) = self.rest.take() {
                 self.write(item);
                 continue;
             }
-            match self.outbox.take() {
+            match self.send_queue.take() {
                 Taken::Item(item, room) => {
                     if room {
                         self.hub.room();
@@ -111,9 +178,9 @@ impl WatchStream {
                 }
                 Taken::Closed => return Poll::Ready(None),
                 Taken::Empty => {
-                    self.outbox.reader().register(context.waker());
-                    // Between the look and the registration something may have come.
-                    if !self.outbox.is_empty() {
+                    self.send_queue.reader().register(context.waker());
+                    // Check again: an item may have been queued before the waker was registered.
+                    if !self.send_queue.is_empty() {
                         continue;
                     }
                     if self.poll_tick(context).is_pending() {
@@ -124,10 +191,45 @@ impl WatchStream {
         }
     }
 
+    /// Takes over a page of a large revision.
+    fn accept(&mut self, transfer: Box<Transfer>, step: Step) -> Result<(), Failure> {
+        let outputs = match step {
+            Step::Next(outputs) => {
+                self.history.transfer = Some(transfer);
+                outputs
+            }
+            Step::Last(outputs) => {
+                self.hub.events.inc_by(transfer.counts.0);
+                self.hub.ranges.add(transfer.counts.1);
+                self.hub.end_transfer(&transfer, true);
+                outputs
+            }
+            // Catch-up cancels the watcher if the revision is compacted, and otherwise tries again.
+            Step::Unreadable => {
+                self.hub.end_transfer(&transfer, false);
+                Vec::new()
+            }
+            Step::Failed(failure) => return Err(failure),
+        };
+        self.history.outputs = outputs.into();
+        Ok(())
+    }
+
     fn write(&mut self, item: Item) {
         let limit = self.options.fragment_bytes;
         let Inner { source, ranges, .. } = &*self.hub;
-        (self.pending, self.rest) = response::write(item, &**source, ranges, limit);
+        match item {
+            Item::Large(large) => self.history.transfer = Some(Box::new(Transfer::new(*large))),
+            Item::Stored { id, options, revision, events } => {
+                ranges.add(events.previous as u64);
+                let (response, mut events) = (response::progress(revision, id), events.bytes);
+                if options.fragment {
+                    self.history.outputs.extend(take_fragments(&response, &mut events, limit));
+                }
+                self.history.outputs.push_back(Output::Encoded { response, events, rest: 0 });
+            }
+            item => (self.pending, self.rest) = response::write(item, &**source, ranges, limit),
+        }
     }
 
     /// As [`Self::poll_next`], for callers that can wait.
@@ -138,7 +240,7 @@ impl WatchStream {
     fn poll_tick(&mut self, context: &mut Context<'_>) -> Poll<()> {
         let interval = self.interval();
         let Some(ticker) = self.ticker.as_mut() else { return Poll::Pending };
-        std::task::ready!(ticker.as_mut().poll(context));
+        ready!(ticker.as_mut().poll(context));
         ticker.set(sleep(interval));
         if let Some(number) = self.number {
             self.hub.tick(number);
@@ -148,9 +250,7 @@ impl WatchStream {
 
     fn interval(&self) -> Duration {
         let interval = self.options.progress_interval;
-        // The standard library seeds every hasher state anew, which is randomness enough here.
-        let share = RandomState::new().hash_one(0) % 1_000;
-        interval + interval.mul_f64(share as f64 / 10_000.0)
+        interval + interval.mul_f64(fastrand::f64() / 10.0)
     }
 }
 

@@ -1,7 +1,8 @@
-//! The hub against a store in memory.
+//! Tests of the watch hub against an in-memory store.
 
 mod catchup;
 mod install_snapshot;
+mod large_revision;
 mod many;
 mod unwatched;
 
@@ -9,23 +10,26 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use parking_lot::Mutex;
+use prost::Message;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use super::event_source::{History, HistoryError, HistoryLimits, Source};
+use super::event_source::{HistoryError, Source};
 use super::limits::QUEUED_RESPONSES;
 use super::{Hub, StreamOptions, WatchStream};
 use crate::proto::etcdserverpb::{WatchCreateRequest, WatchResponse};
 use crate::proto::mvccpb::event::EventType;
 use crate::proto::mvccpb::{Event, KeyValue};
 use crate::state::mvcc::recent_events::RevisionEvents;
+use crate::state::reader::{Candidate, Change, Changes, Choice, Choose};
 use crate::tasks::{Stage, Supervisor};
 use crate::telemetry::metrics::Registry;
-use crate::types::range::KeyRange;
+use crate::types::revision::Revision;
 
-/// Long enough that only a hang reaches it.
-const PATIENCE: Duration = Duration::from_secs(20);
+/// A timeout that only a hang can reach.
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 #[derive(Clone)]
 struct Store {
@@ -34,22 +38,48 @@ struct Store {
 }
 
 struct State {
-    /// Index 0 is revision 2.
+    /// The events of each revision; index 0 holds revision 2.
     batches: Vec<Arc<RevisionEvents>>,
     compacted: i64,
-    /// Revisions the ring holds.
+    /// How many recent revisions the simulated store keeps in memory.
     ring: usize,
     history_reads: usize,
-    /// Times the ring was looked at.
-    looks: usize,
-    /// Whether the events of the newest revision cannot be had yet.
+    /// How many changes the reads of stored history have passed.
+    scanned: usize,
+    /// How often recent revisions were read from memory rather than from stored history.
+    ring_reads: usize,
+    /// Whether the newest revision is committed but its events are not published yet.
     late: bool,
+}
+
+impl State {
+    fn kv(&self, at: Revision) -> &KeyValue {
+        self.batches[at.main as usize - 2].events[at.sub as usize].kv.as_ref().unwrap()
+    }
+
+    /// The put that gave a key its value before revision `modified`.
+    fn put_before(&self, key: &[u8], modified: i64) -> Option<Revision> {
+        let (at, event) = self.batches[..modified as usize - 2].iter().rev().find_map(|batch| {
+            let sub =
+                batch.events.iter().rposition(|event| event.kv.as_ref().unwrap().key == key)?;
+            Some((Revision::new(batch.revision, sub as i64), &batch.events[sub]))
+        })?;
+        (event.r#type == EventType::Put as i32).then_some(at)
+    }
 }
 
 impl Store {
     fn new(ring: usize) -> Self {
         let (batches, compacted) = (Vec::new(), -1);
-        let state = State { batches, compacted, ring, history_reads: 0, looks: 0, late: false };
+        let state = State {
+            batches,
+            compacted,
+            ring,
+            history_reads: 0,
+            scanned: 0,
+            ring_reads: 0,
+            late: false,
+        };
         Self { state: Arc::new(Mutex::new(state)), published: watch::Sender::new(1) }
     }
 
@@ -58,19 +88,19 @@ impl Store {
     }
 
     fn commit(&self, changes: &[(&str, Option<&str>)]) -> i64 {
-        let revision = self.show(changes);
+        let revision = self.commit_unpublished(changes);
         self.publish(revision);
         revision
     }
 
-    /// The events of a revision that was shown can be had from now on.
+    /// Publishes the events of a revision that was committed with `commit_unpublished`.
     fn publish(&self, revision: i64) {
         self.state.lock().late = false;
         self.published.send_replace(revision);
     }
 
-    /// A new revision, whose events cannot be had yet.
-    fn show(&self, changes: &[(&str, Option<&str>)]) -> i64 {
+    /// Commits a revision without publishing its events.
+    fn commit_unpublished(&self, changes: &[(&str, Option<&str>)]) -> i64 {
         let mut state = self.state.lock();
         let revision = state.batches.len() as i64 + 2;
         let event = |(key, value): &(&str, Option<&str>)| Event {
@@ -109,54 +139,61 @@ impl Source for Store {
 
     fn recent(&self, revision: i64) -> Option<Vec<Arc<RevisionEvents>>> {
         let mut state = self.state.lock();
-        state.looks += 1;
+        state.ring_reads += 1;
         let skip = usize::try_from(revision - 1).ok()?;
         let oldest = state.batches.len().saturating_sub(state.ring);
-        let told = state.batches.len() - usize::from(state.late);
-        (skip >= oldest).then(|| state.batches[..told].iter().skip(skip).cloned().collect())
+        let published_count = state.batches.len() - usize::from(state.late);
+        (skip >= oldest)
+            .then(|| state.batches[..published_count].iter().skip(skip).cloned().collect())
     }
 
     fn history(
         &self,
-        range: &KeyRange,
-        (from, to): (i64, i64),
-        limits: HistoryLimits,
-    ) -> Result<History, HistoryError> {
+        from: Revision,
+        to: i64,
+        choose: &mut Choose<'_>,
+    ) -> Result<Changes, HistoryError> {
         let mut state = self.state.lock();
         state.history_reads += 1;
-        if from < state.compacted {
+        if from.main < state.compacted {
             return Err(HistoryError::Compacted { compacted: state.compacted });
         }
-        let inside = |event: &&Event| range.contains(&event.kv.as_ref().unwrap().key);
-        let mut batches = Vec::new();
-        for batch in &state.batches {
-            if batch.revision < from || batch.revision > to {
-                continue;
-            }
-            let events: Vec<Event> = batch.events.iter().filter(inside).cloned().collect();
-            if !events.is_empty() {
-                batches.push(Arc::new(RevisionEvents {
-                    revision: batch.revision,
-                    events,
-                    prev: Vec::new(),
-                }));
-            }
-            if batches.len() == limits.revisions {
-                return Ok(History { batches, end: batch.revision });
+        let (mut changes, batches) = (Vec::new(), state.batches.clone());
+        for batch in batches.iter().filter(|batch| (from.main..=to).contains(&batch.revision)) {
+            let first = if batch.revision == from.main { from.sub } else { 0 };
+            for (sub, event) in (0..).zip(&batch.events).skip(first as usize) {
+                let (at, kv) = (Revision::new(batch.revision, sub), event.kv.as_ref().unwrap());
+                let is_delete = event.r#type == EventType::Delete as i32;
+                state.scanned += 1;
+                match choose(Candidate { at, is_delete, key: &kv.key, bytes: kv.encoded_len() }) {
+                    Choice::Skip => {}
+                    Choice::Take { prev_kv } => {
+                        let mod_revision = if is_delete { 0 } else { at.main };
+                        let record = KeyValue { mod_revision, ..kv.clone() }.encode_to_vec().into();
+                        let prev = prev_kv.then(|| state.put_before(&kv.key, at.main)).flatten();
+                        changes.push(Change { at, is_delete, record, prev });
+                    }
+                    Choice::Stop => return Ok(Changes { changes, next: at.main }),
+                }
             }
         }
-        Ok(History { batches, end: to })
+        Ok(Changes { changes, next: to + 1 })
     }
 
-    fn previous(&self, batch: &RevisionEvents, place: usize) -> Option<KeyValue> {
-        let kv = batch.events[place].kv.as_ref().unwrap();
-        let (key, modified) = (&kv.key, batch.revision);
+    fn previous_records(&self, changes: &[Change], limit: usize) -> Option<Vec<Option<Bytes>>> {
         let state = self.state.lock();
-        let before = state.batches.iter().filter(|batch| batch.revision < modified);
-        let last = before
-            .flat_map(|batch| &batch.events)
-            .rfind(|event| event.kv.as_ref().is_some_and(|kv| kv.key == *key))?;
-        (last.r#type == EventType::Put as i32).then(|| last.kv.clone()).flatten()
+        let record = |change: &Change| {
+            let at = change.prev.filter(|_| change.at.main > state.compacted)?;
+            Some(Bytes::from(state.kv(at).encode_to_vec()))
+        };
+        let records: Vec<_> = changes.iter().map(record).collect();
+        (records.iter().flatten().map(Bytes::len).sum::<usize>() <= limit).then_some(records)
+    }
+
+    fn previous(&self, batch: &RevisionEvents, index: usize) -> Option<KeyValue> {
+        let state = self.state.lock();
+        let at = state.put_before(&batch.events[index].kv.as_ref().unwrap().key, batch.revision)?;
+        Some(state.kv(at).clone())
     }
 }
 
@@ -198,7 +235,7 @@ fn on(key: &'static str, end: &'static str, start_revision: i64) -> WatchCreateR
 }
 
 async fn next(stream: &mut WatchStream) -> WatchResponse {
-    timeout(PATIENCE, stream.next()).await.expect("no response came").expect("the stream ended")
+    timeout(TIMEOUT, stream.next()).await.expect("no response came").expect("the stream ended")
 }
 
 fn revision(response: &WatchResponse) -> i64 {
@@ -237,7 +274,7 @@ async fn a_watcher_is_created_and_then_sees_each_revision_in_one_response() {
 }
 
 #[tokio::test]
-async fn refused_creates_answer_with_minus_one_and_leave_the_stream_usable() {
+async fn a_rejected_create_has_watch_id_minus_one_and_leaves_the_stream_usable() {
     let bench = bench(100);
     let mut stream = bench.stream();
     stream.create(&WatchCreateRequest { watch_id: -5, ..on("a", "", 0) });
@@ -270,7 +307,7 @@ async fn a_canceled_id_is_silent_and_free_again() {
     assert!(next(&mut stream).await.created);
     let canceled = next(&mut stream).await;
     assert!(canceled.canceled && canceled.cancel_reason.is_empty() && canceled.watch_id == 0);
-    // The counter goes on; only ids given by the client come back.
+    // Generated watch IDs keep counting up; only IDs chosen by the client are reused.
     let created = next(&mut stream).await;
     assert!((created.created, created.watch_id) == (true, 1));
     assert_eq!(events(&next(&mut stream).await), [event("b", 3)]);
@@ -305,7 +342,8 @@ async fn the_past_is_replayed_from_history_and_joined_to_the_present() {
 async fn what_is_committed_when_a_watcher_is_created_comes_in_one_response() {
     let bench = bench(100);
     let mut stream = bench.stream();
-    // Nothing is waited for, so that the hub has had no time to take notice of these.
+    // No `await` follows these writes, so their events are not yet dispatched when the watcher is
+    // created.
     for _ in 0..3 {
         bench.store.put("a", "x");
     }
@@ -355,7 +393,7 @@ async fn compaction_ends_a_watcher_that_needs_what_is_gone() {
     assert_eq!((ended.watch_id, ended.compact_revision, revision(&ended)), (0, 6, 0));
     assert!(next(&mut stream).await.created);
     assert_eq!(events(&next(&mut stream).await).first(), Some(&event("a", 6)));
-    // The other watcher is up to date, so progress is answered although the ended id lingers.
+    // The live watcher is synced; the one cancelled by compaction must not hold back progress.
     stream.request_progress();
     let progress = next(&mut stream).await;
     assert_eq!((progress.watch_id, revision(&progress)), (-1, 11));
@@ -367,7 +405,7 @@ async fn compaction_ends_a_watcher_that_needs_what_is_gone() {
 }
 
 #[tokio::test]
-async fn progress_is_told_only_when_nothing_lower_can_follow() {
+async fn progress_is_sent_only_when_no_earlier_event_can_follow() {
     let bench = bench(100);
     let mut stream = bench.stream();
     stream.request_progress();
@@ -398,7 +436,7 @@ async fn a_future_start_is_waited_for() {
 }
 
 #[tokio::test]
-async fn quiet_watchers_are_told_their_progress_at_ticks() {
+async fn idle_watchers_get_periodic_progress_notifications() {
     let bench = bench(100);
     let mut stream = bench.stream();
     stream.create(&WatchCreateRequest { progress_notify: true, ..on("a", "", 0) });
@@ -460,6 +498,6 @@ async fn streams_end_when_the_server_stops() {
     stream.create(&on("a", "", 0));
     bench.supervisor.stop_token(Stage::Serving).stop();
     assert!(next(&mut stream).await.created);
-    assert!(timeout(PATIENCE, stream.next()).await.expect("the stream stays open").is_none());
+    assert!(timeout(TIMEOUT, stream.next()).await.expect("the stream stays open").is_none());
     assert!(bench.stream().next().await.is_none());
 }

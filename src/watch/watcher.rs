@@ -1,4 +1,4 @@
-//! One watcher, as small as it can be.
+//! The state that the server holds for each watcher, kept small.
 
 use bytes::Bytes;
 
@@ -8,7 +8,7 @@ use crate::proto::mvccpb::Event;
 use crate::proto::mvccpb::event::EventType;
 use crate::types::range::KeyRange;
 
-/// What the client asked of a watcher besides its range.
+/// The options of a watcher other than its key range.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct WatchOptions {
     pub(super) prev_kv: bool,
@@ -31,25 +31,31 @@ impl WatchOptions {
     }
 
     pub(super) fn want(self, event: &Event) -> bool {
-        if event.r#type == EventType::Delete as i32 { !self.no_deletes } else { !self.no_puts }
+        self.want_change(event.r#type == EventType::Delete as i32)
+    }
+
+    pub(super) fn want_change(self, is_delete: bool) -> bool {
+        if is_delete { !self.no_deletes } else { !self.no_puts }
     }
 }
 
-/// A row of the hub's table.
+/// One watcher's entry in the table of all watchers.
 #[derive(Debug)]
 pub(super) struct Watcher {
     pub(super) stream: u32,
     pub(super) id: i64,
     pub(super) range: KeyRange,
-    pub(super) wishes: WatchOptions,
-    /// Whether it gets revisions as they are dispatched; otherwise it is behind.
-    pub(super) live: bool,
-    /// Whether it had no event since the last tick of its stream.
+    pub(super) options: WatchOptions,
+    /// Whether the watcher gets revisions as they are dispatched, rather than from catch-up.
+    pub(super) synced: bool,
+    /// Whether the watcher has had no event since its stream's last progress tick.
     pub(super) quiet: bool,
-    /// The lowest revision it has not been given.
+    /// The lowest revision that the watcher has not received.
     pub(super) next: i64,
-    /// The catch-up round that serves it, zero for none.
+    /// The number of the catch-up pass that is reading history for the watcher; zero for none.
     pub(super) round: u64,
+    /// Whether its stream has a large revision to send; catch-up passes over it until that is done.
+    pub(super) has_transfer: bool,
 }
 
 /// The range of a create request with copies of its keys; `None` if it can hold no key.
@@ -66,7 +72,6 @@ pub(super) fn range_of(request: &WatchCreateRequest) -> Option<KeyRange> {
     }
 }
 
-/// Bytes of keys a range holds.
 pub(super) fn range_bytes(range: &KeyRange) -> usize {
     match range {
         KeyRange::Single(key) | KeyRange::From(key) => key.len(),

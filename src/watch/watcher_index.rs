@@ -1,4 +1,4 @@
-//! Who is interested in a key.
+//! Finds the watchers whose range contains a key.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -11,18 +11,18 @@ use crate::types::range::KeyRange;
 
 /// All watched ranges: single keys in a hash map, the others in an interval tree.
 #[derive(Debug, Default)]
-pub(super) struct Interest {
+pub(super) struct WatcherIndex {
     single: HashMap<Bytes, Group>,
     ranges: Intervals,
 }
 
-impl Interest {
+impl WatcherIndex {
     pub(super) fn insert(&mut self, range: &KeyRange, watcher: u32) {
         match range {
             KeyRange::Single(key) => match self.single.entry(key.clone()) {
                 Entry::Occupied(mut group) => group.get_mut().insert(watcher),
-                Entry::Vacant(place) => {
-                    place.insert(Group::One(watcher));
+                Entry::Vacant(entry) => {
+                    entry.insert(Group::One(watcher));
                 }
             },
             KeyRange::Between(start, end) => {
@@ -61,7 +61,7 @@ mod tests {
 
     #[test]
     fn single_keys_prefixes_and_open_ranges_meet_on_one_key() {
-        let mut interest = Interest::default();
+        let mut by_key = WatcherIndex::default();
         let ranges = [
             KeyRange::Single("a1".into()),
             KeyRange::Single("a1".into()),
@@ -70,20 +70,20 @@ mod tests {
             KeyRange::prefix("b".into()),
         ];
         for (watcher, range) in (0..).zip(&ranges) {
-            interest.insert(range, watcher);
+            by_key.insert(range, watcher);
         }
-        assert_eq!(found(&interest, b"a1"), [0, 1, 2, 3]);
-        assert_eq!(found(&interest, b"b"), [3, 4]);
-        interest.remove(&ranges[0], 0);
-        interest.remove(&ranges[3], 3);
-        assert_eq!(found(&interest, b"a1"), [1, 2]);
-        interest.remove(&ranges[1], 1);
-        assert!(interest.single.is_empty());
+        assert_eq!(found(&by_key, b"a1"), [0, 1, 2, 3]);
+        assert_eq!(found(&by_key, b"b"), [3, 4]);
+        by_key.remove(&ranges[0], 0);
+        by_key.remove(&ranges[3], 3);
+        assert_eq!(found(&by_key, b"a1"), [1, 2]);
+        by_key.remove(&ranges[1], 1);
+        assert!(by_key.single.is_empty());
     }
 
-    fn found(interest: &Interest, key: &[u8]) -> Vec<u32> {
+    fn found(by_key: &WatcherIndex, key: &[u8]) -> Vec<u32> {
         let mut found = Vec::new();
-        interest.visit(key, &mut |watcher| found.push(watcher));
+        by_key.visit(key, &mut |watcher| found.push(watcher));
         found.sort_unstable();
         found
     }

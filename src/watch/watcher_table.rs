@@ -1,4 +1,4 @@
-//! The table of watchers and every decision about them. No waiting, no disk, no clock.
+//! The table of all watchers and the logic on it. It never blocks, reads the disk or reads a clock.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -6,41 +6,44 @@ use std::sync::Arc;
 use super::limits::{RANGE_BYTES_PER_STREAM, WATCHER_BYTES, WATCHERS_PER_STREAM};
 use super::metrics::Metrics;
 use super::response;
-use super::send_queue::{Item, Outbox, Part, Places, Revision};
-use super::slab::Slots;
+use super::send_queue::{EventIndexes, Item, Part, Revision, SendQueue};
+use super::slab::Slab;
 use super::watcher::{WatchOptions, Watcher, range_bytes, range_of};
-use super::watcher_index::Interest;
+use super::watcher_index::WatcherIndex;
 use crate::proto::etcdserverpb::WatchCreateRequest;
 use crate::state::mvcc::recent_events::RevisionEvents;
 use crate::types::range::KeyRange;
 
-/// Stands in for a watcher that compaction ended: its id stays taken until the client cancels it.
+/// Slot number that marks a watcher cancelled by compaction. Its watch ID stays in use until the
+/// client cancels it.
 const ENDED: u32 = u32::MAX;
 
-/// One stream as the hub sees it.
+/// The watcher table's record of one watch stream.
 #[derive(Debug)]
 pub(super) struct Entry {
-    pub(super) outbox: Arc<Outbox>,
+    pub(super) send_queue: Arc<SendQueue>,
     ids: BTreeMap<i64, u32>,
     next_id: i64,
     range_bytes: usize,
-    /// The first watcher there was no room to tell its progress at the last tick.
-    untold: i64,
+    /// The first watch ID whose progress notification did not fit in the queue; the next tick
+    /// starts there.
+    first_unnotified: i64,
 }
 
-/// All watchers of a node.
-pub(super) struct Core {
-    interest: Interest,
-    pub(super) watchers: Slots<Watcher>,
-    pub(super) streams: Slots<Entry>,
-    /// Watchers that are not live.
-    pub(super) behind: BTreeSet<u32>,
-    /// The newest revision the live watchers have been given.
+pub(super) struct WatcherTable {
+    by_key: WatcherIndex,
+    pub(super) watchers: Slab<Watcher>,
+    pub(super) streams: Slab<Entry>,
+    /// Watchers that need catch-up.
+    pub(super) unsynced: BTreeSet<u32>,
+    /// The newest revision that the synced watchers have received.
     pub(super) dispatched: i64,
-    /// Where the next catch-up round looks first, so that all get their turn.
+    /// The last revision that was never dispatched, because it was not in memory.
+    pub(super) skipped: i64,
+    /// The watcher at which the next catch-up round starts, for round-robin fairness.
     pub(super) cursor: u32,
-    /// Watchers visited since the last one that had room.
-    pub(super) barren: usize,
+    /// How many unsynced watchers were scanned since catch-up found one whose send queue had room.
+    pub(super) scanned_without_room: usize,
     pub(super) round: u64,
     hits: Vec<(u32, u32)>,
     pub(super) metrics: Metrics,
@@ -54,16 +57,17 @@ pub(super) struct Store {
     pub(super) compacted: i64,
 }
 
-impl Core {
+impl WatcherTable {
     pub(super) fn new(dispatched: i64, metrics: Metrics) -> Self {
         Self {
-            interest: Interest::default(),
-            watchers: Slots::default(),
-            streams: Slots::default(),
-            behind: BTreeSet::new(),
+            by_key: WatcherIndex::default(),
+            watchers: Slab::default(),
+            streams: Slab::default(),
+            unsynced: BTreeSet::new(),
             dispatched,
+            skipped: 0,
             cursor: 0,
-            barren: 0,
+            scanned_without_room: 0,
             round: 0,
             hits: Vec::new(),
             metrics,
@@ -71,18 +75,23 @@ impl Core {
         }
     }
 
-    /// Adds a stream; once the hub stops, streams are born closed.
-    pub(super) fn open(&mut self, outbox: Arc<Outbox>) -> Option<u32> {
+    /// Adds a stream. After the hub has stopped, new streams are closed at once.
+    pub(super) fn open(&mut self, send_queue: Arc<SendQueue>) -> Option<u32> {
         if self.stopped {
-            outbox.close();
+            send_queue.close();
         }
-        let entry = Entry { outbox, ids: BTreeMap::new(), next_id: 0, range_bytes: 0, untold: 0 };
+        let entry = Entry {
+            send_queue,
+            ids: BTreeMap::new(),
+            next_id: 0,
+            range_bytes: 0,
+            first_unnotified: 0,
+        };
         let stream = self.streams.insert(entry);
         self.count();
         stream
     }
 
-    /// Forgets a stream and its watchers.
     pub(super) fn close(&mut self, stream: u32) {
         let Some(entry) = self.streams.remove(stream) else { return };
         for watcher in entry.ids.into_values() {
@@ -95,11 +104,11 @@ impl Core {
     pub(super) fn stop(&mut self) {
         self.stopped = true;
         for (_, entry) in self.streams.iter_mut() {
-            entry.outbox.close();
+            entry.send_queue.close();
         }
     }
 
-    /// Answers a create request; true if the new watcher is behind.
+    /// Handles a create request. Returns `true` if the new watcher needs catch-up.
     pub(super) fn create(
         &mut self,
         stream: u32,
@@ -110,7 +119,7 @@ impl Core {
         let (id, range) = match admit(entry, request) {
             Ok(admitted) => admitted,
             Err(reason) => {
-                entry.outbox.note(response::refused(store.revision, reason));
+                entry.send_queue.push_control(response::refused(store.revision, reason));
                 return false;
             }
         };
@@ -120,33 +129,34 @@ impl Core {
             stream,
             id,
             range: range.clone(),
-            wishes: WatchOptions::of(request),
-            live: next > self.dispatched,
+            options: WatchOptions::of(request),
+            synced: next > self.dispatched,
             quiet: true,
             next,
             round: 0,
+            has_transfer: false,
         };
-        let live = watcher.live;
+        let synced = watcher.synced;
         entry.range_bytes += range_bytes(&range);
-        entry.outbox.note(response::created(store.revision, id));
+        entry.send_queue.push_control(response::created(store.revision, id));
         let Some(number) = self.watchers.insert(watcher) else { return false };
         entry.ids.insert(id, number);
-        self.interest.insert(&range, number);
-        if !live {
-            self.behind.insert(number);
+        self.by_key.insert(&range, number);
+        if !synced {
+            self.unsynced.insert(number);
         }
         if next < store.compacted {
             self.end_by_compaction(number, store.compacted);
         }
         self.count();
-        !live
+        !synced
     }
 
-    /// Answers a cancel request; an unknown id is ignored.
+    /// Handles a cancel request. An unknown watch ID is ignored.
     pub(super) fn cancel(&mut self, stream: u32, id: i64, revision: i64) {
         let Some(entry) = self.streams.get_mut(stream) else { return };
         let Some(number) = entry.ids.remove(&id) else { return };
-        entry.outbox.note(response::canceled(revision, id));
+        entry.send_queue.push_control(response::canceled(revision, id));
         if let Some(watcher) = self.drop_watcher(number)
             && let Some(entry) = self.streams.get_mut(stream)
         {
@@ -155,13 +165,12 @@ impl Core {
         self.count();
     }
 
-    /// Bytes the watchers of a stream take.
     pub(super) fn bytes(&self, stream: u32) -> usize {
         let taken = |entry: &Entry| entry.ids.len() * WATCHER_BYTES + entry.range_bytes;
         self.streams.get(stream).map_or(0, taken)
     }
 
-    /// Answers a progress request if every watcher of the stream has all there is.
+    /// Sends a progress response if every watcher of the stream is synced.
     pub(super) fn progress(&mut self, stream: u32) {
         let Some(entry) = self.streams.get(stream) else { return };
         let mut current = entry.ids.values().filter_map(|number| self.watchers.get(*number));
@@ -171,57 +180,66 @@ impl Core {
             self.is_current(watcher)
         });
         if any && all {
-            entry.outbox.note(response::progress(self.dispatched, response::ALL_WATCHERS));
+            entry
+                .send_queue
+                .push_control(response::progress(self.dispatched, response::ALL_WATCHERS));
         }
     }
 
-    /// Sends progress notifications to the watchers that asked for them and had no event since the last tick.
+    /// Sends progress notifications to the watchers that requested them and had no event since the
+    /// last tick.
     pub(super) fn tick(&mut self, stream: u32) {
         let Some(entry) = self.streams.get(stream) else { return };
-        let mut untold = None;
-        for (id, number) in entry.ids.range(entry.untold..).chain(entry.ids.range(..entry.untold)) {
+        let mut first_unnotified = None;
+        for (id, number) in entry
+            .ids
+            .range(entry.first_unnotified..)
+            .chain(entry.ids.range(..entry.first_unnotified))
+        {
             let Some(watcher) = self.watchers.get(*number) else { continue };
-            if !watcher.wishes.progress {
+            if !watcher.options.progress {
                 continue;
             }
             if watcher.quiet && self.is_current(watcher) {
-                if entry.outbox.is_short() {
-                    entry.outbox.note(response::progress(self.dispatched, *id));
+                if entry.send_queue.is_short() {
+                    entry.send_queue.push_control(response::progress(self.dispatched, *id));
                 } else {
-                    untold = untold.or(Some(*id));
+                    first_unnotified = first_unnotified.or(Some(*id));
                 }
             }
             if let Some(watcher) = self.watchers.get_mut(*number) {
                 watcher.quiet = true;
             }
         }
-        if let (Some(entry), Some(untold)) = (self.streams.get_mut(stream), untold) {
-            entry.untold = untold;
+        if let (Some(entry), Some(first_unnotified)) =
+            (self.streams.get_mut(stream), first_unnotified)
+        {
+            entry.first_unnotified = first_unnotified;
         }
     }
 
-    /// Whether nothing at or below the dispatched revision is or will be left for this watcher. One
-    /// that begins in the future is not: a lower revision would make its client resume too early.
+    /// Whether a watcher may be sent the dispatched revision as progress. One that starts in the
+    /// future may not: the lower revision would make its client resume too early.
     fn is_current(&self, watcher: &Watcher) -> bool {
-        watcher.live && watcher.next <= self.dispatched + 1
+        watcher.synced && watcher.next <= self.dispatched + 1
     }
 
-    /// Gives the next revision to the live watchers; true if one of them had no room and is now
-    /// behind.
+    /// Queues a revision for the synced watchers. Returns `true` if a full queue made one of them
+    /// unsynced.
     pub(super) fn dispatch(&mut self, batch: &Arc<RevisionEvents>) -> bool {
         let revision = batch.revision;
         if revision <= self.dispatched {
-            // Another reader took the same revisions from the ring first.
+            // Another task has already dispatched this revision to the synced watchers.
             return false;
         }
         self.dispatched = revision;
-        let hits = self.hits(batch, |watcher| watcher.live && watcher.next <= revision);
+        let hits = self.hits(batch, |watcher| watcher.synced && watcher.next <= revision);
         let mut shared = None;
         let mut refused = false;
         for run in hits.chunk_by(|a, b| a.0 == b.0) {
             let shared = shared.get_or_insert_with(|| Arc::new(Revision::new(Arc::clone(batch))));
             let Some((number, _)) = run.first() else { continue };
-            let part = Part { revision: Arc::clone(shared), places: places(run) };
+            let part = Part { revision: Arc::clone(shared), indexes: indexes(run) };
             if !self.offer_live(*number, part) {
                 self.fall_behind(*number, revision);
                 refused = true;
@@ -234,9 +252,9 @@ impl Core {
     fn offer_live(&mut self, number: u32, part: Part) -> bool {
         let Some(watcher) = self.watchers.get_mut(number) else { return true };
         let Some(entry) = self.streams.get(watcher.stream) else { return true };
-        let events = part.places.as_slice().len() as u64;
-        let item = Item::Live { id: watcher.id, wishes: watcher.wishes, part };
-        let taken = entry.outbox.offer(item);
+        let events = part.indexes.as_slice().len() as u64;
+        let item = Item::Synced { id: watcher.id, options: watcher.options, part };
+        let taken = entry.send_queue.offer(item);
         if taken {
             watcher.quiet = false;
             self.metrics.events.inc_by(events);
@@ -244,8 +262,8 @@ impl Core {
         taken
     }
 
-    /// The watchers `chosen` among those a revision concerns, each with the places of its events,
-    /// sorted.
+    /// Returns (watcher, event index) pairs for the matching watchers that pass `chosen`, grouped
+    /// by watcher.
     pub(super) fn hits(
         &mut self,
         batch: &RevisionEvents,
@@ -253,12 +271,12 @@ impl Core {
     ) -> Vec<(u32, u32)> {
         let mut hits = std::mem::take(&mut self.hits);
         hits.clear();
-        for (place, event) in (0..).zip(&batch.events) {
+        for (index, event) in (0..).zip(&batch.events) {
             let Some(kv) = &event.kv else { continue };
-            self.interest.visit(&kv.key, &mut |number| {
-                let wanted = |watcher: &&Watcher| chosen(watcher) && watcher.wishes.want(event);
+            self.by_key.visit(&kv.key, &mut |number| {
+                let wanted = |watcher: &&Watcher| chosen(watcher) && watcher.options.want(event);
                 if self.watchers.get(number).filter(wanted).is_some() {
-                    hits.push((number, place));
+                    hits.push((number, index));
                 }
             });
         }
@@ -268,51 +286,53 @@ impl Core {
         hits
     }
 
-    /// Makes the buffer of [`Self::hits`] available again.
+    /// Takes back the vector that [`Self::hits`] returned, to reuse its allocation.
     pub(super) fn recycle(&mut self, hits: Vec<(u32, u32)>) {
         self.hits = hits;
     }
 
     fn fall_behind(&mut self, number: u32, next: i64) {
         if let Some(watcher) = self.watchers.get_mut(number) {
-            watcher.live = false;
+            watcher.synced = false;
             watcher.next = watcher.next.max(next);
-            self.behind.insert(number);
+            self.unsynced.insert(number);
             self.count();
         }
     }
 
-    /// The ring did not reach back to the last dispatched revision: everyone catches up from there.
-    pub(super) fn lose_touch(&mut self, revision: i64) {
+    /// Skips event dispatch ahead to `revision` when earlier revisions are no longer in memory.
+    /// Watchers that miss revisions become unsynced.
+    pub(super) fn skip_to(&mut self, revision: i64) {
         let from = self.dispatched + 1;
         self.dispatched = self.dispatched.max(revision);
         for (number, watcher) in self.watchers.iter_mut() {
-            if watcher.live {
+            if watcher.synced {
                 watcher.next = watcher.next.max(from);
-                watcher.live = watcher.next > self.dispatched;
-                if !watcher.live {
-                    self.behind.insert(number);
+                watcher.synced = watcher.next > self.dispatched;
+                if !watcher.synced {
+                    self.unsynced.insert(number);
+                    self.skipped = self.dispatched;
                 }
             }
         }
         self.count();
     }
 
-    /// Ends a watcher whose next revision is gone, and says which is the oldest left.
+    /// Cancels a watcher whose next revision is compacted, and sends it the compacted revision.
     pub(super) fn end_by_compaction(&mut self, number: u32, compacted: i64) {
         let Some(watcher) = self.drop_watcher(number) else { return };
         if let Some(entry) = self.streams.get_mut(watcher.stream) {
             entry.range_bytes -= range_bytes(&watcher.range);
             entry.ids.insert(watcher.id, ENDED);
-            entry.outbox.note(response::compacted(watcher.id, compacted));
+            entry.send_queue.push_control(response::compacted(watcher.id, compacted));
         }
         self.count();
     }
 
     fn drop_watcher(&mut self, number: u32) -> Option<Watcher> {
         let watcher = self.watchers.remove(number)?;
-        self.interest.remove(&watcher.range, number);
-        self.behind.remove(&number);
+        self.by_key.remove(&watcher.range, number);
+        self.unsynced.remove(&number);
         Some(watcher)
     }
 
@@ -320,11 +340,12 @@ impl Core {
         let number = |count: usize| i64::try_from(count).unwrap_or(i64::MAX);
         self.metrics.watchers.set(number(self.watchers.len()));
         self.metrics.streams.set(number(self.streams.len()));
-        self.metrics.behind.set(number(self.behind.len()));
+        self.metrics.unsynced.set(number(self.unsynced.len()));
     }
 }
 
-/// Checks a create request and finds its id; otherwise the reason for the client.
+/// Validates a create request and assigns its watch ID. The error is the cancel reason for the
+/// client.
 fn admit(entry: &mut Entry, request: &WatchCreateRequest) -> Result<(i64, KeyRange), String> {
     let range = range_of(request).ok_or_else(|| response::EMPTY_RANGE.to_owned())?;
     if request.watch_id != 0 && entry.ids.contains_key(&request.watch_id) {
@@ -350,10 +371,10 @@ fn admit(entry: &mut Entry, request: &WatchCreateRequest) -> Result<(i64, KeyRan
     Ok((entry.next_id - 1, range))
 }
 
-/// The places of one watcher's run of hits.
-pub(super) fn places(run: &[(u32, u32)]) -> Places {
+/// Collects the event indexes from one watcher's (watcher, event index) pairs.
+pub(super) fn indexes(run: &[(u32, u32)]) -> EventIndexes {
     match run {
-        [(_, place)] => Places::One(*place),
-        _ => Places::Several(run.iter().map(|(_, place)| *place).collect()),
+        [(_, index)] => EventIndexes::One(*index),
+        _ => EventIndexes::Several(run.iter().map(|(_, index)| *index).collect()),
     }
 }

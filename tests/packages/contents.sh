@@ -76,6 +76,7 @@ check_old_systems() {
     '%{VERSION}-%{RELEASE}' "$rpm" 2>/dev/null)', '3.3.11-2.el7'))}")" = 1
   check "the deb follows CentOS 7's version too" dpkg --compare-versions "$(dpkg-deb --field "$deb" Version)" gt 3.3.11
   check "the deb follows Debian's etcd 3.5" dpkg --compare-versions "$(dpkg-deb --field "$deb" Version)" gt 3.5.16-4
+  check "the deb follows a distribution's etcd 3.6" dpkg --compare-versions "$(dpkg-deb --field "$deb" Version)" gt 3.6.99
 }
 
 # yum 3.4 reads lists in gzip and as sqlite, and none of those that came later.

@@ -67,6 +67,10 @@ starts() {
   ok "the journal has the next commands, and priorities"
   [ "$(sed -n 's/^Seccomp:\t//p' "/proc/$(shows MainPID)/status")" = 2 ]
   ok "the unit's walls stand"
+  [ "$(cat "/proc/$(shows MainPID)/comm")" = etcd ]
+  [ "$(grep -czE '^ETCD_(PEER_)?((CERT|KEY|TRUSTED_CA)_FILE=/etc/etcd/pki/.+|CLIENT_CERT_AUTH=true)$' \
+    "/proc/$(shows MainPID)/environ")" = 8 ]
+  ok "its environment has the TLS settings that kube-bench checks"
   [[ $(shows SystemCallFilter) == '~'*' reboot '* && "$(shows SystemCallFilter) " != *' quotactl '* ]]
   is PrivateDevices no
   ok "they leave it what reading disk quotas needs"

@@ -29,8 +29,7 @@ fn ranges(count: usize) -> Vec<RequestOp> {
     vec![range_of("k"); count]
 }
 
-/// The verdict on a transaction with this first branch, and that on one with this second branch,
-/// which must agree.
+/// Validates `branch` as a success branch and as a failure branch; both results must agree.
 fn verdict(branch: &[RequestOp]) -> Result<(), CheckError> {
     let first = TxnRequest { success: branch.to_vec(), ..Default::default() };
     let second = TxnRequest { failure: branch.to_vec(), ..Default::default() };
@@ -87,7 +86,7 @@ fn nested_transactions_have_what_the_outer_one_left() {
     assert_eq!(verdict(&ranges(129)), Err(CheckError::TooManyOps));
     let with_inner = |inner: usize| {
         let mut branch = ranges(98);
-        // Siblings do not share: both may use all that is left.
+        // Each nested transaction may use what the outer one leaves of the max operation count.
         branch.push(nested(ranges(inner), vec![]));
         branch.push(nested(vec![], ranges(inner)));
         verdict(&branch)

@@ -1,4 +1,5 @@
-//! One call: its terms, its counters, and the ways it may run.
+//! Runs one gRPC call: reads its request, checks permissions, calls the handler and sends the
+//! response.
 
 use std::future::Future;
 use std::pin::pin;
@@ -13,97 +14,93 @@ use tokio::sync::watch as channel;
 use tonic::{Code, Status};
 
 use super::Shared;
-use super::body::{Answer, Body, Encoded, refuse, respond};
-use super::frame::Frames;
+use super::framing::body::{Body, Encoded, IntoEncoded, refuse, respond};
+use super::framing::frame::Frames;
+use super::framing::stream::{Messages, StreamMemory, Yield};
 use super::identity::CallCredentials;
-use super::metadata::Terms;
+use super::metadata::CallOptions;
 use super::meter::Meter;
-use super::stream::{Messages, Room, Yield};
-use crate::api::status;
+use crate::api::errors;
 use crate::state::Demand;
 use crate::transport::{Account, Charge};
 use crate::types::method::{Guard, Kind, Method, Source};
 
-/// A call that was admitted: what the client sends, and what is needed to answer.
+/// An admitted call: its request messages and its context.
 pub(super) struct Call<B> {
     pub(super) frames: Frames<B>,
-    pub(super) ticket: Ticket,
+    pub(super) context: CallContext,
 }
 
-/// What is needed to answer a call.
-pub(super) struct Ticket {
+pub(super) struct CallContext {
     pub(super) shared: Arc<Shared>,
     pub(super) meter: Meter,
-    pub(super) terms: Terms,
+    pub(super) options: CallOptions,
     pub(super) credentials: CallCredentials,
     pub(super) account: Account,
-    /// What the call itself takes.
+    /// The memory charged to the connection for the open call, see [`super::CALL_BYTES`].
     pub(super) charge: Charge,
 }
 
-/// What a handler is given that waits for other clients.
-pub(super) struct Patient {
+/// The context of a handler that may block on other clients, such as `Lock`.
+pub(super) struct WaitingCaller {
     pub(super) shared: Arc<Shared>,
     pub(super) credentials: CallCredentials,
-    /// For what it holds while it waits.
+    /// The connection's memory account, charged for what the handler holds while it waits.
     pub(super) account: Account,
 }
 
-/// What a call becomes.
 pub(crate) type Reply = BoxFuture<'static, Response<Body>>;
 
 impl<B> Call<B>
 where
     B: hyper::body::Body<Data = Bytes> + Send + Unpin + 'static,
 {
-    /// One message in, one out.
     pub(super) fn unary<Q, A, F, H>(self, handler: H) -> Reply
     where
         Q: Message + Default,
-        A: Answer,
+        A: IntoEncoded,
         F: Future<Output = Result<A, Status>> + Send + 'static,
         H: FnOnce(Arc<Shared>, CallCredentials, Q) -> F + Send + 'static,
     {
-        self.answer(|ticket, request| {
-            handler(Arc::clone(&ticket.shared), ticket.credentials(), request)
+        self.run_unary(|context, request| {
+            handler(Arc::clone(&context.shared), context.credentials(), request)
         })
     }
 
-    /// As [`Self::unary`], for handlers that wait long and charge what they hold meanwhile.
-    pub(super) fn patient<Q, A, F, H>(self, handler: H) -> Reply
+    /// Like [`Self::unary`], for a handler that may block on other clients.
+    pub(super) fn blocking_unary<Q, A, F, H>(self, handler: H) -> Reply
     where
         Q: Message + Default,
-        A: Answer,
+        A: IntoEncoded,
         F: Future<Output = Result<A, Status>> + Send + 'static,
-        H: FnOnce(Patient, Q) -> F + Send + 'static,
+        H: FnOnce(WaitingCaller, Q) -> F + Send + 'static,
     {
-        self.answer(|ticket, request| handler(ticket.patient(), request))
+        self.run_unary(|context, request| handler(context.waiting_caller(), request))
     }
 
-    fn answer<Q, A, F, H>(mut self, handler: H) -> Reply
+    fn run_unary<Q, A, F, H>(mut self, handler: H) -> Reply
     where
         Q: Message + Default,
-        A: Answer,
+        A: IntoEncoded,
         F: Future<Output = Result<A, Status>> + Send + 'static,
-        H: FnOnce(&mut Ticket, Q) -> F + Send + 'static,
+        H: FnOnce(&mut CallContext, Q) -> F + Send + 'static,
     {
         Box::pin(async move {
-            let deadline = self.ticket.terms.deadline;
+            let deadline = self.context.options.deadline;
             let result = deadline
                 .limit(pin!(async {
                     let request = self.only().await?;
-                    self.ticket.guard().await?;
+                    self.context.guard().await?;
                     deadline.check()?;
-                    handler(&mut self.ticket, request).await?.encode()
+                    handler(&mut self.context, request).await?.encode()
                 }))
                 .await;
-            // The request makes room for the answer.
+            // Free the request's memory charge before the response is charged.
             drop(self.frames);
-            self.ticket.answer(result)
+            self.context.finish(result)
         })
     }
 
-    /// One message in, many out.
     pub(super) fn server_stream<Q, Y, S, F, H>(self, handler: H) -> Reply
     where
         Q: Message + Default,
@@ -112,21 +109,21 @@ where
         F: Future<Output = Result<S, Status>> + Send + 'static,
         H: FnOnce(Arc<Shared>, CallCredentials, Q) -> F + Send + 'static,
     {
-        self.stream(|ticket, request| {
-            handler(Arc::clone(&ticket.shared), ticket.credentials(), request)
+        self.stream(|context, request| {
+            handler(Arc::clone(&context.shared), context.credentials(), request)
         })
     }
 
-    /// As [`Self::server_stream`], for handlers that charge what they hold.
-    pub(super) fn patient_stream<Q, Y, S, F, H>(self, handler: H) -> Reply
+    /// Like [`Self::server_stream`], for a handler that may block on other clients.
+    pub(super) fn blocking_stream<Q, Y, S, F, H>(self, handler: H) -> Reply
     where
         Q: Message + Default,
         Y: Yield + 'static,
         S: Stream<Item = Result<Y, Status>> + Send + Unpin + 'static,
         F: Future<Output = Result<S, Status>> + Send + 'static,
-        H: FnOnce(Patient, Q) -> F + Send + 'static,
+        H: FnOnce(WaitingCaller, Q) -> F + Send + 'static,
     {
-        self.stream(|ticket, request| handler(ticket.patient(), request))
+        self.stream(|context, request| handler(context.waiting_caller(), request))
     }
 
     fn stream<Q, Y, S, F, H>(mut self, handler: H) -> Reply
@@ -135,66 +132,70 @@ where
         Y: Yield + 'static,
         S: Stream<Item = Result<Y, Status>> + Send + Unpin + 'static,
         F: Future<Output = Result<S, Status>> + Send + 'static,
-        H: FnOnce(&mut Ticket, Q) -> F + Send + 'static,
+        H: FnOnce(&mut CallContext, Q) -> F + Send + 'static,
     {
         Box::pin(async move {
-            let deadline = self.ticket.terms.deadline;
+            let deadline = self.context.options.deadline;
             let started = deadline
                 .limit(pin!(async {
                     let request = self.only().await?;
-                    self.ticket.guard().await?;
-                    handler(&mut self.ticket, request).await
+                    self.context.guard().await?;
+                    handler(&mut self.context, request).await
                 }))
                 .await;
             match started {
-                Ok(source) => self.ticket.stream(source),
-                Err(status) => self.ticket.answer(Err(status)),
+                Ok(source) => self.context.stream(source),
+                Err(status) => self.context.finish(Err(status)),
             }
         })
     }
 
     async fn only<Q: Message + Default>(&mut self) -> Result<Q, Status> {
         let message = self.frames.only().await?;
-        let Ticket { meter, shared, .. } = &mut self.ticket;
+        let CallContext { meter, shared, .. } = &mut self.context;
         meter.received(message.len());
         meter.request = message.len();
-        self.frames.charge_decoded(meter.method, &message, shared.backend.limits.max_txn_ops)?;
-        // Only now: the log decodes it, too.
+        self.frames.charge_decoded(meter.method, &message, shared.backend.settings.max_txn_ops)?;
+        // Keep the request for the slow-request log only after its decoded size was charged to the
+        // connection's memory limit: that log decodes it again.
         meter.message = (meter.method.kind() == Kind::Unary).then(|| message.clone());
-        Q::decode(message).map_err(|error| status::undecodable(&error))
+        if let Some(trace) = meter.trace() {
+            trace.start_operation(meter.method, &message);
+        }
+        Q::decode(message).map_err(|error| errors::undecodable(&error))
     }
 }
 
-impl Ticket {
+impl CallContext {
     fn credentials(&mut self) -> CallCredentials {
         std::mem::take(&mut self.credentials)
     }
 
-    fn patient(&mut self) -> Patient {
+    fn waiting_caller(&mut self) -> WaitingCaller {
         let (shared, account) = (Arc::clone(&self.shared), self.account.clone());
-        Patient { shared, credentials: self.credentials(), account }
+        WaitingCaller { shared, credentials: self.credentials(), account }
     }
 
-    /// Refuses callers without a login, and users without the role root, where the method asks for either.
+    /// Rejects callers who lack the login or the role that the method's [`Guard`] requires.
     async fn guard(&self) -> Result<(), Status> {
         let method = self.meter.method;
         let demand = match method.guard() {
-            Guard::Open | Guard::Within => return Ok(()),
+            Guard::Open | Guard::PerKey => return Ok(()),
             Guard::User => Demand::Authenticated,
-            Guard::Root | Guard::Inner => method.role().map_or(Demand::Administer, Demand::Role),
+            Guard::Root | Guard::RootRaw => method.role().map_or(Demand::Administer, Demand::Role),
         };
         if !self.shared.backend.reader.is_auth_enabled() {
             return Ok(());
         }
-        let inner = method.guard() == Guard::Inner;
-        let invalid = |own| if inner { status::invalid_maintenance_token() } else { own };
-        let refused = if inner { status::of_maintenance } else { status::of_apply };
+        let is_raw = method.guard() == Guard::RootRaw;
+        let invalid = |own| if is_raw { errors::invalid_maintenance_token() } else { own };
+        let refused = if is_raw { errors::of_maintenance } else { errors::of_apply };
         let backend = &self.shared.backend;
         let caller = self.credentials.resolve(backend).await.map_err(invalid)?;
         backend.reader.authorize(&caller, demand).map_err(refused)
     }
 
-    fn answer(mut self, result: Result<Encoded, Status>) -> Response<Body> {
+    fn finish(mut self, result: Result<Encoded, Status>) -> Response<Body> {
         let charge = self.charge;
         let body = result.and_then(|encoded| {
             let length = encoded.len();
@@ -213,37 +214,37 @@ impl Ticket {
         }
     }
 
-    /// Answers with a stream that also ends by its terms or when the server stops.
+    /// Responds with a stream, which also ends for the reasons in [`ending`].
     pub(super) fn stream<Y, S>(self, source: S) -> Response<Body>
     where
         Y: Yield + 'static,
         S: Stream<Item = Result<Y, Status>> + Send + Unpin + 'static,
     {
         let source = source.map_ok(Y::into_parts);
-        let ending = ending(Arc::clone(&self.shared), self.meter.method, self.terms);
-        let room = Room::new(self.account, self.charge, self.shared.budget.clone());
-        respond(Body::Stream(Box::pin(Messages::new(source, self.meter, room, ending))))
+        let ending = ending(Arc::clone(&self.shared), self.meter.method, self.options);
+        let memory = StreamMemory::new(self.account, self.charge, self.shared.budget.clone());
+        respond(Body::Stream(Box::pin(Messages::new(source, self.meter, memory, ending))))
     }
 }
 
-/// Resolves when a stream must end for a reason of its own: its time is up, its leader is lost, this
-/// member's data is corrupt, the server stops.
-fn ending(shared: Arc<Shared>, method: Method, terms: Terms) -> BoxFuture<'static, Status> {
+/// Resolves when a stream must end: its deadline has passed, it requires a leader and there is
+/// none, this member is corrupt, or the server stops.
+fn ending(shared: Arc<Shared>, method: Method, options: CallOptions) -> BoxFuture<'static, Status> {
     Box::pin(async move {
-        let leader_lost = comes_true(terms.needs_leader, shared.leaderless.clone());
-        let corrupt = comes_true(method.source() == Source::Data, shared.corrupt.clone());
+        let leader_lost = wait_until_set(options.needs_leader, shared.leaderless.clone());
+        let corrupt = wait_until_set(method.source() == Source::Data, shared.corrupt.clone());
         tokio::select! {
-            status = terms.deadline.passed() => status,
-            () = leader_lost => status::no_leader(),
-            () = corrupt => status::corrupt(),
-            () = shared.serving.stopped() => status::stopped(),
+            status = options.deadline.passed() => status,
+            () = leader_lost => errors::no_leader(),
+            () = corrupt => errors::corrupt(),
+            () = shared.serving.stopped() => errors::stopped(),
         }
     })
 }
 
-/// Resolves once a fact is there; never if it does not matter, or if its watcher has ended.
-async fn comes_true(matters: bool, mut fact: channel::Receiver<bool>) {
-    if !matters || fact.wait_for(|there| *there).await.is_err() {
+/// Resolves once `flag` is true; never if `enabled` is false or the sender is gone.
+async fn wait_until_set(enabled: bool, mut flag: channel::Receiver<bool>) {
+    if !enabled || flag.wait_for(|there| *there).await.is_err() {
         std::future::pending::<()>().await;
     }
 }

@@ -1,4 +1,4 @@
-//! The entries of the API for hostile bytes.
+//! Fuzz targets for the gRPC API.
 
 use std::pin::pin;
 use std::task::{Context, Poll, Waker};
@@ -8,11 +8,11 @@ use futures::stream;
 use http::HeaderMap;
 use prost::Message;
 
-use super::decoded_size::decoded_size;
-use super::frame::{self, Frames};
-use super::metadata::Terms;
+use super::framing::decoded_size::decoded_size;
+use super::framing::frame::{self, Frames};
+
 use crate::api::check;
-use crate::api::peer::HashQuestion;
+use crate::api::peer::HashRequest;
 use crate::proto::etcdserverpb as pb;
 use crate::proto::health::HealthCheckRequest;
 use crate::proto::members::ReplaceRequest;
@@ -24,14 +24,14 @@ use crate::types::method::Method;
 
 const MAX_OPS: usize = 128;
 
-/// A request body in pieces of the length the first byte says: every message comes out, or one fault.
+/// Frames a request body, split into chunks whose length is the first input byte.
 pub(crate) fn frames(bytes: &[u8]) {
     let Some((size, body)) = bytes.split_first() else { return };
-    let pieces: Vec<_> = body
+    let chunks: Vec<_> = body
         .chunks(usize::from(*size).max(1))
-        .map(|piece| Ok::<_, std::io::Error>(Bytes::copy_from_slice(piece)))
+        .map(|chunk| Ok::<_, std::io::Error>(Bytes::copy_from_slice(chunk)))
         .collect();
-    let body = axum::body::Body::from_stream(stream::iter(pieces));
+    let body = axum::body::Body::from_stream(stream::iter(chunks));
     let account = Memory::default().account();
     let mut frames = Frames::new(body, 4096, account.clone());
     loop {
@@ -39,7 +39,7 @@ pub(crate) fn frames(bytes: &[u8]) {
         match next {
             Poll::Ready(Some(Ok(message))) => assert!(message.len() <= 4096),
             Poll::Ready(Some(Err(_)) | None) => break,
-            // The body never waits.
+            // The body is fully available, so reading it must not block.
             Poll::Pending => assert_eq!(size, &u8::MAX, "a body that is there was waited for"),
         }
     }
@@ -47,7 +47,7 @@ pub(crate) fn frames(bytes: &[u8]) {
     assert_eq!(account.held(), 0);
 }
 
-/// A message of the method the first byte names: weighed, decoded, checked.
+/// Sizes, decodes and validates a request of the method that the first input byte selects.
 pub(crate) fn request(bytes: &[u8]) {
     let Some((number, message)) = bytes.split_first() else { return };
     let Some(method) = Method::ALL.get(usize::from(*number) % Method::ALL.len()) else { return };
@@ -125,19 +125,19 @@ fn decode(method: Method, message: Bytes) {
     }
 }
 
-/// The question members ask over HTTP.
-pub(crate) fn question(bytes: &[u8]) {
-    let _ = serde_json::from_slice::<HashQuestion>(bytes);
+/// Decodes the request body of the peer port's `/members/hashkv`.
+pub(crate) fn hash_request(bytes: &[u8]) {
+    let _ = serde_json::from_slice::<HashRequest>(bytes);
 }
 
-/// A path and a `grpc-timeout`.
+/// Parses the input as a request path and as a `grpc-timeout`.
 pub(crate) fn head(bytes: &[u8]) {
     let text = String::from_utf8_lossy(bytes);
     let _ = (Method::find(&text), super::unknown(&text));
     if let Ok(value) = http::HeaderValue::from_bytes(bytes) {
         let mut headers = HeaderMap::new();
         headers.insert("grpc-timeout", value);
-        let _ = Terms::of(&headers);
+        let _ = super::deadline::timeout(&headers).map(super::Deadline::after);
     }
 }
 
@@ -180,7 +180,7 @@ pub(crate) fn seeds() -> Vec<Seed> {
     };
     let of = |method: Method, message: Vec<u8>| [vec![method as u8], message].concat();
     let mut body = BytesMut::from(&[7][..]);
-    // Both are far below the largest message.
+    // Writing a gRPC frame fails only for messages above 4 GiB.
     let written = frame::write(&put, &mut body).and_then(|()| frame::write(&txn, &mut body));
     let mut seeds = vec![
         Seed::new("request", "put", of(Method::Put, put.encode_to_vec())),

@@ -1,10 +1,10 @@
-//! Who makes a call, and whether it may.
+//! Identifies and authorizes the caller.
 //!
-//! A token counts first, then the certificate where the server demands one; as in etcd, which looks at
-//! either only while auth is enabled.
+//! As in etcd, a token takes precedence over the client certificate, and both are ignored while
+//! auth is disabled.
 
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use http::HeaderMap;
 use http::header::HeaderValue;
@@ -12,52 +12,56 @@ use tokio::time::timeout;
 use tonic::Status;
 
 use super::Shared;
+use super::record::CallRecord;
+use super::spans::CallTrace;
 use crate::api::backend::Backend;
-use crate::api::status;
+use crate::api::errors;
 use crate::consensus::{ReadError, epoch_of};
 use crate::state::auth::Caller;
 use crate::state::{ApplyError, Demand};
 use crate::tokens::TokenOwner;
-use crate::transport::{Identity, PeerCertificate};
+use crate::transport::Identity;
+use crate::types::certificate::CertificateInfo;
 use crate::types::hosts::site;
 
-/// The name of the user that a call was made as, once that is known.
-pub(super) type ActedAs = Arc<OnceLock<Arc<str>>>;
-
-/// What a call shows of who makes it.
+/// The token and the certificate that a call presents.
 #[derive(Clone, Default)]
 pub(super) struct CallCredentials {
     token: Option<HeaderValue>,
-    certificate: Option<Arc<PeerCertificate>>,
-    /// The other end of its connection.
+    certificate: Option<Arc<CertificateInfo>>,
     remote: Option<Arc<str>>,
-    /// Where to record the user name, for the audit log.
-    acted: Option<ActedAs>,
+
+    record: Option<Arc<CallRecord>>,
 }
 
 impl CallCredentials {
     pub(super) fn of(
         headers: &HeaderMap,
         identity: Option<&Identity>,
-        acted: Option<ActedAs>,
+        record: Option<Arc<CallRecord>>,
     ) -> Self {
         let token = super::token(headers);
-        // What a gateway shows is its own certificate.
+        // A gateway presents its own certificate, which does not identify the user.
         let direct = !headers.contains_key("grpcgateway-accept");
         let certificate =
             identity.filter(|_| direct).and_then(|identity| identity.certificate.clone());
         let remote = identity.map(|identity| Arc::clone(&identity.remote));
-        Self { token, certificate, remote, acted }
+        Self { token, certificate, remote, record }
     }
 
-    /// Whose address it calls from; a Unix socket has none.
+    /// The call's trace, if it is sampled.
+    pub(super) fn trace(&self) -> Option<&CallTrace> {
+        self.record.as_ref()?.trace.as_ref()
+    }
+
+    /// The client's address, for per-address limits; `None` on a Unix socket.
     pub(super) fn address(&self) -> Option<IpAddr> {
         let remote = self.remote.as_deref()?.parse::<SocketAddr>().ok()?;
         Some(site(remote.ip()))
     }
 
-    /// The caller, as far as this member knows it now: its token may come from a login that this member has not
-    /// applied yet.
+    /// Identifies the caller from local state. Its token may come from a login that this member has
+    /// not applied yet.
     fn caller(&self, backend: &Backend) -> Result<Caller, Unknown> {
         if !backend.reader.is_auth_enabled() {
             return Ok(Caller::Nobody);
@@ -66,33 +70,34 @@ impl CallCredentials {
             (Some(token), _) => {
                 let token = token.to_str().map_err(|_| Unknown::Invalid)?;
                 let token = token.strip_prefix("Bearer ").unwrap_or(token);
-                // Looked at before the token: one that ends meanwhile is then of an old revision, and one
-                // that is issued meanwhile is looked for again.
+                // Read the auth revision and applied index before the token check: a token revoked
+                // meanwhile then has an old revision, and one issued meanwhile is looked up again.
                 let present = backend.reader.auth().revision();
                 let applied = backend.reader.applied_index();
-                match backend.provider.whose(token, epoch_of(applied)) {
+                match backend.provider.owner_of(token, epoch_of(applied)) {
                     TokenOwner::User { name, revision } => {
                         Caller::User { name, revision: revision.unwrap_or(present) }
                     }
                     TokenOwner::Issued(index) if index > applied => {
                         return Err(Unknown::Until(index));
                     }
-                    TokenOwner::Issued(_) | TokenOwner::Nobodys => return Err(Unknown::Invalid),
+                    TokenOwner::Issued(_) | TokenOwner::Unknown => return Err(Unknown::Invalid),
                 }
             }
             (None, Some(certificate)) if backend.certificates_name_users => {
-                // It says who calls as often as it is shown, so no change of users makes that old.
+                // A certificate identifies the user anew on every call, so its auth revision is
+                // never outdated.
                 Caller::User { name: certificate.user().into(), revision: u64::MAX }
             }
             (None, _) => Caller::Nobody,
         };
-        if let (Some(acted), Some(name)) = (&self.acted, caller.name()) {
-            let _ = acted.set(Arc::clone(name));
+        if let (Some(record), Some(name)) = (&self.record, caller.name()) {
+            let _ = record.user.set(Arc::clone(name));
         }
         Ok(caller)
     }
 
-    /// Who it is, if that needs no waiting.
+    /// Identifies the caller; `None` if that has to wait for a login to be applied.
     pub(super) fn at_once(&self, backend: &Backend) -> Option<Result<Caller, Status>> {
         match self.caller(backend) {
             Ok(caller) => Some(Ok(caller)),
@@ -101,17 +106,16 @@ impl CallCredentials {
         }
     }
 
-    /// Who it is. A token that another member has issued is waited for.
-    ///
-    /// # Errors
-    /// The token is invalid.
+    /// Identifies the caller, waiting if its token was issued by an entry that is not yet applied
+    /// here.
     pub(super) async fn resolve(&self, backend: &Backend) -> Result<Caller, Status> {
         match self.caller(backend) {
             Ok(caller) => Ok(caller),
             Err(Unknown::Invalid) => Err(invalid()),
             Err(Unknown::Until(index)) => {
-                // The login was acknowledged before this call, so a token that is still ahead after a ReadIndex
-                // round is of another log, as after a restore. A change of leader only interrupts the round.
+                // The login was acknowledged before this call, so if the auth token's Raft index is
+                // still unapplied after a ReadIndex round, it comes from another log, as after a
+                // restore. A leader change only interrupts the round.
                 let current = async {
                     while backend.linear.read_index().await == Err(ReadError::LeaderChanged) {}
                 };
@@ -121,17 +125,14 @@ impl CallCredentials {
                         () = current => {}
                     }
                 };
-                // Whatever came of it, the token is looked for once more.
-                let _ = timeout(backend.limits.request_timeout(), Box::pin(known)).await;
+                // Ignore a timeout of this wait: the auth token is looked up again either way.
+                let _ = timeout(backend.request_timeout(), Box::pin(known)).await;
                 self.caller(backend).map_err(|_| invalid())
             }
         }
     }
 
-    /// Lets the call read what it asks for.
-    ///
-    /// # Errors
-    /// It may not.
+    /// Checks that the caller has the permission `demand`.
     pub(super) async fn admit(
         &self,
         shared: &Shared,
@@ -139,36 +140,32 @@ impl CallCredentials {
     ) -> Result<Admitted, Status> {
         let backend = &shared.backend;
         if !backend.reader.is_auth_enabled() {
-            return Ok(Admitted::Unasked);
+            return Ok(Admitted::AuthDisabled);
         }
         let caller = self.resolve(backend).await?;
-        let auth = backend.reader.auth_for(&caller, demand).map_err(status::of_apply)?;
-        // Not the caller's revision: a certificate has none.
+        let auth = backend.reader.auth_for(&caller, demand).map_err(errors::of_apply)?;
+        // Use the auth store's revision: a caller identified by a certificate has none.
         Ok(Admitted::At(caller.name().map(|_| auth.revision())))
     }
 }
 
-/// A caller whose call may outlast its token. What was found out once holds on, but what the user may do is
-/// judged by the users and roles of the moment.
-pub(super) struct Lasting {
+/// The user behind a long-running call that may outlive its auth token. The user is identified
+/// once; permissions are always checked against the current users and roles.
+pub(super) struct LongLivedCaller {
     credentials: CallCredentials,
     name: Option<Arc<str>>,
 }
 
-impl Lasting {
+impl LongLivedCaller {
     pub(super) fn new(credentials: CallCredentials) -> Self {
         Self { credentials, name: None }
     }
 
-    /// The caller as the call showed it.
     pub(super) fn credentials(&self) -> &CallCredentials {
         &self.credentials
     }
 
-    /// Lets the call read what it asks for.
-    ///
-    /// # Errors
-    /// It may not.
+    /// Checks that the caller has the permission `demand`.
     pub(super) async fn admit(
         &mut self,
         backend: &Backend,
@@ -181,49 +178,45 @@ impl Lasting {
             Some(name) => Caller::User { name: Arc::clone(name), revision: u64::MAX },
             None => self.credentials.resolve(backend).await?,
         };
-        backend.reader.authorize(&caller, demand).map_err(status::of_apply)?;
+        backend.reader.authorize(&caller, demand).map_err(errors::of_apply)?;
         self.name = caller.name().cloned();
         Ok(())
     }
 }
 
-/// Why it is not known who asks.
+/// Why a caller could not be identified.
 enum Unknown {
-    /// What was shown is no token, or one that holds no more.
+    /// The token is malformed, expired or revoked.
     Invalid,
-    /// The token would have been issued by this entry, which has not been applied here.
+    /// The token claims to be issued by the entry with this index, which is not yet applied here.
     Until(u64),
 }
 
 fn invalid() -> Status {
-    // Clients can cause this line as often as they like.
+    // Debug level, because any client can trigger this line at will.
     tracing::debug!("invalid auth token");
-    status::invalid_auth_token()
+    errors::invalid_auth_token()
 }
 
-/// A caller that was allowed to read.
+/// The result of a permission check, to be rechecked after the read.
 #[must_use]
 pub(super) enum Admitted {
-    /// Auth was not enabled.
-    Unasked,
-    /// By the users and roles of this revision; it does not matter to who wanted nothing of theirs.
+    AuthDisabled,
+    /// The auth revision of the check; `None` for an anonymous caller that needed no permission.
     At(Option<u64>),
 }
 
 impl Admitted {
-    /// Whether that still holds once it was read.
-    ///
-    /// # Errors
-    /// Users or roles have changed meanwhile, or begun to matter.
-    pub(super) fn still(&self, backend: &Backend) -> Result<(), Status> {
+    /// Fails if auth was enabled, or users or roles changed, since the permission check.
+    pub(super) fn recheck(&self, backend: &Backend) -> Result<(), Status> {
         let auth = backend.reader.auth();
         match self {
-            // As for a call without a token: clients that have a password log in and ask again.
-            Self::Unasked if auth.is_enabled() => Err(status::of_apply(ApplyError::UserEmpty)),
+            // The same error as for a call without a token, so that clients log in and retry.
+            Self::AuthDisabled if auth.is_enabled() => Err(errors::of_apply(ApplyError::UserEmpty)),
             Self::At(Some(revision)) if auth.revision() != *revision => {
-                Err(status::auth_old_revision())
+                Err(errors::auth_old_revision())
             }
-            Self::Unasked | Self::At(_) => Ok(()),
+            Self::AuthDisabled | Self::At(_) => Ok(()),
         }
     }
 }

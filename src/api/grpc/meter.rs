@@ -1,4 +1,4 @@
-//! The counters of one call, and the warning if it was slow.
+//! Records the metrics of one call, and logs it if it was slow.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -7,45 +7,56 @@ use bytes::Bytes;
 use tonic::Code;
 
 use super::Shared;
-use super::audit::Audited;
-use super::slow_log::Ended;
+use super::record::CallRecord;
+use super::slow_log::FinishedCall;
+use super::spans::CallTrace;
 use crate::api::metrics::Read;
 use crate::types::method::{Kind, Method};
 
-/// Counts one call; a call that is dropped unfinished was cancelled by its client.
+/// Measures one call. Dropped unfinished, it counts the call as cancelled by the client.
 pub(super) struct Meter {
     shared: Arc<Shared>,
     pub(super) method: Method,
-    audited: Option<Audited>,
+    record: Option<Arc<CallRecord>>,
     began: Option<Instant>,
-    /// What a unary call asked, for the log if it takes long; shares its memory with the request itself.
+    /// The request of a unary call, for the slow-request log. It shares memory with the decoded
+    /// request.
     pub(super) message: Option<Bytes>,
-    /// Bytes of its request and of its answer.
+    /// The sizes of the request and of the response, in bytes.
     pub(super) request: usize,
-    answer: usize,
+    response: usize,
     finished: bool,
 }
 
 impl Meter {
-    pub(super) fn start(shared: Arc<Shared>, method: Method, audited: Option<Audited>) -> Self {
+    pub(super) fn start(
+        shared: Arc<Shared>,
+        method: Method,
+        record: Option<Arc<CallRecord>>,
+    ) -> Self {
         let counters = shared.metrics.of(method);
         if let Some(counters) = counters {
             counters.started.inc();
         }
-        // A watch or a keep-alive stream is not slow because it lives long.
+        // Streams are timed only for `--metrics=extensive`: a long-lived watch is not a slow
+        // request.
         let timed = method.kind() == Kind::Unary
             || counters.is_some_and(|counters| counters.seconds.is_some());
-        let began = timed.then(|| shared.clock.now());
+        let began = timed.then(Instant::now);
         Self {
             shared,
             method,
-            audited,
+            record,
             began,
             message: None,
             request: 0,
-            answer: 0,
+            response: 0,
             finished: false,
         }
+    }
+
+    pub(super) fn trace(&self) -> Option<&CallTrace> {
+        self.record.as_ref()?.trace.as_ref()
     }
 
     pub(super) fn received(&self, bytes: usize) {
@@ -53,10 +64,15 @@ impl Meter {
     }
 
     pub(super) fn sent(&mut self, bytes: usize) {
-        self.answer = bytes;
+        self.response = bytes;
         if let Some(counters) = self.shared.metrics.of(self.method) {
             counters.sent.inc();
         }
+        self.sent_more(bytes);
+    }
+
+    /// Counts further bytes of a message that is counted already.
+    pub(super) fn sent_more(&self, bytes: usize) {
         self.shared.metrics.sent_bytes.inc_by(bytes as u64);
     }
 
@@ -64,12 +80,12 @@ impl Meter {
         if std::mem::replace(&mut self.finished, true) {
             return;
         }
-        if let Some(audited) = &self.audited {
-            audited.tell(code);
+        if let Some(record) = &self.record {
+            record.finish(code);
         }
         let Some(counters) = self.shared.metrics.of(self.method) else { return };
         counters.handled(code);
-        let Some(took) = self.began.map(|began| self.shared.clock.now() - began) else { return };
+        let Some(took) = self.began.map(|began| Instant::now() - began) else { return };
         if let Some(seconds) = &counters.seconds {
             seconds.observe(took.as_secs_f64());
         }
@@ -79,10 +95,11 @@ impl Meter {
         if self.method.kind() != Kind::Unary || self.method.waits_for_others() {
             return;
         }
-        let Self { method, request, answer, .. } = *self;
-        let ended = Ended { method, message: self.message.as_ref(), request, answer, code, took };
-        let limits = &self.shared.backend.limits;
-        if ended.is_slow(limits) && ended.tell(limits) {
+        let Self { method, request, response, .. } = *self;
+        let ended =
+            FinishedCall { method, message: self.message.as_ref(), request, response, code, took };
+        let settings = &self.shared.backend.settings;
+        if ended.is_slow(settings) && ended.log(settings) {
             self.shared.metrics.slow_applies.inc();
         }
     }

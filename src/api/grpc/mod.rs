@@ -1,85 +1,74 @@
-//! The gRPC face: from a path and its metadata to the handler of the method.
+//! The gRPC server: admits a call by its path and metadata, and routes it to its handler.
 
-mod abandoned_waits;
-mod audit;
-mod auth;
-mod body;
 mod call;
-mod cluster;
-mod conditional_write;
 mod deadline;
-mod decoded_size;
-mod downgrade;
-mod election;
-mod encoding;
-mod frame;
+mod framing;
 #[cfg(any(test, fuzzing))]
 pub(crate) mod fuzz;
-mod health;
 mod identity;
-mod keep_alive;
-mod kv;
-mod large_answers;
-mod lease;
-mod lock;
-mod maintenance;
-mod memory_charge;
+mod large_responses;
 mod metadata;
 mod meter;
-mod observe_leader;
 mod propose;
-mod queue;
-mod read_only_txn;
+mod record;
+mod services;
 mod slow_log;
 mod slow_reads;
-mod stream;
-mod watch;
+mod spans;
 
 #[cfg(test)]
 mod tests;
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use http::{HeaderMap, Request, Response, StatusCode};
+use http::{HeaderMap, Request, StatusCode};
 use tokio::sync::watch as channel;
 use tonic::{Code, Status};
 
-use abandoned_waits::AbandonedWaits;
-use audit::Audited;
-pub use body::{Body, Encoded};
-pub(crate) use body::{refuse, respond, trailers};
 pub(crate) use call::Reply;
-use call::{Call, Ticket};
-pub(crate) use deadline::Deadline;
-pub(crate) use encoding::Encoding;
-pub(crate) use frame::Frames;
+use call::{Call, CallContext};
+pub(crate) use deadline::{Deadline, parse_timeout};
+pub use framing::body::{Body, Encoded};
+pub(crate) use framing::body::{refuse, respond, trailers};
+pub(crate) use framing::encoding::Encoding;
+pub(crate) use framing::frame::Frames;
+pub(crate) use framing::memory_charge::charged;
 use identity::CallCredentials;
-pub(crate) use memory_charge::charged;
-use metadata::Terms;
-pub(crate) use metadata::{needs_leader, parse_timeout, token};
+use metadata::CallOptions;
+pub(crate) use metadata::{needs_leader, token};
 use meter::Meter;
 pub(in crate::api) use propose::check_write;
+use record::CallRecord;
+use services::concurrency::abandoned_waits::AbandonedWaits;
+use services::concurrency::{election, lock, observe_leader};
+use services::{
+    auth, cluster, downgrade, health, keep_alive, kv, lease, maintenance, snapshot, watch,
+};
 pub(crate) use slow_log::content;
 use slow_reads::ReadLatency;
 
 use super::backend::Backend;
-use super::large_answer_budget::Budget;
+use super::errors;
 use super::metrics::Metrics;
-use super::status;
+use super::response_budget::Budget;
+use crate::config::MetricsMode;
 use crate::tasks::{Stage, Stop, Supervisor};
 use crate::transport::Memory;
-use crate::types::clock::Clock;
-use crate::types::method::{Answers, Method, Source};
+use crate::types::method::{Method, ServedBy, Source};
 
-/// Looks at the leader, one election timeout apart, without seeing any, before streams that need
-/// one are ended.
-const LEADERLESS_LOOKS: u32 = 3;
+/// Streams that require a leader end after this many consecutive checks without one, an election
+/// timeout apart, as in etcd.
+const LEADERLESS_CHECKS: u32 = 3;
 
-/// What a call is charged to its connection from its first byte to the last of its answer, in bytes:
-/// its place in HTTP/2, its task, its counters, a small message each way.
+/// The memory charged to a connection for each open call: its HTTP/2 stream, its future, its
+/// metrics, and a small message in each direction.
 pub(crate) const CALL_BYTES: usize = 4 << 10;
+
+/// The memory budget of all large responses together: enough for several hundred thousand keys, and
+/// small beside the memory of a machine that serves that many.
+const LARGE_RESPONSE_BYTES: usize = 512 << 20;
 
 /// The gRPC services; clones share everything.
 #[derive(Clone)]
@@ -87,37 +76,32 @@ pub struct Grpc {
     shared: Arc<Shared>,
 }
 
-/// What all calls share.
 struct Shared {
     backend: Arc<Backend>,
     metrics: Metrics,
     budget: Budget,
     read_latency: ReadLatency,
-    /// Those who gave up waiting for a lock or an election.
     abandoned: AbandonedWaits,
-    /// Whether there has been no leader for long.
+    /// True after [`LEADERLESS_CHECKS`] checks without a leader.
     leaderless: channel::Receiver<bool>,
-    /// Whether this member holds other data than the cluster.
+    /// True while a CORRUPT alarm names this member.
     corrupt: channel::Receiver<bool>,
     serving: Stop,
-    clock: Clock,
 }
 
 impl Grpc {
-    /// The services of a member.
     pub fn start(backend: Arc<Backend>, supervisor: &Supervisor) -> Self {
         let (lost, leaderless) = channel::channel(false);
-        let (wrong, corrupt) = channel::channel(false);
+        let (corruption, corrupt) = channel::channel(false);
         supervisor.spawn("stream-watch", Stage::Serving, {
             let (backend, stop) = (Arc::clone(&backend), supervisor.stop_token(Stage::Serving));
-            async move { look_after_streams(&backend, &lost, &wrong, &stop).await }
+            async move { monitor_member(&backend, &lost, &corruption, &stop).await }
         });
-        let limits = backend.limits;
-        let metrics = Metrics::new(&backend.registry, limits.extensive_metrics);
-        let budget = Budget::new(limits.range_bytes_in_flight, Clock);
+        let is_extensive = backend.settings.metrics == MetricsMode::Extensive;
+        let metrics = Metrics::new(&backend.registry, is_extensive);
+        let budget = Budget::new(LARGE_RESPONSE_BYTES);
         let serving = supervisor.stop_token(Stage::Serving);
-        let clock = Clock;
-        let read_latency = ReadLatency::new(clock.now());
+        let read_latency = ReadLatency::new(Instant::now());
         let abandoned = AbandonedWaits::start(backend.proposer.clone(), supervisor);
         let shared = Shared {
             backend,
@@ -128,13 +112,12 @@ impl Grpc {
             leaderless,
             corrupt,
             serving,
-            clock,
         };
         Self { shared: Arc::new(shared) }
     }
 
-    /// Answers one request; an error is part of the response.
-    pub fn call<B>(&self, request: Request<B>) -> Reply
+    /// Serves one request. Errors are sent as the gRPC status of the response.
+    pub fn call<B>(&self, request: Request<B>, deadline: Deadline) -> Reply
     where
         B: hyper::body::Body<Data = Bytes> + Send + Unpin + 'static,
     {
@@ -142,12 +125,11 @@ impl Grpc {
         let Some(method) = Method::find(head.uri.path()) else {
             return refused(&unknown(head.uri.path()));
         };
-        let audited = Audited::of(method, head.extensions.get());
-        let acted = audited.as_ref().map(Audited::user);
-        let credentials = CallCredentials::of(&head.headers, head.extensions.get(), acted);
-        let mut meter = Meter::start(Arc::clone(&self.shared), method, audited);
-        let terms = Terms::of(&head.headers);
-        let encoding = match self.admit(method, terms, &head.headers) {
+        let record = CallRecord::start(&self.shared.backend, method, &head);
+        let credentials = CallCredentials::of(&head.headers, head.extensions.get(), record.clone());
+        let mut meter = Meter::start(Arc::clone(&self.shared), method, record);
+        let options = CallOptions { deadline, needs_leader: needs_leader(&head.headers) };
+        let encoding = match self.admit(method, options, &head.headers) {
             Ok(encoding) => encoding,
             Err(status) => {
                 meter.finish(status.code());
@@ -159,62 +141,74 @@ impl Grpc {
             Ok(charge) => charge,
             Err(full) => {
                 meter.finish(Code::ResourceExhausted);
-                return refused(&status::memory_full(full));
+                return refused(&errors::memory_full(full));
             }
         };
-        let limit = self.shared.backend.limits.max_message_bytes();
+        let limit = self.shared.backend.max_message_bytes();
         let frames = Frames::new(body, limit, account.clone()).with_encoding(encoding);
-        let ticket =
-            Ticket { shared: Arc::clone(&self.shared), meter, terms, credentials, account, charge };
-        route(method, Call { frames, ticket })
+        let context = CallContext {
+            shared: Arc::clone(&self.shared),
+            meter,
+            options,
+            credentials,
+            account,
+            charge,
+        };
+        route(method, Call { frames, context })
     }
 
-    /// Refuses what can be refused before the message is read; returns how that is encoded.
-    fn admit(&self, method: Method, terms: Terms, headers: &HeaderMap) -> Result<Encoding, Status> {
+    /// Checks whether a gRPC call may start, by its metadata alone; returns its compression.
+    fn admit(
+        &self,
+        method: Method,
+        options: CallOptions,
+        headers: &HeaderMap,
+    ) -> Result<Encoding, Status> {
         let text = |name| headers.get(name).and_then(|value| value.to_str().ok());
         self.shared.metrics.request(method.kind(), text("client-api-version"));
         let encoding = Encoding::of(headers)?;
         let now = self.shared.backend.node.status();
-        if now.is_learner && method.answers() == Answers::Voter {
-            return Err(status::not_for_learners());
+        if now.is_learner && method.served_by() == ServedBy::Voter {
+            return Err(errors::not_for_learners());
         }
-        if terms.needs_leader && now.leader.is_none() {
-            return Err(status::no_leader());
+        if options.needs_leader && now.leader.is_none() {
+            return Err(errors::no_leader());
         }
         if method.source() == Source::Data && self.shared.backend.is_corrupt() {
-            return Err(status::corrupt());
+            return Err(errors::corrupt());
         }
         Ok(encoding)
     }
 }
 
-/// The response to a call whose head breaks the rules of gRPC or leaves it no time; `None` for all others.
-pub(super) fn refuse_head<B>(request: &Request<B>) -> Option<Response<Body>> {
+/// Checks the HTTP method and `grpc-timeout` of a call. Returns its deadline, or the response that
+/// rejects it.
+pub(super) fn check_head<B>(request: &Request<B>) -> Result<Deadline, Reply> {
     let (code, status) = match deadline::timeout(request.headers()) {
         Err(malformed) => (StatusCode::BAD_REQUEST, malformed),
         Ok(_) if request.method() != http::Method::POST => {
-            (StatusCode::METHOD_NOT_ALLOWED, status::not_post(request.method().as_str()))
+            (StatusCode::METHOD_NOT_ALLOWED, errors::not_post(request.method().as_str()))
         }
-        Ok(Some(Duration::ZERO)) => (StatusCode::OK, status::deadline_exceeded()),
-        Ok(_) => return None,
+        Ok(Some(Duration::ZERO)) => (StatusCode::OK, errors::deadline_exceeded()),
+        Ok(timeout) => return Ok(Deadline::after(timeout)),
     };
     let mut response = refuse(&status);
     *response.status_mut() = code;
-    Some(response)
+    Err(Box::pin(std::future::ready(response)))
 }
 
 fn refused(status: &Status) -> Reply {
     Box::pin(std::future::ready(refuse(status)))
 }
 
-/// The answer to a call of what is not there.
+/// The error for a path that names no known method.
 pub(crate) fn unknown(path: &str) -> Status {
     match path.strip_prefix('/').and_then(|path| path.rsplit_once('/')) {
         Some((service, method)) if Method::has_service(service) => {
-            status::unknown_method(service, method)
+            errors::unknown_method(service, method)
         }
-        Some((service, _)) => status::unknown_service(service),
-        None => status::malformed_method(path),
+        Some((service, _)) => errors::unknown_service(service),
+        None => errors::malformed_method(path),
     }
 }
 
@@ -246,7 +240,7 @@ where
         Method::Defragment => call.unary(maintenance::defragment),
         Method::Hash => call.unary(maintenance::hash),
         Method::HashKv => call.unary(maintenance::hash_kv),
-        Method::Snapshot => call.server_stream(maintenance::snapshot),
+        Method::Snapshot => call.server_stream(snapshot::snapshot),
         Method::MoveLeader => call.unary(maintenance::move_leader),
         Method::Downgrade => call.unary(downgrade::downgrade),
         Method::AuthStatus => call.unary(auth::status),
@@ -266,27 +260,26 @@ where
         Method::RoleDelete => call.unary(auth::role_delete),
         Method::RoleGrantPermission => call.unary(auth::role_grant_permission),
         Method::RoleRevokePermission => call.unary(auth::role_revoke_permission),
-        Method::Lock => call.patient(lock::lock),
+        Method::Lock => call.blocking_unary(lock::lock),
         Method::Unlock => call.unary(lock::unlock),
-        Method::Campaign => call.patient(election::campaign),
+        Method::Campaign => call.blocking_unary(election::campaign),
         Method::Proclaim => call.unary(election::proclaim),
         Method::Leader => call.unary(election::leader),
-        Method::Observe => call.patient_stream(observe_leader::observe),
+        Method::Observe => call.blocking_stream(observe_leader::observe),
         Method::Resign => call.unary(election::resign),
         Method::HealthCheck => call.unary(health::check),
         Method::HealthWatch => call.server_stream(health::watch),
     }
 }
 
-/// Tells streams when there has been no leader for some looks in a row, and when what they would tell
-/// is not what the cluster holds.
-async fn look_after_streams(
+/// Notifies open streams when the cluster has lost its leader or this member is corrupt.
+async fn monitor_member(
     backend: &Backend,
     lost: &channel::Sender<bool>,
-    wrong: &channel::Sender<bool>,
+    corruption: &channel::Sender<bool>,
     stop: &Stop,
 ) {
-    let pause = backend.limits.election_timeout.max(Duration::from_millis(10));
+    let pause = backend.settings.election_timeout.max(Duration::from_millis(10));
     let mut misses = 0;
     loop {
         tokio::select! {
@@ -295,9 +288,9 @@ async fn look_after_streams(
         }
         let leaderless = backend.node.status().leader.is_none();
         misses = if leaderless { misses + 1 } else { 0 };
-        let long = misses >= LEADERLESS_LOOKS;
+        let long = misses >= LEADERLESS_CHECKS;
         lost.send_if_modified(|lost| std::mem::replace(lost, long) != long);
         let corrupt = backend.is_corrupt();
-        wrong.send_if_modified(|wrong| std::mem::replace(wrong, corrupt) != corrupt);
+        corruption.send_if_modified(|corruption| std::mem::replace(corruption, corrupt) != corrupt);
     }
 }

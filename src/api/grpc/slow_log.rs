@@ -1,4 +1,5 @@
-//! Log lines about slow unary calls, in etcd's words: a read by itself, and any call as a whole.
+//! etcd's log lines about slow unary calls: `request stats` and, for reads, `apply request took too
+//! long`.
 
 use std::time::Duration;
 
@@ -6,53 +7,51 @@ use bytes::Bytes;
 use prost::Message;
 use tonic::Code;
 
-use super::read_only_txn::is_read_only;
-use crate::api::backend::Limits;
-use crate::api::status::code_label;
+use super::services::read_only_txn::is_read_only;
+use crate::api::errors::code_label;
+use crate::config;
 use crate::proto::etcdserverpb::{RangeRequest, TxnRequest};
 use crate::proto::internal::request::Op;
-use crate::state::Shown;
+use crate::state::RequestText;
 use crate::types::method::Method;
 
-/// A call that is over.
-pub(super) struct Ended<'a> {
+pub(super) struct FinishedCall<'a> {
     pub(super) method: Method,
-    /// What the client sent, unless it was refused before it was decoded.
+    /// The request; `None` if it was rejected before decoding.
     pub(super) message: Option<&'a Bytes>,
-    /// Bytes of the request and of the answer.
+    /// The sizes of the request and of the response, in bytes.
     pub(super) request: usize,
-    pub(super) answer: usize,
+    pub(super) response: usize,
     pub(super) code: Code,
     pub(super) took: Duration,
 }
 
-impl Ended<'_> {
-    /// Whether there may be anything to log.
-    pub(super) fn is_slow(&self, limits: &Limits) -> bool {
-        self.took > limits.slow_apply.min(limits.slow_request)
+impl FinishedCall<'_> {
+    pub(super) fn is_slow(&self, settings: &config::Member) -> bool {
+        self.took > settings.warning_apply_duration.min(settings.warning_unary_request_duration)
     }
 
-    /// Logs it. Returns whether it was a read that took too long.
-    pub(super) fn tell(&self, limits: &Limits) -> bool {
-        if self.took > limits.slow_request {
+    /// Logs the call. Returns whether it was a read slower than `--warning-apply-duration`.
+    pub(super) fn log(&self, settings: &config::Member) -> bool {
+        if self.took > settings.warning_unary_request_duration {
             tracing::warn!(
                 "time spent" = ?self.took,
                 "response type" = format!("/{}/{}", self.method.service(), self.method.name()),
                 "request size" = self.request,
-                "response size" = self.answer,
+                "response size" = self.response,
                 "request content" = self.content(),
                 code = code_label(self.code),
                 "request stats"
             );
         }
-        let read = self.read().filter(|_| self.took > limits.slow_apply);
+        let read = self.read().filter(|_| self.took > settings.warning_apply_duration);
         if let Some((prefix, request)) = &read {
             tracing::warn!(
                 took = ?self.took,
-                "expected-duration" = ?limits.slow_apply,
+                "expected-duration" = ?settings.warning_apply_duration,
                 prefix,
                 request,
-                response = format!("size:{}", self.answer),
+                response = format!("size:{}", self.response),
                 code = code_label(self.code),
                 "apply request took too long"
             );
@@ -60,35 +59,34 @@ impl Ended<'_> {
         read.is_some()
     }
 
-    /// What a read asked for. Slow writes are logged where they are applied.
+    /// The log prefix and the text of a read request. Slow writes are logged by the apply loop.
     fn read(&self) -> Option<(&'static str, String)> {
         let message = self.message?.clone();
         match self.method {
             Method::Range => {
                 let request = RangeRequest::decode(message).ok()?;
-                Some(("read-only range ", Shown::of_range(&request)))
+                Some(("read-only range ", RequestText::of_range(&request)))
             }
             Method::Txn => {
                 let request = TxnRequest::decode(message).ok()?;
-                is_read_only(&request).then(|| ("read-only txn ", Shown::of_txn(&request)))
+                is_read_only(&request).then(|| ("read-only txn ", RequestText::of_txn(&request)))
             }
             _ => None,
         }
     }
 
-    /// What a request to keys asked for.
     fn content(&self) -> String {
         self.message.map(|message| content(self.method, message)).unwrap_or_default()
     }
 }
 
-/// A request to keys as text; others are none, or may hold secrets.
+/// A KV request as text. Other requests give an empty text, as they may contain passwords.
 pub(crate) fn content(method: Method, message: &Bytes) -> String {
     let message = message.clone();
     let op = match method {
         Method::Range => {
             let request = RangeRequest::decode(message);
-            return request.map(|request| Shown::of_range(&request)).unwrap_or_default();
+            return request.map(|request| RequestText::of_range(&request)).unwrap_or_default();
         }
         Method::Put => Message::decode(message).map(Op::Put),
         Method::DeleteRange => Message::decode(message).map(Op::DeleteRange),
@@ -96,5 +94,5 @@ pub(crate) fn content(method: Method, message: &Bytes) -> String {
         Method::Compact => Message::decode(message).map(Op::Compaction),
         _ => return String::new(),
     };
-    op.map(|op| Shown::all([&op])).unwrap_or_default()
+    op.map(|op| RequestText::all([&op])).unwrap_or_default()
 }

@@ -1,6 +1,6 @@
-//! The services of a real member, through the client stubs but without a socket.
+//! Tests the gRPC services of a real member through tonic's clients, without a socket.
 
-mod answers;
+mod responses;
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -17,11 +17,16 @@ use tokio::time::timeout;
 use tonic::{Code, Status};
 use tower::util::BoxCloneSyncService;
 
-use super::{Body, Grpc};
-use crate::api::{Backend, Health, Limits};
-use crate::config::Comparisons;
+use super::{Body, Deadline, Grpc, check_head};
+use crate::api::{Backend, Health};
+use crate::config::CorruptionChecks;
 use crate::consensus::Settings;
 use crate::consensus::tests::Running;
+use crate::lessor::{Lessor, LessorParts};
+use crate::maintenance::{
+    CorruptionChecker, CorruptionCheckerParts, CrlExchange, CrlExchangeParts, DefragmentParts,
+    Defragmenter, DiskParts, DiskWatch,
+};
 use crate::proto::etcdserverpb::cluster_client::ClusterClient;
 use crate::proto::etcdserverpb::kv_client::KvClient;
 use crate::proto::etcdserverpb::lease_client::LeaseClient;
@@ -38,12 +43,7 @@ use crate::proto::health::HealthCheckRequest;
 use crate::proto::health::health_client::HealthClient;
 use crate::storage::disk_space::Space;
 use crate::tokens::{Passwords, Provider};
-use crate::types::clock::Clock;
 use crate::types::ids::{ClusterId, MemberId, RequestIds};
-use crate::upkeep::{
-    Comparing, ComparisonParts, CrlExchange, DefragmentParts, Defragmenter, DiskParts, DiskWatch,
-    Lessor, LessorParts, PassingParts,
-};
 use crate::watch::Hub;
 
 const LONG: Duration = Duration::from_secs(20);
@@ -62,8 +62,8 @@ impl Member {
         let dir = TempDir::new().unwrap();
         let settings = Settings::default();
         let running = Running::start(dir.path(), settings).await;
-        let (health, told) = watch::channel(Health::Serving);
-        let backend = backend(&running, told);
+        let (health, health_receiver) = watch::channel(Health::Serving);
+        let backend = backend(&running, health_receiver);
         let grpc = Grpc::start(Arc::new(backend), &running.supervisor);
         Self { running, grpc, _health: health, _dir: dir }
     }
@@ -71,7 +71,7 @@ impl Member {
     fn client(&self) -> Direct {
         let grpc = self.grpc.clone();
         let call = move |request| {
-            let reply: BoxFuture<'static, _> = grpc.call(request);
+            let reply: BoxFuture<'static, _> = grpc.call(request, Deadline::after(None));
             async move { Ok(reply.await) }
         };
         BoxCloneSyncService::new(tower::service_fn(call))
@@ -90,32 +90,22 @@ impl Member {
         self.kv().put(request).await.unwrap().into_inner().header.unwrap().revision
     }
 
-    /// Calls a method with bytes of our own; gives back the code and the words.
+    /// Calls a method with a raw body, and returns the status code and message.
     async fn raw(&self, path: &str, headers: &[(&str, &str)], body: Vec<u8>) -> (i32, String) {
         let mut request = Request::post(path).header("content-type", "application/grpc");
         for (name, value) in headers {
             request = request.header(*name, *value);
         }
-        let response = self.grpc.call(request.body(Full::new(Bytes::from(body))).unwrap()).await;
+        let response = self
+            .grpc
+            .call(request.body(Full::new(Bytes::from(body))).unwrap(), Deadline::after(None))
+            .await;
         let (head, body) = response.into_parts();
         let trailers = body.collect().await.unwrap().trailers().cloned();
         let status = Status::from_header_map(&head.headers)
             .or_else(|| Status::from_header_map(&trailers?))
             .unwrap();
         (status.code() as i32, status.message().to_owned())
-    }
-}
-
-fn limits() -> Limits {
-    Limits {
-        max_request_bytes: 1536 << 10,
-        max_txn_ops: 128,
-        watch_progress_interval: Duration::from_secs(600),
-        election_timeout: Duration::from_secs(1),
-        range_bytes_in_flight: Limits::RANGE_BYTES_IN_FLIGHT,
-        slow_request: Duration::from_millis(300),
-        slow_apply: Duration::from_millis(100),
-        extensive_metrics: false,
     }
 }
 
@@ -139,7 +129,6 @@ fn backend(running: &Running, health: watch::Receiver<Health>) -> Backend {
         checkpoint: false,
         supervisor: running.supervisor.clone(),
         registry: running.registry.clone(),
-        clock: Clock,
     });
     let disk = DiskWatch::start(DiskParts {
         node: node.clone(),
@@ -148,16 +137,15 @@ fn backend(running: &Running, health: watch::Receiver<Health>) -> Backend {
         election: Duration::from_secs(1),
         supervisor: running.supervisor.clone(),
         registry: running.registry.clone(),
-        clock: Clock,
     });
-    let comparing = Comparing::start(ComparisonParts {
+    let corruption_checker = CorruptionChecker::start(CorruptionCheckerParts {
         node: node.clone(),
         reader: reader.clone(),
         proposer: node.proposer(),
-        when: Comparisons::default(),
+        checks: CorruptionChecks::default(),
         supervisor: running.supervisor.clone(),
     });
-    let crl_exchange = CrlExchange::start(PassingParts {
+    let crl_exchange = CrlExchange::start(CrlExchangeParts {
         node: node.clone(),
         credentials: Vec::new(),
         supervisor: running.supervisor.clone(),
@@ -173,18 +161,20 @@ fn backend(running: &Running, health: watch::Receiver<Health>) -> Backend {
         reader,
         lessor,
         defragmenter: defragmenter(running),
-        comparing,
+        corruption_checker,
         crl_exchange,
         provider: Provider::Simple(running.reader.tokens()),
         passwords: Passwords::new(4),
         certificates_name_users: false,
         ids: RequestIds::new(MemberId(1), 1),
-        limits: limits(),
+        settings: crate::config::Member::default(),
+        tracer: None,
         health,
         disk,
         registry: running.registry.clone(),
         hashes: Arc::new(tokio::sync::Semaphore::new(Backend::HASHES)),
         snapshots: Arc::new(tokio::sync::Semaphore::new(Backend::SNAPSHOTS)),
+        measures_snapshots: false.into(),
     }
 }
 
@@ -196,7 +186,7 @@ fn create(request: WatchCreateRequest) -> WatchRequest {
     WatchRequest { request_union: Some(RequestUnion::CreateRequest(request)) }
 }
 
-fn words<T: std::fmt::Debug>(result: Result<T, Status>) -> (Code, String) {
+fn code_and_message<T: std::fmt::Debug>(result: Result<T, Status>) -> (Code, String) {
     let status = result.unwrap_err();
     (status.code(), status.message().to_owned())
 }
@@ -206,11 +196,11 @@ async fn what_is_put_is_read_with_a_full_header() {
     let member = Member::start().await;
     let mut kv = member.kv();
     assert_eq!(member.put("a", "1").await, 2);
-    let answer = kv.range(range("a", "")).await.unwrap().into_inner();
-    let header = answer.header.unwrap();
+    let response = kv.range(range("a", "")).await.unwrap().into_inner();
+    let header = response.header.unwrap();
     assert_eq!((header.cluster_id, header.member_id), (0xc1, 0x8e9e_05c5_2164_694d));
-    assert_eq!((header.revision, header.raft_term > 0, answer.count), (2, true, 1));
-    assert_eq!(answer.kvs[0].value, "1");
+    assert_eq!((header.revision, header.raft_term > 0, response.count), (2, true, 1));
+    assert_eq!(response.kvs[0].value, "1");
     let deleted = kv
         .delete_range(DeleteRangeRequest { key: "a".into(), ..Default::default() })
         .await
@@ -222,13 +212,16 @@ async fn what_is_put_is_read_with_a_full_header() {
     let compacted = kv.compact(CompactionRequest { revision: 3, physical: true });
     assert_eq!(compacted.await.unwrap().into_inner().header.unwrap().revision, 3);
     let old = kv.range(RangeRequest { revision: 2, ..range("a", "") }).await;
-    assert_eq!(words(old).1, "etcdserver: mvcc: required revision has been compacted");
-    assert_eq!(words(kv.range(range("", "")).await).1, "etcdserver: key is not provided");
+    assert_eq!(code_and_message(old).1, "etcdserver: mvcc: required revision has been compacted");
+    assert_eq!(
+        code_and_message(kv.range(range("", "")).await).1,
+        "etcdserver: key is not provided"
+    );
     member.running.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_not_understood_is_told_in_go_words() {
+async fn malformed_calls_get_grpc_go_errors() {
     let member = Member::start().await;
     let put = "/etcdserverpb.KV/Put";
     let large = [&[0][..], &2_097_153_u32.to_be_bytes(), &[0; 100]].concat();
@@ -266,13 +259,14 @@ async fn what_is_not_understood_is_told_in_go_words() {
     }
     let silent = StreamBody::new(futures::stream::pending::<Result<Frame<Bytes>, Infallible>>());
     let late = Request::post(put).header("grpc-timeout", "1m").body(silent).unwrap();
-    let late = member.grpc.call(late).await;
+    let deadline = check_head(&late).ok().unwrap();
+    let late = member.grpc.call(late, deadline).await;
     assert_eq!(late.headers()["grpc-status"], "4");
     member.running.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_member_tells_about_itself() {
+async fn member_list_status_alarms_and_health_describe_the_member() {
     let member = Member::start().await;
     let mut cluster = ClusterClient::new(member.client());
     let listed = cluster.member_list(MemberListRequest { linearizable: true }).await.unwrap();
@@ -280,39 +274,45 @@ async fn the_member_tells_about_itself() {
     assert_eq!(listed.members[0].peer_ur_ls, ["http://localhost:2380"]);
     assert_eq!(listed.header.unwrap().revision, 0);
     let added = cluster.member_add(MemberAddRequest::default()).await;
-    assert_eq!(words(added).1, "etcdserver: given member URLs are invalid");
+    assert_eq!(code_and_message(added).1, "etcdserver: given member URLs are invalid");
     let unknown = cluster.member_remove(MemberRemoveRequest { id: 9 }).await;
-    assert_eq!(words(unknown).1, "etcdserver: member not found");
+    assert_eq!(code_and_message(unknown).1, "etcdserver: member not found");
 
-    let mut care = MaintenanceClient::new(member.client());
+    let mut maintenance = MaintenanceClient::new(member.client());
     let raise = AlarmRequest { action: 1, member_id: 5, alarm: 1 };
-    assert_eq!(care.alarm(raise).await.unwrap().into_inner().alarms.len(), 1);
-    let status = care.status(StatusRequest {}).await.unwrap().into_inner();
-    assert_eq!((status.version.as_str(), status.leader), ("3.5.21", 0x8e9e_05c5_2164_694d));
+    assert_eq!(maintenance.alarm(raise).await.unwrap().into_inner().alarms.len(), 1);
+    let status = maintenance.status(StatusRequest {}).await.unwrap().into_inner();
+    assert_eq!((status.version.as_str(), status.leader), ("3.7.5", 0x8e9e_05c5_2164_694d));
     assert_eq!(status.errors, ["memberID:5 alarm:NOSPACE "]);
     assert!(status.raft_index >= status.raft_applied_index && status.raft_term > 0);
     let put = PutRequest { key: "k".into(), ..Default::default() };
-    assert_eq!(words(member.kv().put(put).await).0, Code::ResourceExhausted);
+    assert_eq!(code_and_message(member.kv().put(put).await).0, Code::ResourceExhausted);
     let clear = AlarmRequest { action: 2, ..raise };
-    assert_eq!(care.alarm(clear).await.unwrap().into_inner().alarms.len(), 1);
-    let left = care.alarm(AlarmRequest::default()).await.unwrap().into_inner();
+    assert_eq!(maintenance.alarm(clear).await.unwrap().into_inner().alarms.len(), 1);
+    let left = maintenance.alarm(AlarmRequest::default()).await.unwrap().into_inner();
     assert_eq!(left.alarms, []);
-    let odd = care.alarm(AlarmRequest { action: 9, ..raise }).await;
-    assert_eq!(words(odd).0, Code::InvalidArgument);
-    assert_eq!(care.defragment(DefragmentRequest {}).await.unwrap().into_inner().header, None);
+    let odd = maintenance.alarm(AlarmRequest { action: 9, ..raise }).await;
+    assert_eq!(code_and_message(odd).0, Code::InvalidArgument);
+    assert_eq!(
+        maintenance.defragment(DefragmentRequest {}).await.unwrap().into_inner().header,
+        None
+    );
     member.put("k", "v").await;
-    let hashed = care.hash_kv(HashKvRequest { revision: 0 }).await.unwrap().into_inner();
+    let hashed = maintenance.hash_kv(HashKvRequest { revision: 0 }).await.unwrap().into_inner();
     assert_eq!((hashed.compact_revision, hashed.header.unwrap().revision), (-1, 2));
 
     let mut health = HealthClient::new(member.client());
     let check = |service: &str| HealthCheckRequest { service: service.to_owned() };
     assert_eq!(health.check(check("")).await.unwrap().into_inner().status, 1);
-    assert_eq!(words(health.check(check("x")).await), (Code::NotFound, "unknown service".into()));
+    assert_eq!(
+        code_and_message(health.check(check("x")).await),
+        (Code::NotFound, "unknown service".into())
+    );
     member.running.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn large_ranges_and_streams_of_pieces_say_the_same() {
+async fn range_stream_returns_the_same_keys_as_range() {
     let member = Member::start().await;
     let value = "v".repeat(20_000);
     for number in 0..200 {
@@ -320,23 +320,23 @@ async fn large_ranges_and_streams_of_pieces_say_the_same() {
     }
     let whole = member.kv().range(range("k", "l")).await.unwrap().into_inner();
     assert_eq!((whole.kvs.len(), whole.count, whole.more), (200, 200, false));
-    let mut pieces = member.kv().range_stream(range("k", "l")).await.unwrap().into_inner();
+    let mut chunks = member.kv().range_stream(range("k", "l")).await.unwrap().into_inner();
     let mut merged = RangeResponse::default();
     let mut count = 0;
-    while let Some(piece) = pieces.message().await.unwrap() {
-        let piece = piece.range_response.unwrap();
-        merged.kvs.extend(piece.kvs);
-        (merged.header, merged.count) = (piece.header, piece.count);
+    while let Some(chunk) = chunks.message().await.unwrap() {
+        let chunk = chunk.range_response.unwrap();
+        merged.kvs.extend(chunk.kvs);
+        (merged.header, merged.count) = (chunk.header, chunk.count);
         count += 1;
     }
     assert_eq!(merged, whole);
-    assert!(count > 2, "{count} pieces");
+    assert!(count > 2, "{count} chunks");
     member.put("k005", "last").await;
     let by_revision = RangeRequest { sort_target: 3, ..range("k", "l") };
-    let mut pieces = member.kv().range_stream(by_revision).await.unwrap().into_inner();
-    let sorted = pieces.message().await.unwrap().unwrap().range_response.unwrap();
+    let mut chunks = member.kv().range_stream(by_revision).await.unwrap().into_inner();
+    let sorted = chunks.message().await.unwrap().unwrap().range_response.unwrap();
     assert_eq!((sorted.kvs.len(), &*sorted.kvs[199].key), (200, &b"k005"[..]));
-    assert!(pieces.message().await.unwrap().is_none());
+    assert!(chunks.message().await.unwrap().is_none());
     let sorted = RangeRequest { sort_order: 2, ..range("k", "l") };
     let refused = member.kv().range_stream(sorted).await;
     assert_eq!(refused.unwrap_err().message(), "RangeStream does not support custom sort orders");
@@ -377,11 +377,11 @@ async fn watchers_see_the_past_and_the_present_after_half_close() {
     let live = message(&mut stream).await;
     assert_eq!(live.events[0].prev_kv.as_ref().unwrap().value, "9");
     member.running.stop().await;
-    assert_eq!(words(stream.message().await).1, "etcdserver: server stopped");
+    assert_eq!(code_and_message(stream.message().await).1, "etcdserver: server stopped");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn leases_are_granted_renewed_and_looked_at() {
+async fn leases_are_granted_renewed_and_queried() {
     let member = Member::start().await;
     let mut client = LeaseClient::new(member.client());
     let granted = client.lease_grant(LeaseGrantRequest { ttl: 0, id: 0 }).await.unwrap();
@@ -389,25 +389,25 @@ async fn leases_are_granted_renewed_and_looked_at() {
     assert_eq!((granted.ttl, granted.id > 0), (2, true));
     let request = LeaseGrantRequest { ttl: 100, id: 7 };
     client.lease_grant(request).await.unwrap();
-    assert_eq!(words(client.lease_grant(request).await).0, Code::FailedPrecondition);
+    assert_eq!(code_and_message(client.lease_grant(request).await).0, Code::FailedPrecondition);
     let renewals = [7, 8].map(|id| LeaseKeepAliveRequest { id });
     let mut stream =
         client.lease_keep_alive(futures::stream::iter(renewals)).await.unwrap().into_inner();
     let mut renewed = Vec::new();
-    while let Some(answer) = timeout(LONG, stream.message()).await.unwrap().unwrap() {
-        renewed.push((answer.id, answer.ttl));
+    while let Some(response) = timeout(LONG, stream.message()).await.unwrap().unwrap() {
+        renewed.push((response.id, response.ttl));
     }
     assert_eq!(renewed, [(7, 100), (8, 0)]);
-    let look = |id| LeaseTimeToLiveRequest { id, keys: true };
-    let known = client.lease_time_to_live(look(7)).await.unwrap().into_inner();
+    let ttl_request = |id| LeaseTimeToLiveRequest { id, keys: true };
+    let known = client.lease_time_to_live(ttl_request(7)).await.unwrap().into_inner();
     assert!(known.granted_ttl == 100 && (98..=100).contains(&known.ttl));
-    let unknown = client.lease_time_to_live(look(9)).await.unwrap().into_inner();
+    let unknown = client.lease_time_to_live(ttl_request(9)).await.unwrap().into_inner();
     assert_eq!((unknown.ttl, unknown.granted_ttl), (-1, 0));
     member.running.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_that_holds_the_wrong_data_tells_none_of_it() {
+async fn a_corrupt_member_serves_no_data() {
     let member = Member::start().await;
     member.put("k", "v").await;
     let mut stream = WatchClient::new(member.client())
@@ -419,34 +419,34 @@ async fn a_member_that_holds_the_wrong_data_tells_none_of_it() {
         .unwrap()
         .into_inner();
     assert!(message(&mut stream).await.created);
-    let mut care = MaintenanceClient::new(member.client());
+    let mut maintenance = MaintenanceClient::new(member.client());
     let of = |member_id| AlarmRequest { action: 1, member_id, alarm: 2 };
     let corrupt = (Code::DataLoss, "etcdserver: corrupt cluster".to_owned());
     let put = || PutRequest { key: "k".into(), ..Default::default() };
 
-    // As long as it may be another one, reads go on.
+    // Reads are served as long as the CORRUPT alarm does not name this member.
     for other in [0, 5] {
-        care.alarm(of(other)).await.unwrap();
-        assert_eq!(words(member.kv().put(put()).await), corrupt);
+        maintenance.alarm(of(other)).await.unwrap();
+        assert_eq!(code_and_message(member.kv().put(put()).await), corrupt);
         let read = member.kv().range(range("k", "")).await.unwrap().into_inner();
         assert_eq!(read.kvs[0].value, "v");
     }
     let own = 0x8e9e_05c5_2164_694d;
-    care.alarm(of(own)).await.unwrap();
+    maintenance.alarm(of(own)).await.unwrap();
     let stale = RangeRequest { serializable: true, ..range("k", "") };
     for read in [range("k", ""), stale] {
-        assert_eq!(words(member.kv().range(read).await), corrupt);
+        assert_eq!(code_and_message(member.kv().range(read).await), corrupt);
     }
-    assert_eq!(words(member.kv().txn(TxnRequest::default()).await), corrupt);
-    let look = LeaseTimeToLiveRequest { id: 7, keys: true };
+    assert_eq!(code_and_message(member.kv().txn(TxnRequest::default()).await), corrupt);
+    let ttl_request = LeaseTimeToLiveRequest { id: 7, keys: true };
     let mut lease = LeaseClient::new(member.client());
-    assert_eq!(words(lease.lease_time_to_live(look).await), corrupt);
-    assert_eq!(words(timeout(LONG, stream.message()).await.unwrap()), corrupt);
-    // Requests that explain the alarm are answered.
-    assert!(care.status(StatusRequest {}).await.unwrap().into_inner().errors.len() == 3);
-    assert!(care.hash_kv(HashKvRequest { revision: 0 }).await.is_ok());
+    assert_eq!(code_and_message(lease.lease_time_to_live(ttl_request).await), corrupt);
+    assert_eq!(code_and_message(timeout(LONG, stream.message()).await.unwrap()), corrupt);
+    // Status and HashKV are served during a CORRUPT alarm, so that operators can diagnose it.
+    assert!(maintenance.status(StatusRequest {}).await.unwrap().into_inner().errors.len() == 3);
+    assert!(maintenance.hash_kv(HashKvRequest { revision: 0 }).await.is_ok());
     for cleared in [0, 5, own] {
-        care.alarm(AlarmRequest { action: 2, ..of(cleared) }).await.unwrap();
+        maintenance.alarm(AlarmRequest { action: 2, ..of(cleared) }).await.unwrap();
     }
     member.kv().put(put()).await.unwrap();
     assert_eq!(member.kv().range(range("k", "")).await.unwrap().into_inner().kvs[0].value, "");

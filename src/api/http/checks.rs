@@ -1,6 +1,7 @@
 //! `/livez` and `/readyz`: named checks, together or one by one, for Kubernetes probes.
 
 use std::fmt::Write;
+use std::sync::Arc;
 
 use axum::Router;
 use axum::extract::{Path, Query, State};
@@ -9,7 +10,8 @@ use axum::response::Response;
 use axum::routing::any;
 
 use super::health::{Pairs, excluded};
-use super::{Facts, answer};
+use super::respond;
+use crate::api::Backend;
 use crate::proto::etcdserverpb::AlarmType;
 use crate::telemetry::metrics::{IntCounterVec, IntGaugeVec};
 
@@ -35,12 +37,11 @@ impl Check {
     }
 }
 
-/// One of the two endpoints.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
-    /// Whether the process works at all: without quorum it still does.
+    /// `/livez`: the process works, with or without a quorum.
     Live,
-    /// Whether traffic should come here.
+    /// `/readyz`: the member should receive traffic.
     Ready,
 }
 
@@ -65,18 +66,16 @@ impl Kind {
     }
 }
 
-/// Both endpoints with their metrics.
 #[derive(Clone)]
-pub(super) struct Checks<F> {
-    facts: F,
+pub(super) struct Checks {
+    backend: Arc<Backend>,
     last: IntGaugeVec,
     count: IntCounterVec,
 }
 
-impl<F: Facts> Checks<F> {
-    /// Registers the metrics.
-    pub(super) fn new(facts: F) -> Self {
-        let registry = facts.registry();
+impl Checks {
+    pub(super) fn new(backend: Arc<Backend>) -> Self {
+        let registry = &backend.registry;
         let last = registry.gauge_vec(
             "etcd_server_healthcheck",
             "The last result of each check of /livez and /readyz: 1 is good.",
@@ -87,29 +86,28 @@ impl<F: Facts> Checks<F> {
             "How often each check of /livez and /readyz ended how.",
             &["name", "status", "type"],
         );
-        Self { facts, last, count }
+        Self { backend, last, count }
     }
 
-    /// Measures for a scrape what costs nothing to look at, so that an alert does not depend on probes.
-    pub(super) fn look(&self) {
+    /// Updates the corruption check's gauge on a scrape, so that its alert works without probes.
+    pub(super) fn refresh_gauges(&self) {
         let check = Check::DataCorruption;
-        let good = !self.facts.alarms().contains(&AlarmType::Corrupt);
+        let good = !self.backend.alarms().contains(&AlarmType::Corrupt);
         let labels = [check.name(), Kind::Ready.name()];
         self.last.with_label_values(&labels).set(i64::from(good));
     }
 
-    /// The routes served.
     pub(super) fn router(self) -> Router {
         let mut router = Router::new();
         for kind in [Kind::Live, Kind::Ready] {
             let all = move |State(checks): State<Self>, method: Method, uri: Uri, query: Pairs| async move {
-                checks.answer(kind, None, &method, &uri, query).await
+                checks.serve(kind, None, &method, &uri, query).await
             };
             let one = move |State(checks): State<Self>,
                             method: Method,
                             uri: Uri,
                             Path(name): Path<String>| async move {
-                checks.answer(kind, Some(name), &method, &uri, Ok(Query(Vec::new()))).await
+                checks.serve(kind, Some(name), &method, &uri, Ok(Query(Vec::new()))).await
             };
             let root = format!("/{}", kind.name());
             router = router.route(&root, any(all)).route(&format!("{root}/{{check}}"), any(one));
@@ -117,8 +115,8 @@ impl<F: Facts> Checks<F> {
         router.with_state(self)
     }
 
-    /// Runs all checks of `kind` that are not excluded, or the one that is asked for by name.
-    async fn answer(
+    /// Runs the health check named by `only`, or else all checks of `kind` that are not excluded.
+    async fn serve(
         &self,
         kind: Kind,
         only: Option<String>,
@@ -128,14 +126,14 @@ impl<F: Facts> Checks<F> {
     ) -> Response {
         let known = |name: &str| kind.checks().iter().copied().find(|c| c.name() == name);
         let only = match only.as_deref().map(known) {
-            Some(None) => return answer::not_found(),
+            Some(None) => return respond::not_found(),
             Some(check) => check,
             None => None,
         };
         let path = uri.path();
         if method != Method::GET {
             tracing::warn!(path, "status-code" = 405, "Health request error");
-            return answer::method_not_allowed();
+            return respond::method_not_allowed();
         }
         let pairs = query.map(|Query(pairs)| pairs).unwrap_or_default();
         let excluded = excluded(&pairs);
@@ -153,32 +151,30 @@ impl<F: Facts> Checks<F> {
         let checks: Vec<Check> = kind.checks().iter().copied().filter(chosen).collect();
         let (mut lines, mut good) = self.run(kind, &checks).await;
         if kind == Kind::Ready && only.is_none() {
-            if self.facts.lacks_disk_space() && !excluded.contains(&DISK_SPACE) {
+            if self.backend.lacks_disk_space() && !excluded.contains(&DISK_SPACE) {
                 lines += "[-]disk_space failed: writes are refused until there is space\n";
                 good = false;
             }
-            // What was in use goes on, so it is no reason to send traffic elsewhere.
-            for fault in self.facts.refused_files() {
-                // Writing to a string cannot fail.
+            // Rejected certificate files do not fail the check: the previous ones stay in use.
+            for error in self.backend.refused_files() {
                 let _ = writeln!(
                     lines,
-                    "[!]certificate files refused, the last good ones are used: {fault}"
+                    "[!]certificate files refused, the last good ones are used: {error}"
                 );
             }
         }
         if !good {
             tracing::error!(path, reason = lines, "status-code" = 503, "Health check error");
-            return answer::text(StatusCode::SERVICE_UNAVAILABLE, lines + "\n");
+            return respond::text(StatusCode::SERVICE_UNAVAILABLE, lines + "\n");
         }
-        answer::text(StatusCode::OK, if verbose { lines + "ok\n" } else { String::from("ok\n") })
+        respond::text(StatusCode::OK, if verbose { lines + "ok\n" } else { String::from("ok\n") })
     }
 
-    /// One line per check, and whether all are good.
+    /// Runs `checks`. Returns one line for each, and whether all passed.
     async fn run(&self, kind: Kind, checks: &[Check]) -> (String, bool) {
         let (mut lines, mut good) = (String::new(), true);
         for check in checks {
             let (name, result) = (check.name(), self.result(*check).await);
-            // Writing to a string cannot fail.
             let _ = match &result {
                 Ok(()) => writeln!(lines, "[+]{name} ok"),
                 Err(reason) => writeln!(lines, "[-]{name} failed: {reason}"),
@@ -194,17 +190,17 @@ impl<F: Facts> Checks<F> {
 
     async fn result(&self, check: Check) -> Result<(), String> {
         match check {
-            Check::DataCorruption if self.facts.alarms().contains(&AlarmType::Corrupt) => {
+            Check::DataCorruption if self.backend.alarms().contains(&AlarmType::Corrupt) => {
                 Err(String::from("alarm activated: CORRUPT"))
             }
             Check::DataCorruption => Ok(()),
-            Check::SerializableRead => self.facts.read(false).await,
-            // etcd's one check that needs a quorum, and so the one that probes exclude to do without.
+            Check::SerializableRead => self.backend.read(false).await,
+            // The only health check that needs a quorum; probes exclude it to test one member.
             Check::LinearizableRead => {
-                self.facts.read(true).await?;
-                self.facts.commit().await
+                self.backend.read(true).await?;
+                self.backend.commit().await
             }
-            Check::NonLearner if self.facts.is_learner() => {
+            Check::NonLearner if self.backend.node.status().is_learner => {
                 Err(String::from("not supported for learner"))
             }
             Check::NonLearner => Ok(()),

@@ -1,4 +1,4 @@
-//! What a browser may ask for, checked before anything is served on a client listener.
+//! CORS and the `--host-whitelist` check, applied to every HTTP request on a client listener.
 
 use std::sync::Arc;
 
@@ -12,22 +12,23 @@ use axum::http::{HeaderValue, Method, StatusCode};
 use axum::middleware::Next;
 use axum::response::Response;
 
-use super::{Access, answer};
+use super::respond;
+use crate::api::Backend;
 use crate::transport::Identity;
 
 const ANY: &str = "*";
 
-/// Refuses hosts that are not listed, answers preflight requests, adds the CORS headers.
+/// Rejects unlisted hosts, responds to preflight requests and adds the CORS headers.
 pub(super) async fn gate(
-    State(access): State<Arc<Access>>,
+    State(backend): State<Arc<Backend>>,
     request: Request,
     next: Next,
 ) -> Response {
-    if let Err(host) = check_host(&access, &request) {
+    if let Err(host) = check_host(&backend.settings.host_whitelist, &request) {
         tracing::warn!(host, "rejecting HTTP request to prevent DNS rebinding attacks");
-        return answer::text(StatusCode::MISDIRECTED_REQUEST, refusal(&host));
+        return respond::text(StatusCode::MISDIRECTED_REQUEST, refusal(&host));
     }
-    let origin = allowed_origin(&access, &request);
+    let origin = allowed_origin(&backend.settings.cors, &request);
     let mut response = if request.method() == Method::OPTIONS {
         Response::new(Body::empty())
     } else {
@@ -44,9 +45,9 @@ pub(super) async fn gate(
     response
 }
 
-/// A page that has its own name resolve to us cannot forge the name it asks for; TLS proves it.
-fn check_host(access: &Access, request: &Request) -> Result<(), String> {
-    let list = &access.host_whitelist;
+/// Guards against DNS rebinding: a page can make its own name resolve to this server, but cannot
+/// forge the `Host` header. With TLS, the certificate already proves the name.
+fn check_host(list: &[String], request: &Request) -> Result<(), String> {
     let encrypted = request.extensions().get::<Identity>().is_some_and(|caller| caller.tls);
     if encrypted || list.is_empty() || list.iter().any(|host| host == ANY) {
         return Ok(());
@@ -63,22 +64,18 @@ fn without_port(host: &str) -> &str {
         return address;
     }
     match host.split_once(':') {
-        // More than one colon is an address without a port.
+        // More than one colon means an IPv6 address without a port.
         Some((name, port)) if !port.contains(':') => name,
         _ => host,
     }
 }
 
-fn allowed_origin(access: &Access, request: &Request) -> Option<HeaderValue> {
-    if access.cors.iter().any(|allowed| allowed == ANY) {
+fn allowed_origin(cors: &[String], request: &Request) -> Option<HeaderValue> {
+    if cors.iter().any(|allowed| allowed == ANY) {
         return Some(HeaderValue::from_static(ANY));
     }
     let origin = request.headers().get(ORIGIN)?;
-    access
-        .cors
-        .iter()
-        .any(|allowed| allowed.as_bytes() == origin.as_bytes())
-        .then(|| origin.clone())
+    cors.iter().any(|allowed| allowed.as_bytes() == origin.as_bytes()).then(|| origin.clone())
 }
 
 fn refusal(host: &str) -> String {
@@ -96,13 +93,13 @@ mod tests {
 
     #[test]
     fn a_name_counts_where_no_certificate_proves_it() {
-        let access = Access { host_whitelist: vec!["known".to_owned()], ..Access::default() };
+        let whitelist = ["known".to_owned()];
         let refused = |tls| {
             let mut request = Request::new(Body::empty());
             request.headers_mut().insert(HOST, HeaderValue::from_static("rebound"));
             let caller = Identity { certificate: None, remote: Arc::from("@"), tls };
             request.extensions_mut().insert(caller);
-            check_host(&access, &request).is_err()
+            check_host(&whitelist, &request).is_err()
         };
         assert_eq!((refused(true), refused(false)), (false, true));
     }

@@ -1,5 +1,7 @@
 //! `/health`: one verdict with a reason, for load balancers and `etcdctl endpoint health`.
 
+use std::sync::Arc;
+
 use axum::Router;
 use axum::extract::rejection::QueryRejection;
 use axum::extract::{Query, State};
@@ -8,39 +10,38 @@ use axum::response::Response;
 use axum::routing::any;
 use serde_json::json;
 
-use super::{Facts, answer};
+use super::respond;
+use crate::api::Backend;
 use crate::proto::etcdserverpb::AlarmType;
 use crate::telemetry::metrics::IntCounter;
 
-/// The endpoint with its counters.
 #[derive(Clone)]
-pub(super) struct Health<F> {
-    facts: F,
+pub(super) struct Health {
+    backend: Arc<Backend>,
     good: IntCounter,
     bad: IntCounter,
 }
 
-/// The query of a request: pairs, of which a name may come up several times.
+/// The query parameters of a request, in which a name may repeat.
 pub(super) type Pairs = Result<Query<Vec<(String, String)>>, QueryRejection>;
 
-impl<F: Facts> Health<F> {
-    /// Registers the counters.
-    pub(super) fn new(facts: F) -> Self {
-        let registry = facts.registry();
-        let good = registry.counter("etcd_server_health_success", "Good answers of /health.");
-        let bad = registry.counter("etcd_server_health_failures", "Bad answers of /health.");
-        Self { facts, good, bad }
+impl Health {
+    pub(super) fn new(backend: Arc<Backend>) -> Self {
+        let registry = &backend.registry;
+        let good =
+            registry.counter("etcd_server_health_success", "Successful responses of /health.");
+        let bad = registry.counter("etcd_server_health_failures", "Failed responses of /health.");
+        Self { backend, good, bad }
     }
 
-    /// The routes served.
     pub(super) fn router(self) -> Router {
-        Router::new().route("/health", any(answer_health::<F>)).with_state(self)
+        Router::new().route("/health", any(serve)).with_state(self)
     }
 
-    /// Alarms first, then the leader and the disk that keeps it in office, then a read and a write: the
-    /// first that fails is the reason.
+    /// Checks alarms, the leader, disk latency, a read and a commit, in this order. The first
+    /// failure is the reason.
     async fn verdict(&self, excluded: &[&str], serializable: bool) -> Result<(), String> {
-        for alarm in self.facts.alarms() {
+        for alarm in self.backend.alarms() {
             let name = alarm.as_str_name();
             if excluded.contains(&name) {
                 tracing::debug!(alarm = name, "/health excluded alarm");
@@ -50,35 +51,31 @@ impl<F: Facts> Health<F> {
             let known = matches!(alarm, AlarmType::Nospace | AlarmType::Corrupt);
             return Err(format!("ALARM {}", if known { name } else { "UNKNOWN" }));
         }
-        if !serializable && !self.facts.has_leader() {
+        if !serializable && self.backend.node.status().leader.is_none() {
             tracing::warn!("serving /health false; no leader");
             return Err(String::from("RAFT NO LEADER"));
         }
-        if let Some(took) = self.facts.slow_disk().filter(|_| !serializable) {
+        if let Some(took) = self.backend.disk.slow().filter(|_| !serializable) {
             tracing::warn!(took = ?took, "serving /health false; the disk is slow");
             return Err(format!(
                 "DISK SLOW: a sync of the log took {took:.1?}, longer than the election timeout"
             ));
         }
-        self.facts.read(!serializable).await.map_err(|error| {
+        self.backend.read(!serializable).await.map_err(|error| {
             tracing::warn!(error, "serving /health false; Range fails");
             format!("RANGE ERROR:{error}")
         })?;
         if serializable {
             return Ok(());
         }
-        self.facts.commit().await.map_err(|error| format!("RAFT NO COMMIT: {error}"))
+        self.backend.commit().await.map_err(|error| format!("RAFT NO COMMIT: {error}"))
     }
 }
 
-async fn answer_health<F: Facts>(
-    State(health): State<Health<F>>,
-    method: Method,
-    query: Pairs,
-) -> Response {
+async fn serve(State(health): State<Health>, method: Method, query: Pairs) -> Response {
     if method != Method::GET {
         tracing::warn!("status-code" = 405, "/health error");
-        return answer::method_not_allowed();
+        return respond::method_not_allowed();
     }
     let pairs = query.map(|Query(pairs)| pairs).unwrap_or_default();
     let serializable = pairs.iter().find(|(name, _)| name == "serializable");
@@ -90,15 +87,15 @@ async fn answer_health<F: Facts>(
     if verdict.is_ok() {
         health.good.inc();
         tracing::debug!("status-code" = 200, "/health OK");
-        answer::bare_text(body)
+        respond::bare_text(body)
     } else {
         health.bad.inc();
         tracing::warn!(output = body, "status-code" = 503, "/health error");
-        answer::text(StatusCode::SERVICE_UNAVAILABLE, body + "\n")
+        respond::text(StatusCode::SERVICE_UNAVAILABLE, body + "\n")
     }
 }
 
-/// The values of every `exclude` in a query.
+/// The names of the health checks to skip, from the `exclude` query parameters.
 pub(super) fn excluded(pairs: &[(String, String)]) -> Vec<&str> {
     let named = pairs.iter().filter(|(name, value)| name == "exclude" && !value.is_empty());
     named.map(|(_, value)| value.as_str()).collect()

@@ -9,57 +9,56 @@ use axum::response::Response;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 
-use super::answer;
+use super::respond;
 use crate::telemetry::metrics::{self, IntCounter, IntGauge, Registry};
 
-/// The endpoint, which counts its own use.
+/// The `/metrics` handler's own `promhttp_` metrics.
 #[derive(Clone)]
 pub(super) struct Scrapes {
     registry: Registry,
-    under_way: IntGauge,
-    answered: IntCounter,
+    in_flight: IntGauge,
+    succeeded: IntCounter,
 }
 
 impl Scrapes {
-    /// Of this node.
     pub(super) fn new(registry: &Registry) -> Self {
-        let answered = registry.counter_vec(
+        let succeeded = registry.counter_vec(
             "promhttp_metric_handler_requests_total",
             "Total number of scrapes by HTTP status code.",
             &["code"],
         );
-        // Nothing here ends in the other two, which dashboards look for.
-        let [ok, ..] = ["200", "500", "503"].map(|code| answered.with_label_values(&[code]));
+        // `/metrics` never responds with 500 or 503, but dashboards expect their series.
+        let [ok, ..] = ["200", "500", "503"].map(|code| succeeded.with_label_values(&[code]));
         Self {
             registry: registry.clone(),
-            under_way: registry.gauge(
+            in_flight: registry.gauge(
                 "promhttp_metric_handler_requests_in_flight",
                 "Current number of scrapes being served.",
             ),
-            answered: ok,
+            succeeded: ok,
         }
     }
 
     fn render(&self) -> String {
-        self.under_way.inc();
+        self.in_flight.inc();
         let text = self.registry.render();
-        self.under_way.dec();
-        self.answered.inc();
+        self.in_flight.dec();
+        self.succeeded.inc();
         text
     }
 }
 
-/// All metrics of the node, compressed if the client takes that.
+/// Renders all metrics, with gzip if the client accepts it.
 pub(super) async fn metrics(State(scrapes): State<Scrapes>, headers: HeaderMap) -> Response {
     let text = scrapes.render();
     let kind = (CONTENT_TYPE, HeaderValue::from_static(metrics::CONTENT_TYPE));
     if takes_gzip(&headers)
-        && let Ok(packed) = gzip(text.as_bytes())
+        && let Ok(compressed) = gzip(text.as_bytes())
     {
         let encoding = (CONTENT_ENCODING, HeaderValue::from_static("gzip"));
-        return answer::with(StatusCode::OK, [kind, encoding], packed);
+        return respond::with(StatusCode::OK, [kind, encoding], compressed);
     }
-    answer::with(StatusCode::OK, [kind], text)
+    respond::with(StatusCode::OK, [kind], text)
 }
 
 fn takes_gzip(headers: &HeaderMap) -> bool {
@@ -72,7 +71,7 @@ fn takes_gzip(headers: &HeaderMap) -> bool {
 }
 
 fn gzip(text: &[u8]) -> std::io::Result<Vec<u8>> {
-    // A scrape happens every few seconds: the cheapest level takes most of the gain.
+    // Scrapes are frequent, and the fastest level achieves most of the compression.
     let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
     encoder.write_all(text)?;
     encoder.finish()

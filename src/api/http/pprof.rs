@@ -1,4 +1,4 @@
-//! `/debug/pprof`: the CPU profile in the format `go tool pprof` reads, and honest refusals.
+//! `/debug/pprof`: a CPU profile for `go tool pprof`. The profiles of Go's runtime return 501.
 
 use std::time::Duration;
 
@@ -9,13 +9,13 @@ use axum::http::{HeaderName, HeaderValue, StatusCode};
 use axum::response::Response;
 use axum::routing::any;
 
-use super::answer;
 use super::health::Pairs;
+use super::respond;
 use crate::telemetry::profile;
 
-/// What a profile takes when the request does not say.
+/// The duration of a CPU profile if the request has no `seconds` parameter.
 const DEFAULT: Duration = Duration::from_secs(30);
-/// The longest profile: its samples are kept in memory until it ends.
+/// The longest duration of a profile, whose samples stay in memory until it ends.
 const LONGEST: Duration = Duration::from_secs(300);
 
 const INDEX: &str = "<html>\n<head>\n<title>/debug/pprof/</title>\n</head>\n<body>\n\
@@ -26,11 +26,11 @@ const INDEX: &str = "<html>\n<head>\n<title>/debug/pprof/</title>\n</head>\n<bod
     </ul>\n<p>Profiles of a Go runtime (heap, goroutine, threadcreate, block, mutex, allocs, trace) \
     do not exist here.</p>\n</body>\n</html>\n";
 
-/// The routes served when profiling is on.
+/// The routes of `--enable-pprof`.
 pub(crate) fn router() -> Router {
     Router::new()
         .route("/debug/pprof", any(moved))
-        .route("/debug/pprof/", any(|| async { answer::html(INDEX) }))
+        .route("/debug/pprof/", any(|| async { respond::html(INDEX) }))
         .route("/debug/pprof/cmdline", any(cmdline))
         .route("/debug/pprof/symbol", any(symbol))
         .route("/debug/pprof/profile", any(cpu))
@@ -41,16 +41,16 @@ async fn moved() -> Response {
     let to = (LOCATION, HeaderValue::from_static("/debug/pprof/"));
     let kind = (CONTENT_TYPE, HeaderValue::from_static("text/html; charset=utf-8"));
     let body = "<a href=\"/debug/pprof/\">Moved Permanently</a>.\n\n";
-    answer::with(StatusCode::MOVED_PERMANENTLY, [kind, to], body)
+    respond::with(StatusCode::MOVED_PERMANENTLY, [kind, to], body)
 }
 
 async fn cmdline() -> Response {
     let args: Vec<_> = std::env::args_os().map(|a| a.to_string_lossy().into_owned()).collect();
-    answer::text(StatusCode::OK, args.join("\0"))
+    respond::text(StatusCode::OK, args.join("\0"))
 }
 
 async fn symbol() -> Response {
-    answer::text(StatusCode::OK, "num_symbols: 0\n")
+    respond::text(StatusCode::OK, "num_symbols: 0\n")
 }
 
 async fn cpu(query: Pairs) -> Response {
@@ -72,7 +72,7 @@ async fn cpu(query: Pairs) -> Response {
                 (X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff")),
                 (CONTENT_DISPOSITION, HeaderValue::from_static("attachment; filename=\"profile\"")),
             ];
-            answer::with(StatusCode::OK, headers, profile)
+            respond::with(StatusCode::OK, headers, profile)
         }
         Err(error) => {
             let text = format!("Could not enable CPU profiling: {error}");
@@ -91,9 +91,9 @@ async fn other(Path(name): Path<String>) -> Response {
     }
 }
 
-/// A refusal marked the way `go tool pprof` looks for, so that it shows the text.
+/// An error with the header `X-Go-Pprof`, which makes `go tool pprof` print its text.
 fn refused(status: StatusCode, text: String) -> Response {
-    let mut response = answer::text(status, text + "\n");
+    let mut response = respond::text(status, text + "\n");
     let mark = HeaderName::from_static("x-go-pprof");
     response.headers_mut().insert(mark, HeaderValue::from_static("1"));
     response

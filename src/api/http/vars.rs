@@ -1,4 +1,6 @@
-//! `/debug/vars`: a few facts about the process and Raft as JSON.
+//! `/debug/vars`: process and Raft status as JSON.
+
+use std::sync::Arc;
 
 use axum::extract::State;
 use axum::http::header::CONTENT_TYPE;
@@ -6,13 +8,14 @@ use axum::http::{HeaderValue, Method, StatusCode};
 use axum::response::Response;
 use serde_json::{Value, json};
 
-use super::{Facts, answer};
+use super::respond;
+use crate::api::Backend;
 use crate::telemetry::metrics;
 
-/// The four variables of etcd; of the memory statistics only those that have a meaning here.
-pub(super) async fn vars<F: Facts>(State(facts): State<F>, method: Method) -> Response {
+/// Serves etcd's four variables. `memstats` has only the fields that apply without Go's runtime.
+pub(super) async fn vars(State(backend): State<Arc<Backend>>, method: Method) -> Response {
     if method != Method::GET {
-        return answer::method_not_allowed();
+        return respond::method_not_allowed();
     }
     let process = metrics::process();
     let cmdline: Vec<_> = std::env::args_os().map(|a| a.to_string_lossy().into_owned()).collect();
@@ -21,11 +24,11 @@ pub(super) async fn vars<F: Facts>(State(facts): State<F>, method: Method) -> Re
         ("cmdline", json!(cmdline)),
         ("file_descriptor_limit", json!(process.file_limit)),
         ("memstats", memory),
-        ("raft.status", facts.raft_status()),
+        ("raft.status", backend.raft_status()),
     ];
     let lines: Vec<String> =
         vars.iter().map(|(name, value)| format!("\"{name}\": {value}")).collect();
     let body = format!("{{\n{}\n}}\n", lines.join(",\n"));
     let kind = HeaderValue::from_static("application/json; charset=utf-8");
-    answer::with(StatusCode::OK, [(CONTENT_TYPE, kind)], body)
+    respond::with(StatusCode::OK, [(CONTENT_TYPE, kind)], body)
 }

@@ -1,5 +1,4 @@
-//! Errors in the words of etcd's gateways. That of etcd 3.5 and that of 3.6 name the parts differently; clients
-//! of either find theirs.
+//! JSON errors. The gateways of etcd 3.5 and 3.6 use different field names; both sets are sent.
 
 use axum::http::header::{CONTENT_TYPE, WWW_AUTHENTICATE};
 use axum::http::{HeaderValue, StatusCode};
@@ -7,7 +6,7 @@ use axum::response::Response;
 use serde::Serialize;
 use tonic::{Code, Status};
 
-use crate::api::http::answer;
+use crate::api::http::respond;
 
 #[derive(Serialize)]
 struct Refusal<'a> {
@@ -30,19 +29,19 @@ struct End<'a> {
     code: i32,
 }
 
-/// An answer that is an error.
+/// The HTTP response for a gRPC error.
 pub fn refuse(status: &Status) -> Response {
     refuse_with(http_status(status.code()), status)
 }
 
-/// The same with an HTTP status that no gRPC code stands for.
+/// Like [`refuse`], with an HTTP status that no gRPC code maps to.
 pub(super) fn refuse_with(http: StatusCode, status: &Status) -> Response {
     let (code, message) = (status.code() as i32, status.message());
-    // Plain structs of text cannot fail to be written.
+    // Serializing a struct of strings and numbers cannot fail.
     let body =
         serde_json::to_string(&Refusal { error: message, code, message }).unwrap_or_default();
     let kind = HeaderValue::from_static("application/json");
-    let mut response = answer::with(http, [(CONTENT_TYPE, kind)], body);
+    let mut response = respond::with(http, [(CONTENT_TYPE, kind)], body);
     if http == StatusCode::UNAUTHORIZED
         && let Ok(reason) = HeaderValue::from_str(message)
     {

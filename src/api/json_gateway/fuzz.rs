@@ -1,4 +1,4 @@
-//! The entry of the gateway for hostile bytes.
+//! The fuzz target of the JSON gateway.
 
 use std::pin::Pin;
 use std::task::{Context, Poll, Waker};
@@ -9,25 +9,28 @@ use futures::stream;
 use hyper::body::Body as _;
 use prost::encoding::{DecodeContext, decode_key, skip_field};
 
+use super::request_stream::RequestStream;
 use super::schema::METHODS;
-use super::texts::Texts;
 use crate::transport::Memory;
 use crate::types::fuzz::Seed;
 
 const LIMIT: usize = 64 << 10;
 
-/// The texts of a body for the method that the first byte names, in pieces of the length that the second says:
-/// each becomes a message of protobuf, or there is one fault.
+/// Converts a JSON body to protobuf and checks that the output is well formed. The first input byte
+/// selects the method, the second the chunk size.
 pub(crate) fn texts(bytes: &[u8]) {
     let [method, size, body @ ..] = bytes else { return };
     let Some(method) = METHODS.get(usize::from(*method) % METHODS.len()) else { return };
-    let pieces: Vec<_> = body
+    let chunks: Vec<_> = body
         .chunks(usize::from(*size).max(1))
-        .map(|piece| Ok::<_, std::io::Error>(Bytes::copy_from_slice(piece)))
+        .map(|chunk| Ok::<_, std::io::Error>(Bytes::copy_from_slice(chunk)))
         .collect();
     let account = Memory::default().account();
-    let body = Body::from_stream(stream::iter(pieces));
-    let Ok(mut texts) = Texts::new(body, method, LIMIT, super::PATIENCE, &account) else { return };
+    let body = Body::from_stream(stream::iter(chunks));
+    let Ok(mut texts) = RequestStream::new(body, method, LIMIT, super::REQUEST_TIMEOUT, &account)
+    else {
+        return;
+    };
     let mut context = Context::from_waker(Waker::noop());
     while let Poll::Ready(Some(Ok(frame))) = Pin::new(&mut texts).poll_frame(&mut context) {
         let mut message = frame.into_data().unwrap_or_default();
@@ -47,7 +50,7 @@ pub(crate) fn texts(bytes: &[u8]) {
 pub(crate) fn seeds() -> Vec<Seed> {
     let seed = |name, path: &str, text: &str| {
         let method = METHODS.iter().position(|method| method.path == path).unwrap_or_default();
-        // There are fewer methods than numbers in a byte.
+        // The method's index fits a byte: there are fewer than 256 gRPC methods.
         let number = u8::try_from(method).unwrap_or_default();
         Seed::new("json", name, [&[number, 7], text.as_bytes()].concat())
     };

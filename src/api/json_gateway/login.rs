@@ -1,16 +1,17 @@
-//! Whether the client certificate is the login of a JSON request that has no token.
+//! Decides whether the client certificate identifies the user of a JSON request without a token.
 
 use axum::http::header::{HOST, ORIGIN};
 use axum::http::request::Parts;
 
 use crate::transport::Identity;
 
-/// It is if it names a user, as over gRPC. But a browser shows its certificate for any page that asks, so another
-/// origin's request needs a token, whatever `--cors` allows.
+/// True if the certificate names a user, as over gRPC. A browser presents its certificate for any
+/// page, so a cross-origin request needs a token whatever `--cors` allows.
 pub(super) fn is_by_certificate(request: &Parts) -> bool {
     let identity = request.extensions.get::<Identity>();
     let certificate = identity.and_then(|identity| identity.certificate.as_deref());
-    certificate.is_some_and(|shown| !shown.user().is_empty()) && !is_cross_origin(request)
+    certificate.is_some_and(|certificate| !certificate.user().is_empty())
+        && !is_cross_origin(request)
 }
 
 fn is_cross_origin(request: &Parts) -> bool {

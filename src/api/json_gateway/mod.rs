@@ -1,18 +1,17 @@
-//! The JSON gateway: the client API over HTTP under `/v3/`, for scripts and for clients without gRPC.
+//! The JSON gateway: the client API over HTTP under `/v3/`, for scripts and clients without gRPC.
 //!
-//! A request becomes the gRPC request that it stands for and goes the way of all others, through
-//! [`Grpc::call`]; what comes back is written as JSON. Nothing here knows a single message: names and types
-//! are those of the `.proto` files.
+//! A request is converted to protobuf and served by [`Grpc::call`], and the response is converted
+//! back. The conversion is driven by tables generated from the `.proto` files.
 
-mod answer;
 mod error;
 #[cfg(any(test, fuzzing))]
 pub(crate) mod fuzz;
 mod login;
 mod paths;
 mod request;
+mod request_stream;
+mod response;
 mod schema;
-mod texts;
 mod websocket;
 mod writer;
 
@@ -22,7 +21,7 @@ use std::time::Duration;
 use axum::Router;
 use axum::body::Body;
 use axum::extract::{Request, State};
-use axum::http::header::{AUTHORIZATION, CONTENT_TYPE};
+use axum::http::header::{CONTENT_TYPE, HOST};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method as Verb, StatusCode};
 use axum::response::Response;
 use axum::routing::any;
@@ -30,104 +29,111 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 use tonic::Status;
 
-use answer::Answer;
 pub use error::refuse;
+use request_stream::RequestStream;
+use response::JsonBody;
 use schema::Method;
-use texts::Texts;
 
 use super::backend::Backend;
-use super::grpc::{Grpc, parse_timeout};
-use super::http::answer as http_answer;
-use super::status;
+use super::errors;
+use super::grpc::{Deadline, Grpc, parse_timeout};
+use super::http::respond;
 use crate::transport::{Departure, Memory};
 use crate::types;
 
-/// How much longer than its message a request may be: names and base64 take their room.
+/// The factor by which a JSON request may exceed the gRPC message limit, for field names and
+/// base64.
 pub const JSON_BYTES: usize = 4;
-/// How long a client may take to send a single request, and how long a request waits for its turn.
-const PATIENCE: Duration = Duration::from_secs(60);
-/// Metadata of gRPC that requests may set: behind `Grpc-Metadata-`, or by its own name where that is one of HTTP.
-const METADATA: [&str; 4] = ["authorization", "token", "hasleader", "client-api-version"];
+/// How long a client may take to send one request, and how long a request waits for a permit.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
+/// The gRPC metadata that a request may set with the prefix `Grpc-Metadata-`.
+const METADATA: [&str; 6] =
+    ["authorization", "token", "hasleader", "client-api-version", "traceparent", "tracestate"];
+/// The HTTP headers that become gRPC metadata under their own names.
+const FORWARDED: [&str; 3] = ["authorization", "traceparent", "tracestate"];
 
-/// The gRPC method that a path under `/v3/` stands for.
 pub fn rpc(path: &str) -> Option<types::method::Method> {
     paths::method(path).and_then(|method| types::method::Method::find(method.path))
 }
 
-/// The message for the method behind a path that a JSON text describes.
-///
-/// # Errors
-/// If the text is none, or there is no such method.
+/// Converts a JSON text to the protobuf request of the method at `path`.
 pub fn message(path: &str, text: &[u8]) -> Result<Vec<u8>, Status> {
     let method = paths::method(path).ok_or_else(|| Status::not_found("Not Found"))?;
     let mut out = Vec::new();
-    request::decode(method.input, text, &mut out).map_err(|error| status::invalid_json(&error))?;
+    request::decode(method.input, text, &mut out).map_err(|error| errors::invalid_json(&error))?;
     Ok(out)
 }
 
-/// The gateway of a member.
 #[derive(Clone)]
 pub struct Gateway {
     grpc: Grpc,
     backend: Arc<Backend>,
-    /// One for each request that may be under way.
-    places: Arc<Semaphore>,
-    most: u32,
+    /// One permit per concurrent request of the JSON gateway.
+    permits: Arc<Semaphore>,
+    max_requests: u32,
 }
 
 impl Gateway {
-    /// To these services, for at most so many requests at a time: etcd's gateway makes all of them over one
-    /// connection, whose limit of streams holds for them together.
-    pub fn new(grpc: Grpc, backend: Arc<Backend>, most: u32) -> Self {
-        let places = usize::try_from(most).unwrap_or(Semaphore::MAX_PERMITS);
-        let places = Arc::new(Semaphore::new(places.min(Semaphore::MAX_PERMITS)));
-        Self { grpc, backend, places, most }
+    /// `max_requests` limits concurrent requests: etcd's gateway sends all of them over one gRPC
+    /// connection, so `--max-concurrent-streams` applies to their total.
+    pub fn new(grpc: Grpc, backend: Arc<Backend>, max_requests: u32) -> Self {
+        let permits = usize::try_from(max_requests).unwrap_or(Semaphore::MAX_PERMITS);
+        let permits = Arc::new(Semaphore::new(permits.min(Semaphore::MAX_PERMITS)));
+        Self { grpc, backend, permits, max_requests }
     }
 
-    /// The routes served.
     pub fn router(self) -> Router {
         let paths = ["/v3/", "/v3/{*method}", "/v3beta/", "/v3beta/{*method}"];
         let route = |router: Router<Self>, path| router.route(path, any(serve));
         paths.into_iter().fold(Router::new(), route).with_state(self)
     }
 
-    /// A place among the requests that are under way.
-    async fn place(&self, departure: Option<&Departure>) -> Result<OwnedSemaphorePermit, Status> {
-        if let Ok(place) = Arc::clone(&self.places).try_acquire_owned() {
-            return Ok(place);
+    /// Waits until the JSON gateway's concurrency limit admits another request.
+    async fn permit(&self, departure: Option<&Departure>) -> Result<OwnedSemaphorePermit, Status> {
+        if let Ok(permit) = Arc::clone(&self.permits).try_acquire_owned() {
+            return Ok(permit);
         }
-        // What a client has asked for is not done after it gave up.
-        let _heeded = departure.map(Departure::heed);
-        let place = timeout(PATIENCE, Arc::clone(&self.places).acquire_owned()).await;
-        place.ok().and_then(Result::ok).ok_or_else(|| status::no_place_for_json(self.most))
+        // Detect a disconnect while waiting, so that an abandoned request is not executed later.
+        let _disconnect = departure.map(Departure::heed);
+        let permit = timeout(REQUEST_TIMEOUT, Arc::clone(&self.permits).acquire_owned()).await;
+        permit
+            .ok()
+            .and_then(Result::ok)
+            .ok_or_else(|| errors::too_many_json_requests(self.max_requests))
     }
 
-    async fn answer(&self, method: &'static Method, request: Request) -> Result<Response, Status> {
+    async fn call(&self, method: &'static Method, request: Request) -> Result<Response, Status> {
         let (head, body) = request.into_parts();
         let mut call = http::Request::new(());
-        *call.uri_mut() = http::Uri::from_static(method.path);
-        *call.headers_mut() = metadata(&head.headers)?;
+        *call.uri_mut() = grpc_uri(method, &head);
+        *call.headers_mut() = metadata(&head.headers);
+        let call_timeout = grpc_timeout(&head.headers)?;
         if !login::is_by_certificate(&head) {
-            // Marks a gateway's call, whose certificate names no user.
+            // grpc-gateway's marker header, which makes the gRPC layer ignore the client
+            // certificate.
             call.headers_mut().insert("grpcgateway-accept", HeaderValue::from_static("*/*"));
         }
         call.extensions_mut().extend(head.extensions.clone());
         let account = head.extensions.get().cloned().unwrap_or_else(|| Memory::default().account());
-        let limit = self.backend.limits.max_message_bytes().saturating_mul(JSON_BYTES);
-        let texts = Texts::new(body, method, limit, PATIENCE, &account)?;
-        let fault = texts.fault();
-        let body =
-            if method.takes_many { Body::new(texts) } else { Body::from(texts.only().await?) };
+        let limit = self.backend.max_message_bytes().saturating_mul(JSON_BYTES);
+        let requests = RequestStream::new(body, method, limit, REQUEST_TIMEOUT, &account)?;
+        let request_error = requests.request_error();
+        let body = if method.takes_many {
+            Body::new(requests)
+        } else {
+            Body::from(requests.only().await?)
+        };
         let departure = head.extensions.get::<Departure>();
-        let place = self.place(departure).await?;
-        let heeded = departure.filter(|_| paths::may_last(method)).map(Departure::heed);
-        let reply = self.grpc.call(call.map(|()| body)).await;
+        let permit = self.permit(departure).await?;
+        let disconnect = departure.filter(|_| paths::may_last(method)).map(Departure::heed);
+        let reply = self.grpc.call(call.map(|()| body), Deadline::after(call_timeout)).await;
         if let Some(status) = Status::from_header_map(reply.headers()) {
-            return Err(fault.get().cloned().unwrap_or(status));
+            return Err(request_error.get().cloned().unwrap_or(status));
         }
-        let mut answer = Answer::new(reply.into_body(), method, account, fault, (place, heeded));
-        answer.begin().await?;
-        let body = answer.whole().map_or_else(|| Body::new(answer), Body::from);
+        let mut json =
+            JsonBody::new(reply.into_body(), method, account, request_error, (permit, disconnect));
+        json.begin().await?;
+        let body = json.whole().map_or_else(|| Body::new(json), Body::from);
         let headers = [
             (CONTENT_TYPE, HeaderValue::from_static("application/json")),
             (
@@ -135,7 +141,7 @@ impl Gateway {
                 HeaderValue::from_static("application/grpc"),
             ),
         ];
-        Ok(http_answer::with(StatusCode::OK, headers, body))
+        Ok(respond::with(StatusCode::OK, headers, body))
     }
 }
 
@@ -148,33 +154,44 @@ async fn serve(State(gateway): State<Gateway>, mut request: Request) -> Response
         let status = Status::unimplemented("Method Not Allowed");
         error::refuse_with(StatusCode::METHOD_NOT_ALLOWED, &status)
     } else if let Some(method) = method {
-        let answer = gateway.answer(method, request).await;
-        return answer.unwrap_or_else(|status| refuse(&status));
+        let response = gateway.call(method, request).await;
+        return response.unwrap_or_else(|status| refuse(&status));
     } else {
-        let elsewhere = http_answer::moved(request.uri());
+        let elsewhere = respond::moved(request.uri());
         elsewhere.unwrap_or_else(|| refuse(&Status::not_found("Not Found")))
     };
-    texts::drain(request.into_body()).await;
+    request_stream::drain(request.into_body()).await;
     refusal
 }
 
-/// What of the headers gRPC has to know.
-fn metadata(headers: &HeaderMap) -> Result<HeaderMap, Status> {
+/// The URI of the gRPC call. It keeps the host that the client named, for the call's span.
+fn grpc_uri(method: &Method, head: &http::request::Parts) -> http::Uri {
+    let host = head.uri.authority().map(http::uri::Authority::as_str);
+    let host = host.or_else(|| head.headers.get(HOST)?.to_str().ok()).unwrap_or_default();
+    let uri = http::Uri::builder().scheme("http").authority(host).path_and_query(method.path);
+    uri.build().unwrap_or_else(|_| http::Uri::from_static(method.path))
+}
+
+/// Extracts the gRPC metadata from the HTTP headers.
+fn metadata(headers: &HeaderMap) -> HeaderMap {
     let mut metadata = HeaderMap::new();
-    if let Some(value) = headers.get(AUTHORIZATION) {
-        metadata.insert(AUTHORIZATION, value.clone());
+    for name in FORWARDED {
+        if let Some(value) = headers.get(name) {
+            metadata.insert(HeaderName::from_static(name), value.clone());
+        }
     }
     for name in METADATA {
         if let Some(value) = headers.get(format!("grpc-metadata-{name}")) {
             metadata.insert(HeaderName::from_static(name), value.clone());
         }
     }
-    if let Some(value) = headers.get("grpc-timeout") {
-        let text = value.to_str().unwrap_or_default();
-        // To etcd's gateway zero is no timeout.
-        if !parse_timeout(text).ok_or_else(|| status::invalid_timeout(text))?.is_zero() {
-            metadata.insert("grpc-timeout", value.clone());
-        }
-    }
-    Ok(metadata)
+    metadata
+}
+
+fn grpc_timeout(headers: &HeaderMap) -> Result<Option<Duration>, Status> {
+    let Some(value) = headers.get("grpc-timeout") else { return Ok(None) };
+    let text = value.to_str().unwrap_or_default();
+    let timeout = parse_timeout(text).ok_or_else(|| errors::invalid_timeout(text))?;
+    // In etcd's gateway, zero means no timeout.
+    Ok(Some(timeout).filter(|timeout| !timeout.is_zero()))
 }

@@ -1,9 +1,9 @@
-//! Where the gateway offers each method.
+//! The URL paths of the JSON gateway.
 
 use super::schema::{METHODS, Method};
 
-/// The paths below `/v3/`, with the gRPC methods behind them. What concerns leases is also where old clients
-/// look for it.
+/// Paths below `/v3/` and their gRPC methods. Some lease methods also have a legacy path below
+/// `kv/`.
 const PATHS: &[(&str, &str)] = &[
     ("kv/range", "/etcdserverpb.KV/Range"),
     ("kv/put", "/etcdserverpb.KV/Put"),
@@ -58,15 +58,15 @@ const PATHS: &[(&str, &str)] = &[
     ("election/resign", "/v3electionpb.Election/Resign"),
 ];
 
-/// Methods that wait for others, as long as it takes.
-const PATIENT: [&str; 2] = ["/v3lockpb.Lock/Lock", "/v3electionpb.Election/Campaign"];
+/// Unary methods that block on other clients without a time limit.
+const BLOCKING: [&str; 2] = ["/v3lockpb.Lock/Lock", "/v3electionpb.Election/Campaign"];
 
-/// Whether a call of the method may last until its client leaves.
+/// Whether a call of the method may last until its client disconnects.
 pub(super) fn may_last(method: &Method) -> bool {
-    method.gives_many || PATIENT.contains(&method.path)
+    method.gives_many || BLOCKING.contains(&method.path)
 }
 
-/// The method behind a path. `/v3beta/` is what clients of etcd 3.3 begin with.
+/// The method at a path. Clients of etcd 3.3 use the prefix `/v3beta/`.
 pub(super) fn method(path: &str) -> Option<&'static Method> {
     let rest = path.strip_prefix("/v3/").or_else(|| path.strip_prefix("/v3beta/"))?;
     let (_, rpc) = PATHS.iter().find(|(offered, _)| *offered == rest)?;

@@ -1,8 +1,8 @@
-//! JSON into protobuf, written as it is read: no more is held than what the client sent.
+//! Converts JSON to protobuf in one pass, without building a tree.
 //!
-//! Taken is what either gateway of etcd takes: names as in the `.proto` files or in lowerCamelCase, numbers
-//! with or without quotes, bytes in standard or URL-safe base64 with or without padding. Unknown fields
-//! are passed over; a value of the wrong kind is not.
+//! It accepts what the gateway of either etcd 3.5 or 3.6 accepts: field names as in the `.proto`
+//! files or in lowerCamelCase, numbers with or without quotes, and standard or URL-safe base64 with
+//! or without padding. Unknown fields are ignored; a value of the wrong type is an error.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -20,14 +20,11 @@ use super::schema::{Field, Kind, Message};
 const LENIENT: GeneralPurposeConfig = GeneralPurposeConfig::new()
     .with_decode_allow_trailing_bits(true)
     .with_decode_padding_mode(DecodePaddingMode::Indifferent);
-/// Characters of a wrong value that its sender is shown.
+/// How many characters of an invalid string an error quotes.
 const SHOWN: usize = 40;
 
-/// Appends the message that a JSON text describes. What follows the text is not looked at, and no text at all
-/// is an empty message.
-///
-/// # Errors
-/// If it is no JSON, or holds what the message cannot.
+/// Appends the protobuf encoding of a JSON text. Trailing input is ignored, and empty input is an
+/// empty message.
 pub(super) fn decode(
     message: &'static Message,
     text: &[u8],
@@ -39,7 +36,7 @@ pub(super) fn decode(
     serde_json::Deserializer::from_slice(text).deserialize_any(Object { message, out })
 }
 
-/// The fields of a message.
+/// A serde visitor that encodes a JSON object as `message`.
 struct Object<'a> {
     message: &'static Message,
     out: &'a mut Vec<u8>,
@@ -78,7 +75,8 @@ impl<'de> Visitor<'de> for Object<'_> {
     }
 }
 
-/// What a field or one place of its list holds; `false` if that is null, which stands for nothing.
+/// A serde visitor that encodes one field or list element. It yields `false` for `null`, which
+/// leaves the field unset.
 struct Value<'a> {
     field: &'static Field,
     is_element: bool,
@@ -86,7 +84,7 @@ struct Value<'a> {
 }
 
 impl Value<'_> {
-    /// What the field holds, if a single value belongs here.
+    /// The protobuf type of the expected JSON value; `None` where a JSON array is expected.
     fn kind(&self) -> Option<Kind> {
         (self.is_element || !self.field.is_list).then_some(self.field.kind)
     }
@@ -104,7 +102,7 @@ impl Value<'_> {
         true
     }
 
-    /// A number that may be too large for the field, or not wanted at all.
+    /// Encodes an integer, checking the field's type and range.
     fn whole<E: Error>(self, number: i128, got: Unexpected<'_>) -> Result<bool, E> {
         let bits = match self.kind() {
             Some(Kind::Enum(_)) => i32::try_from(number).ok().map(i64::from),
@@ -219,15 +217,15 @@ impl<'de> Visitor<'de> for Value<'_> {
     }
 }
 
-/// A number such as `1.0` or `1e3`. Above 2^53 neighbouring integers have the same value, so none is taken.
+/// The integer value of a float such as `1.0` or `1e3`. Values above 2^53 are rejected as inexact.
 fn without_fraction(value: f64) -> Option<i128> {
     const EXACT: f64 = 9_007_199_254_740_992.0;
     let is_whole = value.fract() == 0.0 && value.abs() <= EXACT;
-    #[expect(clippy::cast_possible_truncation, reason = "the range was looked at")]
+    #[expect(clippy::cast_possible_truncation, reason = "the range was checked")]
     is_whole.then_some(value as i128)
 }
 
-/// Line breaks inside are what `base64` puts there.
+/// Decodes base64, ignoring the line breaks that the `base64` tool inserts.
 fn from_base64(text: &str) -> Option<Vec<u8>> {
     let is_break = |c| c == '\n' || c == '\r';
     let text =
@@ -293,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_named_with_its_place() {
+    fn errors_name_the_field_and_the_position() {
         for (text, fault) in [
             (
                 r#"{"limit":"x"}"#,

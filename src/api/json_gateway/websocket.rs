@@ -1,10 +1,10 @@
-//! Websockets: by them pages in a browser watch, which cannot send the requests of a stream one by one otherwise.
+//! WebSockets (RFC 6455), which let browsers stream requests, as for a watch.
 //!
-//! A websocket stands for one POST to its path. What the page sends is the body, and each line of the answer is a
-//! message.
+//! A WebSocket stands for one POST to its path: the client's messages form the request body, and
+//! each line of the response is a message.
 
-mod conversation;
-mod intake;
+mod charged_stream;
+mod session;
 
 use axum::body::Body;
 use axum::extract::Request;
@@ -21,20 +21,20 @@ use tonic::Status;
 
 use super::schema::Method;
 use super::{Gateway, JSON_BYTES, error};
-use crate::api::http::answer;
-use crate::api::status;
+use crate::api::errors;
+use crate::api::http::respond;
 use crate::transport::{Departure, Memory, Takeover};
-use conversation::{Conversation, SILENCE};
+use session::{IDLE_TIMEOUT, Session};
 
-/// What servers put behind the client's key.
+/// The GUID that is appended to the client's key (RFC 6455, section 1.3).
 const SUFFIX: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 const KEY_BYTES: usize = 16;
-/// The sub-protocol by which a page shows its token: it can set no other header.
+/// The subprotocol that carries an auth token, since browsers cannot set other headers on a
+/// WebSocket.
 const BEARER: &str = "Bearer";
-/// The other way: a cookie that a login page has left.
+/// The cookie that may carry a WebSocket client's auth token.
 const COOKIE_NAME: &str = "token=";
 
-/// Whether the client wants a websocket.
 pub(super) fn is_wanted(headers: &HeaderMap) -> bool {
     let lists = |name: HeaderName, wanted: &str| {
         let values = headers.get_all(name).iter().filter_map(|value| value.to_str().ok());
@@ -45,54 +45,51 @@ pub(super) fn is_wanted(headers: &HeaderMap) -> bool {
     lists(CONNECTION, "upgrade") && lists(UPGRADE, "websocket")
 }
 
-/// Makes the connection a websocket for this method.
-///
-/// # Errors
-/// If the request is not as RFC 6455 has it.
+/// Performs the opening handshake and upgrades the connection (RFC 6455, section 4.2).
 pub(super) fn accept(
     gateway: &Gateway,
     method: &'static Method,
     request: &mut Request,
 ) -> Result<Response, Status> {
     let key = key(request)?;
-    let mut asked = http::Request::new(());
-    *asked.headers_mut() = request.headers().clone();
-    *asked.extensions_mut() = request.extensions().clone();
-    // Frames tell when the page leaves.
-    asked.extensions_mut().remove::<Departure>();
-    let Some(takeover) = asked.extensions_mut().remove::<Takeover>() else {
-        return Err(status::no_websocket("come by HTTP/1.1"));
+    let mut call = http::Request::new(());
+    *call.headers_mut() = request.headers().clone();
+    *call.extensions_mut() = request.extensions().clone();
+    // A WebSocket client's disconnect is detected by reading frames, not by the HTTP layer.
+    call.extensions_mut().remove::<Departure>();
+    let Some(takeover) = call.extensions_mut().remove::<Takeover>() else {
+        return Err(errors::no_websocket("come by HTTP/1.1"));
     };
-    let headers = asked.headers_mut();
+    let headers = call.headers_mut();
     let protocol = headers.get(SEC_WEBSOCKET_PROTOCOL).and_then(|value| value.to_str().ok());
     let shows_token = protocol.is_some_and(|protocol| protocol.starts_with(BEARER));
     if let Some(token) = token(headers) {
         headers.insert(AUTHORIZATION, token);
     }
 
-    let extensions = asked.extensions();
-    let conversation = Conversation {
+    let extensions = call.extensions();
+    let session = Session {
         account: extensions.get().cloned().unwrap_or_else(|| Memory::default().account()),
-        limit: gateway.backend.limits.max_message_bytes().saturating_mul(JSON_BYTES),
+        limit: gateway.backend.max_message_bytes().saturating_mul(JSON_BYTES),
         takes_many: method.takes_many,
-        silence: SILENCE,
+        idle_timeout: IDLE_TIMEOUT,
     };
     let gateway = gateway.clone();
     takeover.plan(request, move |stream, stop| {
-        conversation.hold(stream, stop, async move |body: Body| {
-            let answer = gateway.answer(method, asked.map(|()| body)).await;
-            answer.unwrap_or_else(|status| error::refuse(&status)).into_body()
+        session.run(stream, stop, async move |body: Body| {
+            let result = gateway.call(method, call.map(|()| body)).await;
+            result.unwrap_or_else(|status| error::refuse(&status)).into_body()
         })
     });
 
     let accepted =
-        HeaderValue::from_str(&accepted(&key)).map_err(|error| status::internal(&error))?;
+        HeaderValue::from_str(&accepted(&key)).map_err(|error| errors::internal(&error))?;
     let headers = [
         (UPGRADE, HeaderValue::from_static("websocket")),
         (CONNECTION, HeaderValue::from_static("Upgrade")),
         (SEC_WEBSOCKET_ACCEPT, accepted),
     ];
-    let mut response = answer::with(StatusCode::SWITCHING_PROTOCOLS, headers, Body::empty());
+    let mut response = respond::with(StatusCode::SWITCHING_PROTOCOLS, headers, Body::empty());
     if shows_token {
         let protocol = HeaderValue::from_static(BEARER);
         response.headers_mut().insert(SEC_WEBSOCKET_PROTOCOL, protocol);
@@ -100,28 +97,28 @@ pub(super) fn accept(
     Ok(response)
 }
 
-/// The client's key, if all is in order.
+/// Validates the handshake request and returns its `Sec-WebSocket-Key`.
 fn key(request: &Request) -> Result<String, Status> {
     let header = |name| request.headers().get(name).and_then(|value| value.to_str().ok());
     if request.method() != Verb::GET {
-        return Err(status::no_websocket("begin with GET"));
+        return Err(errors::no_websocket("begin with GET"));
     }
     if header(SEC_WEBSOCKET_VERSION) != Some("13") {
-        return Err(status::no_websocket("have the header Sec-WebSocket-Version: 13"));
+        return Err(errors::no_websocket("have the header Sec-WebSocket-Version: 13"));
     }
     let key = header(SEC_WEBSOCKET_KEY).unwrap_or_default();
     if STANDARD.decode(key).is_ok_and(|bytes| bytes.len() == KEY_BYTES) {
         return Ok(key.to_owned());
     }
-    Err(status::no_websocket("have 16 bytes in base64 as the header Sec-WebSocket-Key"))
+    Err(errors::no_websocket("have 16 bytes in base64 as the header Sec-WebSocket-Key"))
 }
 
-/// What proves that the server understood.
+/// Computes `Sec-WebSocket-Accept`.
 fn accepted(key: &str) -> String {
     STANDARD.encode(Sha1::digest([key, SUFFIX].concat()))
 }
 
-/// The token that a page shows in one of the ways it has.
+/// The auth token from the cookie or the subprotocol.
 fn token(headers: &HeaderMap) -> Option<HeaderValue> {
     let cookies = headers.get_all(COOKIE).iter().filter_map(|value| value.to_str().ok());
     let cookie = cookies
@@ -138,7 +135,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_is_answered_as_in_the_standard() {
+    fn the_accept_key_follows_rfc_6455() {
         assert_eq!(accepted("dGhlIHNhbXBsZSBub25jZQ=="), "s3pPLMBiTxaQ9kYGzzhZRbK+xOo=");
     }
 

@@ -1,4 +1,5 @@
-//! Protobuf into JSON, piece by piece: of an answer of any size only the piece in hand is there twice.
+//! Converts protobuf to JSON incrementally, so that only the current chunk of a response is in
+//! memory twice.
 
 use std::io::Write;
 
@@ -9,34 +10,33 @@ use prost::encoding::{WireType, decode_key, decode_varint};
 
 use super::schema::{Field, Kind, Message, Method};
 
-/// Flag and length before each message.
+/// The size of gRPC's message prefix: the compressed flag and the length.
 const PREFIX: usize = 5;
-/// The longest key with the longest number or length behind it.
+/// The most bytes that a protobuf tag and the varint after it can take.
 const HEAD: usize = 20;
 
-/// What comes is not what the method answers with.
 #[derive(Debug, thiserror::Error)]
-#[error("an answer cannot be read")]
+#[error("a response cannot be read")]
 pub(super) struct Malformed;
 
-/// Writes the messages that a method gives as JSON.
+/// Converts the response messages of one method to JSON.
 pub(super) struct Writer {
     method: &'static Method,
-    /// What has come and is not written.
+    /// Protobuf input that is not yet converted to JSON.
     input: BytesMut,
-    /// The message being written, and those it is in.
+    /// The stack of nested protobuf messages being converted to JSON, innermost last.
     open: Vec<Level>,
-    /// What is still to come of the bytes being written.
+    /// The remaining length of the `bytes` field being written.
     bytes: Option<usize>,
 }
 
-/// A message that has begun.
+/// A protobuf message being converted to JSON, whose closing brace is not written yet.
 struct Level {
     message: &'static Message,
-    /// Bytes to come.
+    /// The remaining encoded length of the message.
     left: usize,
     is_empty: bool,
-    /// The field whose list is open.
+    /// The number of the repeated field whose JSON array is open.
     list: Option<u32>,
 }
 
@@ -45,22 +45,19 @@ impl Writer {
         Self { method, input: BytesMut::new(), open: Vec::new(), bytes: None }
     }
 
-    /// Whether no message is written by half.
+    /// Whether the JSON writer is between two gRPC messages, with no input left over.
     pub(super) fn is_between(&self) -> bool {
         self.open.is_empty() && self.input.is_empty()
     }
 
-    /// Writes what can be written with these bytes.
-    ///
-    /// # Errors
-    /// If they make no sense.
-    pub(super) fn write(&mut self, piece: &[u8], out: &mut Vec<u8>) -> Result<(), Malformed> {
-        self.input.extend_from_slice(piece);
+    /// Converts as much of the protobuf input to JSON as has arrived.
+    pub(super) fn write(&mut self, chunk: &[u8], out: &mut Vec<u8>) -> Result<(), Malformed> {
+        self.input.extend_from_slice(chunk);
         while self.step(out)? {}
         Ok(())
     }
 
-    /// Writes one thing; `false` if more has to come first.
+    /// Writes one protobuf field or closing delimiter as JSON; `false` if more input is needed.
     fn step(&mut self, out: &mut Vec<u8>) -> Result<bool, Malformed> {
         if let Some(left) = self.bytes {
             return Ok(self.write_bytes(left, out));
@@ -140,7 +137,7 @@ impl Writer {
         }
     }
 
-    /// Three bytes are four characters, so that all but the last piece have a multiple of three.
+    /// Writes base64, in multiples of three bytes except at the end of the field.
     fn write_bytes(&mut self, left: usize, out: &mut Vec<u8>) -> bool {
         let there = left.min(self.input.len());
         let count = if there == left { there } else { there - there % 3 };
@@ -149,7 +146,7 @@ impl Writer {
         }
         let start = out.len();
         out.resize(start + count.div_ceil(3) * 4, 0);
-        // There is room for it.
+        // Base64 encoding cannot fail: `out` was just resized to fit.
         let _ = STANDARD.encode_slice(&self.input[..count], &mut out[start..]);
         self.input.advance(count);
         self.bytes = (count < left).then_some(left - count);
@@ -166,7 +163,7 @@ impl Level {
         Self { message, left, is_empty: true, list: None }
     }
 
-    /// Writes what stands before a value.
+    /// Writes the separator and the field name that precede a value.
     fn name(&mut self, field: &Field, out: &mut Vec<u8>) {
         if self.list == Some(field.number) {
             return out.push(b',');
@@ -192,20 +189,20 @@ impl Level {
 }
 
 impl Field {
-    /// Whether zero or nothing in it means something.
+    /// Whether a zero or empty value must be written: in a list or a `oneof`.
     fn is_always_written(&self) -> bool {
         self.is_list || self.choice.is_some()
     }
 }
 
-/// A key, and the number or length behind it.
+/// Decodes a protobuf tag and the varint value or length after it.
 fn head(rest: &mut &[u8]) -> Option<(u32, WireType, u64)> {
     let (number, wire) = decode_key(rest).ok()?;
     let has_number = matches!(wire, WireType::Varint | WireType::LengthDelimited);
     has_number.then(|| decode_varint(rest).ok()).flatten().map(|value| (number, wire, value))
 }
 
-/// Numbers of 64 bits are quoted: JavaScript would round them.
+/// 64-bit integers are quoted, as in protobuf's JSON mapping, because JavaScript would round them.
 fn write_number(kind: Kind, value: u64, out: &mut Vec<u8>) -> Result<(), Malformed> {
     let signed = value.cast_signed();
     let written = match kind {
@@ -238,7 +235,7 @@ mod tests {
     };
     use crate::proto::mvccpb::{Event, KeyValue};
 
-    /// The JSON of messages that come in pieces of every size.
+    /// Converts `messages` with several chunk sizes, and checks that the JSON is the same.
     fn written(path: &str, messages: &[Vec<u8>]) -> String {
         let mut bytes = Vec::new();
         for message in messages {
@@ -250,7 +247,7 @@ mod tests {
             .into_iter()
             .map(|size| {
                 let (mut writer, mut out) = (Writer::new(paths::method(path).unwrap()), Vec::new());
-                bytes.chunks(size).for_each(|piece| writer.write(piece, &mut out).unwrap());
+                bytes.chunks(size).for_each(|chunk| writer.write(chunk, &mut out).unwrap());
                 assert!(writer.is_between());
                 String::from_utf8(out).unwrap()
             })
@@ -260,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_read_as_etcds() {
+    fn responses_are_formatted_as_by_etcd() {
         let header = ResponseHeader { cluster_id: u64::MAX, revision: -1, ..Default::default() };
         let kv =
             KeyValue { key: "fo".into(), version: 1, value: "ba\0r".into(), ..Default::default() };
@@ -316,7 +313,7 @@ mod tests {
     }
 
     #[test]
-    fn lists_in_answers_hold_nothing_that_protobuf_packs() {
+    fn responses_have_no_packed_repeated_fields() {
         let mut waiting: Vec<_> = schema::METHODS.iter().map(|method| method.output).collect();
         let mut seen: Vec<&Message> = Vec::new();
         while let Some(message) = waiting.pop() {

@@ -1,9 +1,9 @@
-//! A cluster that runs becomes another one: a new data directory is filled from its snapshot, follows every change, and is
-//! complete a moment after an operator has stopped the writes of the old cluster.
+//! Live migration: fills a new data directory from a running cluster's snapshot, applies every
+//! later change, and completes shortly after an operator freezes the old cluster.
 
-mod journal;
 mod old_cluster;
 mod replay;
+mod spool;
 mod v2_api;
 mod v2_reader;
 
@@ -18,83 +18,72 @@ use tokio::task::spawn_blocking;
 use super::carried::Carried;
 use super::contents::Contents;
 use super::error::BackupError;
-use super::go_schema;
-use super::go_v2::{V2Auth, V2Content, V2Counts};
+use super::go::schema;
+use super::go::v2::{V2Auth, V2Content, V2Counts};
 use super::restore::fill;
 use crate::client::Client;
-use crate::consensus::{Member, Origin};
+use crate::consensus::{Member, RestorePoint};
 use crate::proto::authpb::{Role, User};
 use crate::state::StateMetadata;
 use crate::storage::new_data_dir::NewDataDir;
 use crate::types::identity::Identity;
 use crate::types::ids::{ClusterId, MemberId};
-use journal::Journal;
-use old_cluster::{OldCluster, Standing};
+use old_cluster::{ClusterStatus, OldCluster};
 use replay::Replay;
+use spool::Spool;
 use v2_reader::V2Reader;
 
 pub use old_cluster::{TAKEOVER, freeze};
 pub use v2_reader::V2Options;
 
-/// How often the old cluster is asked where it stands.
-const LOOK: Duration = Duration::from_millis(200);
-/// Looks between two at the users, which cost the old cluster an entry in its log.
-const LOOKS_AT_USERS: u32 = 25;
-/// Bytes of changes that are written here at once.
-const ENOUGH: u64 = 4 << 20;
+/// Interval for polling the old cluster's status.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// Status polls between two checks for changed users, each of which costs the old cluster a log
+/// entry.
+const POLLS_PER_USER_CHECK: u32 = 25;
+/// Bytes of watch events applied per batch.
+const BATCH_BYTES: u64 = 4 << 20;
 
-/// How far it is.
+/// Progress reports of a live migration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// The old cluster has so many nodes of API version 2, whose writes no freeze stops.
+    /// The old cluster has v2 nodes, whose writes a freeze does not stop.
     FoundV2(V2Counts),
-    /// A snapshot comes.
-    Receives {
-        /// So many bytes are here.
-        bytes: u64,
-        /// So many there will be.
-        all: u64,
-    },
-    /// The state is built from it.
+    /// The old cluster's snapshot is being downloaded.
+    Receives { bytes: u64, all: u64 },
+    /// The new member's state is being built from the old cluster's snapshot.
     Builds,
-    /// Changes are written as they come.
+    /// The old cluster's changes are being applied as its watch delivers them.
     Follows {
-        /// The newest revision here.
+        /// The newest revision applied locally.
         revision: i64,
-        /// The newest revision there.
+        /// The old cluster's newest revision.
         newest: i64,
     },
-    /// Everything up to a revision was compared: from now on this may take over at any time.
-    Ready {
-        /// That revision.
-        revision: i64,
-    },
-    /// The old cluster is frozen, but clients of API version 2 still write.
+    /// The history up to `revision` matches the old cluster's, which may now be frozen at any time.
+    Ready { revision: i64 },
+    /// The old cluster is frozen (refuses v3 writes), but v2 clients still write.
     WaitsForV2,
-    /// The old cluster writes nothing more.
+    /// The old cluster is frozen (refuses writes), and its last data is being copied.
     Completes,
 }
 
-/// What was taken over.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Followed {
     /// The last revision of the old cluster.
     pub revision: i64,
-    /// How many leases there are.
     pub leases: usize,
-    /// How many users there are.
     pub users: usize,
-    /// What came along, by kind.
     pub carried: Carried,
-    /// The last index of API version 2 that came along, if that was used.
+    /// The last imported v2 index, if the v2 store was used.
     pub v2_index: Option<i64>,
-    /// What [`V2Options::drop_auth`] left behind.
+    /// The v2 users and roles not migrated because of [`V2Options::drop_auth`].
     pub dropped: V2Auth,
 }
 
-/// Users and roles are in no watch, and their passwords only in a snapshot.
+/// The old cluster's users and roles. No watch reports them; only snapshots have password hashes.
 struct Users {
-    /// What the old cluster said of them before it was asked for the snapshot.
+    /// The old cluster's auth status from just before the snapshot was requested.
     state: (bool, u64),
     users: Vec<User>,
     roles: Vec<Role>,
@@ -105,41 +94,38 @@ struct Users {
 struct Follower<'a, T> {
     old: &'a OldCluster,
     v2: V2Reader<'a>,
-    /// The newest revision before the recording.
+    /// The old cluster's revision just before the watch started.
     begun: i64,
-    journal: &'a Journal,
-    /// Why no more changes come.
+    spool: &'a Spool,
+    /// The error that ended the watch on the old cluster.
     failed: &'a Mutex<Option<BackupError>>,
     new: Arc<NewDataDir>,
     stop: Arc<AtomicBool>,
-    told: T,
+    progress: T,
 }
 
-/// Fills a new data directory, for one of `members`, with what the cluster of `client` holds, until an operator
-/// lets it [`freeze`]. Each of them does so on its own, and together they are the new cluster.
-///
-/// # Errors
-/// The old cluster does not answer, has lost what is needed, or the directory cannot be written. Nothing is left behind
-/// then.
+/// Fills a new data directory for one of `members` from the cluster behind `client`, until that
+/// cluster is [frozen](freeze). Each new member runs this independently. Leaves nothing behind on
+/// failure.
 pub async fn follow(
     client: Client,
     new: NewDataDir,
     (identity, members): (Identity, Vec<Member>),
     v2: &V2Options,
     stop: &Arc<AtomicBool>,
-    told: impl FnMut(Step),
+    progress: impl FnMut(Step),
 ) -> Result<Followed, BackupError> {
     let old = OldCluster { client };
-    let begun = old.standing().await?.revision;
+    let begun = old.status().await?.revision;
     let without_v2 = V2Options::default();
     let v2 = V2Reader::new(if old.may_serve_v2().await? { v2 } else { &without_v2 });
-    let (journal, failed) = (Journal::new(new.scratch()?), Mutex::new(None));
+    let (spool, failed) = (Spool::new(new.scratch()?), Mutex::new(None));
     let (new, stop) = (Arc::new(new), Arc::clone(stop));
     let mut follower =
-        Follower { old: &old, v2, begun, journal: &journal, failed: &failed, new, stop, told };
+        Follower { old: &old, v2, begun, spool: &spool, failed: &failed, new, stop, progress };
     let recording = async {
-        // The writer of the new directory finishes first, so that nothing is left behind.
-        *failed.lock() = Some(old.record(begun, &journal).await);
+        // Only store the watch's error: the data directory's writer must finish first, to clean up.
+        *failed.lock() = Some(old.record(begun, &spool).await);
         std::future::pending().await
     };
     let following = async {
@@ -150,7 +136,8 @@ pub async fn follow(
         followed = following => followed?,
         never = recording => never,
     };
-    // Those that end at another freeze have another history: they must not take each other for one cluster.
+    // Mix the old cluster's final revision and v2 index into the cluster ID, so that members
+    // migrated at different points, which have different histories, refuse each other.
     let end = followed.revision ^ followed.v2_index.unwrap_or(0).rotate_left(32);
     let cluster = ClusterId(identity.cluster.0 ^ end.cast_unsigned());
     let identity = Identity { cluster, ..identity };
@@ -161,39 +148,39 @@ pub async fn follow(
 }
 
 impl<T: FnMut(Step)> Follower<'_, T> {
-    /// Reads a snapshot into a file that vanishes with what is returned.
+    /// Downloads a snapshot into an unlinked file, and reads its users and roles.
     async fn receive(&mut self) -> Result<(Contents, Users), BackupError> {
         let state = self.old.auth_state().await?;
         let file = self.new.scratch()?;
-        let copy = file.try_clone().map_err(BackupError::Journal)?;
-        let (told, stop) = (&mut self.told, &self.stop);
+        let copy = file.try_clone().map_err(BackupError::Spool)?;
+        let (progress, stop) = (&mut self.progress, &self.stop);
         let interrupted = async {
             while !stop.load(Ordering::Relaxed) {
-                tokio::time::sleep(LOOK).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         };
         tokio::select! {
-            received = self.old.snapshot(copy, |bytes, all| told(Step::Receives { bytes, all })) => received?,
+            received = self.old.snapshot(copy, |bytes, all| progress(Step::Receives { bytes, all })) => received?,
             () = interrupted => return Err(BackupError::Interrupted),
         };
-        // The checksum was compared on the way.
+        // Skip the snapshot's SHA-256: the download has verified it already.
         let contents = Contents::read(file, Path::new("the snapshot"), false)?;
-        go_schema::check(&contents)?;
+        schema::check(&contents)?;
         let (users, roles) = contents.users_and_roles()?;
         let (enabled, revision) = contents.auth_state()?;
         Ok((contents, Users { state, users, roles, enabled, revision }))
     }
 
-    /// Builds the state from a snapshot.
+    /// Builds the new member's state from a snapshot of the old cluster.
     async fn build(&mut self) -> Result<(Replay, Users), BackupError> {
-        // A cluster that is too old hears that first.
+        // Fail early if the old cluster is too old to report its auth status.
         self.old.auth_state().await?;
         let v2 = self.v2.inspect().await?;
         if v2.is_used {
-            (self.told)(Step::FoundV2(v2.counts()));
+            (self.progress)(Step::FoundV2(v2.counts()));
         }
         let (contents, users) = self.receive().await?;
-        (self.told)(Step::Builds);
+        (self.progress)(Step::Builds);
         let (new, stop) = (Arc::clone(&self.new), Arc::clone(&self.stop));
         let replay = blocking(move || {
             let (compacted, swept) = contents.compactions()?;
@@ -203,7 +190,8 @@ impl<T: FnMut(Step)> Follower<'_, T> {
             Replay::open(&new)
         })
         .await?;
-        // A member that lags behind may have sent it; what is missing would come only with the next write, if ever.
+        // A lagging member's snapshot may end before the watch starts; the missing revisions would
+        // otherwise show only at the next write, if ever.
         let (expected, got) = (replay.revision() + 1, self.begun + 1);
         if expected < got {
             return Err(BackupError::Gap { expected, got });
@@ -214,7 +202,7 @@ impl<T: FnMut(Step)> Follower<'_, T> {
 
     async fn follow_until_frozen(&mut self) -> Result<(Replay, Users, V2Content), BackupError> {
         let (mut replay, mut users) = self.build().await?;
-        let (mut is_compared, mut looks) = (false, 0);
+        let (mut is_compared, mut polls) = (false, 0);
         loop {
             if self.stop.load(Ordering::Relaxed) {
                 return Err(BackupError::Interrupted);
@@ -222,61 +210,62 @@ impl<T: FnMut(Step)> Follower<'_, T> {
             if let Some(error) = self.failed.lock().take() {
                 return Err(error);
             }
-            let answers = self.journal.take(ENOUGH).map_err(BackupError::Journal)?;
-            if !answers.is_empty() {
-                replay = blocking(move || replay.write(answers).map(|()| replay)).await?;
+            let responses = self.spool.take(BATCH_BYTES).map_err(BackupError::Spool)?;
+            if !responses.is_empty() {
+                replay = blocking(move || replay.write(responses).map(|()| replay)).await?;
                 continue;
             }
             if !is_compared {
                 let revision = replay.revision();
                 let Some(expected) = self.old.hash(revision, replay.compacted()).await? else {
-                    tokio::time::sleep(LOOK).await;
+                    tokio::time::sleep(POLL_INTERVAL).await;
                     continue;
                 };
                 replay =
                     blocking(move || replay.compare(revision, &expected).map(|()| replay)).await?;
-                (self.told)(Step::Ready { revision });
+                (self.progress)(Step::Ready { revision });
                 is_compared = true;
                 continue;
             }
-            let standing = match self.old.standing().await {
-                Ok(standing) => standing,
-                // It is asked again: it may be on its way to another leader.
-                Err(BackupError::Ask { .. }) => {
-                    tokio::time::sleep(LOOK).await;
+            let status = match self.old.status().await {
+                Ok(status) => status,
+                // Retry: the old cluster may be electing a leader.
+                Err(BackupError::Rpc { .. }) => {
+                    tokio::time::sleep(POLL_INTERVAL).await;
                     continue;
                 }
                 Err(error) => return Err(error),
             };
-            let (revision, newest) = (replay.revision(), standing.revision);
-            (self.told)(Step::Follows { revision, newest });
-            if standing.is_frozen
+            let (revision, newest) = (replay.revision(), status.revision);
+            (self.progress)(Step::Follows { revision, newest });
+            if status.is_frozen
                 && newest <= revision
-                && let Some(v2) = self.final_v2(standing).await?
+                && let Some(v2) = self.final_v2(status).await?
             {
                 return Ok((replay, users, v2));
             }
-            looks += 1;
-            if looks % LOOKS_AT_USERS == 0 {
+            polls += 1;
+            if polls % POLLS_PER_USER_CHECK == 0 {
                 users = self.renew(users).await?;
             }
             tokio::select! {
-                () = self.journal.grown() => {}
-                () = tokio::time::sleep(LOOK) => {}
+                () = self.spool.grown() => {}
+                () = tokio::time::sleep(POLL_INTERVAL) => {}
             }
         }
     }
 
-    /// What API version 2 holds; `None` while it changes, or if the freeze was taken back meanwhile.
-    async fn final_v2(&mut self, frozen: Standing) -> Result<Option<V2Content>, BackupError> {
+    /// Reads the old cluster's final v2 store; `None` if it still changes, or if the cluster
+    /// accepts v3 writes again.
+    async fn final_v2(&mut self, frozen: ClusterStatus) -> Result<Option<V2Content>, BackupError> {
         let Some(content) = self.v2.read_if_quiet().await? else {
-            (self.told)(Step::WaitsForV2);
+            (self.progress)(Step::WaitsForV2);
             return Ok(None);
         };
-        Ok((self.old.standing().await? == frozen).then_some(content))
+        Ok((self.old.status().await? == frozen).then_some(content))
     }
 
-    /// Reads users and roles again if they have changed.
+    /// Reads the old cluster's users and roles again if they have changed.
     async fn renew(&mut self, users: Users) -> Result<Users, BackupError> {
         if self.old.auth_state().await? == users.state {
             return Ok(users);
@@ -285,7 +274,8 @@ impl<T: FnMut(Step)> Follower<'_, T> {
         Ok(users)
     }
 
-    /// Adds what belongs to no key.
+    /// Ends the live migration: adds what no watch reports (users, leases, compaction, v2 nodes),
+    /// and starts the WAL.
     async fn complete(
         &mut self,
         mut replay: Replay,
@@ -293,13 +283,13 @@ impl<T: FnMut(Step)> Follower<'_, T> {
         v2: V2Content,
         (member, members): (MemberId, Vec<Member>),
     ) -> Result<Followed, BackupError> {
-        (self.told)(Step::Completes);
+        (self.progress)(Step::Completes);
         let Users { users, roles, enabled, revision: auth_revision, .. } =
             self.renew(users).await?;
         let (compacted, leases) = tokio::try_join!(self.old.compacted(), self.old.leases())?;
         let revision = replay.revision();
         let (term, index) = self.old.term_and_index().await?;
-        let origin = Origin::after(index, members);
+        let origin = RestorePoint::after(index, members);
         let mut metadata = StateMetadata {
             log_id: origin.log_id(),
             applied: origin.position,
@@ -328,13 +318,13 @@ impl<T: FnMut(Step)> Follower<'_, T> {
     }
 }
 
-/// Runs work that waits for the disk on a thread of its own, so that connections go on meanwhile.
+/// Runs disk-bound work on tokio's blocking pool, so that connections keep being served.
 async fn blocking<R: Send + 'static>(
     work: impl FnOnce() -> Result<R, BackupError> + Send + 'static,
 ) -> Result<R, BackupError> {
     match spawn_blocking(work).await {
         Ok(done) => done,
-        // It is never cancelled, and a panic goes on here.
+        // The task is never cancelled, so the error is a panic; propagate it.
         Err(error) => std::panic::resume_unwind(error.into_panic()),
     }
 }

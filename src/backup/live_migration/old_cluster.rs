@@ -1,4 +1,4 @@
-//! What the old cluster is asked.
+//! The RPCs that a live migration sends to the old cluster.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Response, Status, Streaming};
 
-use super::journal::Journal;
+use super::spool::Spool;
 use crate::backup::download::download;
 use crate::backup::error::BackupError;
 use crate::client::Client;
@@ -24,53 +24,48 @@ use crate::types::ids::LeaseId;
 use crate::types::range::UNBOUNDED;
 use crate::types::version::Minor;
 
-/// The member ID of the alarm that stops the writes of the old cluster. No member has it, so that operators do not take
-/// the alarm for a sign of damage.
+/// The member ID of the alarm that stops the writes of the old cluster. No member has it, so that
+/// operators do not take the alarm for a sign of damage.
 pub const TAKEOVER: u64 = u64::from_be_bytes(*b"takeover");
-/// How many leases are asked for at a time.
-const TOGETHER: usize = 64;
+/// Maximum number of concurrent `LeaseTimeToLive` requests.
+const CONCURRENT_REQUESTS: usize = 64;
 /// Pause before a broken watch is opened again.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// Where a member of the old cluster stands.
+/// The old cluster's newest revision, and whether it is frozen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Standing {
+pub(super) struct ClusterStatus {
     pub(super) revision: i64,
-    /// Whether the cluster accepts no more writes, because another one takes over.
     pub(super) is_frozen: bool,
 }
 
-/// The cluster that is followed.
+/// A client of the cluster that is being migrated.
 #[derive(Clone)]
 pub(super) struct OldCluster {
     pub(super) client: Client,
 }
 
-/// Lets a cluster refuse all writes, so that those who follow it take over. Tells its last revision.
+/// Makes a cluster refuse all writes, so that its followers can take over. Returns its last
+/// revision.
 ///
-/// The Go etcd knows no other way than the alarm CORRUPT: it goes on to answer reads and watches then, and lets no lease
-/// run out.
-///
-/// # Errors
-/// The cluster refuses or cannot be reached.
+/// The Go etcd's only means for this is the `CORRUPT` alarm, under which it still serves reads and
+/// watches, and expires no leases.
 pub async fn freeze(client: &Client) -> Result<i64, BackupError> {
     let (action, alarm) = (AlarmAction::Activate.into(), AlarmType::Corrupt.into());
     let request = AlarmRequest { action, member_id: TAKEOVER, alarm };
-    answered("stop the writes", client.maintenance().alarm(request).await)?;
+    into_body("stop the writes", client.maintenance().alarm(request).await)?;
     newest_revision(client).await
 }
 
-/// The newest revision of the whole cluster: the member that is asked first catches up with everything accepted.
+/// The cluster's newest revision, by a linearizable read.
 async fn newest_revision(client: &Client) -> Result<i64, BackupError> {
     let request = RangeRequest { key: UNBOUNDED.into(), ..RangeRequest::default() };
-    let answer = answered("ask for the last revision", client.kv().range(request).await)?;
-    Ok(answer.header.map_or(0, |header| header.revision))
+    let response = into_body("get the last revision", client.kv().range(request).await)?;
+    Ok(response.header.map_or(0, |header| header.revision))
 }
 
-/// Whether the alarms in a status say that another cluster takes over.
-///
-/// # Errors
-/// A member has found its data corrupt: what is read here may be that data.
+/// Whether a status response shows the `CORRUPT` alarm by which a migration blocks writes. Fails on
+/// a real `CORRUPT` alarm, because the data being copied may be the corrupt data.
 fn is_frozen(errors: &[String]) -> Result<bool, BackupError> {
     let sign = format!("memberID:{TAKEOVER} ");
     let mut corrupt = errors.iter().filter(|error| error.contains("alarm:CORRUPT")).peekable();
@@ -82,37 +77,40 @@ fn is_frozen(errors: &[String]) -> Result<bool, BackupError> {
     }
 }
 
-fn answered<T>(what: &'static str, answer: Result<Response<T>, Status>) -> Result<T, BackupError> {
-    let failed = |status| BackupError::Ask { what, status: Box::new(status) };
-    answer.map(Response::into_inner).map_err(failed)
+fn into_body<T>(
+    what: &'static str,
+    response: Result<Response<T>, Status>,
+) -> Result<T, BackupError> {
+    let failed = |status| BackupError::Rpc { what, status: Box::new(status) };
+    response.map(Response::into_inner).map_err(failed)
 }
 
 impl OldCluster {
-    /// Where it stands. Until it is frozen that comes from one member's memory and costs the cluster nothing.
-    pub(super) async fn standing(&self) -> Result<Standing, BackupError> {
-        let answer = self.client.maintenance().status(StatusRequest {}).await;
-        let found = answered("ask for the status", answer)?;
+    /// Polls the old cluster's revision: from one member, or linearizably once writes are blocked.
+    pub(super) async fn status(&self) -> Result<ClusterStatus, BackupError> {
+        let response = self.client.maintenance().status(StatusRequest {}).await;
+        let found = into_body("get the status", response)?;
         if is_frozen(&found.errors)? {
-            // The revision is older than the alarm beside it, and the next status may be that of a member that lags
-            // behind: writes would be missing.
+            // The status may carry a revision from before the alarm that blocked writes, or come
+            // from a lagging member. Use a linearizable read, so that no write is missed.
             let revision = newest_revision(&self.client).await?;
-            return Ok(Standing { revision, is_frozen: true });
+            return Ok(ClusterStatus { revision, is_frozen: true });
         }
         let revision = found.header.map_or(0, |header| header.revision);
-        Ok(Standing { revision, is_frozen: false })
+        Ok(ClusterStatus { revision, is_frozen: false })
     }
 
-    /// Whether it is of a release that can serve API version 2.
+    /// Whether the old cluster's release (before 3.6) can serve the v2 API.
     pub(super) async fn may_serve_v2(&self) -> Result<bool, BackupError> {
         let response = self.client.maintenance().status(StatusRequest {}).await;
-        let version = answered("ask for the status", response)?.version;
+        let version = into_body("get the status", response)?.version;
         Ok(Minor::read(&version) < Minor::read("3.6"))
     }
 
     /// The Raft term and index of one member.
     pub(super) async fn term_and_index(&self) -> Result<(u64, u64), BackupError> {
         let response = self.client.maintenance().status(StatusRequest {}).await;
-        let status = answered("ask for the status", response)?;
+        let status = into_body("get the status", response)?;
         Ok((status.raft_term, status.raft_index))
     }
 
@@ -120,78 +118,80 @@ impl OldCluster {
     pub(super) async fn snapshot(
         &self,
         file: std::fs::File,
-        told: impl FnMut(u64, u64),
+        progress: impl FnMut(u64, u64),
     ) -> Result<u64, BackupError> {
-        let answer = self.client.maintenance().snapshot(SnapshotRequest {}).await;
-        let stream = answered("ask for a snapshot", answer)?;
-        Ok(download(stream, File::from_std(file), told).await?)
+        let response = self.client.maintenance().snapshot(SnapshotRequest {}).await;
+        let stream = into_body("get a snapshot", response)?;
+        Ok(download(stream, File::from_std(file), progress).await?)
     }
 
-    /// The hash over its history up to a revision, with nothing that the compaction at `compacted` has dropped; `None` if
-    /// it can give that only for a newer revision.
+    /// The old cluster's `HashKV` up to `revision`, reflecting at least the compaction at
+    /// `compacted`. `None` if it can only hash a newer revision.
     pub(super) async fn hash(
         &self,
         revision: i64,
         compacted: i64,
     ) -> Result<Option<HashKvResponse>, BackupError> {
-        let ask =
+        let fetch =
             async |revision| self.client.maintenance().hash_kv(HashKvRequest { revision }).await;
-        // The very revision of a compaction is refused, or answered with the hash from before that compaction, unless
-        // it is asked for as the newest.
-        match ask(revision).await {
+        // At exactly the compacted revision, etcd refuses `HashKV` or returns the hash from before
+        // the compaction, unless revision 0 (newest) is requested.
+        match fetch(revision).await {
             Err(status) if status.code() == Code::OutOfRange => {}
-            Ok(answer) if compacted > 0 && answer.get_ref().compact_revision < compacted => {}
-            answer => return answered("ask for the hash", answer).map(Some),
+            Ok(response) if compacted > 0 && response.get_ref().compact_revision < compacted => {}
+            response => return into_body("get the hash", response).map(Some),
         }
-        let newest = answered("ask for the hash", ask(0).await)?;
+        let newest = into_body("get the hash", fetch(0).await)?;
         let is_same = newest.header.as_ref().is_some_and(|header| header.revision == revision);
         Ok(is_same.then_some(newest))
     }
 
-    /// Whether authentication is enabled, and how many changes of users and roles there were.
+    /// Whether authentication is enabled, and the auth revision.
     pub(super) async fn auth_state(&self) -> Result<(bool, u64), BackupError> {
-        let answer = self.client.auth().auth_status(AuthStatusRequest {}).await;
-        if answer.as_ref().is_err_and(|status| status.code() == Code::Unimplemented) {
+        let response = self.client.auth().auth_status(AuthStatusRequest {}).await;
+        if response.as_ref().is_err_and(|status| status.code() == Code::Unimplemented) {
             return Err(BackupError::TooOld);
         }
-        let status = answered("ask for the state of authentication", answer)?;
+        let status = into_body("get the state of authentication", response)?;
         Ok((status.enabled, status.auth_revision))
     }
 
     /// All leases, with the time to live they were granted.
     pub(super) async fn leases(&self) -> Result<Vec<Lease>, BackupError> {
-        let what = "ask for the leases";
-        let all = answered(what, self.client.lease().lease_leases(LeaseLeasesRequest {}).await)?;
-        let ask = |id| async move {
+        let what = "get the leases";
+        let all = into_body(what, self.client.lease().lease_leases(LeaseLeasesRequest {}).await)?;
+        let fetch = |id| async move {
             let request = LeaseTimeToLiveRequest { id, keys: false };
-            let answer = self.client.lease().lease_time_to_live(request).await;
-            let ttl = answered(what, answer)?.granted_ttl;
+            let response = self.client.lease().lease_time_to_live(request).await;
+            let ttl = into_body(what, response)?.granted_ttl;
             Ok::<_, BackupError>((ttl > 0).then_some(Lease { id: LeaseId(id), ttl, remaining: 0 }))
         };
         let ids = all.leases.into_iter().map(|lease| lease.id);
-        let asked = stream::iter(ids).map(ask).buffer_unordered(TOGETHER);
+        let fetched = stream::iter(ids).map(fetch).buffer_unordered(CONCURRENT_REQUESTS);
         let mut leases: Vec<Lease> =
-            asked.try_filter_map(|lease| async move { Ok(lease) }).try_collect().await?;
+            fetched.try_filter_map(|lease| async move { Ok(lease) }).try_collect().await?;
         leases.sort_unstable_by_key(|lease| lease.id);
         Ok(leases)
     }
 
-    /// The newest compaction, -1 for none.
+    /// The old cluster's compacted revision; -1 for none.
     pub(super) async fn compacted(&self) -> Result<i64, BackupError> {
-        let what = "ask for the compacted revision";
+        let what = "get the compacted revision";
         let key = UNBOUNDED.into();
         let first = RangeRequest { key, revision: 1, serializable: true, ..Default::default() };
         match self.client.kv().range(first).await {
             Ok(_) => return Ok(-1),
             Err(status) if status.code() == Code::OutOfRange => {}
-            Err(status) => return Err(BackupError::Ask { what, status: Box::new(status) }),
+            Err(status) => return Err(BackupError::Rpc { what, status: Box::new(status) }),
         }
-        // A watch from there on is refused with the revision; ranges are refused without it.
-        let failed = |status| BackupError::Ask { what, status: Box::new(status) };
+        // A range's error omits the compacted revision, but a watch from revision 1 reports it.
+        let failed = |status| BackupError::Rpc { what, status: Box::new(status) };
         let (_requests, mut stream) = self.watch(UNBOUNDED, b"", 1).await.map_err(failed)?;
         loop {
             match stream.message().await.map_err(failed)? {
-                Some(answer) if answer.compact_revision > 0 => return Ok(answer.compact_revision),
+                Some(response) if response.compact_revision > 0 => {
+                    return Ok(response.compact_revision);
+                }
                 Some(_) => {}
                 None => return Err(failed(Status::unavailable("the watch ended"))),
             }
@@ -209,40 +209,42 @@ impl OldCluster {
         let create = WatchCreateRequest { key, range_end, start_revision, ..Default::default() };
         let (requests, outgoing) = mpsc::channel(1);
         let request = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
-        // The channel is new and has room.
+        // Queueing the watch request cannot fail, because the channel is new.
         let _ = requests.try_send(request);
         let stream = self.client.watch().watch(ReceiverStream::new(outgoing)).await?;
         Ok((requests, stream.into_inner()))
     }
 
-    /// Keeps every change behind a revision in a journal; ends only when that is impossible.
-    pub(super) async fn record(&self, mut read: i64, journal: &Journal) -> BackupError {
+    /// Watches all keys after revision `read` and spools the events. Returns only on an
+    /// unrecoverable error.
+    pub(super) async fn record(&self, mut read: i64, spool: &Spool) -> BackupError {
         loop {
-            // A member that stops is no reason to begin again: another one, or itself later, goes on.
-            if let Err(error) = self.record_stream(&mut read, journal).await {
+            // If the member goes away, resume the watch on another member, or on the same one
+            // later.
+            if let Err(error) = self.record_stream(&mut read, spool).await {
                 return error;
             }
             tokio::time::sleep(PAUSE).await;
         }
     }
 
-    /// The same until the stream breaks.
-    async fn record_stream(&self, read: &mut i64, journal: &Journal) -> Result<(), BackupError> {
+    /// Spools the events of one watch stream until it breaks.
+    async fn record_stream(&self, read: &mut i64, spool: &Spool) -> Result<(), BackupError> {
         let Ok((_requests, mut stream)) = self.watch(UNBOUNDED, UNBOUNDED, *read + 1).await else {
             return Ok(());
         };
-        while let Ok(Some(answer)) = stream.message().await {
-            if answer.compact_revision > 0 {
-                let compacted = answer.compact_revision;
+        while let Ok(Some(response)) = stream.message().await {
+            if response.compact_revision > 0 {
+                let compacted = response.compact_revision;
                 return Err(BackupError::Overtaken { compacted, read: *read });
             }
-            if answer.canceled {
-                let status = Box::new(Status::cancelled(answer.cancel_reason));
-                return Err(BackupError::Ask { what: "watch the keys", status });
+            if response.canceled {
+                let status = Box::new(Status::cancelled(response.cancel_reason));
+                return Err(BackupError::Rpc { what: "watch the keys", status });
             }
-            let last = answer.events.last().and_then(|event| event.kv.as_ref());
+            let last = response.events.last().and_then(|event| event.kv.as_ref());
             if let Some(last) = last.map(|kv| kv.mod_revision) {
-                journal.add(&answer).map_err(BackupError::Journal)?;
+                spool.add(&response).map_err(BackupError::Spool)?;
                 *read = last;
             }
         }

@@ -1,4 +1,5 @@
-//! Changes of another cluster, made once more here: each revision is written by the same rules, and then compared.
+//! Replays another cluster's watch events through our state machine, and verifies that each
+//! revision produces the same events.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -7,9 +8,9 @@ use bytes::Bytes;
 
 use crate::backup::appender::Appender;
 use crate::backup::error::BackupError;
-use crate::backup::go_v2::V2Content;
-use crate::backup::v2_writes;
-use crate::consensus::Origin;
+use crate::backup::go::v2::V2Content;
+use crate::backup::go::v2_writes;
+use crate::consensus::RestorePoint;
 use crate::proto::etcdserverpb::request_op::Request as Inner;
 use crate::proto::etcdserverpb::{
     CompactionRequest, DeleteRangeRequest, HashKvResponse, LeaseGrantRequest, PutRequest,
@@ -28,14 +29,14 @@ use crate::telemetry::metrics::Registry;
 use crate::types::ids::LeaseId;
 use crate::types::range::KeyRange;
 
-/// Revisions written at once.
-const TOGETHER: usize = 1000;
+/// Number of the old cluster's revisions that a live migration applies per batch.
+const BATCH_REVISIONS: usize = 1000;
 
-/// The state that becomes that of the new cluster.
+/// The new cluster's state machine, while it is fed the old cluster's changes.
 pub(super) struct Replay {
     machine: Machine,
     reader: Reader,
-    /// The position of the next entry, in a log that does not exist.
+    /// Log index for the next replayed entry. The entries are applied directly, without a WAL.
     next: u64,
 }
 
@@ -44,26 +45,25 @@ impl Replay {
     pub(super) fn open(new: &NewDataDir) -> Result<Self, BackupError> {
         let engine = Engine::open(&new.state(), &engine::Options::default())?;
         let checkpoint = new.checkpoint();
-        // What the old cluster had room for has room here.
+        // Disable the quota: everything that the old cluster accepted must be accepted here.
         let options = state::Options { quota: -1, checkpoint, ..state::Options::default() };
         let (machine, reader) = Machine::open(engine, &options, &Registry::new())?;
         let next = reader.applied_index() + 1;
         Ok(Self { machine, reader, next })
     }
 
-    /// The newest revision.
     pub(super) fn revision(&self) -> i64 {
         self.reader.revision()
     }
 
-    /// Writes the events of a watch of all keys. Revisions that are there already are left out.
-    pub(super) fn write(&mut self, answers: Vec<WatchResponse>) -> Result<(), BackupError> {
+    /// Applies the events of a watch of all keys, skipping revisions that the snapshot already has.
+    pub(super) fn write(&mut self, responses: Vec<WatchResponse>) -> Result<(), BackupError> {
         let known = self.revision();
-        let events = answers.into_iter().flat_map(|answer| answer.events);
+        let events = responses.into_iter().flat_map(|response| response.events);
         let events: Vec<Event> = events.filter(|event| revision(event) > known).collect();
         let revisions: Vec<&[Event]> =
             events.chunk_by(|one, next| revision(one) == revision(next)).collect();
-        revisions.chunks(TOGETHER).try_for_each(|some| self.write_revisions(some))
+        revisions.chunks(BATCH_REVISIONS).try_for_each(|some| self.write_revisions(some))
     }
 
     fn write_revisions(&mut self, revisions: &[&[Event]]) -> Result<(), BackupError> {
@@ -79,7 +79,7 @@ impl Replay {
             let unknown = leases.filter(|id| {
                 *id != 0 && self.reader.lease(LeaseId(*id)).is_none() && granted.insert(*id)
             });
-            // Its own time is known when all leases are read at the end.
+            // Grant unknown leases a placeholder TTL; the real one is set when the migration ends.
             let grant = |id| Op::LeaseGrant(LeaseGrantRequest { id, ttl: MAX_TTL });
             let mut all: Vec<Op> = unknown.map(grant).collect();
             let success = events.iter().map(change).collect();
@@ -115,7 +115,8 @@ impl Replay {
         Ok(())
     }
 
-    /// Accepts a compaction of the old cluster, if it is new. Its records are deleted once a member runs.
+    /// Applies the old cluster's compaction, if it is new. The compacted records are deleted once a
+    /// member runs.
     pub(super) fn compact(&mut self, revision: i64) -> Result<(), BackupError> {
         if revision <= self.reader.compacted() {
             return Ok(());
@@ -128,7 +129,7 @@ impl Replay {
         self.reader.compacted()
     }
 
-    /// Compares the whole history up to the revision of the old cluster's hash.
+    /// Compares our `HashKV` at `revision` with the old cluster's.
     pub(super) fn compare(
         &mut self,
         revision: i64,
@@ -143,26 +144,25 @@ impl Replay {
         Err(BackupError::Differs { revision, why })
     }
 
-    /// How many keys exist.
     pub(super) fn keys(&self) -> u64 {
         self.reader.key_counts().0
     }
 
-    /// Fails if [`Self::write_v2`] would.
+    /// Fails if existing v3 keys would conflict with the v2 nodes that [`Self::write_v2`] adds.
     pub(super) fn check_v2(&self, content: &V2Content) -> Result<(), BackupError> {
         v2_writes::check_no_conflict(content, &self.reader)
     }
 
-    /// Adds the nodes of API version 2, and returns their leases.
+    /// Writes the old cluster's v2 nodes into the new state, and returns their leases.
     pub(super) fn write_v2(&mut self, content: &V2Content) -> Result<Vec<Lease>, BackupError> {
-        let mut last = Origin { term: 1, position: self.next - 1, members: Vec::new() };
+        let mut last = RestorePoint { term: 1, position: self.next - 1, members: Vec::new() };
         let mut appender = Appender { machine: &mut self.machine, last: &mut last };
         let leases = v2_writes::write(content, &self.reader, &mut appender)?;
         self.next = last.position + 1;
         Ok(leases)
     }
 
-    /// Completes the state and closes it.
+    /// Writes the final metadata to the migrated state machine, and closes it.
     pub(super) fn finalize(self, metadata: &StateMetadata) -> Result<(), BackupError> {
         drop(self.reader);
         Ok(self.machine.finalize(metadata)?)
@@ -173,7 +173,7 @@ fn revision(event: &Event) -> i64 {
     event.kv.as_ref().map_or(0, |kv| kv.mod_revision)
 }
 
-/// What leads to an event.
+/// The operation that produces a watch event.
 fn change(event: &Event) -> RequestOp {
     let kv = event.kv.clone().unwrap_or_default();
     let request = match event.r#type() {

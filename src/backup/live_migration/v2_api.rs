@@ -1,35 +1,32 @@
-//! Requests to API version 2 of the old cluster.
+//! HTTP requests to the old cluster's v2 API.
 
 use std::fmt::Write;
 use std::time::Duration;
 
-use axum::body::{Body, to_bytes};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use http::header::{AUTHORIZATION, HOST};
-use http::{Request, Response, StatusCode};
-use hyper::body::Incoming;
-use hyper::client::conn::{http1, http2};
-use hyper_util::rt::{TokioExecutor, TokioIo};
+use http::StatusCode;
+use http::header::AUTHORIZATION;
 use serde_json::Value;
 use tokio::time::timeout;
 
 use crate::backup::error::BackupError;
 use crate::client::Client;
+use crate::transport::http_client;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long an endpoint may take to tell its version.
+/// Timeout for detecting whether an endpoint serves the v2 API.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) struct Reply {
     pub(super) status: StatusCode,
-    /// `X-Etcd-Index`.
+    /// The value of the `X-Etcd-Index` header.
     pub(super) index: Option<i64>,
-    /// Null if it is not JSON; `None` if it did not come in time.
+    /// The v2 response's JSON body: null if it is not JSON, `None` if reading it timed out.
     pub(super) body: Option<Value>,
 }
 
-/// A member that serves version 2 from a store of its own.
+/// A Go etcd member that serves the v2 API from a separate v2 store.
 pub(super) struct V2Api<'a> {
     client: &'a Client,
     /// User and password for basic authentication.
@@ -37,7 +34,7 @@ pub(super) struct V2Api<'a> {
 }
 
 impl<'a> V2Api<'a> {
-    /// The first of the members that does; `None` if those that respond do not.
+    /// Finds the first member that serves a v2 store; `None` if the reachable ones do not.
     pub(super) async fn find(members: &'a [Client]) -> Result<Option<Self>, BackupError> {
         let mut result = Err(failed("/version", "there is no endpoint"));
         for client in members {
@@ -54,14 +51,15 @@ impl<'a> V2Api<'a> {
     }
 
     async fn is_served(&self) -> Result<bool, BackupError> {
-        // Only this program and etcd from 3.6 on tell a storage version. Neither has such a store.
+        // Only this program and etcd 3.6 or later report a storage version, and neither has a v2
+        // store.
         if self.json("/version").await?.get("storage").is_some() {
             return Ok(false);
         }
         Ok(self.get("/v2/auth/enable").await?.status != StatusCode::NOT_FOUND)
     }
 
-    /// The body of a response that must be a success.
+    /// Sends a GET and returns its JSON body; fails unless the status is a success.
     pub(super) async fn json(&self, target: &str) -> Result<Value, BackupError> {
         self.get(target).await?.success(target)
     }
@@ -70,7 +68,7 @@ impl<'a> V2Api<'a> {
         self.poll(target, REQUEST_TIMEOUT).await
     }
 
-    /// Waits at most `body_timeout` for the body, from the headers on.
+    /// Sends a GET, and waits at most `body_timeout` for the body after the headers.
     pub(super) async fn poll(
         &self,
         target: &str,
@@ -81,51 +79,29 @@ impl<'a> V2Api<'a> {
     }
 
     async fn send(&self, target: &str, body_timeout: Duration) -> Result<Reply, String> {
-        let url = &self.client.endpoints().first().ok_or("there is no endpoint")?.url;
-        let host = if url.scheme.is_unix() { "localhost" } else { url.authority.as_str() };
-        let is_tls = url.scheme.is_tls();
-        let uri = if is_tls { format!("https://{host}{target}") } else { target.to_owned() };
-        let mut request = Request::get(uri).header(HOST, host);
+        let mut request = self.client.get_request(target)?;
         if let Some((user, password)) = self.credentials {
             let encoded = STANDARD.encode(format!("{user}:{password}"));
             request = request.header(AUTHORIZATION, format!("Basic {encoded}"));
         }
         let request = request.body(String::new()).map_err(|error| error.to_string())?;
-        let io = TokioIo::new(self.client.connection().await?);
-        // The client negotiates HTTP/2 over TLS. A connection ends when its sender is dropped.
-        if is_tls {
-            let handshake = http2::handshake(TokioExecutor::new(), io).await;
-            let (mut sender, connection) = handshake.map_err(|error| error.to_string())?;
-            let reply = async move { read(sender.send_request(request).await, body_timeout).await };
-            tokio::join!(reply, connection).0
-        } else {
-            let handshake = http1::handshake(io).await;
-            let (mut sender, connection) = handshake.map_err(|error| error.to_string())?;
-            let reply = async move { read(sender.send_request(request).await, body_timeout).await };
-            tokio::join!(reply, connection).0
-        }
+        let response = http_client::send(self.client.connection().await?, request).await?;
+        let status = response.status();
+        let index = response.headers().get("x-etcd-index");
+        let index = index.and_then(|index| index.to_str().ok()?.parse().ok());
+        let body = timeout(body_timeout, http_client::read_body(response, usize::MAX)).await;
+        let body = body.ok().transpose()?;
+        let body = body.map(|body| serde_json::from_slice(body.body()).unwrap_or_default());
+        Ok(Reply { status, index, body })
     }
 }
 
-async fn read(
-    response: hyper::Result<Response<Incoming>>,
-    body_timeout: Duration,
-) -> Result<Reply, String> {
-    let (head, body) = response.map_err(|error| error.to_string())?.into_parts();
-    let index = head.headers.get("x-etcd-index").and_then(|it| it.to_str().ok()?.parse().ok());
-    let body = timeout(body_timeout, to_bytes(Body::new(body), usize::MAX)).await.ok();
-    let body = body.transpose().map_err(|error| error.to_string())?;
-    let body = body.map(|bytes| serde_json::from_slice(&bytes).unwrap_or_default());
-    Ok(Reply { status: head.status, index, body })
-}
-
 impl Reply {
-    /// etcd's number for an error.
     pub(super) fn error_code(&self) -> Option<u64> {
         self.body.as_ref()?["errorCode"].as_u64()
     }
 
-    /// The body, if this is a success with JSON.
+    /// The body of a successful JSON response; an error for any other response.
     pub(super) fn success(self, target: &str) -> Result<Value, BackupError> {
         match self.body {
             Some(body) if self.status.is_success() && body.is_object() => Ok(body),
@@ -139,13 +115,12 @@ pub(super) fn failed(target: &str, why: &str) -> BackupError {
     BackupError::V2Request { target: target.to_owned(), why: why.to_owned() }
 }
 
-/// A node's path as part of a URL.
+/// Percent-encodes a node's path for a URL.
 pub(super) fn escape(path: &str) -> String {
     path.bytes().fold(String::new(), |mut text, byte| {
         if byte.is_ascii_alphanumeric() || b"/_-.".contains(&byte) {
             text.push(byte.into());
         } else {
-            // Writing to a string does not fail.
             let _ = write!(text, "%{byte:02X}");
         }
         text

@@ -1,5 +1,5 @@
-//! Reads what a running Go etcd holds for API version 2. That is in no snapshot and no watch, and a freeze does not stop
-//! its writes.
+//! Reads a running Go etcd's v2 store over HTTP. Snapshots and v3 watches do not cover it, and a
+//! freeze does not stop its writes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -8,31 +8,33 @@ use serde::Deserialize;
 
 use super::v2_api::{V2Api, escape, failed};
 use crate::backup::error::BackupError;
-use crate::backup::go_v2::{V2Auth, V2Content, V2Node, parse_expiry};
+use crate::backup::go::v2::{V2Auth, V2Content, V2Node, parse_expiry};
 use crate::client::Client;
 
-/// How long the index must stand still before the content counts as final.
+/// How long the v2 index must stay unchanged before the contents count as final.
 const QUIET_PERIOD: Duration = Duration::from_secs(2);
-/// An event of the history follows the headers at once; the server stays silent if there is none.
+/// Wait for the body of a v2 watch. A past event follows the headers at once; without one the
+/// server stays silent.
 const EVENT_TIMEOUT: Duration = Duration::from_secs(2);
 const KEY_NOT_FOUND: u64 = 100;
 const NOT_A_DIRECTORY: u64 = 104;
 const HISTORY_CLEARED: u64 = 401;
 
-/// What to do about API version 2 of the old cluster.
+/// How a live migration treats the old cluster's v2 store.
 #[derive(Clone, Default)]
 pub struct V2Options {
-    /// A client for each member that is asked; none to leave version 2 behind.
+    /// A client for each old member whose v2 store is read; empty to migrate no v2 data.
     pub members: Vec<Client>,
-    /// User and password, for a store that users of version 2 guard.
+    /// User and password, if v2 authentication is enabled.
     pub credentials: Option<(String, String)>,
-    /// Whether those users and their roles may be left behind.
+    /// Whether v2 users and roles may be dropped.
     pub drop_auth: bool,
-    /// The paths of all hidden nodes, which no listing shows. Without them they are looked for in the history of events.
+    /// The paths of all hidden (`_`-prefixed) v2 nodes, which listings omit. If `None`, they are
+    /// searched in the v2 event history.
     pub hidden: Option<Vec<String>>,
 }
 
-/// A node in a response.
+/// A node in a v2 API response.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 struct ListedNode {
@@ -54,9 +56,9 @@ struct ListedNode {
 
 pub(super) struct V2Reader<'a> {
     options: &'a V2Options,
-    /// The paths that end in a hidden name.
+    /// The paths whose last component is hidden, that is, starts with `_`.
     hidden: BTreeSet<String>,
-    /// The index up to which the history was searched for them.
+    /// The v2 index up to which the event history was searched for hidden nodes.
     searched: i64,
     was_served: bool,
     is_used: bool,
@@ -69,7 +71,8 @@ impl<'a> V2Reader<'a> {
         Self { options, hidden, searched: 0, was_served: false, is_used: options.hidden.is_some() }
     }
 
-    /// Reads everything once, so that what would be lost is refused long before the freeze.
+    /// Reads the v2 store once, so that data that cannot be migrated is reported long before the
+    /// freeze.
     pub(super) async fn inspect(&mut self) -> Result<V2Content, BackupError> {
         let Some(api) = self.connect().await? else { return Ok(V2Content::default()) };
         let content = self.read(&api).await?;
@@ -80,7 +83,7 @@ impl<'a> V2Reader<'a> {
         }
     }
 
-    /// Reads everything; `None` if clients still write.
+    /// Reads the whole v2 store; `None` if clients are still writing to it.
     pub(super) async fn read_if_quiet(&mut self) -> Result<Option<V2Content>, BackupError> {
         let api = if self.was_served { self.connect().await? } else { None };
         let Some(api) = api else { return Ok(Some(V2Content::default())) };
@@ -134,7 +137,8 @@ impl<'a> V2Reader<'a> {
         Ok(V2Content { nodes, index, is_used: self.is_used, auth })
     }
 
-    /// Past events, unlike listings and live events, show hidden nodes. The Go etcd keeps the last thousand.
+    /// Collects hidden nodes from past events, which unlike listings and live events include them.
+    /// The Go etcd keeps the last 1000 events.
     async fn search_history(&mut self, api: &V2Api<'_>, index: i64) -> Result<(), BackupError> {
         while self.searched < index {
             let next = self.searched + 1;
@@ -150,14 +154,15 @@ impl<'a> V2Reader<'a> {
             let node = ListedNode::deserialize(&reply.success(&target)?["node"]);
             let node = node.map_err(|error| failed(&target, &error.to_string()))?;
             self.hidden.extend(hidden_prefixes(&node.key));
-            // A live event comes when the history has no more.
+            // An event after `index` happened during the search, so all past v2 events were seen.
             (self.searched, self.is_used) = (node.modified_index.clamp(next, index), true);
         }
         Ok(())
     }
 }
 
-/// Adds the node at a path and the visible ones below it, if it exists. Returns the index.
+/// Adds the node at `path` and its visible descendants to `nodes`, if it exists. Returns the v2
+/// index.
 async fn list(
     api: &V2Api<'_>,
     path: &str,
@@ -179,7 +184,7 @@ async fn list(
             modified: listed.modified_index,
             expires: expires.map_err(|why| failed(&target, &why))?,
         };
-        // The root has no key.
+        // The v2 root directory is listed without a key, and is not stored.
         if !listed.key.is_empty() {
             nodes.insert(listed.key, node);
         }
@@ -188,7 +193,7 @@ async fn list(
     index
 }
 
-/// `/a/_b` and `/a/_b/_c` for `/a/_b/_c/d`.
+/// The prefixes of a path that end in a hidden name: `/a/_b` and `/a/_b/_c` for `/a/_b/_c/d`.
 fn hidden_prefixes(path: &str) -> Vec<String> {
     let (mut prefix, mut hidden) = (String::new(), Vec::new());
     for name in path.split('/').filter(|name| !name.is_empty()) {

@@ -1,4 +1,5 @@
-//! A stopped member becomes a snapshot file. Opening a store writes to it, so the work is done on a copy.
+//! Saves a stopped member as a snapshot file. Opening a store writes to it, so the work is done on
+//! a copy.
 
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, Write};
@@ -19,9 +20,8 @@ use crate::storage::engine::{self, Engine};
 use crate::storage::wal::{Wal, WalOptions};
 use crate::telemetry::metrics::Registry;
 
-/// The state of a stopped member with its log applied, in a folder that is removed with this value.
+/// A temporary copy of a stopped member's state with its WAL applied; deleted on drop.
 pub struct MemberCopy {
-    /// Reads the state.
     pub reader: Reader,
     _machine: Machine,
     folder: WorkFolder,
@@ -31,16 +31,13 @@ struct WorkFolder(PathBuf);
 
 impl Drop for WorkFolder {
     fn drop(&mut self) {
-        // What cannot be removed still carries the name of something unfinished.
+        // If the temporary copy cannot be removed, its name still marks it as unfinished.
         let _ = fs::remove_dir_all(&self.0);
     }
 }
 
 impl MemberCopy {
-    /// Copies a member to `folder`, which must not exist. With `skip_wal` only what its state database holds is taken.
-    ///
-    /// # Errors
-    /// The member's files are damaged or do not fit together, or the copy cannot be written.
+    /// Copies a member's data to the new directory `folder`; applies its WAL unless `skip_wal`.
     pub fn new(member: &StoppedMember, folder: &Path, skip_wal: bool) -> Result<Self, BackupError> {
         let wal = if skip_wal { None } else { Some(member.wal()?) };
         DirBuilder::new().mode(0o700).create(folder).map_err(StorageError::io("create", folder))?;
@@ -48,7 +45,7 @@ impl MemberCopy {
         let (state_copy, wal_copy) = (folder.0.join("state"), folder.0.join("wal"));
         copy_folder(&member.state()?, &state_copy)?;
         let engine = Engine::open(&state_copy, &engine::Options::default())?;
-        // The quota decides responses, and nothing that is stored.
+        // Disable the quota, which affects only responses and never the stored state.
         let options = state::Options { quota: -1, ..state::Options::default() };
         let (mut machine, reader) = Machine::open(engine, &options, &Registry::new())?;
         if let Some(wal) = wal {
@@ -61,18 +58,15 @@ impl MemberCopy {
         Ok(Self { reader, _machine: machine, folder })
     }
 
-    /// Writes the snapshot durably, and returns its path in the folder of the copy.
-    ///
-    /// # Errors
-    /// The state is damaged, the file cannot be written, or `stop` was set.
+    /// Writes and syncs the snapshot file inside the copy's directory, and returns its path.
     pub fn export(&self, stop: &AtomicBool) -> Result<PathBuf, BackupError> {
         let path = self.folder.0.join("snapshot");
         let mut file = File::create(&path).map_err(StorageError::io("create", &path))?;
-        // Only a compaction at work would make it wait, and nothing drives one here.
-        let kept = self.reader.keep().now_or_never().ok_or(BackupError::Interrupted)?;
+        // Pinning the state for export waits only for a running compaction, and none runs here.
+        let guard = self.reader.keep().now_or_never().ok_or(BackupError::Interrupted)?;
         let is_wanted = || !stop.load(Ordering::Relaxed);
         let mut written: io::Result<()> = Ok(());
-        let hash = Export::measure(kept, is_wanted).and_then(|export| {
+        let hash = Export::measure(guard, is_wanted).and_then(|export| {
             export.write(|Blob { bytes, .. }| {
                 written = file.write_all(&bytes);
                 if written.is_ok() && is_wanted() { Ok(()) } else { Err(ExportError::Unwanted) }
@@ -90,10 +84,7 @@ impl MemberCopy {
     }
 }
 
-/// Saves a stopped member as the snapshot file `target`, which appears as a whole. Returns its revision.
-///
-/// # Errors
-/// As [`MemberCopy::new`] and [`MemberCopy::export`].
+/// Saves a stopped member atomically as the snapshot file `target`. Returns its revision.
 pub fn save(
     member: &StoppedMember,
     target: &Path,

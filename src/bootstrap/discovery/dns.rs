@@ -1,4 +1,4 @@
-//! The SRV records of a domain, as `--discovery-srv` names it.
+//! Discovery from the DNS SRV records of a domain (`--discovery-srv`, RFC 2782).
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -13,19 +13,19 @@ use crate::client::{Resolver, Service};
 use crate::config::Config;
 use crate::types::url::{Scheme, Url};
 
-/// How long names are looked up that do not resolve: while a machine starts, its name service may be late, and a
-/// member that is left out for that would found another cluster than the others.
-const PATIENCE: Duration = Duration::from_secs(30);
+/// How long failing DNS lookups are retried. The resolver may come up late at boot, and a member
+/// that omitted a peer for that reason would found a different cluster than the others.
+const RESOLVE_TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY: Duration = Duration::from_millis(500);
 
-/// A target of the records, or an own URL: where it is, and the addresses it stands for.
+/// An SRV target or one of this member's peer URLs, with the addresses it resolves to.
 #[derive(Clone, Debug)]
 struct Target {
     url: Url,
     addresses: BTreeSet<SocketAddr>,
 }
 
-/// The members that the records list, as `initial-cluster` names them.
+/// The members in the SRV records, in the format of `--initial-cluster`.
 pub(super) async fn members(
     config: &Config,
     domain: &str,
@@ -40,8 +40,8 @@ pub(super) async fn members(
     named(&config.member.name, targets, &own)
 }
 
-/// All targets, of members with names that do not matter.
-pub(super) async fn look(domain: &str, suffix: &str) -> Result<String, DiscoveryError> {
+/// All SRV targets in the format of `--initial-cluster`, with numbers as names.
+pub(super) async fn list_members(domain: &str, suffix: &str) -> Result<String, DiscoveryError> {
     let [secure, plain] = records(domain, suffix).await?;
     let secure = secure.iter().map(|to| url(Scheme::Https, to));
     let urls = secure.chain(plain.iter().map(|to| url(Scheme::Http, to)));
@@ -52,34 +52,36 @@ pub(super) async fn look(domain: &str, suffix: &str) -> Result<String, Discovery
         .join(","))
 }
 
-/// Asks until a server answers; that there are no records is an answer.
+/// Queries the TLS and the plain SRV records, retrying until a server responds. "No such host" is
+/// final.
 async fn records(domain: &str, suffix: &str) -> Result<[Vec<Service>; 2], DiscoveryError> {
     let resolver = Resolver::read(Path::new("/etc/resolv.conf"));
     let mut last = String::new();
-    let asked = async {
+    let call = async {
         loop {
             let [secure, plain] = match resolver.of_domain("etcd-server", domain, suffix).await {
                 Ok(found) => return Ok(found),
-                Err(faults) => faults,
+                Err(failures) => failures,
             };
-            let is_final = [&secure, &plain].iter().all(|fault| fault.ends_with("no such host"));
+            let is_final =
+                [&secure, &plain].iter().all(|failure| failure.ends_with("no such host"));
             last = format!("error querying DNS SRV records for _etcd-server-ssl {secure}; {plain}");
             if is_final {
                 return Err(DiscoveryError::NoRecords(last.clone()));
             }
-            tracing::warn!(error = last, "failed to resolve during SRV discovery; asking again");
+            tracing::warn!(error = last, "failed to resolve during SRV discovery; retrying");
             sleep(RETRY).await;
         }
     };
-    let answered = timeout(PATIENCE, asked).await;
-    answered.unwrap_or(Err(DiscoveryError::NoRecords(last)))
+    let result = timeout(RESOLVE_TIMEOUT, call).await;
+    result.unwrap_or(Err(DiscoveryError::NoRecords(last)))
 }
 
 fn url(scheme: Scheme, service: &Service) -> Url {
     Url { scheme, authority: format!("{}:{}", service.host.trim_end_matches('.'), service.port) }
 }
 
-/// The targets that have addresses, all looked up at the same time.
+/// Resolves all URLs concurrently, and omits those without an address.
 async fn resolved(urls: impl IntoIterator<Item = Url>) -> Vec<Target> {
     join_all(urls.into_iter().map(target)).await.into_iter().flatten().collect()
 }
@@ -96,7 +98,7 @@ async fn target(url: Url) -> Option<Target> {
             }
         }
     };
-    match timeout(PATIENCE, found).await {
+    match timeout(RESOLVE_TIMEOUT, found).await {
         Ok(addresses) => Some(Target { url, addresses }),
         Err(_) => {
             tracing::warn!(
@@ -108,11 +110,11 @@ async fn target(url: Url) -> Option<Target> {
     }
 }
 
-/// The targets with names: this member's own for those that it advertises, numbers for the others.
+/// Formats SRV targets as `--initial-cluster`: this member's get its name, the others get numbers.
 fn named(name: &str, targets: Vec<Target>, own: &[Target]) -> Result<String, DiscoveryError> {
-    // Records of both kinds may name the same members; all of them speak as this one does.
-    let speaks = |target: &Target| own.iter().any(|own| own.url.scheme == target.url.scheme);
-    let (targets, others): (Vec<_>, Vec<_>) = targets.into_iter().partition(speaks);
+    // TLS and plain records may name the same members; use the scheme that this member advertises.
+    let same_scheme = |target: &Target| own.iter().any(|own| own.url.scheme == target.url.scheme);
+    let (targets, others): (Vec<_>, Vec<_>) = targets.into_iter().partition(same_scheme);
     let is_own =
         |target: &Target| own.iter().any(|own| !own.addresses.is_disjoint(&target.addresses));
     if !targets.iter().any(is_own) {
@@ -132,8 +134,8 @@ fn named(name: &str, targets: Vec<Target>, own: &[Target]) -> Result<String, Dis
     Ok(members.join(","))
 }
 
-/// The targets of each member together: those that share an address, of which one counts, and where members have
-/// several URLs, all of one host. The order of the records, which servers change, does not matter.
+/// Groups SRV targets by member, independently of record order. Targets that share an address count
+/// once; if members have several peer URLs, all targets on one host are one member.
 fn machines(mut targets: Vec<Target>, have_several: bool) -> Vec<Vec<Target>> {
     targets.sort_by_key(|target| target.url.to_string());
     let mut machines: Vec<Vec<Target>> = Vec::new();

@@ -1,141 +1,97 @@
-//! First members that do not know each other's addresses: they meet at a place that all of them know.
+//! Discovery: the initial members of a cluster find each other through a service or DNS.
 
-mod directory;
 mod dns;
 mod http;
+mod loopback;
 mod proxy;
-mod reach;
 mod registration;
-mod registry;
+mod v2;
+mod v3;
 
-use self::registration::Met;
+use self::registration::InitialCluster;
 use crate::config::{ClusterState, Config, Discovery};
 
-/// Why the first members are not found.
+/// Why discovery failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DiscoveryError {
-    /// The service has no such cluster; the command makes it.
+    /// The discovery service has no size key for this cluster; holds the command that creates it.
     #[error("discovery: size key not found: say how many members there will be: {0}")]
     NoSize(String),
-    /// The size is no number above zero.
     #[error("discovery: size key is bad: {text:?} is no number of members; set it: {command}")]
-    BadSize {
-        /// What it is.
-        text: String,
-        /// What sets it.
-        command: String,
-    },
-    /// The cluster has all its members, and this one is none of them.
+    BadSize { text: String, command: String },
     #[error(
         "discovery: cluster is full: all {size} members are there; join them with etcdctl member add, or use a new \
          token for a new cluster"
     )]
     Full {
-        /// How many belong to it.
         size: usize,
-        /// Who they are, as `initial-cluster` names them.
+        /// The cluster's members, in the format of `--initial-cluster`.
         members: String,
     },
-    /// Another member has the same peer URLs.
     #[error(
         "discovery: found duplicate id: these peer URLs are registered as {value}; give each member its own, or remove \
          the other: {removal}"
     )]
-    DuplicateId {
-        /// The other member.
-        value: String,
-        /// What removes it.
-        removal: String,
-    },
-    /// Another member has the same name.
+    DuplicateId { value: String, removal: String },
     #[error(
         "discovery: found duplicate name: {value} is there; give each member a --name of its own, or remove the other: \
          {removal}"
     )]
-    DuplicateName {
-        /// The other member.
-        value: String,
-        /// What removes it.
-        removal: String,
-    },
-    /// Another member has one of the same peer URLs.
+    DuplicateName { value: String, removal: String },
     #[error(
         "discovery: found duplicate URL: {value} is there; give each member --initial-advertise-peer-urls of its own, or \
          remove the other: {removal}"
     )]
-    DuplicateUrl {
-        /// The other member.
-        value: String,
-        /// What removes it.
-        removal: String,
-    },
-    /// The other members would not find this one.
+    DuplicateUrl { value: String, removal: String },
     #[error(
         "discovery: {own} leads to this machine alone, and {other} is on another one; set --initial-advertise-peer-urls to \
          an address that the other members reach"
     )]
-    Unreachable {
-        /// Where this member would be.
-        own: String,
-        /// A member on another machine.
-        other: String,
-    },
-    /// This member would not find another one.
+    Unreachable { own: String, other: String },
+    /// Another member advertises a loopback URL, but is not on this machine.
     #[error(
         "discovery: {other} is registered with an address that only its own machine reaches; remove it ({removal}), and \
          start it with another --initial-advertise-peer-urls"
     )]
-    OtherUnreachable {
-        /// The other member.
-        other: String,
-        /// What removes it.
-        removal: String,
-    },
-    /// This member was removed from the place.
+    OtherUnreachable { other: String, removal: String },
+    /// This member's registration was deleted while it waited for the others.
     #[error(
         "discovery: {0}, this member, was removed from the list of members; start it again to register anew"
     )]
     Removed(String),
-    /// No service that knows this protocol answers.
+    /// The discovery URL or endpoint is invalid, or is not a discovery service.
     #[error("discovery: bad discovery endpoint: {0}")]
     BadEndpoint(String),
-    /// The proxy is none.
     #[error("invalid proxy address {0}; write --discovery-proxy=http://HOST:PORT")]
     Proxy(String),
-    /// The SRV records do not name this member.
     #[error(
         "cannot find local etcd member {0:?} in SRV records: no target is one of --initial-advertise-peer-urls"
     )]
     NotInRecords(String),
-    /// They name it with the other scheme alone.
+    /// The SRV records list this member only with the other URL scheme.
     #[error(
         "the SRV records have this member as {0}, which is not how --initial-advertise-peer-urls has it: records of \
          _etcd-server-ssl are for https, those of _etcd-server for http"
     )]
     OtherScheme(String),
-    /// There are no SRV records.
     #[error("{0}")]
     NoRecords(String),
-    /// The flags do not go together.
     #[error("discovery URL should not be set when joining existing initial cluster")]
     Existing,
-    /// What was found is no list of members.
+    /// The discovered member list is not a valid `--initial-cluster`.
     #[error("{0}")]
     List(String),
 }
 
-/// What discovery came to.
+/// The configuration with the discovered members as its initial cluster.
 pub(super) struct Discovered {
-    /// With the first members.
     pub(super) config: Config,
-    /// Whether this member has registered just now, and so can hardly have been one before.
+    /// Whether this member registered during this start, and so is unlikely to have served before.
     pub(super) is_new: bool,
 }
 
-/// The configuration with the first members as they were discovered; `None` if it names them itself.
-///
-/// # Errors
-/// See [`DiscoveryError`]. While a service does not answer it is asked again.
+/// Runs the configured discovery, retrying while the service is unreachable. `None` if the members
+/// are configured statically.
 pub(super) async fn discover(config: &Config) -> Result<Option<Discovered>, DiscoveryError> {
     let cluster = &config.cluster;
     if cluster.initial_cluster_state == ClusterState::Existing
@@ -143,41 +99,36 @@ pub(super) async fn discover(config: &Config) -> Result<Option<Discovered>, Disc
     {
         return Err(DiscoveryError::Existing);
     }
-    let (met, token) = match &cluster.discovery {
+    let (joined, token) = match &cluster.discovery {
         Discovery::Static => return Ok(None),
-        Discovery::Url { url, proxy } => {
-            (directory::meet(config, url, proxy).await, Some(url.clone()))
-        }
-        Discovery::Registry(place) => {
-            (registry::meet(config, place).await, Some(place.token.clone()))
+        Discovery::Url { url, proxy } => (v2::join(config, url, proxy).await, Some(url.clone())),
+        Discovery::Registry(backend) => {
+            (v3::join(config, backend).await, Some(backend.token.clone()))
         }
         Discovery::Dns { domain, suffix } => {
             let members = dns::members(config, domain, suffix).await;
-            (members.map(|members| Met { members, is_new: false }), None)
+            (members.map(|members| InitialCluster { members, is_new: false }), None)
         }
     };
-    if let (Err(DiscoveryError::Full { .. }), Some(token)) = (&met, &token) {
+    if let (Err(DiscoveryError::Full { .. }), Some(token)) = (&joined, &token) {
         tracing::warn!(
             "discovery-token" = token,
             "failed to bootstrap; discovery token was already used"
         );
         tracing::warn!("do not reuse discovery token; generate a new one to bootstrap a cluster");
     }
-    let Met { members, is_new } = met?;
+    let InitialCluster { members, is_new } = joined?;
     let config = config.with_initial_cluster(members, token).map_err(DiscoveryError::List)?;
     Ok(Some(Discovered { config, is_new }))
 }
 
-/// The members of a cluster that this server is none of, as `initial-cluster` names them; `None` if the configuration
-/// does. A cluster that is not complete is waited for.
-///
-/// # Errors
-/// See [`DiscoveryError`].
-pub(super) async fn look(config: &Config) -> Result<Option<String>, DiscoveryError> {
+/// Waits for the complete member list of a cluster that this server does not join, in the format of
+/// `--initial-cluster`. `None` if the members are configured statically.
+pub(super) async fn list_members(config: &Config) -> Result<Option<String>, DiscoveryError> {
     match &config.cluster.discovery {
         Discovery::Static => Ok(None),
-        Discovery::Url { url, proxy } => directory::look(url, proxy).await.map(Some),
-        Discovery::Registry(place) => registry::look(place).await.map(Some),
-        Discovery::Dns { domain, suffix } => dns::look(domain, suffix).await.map(Some),
+        Discovery::Url { url, proxy } => v2::list_members(url, proxy).await.map(Some),
+        Discovery::Registry(backend) => v3::list_members(backend).await.map(Some),
+        Discovery::Dns { domain, suffix } => dns::list_members(domain, suffix).await.map(Some),
     }
 }

@@ -1,19 +1,16 @@
-//! The HTTP proxy that `--discovery-proxy` names: plain requests are passed on by it, encrypted ones go through a
-//! tunnel.
+//! The HTTP proxy of `--discovery-proxy`: it forwards plain requests, and tunnels TLS with CONNECT.
 
 use std::sync::Arc;
 
-use axum::body::Body;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use http::header::{HOST, PROXY_AUTHORIZATION};
 use http::{HeaderValue, Method, Request, Uri};
-use hyper::client::conn::http1;
-use hyper_util::rt::TokioIo;
+
 use rustls::ClientConfig;
 
-use super::http::{server, trusting_the_system};
-use crate::transport::{Connection, dial, dial_over};
+use super::http::{server, system_tls_config};
+use crate::transport::{Connection, dial, dial_over, http_client};
 use crate::types::url::Url;
 
 pub(super) struct Proxy {
@@ -23,7 +20,7 @@ pub(super) struct Proxy {
 }
 
 impl Proxy {
-    /// Reads `http://USER:PASSWORD@HOST:PORT`, of which only the host must be there.
+    /// Parses `http://USER:PASSWORD@HOST:PORT`, in which only the host is required.
     pub(super) fn of(text: &str) -> Result<Self, String> {
         let (scheme, rest) = text
             .split_once("://")
@@ -34,9 +31,9 @@ impl Proxy {
             Some((user, authority)) => (Some(user), authority),
             None => (None, rest),
         };
-        // Not the text itself, which may hold a password.
+        // The error quotes only the host, since the full text may hold a password.
         let url = server(scheme, authority).map_err(|error| format!("{authority:?} {error}"))?;
-        let tls = url.scheme.is_tls().then(trusting_the_system).transpose()?;
+        let tls = url.scheme.is_tls().then(system_tls_config).transpose()?;
         let login =
             user.map(|user| HeaderValue::from_str(&format!("Basic {}", STANDARD.encode(user))));
         let login = login.transpose().map_err(|error| error.to_string())?;
@@ -49,11 +46,11 @@ impl Proxy {
         dialled.map_err(|error| format!("--discovery-proxy: {error}"))
     }
 
-    /// A connection on which the proxy takes a request to a server, with the request as a proxy wants it.
+    /// Rewrites `request` to absolute form for the proxy, and connects to the proxy.
     pub(super) async fn pass_on(
         &self,
         to: &Url,
-        request: &mut Request<Body>,
+        request: &mut Request<String>,
     ) -> Result<Connection, String> {
         let whole = format!("{to}{}", request.uri());
         *request.uri_mut() = whole.parse::<Uri>().map_err(|error| format!("{whole}: {error}"))?;
@@ -63,34 +60,27 @@ impl Proxy {
         self.dial().await
     }
 
-    /// An encrypted connection to a server, of which the proxy reads nothing.
+    /// Opens a TLS connection to `to` through a CONNECT tunnel.
     pub(super) async fn tunnel(
         &self,
         to: &Url,
         tls: Option<&Arc<ClientConfig>>,
     ) -> Result<Connection, String> {
-        let fault = |error: hyper::Error| format!("--discovery-proxy {}: {error}", self.url);
-        let stream = TokioIo::new(self.dial().await?);
-        let (mut sender, connection) = http1::handshake(stream).await.map_err(fault)?;
+        let failure = |error: String| format!("--discovery-proxy {}: {error}", self.url);
         let mut request = Request::builder()
             .method(Method::CONNECT)
             .uri(&to.authority)
             .header(HOST, &to.authority)
-            .body(Body::empty())
+            .body(String::new())
             .map_err(|error| error.to_string())?;
         if let Some(login) = &self.login {
             request.headers_mut().insert(PROXY_AUTHORIZATION, login.clone());
         }
-        let asked = async {
-            let answer = sender.send_request(request).await.map_err(fault)?;
-            if !answer.status().is_success() {
-                let (proxy, status) = (&self.url, answer.status());
-                return Err(format!("--discovery-proxy {proxy}: {status} for {}", to.authority));
-            }
-            hyper::upgrade::on(answer).await.map_err(fault)
-        };
-        let (tunnel, _) = tokio::join!(asked, connection.with_upgrades());
-        let tunnel: Connection = Box::new(TokioIo::new(tunnel?));
+        let response = http_client::send(self.dial().await?, request).await.map_err(failure)?;
+        if !response.status().is_success() {
+            return Err(failure(format!("{} for {}", response.status(), to.authority)));
+        }
+        let tunnel = http_client::upgrade(response).await.map_err(failure)?;
         dial_over(tunnel, to, tls).await.map_err(|error| error.to_string())
     }
 }

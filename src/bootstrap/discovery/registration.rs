@@ -1,41 +1,40 @@
-//! What is common to all places where members meet: who counts, who is missing, how long to pause.
+//! The discovery protocol common to v2 and v3: register, check for conflicts, wait for all members.
 
 use std::time::Duration;
 
 use super::DiscoveryError;
-use super::reach::unreachable;
+use super::loopback::check_reachable;
 use crate::config::{Config, initial_members};
 use crate::types::ids::MemberId;
 use crate::types::url::Url;
 
-/// After so many failures the pauses grow no longer.
-const MOST_DOUBLINGS: u32 = 8;
+/// The discovery backoff stops doubling after this many failures.
+const MAX_DOUBLINGS: u32 = 8;
 
-/// Where members register.
-pub(super) trait Place {
-    /// Who has registered, and the index of that state.
+/// A discovery service at which members register.
+pub(super) trait RegistryBackend {
+    /// The registered members, and the index or revision at which they were read.
     async fn registered(&self) -> Result<(Registered, i64), DiscoveryError>;
-    async fn register(&self, own: &Own) -> Result<(), DiscoveryError>;
-    /// Removes a member; whether that succeeds is not waited for. The next start has the same id, so an entry with
-    /// another value stays, however late the request arrives.
-    async fn withdraw(&self, own: &Own);
-    /// Waits until something has changed since an index, or the service has had enough.
+    async fn register(&self, own: &LocalMember) -> Result<(), DiscoveryError>;
+    /// Deletes this member's registration, without retrying. It compares the value, so that a
+    /// delayed request cannot delete what the next start registers under the same ID.
+    async fn withdraw(&self, own: &LocalMember);
+    /// Waits until the registrations change after `index`, or the service ends the wait.
     async fn change_after(&self, index: i64);
-    /// The command that removes a member.
-    fn removal(&self, id: &str) -> String;
+    /// The shell command with which an operator deletes a registration.
+    fn removal_command(&self, id: &str) -> String;
 }
 
-/// This member as it registers.
-pub(super) struct Own {
-    /// Its id, which follows from its URLs and the token.
+pub(super) struct LocalMember {
+    /// The member ID, derived from the peer URLs and the discovery token.
     pub(super) id: String,
-    /// Its name with each of its peer URLs.
+    /// The member's `name=url` pairs, as in `--initial-cluster`.
     pub(super) value: String,
     name: String,
     pub(super) urls: Vec<Url>,
 }
 
-impl Own {
+impl LocalMember {
     pub(super) fn of(config: &Config, token: &str) -> Self {
         let urls = config.member.initial_advertise_peer_urls.clone();
         let texts: Vec<String> = urls.iter().map(ToString::to_string).collect();
@@ -46,63 +45,65 @@ impl Own {
     }
 }
 
-/// The first members of a cluster.
-pub(super) struct Met {
-    /// As `initial-cluster` names them.
+pub(super) struct InitialCluster {
+    /// The members, in the format of `--initial-cluster`.
     pub(super) members: String,
-    /// Whether this member has registered just now, and so can hardly have been one before.
+    /// Whether this member registered for discovery only now, so it has probably never served.
     pub(super) is_new: bool,
 }
 
-/// Registers this member and waits for the others. A member that
-/// is refused is not registered afterwards, so that it hinders neither the others nor its own next start.
-pub(super) async fn meet(place: &impl Place, own: &Own) -> Result<Met, DiscoveryError> {
-    let (registered, _) = place.registered().await?;
-    let is_new = !registered.knows(own, place)?;
+/// Registers this member and waits for the others. A refused member withdraws its registration, so
+/// that it blocks neither the others nor its own next start.
+pub(super) async fn join(
+    backend: &impl RegistryBackend,
+    own: &LocalMember,
+) -> Result<InitialCluster, DiscoveryError> {
+    let (registered, _) = backend.registered().await?;
+    let is_new = !registered.contains_local(own, backend)?;
     if is_new {
-        unreachable(own, &registered.members, place).await?;
-        place.register(own).await?;
+        check_reachable(own, &registered.members, backend).await?;
+        backend.register(own).await?;
     }
     loop {
-        let (registered, index) = place.registered().await?;
-        match registered.knows(own, place) {
+        let (registered, index) = backend.registered().await?;
+        match registered.contains_local(own, backend) {
             Ok(true) => {}
             Ok(false) => return Err(DiscoveryError::Removed(own.id.clone())),
             Err(refused) => {
                 if registered.members.iter().any(|other| other.is(own)) {
-                    place.withdraw(own).await;
+                    backend.withdraw(own).await;
                 }
                 return Err(refused);
             }
         }
         if let Some(members) = registered.complete() {
-            return Ok(Met { members, is_new });
+            return Ok(InitialCluster { members, is_new });
         }
-        place.change_after(index).await;
+        backend.change_after(index).await;
     }
 }
 
-/// Waits for the members without being one.
-pub(super) async fn look(place: &impl Place) -> Result<String, DiscoveryError> {
+/// Waits until all members have registered, without registering this server.
+pub(super) async fn list_members(backend: &impl RegistryBackend) -> Result<String, DiscoveryError> {
     loop {
-        let (registered, index) = place.registered().await?;
+        let (registered, index) = backend.registered().await?;
         if let Some(members) = registered.complete() {
             return Ok(members);
         }
-        place.change_after(index).await;
+        backend.change_after(index).await;
     }
 }
 
-/// A member that has registered.
+/// A member that is registered at the discovery service.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Other {
+pub(super) struct Registrant {
     pub(super) id: String,
-    /// Its name with each of its peer URLs.
+    /// The member's `name=url` pairs, as in `--initial-cluster`.
     pub(super) value: String,
 }
 
-impl Other {
-    fn is(&self, own: &Own) -> bool {
+impl Registrant {
+    fn is(&self, own: &LocalMember) -> bool {
         self.id == own.id && self.value == own.value
     }
 
@@ -110,23 +111,27 @@ impl Other {
         self.value.split('=').next().unwrap_or_default()
     }
 
-    /// Its peer URLs; none if the value is no list of such.
+    /// The peer URLs in this discovery registration; empty if it cannot be parsed.
     pub(super) fn urls(&self) -> Vec<Url> {
         let members = initial_members(&self.value).unwrap_or_default();
         members.into_iter().flat_map(|(_, urls)| urls).collect()
     }
 }
 
-/// Who has registered, in that order.
+/// The expected cluster size and the members in the order of their registration.
 pub(super) struct Registered {
     pub(super) size: usize,
-    pub(super) members: Vec<Other>,
+    pub(super) members: Vec<Registrant>,
 }
 
 impl Registered {
-    /// Whether this member has registered. Who came before it counts: the later one of two that cannot both be
-    /// members is refused, before it registers if it can be.
-    fn knows(&self, own: &Own, place: &impl Place) -> Result<bool, DiscoveryError> {
+    /// Whether this member is registered. Fails if earlier registrations fill the cluster or have
+    /// the same ID, name or URL: of two conflicting members, the later one is refused.
+    fn contains_local(
+        &self,
+        own: &LocalMember,
+        backend: &impl RegistryBackend,
+    ) -> Result<bool, DiscoveryError> {
         let at = self.members.iter().position(|other| other.id == own.id);
         let before = self.members.get(..at.unwrap_or(self.members.len())).unwrap_or_default();
         if before.len() >= self.size {
@@ -140,12 +145,12 @@ impl Registered {
             });
         }
         let other = at.and_then(|at| self.members.get(at)).filter(|other| !other.is(own));
-        if let Some(Other { id, value }) = other {
-            let (value, removal) = (value.clone(), place.removal(id));
+        if let Some(Registrant { id, value }) = other {
+            let (value, removal) = (value.clone(), backend.removal_command(id));
             return Err(DiscoveryError::DuplicateId { value, removal });
         }
         for other in before {
-            let (value, removal) = (other.value.clone(), place.removal(&other.id));
+            let (value, removal) = (other.value.clone(), backend.removal_command(&other.id));
             if other.name() == own.name {
                 return Err(DiscoveryError::DuplicateName { value, removal });
             }
@@ -156,11 +161,11 @@ impl Registered {
         Ok(at.is_some())
     }
 
-    fn first(&self) -> impl Iterator<Item = &Other> {
+    fn first(&self) -> impl Iterator<Item = &Registrant> {
         self.members.iter().take(self.size)
     }
 
-    /// The list of members once all are there.
+    /// The `--initial-cluster` value, once all members have registered.
     fn complete(&self) -> Option<String> {
         let members: Vec<&str> = self.first().map(|other| other.value.as_str()).collect();
         if members.len() < self.size {
@@ -171,11 +176,11 @@ impl Registered {
             );
             return None;
         }
-        let mut names: Vec<&str> = self.first().map(Other::name).collect();
+        let mut names: Vec<&str> = self.first().map(Registrant::name).collect();
         names.sort_unstable();
         let twice = names.windows(2).find(|pair| pair.first() == pair.last());
         if let Some(name) = twice.and_then(|pair| pair.first()) {
-            // The later one goes when it sees the other.
+            // The member that registered later withdraws when it sees the duplicate name.
             tracing::warn!(name, "two members have one name; waiting until one of them has gone");
             return None;
         }
@@ -184,7 +189,7 @@ impl Registered {
     }
 }
 
-/// How many members a text asks for; the command sets it.
+/// Parses the cluster size. `command`, which sets it, is quoted in the error.
 pub(super) fn size(text: &str, command: &str) -> Result<usize, DiscoveryError> {
     let size = text.trim().parse().ok().filter(|size| *size > 0);
     size.ok_or_else(|| DiscoveryError::BadSize {
@@ -193,13 +198,13 @@ pub(super) fn size(text: &str, command: &str) -> Result<usize, DiscoveryError> {
     })
 }
 
-/// Pauses after a failure, longer each time.
+/// Exponential backoff between failed discovery requests.
 #[derive(Default)]
 pub(super) struct Backoff(u32);
 
 impl Backoff {
     pub(super) async fn pause(&mut self, service: &str, error: &str) {
-        self.0 = (self.0 + 1).min(MOST_DOUBLINGS);
+        self.0 = (self.0 + 1).min(MAX_DOUBLINGS);
         let backoff = Duration::from_secs(1 << self.0);
         tracing::warn!(
             "discovery-url" = service,
@@ -215,30 +220,36 @@ impl Backoff {
 mod tests {
     use super::*;
 
-    /// One that only says how to remove a member.
-    struct Nowhere;
+    /// A discovery backend of which only `removal_command` is used.
+    struct UnusedBackend;
 
-    impl Place for Nowhere {
+    impl RegistryBackend for UnusedBackend {
         async fn registered(&self) -> Result<(Registered, i64), DiscoveryError> {
             std::future::pending().await
         }
-        async fn register(&self, _: &Own) -> Result<(), DiscoveryError> {
+        async fn register(&self, _: &LocalMember) -> Result<(), DiscoveryError> {
             Ok(())
         }
-        async fn withdraw(&self, _: &Own) {}
+        async fn withdraw(&self, _: &LocalMember) {}
         async fn change_after(&self, _: i64) {}
-        fn removal(&self, id: &str) -> String {
+        fn removal_command(&self, id: &str) -> String {
             format!("remove {id}")
         }
     }
 
-    fn own(name: &str) -> Own {
+    fn own(name: &str) -> LocalMember {
         let urls = vec![Url::parse(&format!("http://{name}:1")).unwrap()];
-        Own { id: name.into(), value: format!("{name}=http://{name}:1"), name: name.into(), urls }
+        LocalMember {
+            id: name.into(),
+            value: format!("{name}=http://{name}:1"),
+            name: name.into(),
+            urls,
+        }
     }
 
     fn registered(size: usize, members: &[(&str, &str)]) -> Registered {
-        let other = |(id, value): &(&str, &str)| Other { id: (*id).into(), value: (*value).into() };
+        let other =
+            |(id, value): &(&str, &str)| Registrant { id: (*id).into(), value: (*value).into() };
         Registered { size, members: members.iter().map(other).collect() }
     }
 
@@ -246,31 +257,32 @@ mod tests {
     fn the_first_to_register_are_the_members() {
         let c = own("c");
         let two = [("a", "a=http://a:1"), ("b", "b=http://b:1")];
-        let full = registered(2, &two).knows(&c, &Nowhere);
+        let full = registered(2, &two).contains_local(&c, &UnusedBackend);
         assert!(matches!(full, Err(DiscoveryError::Full { size: 2, .. })), "{full:?}");
-        assert_eq!(registered(3, &two).knows(&c, &Nowhere), Ok(false));
+        assert_eq!(registered(3, &two).contains_local(&c, &UnusedBackend), Ok(false));
         assert_eq!(registered(3, &two).complete(), None);
         let three = [two[0], ("c", "c=http://c:1"), two[1]];
-        assert_eq!(registered(2, &three).knows(&c, &Nowhere), Ok(true));
+        assert_eq!(registered(2, &three).contains_local(&c, &UnusedBackend), Ok(true));
         assert_eq!(registered(2, &three).complete().as_deref(), Some("a=http://a:1,c=http://c:1"));
     }
 
     #[test]
     fn the_later_one_of_two_alike_is_refused() {
         let c = own("c");
-        for (id, value, told) in [
+        for (id, value, expected) in [
             ("c", "x=http://c:1", "duplicate id"),
             ("x", "c=http://x:1", "duplicate name"),
             ("x", "x=http://c:1", "duplicate URL"),
         ] {
             for all in [&[(id, value)][..], &[(id, value), ("c", "c=http://c:1")]] {
-                let refused = registered(3, all).knows(&c, &Nowhere).unwrap_err().to_string();
-                assert!(refused.contains(told), "{refused}");
+                let refused =
+                    registered(3, all).contains_local(&c, &UnusedBackend).unwrap_err().to_string();
+                assert!(refused.contains(expected), "{refused}");
                 assert!(refused.contains(&format!("remove {id}")), "{refused}");
             }
         }
         let later = [("c", "c=http://c:1"), ("x", "c=http://x:1")];
-        assert_eq!(registered(2, &later).knows(&c, &Nowhere), Ok(true));
+        assert_eq!(registered(2, &later).contains_local(&c, &UnusedBackend), Ok(true));
         assert_eq!(registered(2, &later).complete(), None);
     }
 

@@ -1,4 +1,4 @@
-//! Where everything lies below one directory.
+//! The paths inside a PKI directory.
 
 use std::path::{Path, PathBuf};
 
@@ -6,21 +6,19 @@ use crate::certs::CertError;
 use crate::certs::issue::Purpose;
 use crate::types::hex::hex;
 
-/// Which of the two issuing authorities: they are apart so that a client can never pass for a
-/// member, whatever its certificate says.
+/// One of the two issuing CAs. They are separate so that a client certificate can never pass for a
+/// member's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Side {
-    /// Signs what servers and clients show on client ports.
+    /// Signs the server and client certificates of client ports.
     Client,
-    /// Signs what members show each other.
+    /// Signs the peer certificates of members.
     Peer,
 }
 
 impl Side {
-    /// Both.
     pub const ALL: [Self; 2] = [Self::Client, Self::Peer];
 
-    /// `client` or `peer`.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Client => "client",
@@ -30,7 +28,7 @@ impl Side {
 }
 
 impl Purpose {
-    /// The authority that signs such certificates.
+    /// The issuing CA for certificates of this purpose.
     pub const fn side(self) -> Side {
         match self {
             Self::Server | Self::Client => Side::Client,
@@ -39,17 +37,15 @@ impl Purpose {
     }
 }
 
-/// A certificate and its key.
+/// The paths of a certificate and its key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Files {
-    /// The certificate, followed by that of its issuer.
+    /// The PEM file with the certificate, followed by that of its CA.
     pub certificate: PathBuf,
-    /// The private key.
     pub key: PathBuf,
 }
 
-/// The same name as a key's or request's with another ending, before the suffix some directories put behind all
-/// names.
+/// Replaces the extension `.key` or `.csr` by `ending`, keeping a suffix such as `.insecure`.
 pub fn sibling(path: &Path, ending: &str) -> PathBuf {
     let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
     for old in [".key", ".csr"] {
@@ -60,43 +56,39 @@ pub fn sibling(path: &Path, ending: &str) -> PathBuf {
     path.with_file_name(format!("{name}.{ending}"))
 }
 
-/// Ends the names of files that must not be mistaken for real ones.
+/// The file name suffix of a throwaway PKI, which must not be mistaken for a real one.
 pub const INSECURE: &str = ".insecure";
 
-/// The paths below one directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Layout {
     dir: PathBuf,
-    /// Follows every file name; empty as a rule.
+    /// Appended to every file name in the PKI directory: empty or [`INSECURE`].
     suffix: &'static str,
 }
 
 impl Layout {
-    /// The layout of `dir`; all its names carry [`INSECURE`] if that of the root does.
+    /// The paths in the PKI directory `dir`; file names get [`INSECURE`] if the root CA's has it.
     pub fn of(dir: &Path) -> Self {
         let plain = Self { dir: dir.to_owned(), suffix: "" };
         let marked = plain.clone().insecure();
         if !plain.root().exists() && marked.root().exists() { marked } else { plain }
     }
 
-    /// A layout with the suffix of this one in another directory.
+    /// The paths in another PKI directory that uses the same file name suffix.
     #[must_use]
     pub fn in_dir(&self, dir: &Path) -> Self {
         Self { dir: dir.to_owned(), suffix: self.suffix }
     }
 
-    /// The same directory, whose files are to carry [`INSECURE`].
     #[must_use]
     pub fn insecure(self) -> Self {
         Self { suffix: INSECURE, ..self }
     }
 
-    /// The directory.
     pub fn dir(&self) -> &Path {
         &self.dir
     }
 
-    /// What follows every file name; empty as a rule.
     pub fn suffix(&self) -> &'static str {
         self.suffix
     }
@@ -105,47 +97,46 @@ impl Layout {
         self.dir.join(format!("{name}{}", self.suffix))
     }
 
-    /// The root's certificate: what clients trust.
+    /// The root CA's certificate, which clients trust.
     pub fn root(&self) -> PathBuf {
         self.file("ca.crt")
     }
 
-    /// The certificate of an issuing authority: what a listener trusts.
-    pub fn authority(&self, side: Side) -> PathBuf {
+    /// An issuing CA's certificate, which a listener trusts.
+    pub fn ca(&self, side: Side) -> PathBuf {
         self.file(&format!("{}-ca.crt", side.as_str()))
     }
 
-    /// The revocation list of an issuing authority.
+    /// An issuing CA's CRL.
     pub fn revocations(&self, side: Side) -> PathBuf {
         self.file(&format!("{}.crl", side.as_str()))
     }
 
-    /// The authorities' own directory.
+    /// The private directory with the CAs' keys and records.
     pub fn ca_dir(&self) -> PathBuf {
         self.dir.join("ca")
     }
 
-    /// The root's key, needed only to make issuing authorities.
+    /// The root CA's key, needed only to create issuing CAs.
     pub fn root_key(&self) -> PathBuf {
         self.file("ca/root.key")
     }
 
-    /// The key of an issuing authority.
-    pub fn authority_key(&self, side: Side) -> PathBuf {
+    pub fn ca_key(&self, side: Side) -> PathBuf {
         self.file(&format!("ca/{}-ca.key", side.as_str()))
     }
 
-    /// Copies of everything that was signed.
+    /// The directory with a copy of every issued certificate.
     pub fn issued_dir(&self) -> PathBuf {
         self.dir.join("ca/issued")
     }
 
-    /// The copy of the certificate with this serial number.
+    /// The recorded copy of the certificate with this serial number.
     pub fn issued(&self, serial: &[u8]) -> PathBuf {
         self.issued_dir().join(format!("{}.crt", hex(serial)))
     }
 
-    /// The issuer's own certificates, for its clients and for the cluster.
+    /// The issuer service's own server certificate, or its client certificate for the cluster.
     pub fn issuer_pair(&self, purpose: Purpose) -> Files {
         match purpose {
             Purpose::Client => self.files("ca/issuer/client"),
@@ -153,22 +144,21 @@ impl Layout {
         }
     }
 
-    /// Where this machine's certificates are renewed.
+    /// The file that names the issuer which renews this machine's certificates.
     pub fn issuer(&self) -> PathBuf {
         self.file("issuer.json")
     }
 
-    /// Certificates of clients.
     pub fn clients_dir(&self) -> PathBuf {
         self.dir.join("clients")
     }
 
-    /// Directories prepared for other machines.
+    /// The directory with the certificates prepared for other machines.
     pub fn nodes_dir(&self) -> PathBuf {
         self.dir.join("nodes")
     }
 
-    /// What this machine's server (or member) shows, or a client of that name.
+    /// This machine's server or peer certificate, or the client certificate `name`.
     pub fn pair(&self, purpose: Purpose, name: &str) -> Files {
         match purpose {
             Purpose::Server => self.files("server"),
@@ -177,7 +167,7 @@ impl Layout {
         }
     }
 
-    /// A pair with this path below the directory.
+    /// The files `stem.crt` and `stem.key`, relative to the PKI directory.
     pub fn files(&self, stem: &str) -> Files {
         Files {
             certificate: self.file(&format!("{stem}.crt")),
@@ -185,8 +175,8 @@ impl Layout {
         }
     }
 
-    /// Every pair there is a certificate of: this machine's, the clients', those prepared for other
-    /// machines; each with its path below the directory without `.crt`, sorted.
+    /// All existing leaf certificates (this machine's, clients', other machines'), each with its
+    /// relative path without `.crt`.
     pub fn leaves(&self) -> Vec<(String, Files)> {
         let mut stems = ["server".to_owned(), "peer".to_owned()].to_vec();
         stems.extend(self.stems_in("clients"));
@@ -204,32 +194,30 @@ impl Layout {
         pairs.filter(|(_, files)| files.certificate.is_file()).collect()
     }
 
-    fn stems_in(&self, folder: &str) -> Vec<String> {
+    fn stems_in(&self, dir: &str) -> Vec<String> {
         let end = format!(".crt{}", self.suffix);
-        let entries = std::fs::read_dir(self.dir.join(folder)).into_iter().flatten().flatten();
+        let entries = std::fs::read_dir(self.dir.join(dir)).into_iter().flatten().flatten();
         let mut stems: Vec<String> = entries
             .filter_map(|entry| entry.file_name().into_string().ok())
-            .filter_map(|name| name.strip_suffix(&end).map(|stem| format!("{folder}/{stem}")))
+            .filter_map(|name| name.strip_suffix(&end).map(|stem| format!("{dir}/{stem}")))
             .collect();
         stems.sort_unstable();
         stems
     }
 }
 
-/// Refuses what is no file name or no common name (at most 64 characters, RFC 5280).
-///
-/// # Errors
-/// Says which rule the name breaks.
+/// Checks that a name is usable both as a file name and as a common name (at most 64 characters,
+/// RFC 5280).
 pub fn check_name(name: &str) -> Result<(), CertError> {
-    let fault = |detail| Err(CertError::Name { name: name.to_owned(), detail });
+    let to_error = |detail| Err(CertError::Name { name: name.to_owned(), detail });
     if name.is_empty() || name.chars().count() > 64 {
-        return fault("it must have 1 to 64 characters");
+        return to_error("it must have 1 to 64 characters");
     }
     if name.starts_with(['.', '-']) {
-        return fault("it must not begin with a dot or a dash");
+        return to_error("it must not begin with a dot or a dash");
     }
     if name.contains(|letter: char| letter == '/' || letter.is_control()) {
-        return fault("it must not contain a slash or control characters");
+        return to_error("it must not contain a slash or control characters");
     }
     Ok(())
 }

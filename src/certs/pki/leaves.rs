@@ -1,4 +1,4 @@
-//! Certificates of servers, members and clients: issued, signed on request, renewed.
+//! Issues, signs and renews the certificates of servers, members and clients.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -6,20 +6,15 @@ use std::time::Duration;
 use super::{Action, Files, Lifetimes, Pki, Side, Step};
 use crate::certs::issue::{Leaf, Purpose, Validity};
 use crate::certs::store::{New, read, read_public, write_all};
-use crate::certs::{Authority, CertError, Facts, Issued, Key, Layout, Request};
+use crate::certs::{Ca, CertError, CertificateInfo, Issued, Key, Layout, Request};
 
 impl Pki {
-    /// From now on for as long as `life`.
     pub fn validity(&self, life: Duration) -> Validity {
         Validity::starting(self.now, life)
     }
 
-    /// Makes sure that there is a certificate with its key. What is there is kept unless `force`
-    /// says otherwise; a key alone, left by an interrupted run or made for a request, gets its
-    /// certificate.
-    ///
-    /// # Errors
-    /// If the authority is not here, a file cannot be written, or what is there does not fit.
+    /// Ensures that a certificate and its key exist. Existing ones are kept unless `force` is set;
+    /// a lone key, from an interrupted run or a CSR, gets a certificate.
     pub fn ensure_leaf(
         &self,
         files: &Files,
@@ -29,11 +24,8 @@ impl Pki {
         self.ensure_leaf_by(files, leaf, force, None)
     }
 
-    /// The same by an authority that is not of this directory and of which no record is kept; for
-    /// what must be refused.
-    ///
-    /// # Errors
-    /// As [`Self::ensure_leaf`].
+    /// Like [`Self::ensure_leaf`], but signed by a throwaway CA and not recorded: a certificate for
+    /// testing that it is refused.
     pub fn ensure_foreign(
         &self,
         files: &Files,
@@ -42,8 +34,8 @@ impl Pki {
     ) -> Result<Vec<Step>, CertError> {
         let key = Key::generate()?;
         let name = format!("another CA {}", key.mark());
-        let stranger = Authority::root(&name, leaf.validity, key)?;
-        self.ensure_leaf_by(files, leaf, force, Some(&stranger))
+        let foreign_ca = Ca::root(&name, leaf.validity, key)?;
+        self.ensure_leaf_by(files, leaf, force, Some(&foreign_ca))
     }
 
     fn ensure_leaf_by(
@@ -51,13 +43,14 @@ impl Pki {
         files: &Files,
         leaf: &Leaf,
         force: bool,
-        stranger: Option<&Authority>,
+        foreign_ca: Option<&Ca>,
     ) -> Result<Vec<Step>, CertError> {
         let what = format!("{} {:?}", leaf.purpose.describe(), leaf.name());
-        let there = read(&files.certificate)?;
-        let action = if there.is_some() { Action::Replaced } else { Action::Made };
-        let replaced = there.as_deref().and_then(|text| Facts::from_pem("", text).ok());
-        let key = match (there, Key::read(&files.key)?) {
+        let existing = read(&files.certificate)?;
+        let action = if existing.is_some() { Action::Replaced } else { Action::Made };
+        let replaced =
+            existing.as_deref().and_then(|text| CertificateInfo::from_pem("", text).ok());
+        let key = match (existing, Key::read(&files.key)?) {
             _ if force => Key::generate()?,
             (Some(text), Some(key)) => {
                 check_pair(files, &text, &key)?;
@@ -78,25 +71,29 @@ impl Pki {
         if let Some(dir) = files.certificate.parent() {
             self.make_dir(dir)?;
         }
-        let (issued, tail) = match stranger {
-            Some(stranger) => (stranger.issue_for(leaf, &key)?, stranger.certificate().to_owned()),
-            None => self.issue(leaf, &key, replaced.as_deref().and_then(<[Facts]>::first))?,
+        let (issued, tail) = match foreign_ca {
+            Some(foreign_ca) => {
+                (foreign_ca.issue_for(leaf, &key)?, foreign_ca.certificate().to_owned())
+            }
+            None => {
+                self.issue(leaf, &key, replaced.as_deref().and_then(<[CertificateInfo]>::first))?
+            }
         };
         self.write_leaf(files, &issued, &tail)?;
         let key = Step::new(&files.key, action, "its key: for the owner's eyes only");
         Ok(vec![Step::new(&files.certificate, action, what), key])
     }
 
-    /// Issues `leaf` for `key`, in the place of `replaced` if that is known, and returns what follows the
-    /// certificate in its file.
+    /// Issues and records `leaf` as the successor of `replaced`; also returns the CA chain that
+    /// follows it in its file.
     fn issue(
         &self,
         leaf: &Leaf,
         key: &Key,
-        replaced: Option<&Facts>,
+        replaced: Option<&CertificateInfo>,
     ) -> Result<(Issued, String), CertError> {
         let side = leaf.purpose.side();
-        let issued = self.authority(side)?.issue_for(leaf, key)?;
+        let issued = self.ca(side)?.issue_for(leaf, key)?;
         self.record(&issued.certificate, replaced)?;
         Ok((issued, self.tail(side)?))
     }
@@ -109,28 +106,22 @@ impl Pki {
         ])
     }
 
-    /// Signs a request and returns the certificate with that of its issuer. Names and purpose are
-    /// those of `leaf`; `replaced` is the certificate whose place it takes, if that is known.
-    ///
-    /// # Errors
-    /// If the authority is not here, or its records cannot be written.
-    pub fn answer(
+    /// Signs a CSR with the names and purpose of `leaf`, and returns the PEM chain. `replaced` is
+    /// the certificate being renewed, if known.
+    pub fn sign_request(
         &self,
         request: &Request,
         leaf: &Leaf,
-        replaced: Option<&Facts>,
+        replaced: Option<&CertificateInfo>,
     ) -> Result<String, CertError> {
         let side = leaf.purpose.side();
-        let (certificate, _) = self.authority(side)?.answer(leaf, request)?;
+        let (certificate, _) = self.ca(side)?.sign_request(leaf, request)?;
         self.record(&certificate, replaced)?;
         Ok(certificate + &self.tail(side)?)
     }
 
-    /// Makes a pair anew with a fresh key: same subject, same names and as many more, same purpose,
-    /// and the same life unless another is given; and its bundle, if there is one.
-    ///
-    /// # Errors
-    /// If it was not signed here, or a file cannot be written.
+    /// Reissues a certificate with a new key, the same subject and purpose, and its SANs plus
+    /// `more`. The lifetime stays unless `life` is given. An existing bundle is rewritten too.
     pub fn renew(
         &self,
         files: &Files,
@@ -140,18 +131,18 @@ impl Pki {
         let path = &files.certificate;
         let what = path.display().to_string();
         let text = read(path)?.unwrap_or_default();
-        let facts = Facts::from_pem(&what, &text)?;
-        let fault = |detail: String| CertError::Content { what: what.clone(), detail };
-        let facts = facts.first().ok_or_else(|| fault("it holds no certificate".to_owned()))?;
-        let mut leaf = self.same_again(facts)?.ok_or_else(|| {
-            let issuer = &facts.issuer;
-            fault(format!("issued by {issuer:?}, which is no authority here; renew it there"))
+        let info = CertificateInfo::from_pem(&what, &text)?;
+        let to_error = |detail: String| CertError::Content { what: what.clone(), detail };
+        let info = info.first().ok_or_else(|| to_error("it holds no certificate".to_owned()))?;
+        let mut leaf = self.renewal_of(info)?.ok_or_else(|| {
+            let issuer = &info.issuer;
+            to_error(format!("issued by {issuer:?}, which is no CA here; renew it there"))
         })?;
-        leaf.hosts.extend(more.iter().filter(|host| !facts.is_for(host)).cloned());
+        leaf.hosts.extend(more.iter().filter(|host| !info.is_for(host)).cloned());
         if let Some(life) = life {
             leaf.validity = self.validity(life);
         }
-        let (issued, tail) = self.issue(&leaf, &Key::generate()?, Some(facts))?;
+        let (issued, tail) = self.issue(&leaf, &Key::generate()?, Some(info))?;
         self.write_leaf(files, &issued, &tail)?;
         let what = format!("{} {:?}", leaf.purpose.describe(), leaf.name());
         let mut steps = vec![
@@ -162,61 +153,49 @@ impl Pki {
         Ok(steps)
     }
 
-    /// What a certificate says, for as long from now on as it was made for, or for the usual time if it had to
-    /// end with its authority; none if no authority here is named as its issuer.
-    ///
-    /// # Errors
-    /// If the authorities' certificates cannot be read.
-    pub fn same_again(&self, facts: &Facts) -> Result<Option<Leaf>, CertError> {
-        let Some(purpose) = self.purpose(facts)? else { return Ok(None) };
-        let cut_short = self.ends_with_authority(facts)?;
-        let life = if cut_short { Lifetimes::default().leaf } else { facts.life() };
+    /// The parameters for renewing a certificate; `None` if no CA here issued it. It keeps its
+    /// lifetime, unless that was cut short by its CA's expiry.
+    pub fn renewal_of(&self, info: &CertificateInfo) -> Result<Option<Leaf>, CertError> {
+        let Some(purpose) = self.purpose(info)? else { return Ok(None) };
+        let cut_short = self.expires_with_ca(info)?;
+        let life = if cut_short { Lifetimes::default().leaf } else { info.life() };
         let validity = self.validity(life);
-        let (common_name, hosts) = (facts.common_name.clone(), facts.hosts.clone());
+        let (common_name, hosts) = (info.common_name.clone(), info.hosts.clone());
         Ok(Some(Leaf { common_name, hosts, purpose, validity }))
     }
 
-    fn ends_with_authority(&self, facts: &Facts) -> Result<bool, CertError> {
-        for floors in self.floors()? {
-            if let Some((_, authority)) = floors.issuer_of(facts)? {
-                return Ok(facts.not_after >= authority.not_after);
+    fn expires_with_ca(&self, info: &CertificateInfo) -> Result<bool, CertError> {
+        for hierarchy in self.hierarchies()? {
+            if let Some((_, ca)) = hierarchy.issuer_of(info)? {
+                return Ok(info.not_after >= ca.not_after);
             }
         }
         Ok(false)
     }
 
-    /// Makes a pair anew that stays in the authorities' own directory; its certificate is followed by
-    /// every authority up to the root, for those who know only the root's pin.
-    ///
-    /// # Errors
-    /// If the authority is not here, or a file cannot be written.
+    /// Issues a certificate and key inside the CA directory, for the certificate issuer service.
+    /// Its chain includes the root, for clients that know only the root's fingerprint.
     pub fn make_own(&self, files: &Files, leaf: &Leaf) -> Result<(), CertError> {
         if let Some(dir) = files.certificate.parent() {
             self.make_own_dir(dir)?;
         }
         let side = leaf.purpose.side();
-        let Issued { certificate, key, .. } = self.authority(side)?.issue(leaf)?;
+        let Issued { certificate, key, .. } = self.ca(side)?.issue(leaf)?;
         self.record(&certificate, None)?;
         let chain = certificate + &self.own_tail(side)?;
         write_all(&[
-            New::private(&files.key, key.expose(), self.keeper),
-            New::public(&files.certificate, &chain, self.keeper),
+            New::private(&files.key, key.expose(), self.ca_owner),
+            New::public(&files.certificate, &chain, self.ca_owner),
         ])
     }
 
-    /// What follows a certificate made by [`Self::make_own`]: every authority up to the roots.
-    ///
-    /// # Errors
-    /// If a file cannot be read.
+    /// The CA chain, roots included, of the issuer service's own certificates.
     pub fn own_tail(&self, side: Side) -> Result<String, CertError> {
         Ok(self.tail(side)? + &self.roots()?)
     }
 
-    /// Puts what a machine or a client needs to know of the authorities beside its certificates.
-    ///
-    /// # Errors
-    /// If another authority's certificate is in the way and `force` does not remove it, or a file holds
-    /// something else than it should.
+    /// Copies the root certificate to another PKI directory, and for a machine also the issuing CAs
+    /// and CRLs. Different certificates there are replaced only with `force`.
     pub fn copy_trust(
         &self,
         to: &Layout,
@@ -229,7 +208,7 @@ impl Pki {
             vec![(own.root(), to.root(), "what clients trust")];
         if purpose != Purpose::Client {
             for side in Side::ALL {
-                wanted.push((own.authority(side), to.authority(side), "what listeners trust"));
+                wanted.push((own.ca(side), to.ca(side), "what listeners trust"));
                 wanted.push((own.revocations(side), to.revocations(side), "what was revoked"));
             }
         }
@@ -249,11 +228,11 @@ impl Pki {
     ) -> Result<Option<Step>, CertError> {
         let Some(text) = read_public(from)? else { return Ok(None) };
         let action = match read(to)? {
-            Some(there) if there == text => {
+            Some(existing) if existing == text => {
                 return Ok(Some(Step::new(to, Action::Kept, what)));
             }
-            // A list that grew: the old one holds no secrets.
-            Some(there) if force || there.contains("X509 CRL-----") => Action::Replaced,
+            // An outdated CRL can be replaced without `force`, since nothing is lost.
+            Some(existing) if force || existing.contains("X509 CRL-----") => Action::Replaced,
             Some(_) => {
                 let detail = format!("differs from {}; --force replaces it", from.display());
                 return Err(CertError::Exists { path: to.to_owned(), detail });
@@ -266,7 +245,6 @@ impl Pki {
 }
 
 impl Purpose {
-    /// What such a certificate is, in a few words.
     pub const fn describe(self) -> &'static str {
         match self {
             Self::Server => "server certificate for",
@@ -277,8 +255,8 @@ impl Purpose {
 }
 
 fn check_pair(files: &Files, certificate: &str, key: &Key) -> Result<(), CertError> {
-    let facts = Facts::from_pem(&files.certificate.display().to_string(), certificate)?;
-    if facts.first().is_some_and(|facts| facts.public_key == key.public()) {
+    let info = CertificateInfo::from_pem(&files.certificate.display().to_string(), certificate)?;
+    if info.first().is_some_and(|info| info.public_key == key.public()) {
         return Ok(());
     }
     Err(CertError::Exists {

@@ -1,19 +1,19 @@
-//! One directory with two floors of authorities and everything they signed.
+//! A PKI directory: a two-tier CA hierarchy and everything that it issued.
 //!
-//! The root signs two issuing authorities and then rests; its key may leave the machine. One issuing
-//! authority signs for client ports (servers and clients), the other for peer ports. A listener
-//! trusts its issuing authority only, not the root, so that neither kind is good for the other port.
-//! Clients trust the root, and servers show their issuing authority's certificate beside their own.
+//! The root CA signs two issuing CAs, after which its key may be kept offline. One issuing CA signs
+//! for client ports (servers and clients), the other for peer ports. A listener trusts only its
+//! issuing CA, not the root, so no certificate is valid on the other kind of port. Clients trust
+//! the root, and servers send their issuing CA in their chain.
 
-mod authorities;
 mod bundle;
+mod cas;
 mod layout;
 mod leaves;
 mod records;
 mod revoke;
 mod rotation;
 
-pub use authorities::Lifetimes;
+pub use cas::Lifetimes;
 pub use layout::{Files, INSECURE, Layout, Side, check_name, sibling};
 pub use rotation::{Phase, Trusted};
 
@@ -24,21 +24,17 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use super::store::Owner;
-use super::{Authority, CertError, Facts, Purpose};
+use super::{Ca, CertError, CertificateInfo, Purpose};
 
-/// What was done with a file.
+/// What a command did to a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
-    /// It was not there.
     Made,
-    /// Something was there, and it was to be replaced.
     Replaced,
-    /// It stays as it was.
     Kept,
 }
 
 impl Action {
-    /// `made`, `replaced` or `kept`.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Made => "made",
@@ -48,14 +44,12 @@ impl Action {
     }
 }
 
-/// One file and what was done with it.
+/// One line of a command's report: a file and what was done to it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Step {
-    /// The file.
     pub path: PathBuf,
-    /// What was done.
     pub action: Action,
-    /// What it is for, in a few words.
+    /// A short description of the file's purpose.
     pub what: String,
 }
 
@@ -65,51 +59,46 @@ impl Step {
     }
 }
 
-/// A directory under its lock: one process changes it at a time.
+/// A PKI directory, locked so that only one process changes it at a time.
 pub struct Pki {
     layout: Layout,
     owner: Option<Owner>,
-    keeper: Option<Owner>,
+    ca_owner: Option<Owner>,
     now: Duration,
     _lock: File,
 }
 
 impl Pki {
-    /// Makes the directories that are missing, for `owner` if one is named, and takes the lock.
-    /// `now` is the time since the Unix epoch everything is dated by.
-    ///
-    /// # Errors
-    /// If a directory cannot be made or given away.
+    /// Creates the missing directories, owned by `owner` if given, and takes the lock. `now` is the
+    /// Unix time at which certificates are dated.
     pub fn create(layout: Layout, owner: Option<Owner>, now: Duration) -> Result<Self, CertError> {
         make_dir(layout.dir(), 0o755, owner)?;
         if let Some(owner) = owner {
-            give(layout.dir(), owner)?;
+            change_owner(layout.dir(), owner)?;
         }
-        // The service has to go on with what root makes in its directory: it renews by itself.
+        // When root runs this, the service user must own the CA directory, because the service
+        // renews its own certificates.
         make_dir(&layout.ca_dir(), 0o700, Owner::of(layout.dir())?)?;
         make_dir(&layout.issued_dir(), 0o700, Owner::of(&layout.ca_dir())?)?;
         Self::open(layout, now)
     }
 
-    /// Takes the lock on a directory that has an authority.
-    ///
-    /// # Errors
-    /// If there is none, or others may look into it.
+    /// Locks an existing PKI directory. Fails if it has no CA directory, or if other users can
+    /// access that.
     pub fn open(layout: Layout, now: Duration) -> Result<Self, CertError> {
         let ca = layout.ca_dir();
-        let fault = |source| CertError::Read { path: ca.clone(), source };
+        let to_error = |source| CertError::Read { path: ca.clone(), source };
         if !ca.is_dir() {
-            return Err(CertError::NoAuthority {
+            return Err(CertError::NoCa {
                 path: ca,
-                detail:
-                    "`etcd cert init` makes an authority; where one exists on another machine, \
+                detail: "`etcd cert init` makes a CA; where one exists on another machine, \
                          make a request here (`etcd cert csr`) and sign it there (`etcd cert sign`)"
-                        .to_owned(),
+                    .to_owned(),
             });
         }
-        let mode = fs::metadata(&ca).map_err(fault)?.permissions().mode();
+        let mode = fs::metadata(&ca).map_err(to_error)?.permissions().mode();
         if mode & 0o077 != 0 {
-            let detail = "others may look into it, and it holds the authorities' keys; chmod 700 it \
+            let detail = "others may look into it, and it holds the CAs' keys; chmod 700 it \
                           and consider whether they were read";
             return Err(CertError::Content {
                 what: ca.display().to_string(),
@@ -126,52 +115,45 @@ impl Pki {
                     ca.display()
                 ),
             },
-            _ => fault(source),
+            _ => to_error(source),
         })?;
-        lock.lock().map_err(fault)?;
-        let (owner, keeper) = (Owner::of(layout.dir())?, Owner::of(&ca)?);
-        Ok(Self { layout, owner, keeper, now, _lock: lock })
+        lock.lock().map_err(to_error)?;
+        let (owner, ca_owner) = (Owner::of(layout.dir())?, Owner::of(&ca)?);
+        Ok(Self { layout, owner, ca_owner, now, _lock: lock })
     }
 
-    /// Where everything is.
     pub fn layout(&self) -> &Layout {
         &self.layout
     }
 
-    /// Whom the files outside the authorities' directory belong to, if that has to be said.
+    /// The owner to give new files outside the CA directory; `None` unless running as root.
     pub fn owner(&self) -> Option<Owner> {
         self.owner
     }
 
-    /// Whom the files in the authorities' directory belong to, if that has to be said: when root works in
-    /// a service's, the service has to go on working with it.
-    pub fn keeper(&self) -> Option<Owner> {
-        self.keeper
+    /// The owner to give new files inside the CA directory, so that the service can still use them;
+    /// `None` unless running as root.
+    pub fn ca_owner(&self) -> Option<Owner> {
+        self.ca_owner
     }
 
-    /// The issuing authority of one side that signs, with its key.
-    ///
-    /// # Errors
-    /// If its key is not here or does not fit.
-    pub fn authority(&self, side: Side) -> Result<Authority, CertError> {
-        let signing = self.floors()?.into_iter().next();
-        let signing = signing.ok_or_else(|| CertError::NoAuthority {
-            path: self.layout.authority(side),
+    /// Loads the CA that currently signs for `side` (client or peer ports), with its key.
+    pub fn ca(&self, side: Side) -> Result<Ca, CertError> {
+        let signing = self.hierarchies()?.into_iter().next();
+        let signing = signing.ok_or_else(|| CertError::NoCa {
+            path: self.layout.ca(side),
             detail: "`etcd cert init` makes one".to_owned(),
         })?;
-        signing.authority(side)
+        signing.ca(side)
     }
 
-    /// What a certificate of this directory's authorities is for; none if they did not sign it.
-    ///
-    /// # Errors
-    /// If the authorities' certificates cannot be read.
-    pub fn purpose(&self, facts: &Facts) -> Result<Option<Purpose>, CertError> {
-        for floors in self.floors()? {
-            if let Some(side) = floors.side_of(facts)? {
+    /// The purpose of a certificate; `None` if no CA of this directory issued it.
+    pub fn purpose(&self, info: &CertificateInfo) -> Result<Option<Purpose>, CertError> {
+        for hierarchy in self.hierarchies()? {
+            if let Some(side) = hierarchy.side_of(info)? {
                 return Ok(Some(match side {
                     Side::Peer => Purpose::Peer,
-                    Side::Client if facts.serves => Purpose::Server,
+                    Side::Client if info.serves => Purpose::Server,
                     Side::Client => Purpose::Client,
                 }));
             }
@@ -179,43 +161,34 @@ impl Pki {
         Ok(None)
     }
 
-    /// Makes a directory for certificates, if it is missing.
-    ///
-    /// # Errors
-    /// If it cannot be made.
+    /// Creates a private directory for certificates, if it is missing.
     pub fn make_dir(&self, dir: &Path) -> Result<(), CertError> {
         make_dir(dir, 0o700, self.owner)
     }
 
-    /// Makes a directory inside the authorities' own, if it is missing.
-    ///
-    /// # Errors
-    /// If it cannot be made.
+    /// Creates a directory inside the CA directory, if it is missing.
     pub fn make_own_dir(&self, dir: &Path) -> Result<(), CertError> {
-        make_dir(dir, 0o700, self.keeper)
+        make_dir(dir, 0o700, self.ca_owner)
     }
 }
 
-/// Makes a directory and gives it away, unless it is there already.
-///
-/// # Errors
-/// If it cannot be made or given away.
+/// Creates a directory and its missing parents with this mode and owner.
 pub fn make_dir(dir: &Path, mode: u32, owner: Option<Owner>) -> Result<(), CertError> {
     if dir.is_dir() {
         return Ok(());
     }
-    let fault = |source| CertError::Write { path: dir.to_owned(), source };
+    let to_error = |source| CertError::Write { path: dir.to_owned(), source };
     let missing: Vec<&Path> = dir.ancestors().take_while(|above| !above.exists()).collect();
-    DirBuilder::new().recursive(true).mode(mode).create(dir).map_err(fault)?;
+    DirBuilder::new().recursive(true).mode(mode).create(dir).map_err(to_error)?;
     for made in missing.into_iter().filter(|made| !made.as_os_str().is_empty()) {
-        // The umask may have taken something away.
-        fs::set_permissions(made, Permissions::from_mode(mode)).map_err(fault)?;
-        owner.map_or(Ok(()), |owner| give(made, owner))?;
+        // Set the mode again, because the umask may have cleared bits.
+        fs::set_permissions(made, Permissions::from_mode(mode)).map_err(to_error)?;
+        owner.map_or(Ok(()), |owner| change_owner(made, owner))?;
     }
     Ok(())
 }
 
-fn give(dir: &Path, owner: Owner) -> Result<(), CertError> {
+fn change_owner(dir: &Path, owner: Owner) -> Result<(), CertError> {
     chown(dir, Some(owner.uid), Some(owner.gid))
         .map_err(|source| CertError::Write { path: dir.to_owned(), source })
 }

@@ -1,66 +1,62 @@
-//! Taking certificates back.
+//! Revokes certificates and maintains the CRLs of a PKI directory.
 
 use std::time::Duration;
 
-use super::rotation::{CaHierarchy, of_any};
+use super::rotation::{CaHierarchy, is_issued_by_any};
 use super::{Action, Pki, Side, Step};
 use crate::certs::store::{New, read, write_all};
-use crate::certs::{CertError, Facts, RevocationList, Revoked};
+use crate::certs::{CertError, CertificateInfo, RevocationList, Revoked};
 
 impl Pki {
-    /// Whether a list of these authorities names a certificate. Where its own authority is gone, those there are
-    /// name it.
-    ///
-    /// # Errors
-    /// If a list cannot be read.
-    pub fn is_revoked(&self, facts: &Facts) -> Result<bool, CertError> {
-        let all = self.floors()?;
-        for floors in &all {
-            if let Some(side) = floors.side_of(facts)? {
-                return Ok(floors.revocations(side)?.names(&facts.serial));
+    /// Whether a certificate is revoked. If its own CA has been retired, the CRLs of the remaining
+    /// CAs are searched.
+    pub fn is_revoked(&self, info: &CertificateInfo) -> Result<bool, CertError> {
+        let all = self.hierarchies()?;
+        for hierarchy in &all {
+            if let Some(side) = hierarchy.side_of(info)? {
+                return Ok(hierarchy.revocations(side)?.names(&info.serial));
             }
         }
-        for (floors, side) in all.iter().flat_map(|floors| Side::ALL.map(|side| (floors, side))) {
-            if floors.revocations(side)?.names(&facts.serial) {
+        for (hierarchy, side) in
+            all.iter().flat_map(|hierarchy| Side::ALL.map(|side| (hierarchy, side)))
+        {
+            if hierarchy.revocations(side)?.names(&info.serial) {
                 return Ok(true);
             }
         }
         Ok(false)
     }
 
-    /// Whether a certificate for this key was taken back; its public bits are asked for.
-    ///
-    /// # Errors
-    /// If the records or a list cannot be read.
+    /// Whether any certificate for this public key has been revoked.
     pub fn has_revoked(&self, key: &[u8]) -> Result<bool, CertError> {
-        for facts in self.issued()? {
-            if facts.public_key == key && self.is_revoked(&facts)? {
+        for info in self.issued()? {
+            if info.public_key == key && self.is_revoked(&info)? {
                 return Ok(true);
             }
         }
         Ok(false)
     }
 
-    /// Adds certificates of one side to the list of the authority that signed them, and publishes the list.
-    /// Nothing is written when all are on it already. Those whose authority is gone go to the list of the one
-    /// that signs: they are refused already, but connections that were opened with them may still be there,
-    /// and servers compare nothing but serial numbers.
-    ///
-    /// # Errors
-    /// If the authority is not here, or a file cannot be written.
-    pub fn revoke(&self, side: Side, certificates: &[Facts]) -> Result<Vec<Step>, CertError> {
+    /// Adds certificates to the CRL of their CA and publishes it; writes nothing if all are listed
+    /// already. Certificates of a retired CA go on the current CA's CRL: they cannot open new
+    /// connections, but may have open ones, and servers compare only serial numbers.
+    pub fn revoke(
+        &self,
+        side: Side,
+        certificates: &[CertificateInfo],
+    ) -> Result<Vec<Step>, CertError> {
         let path = self.layout.revocations(side);
-        let what = format!("revoked certificates of the {} authority", side.as_str());
-        let (mut changed, all) = (false, self.floors()?);
-        for (place, floors) in all.iter().enumerate() {
+        let what = format!("revoked certificates of the {} CA", side.as_str());
+        let (mut changed, all) = (false, self.hierarchies()?);
+        for (index, hierarchy) in all.iter().enumerate() {
             let mut own = Vec::new();
-            for facts in certificates {
-                let signed = floors.side_of(facts)? == Some(side);
-                if signed || (place == 0 && !of_any(&all, facts)?) {
-                    own.push(Revoked { serial: facts.serial.clone(), at: self.now });
+            for info in certificates {
+                let signed = hierarchy.side_of(info)? == Some(side);
+                if signed || (index == 0 && !is_issued_by_any(&all, info)?) {
+                    own.push(Revoked { serial: info.serial.clone(), at: self.now });
                 }
             }
-            changed = self.add(floors, side, own)? || changed;
+            changed = self.add(hierarchy, side, own)? || changed;
         }
         if !changed {
             return Ok(vec![Step::new(&path, Action::Kept, what)]);
@@ -71,9 +67,9 @@ impl Pki {
         Ok(steps)
     }
 
-    /// Has the authorities that stay name what those that go have taken back.
-    pub(super) fn hand_over_revoked(&self) -> Result<(), CertError> {
-        if let [stays, goes] = self.floors()?.as_slice() {
+    /// Copies the revocations of the CAs being retired into the CRLs of those that stay.
+    pub(super) fn carry_over_revocations(&self) -> Result<(), CertError> {
+        if let [stays, goes] = self.hierarchies()?.as_slice() {
             for side in Side::ALL {
                 self.add(stays, side, goes.revocations(side)?.revoked)?;
             }
@@ -83,11 +79,11 @@ impl Pki {
 
     fn add(
         &self,
-        floors: &CaHierarchy,
+        hierarchy: &CaHierarchy,
         side: Side,
         revoked: Vec<Revoked>,
     ) -> Result<bool, CertError> {
-        let mut list = floors.revocations(side)?;
+        let mut list = hierarchy.revocations(side)?;
         let before = list.revoked.len();
         for one in revoked {
             if !list.names(&one.serial) {
@@ -97,23 +93,23 @@ impl Pki {
         if list.revoked.len() == before {
             return Ok(false);
         }
-        let authority = floors.authority(side)?;
-        let life = authority.until().saturating_sub(self.now);
+        let ca = hierarchy.ca(side)?;
+        let life = ca.until().saturating_sub(self.now);
         let number = next_number(list.number, self.now);
-        let text = authority.revocations(&list.revoked, number, self.now, life)?;
-        write_all(&[New::public(&floors.certificates.revocations(side), &text, self.owner)])?;
+        let text = ca.revocations(&list.revoked, number, self.now, life)?;
+        write_all(&[New::public(&hierarchy.certificates.revocations(side), &text, self.owner)])?;
         Ok(true)
     }
 }
 
-/// The number of a list that follows the one with this number. Members take greater ones only, and may have seen
-/// those of lists that were lost here, or replaced by a backup: the clock is ahead of all of them.
+/// The next CRL number. Members accept only greater numbers and may have seen CRLs that were lost
+/// here or rolled back by a restore; the Unix time exceeds all of those.
 fn next_number(last: u64, now: Duration) -> u64 {
     now.as_secs().max(last.saturating_add(1))
 }
 
 impl CaHierarchy {
-    /// The list of one side; an empty one when there is none yet.
+    /// The CRL of the client CA or the peer CA; empty if there is no file yet.
     pub(super) fn revocations(&self, side: Side) -> Result<RevocationList, CertError> {
         let path = self.certificates.revocations(side);
         match read(&path)?.filter(|text| !text.trim().is_empty()) {
@@ -135,7 +131,7 @@ mod tests {
         let leaf = Leaf { common_name, hosts: Vec::new(), purpose: Purpose::Client, validity };
         pki.ensure_leaf(&files, &leaf, false).unwrap();
         let text = read(&files.certificate).unwrap().unwrap();
-        pki.revoke(Side::Client, &Facts::from_pem("", &text).unwrap()[..1]).unwrap();
+        pki.revoke(Side::Client, &CertificateInfo::from_pem("", &text).unwrap()[..1]).unwrap();
         let list = read(&pki.layout().revocations(Side::Client)).unwrap().unwrap();
         RevocationList::from_pem("", list.as_bytes()).unwrap().number
     }
@@ -145,7 +141,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let now = Duration::from_secs(1_800_000_000);
         let pki = Pki::create(Layout::of(dir.path()), None, now).unwrap();
-        pki.ensure_authorities(Duration::from_secs(365 * 86_400), false).unwrap();
+        pki.ensure_cas(Duration::from_secs(365 * 86_400), false).unwrap();
         let path = pki.layout().revocations(Side::Client);
         let backup = read(&path).unwrap().unwrap();
         let seen = ["one", "two", "three"].map(|name| issue_and_revoke(&pki, name));

@@ -1,10 +1,10 @@
-//! Replaces the root and both issuing authorities without interrupting clients or members.
+//! Rotates the root and both issuing CAs without interrupting clients or members.
 //!
-//! Beside the authorities there are, new ones are made. First all members trust both and the old ones sign;
-//! then the new ones sign; then the old ones are trusted no more. Each client authority is also signed by the
-//! other root, and servers show that certificate beside the usual one: a client that knows only one of the
-//! roots finds its way in every phase. Each root also signs the one that follows it, so that this holds for
-//! roots that were replaced several times.
+//! New CAs are created beside the old ones. First all members trust both sets while the old one
+//! signs; then the new one signs; finally the old one is dropped. Each client CA is cross-signed by
+//! the other root, and servers send that certificate too, so a client that knows only one root can
+//! verify them in every phase. Each root also cross-signs its successor, which extends this over
+//! several rotations.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -14,31 +14,28 @@ use serde::{Deserialize, Serialize};
 use super::{Layout, Pki, Side, Step};
 use crate::certs::issue::Validity;
 use crate::certs::store::{New, read, read_public, write_all};
-use crate::certs::{Action, Authority, CertError, Facts, Key};
+use crate::certs::{Action, Ca, CertError, CertificateInfo, Key};
 
-/// Ends each certificate of a text.
 const END: &str = "-----END CERTIFICATE-----\n";
-/// Certificates by which servers show the way from roots that were replaced, beside that of the authority that signs
-/// leaves: six are the most the TLS library goes through.
-const MOST_FORMER: usize = 5;
+/// How many cross-signed former roots a server sends beside its issuing CA; webpki follows at most
+/// six intermediates.
+const MAX_FORMER_ROOTS: usize = 5;
 
-/// How far a replacement of the authorities is.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Phase {
-    /// None is under way.
+    /// No CA rotation is in progress.
     #[default]
     Settled,
-    /// Old and new are trusted, the old ones sign.
+    /// The old and the new CAs are both trusted, and the old ones sign.
     Trusting,
-    /// Old and new are trusted, the new ones sign.
+    /// The old and the new CAs are both trusted, and the new ones sign.
     Reissuing,
-    /// The new ones are being put in the place of the old ones.
+    /// The new CAs' files are being moved over the old ones.
     Finishing,
 }
 
 impl Phase {
-    /// The word for it.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Settled => "settled",
@@ -49,14 +46,12 @@ impl Phase {
     }
 }
 
-/// Who is trusted, counted: every change gives the next number, so that members can tell which they
-/// hold.
+/// The state of CA rotation, stored in `trust.json`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Trusted {
-    /// The number.
+    /// A counter of changes to the trusted CAs, so that members can report which set they have.
     pub generation: u64,
-    /// How far a replacement is.
     pub phase: Phase,
 }
 
@@ -66,12 +61,11 @@ impl Default for Trusted {
     }
 }
 
-/// One root with its two issuing authorities.
+/// One root CA with its two issuing CAs.
 #[derive(Clone, Debug)]
 pub(super) struct CaHierarchy {
-    /// Where the certificates and the revocation lists are.
+    /// The directory with this CA hierarchy's certificates and CRLs.
     pub(super) certificates: Layout,
-    /// Where the keys are.
     pub(super) keys: Layout,
 }
 
@@ -84,27 +78,24 @@ impl Layout {
         self.ca_dir().join("rotation")
     }
 
-    /// The old or the new authorities while they are replaced.
+    /// The directory of the `old` or the `new` CAs during a rotation.
     fn rotation(&self, which: &str) -> Self {
         self.in_dir(&self.rotation_dir().join(which))
     }
 
-    /// The client authority as the root before signed it, and how that one follows from still older ones.
+    /// The file with the client CA cross-signed by the previous root, followed by that root's chain
+    /// of cross-signatures from earlier roots.
     fn cross(&self) -> PathBuf {
         self.ca_dir().join(format!("client-ca-cross.crt{}", self.suffix()))
     }
 
-    /// The root as the one before signed it, that one as the one before it signed it, and so on.
+    /// The file with the chain of roots, each cross-signed by its predecessor, newest first.
     fn succession(&self) -> PathBuf {
         self.ca_dir().join(format!("root-succession.crt{}", self.suffix()))
     }
 }
 
 impl Pki {
-    /// Who is trusted, and how far a replacement is.
-    ///
-    /// # Errors
-    /// If the record of it cannot be read.
     pub fn trusted(&self) -> Result<Trusted, CertError> {
         let path = self.layout.trusted();
         let Some(text) = read(&path)? else { return Ok(Trusted::default()) };
@@ -120,14 +111,14 @@ impl Pki {
     }
 
     fn keep(&self, trusted: Trusted) -> Result<Trusted, CertError> {
-        // A number and a word: always JSON.
+        // Serialising an integer and a unit variant cannot fail.
         let text = serde_json::to_string(&trusted).unwrap_or_default();
-        write_all(&[New::private(&self.layout.trusted(), &text, self.keeper)])?;
+        write_all(&[New::private(&self.layout.trusted(), &text, self.ca_owner)])?;
         Ok(trusted)
     }
 
-    /// The authorities that are trusted; the first ones sign.
-    pub(super) fn floors(&self) -> Result<Vec<CaHierarchy>, CertError> {
+    /// The trusted CA hierarchies (two during a rotation); the first one signs new certificates.
+    pub(super) fn hierarchies(&self) -> Result<Vec<CaHierarchy>, CertError> {
         let own = &self.layout;
         let only = || CaHierarchy { certificates: own.clone(), keys: own.clone() };
         let old = || CaHierarchy { certificates: own.rotation("old"), keys: own.clone() };
@@ -140,50 +131,40 @@ impl Pki {
         })
     }
 
-    /// The root certificates that are trusted, PEM; that of the authorities that sign first.
-    ///
-    /// # Errors
-    /// If a file cannot be read.
+    /// The trusted root certificates in PEM, the signing hierarchy's first.
     pub fn roots(&self) -> Result<String, CertError> {
-        self.together(Layout::root)
+        self.concatenate(Layout::root)
     }
 
-    /// The certificates of the issuing authorities of one side, PEM; that of the one that signs first.
-    ///
-    /// # Errors
-    /// If a file cannot be read.
-    pub fn authorities(&self, side: Side) -> Result<String, CertError> {
-        self.together(|layout| layout.authority(side))
+    /// The trusted issuing CAs for client or peer ports in PEM, the signing one first.
+    pub fn ca_certificates(&self, side: Side) -> Result<String, CertError> {
+        self.concatenate(|layout| layout.ca(side))
     }
 
-    /// The revocation lists of one side, PEM.
-    ///
-    /// # Errors
-    /// If a file cannot be read.
+    /// The CRLs of the trusted client CAs or peer CAs, in PEM.
     pub fn lists(&self, side: Side) -> Result<String, CertError> {
-        self.together(|layout| layout.revocations(side))
+        self.concatenate(|layout| layout.revocations(side))
     }
 
-    fn together(&self, path: impl Fn(&Layout) -> PathBuf) -> Result<String, CertError> {
+    fn concatenate(&self, path: impl Fn(&Layout) -> PathBuf) -> Result<String, CertError> {
         let mut out = String::new();
-        for floors in self.floors()? {
-            out.push_str(&read_public(&path(&floors.certificates))?.unwrap_or_default());
+        for hierarchy in self.hierarchies()? {
+            out.push_str(&read_public(&path(&hierarchy.certificates))?.unwrap_or_default());
         }
         Ok(out)
     }
 
-    /// What follows a certificate of one side: the authority that signed it, its root as the one before signed
-    /// it, and that authority as another root signed it.
+    /// The chain that follows a leaf in its file: its issuing CA, the root cross-signed by its
+    /// predecessor, and the issuing CA cross-signed by the other root.
     ///
-    /// OpenSSL takes the first issuer that fits and never tries another, so the first path must pass through
-    /// every root. Where the old root could not sign the new one, the path to the old root comes first while
-    /// authorities are replaced: most clients know only that one.
-    ///
-    /// # Errors
-    /// If a file cannot be read.
+    /// OpenSSL takes the first issuer that fits and never backtracks, so the first path must pass
+    /// through every root. If the old root could not sign the new one, the path to the old root
+    /// comes first during the rotation, because most clients know only that root.
     pub fn tail(&self, side: Side) -> Result<String, CertError> {
-        let Some(signing) = self.floors()?.into_iter().next() else { return Ok(String::new()) };
-        let usual = read_public(&signing.certificates.authority(side))?.unwrap_or_default();
+        let Some(signing) = self.hierarchies()?.into_iter().next() else {
+            return Ok(String::new());
+        };
+        let usual = read_public(&signing.certificates.ca(side))?.unwrap_or_default();
         if side == Side::Peer {
             return Ok(usual);
         }
@@ -196,16 +177,15 @@ impl Pki {
         })
     }
 
-    /// Makes new authorities beside those there are, and has both trusted from now on.
-    ///
-    /// # Errors
-    /// If a key of the old ones is not here, clients would be shut out, or a file cannot be written.
+    /// Creates new CAs beside the current ones and trusts both. Fails if a key of the current CAs
+    /// is offline, or if clients would be locked out.
     pub fn start_rotation(&self, life: Duration) -> Result<Trusted, CertError> {
         let trusted = self.trusted()?;
         if trusted.phase != Phase::Settled {
             return Ok(trusted);
         }
-        // What an earlier one left that broke off at its very end would pass for the new authorities.
+        // Files left by a rotation that was interrupted at its very end would be mistaken for the
+        // new CAs.
         self.clear_rotation()?;
         let own = &self.layout;
         let (old, new) = (own.rotation("old"), own.rotation("new"));
@@ -217,68 +197,71 @@ impl Pki {
         }
         let mut copies = vec![(own.root(), old.root())];
         for side in Side::ALL {
-            copies.push((own.authority(side), old.authority(side)));
+            copies.push((own.ca(side), old.ca(side)));
             copies.push((own.revocations(side), old.revocations(side)));
         }
         for (from, to) in copies {
             if let Some(text) = read_public(&from)? {
-                write_all(&[New::private(&to, &text, self.keeper)])?;
+                write_all(&[New::private(&to, &text, self.ca_owner)])?;
             }
         }
         let made = Self::create(new.clone(), None, self.now)?;
-        made.ensure_authorities(life, false)?;
+        made.ensure_cas(life, false)?;
         drop(made);
         let new_root = self.load(&new.root(), &new.root_key())?;
         let known = |path: PathBuf| read_public(&path).map(Option::unwrap_or_default);
         let succession = known(own.succession())?;
         let crossed = self.cross(&new_root, own, Side::Client)? + &known(own.cross())?;
-        write_all(&[New::private(&old.cross(), &crossed, self.keeper)])?;
-        let shown: String = succession.split_inclusive(END).take(MOST_FORMER).collect();
-        let crossed = self.cross(&old_root, &new, Side::Client)? + &shown;
-        write_all(&[New::private(&new.cross(), &crossed, self.keeper)])?;
+        write_all(&[New::private(&old.cross(), &crossed, self.ca_owner)])?;
+        let former_roots: String = succession.split_inclusive(END).take(MAX_FORMER_ROOTS).collect();
+        let crossed = self.cross(&old_root, &new, Side::Client)? + &former_roots;
+        write_all(&[New::private(&new.cross(), &crossed, self.ca_owner)])?;
         if self.may_have_successors()? {
             let (key, until) = (key_in(&new.root_key())?, new_root.until());
             let next = old_root.successor(new_root.name(), self.until(until), key)?;
-            let succession = next.certificate().to_owned() + &shown;
-            write_all(&[New::private(&new.succession(), &succession, self.keeper)])?;
+            let succession = next.certificate().to_owned() + &former_roots;
+            write_all(&[New::private(&new.succession(), &succession, self.ca_owner)])?;
         }
         self.advance(Phase::Trusting)
     }
 
-    /// Whether the root may sign another one.
+    /// Whether the root's path length allows it to cross-sign another root.
     fn may_have_successors(&self) -> Result<bool, CertError> {
         let path = self.layout.root();
-        let root = Facts::from_pem(&path.display().to_string(), &read(&path)?.unwrap_or_default())?;
+        let root = CertificateInfo::from_pem(
+            &path.display().to_string(),
+            &read(&path)?.unwrap_or_default(),
+        )?;
         Ok(root.first().is_some_and(|root| root.path_length.is_none()))
     }
 
-    /// Refuses to replace a root while clients may know only one from before it, and no way would lead from there
-    /// to the next.
+    /// Refuses a rotation if clients may know only an older root from which no chain would lead to
+    /// the new one.
     fn check_succession(&self) -> Result<(), CertError> {
         let succession = read(&self.layout.succession())?.unwrap_or_default();
         let replaced_before = self.layout.cross().is_file();
-        if !replaced_before || (1..=MOST_FORMER).contains(&succession.matches(END).count()) {
+        if !replaced_before || (1..=MAX_FORMER_ROOTS).contains(&succession.matches(END).count()) {
             return Ok(());
         }
-        let left = self.moved_over()?;
+        let left = self.renewed_across_rotation()?;
         if left.is_empty() {
             return Ok(());
         }
-        let names: Vec<String> = left.iter().map(|facts| format!("{:?}", facts.name())).collect();
+        let names: Vec<String> = left.iter().map(|info| format!("{:?}", info.name())).collect();
         Err(CertError::ShutOut { names: names.join(", ") })
     }
 
-    fn load(&self, certificate: &Path, key: &Path) -> Result<Authority, CertError> {
+    fn load(&self, certificate: &Path, key: &Path) -> Result<Ca, CertError> {
         let text = read(certificate)?.unwrap_or_default();
-        Authority::load(&certificate.display().to_string(), &text, key_in(key)?)
+        Ca::load(&certificate.display().to_string(), &text, key_in(key)?)
     }
 
-    /// The authority of one side as `root` signs it too.
-    fn cross(&self, root: &Authority, of: &Layout, side: Side) -> Result<String, CertError> {
-        let key = of.authority_key(side);
-        let authority = self.load(&of.authority(side), &key)?;
-        let validity = self.until(authority.until());
-        let crossed = root.subordinate(authority.name(), validity, key_in(&key)?)?;
+    /// Cross-signs the client or peer CA (`side`) of the hierarchy `of` with the CA `root`.
+    fn cross(&self, root: &Ca, of: &Layout, side: Side) -> Result<String, CertError> {
+        let key = of.ca_key(side);
+        let ca = self.load(&of.ca(side), &key)?;
+        let validity = self.until(ca.until());
+        let crossed = root.subordinate(ca.name(), validity, key_in(&key)?)?;
         Ok(crossed.certificate().to_owned())
     }
 
@@ -287,10 +270,7 @@ impl Pki {
         Validity::starting(self.now, left)
     }
 
-    /// Has the new authorities sign from now on, or the old ones again.
-    ///
-    /// # Errors
-    /// If the record cannot be written.
+    /// Switches signing to the new CAs, or back to the old ones.
     pub fn sign_with(&self, new: bool) -> Result<Trusted, CertError> {
         let trusted = self.trusted()?;
         match (trusted.phase, new) {
@@ -300,31 +280,29 @@ impl Pki {
         }
     }
 
-    /// Ends a replacement: those that sign stay, the others are trusted no more and their keys are
-    /// removed. May be repeated when it was interrupted.
-    ///
-    /// # Errors
-    /// If a file cannot be written.
+    /// Ends a rotation: the signing CAs stay, and the others are distrusted and their keys deleted.
+    /// Can be repeated after an interruption.
     pub fn end_rotation(&self) -> Result<Trusted, CertError> {
-        self.hand_over_revoked()?;
+        self.carry_over_revocations()?;
         match self.trusted()?.phase {
             Phase::Settled => {}
             Phase::Trusting => {
-                // The old files are what is published again; nothing has to be moved.
+                // An aborted CA rotation only needs the old CA certificates copied back; their
+                // private keys never moved.
                 self.restore(&self.layout.rotation("old"))?;
                 self.advance(Phase::Settled)?;
             }
             Phase::Reissuing => {
                 self.advance(Phase::Finishing)?;
-                self.take_over()?;
+                self.promote_new_cas()?;
             }
-            Phase::Finishing => self.take_over()?,
+            Phase::Finishing => self.promote_new_cas()?,
         }
         self.clear_rotation()?;
         self.trusted()
     }
 
-    /// Removes what is of use only while authorities are replaced.
+    /// Deletes the working directory of a rotation.
     fn clear_rotation(&self) -> Result<(), CertError> {
         let path = self.layout.rotation_dir();
         match std::fs::remove_dir_all(&path) {
@@ -335,31 +313,31 @@ impl Pki {
         }
     }
 
-    /// Puts the new authorities in the place of the old ones.
-    fn take_over(&self) -> Result<(), CertError> {
+    /// Replaces the current CAs' files with those of the new CAs.
+    fn promote_new_cas(&self) -> Result<(), CertError> {
         let (own, new) = (&self.layout, self.layout.rotation("new"));
         let mut keys = vec![(new.root_key(), own.root_key())];
-        keys.extend(Side::ALL.map(|side| (new.authority_key(side), own.authority_key(side))));
+        keys.extend(Side::ALL.map(|side| (new.ca_key(side), own.ca_key(side))));
         for (from, to) in keys {
-            // That of the root may have been taken away.
+            // Skip a missing CA key: the operator may have taken the root CA's key offline.
             if let Some(key) = Key::read(&from)? {
-                write_all(&[New::private(&to, key.secret().expose(), self.keeper)])?;
+                write_all(&[New::private(&to, key.secret().expose(), self.ca_owner)])?;
             }
         }
         for (from, to) in [(new.cross(), own.cross()), (new.succession(), own.succession())] {
             let text = read_public(&from)?.unwrap_or_default();
-            write_all(&[New::private(&to, &text, self.keeper)])?;
+            write_all(&[New::private(&to, &text, self.ca_owner)])?;
         }
         self.restore(&new)?;
         self.keep(Trusted { phase: Phase::Settled, ..self.trusted()? }).map(|_| ())
     }
 
-    /// Puts the certificates and lists of one set in their usual places.
+    /// Copies a CA hierarchy's certificates and CRLs to the paths used when no CA rotation runs.
     fn restore(&self, from: &Layout) -> Result<(), CertError> {
         let own = &self.layout;
         let mut files = vec![(from.root(), own.root())];
         for side in Side::ALL {
-            files.push((from.authority(side), own.authority(side)));
+            files.push((from.ca(side), own.ca(side)));
             files.push((from.revocations(side), own.revocations(side)));
         }
         let mut new = Vec::new();
@@ -371,26 +349,23 @@ impl Pki {
         write_all(&new)
     }
 
-    /// Writes who is trusted, and what was taken back, where listeners and clients look: in this
+    /// Writes the trusted CAs and their CRLs where listeners and clients read them: in this
     /// directory and in those prepared for other machines.
-    ///
-    /// # Errors
-    /// If a file cannot be read or written.
     pub fn publish(&self) -> Result<Vec<Step>, CertError> {
         let own = &self.layout;
         let mut wanted = vec![(self.roots()?, own.root(), "what clients trust")];
         for side in Side::ALL {
-            let text = self.authorities(side)?;
-            wanted.push((text, own.authority(side), "what listeners trust"));
+            let text = self.ca_certificates(side)?;
+            wanted.push((text, own.ca(side), "what listeners trust"));
             wanted.push((self.lists(side)?, own.revocations(side), "what was revoked"));
         }
-        // Nothing is made in the place of a list that is missing: an empty file is none.
+        // Do not write an empty file in place of a missing CRL.
         wanted.retain(|(text, ..)| !text.is_empty());
         let mut steps = Vec::new();
         for (text, path, what) in &wanted {
-            let there = read(path)?;
-            let action = match there {
-                Some(there) if there == *text => Action::Kept,
+            let existing = read(path)?;
+            let action = match existing {
+                Some(existing) if existing == *text => Action::Kept,
                 Some(_) => Action::Replaced,
                 None => Action::Made,
             };
@@ -411,30 +386,31 @@ impl Pki {
         Ok(steps)
     }
 
-    /// Whether the authorities that sign have signed this one.
-    ///
-    /// # Errors
-    /// If a file cannot be read.
-    pub fn is_of_signing(&self, facts: &Facts) -> Result<bool, CertError> {
-        let floors = self.floors()?;
-        of_any(floors.first().map(std::slice::from_ref).unwrap_or_default(), facts)
+    /// Whether a certificate was issued by the hierarchy that currently signs.
+    pub fn is_issued_by_current_cas(&self, info: &CertificateInfo) -> Result<bool, CertError> {
+        let all = self.hierarchies()?;
+        is_issued_by_any(all.first().map(std::slice::from_ref).unwrap_or_default(), info)
     }
 }
 
-/// A key that may be away: operators are advised to keep that of the root on another machine.
+/// Reads a CA key, with a hint if it is missing: operators are advised to keep the root key
+/// offline.
 fn key_in(path: &Path) -> Result<Key, CertError> {
-    Key::read(path)?.ok_or_else(|| CertError::NoAuthority {
+    Key::read(path)?.ok_or_else(|| CertError::NoCa {
         path: path.to_owned(),
-        detail: "bring it back there for the time it takes, and repeat the command; the new authority is signed \
+        detail: "bring it back there for the time it takes, and repeat the command; the new CA is signed \
                  with it too, so that clients that know only the old root are not shut out"
             .to_owned(),
     })
 }
 
-/// Whether one of these authorities is named as the issuer.
-pub(super) fn of_any(floors: &[CaHierarchy], facts: &Facts) -> Result<bool, CertError> {
-    for floors in floors {
-        if floors.side_of(facts)?.is_some() {
+/// Whether a certificate names a CA of these hierarchies as its issuer.
+pub(super) fn is_issued_by_any(
+    all: &[CaHierarchy],
+    info: &CertificateInfo,
+) -> Result<bool, CertError> {
+    for hierarchy in all {
+        if hierarchy.side_of(info)?.is_some() {
             return Ok(true);
         }
     }
@@ -442,10 +418,10 @@ pub(super) fn of_any(floors: &[CaHierarchy], facts: &Facts) -> Result<bool, Cert
 }
 
 impl CaHierarchy {
-    /// The issuing authority of one side, with its key.
-    pub(super) fn authority(&self, side: Side) -> Result<Authority, CertError> {
-        let (certificate, key) = (self.certificates.authority(side), self.keys.authority_key(side));
-        let absent = |path: &Path| CertError::NoAuthority {
+    /// Loads this hierarchy's client CA or peer CA, with its key.
+    pub(super) fn ca(&self, side: Side) -> Result<Ca, CertError> {
+        let (certificate, key) = (self.certificates.ca(side), self.keys.ca_key(side));
+        let absent = |path: &Path| CertError::NoCa {
             path: path.to_owned(),
             detail: "`etcd cert init` completes what is missing; a key that was moved away must \
                      come back"
@@ -453,22 +429,26 @@ impl CaHierarchy {
         };
         let text = read(&certificate)?.ok_or_else(|| absent(&certificate))?;
         let key = Key::read(&key)?.ok_or_else(|| absent(&key))?;
-        Authority::load(&certificate.display().to_string(), &text, key)
+        Ca::load(&certificate.display().to_string(), &text, key)
     }
 
-    /// The side whose authority is named as the issuer.
-    pub(super) fn side_of(&self, facts: &Facts) -> Result<Option<Side>, CertError> {
-        Ok(self.issuer_of(facts)?.map(|(side, _)| side))
+    /// Whether the certificate names the client CA or the peer CA as its issuer; `None` if neither.
+    pub(super) fn side_of(&self, info: &CertificateInfo) -> Result<Option<Side>, CertError> {
+        Ok(self.issuer_of(info)?.map(|(side, _)| side))
     }
 
-    /// The authority that is named as the issuer, and its side.
-    pub(super) fn issuer_of(&self, facts: &Facts) -> Result<Option<(Side, Facts)>, CertError> {
+    /// The issuing CA that the certificate names as its issuer, and its side (client or peer).
+    pub(super) fn issuer_of(
+        &self,
+        info: &CertificateInfo,
+    ) -> Result<Option<(Side, CertificateInfo)>, CertError> {
         for side in Side::ALL {
-            let path = self.certificates.authority(side);
+            let path = self.certificates.ca(side);
             let Some(text) = read(&path)? else { continue };
-            let first = Facts::from_pem(&path.display().to_string(), &text)?.into_iter().next();
-            if let Some(authority) = first.filter(|authority| facts.names_issuer(authority)) {
-                return Ok(Some((side, authority)));
+            let first =
+                CertificateInfo::from_pem(&path.display().to_string(), &text)?.into_iter().next();
+            if let Some(ca) = first.filter(|ca| info.names_issuer(ca)) {
+                return Ok(Some((side, ca)));
             }
         }
         Ok(None)

@@ -1,10 +1,9 @@
-//! Checks and their fixes, one line for each.
+//! The checklist that `etcd cert verify` prints: one line per check, with a fix for each failure.
 
 use serde_json::json;
 
 use super::report::Report;
 
-/// How a check came out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Outcome {
     Good,
@@ -12,7 +11,6 @@ enum Outcome {
     Skipped,
 }
 
-/// One check.
 struct Check {
     name: &'static str,
     outcome: Outcome,
@@ -20,22 +18,20 @@ struct Check {
     fix: Option<String>,
 }
 
-/// Checks in the order they were made.
 #[derive(Default)]
 pub(super) struct Checks(Vec<Check>);
 
 impl Checks {
-    /// It is as it should be.
     pub(super) fn good(&mut self, name: &'static str, detail: impl Into<String>) {
         self.add(name, Outcome::Good, detail.into(), None);
     }
 
-    /// It is not, and this is what to do.
+    /// Records a failed check and how to fix it.
     pub(super) fn bad(&mut self, name: &'static str, detail: impl Into<String>, fix: &str) {
         self.add(name, Outcome::Bad, detail.into(), Some(fix.to_owned()));
     }
 
-    /// It could not be looked at, and this is why.
+    /// Records a check that could not be made; `detail` says why.
     pub(super) fn skipped(&mut self, name: &'static str, detail: impl Into<String>) {
         self.add(name, Outcome::Skipped, detail.into(), None);
     }
@@ -44,7 +40,7 @@ impl Checks {
         self.0.push(Check { name, outcome, detail, fix });
     }
 
-    /// All of them; the exit code is 1 when one is not as it should be.
+    /// Renders all checks. The exit code is 1 if any failed.
     pub(super) fn report(self) -> Report {
         let mut report = Report::default();
         let widest = self.0.iter().map(|check| check.name.len()).max().unwrap_or_default();

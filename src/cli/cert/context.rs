@@ -1,63 +1,53 @@
-//! What several commands need: the moment, the environment, the directory, the owner.
+//! Helpers that several `etcd cert` commands share: directories, owners, flag values and
+//! formatting.
 
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use super::args::Words;
-use super::report::Refusal;
+use super::command::{Args, PKI_DIR};
+use super::report::CommandError;
+use crate::args::Flag;
 use crate::certs::{
-    CertError, Facts, Layout, Lifetimes, Owner, Purpose, make_dir as make_cert_dir, read,
+    CertError, CertificateInfo, Layout, Lifetimes, Owner, Purpose, make_dir as make_cert_dir, read,
 };
 use crate::transport::sha256;
 use crate::types::url::Url;
 
-/// Where packages keep certificates.
-const PKI_DIR: &str = "/etc/etcd/pki";
+/// The certificate directory of the packaged service.
+const DEFAULT_PKI_DIR: &str = "/etc/etcd/pki";
 
-/// What a command runs in.
 pub(super) struct Context {
-    /// Since the Unix epoch.
+    /// The time at which the command started, since the Unix epoch.
     pub(super) now: Duration,
-    /// The environment.
     pub(super) env: Vec<(String, String)>,
 }
 
 impl Context {
-    /// The moment in Unix seconds.
     pub(super) fn seconds(&self) -> i64 {
         self.now.as_secs().cast_signed()
     }
 }
 
-/// The directory that `--pki-dir` names.
-///
-/// # Errors
-/// If there is no such path, as when the working directory is gone.
-pub(super) fn layout(words: &Words) -> Result<Layout, Refusal> {
-    let dir = words.get("pki-dir").unwrap_or(PKI_DIR);
+/// The directory that `--pki-dir` names, or the default.
+pub(super) fn layout(args: &Args) -> Result<Layout, CommandError> {
+    let dir = args.get(&PKI_DIR).unwrap_or(DEFAULT_PKI_DIR);
     Ok(Layout::of(&absolute(dir)?))
 }
 
-/// The directory the service has its certificates in: the one that `--pki-dir` names, or else the server's
-/// variable. An empty one keeps the server from finding certificates by itself, and they may be named one by one.
-///
-/// # Errors
-/// As [`layout`].
-pub(super) fn service_layout(words: &Words, context: &Context) -> Result<Layout, Refusal> {
+/// The service's certificate directory: `--pki-dir`, else `ETCD_PKI_DIR`, else the default. An
+/// empty variable also yields the default: it only stops the server from finding certificates by
+/// itself, and they may still be named one by one.
+pub(super) fn service_layout(args: &Args, context: &Context) -> Result<Layout, CommandError> {
     let variable = context.env.iter().find(|(name, _)| name == "ETCD_PKI_DIR");
-    let dir = words.get("pki-dir").or(variable.map(|(_, dir)| dir.as_str()));
-    let dir = dir.filter(|dir| !dir.is_empty()).unwrap_or(PKI_DIR);
+    let dir = args.get(&PKI_DIR).or(variable.map(|(_, dir)| dir.as_str()));
+    let dir = dir.filter(|dir| !dir.is_empty()).unwrap_or(DEFAULT_PKI_DIR);
     Ok(Layout::of(&absolute(dir)?))
 }
 
-/// Makes a directory for certificates outside the authorities' own, if it is missing: the one that holds
-/// everything for all to read, those below it and elsewhere for their owner alone. Returns the owner of files
-/// in it.
-///
-/// # Errors
-/// If it cannot be made.
-pub(super) fn make_dir(layout: &Layout, dir: &Path) -> Result<Option<Owner>, Refusal> {
+/// Creates a certificate directory if it is missing, and returns the owner for files in it. The top
+/// directory is world-readable; subdirectories and directories elsewhere are private.
+pub(super) fn make_dir(layout: &Layout, dir: &Path) -> Result<Option<Owner>, CommandError> {
     let top = layout.dir();
     if !dir.starts_with(top) {
         make_cert_dir(dir, 0o700, None)?;
@@ -69,24 +59,24 @@ pub(super) fn make_dir(layout: &Layout, dir: &Path) -> Result<Option<Owner>, Ref
     Ok(owner)
 }
 
-/// A path that means the same in every working directory: it is shown for use elsewhere.
-pub(super) fn absolute(path: &str) -> Result<PathBuf, Refusal> {
-    std::path::absolute(path).map_err(|error| Refusal::Failed(format!("{path}: {error}")))
+/// Makes a path absolute, because it is printed in commands that may be run elsewhere.
+pub(super) fn absolute(path: &str) -> Result<PathBuf, CommandError> {
+    std::path::absolute(path).map_err(|error| CommandError::Failed(format!("{path}: {error}")))
 }
 
-/// ` --pki-dir DIR`, if it has to be said.
+/// ` --pki-dir DIR` for suggested commands; empty for the default directory.
 pub(super) fn dir_flag(layout: &Layout) -> String {
-    if layout.dir() == Path::new(PKI_DIR) {
+    if layout.dir() == Path::new(DEFAULT_PKI_DIR) {
         return String::new();
     }
     format!(" --pki-dir {}", layout.dir().display())
 }
 
-/// What to do with the root's key, if it is here.
-pub(super) fn keep_root_key(layout: &Layout) -> Option<String> {
+/// The advice to move the root's private key off this machine, if it is here.
+pub(super) fn root_key_advice(layout: &Layout) -> Option<String> {
     let key = layout.root_key();
     let text = format!(
-        "move {} to a safe place off this machine; only a replacement of the authorities needs it, and wants it \
+        "move {} to a safe location off this machine; only a replacement of the CAs needs it, and wants it \
          back there: etcd cert rotate-ca start{}",
         key.display(),
         dir_flag(layout)
@@ -94,46 +84,42 @@ pub(super) fn keep_root_key(layout: &Layout) -> Option<String> {
     key.exists().then_some(text)
 }
 
-/// How long leaves are to live.
-pub(super) fn leaf_life(words: &Words) -> Result<Duration, Refusal> {
-    let life = words.life("ttl").map_err(Refusal::Misuse)?;
+/// The validity period for leaf certificates: the flag's value, or the default.
+pub(super) fn leaf_ttl(args: &Args, flag: &Flag<String>) -> Result<Duration, CommandError> {
+    let life = args.ttl(flag)?;
     Ok(life.unwrap_or(Lifetimes::default().leaf))
 }
 
-/// The names `--san` gives.
-///
-/// # Errors
-/// If one is neither a host name nor an address.
-pub(super) fn sans(words: &Words) -> Result<Vec<String>, Refusal> {
-    let names = words.list("san");
+/// The host names and IP addresses of a `--san` flag, validated.
+pub(super) fn sans(args: &Args, flag: &Flag<Vec<String>>) -> Result<Vec<String>, CommandError> {
+    let names = args.list(flag);
     let letter = |letter: char| letter.is_ascii_alphanumeric() || "-_.*".contains(letter);
     match names.iter().find(|name| name.parse::<IpAddr>().is_err() && !name.chars().all(letter)) {
         None => Ok(names),
-        Some(name) => Err(Refusal::Misuse(format!(
+        Some(name) => Err(CommandError::Usage(format!(
             "--san: {name:?} is neither a host name nor an address; write it without scheme and port"
         ))),
     }
 }
 
-/// `server`, `peer` or `client`.
-pub(super) fn purpose(word: &str) -> Result<Purpose, Refusal> {
+pub(super) fn purpose(word: &str) -> Result<Purpose, CommandError> {
     match word {
         "server" => Ok(Purpose::Server),
         "peer" => Ok(Purpose::Peer),
         "client" => Ok(Purpose::Client),
-        other => Err(Refusal::Misuse(format!(
+        other => Err(CommandError::Usage(format!(
             "{other:?} is no kind of certificate; there are server, peer and client"
         ))),
     }
 }
 
-/// The user `--owner` names.
-pub(super) fn owner(words: &Words) -> Result<Option<Owner>, Refusal> {
-    let Some(name) = words.get("owner") else { return Ok(None) };
+/// Resolves `--owner` to a user and group ID.
+pub(super) fn owner(name: Option<&str>) -> Result<Option<Owner>, CommandError> {
+    let Some(name) = name else { return Ok(None) };
     let known = std::fs::read_to_string("/etc/passwd").unwrap_or_default();
     find_owner(name, &known).map(Some).ok_or_else(|| {
         let hint = "give a user of /etc/passwd, or UID:GID";
-        Refusal::Misuse(format!("--owner: there is no user {name:?}; {hint}"))
+        CommandError::Usage(format!("--owner: there is no user {name:?}; {hint}"))
     })
 }
 
@@ -149,61 +135,47 @@ fn find_owner(name: &str, known: &str) -> Option<Owner> {
     })
 }
 
-/// The issuers `--issuer` names, or this one when it names none.
-///
-/// # Errors
-/// If one is no URL, or is not encrypted.
-pub(super) fn issuers(words: &Words, usual: String) -> Result<Vec<Url>, Refusal> {
-    let fault = |text: String| Refusal::Misuse(format!("--issuer: {text}"));
-    let given = match words.list("issuer") {
-        given if given.is_empty() => vec![usual],
-        given => given,
-    };
+/// Parses the URLs of `--issuer`, or `default` if there are none. All must be TLS URLs.
+pub(super) fn issuers(given: Vec<String>, default: String) -> Result<Vec<Url>, CommandError> {
+    let invalid = |text: String| CommandError::Usage(format!("--issuer: {text}"));
+    let given = if given.is_empty() { vec![default] } else { given };
     let mut urls = Vec::new();
     for text in given {
-        let url = Url::parse(&text).map_err(|error| fault(error.to_string()))?;
+        let url = Url::parse(&text).map_err(|error| invalid(error.to_string()))?;
         if !url.scheme.is_tls() {
-            return Err(fault(format!("{text} is not encrypted; write https://")));
+            return Err(invalid(format!("{text} is not encrypted; write https://")));
         }
         urls.push(url);
     }
     Ok(urls)
 }
 
-/// By which others know the root: SHA-256 of its public key.
-///
-/// # Errors
-/// If it is not here.
-pub(super) fn pin(layout: &Layout) -> Result<Vec<u8>, Refusal> {
+/// The pin that identifies the root: the SHA-256 of its SubjectPublicKeyInfo.
+pub(super) fn pin(layout: &Layout) -> Result<Vec<u8>, CommandError> {
     let path = layout.root();
     let roots = certificates(&path)?;
-    let root =
-        roots.first().ok_or_else(|| Refusal::Failed(format!("{} is empty", path.display())))?;
+    let root = roots
+        .first()
+        .ok_or_else(|| CommandError::Failed(format!("{} is empty", path.display())))?;
     Ok(sha256(&root.spki))
 }
 
-/// Does what takes a runtime, in one of its own.
-///
-/// # Errors
-/// If there cannot be one.
-pub(super) fn block_on<T>(job: impl Future<Output = T>) -> Result<T, Refusal> {
+/// Runs a future on a temporary tokio runtime.
+pub(super) fn block_on<T>(job: impl Future<Output = T>) -> Result<T, CommandError> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let runtime =
-        runtime.map_err(|error| Refusal::Failed(format!("cannot start the runtime: {error}")))?;
+    let runtime = runtime
+        .map_err(|error| CommandError::Failed(format!("cannot start the runtime: {error}")))?;
     let done = runtime.block_on(job);
-    // A name look-up may still block a thread; the process does not wait for it.
+    // A DNS lookup may still block a thread; do not wait for it.
     runtime.shutdown_background();
     Ok(done)
 }
 
-/// The certificates in a file.
-///
-/// # Errors
-/// If it is not there, cannot be read, or holds something else.
-pub(super) fn certificates(path: &Path) -> Result<Vec<Facts>, CertError> {
+/// Reads the certificates of a PEM file; a missing file is an error.
+pub(super) fn certificates(path: &Path) -> Result<Vec<CertificateInfo>, CertError> {
     let what = path.display().to_string();
     match read(path)? {
-        Some(text) => Facts::from_pem(&what, &text),
+        Some(text) => CertificateInfo::from_pem(&what, &text),
         None => Err(CertError::Content { what, detail: "there is no such file".to_owned() }),
     }
 }
@@ -214,16 +186,16 @@ pub(super) fn fingerprint(bytes: &[u8]) -> String {
     pairs.join(":")
 }
 
-/// A moment, Unix seconds, as `2026-11-26 13:00:00Z`.
-pub(super) fn moment(seconds: i64) -> String {
+/// Formats Unix seconds as `2026-11-26 13:00:00Z`.
+pub(super) fn timestamp(seconds: i64) -> String {
     let layout =
         time::macros::format_description!("[year]-[month]-[day] [hour]:[minute]:[second]Z");
     let time = time::OffsetDateTime::from_unix_timestamp(seconds).ok();
     time.and_then(|time| time.format(layout).ok()).unwrap_or_else(|| "?".to_owned())
 }
 
-/// A span in the unit a person would use; negative is past.
-pub(super) fn span(seconds: i64) -> String {
+/// Formats seconds as whole minutes, hours or days; negative means in the past.
+pub(super) fn short_duration(seconds: i64) -> String {
     let (sign, length) = if seconds < 0 { ("-", seconds.saturating_neg()) } else { ("", seconds) };
     match length {
         0..7200 => format!("{sign}{}m", length / 60),
@@ -246,11 +218,11 @@ mod tests {
     }
 
     #[test]
-    fn fingerprints_and_moments_look_as_elsewhere() {
+    fn fingerprints_and_timestamps_have_the_usual_formats() {
         assert!(fingerprint(b"abc").starts_with("BA:78:16:BF:8F:01"));
-        assert_eq!(moment(1_800_000_000), "2027-01-15 08:00:00Z");
+        assert_eq!(timestamp(1_800_000_000), "2027-01-15 08:00:00Z");
         assert_eq!(
-            (span(-90_000), span(172_800), span(60)),
+            (short_duration(-90_000), short_duration(172_800), short_duration(60)),
             ("-25h".into(), "2d".into(), "1m".into())
         );
     }

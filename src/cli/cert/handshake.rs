@@ -1,4 +1,4 @@
-//! A look at a server through a handshake.
+//! Inspects a server by making a TLS handshake with it.
 
 use std::io;
 use std::net::IpAddr;
@@ -8,37 +8,37 @@ use std::time::Duration;
 use rustls::pki_types::ServerName;
 use tokio::net::TcpStream;
 
-use super::args::Words;
+use super::command::{Args, CACERT, TIMEOUT};
 use super::context;
-use super::report::Refusal;
+use super::report::CommandError;
 use crate::config::{Tls, TlsLimits};
-use crate::transport::{HandshakeFault, Material, Seen, TlsError, probe, speaks_plaintext};
+use crate::transport::{
+    HandshakeFailure, Material, ProbeResult, TlsError, probe, speaks_plaintext,
+};
 use crate::types::url::{Scheme, Url};
 
-/// How long a connection, and then a handshake, may take unless `--timeout` says otherwise.
-const PATIENCE: Duration = Duration::from_secs(5);
+/// Timeout for connecting, and again for the handshake, without `--timeout`.
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How far a look at a server came.
-pub(super) enum Look {
-    /// No server can be reached.
+pub(super) enum Probe {
     Unreachable(io::Error),
-    /// A server was reached, with this result.
-    Seen(Seen),
+    Reached(ProbeResult),
 }
 
-/// What is shown to a server, and how long one waits for it.
-pub(super) struct Looking {
+/// The client certificate and timeout for handshakes.
+pub(super) struct Prober {
     material: Option<Material>,
-    patience: Duration,
+    timeout: Duration,
 }
 
-impl Looking {
-    /// Shows the pair of `--cert` and `--key`, or `pair` when there is none.
-    ///
-    /// # Errors
-    /// If the pair cannot be used.
-    pub(super) fn with(words: &Words, pair: Option<(&Path, &Path)>) -> Result<Self, Refusal> {
-        let given = [words.get("cert"), words.get("key")];
+impl Prober {
+    /// Creates a TLS handshake prober that presents the client certificate and key in `given`
+    /// (`--cert`, `--key`), or those in `pair` if neither flag is set.
+    pub(super) fn with(
+        args: &Args,
+        given: [Option<&str>; 2],
+        pair: Option<(&Path, &Path)>,
+    ) -> Result<Self, CommandError> {
         let (cert, key) = match given {
             [None, None] => {
                 (pair.map(|pair| pair.0.to_owned()), pair.map(|pair| pair.1.to_owned()))
@@ -47,88 +47,78 @@ impl Looking {
         };
         let tls = Tls { cert_file: cert, key_file: key, ..Tls::default() };
         let material = Material::load(&tls, &TlsLimits::default());
-        let material = material.map_err(|error| Refusal::Failed(error.to_string()))?;
-        let patience = words.pause("timeout", PATIENCE)?;
-        Ok(Self { material: Some(material), patience })
+        let material = material.map_err(|error| CommandError::Failed(error.to_string()))?;
+        let timeout = args.duration(&TIMEOUT, DEFAULT_TIMEOUT)?;
+        Ok(Self { material: Some(material), timeout })
     }
 
-    /// Shows nothing.
-    pub(super) fn unknown(words: &Words) -> Result<Self, Refusal> {
-        Ok(Self { material: None, patience: words.pause("timeout", PATIENCE)? })
+    /// Creates a TLS handshake prober that presents no client certificate.
+    pub(super) fn anonymous(args: &Args) -> Result<Self, CommandError> {
+        Ok(Self { material: None, timeout: args.duration(&TIMEOUT, DEFAULT_TIMEOUT)? })
     }
 
-    /// Whether there is a certificate to show.
-    pub(super) fn shows(&self) -> bool {
+    pub(super) fn has_certificate(&self) -> bool {
         self.material.as_ref().is_some_and(|material| material.certificate().is_some())
     }
 
-    /// What is shown, if it can be read again: the file, its own certificate first.
-    pub(super) fn shown(&self) -> Vec<crate::certs::Facts> {
-        let shown = self.material.as_ref().and_then(Material::certificate);
-        shown.and_then(|(path, _)| context::certificates(path).ok()).unwrap_or_default()
+    /// The client's certificate chain, reread from its file; empty if that fails.
+    pub(super) fn certificates(&self) -> Vec<crate::certs::CertificateInfo> {
+        let certificate = self.material.as_ref().and_then(Material::certificate);
+        certificate.and_then(|(path, _)| context::certificates(path).ok()).unwrap_or_default()
     }
 
-    /// Makes the handshake.
-    ///
-    /// # Errors
-    /// If the name is none a certificate could be for.
-    pub(super) fn look(&self, url: &Url, name: &str) -> Result<Look, Refusal> {
+    /// Connects and makes a handshake with `name` as SNI.
+    pub(super) fn probe(&self, url: &Url, name: &str) -> Result<Probe, CommandError> {
         let name = ServerName::try_from(name.to_owned()).map_err(|_| {
-            Refusal::Misuse(format!("{name:?} is neither a host name nor an address"))
+            CommandError::Usage(format!("{name:?} is neither a host name nor an address"))
         })?;
         context::block_on(async {
             let stream = match self.connect(url).await {
                 Ok(stream) => stream,
-                Err(error) => return Ok(Look::Unreachable(error)),
+                Err(error) => return Ok(Probe::Unreachable(error)),
             };
-            let seen = probe(stream, name, self.material.as_ref(), self.patience).await;
-            let mut seen = seen.map_err(|error| Refusal::Failed(error.to_string()))?;
-            // Some servers answer TLS on a plaintext port by going away.
-            if seen.chain.is_empty()
-                && seen.fault == Some(HandshakeFault::Closed)
+            let result = probe(stream, name, self.material.as_ref(), self.timeout).await;
+            let mut result = result.map_err(|error| CommandError::Failed(error.to_string()))?;
+            // Some servers react to a ClientHello on a plaintext port by closing the connection.
+            if result.chain.is_empty()
+                && result.fault == Some(HandshakeFailure::Closed)
                 && let Ok(stream) = self.connect(url).await
-                && speaks_plaintext(stream, self.patience).await
+                && speaks_plaintext(stream, self.timeout).await
             {
-                seen.fault = Some(HandshakeFault::Plaintext);
+                result.fault = Some(HandshakeFailure::Plaintext);
             }
-            Ok(Look::Seen(seen))
+            Ok(Probe::Reached(result))
         })?
     }
-}
 
-impl Looking {
     async fn connect(&self, url: &Url) -> io::Result<TcpStream> {
-        let connecting = tokio::time::timeout(self.patience, TcpStream::connect(&url.authority));
+        let connecting = tokio::time::timeout(self.timeout, TcpStream::connect(&url.authority));
         connecting.await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
     }
 }
 
-/// Reads a certificate and its key as a server would.
-///
-/// # Errors
-/// What the server would say.
+/// Loads a certificate and its key as the server would, with the same errors.
 pub(super) fn load_pair(certificate: &Path, key: &Path) -> Result<Material, TlsError> {
     let (cert_file, key_file) = (Some(certificate.to_owned()), Some(key.to_owned()));
     Material::load(&Tls { cert_file, key_file, ..Tls::default() }, &TlsLimits::default())
 }
 
-/// The address in a word: `https://host:port`, or `host:port`.
-pub(super) fn url(word: &str) -> Result<Url, Refusal> {
+/// Parses `https://host:port` or `host:port`.
+pub(super) fn url(word: &str) -> Result<Url, CommandError> {
     let text = if word.contains("://") { word.to_owned() } else { format!("https://{word}") };
-    let url = Url::parse(&text).map_err(|error| Refusal::Misuse(error.to_string()))?;
+    let url = Url::parse(&text).map_err(|error| CommandError::Usage(error.to_string()))?;
     if url.scheme.is_unix() {
-        let hint = "is a Unix socket; certificates are looked at over TCP";
-        return Err(Refusal::Misuse(format!("{word} {hint}")));
+        let hint = "is a Unix socket; certificates are checked over TCP";
+        return Err(CommandError::Usage(format!("{word} {hint}")));
     }
     Ok(url)
 }
 
-/// Whether a URL asks for TLS.
-pub(super) fn asks_for_tls(url: &Url) -> bool {
+pub(super) fn is_https(url: &Url) -> bool {
     url.scheme == Scheme::Https
 }
 
-/// Why no server was reached, and what to do.
+/// Describes a connection error, and suggests a fix.
 pub(super) fn explain(error: &io::Error, url: &Url) -> (String, String) {
     let address = &url.authority;
     match error.kind() {
@@ -139,29 +129,32 @@ pub(super) fn explain(error: &io::Error, url: &Url) -> (String, String) {
                 .to_owned(),
         ),
         io::ErrorKind::TimedOut => (
-            format!("{address} does not answer"),
-            "look at firewalls between here and there, and whether the machine is up".to_owned(),
+            format!("{address} does not respond"),
+            "check firewalls between here and there, and whether the machine is up".to_owned(),
         ),
         _ if url.host().parse::<IpAddr>().is_err() => (
             format!("{address}: {error}"),
             "the name may not resolve here: try the address".to_owned(),
         ),
-        _ => (format!("{address}: {error}"), "look at the network to that machine".to_owned()),
+        _ => (format!("{address}: {error}"), "check the network to that machine".to_owned()),
     }
 }
 
-/// What is in a chain, one certificate after the other.
-pub(super) fn facts(seen: &Seen, url: &Url) -> Result<Vec<crate::certs::Facts>, Refusal> {
+/// Parses the certificate chain that the server presented.
+pub(super) fn chain(
+    result: &ProbeResult,
+    url: &Url,
+) -> Result<Vec<crate::certs::CertificateInfo>, CommandError> {
     let what = url.to_string();
-    let read = |der: &Vec<u8>| crate::certs::Facts::from_der(&what, der);
-    seen.chain.iter().map(read).collect::<Result<_, _>>().map_err(Into::into)
+    let read = |der: &Vec<u8>| crate::certs::CertificateInfo::from_der(&what, der);
+    result.chain.iter().map(read).collect::<Result<_, _>>().map_err(Into::into)
 }
 
-/// The file `--cacert` names, or the root of the directory.
-pub(super) fn cacert(words: &Words) -> Result<Option<std::path::PathBuf>, Refusal> {
-    if let Some(path) = words.get("cacert") {
+/// The file that `--cacert` names, or the directory's `ca.crt` if it exists.
+pub(super) fn cacert(args: &Args) -> Result<Option<std::path::PathBuf>, CommandError> {
+    if let Some(path) = args.get(&CACERT) {
         return context::absolute(path).map(Some);
     }
-    let root = context::layout(words)?.root();
+    let root = context::layout(args)?.root();
     Ok(root.is_file().then_some(root))
 }

@@ -1,6 +1,5 @@
-//! `etcd cert …`: everything about certificates, on the machine with the authorities and on others.
+//! `etcd cert …`: issues, checks, renews and revokes certificates.
 
-mod args;
 mod checks;
 mod command;
 mod commands;
@@ -11,41 +10,42 @@ mod server_config;
 
 use std::ffi::OsString;
 
-use args::Words;
-use command::Command;
+use command::{Args, Command, OUTPUT};
 use context::Context;
-use report::{MISUSE, Output, Refusal};
+use report::{CommandError, Output, USAGE_EXIT_CODE};
 
+use crate::args::HELP;
 use crate::config::Exit;
-use crate::types::clock::Clock;
+use crate::types::clock::unix_time;
 
-/// Does what `args`, the words behind `etcd cert`, ask for; `env` is the environment.
+/// Runs one command line. `args` are the words after `etcd cert`.
 pub fn run(args: &[OsString], env: impl IntoIterator<Item = (String, String)>) -> Exit {
     let words: Vec<String> = args.iter().map(|word| word.to_string_lossy().into_owned()).collect();
-    let told = |stdout: String| Exit { code: 0, stdout, stderr: String::new() };
-    // Errors in the command line have the output format that it asks for, as far as it can be read.
-    let misuse = |sentence: String| Refusal::Misuse(sentence).finish(Output::asked(&words));
+    let help_exit = |stdout: String| Exit { code: 0, stdout, stderr: String::new() };
+    // Usage errors honour `--output=json` even though the command line could not be parsed.
+    let usage_error =
+        |message: String| CommandError::Usage(message).finish(Output::requested(&words));
     match words.split_first() {
-        None => Exit { code: MISUSE, stdout: String::new(), stderr: commands::overview() },
+        None => Exit { code: USAGE_EXIT_CODE, stdout: String::new(), stderr: commands::overview() },
         Some((word, [])) if matches!(word.as_str(), "help" | "--help" | "-help" | "-h") => {
-            told(commands::overview())
+            help_exit(commands::overview())
         }
         Some((word, [name])) if word == "help" => match commands::find(name) {
-            Some(command) => told(command.help()),
-            None => misuse(unknown(name)),
+            Some(command) => help_exit(command.help()),
+            None => usage_error(unknown(name)),
         },
-        Some((name, rest)) => match commands::find(name) {
-            Some(command) => match command.read(rest) {
-                Ok(words) if words.on("help") => told(command.help()),
-                Ok(words) => perform(command, &words, env),
-                Err(sentence) => misuse(sentence),
+        Some((name, _)) => match commands::find(name) {
+            Some(command) => match command.parse(args.get(1..).unwrap_or_default()) {
+                Ok(args) if args.on(&HELP) => help_exit(command.help()),
+                Ok(args) => perform(command, &args, env),
+                Err(message) => usage_error(message),
             },
-            None => misuse(unknown(name)),
+            None => usage_error(unknown(name)),
         },
     }
 }
 
-/// Bytes as a description for `init --set`.
+/// Fuzzing entry point for the parser of `init --set` files.
 #[cfg(any(test, fuzzing))]
 pub(crate) fn described(bytes: &[u8]) {
     let _ = commands::init::described_set::Set::parse(&String::from_utf8_lossy(bytes));
@@ -58,16 +58,16 @@ fn unknown(name: &str) -> String {
 
 fn perform(
     command: &Command,
-    words: &Words,
+    args: &Args,
     env: impl IntoIterator<Item = (String, String)>,
 ) -> Exit {
-    let output = match Output::of(words.get("output")) {
+    let output = match Output::of(args.get(&OUTPUT)) {
         Ok(output) => output,
-        Err(sentence) => return Refusal::Misuse(sentence).finish(Output::Text),
+        Err(message) => return CommandError::Usage(message).finish(Output::Text),
     };
-    let context = Context { now: Clock.unix(), env: env.into_iter().collect() };
-    match (command.run)(words, &context) {
+    let context = Context { now: unix_time(), env: env.into_iter().collect() };
+    match (command.run)(args, &context) {
         Ok(report) => report.finish(output),
-        Err(refusal) => refusal.finish(output),
+        Err(error) => error.finish(output),
     }
 }

@@ -1,4 +1,4 @@
-//! What a command did, for people and for programs.
+//! The output of an `etcd cert` command, as text or as JSON.
 
 use std::fmt::Write as _;
 
@@ -7,23 +7,16 @@ use serde_json::{Map, Value, json};
 use crate::certs::{Action, Step};
 use crate::config::Exit;
 
-/// Exit code of a command line that makes no sense.
-pub(super) const MISUSE: i32 = 2;
+/// Exit code for an invalid command line.
+pub(super) const USAGE_EXIT_CODE: i32 = 2;
 
-/// How an answer is written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Output {
-    /// For people.
     Text,
-    /// One JSON object.
     Json,
 }
 
 impl Output {
-    /// What `--output` says.
-    ///
-    /// # Errors
-    /// If it is neither.
     pub(super) fn of(value: Option<&str>) -> Result<Self, String> {
         match value {
             None | Some("text") => Ok(Self::Text),
@@ -32,8 +25,8 @@ impl Output {
         }
     }
 
-    /// What words ask for that make no sense otherwise.
-    pub(super) fn asked(words: &[String]) -> Self {
+    /// Finds `--output=json` in a command line that may not parse.
+    pub(super) fn requested(words: &[String]) -> Self {
         let next = words.iter().skip(1).map(String::as_str).chain([""]);
         let is_json = |(word, next): (&String, &str)| {
             let word = word.trim_start_matches('-');
@@ -43,41 +36,40 @@ impl Output {
     }
 }
 
-/// An answer in the making: every fact goes into both forms.
+/// A command's output. Commands fill in both the text and the JSON form.
 #[derive(Debug, Default)]
 pub(super) struct Report {
     text: String,
     json: Map<String, Value>,
     warnings: Vec<String>,
     notes: String,
-    /// Exit code.
     pub(super) code: i32,
 }
 
 impl Report {
-    /// A line for people.
+    /// Adds a line to the text output.
     pub(super) fn say(&mut self, line: impl AsRef<str>) {
         // Writing to a string cannot fail.
         let _ = writeln!(self.text, "{}", line.as_ref());
     }
 
-    /// A field for programs.
+    /// Sets a field of the JSON output.
     pub(super) fn set(&mut self, name: &str, value: Value) {
         self.json.insert(name.to_owned(), value);
     }
 
-    /// Something that works and deserves attention.
+    /// Adds a warning: on standard error for text, in `warnings` for JSON.
     pub(super) fn warn(&mut self, line: impl Into<String>) {
         self.warnings.push(line.into());
     }
 
-    /// A line for people beside the answer, which may go into a file.
+    /// Adds a line to standard error, for commands whose standard output is meant to be captured.
     pub(super) fn note(&mut self, line: impl AsRef<str>) {
         // Writing to a string cannot fail.
         let _ = writeln!(self.notes, "{}", line.as_ref());
     }
 
-    /// What was done with files.
+    /// Reports which files were created, replaced or kept.
     pub(super) fn steps(&mut self, steps: &[Step]) {
         let widest = steps.iter().map(|step| step.path.display().to_string().len()).max();
         let widest = widest.unwrap_or_default();
@@ -97,7 +89,7 @@ impl Report {
         self.set("changed", changed.into());
     }
 
-    /// Lines of cells, each column as wide as its widest cell.
+    /// Adds a table, each column as wide as its widest cell.
     pub(super) fn columns<const N: usize>(&mut self, lines: &[[String; N]]) {
         let mut widths = [0; N];
         for line in lines {
@@ -111,7 +103,7 @@ impl Report {
         }
     }
 
-    /// What to do now, beside an answer that may go into a file or a variable.
+    /// Like [`Self::next`], but prints the suggested next steps on standard error.
     pub(super) fn note_next(&mut self, lines: &[String]) {
         for line in lines {
             self.note(line);
@@ -123,7 +115,7 @@ impl Report {
         self.set("next", lines.iter().map(|line| Value::from(line.as_str())).collect());
     }
 
-    /// What to do now.
+    /// Adds the commands that the operator should run next to the report.
     pub(super) fn next(&mut self, lines: &[String]) {
         if !lines.is_empty() {
             self.say("\nNext:");
@@ -134,10 +126,10 @@ impl Report {
         self.set_next(lines);
     }
 
-    /// The answer as the process gives it.
+    /// Renders the report into standard output, standard error and an exit code.
     pub(super) fn finish(mut self, output: Output) -> Exit {
-        let told = self.warnings.iter().map(|line| format!("warning: {line}\n"));
-        let stderr: String = told.chain([self.notes.clone()]).collect();
+        let warnings = self.warnings.iter().map(|line| format!("warning: {line}\n"));
+        let stderr: String = warnings.chain([self.notes.clone()]).collect();
         match output {
             Output::Text => Exit { code: self.code, stdout: self.text, stderr },
             Output::Json => {
@@ -151,50 +143,47 @@ impl Report {
     }
 }
 
-/// Why a command did not do what it was asked.
 #[derive(Debug)]
-pub(super) enum Refusal {
-    /// The words make no sense.
-    Misuse(String),
-    /// It was tried and did not work.
+pub(super) enum CommandError {
+    /// The command line is invalid.
+    Usage(String),
     Failed(String),
-    /// Another part of the program has its own answer.
+    /// The configuration loader ended the command with its own output, such as an error or help.
     Ended(Exit),
 }
 
-impl From<crate::certs::CertError> for Refusal {
+impl From<crate::certs::CertError> for CommandError {
     fn from(error: crate::certs::CertError) -> Self {
         Self::Failed(error.to_string())
     }
 }
 
-impl Refusal {
-    /// The answer as the process gives it.
+impl CommandError {
     pub(super) fn finish(self, output: Output) -> Exit {
-        let (code, sentence) = match self {
+        let (code, message) = match self {
             Self::Ended(exit) if output == Output::Text || exit.code == 0 => return exit,
-            Self::Ended(exit) => (exit.code, faults(&exit.stderr)),
-            Self::Misuse(sentence) => (MISUSE, sentence),
-            Self::Failed(sentence) => (1, sentence),
+            Self::Ended(exit) => (exit.code, config_errors(&exit.stderr)),
+            Self::Usage(message) => (USAGE_EXIT_CODE, message),
+            Self::Failed(message) => (1, message),
         };
         let stdout = match output {
             Output::Text => String::new(),
-            Output::Json => format!("{:#}\n", json!({ "error": sentence })),
+            Output::Json => format!("{:#}\n", json!({ "error": message })),
         };
-        Exit { code, stdout, stderr: format!("etcd cert: {sentence}\n") }
+        Exit { code, stdout, stderr: format!("etcd cert: {message}\n") }
     }
 }
 
-/// What is wrong with a configuration, out of the log lines that tell it; of anything else the first line,
-/// since what follows is only how to use the program.
-fn faults(lines: &str) -> String {
-    let fault = |line: &str| {
-        let told: Value = serde_json::from_str(line).ok()?;
-        Some(told.get("error")?.as_str()?.to_owned())
+/// Extracts the `error` fields from the configuration loader's JSON log lines. For other output
+/// returns the first line, since the rest is the usage text.
+fn config_errors(lines: &str) -> String {
+    let error_of = |line: &str| {
+        let line: Value = serde_json::from_str(line).ok()?;
+        Some(line.get("error")?.as_str()?.to_owned())
     };
-    let faults: Vec<String> = lines.lines().filter_map(fault).collect();
-    if faults.is_empty() {
+    let config_errors: Vec<String> = lines.lines().filter_map(error_of).collect();
+    if config_errors.is_empty() {
         return lines.lines().next().unwrap_or_default().to_owned();
     }
-    faults.join("; ")
+    config_errors.join("; ")
 }

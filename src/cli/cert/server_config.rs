@@ -1,34 +1,30 @@
-//! The configuration file `etcd cert init` and `etcd cert join` write, with all paths filled in.
+//! The server configuration file that `etcd cert init` and `etcd cert join` write.
 
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
 use super::context;
-use super::report::Refusal;
+use super::report::CommandError;
 use crate::certs::{Action, Layout, New, Owner, Purpose, Step, read, write_all};
 use crate::config::yaml::{self, Content};
 
-/// By which a file is known that these commands wrote.
+/// The start of the first line of a configuration file that `etcd cert` has generated.
 const MARK: &str = "# Written by `etcd cert ";
 
-/// What goes into the file beside the certificates.
+/// The contents of the generated server configuration file, except the certificate paths.
 pub(super) struct Settings {
-    /// `init` or `join`.
     pub(super) command: &'static str,
-    /// Name of the member.
     pub(super) name: String,
-    /// Where its data is.
     pub(super) data_dir: PathBuf,
-    /// URLs: those for clients that the server listens on and advertises, then the same for members.
+    /// Listen and advertise URLs for clients, then listen and advertise URLs for peers.
     pub(super) urls: [Vec<String>; 4],
-    /// Every member, `name=url,…`.
+    /// The value of `initial-cluster`: `name=url,…`.
     pub(super) initial_cluster: String,
-    /// Whether the cluster runs already.
+    /// Whether `initial-cluster-state` is `existing`.
     pub(super) existing: bool,
 }
 
 impl Settings {
-    /// The file's text.
     pub(super) fn to_text(&self, layout: &Layout) -> String {
         let mut out = format!("{MARK}{}`. Start it with: etcd --config-file FILE\n", self.command);
         let state = if self.existing { "existing" } else { "new" };
@@ -59,40 +55,41 @@ impl Settings {
                  trusted-ca-file: {}\n{crl}:\n  CRLFile: {}",
                 path(&pair.certificate),
                 path(&pair.key),
-                path(&layout.authority(side)),
+                path(&layout.ca(side)),
                 path(&layout.revocations(side)),
             );
         }
         out
     }
 
-    /// Writes the file; one that such a command wrote before is kept, others are in the way.
-    ///
-    /// # Errors
-    /// If it cannot be written, or another is there and `force` does not remove it.
-    pub(super) fn write(&self, path: &Path, layout: &Layout, force: bool) -> Result<Step, Refusal> {
+    /// Writes the server configuration file. Unless `force` is set, an earlier generated file is
+    /// kept and any other file is an error.
+    pub(super) fn write(
+        &self,
+        path: &Path,
+        layout: &Layout,
+        force: bool,
+    ) -> Result<Step, CommandError> {
         check(path, force)?;
         let what = "the server's configuration".to_owned();
-        let there = read(path)?;
-        if there.is_some() && !force {
+        let existing = read(path)?;
+        if existing.is_some() && !force {
             return Ok(Step { path: path.to_owned(), action: Action::Kept, what });
         }
         let dir = path.parent().unwrap_or(Path::new("/"));
-        std::fs::create_dir_all(dir)
-            .map_err(|error| Refusal::Failed(format!("cannot make {}: {error}", dir.display())))?;
+        std::fs::create_dir_all(dir).map_err(|error| {
+            CommandError::Failed(format!("cannot make {}: {error}", dir.display()))
+        })?;
         write_all(&[New::public(path, &self.to_text(layout), Owner::of(dir)?)])?;
-        let action = if there.is_some() { Action::Replaced } else { Action::Made };
+        let action = if existing.is_some() { Action::Replaced } else { Action::Made };
         Ok(Step { path: path.to_owned(), action, what })
     }
 }
 
-/// Refuses a file that these commands did not write.
-///
-/// # Errors
-/// If there is one, and `force` does not remove it.
-pub(super) fn check(path: &Path, force: bool) -> Result<(), Refusal> {
+/// Fails if the path holds a file that `etcd cert` did not generate, unless `force` is set.
+pub(super) fn check(path: &Path, force: bool) -> Result<(), CommandError> {
     match read(path)? {
-        Some(text) if !force && !text.starts_with(MARK) => Err(Refusal::Failed(format!(
+        Some(text) if !force && !text.starts_with(MARK) => Err(CommandError::Failed(format!(
             "{} is there already; --force replaces it, --config-out names another",
             path.display()
         ))),
@@ -100,22 +97,19 @@ pub(super) fn check(path: &Path, force: bool) -> Result<(), Refusal> {
     }
 }
 
-/// Where the configuration goes unless it is said: beside the directory of the certificates.
-///
-/// # Errors
-/// If the path given makes no sense.
-pub(super) fn place(given: Option<&str>, layout: &Layout) -> Result<PathBuf, Refusal> {
+/// The path of the configuration file: `given`, or next to the certificate directory.
+pub(super) fn config_path(given: Option<&str>, layout: &Layout) -> Result<PathBuf, CommandError> {
     match given {
         Some(path) => context::absolute(path),
         None => Ok(layout.dir().with_file_name("etcd.conf.yml")),
     }
 }
 
-/// Where clients reach the server of this machine: as the configuration says that these commands put beside the
-/// certificates, else where a packaged one serves.
+/// The client URLs of this machine's server: those of the generated configuration file, or the
+/// packaged default.
 pub(super) fn client_urls(layout: &Layout) -> String {
-    let told = || {
-        let text = read(&place(None, layout).ok()?).ok()??;
+    let configured = || {
+        let text = read(&config_path(None, layout).ok()?).ok()??;
         let Content::Map(entries) = yaml::parse(&text).ok()?.content else { return None };
         let (.., node) = entries.into_iter().find(|(key, ..)| key == "advertise-client-urls")?;
         match node.content {
@@ -123,10 +117,10 @@ pub(super) fn client_urls(layout: &Layout) -> String {
             _ => None,
         }
     };
-    told().unwrap_or_else(|| "https://localhost:2379".to_owned())
+    configured().unwrap_or_else(|| "https://localhost:2379".to_owned())
 }
 
-/// A text as YAML has it in single quotes, where nothing but the quote itself is special.
+/// A single-quoted YAML scalar, in which only the quote itself needs escaping.
 fn quoted(text: &str) -> String {
     format!("'{}'", text.replace('\'', "''"))
 }

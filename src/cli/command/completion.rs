@@ -1,25 +1,26 @@
-//! Completion scripts, written from the table of commands.
+//! Shell completion scripts, generated from the table of commands.
 
 use std::fmt::Write as _;
 
+use crate::args::{Kind, Parsed, Spec, flags};
 use crate::cli::command::failure::{Exit, Failure};
-use crate::cli::command::flags::{Flag, Kind, Parsed};
 use crate::cli::command::output::show_help;
-use crate::cli::command::{Arguments, Command, Run, Tool, switch};
+use crate::cli::command::{Arguments, Command, Run, Tool};
 
-/// Shells that complete commands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::cli) enum Shell {
     Bash,
     Zsh,
     Fish,
-    /// Known and refused: it cannot be tried where this tool runs.
+    /// PowerShell is accepted as in etcd, but its completion fails: the tools run only on Linux,
+    /// where that script is not tested.
     Pwsh,
 }
 
-static FLAGS: &[Flag] = &[switch("no-descriptions", "offer names alone")];
+flags! { FLAGS;
+    NO_DESCRIPTIONS: bool = "no-descriptions", "complete names without their descriptions";
+}
 
-/// The command that prints the script for a shell.
 pub(in crate::cli) const fn script(tool: &'static Tool, shell: Shell) -> Command {
     let (path, about, run): (_, _, Run) = match shell {
         Shell::Bash => {
@@ -53,11 +54,11 @@ pub(in crate::cli) const fn script(tool: &'static Tool, shell: Shell) -> Command
 }
 
 fn print(tool: &Tool, shell: Shell, parsed: &Parsed) -> Result<(), Failure> {
-    let described = !parsed.values.on("no-descriptions");
+    let with_descriptions = !parsed.values.get(&NO_DESCRIPTIONS);
     let text = match shell {
         Shell::Bash => bash(tool),
-        Shell::Zsh => zsh(tool, described),
-        Shell::Fish => fish(tool, described),
+        Shell::Zsh => zsh(tool, with_descriptions),
+        Shell::Fish => fish(tool, with_descriptions),
         Shell::Pwsh => {
             let text = "completion for powershell is not offered; there are bash, zsh and fish";
             return Err(Failure::new(Exit::BadFeature, text));
@@ -66,18 +67,19 @@ fn print(tool: &Tool, shell: Shell, parsed: &Parsed) -> Result<(), Failure> {
     show_help(&text.replace("etcdctl", tool.name))
 }
 
-/// A place in a command line: the tool, a group or a command, and what may follow there.
-struct Place {
+/// A node of the command tree (the tool, a group or a command), with the words and flags that may
+/// follow it.
+struct Node {
     path: &'static str,
     next: Vec<&'static Command>,
-    flags: Vec<&'static Flag>,
+    flags: Vec<Spec>,
 }
 
-fn places(tool: &Tool) -> Vec<Place> {
+fn nodes(tool: &Tool) -> Vec<Node> {
     let visible = |command: &&Command| {
         command.path.is_empty() || command.run.is_some() || !command.children().is_empty()
     };
-    let mut places: Vec<Place> = tool
+    let mut nodes: Vec<Node> = tool
         .commands
         .iter()
         .copied()
@@ -85,14 +87,14 @@ fn places(tool: &Tool) -> Vec<Place> {
         .map(|command| {
             let mut flags = command.all_flags();
             flags.sort_by_key(|flag| flag.name);
-            Place { path: command.path, next: words_after(command), flags }
+            Node { path: command.path, next: words_after(command), flags }
         })
         .collect();
-    places.sort_by_key(|place| place.path);
-    places
+    nodes.sort_by_key(|node| node.path);
+    nodes
 }
 
-/// The commands and groups in the help that are one word further.
+/// The visible direct subcommands, in alphabetical order.
 fn words_after(command: &Command) -> Vec<&'static Command> {
     let mut next = command.subcommands();
     next.retain(|command| !command.hidden);
@@ -100,14 +102,14 @@ fn words_after(command: &Command) -> Vec<&'static Command> {
     next
 }
 
-/// Flags whose value is the next word, in both forms.
-fn takers(tool: &Tool) -> Vec<String> {
+/// The long and short names of all flags that take a value.
+fn value_flags(tool: &Tool) -> Vec<String> {
     let mut all: Vec<String> = tool
         .commands
         .iter()
         .copied()
         .flat_map(Command::all_flags)
-        .filter(|flag| flag.kind != Kind::Switch)
+        .filter(|flag| flag.kind != Kind::Bool)
         .flat_map(|flag| {
             [Some(format!("--{}", flag.name)), flag.short.map(|letter| format!("-{letter}"))]
         })
@@ -122,25 +124,23 @@ fn names(commands: &[&'static Command]) -> String {
     commands.iter().map(|command| command.name()).collect::<Vec<_>>().join(" ")
 }
 
-fn long_flags(flags: &[&'static Flag]) -> String {
+fn long_flags(flags: &[Spec]) -> String {
     let names = flags.iter().map(|flag| format!("--{}", flag.name));
     names.chain(["--help".to_owned()]).collect::<Vec<_>>().join(" ")
 }
 
-/// Lines of a `case` over the path so far.
-fn cases(tool: &Tool, line: impl Fn(&Place) -> String) -> String {
-    places(tool)
-        .iter()
-        .map(|place| format!("    \"{}\") {} ;;\n", place.path, line(place)))
-        .collect()
+/// One shell `case` branch for each node of the command tree.
+fn cases(tool: &Tool, line: impl Fn(&Node) -> String) -> String {
+    nodes(tool).iter().map(|node| format!("    \"{}\") {} ;;\n", node.path, line(node))).collect()
 }
 
-/// The part bash and zsh share: follows the words typed so far and leaves the command in `path`.
+/// The `case` branches, shared by bash and zsh, that scan the words typed so far and leave the
+/// command in `$path`.
 fn follow(tool: &Tool) -> String {
-    let paths: Vec<String> = places(tool)
+    let paths: Vec<String> = nodes(tool)
         .iter()
-        .filter(|place| !place.path.is_empty())
-        .map(|place| format!("\"{}\"", place.path))
+        .filter(|node| !node.path.is_empty())
+        .map(|node| format!("\"{}\"", node.path))
         .collect();
     format!(
         "      =) skip=1 ;;
@@ -152,7 +152,7 @@ fn follow(tool: &Tool) -> String {
           {}) path=\"${{path:+$path }}$word\" ;;
         esac ;;
 ",
-        takers(tool).join("|"),
+        value_flags(tool).join("|"),
         paths.join("|")
     )
 }
@@ -162,9 +162,9 @@ fn bash(tool: &Tool) -> String {
         "# bash completion for etcdctl
 _etcdctl() {{
   local cur=${{COMP_WORDS[COMP_CWORD]}} prev=${{COMP_WORDS[COMP_CWORD-1]}}
-  local path='' skip='' word next='' flags='' place
-  for ((place = 1; place < COMP_CWORD; place++)); do
-    word=${{COMP_WORDS[place]}}
+  local path='' skip='' word next='' flags='' index
+  for ((index = 1; index < COMP_CWORD; index++)); do
+    word=${{COMP_WORDS[index]}}
     if [[ -n $skip && $word != = ]]; then skip=; continue; fi
     case $word in
 {follow}    esac
@@ -174,7 +174,7 @@ _etcdctl() {{
   case $prev in
     -w|--write-out) COMPREPLY=($(compgen -W 'fields json protobuf simple table' -- \"$cur\")); return ;;
     --cacert|--cert|--key|--dest-cacert|--dest-cert|--dest-key) COMPREPLY=($(compgen -f -- \"$cur\")); return ;;
-    {takers}) return ;;
+    {value_flags}) return ;;
   esac
   case $path in
 {next}  esac
@@ -191,28 +191,27 @@ _etcdctl() {{
 complete -F _etcdctl etcdctl
 ",
         follow = follow(tool),
-        takers = takers(tool).join("|"),
-        next = cases(tool, |place| format!("next='{}'", names(&place.next))),
-        flags = cases(tool, |place| format!("flags='{}'", long_flags(&place.flags))),
+        value_flags = value_flags(tool).join("|"),
+        next = cases(tool, |node| format!("next='{}'", names(&node.next))),
+        flags = cases(tool, |node| format!("flags='{}'", long_flags(&node.flags))),
     )
 }
 
-/// A text inside single quotes.
 fn quoted(text: &str) -> String {
     format!("'{}'", text.replace('\'', "'\\''"))
 }
 
-fn zsh(tool: &Tool, described: bool) -> String {
+fn zsh(tool: &Tool, with_descriptions: bool) -> String {
     let item = |name: &str, about: &str| {
-        let about = if described { format!(":{about}") } else { String::new() };
+        let about = if with_descriptions { format!(":{about}") } else { String::new() };
         quoted(&format!("{}{about}", name.replace(':', "\\:")))
     };
-    let next = cases(tool, |place| {
-        let items = place.next.iter().map(|command| item(command.name(), command.about));
+    let next = cases(tool, |node| {
+        let items = node.next.iter().map(|command| item(command.name(), command.about));
         format!("next=({})", items.collect::<Vec<_>>().join(" "))
     });
-    let flags = cases(tool, |place| {
-        let items = place.flags.iter().map(|flag| item(&format!("--{}", flag.name), flag.help));
+    let flags = cases(tool, |node| {
+        let items = node.flags.iter().map(|flag| item(&format!("--{}", flag.name), flag.help));
         format!("flags=({})", items.collect::<Vec<_>>().join(" "))
     });
     format!(
@@ -257,9 +256,10 @@ fi
     .replace("case $path in", "case $typed in")
 }
 
-fn fish(tool: &Tool, described: bool) -> String {
-    let about =
-        |text: &str| if described { format!(" -d {}", quoted(text)) } else { String::new() };
+fn fish(tool: &Tool, with_descriptions: bool) -> String {
+    let about = |text: &str| {
+        if with_descriptions { format!(" -d {}", quoted(text)) } else { String::new() }
+    };
     let mut out = String::from(
         "# fish completion for etcdctl
 function __etcdctl_at
@@ -274,24 +274,24 @@ function __etcdctl_at
 ",
     );
     // Writing to a string cannot fail, here and below.
-    let _ = writeln!(out, "      case {}\n        set skip 1", takers(tool).join(" "));
+    let _ = writeln!(out, "      case {}\n        set skip 1", value_flags(tool).join(" "));
     out.push_str("      case '-*'\n      case '*'\n        switch \"$path $word\"\n");
-    let places = places(tool);
-    let paths = places.iter().filter(|place| !place.path.is_empty());
-    let paths: Vec<String> = paths.map(|place| quoted(&format!(" {}", place.path))).collect();
+    let nodes = nodes(tool);
+    let paths = nodes.iter().filter(|node| !node.path.is_empty());
+    let paths: Vec<String> = paths.map(|node| quoted(&format!(" {}", node.path))).collect();
     let _ = writeln!(out, "          case {}", paths.join(" "));
     out.push_str(
         "            set path \"$path $word\"\n        end\n    end\n  end\n  test \"$path\" = \"$argv[1]\"\nend\n",
     );
-    for place in &places {
-        let path = if place.path.is_empty() { String::new() } else { format!(" {}", place.path) };
+    for node in &nodes {
+        let path = if node.path.is_empty() { String::new() } else { format!(" {}", node.path) };
         let at = quoted(&format!("__etcdctl_at {}", quoted(&path)));
-        for command in &place.next {
+        for command in &node.next {
             let (name, about) = (command.name(), about(command.about));
             let _ = writeln!(out, "complete -c etcdctl -f -n {at} -a {name}{about}");
         }
-        for flag in &place.flags {
-            let value = if flag.kind == Kind::Switch { "" } else { " -r" };
+        for flag in &node.flags {
+            let value = if flag.kind == Kind::Bool { "" } else { " -r" };
             let short = flag.short.map(|letter| format!(" -s {letter}")).unwrap_or_default();
             let (name, help) = (flag.name, about(flag.help));
             let _ = writeln!(out, "complete -c etcdctl -n {at}{short} -l {name}{value}{help}");

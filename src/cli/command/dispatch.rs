@@ -1,4 +1,4 @@
-//! From a command line to its exit code: the same way for each tool.
+//! Resolves a command line to a command and its result into an exit code, as cobra does for etcd's tools.
 
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -6,17 +6,17 @@ use std::process::ExitCode;
 use super::failure::{Exit, Failure};
 use super::find::{Found, find, unknown};
 use super::output::show_help;
-use super::{Command, Environment, HELP, Tool, flags};
+use super::{Command, Run, Tool};
+use crate::args::{self, HELP, Parsed};
+use crate::types::version::Level;
 
-/// Runs one command line, without the program's name.
-///
-/// # Errors
-/// Why the command failed, or why there is none for the command line.
-pub(in crate::cli) fn dispatch(
+/// Finds the command and parses its flags. Returns `None` after printing the help, if the command
+/// line has `--help` or names only a command group such as `member`.
+pub(in crate::cli) fn resolve(
     tool: &'static Tool,
+    level: Level,
     arguments: &[OsString],
-    environment: &Environment,
-) -> Result<(), Failure> {
+) -> Result<Option<(&'static Command, Run, Parsed)>, Failure> {
     let (command, words) = match find(tool, arguments) {
         Found::Command(command, words) => (command, words),
         Found::Unknown(word) => {
@@ -27,52 +27,48 @@ pub(in crate::cli) fn dispatch(
         }
     };
     let mut flags = command.all_flags();
-    flags.push(&HELP);
-    let mut parsed = match flags::parse(&words, &flags) {
-        Ok(parsed) if parsed.values.on("help") => return show_help(&(tool.help)(command)),
-        Ok(parsed) => parsed,
-        Err(fault) => return Err(misuse(command, fault)),
-    };
-    if let Err(fault) = command.check(&parsed) {
-        return Err(misuse(command, fault));
+    flags.push(HELP.spec);
+    let parsed = args::parse(&words, &flags).map_err(|error| usage_error(command, level, error))?;
+    if !parsed.values.get(&HELP) {
+        command.check(&parsed).map_err(|error| usage_error(command, level, error))?;
+        if let Some(run) = command.run {
+            return Ok(Some((command, run, parsed)));
+        }
     }
-    match command.run {
-        Some(run) => run(command, &mut parsed, environment),
-        None => show_help(&(tool.help)(command)),
-    }
+    show_help(&(tool.help)(command, level)).map(|()| None)
 }
 
-/// The error is printed before and after the usage, as the original does it.
-fn misuse(command: &Command, fault: String) -> Failure {
-    eprintln!("Error: {fault}");
-    if let Err(failure) = (command.tool.show_usage)(command) {
+/// Prints the error and the usage. [`finish`] then prints the error again, as etcd's tools do.
+fn usage_error(command: &Command, level: Level, error: String) -> Failure {
+    eprintln!("Error: {error}");
+    if let Err(failure) = (command.tool.show_usage)(command, level) {
         return failure;
     }
     eprintln!();
-    Failure::new(Exit::Error, fault)
+    Failure::new(Exit::Error, error)
 }
 
-/// Shows the help of the command that these words name.
-pub(in crate::cli) fn explain(tool: &'static Tool, topic: &[OsString]) -> Result<(), Failure> {
+/// Implements the `help` command: prints the help of the command that `topic` names.
+pub(in crate::cli) fn explain(
+    tool: &'static Tool,
+    level: Level,
+    topic: &[OsString],
+) -> Result<(), Failure> {
     match (find(tool, topic), tool.find("")) {
-        (Found::Command(command, _), _) => show_help(&(tool.help)(command)),
+        (Found::Command(command, _), _) => show_help(&(tool.help)(command, level)),
         (Found::Unknown(_), root) => {
             let words: Vec<_> = topic.iter().map(|word| word.to_string_lossy()).collect();
             eprintln!("Unknown help topic [`{}`]", words.join("` `"));
-            root.map_or(Ok(()), tool.show_usage)
+            root.map_or(Ok(()), |root| (tool.show_usage)(root, level))
         }
     }
 }
 
-/// Prints the error of a command that failed; returns the exit code.
-pub(in crate::cli) fn finish(ended: Result<(), Failure>) -> ExitCode {
-    match ended {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(failure) => {
-            if let Some(message) = failure.message {
-                eprintln!("Error: {message}");
-            }
-            ExitCode::from(failure.exit.code())
-        }
+/// Prints the error of a failed command, and returns the exit code.
+pub(in crate::cli) fn finish(result: Result<(), Failure>) -> ExitCode {
+    let Err(failure) = result else { return ExitCode::SUCCESS };
+    if let Some(message) = failure.message {
+        eprintln!("Error: {message}");
     }
+    ExitCode::from(failure.exit.code())
 }

@@ -1,32 +1,32 @@
-//! Exit codes and the one line that goes with them.
+//! Exit codes and error messages of `etcdctl` and `etcdutl`.
 
 use tonic::{Code, Status};
 
-use crate::api::status::as_go_prints;
+use crate::api::errors::as_go_prints;
 
-/// The exit codes of etcd's tools.
+/// The exit codes of etcd's tools (`pkg/cobrautl/error.go`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::cli) enum Exit {
-    /// A request failed.
+    /// The general exit code, as for a request that failed.
     Error,
-    /// No client could be made.
+    /// The client could not be created or could not connect.
     BadConnection,
-    /// Input read while running cannot be used.
+    /// Input read at run time, such as a transaction on standard input, is invalid.
     InvalidInput,
-    /// An option or format this command does not have.
+    /// The command does not support an option or output format.
     BadFeature,
-    /// Ended from the other side.
+    /// The server ended the operation, such as a watch.
     Interrupted,
-    /// The command line cannot be used.
+    /// The command line is invalid.
     BadArgs,
-    /// The reader of standard output is gone. The original ends by SIGPIPE, which shells report as this code.
-    Unread,
-    /// That of a command run in our place.
+    /// Standard output was closed by its reader. etcd's tools die of SIGPIPE, which shells report
+    /// as 141.
+    BrokenPipe,
+    /// The exit code of a child process, as of `lock NAME COMMAND`.
     Child(u8),
 }
 
 impl Exit {
-    /// The code itself.
     pub(in crate::cli) fn code(self) -> u8 {
         match self {
             Self::Error => 1,
@@ -35,17 +35,17 @@ impl Exit {
             Self::BadFeature => 4,
             Self::Interrupted => 5,
             Self::BadArgs => 128,
-            Self::Unread => 141,
+            Self::BrokenPipe => 141,
             Self::Child(code) => code,
         }
     }
 }
 
-/// Why a command ends with another code than zero.
+/// A command's non-zero exit code and error message.
 #[derive(Debug)]
 pub(in crate::cli) struct Failure {
     pub(in crate::cli) exit: Exit,
-    /// Printed on standard error behind `Error: `; nothing when all was said already.
+    /// The text to print on standard error after `Error: `; `None` if it was reported already.
     pub(in crate::cli) message: Option<String>,
 }
 
@@ -67,14 +67,15 @@ impl Failure {
     }
 }
 
-/// What etcd's client prints for a failed call: the server's own words if they are etcd's, else the
-/// code as well.
+/// Formats a gRPC error as etcd's Go client does: etcd's own messages alone, others with their
+/// status code.
 pub(in crate::cli) fn describe(status: &Status) -> String {
     let message = status.message();
     match status.code() {
         Code::DeadlineExceeded => "context deadline exceeded".to_owned(),
         Code::Cancelled => "context canceled".to_owned(),
-        // The original knows no text of a server that lacks something.
+        // The Go client has no error constant for an `Unimplemented` status, so it prints those in
+        // full.
         code if message.starts_with("etcdserver: ") && code != Code::Unimplemented => {
             message.to_owned()
         }
@@ -87,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn known_words_stand_alone_and_others_carry_their_code() {
+    fn etcd_errors_print_alone_and_others_with_their_code() {
         let known = Status::not_found("etcdserver: requested lease not found");
         assert_eq!(describe(&known), "etcdserver: requested lease not found");
         let other = Status::unimplemented("unknown service x.Y");

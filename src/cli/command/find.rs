@@ -1,31 +1,30 @@
-//! Finds the command in a command line, with shortened words and flags in front of it.
+//! Finds the command in a command line, as cobra does: by name or unique prefix, skipping flags.
 
 use std::ffi::OsString;
 
-use super::flags::{Flag, Kind, is_flag};
-use super::{Command, HELP, Tool};
+use super::{Command, Tool};
+use crate::args::{FlagSet, HELP, Kind, Spec, is_flag, suggest};
 
-/// What a command line asks for.
 pub(in crate::cli) enum Found {
-    /// A command, and the words that are not its name.
+    /// A command, and the command line without the command's name.
     Command(&'static Command, Vec<OsString>),
-    /// The first word, which is no command.
+    /// No command matches the first positional argument, which this holds.
     Unknown(String),
 }
 
-/// Finds the command.
 pub(in crate::cli) fn find(tool: &'static Tool, arguments: &[OsString]) -> Found {
     let Some(mut command) = tool.find("") else { return Found::Unknown(String::new()) };
     let mut words = arguments.to_vec();
     while command.run.is_none() {
-        let Some(place) = first_argument(&words, command) else { break };
-        let typed = words.remove(place).to_string_lossy().into_owned();
+        let Some(index) = first_argument(&words, command) else { break };
+        let typed = words.remove(index).to_string_lossy().into_owned();
         match complete(&typed, &command.subcommands()) {
             Some(next) => command = next,
             None if command.path.is_empty() => return Found::Unknown(typed),
             None => {
-                // As the original: a wrong word behind a group gets the group's help.
-                words.insert(place, typed.into());
+                // As in etcd's tools, an unknown word after a group's name leads to the group's
+                // help.
+                words.insert(index, typed.into());
                 break;
             }
         }
@@ -33,83 +32,58 @@ pub(in crate::cli) fn find(tool: &'static Tool, arguments: &[OsString]) -> Found
     Found::Command(command, words)
 }
 
-/// Where the first word is that is neither a flag nor the value of one.
+/// The index of the first word that is neither a flag nor a flag's value.
 fn first_argument(words: &[OsString], command: &'static Command) -> Option<usize> {
     let mut flags = command.all_flags();
-    flags.push(&HELP);
-    let mut place = 0;
-    while let Some(word) = words.get(place) {
+    flags.push(HELP.spec);
+    let mut index = 0;
+    while let Some(word) = words.get(index) {
         if word == "--" {
             return None;
         }
         if !is_flag(word) {
-            return Some(place);
+            return Some(index);
         }
-        place += if takes_next(&word.to_string_lossy(), &flags) { 2 } else { 1 };
+        index += if takes_next(&word.to_string_lossy(), &flags) { 2 } else { 1 };
     }
     None
 }
 
-fn takes_next(word: &str, flags: &[&'static Flag]) -> bool {
+fn takes_next(word: &str, flags: &[Spec]) -> bool {
     let flag = match word.strip_prefix("--") {
         Some(long) if long.contains('=') => return false,
-        Some(long) => flags.iter().find(|flag| flag.name == long),
-        // A value joined to the letter stands in the same word.
+        Some(long) => flags.by_name(long),
+        // A short flag such as `-wjson` includes its value, so it does not consume the next word.
         None if word.chars().count() > 2 => return false,
-        None => flags.iter().find(|flag| flag.short == word.chars().nth(1)),
+        None => word.chars().nth(1).and_then(|letter| flags.by_letter(letter)),
     };
-    // A flag that is not known here belongs to the command behind it and may take a value.
-    flag.is_none_or(|flag| flag.kind != Kind::Switch)
+    // An unknown flag may belong to the subcommand that follows, so assume that it takes a value.
+    flag.is_none_or(|flag| flag.kind != Kind::Bool)
 }
 
-/// The command a word stands for: the one with that name, or the only one in the help that begins with it.
+/// The command named `typed`, or else the only visible command that starts with it.
 fn complete(typed: &str, known: &[&'static Command]) -> Option<&'static Command> {
     if let Some(named) = known.iter().copied().find(|command| command.name() == typed) {
         return Some(named);
     }
-    let shown = known.iter().copied().filter(|command| !command.hidden);
-    let mut candidates = shown.filter(|command| command.name().starts_with(typed));
+    let visible = known.iter().copied().filter(|command| !command.hidden);
+    let mut candidates = visible.filter(|command| command.name().starts_with(typed));
     match (candidates.next(), candidates.next()) {
         (Some(only), None) => Some(only),
         _ => None,
     }
 }
 
-/// The error for a word that is no command, with those that may have been meant.
+/// cobra's error for an unknown command, with its suggestions.
 pub(in crate::cli) fn unknown(tool: &Tool, word: &str) -> String {
     let mut text = format!("unknown command \"{word}\" for \"{}\"", tool.name);
     let known = tool.find("").map(Command::subcommands).unwrap_or_default();
-    let shown = known.into_iter().filter(|command| !command.hidden);
-    let likely = suggestions(word, &shown.map(Command::name).collect::<Vec<_>>());
-    if !likely.is_empty() {
-        text.push_str(&format!("\n\nDid you mean this?\n\t{}\n", likely.join("\n\t")));
+    let visible = known.into_iter().filter(|command| !command.hidden);
+    let suggested = suggest::commands(word, visible.map(Command::name));
+    if !suggested.is_empty() {
+        text.push_str(&format!("\n\nDid you mean this?\n\t{}\n", suggested.join("\n\t")));
     }
     text
-}
-
-/// What is said about a word that is no command: the likely ones, in the original's order.
-fn suggestions(word: &str, known: &[&'static str]) -> Vec<&'static str> {
-    let near = |name: &&'static str| name.starts_with(word) || distance(word, name) <= 2;
-    known.iter().copied().filter(near).collect()
-}
-
-/// How many letters must be put in, taken out or replaced to turn one word into the other.
-fn distance(from: &str, to: &str) -> usize {
-    let to: Vec<char> = to.chars().collect();
-    let mut row: Vec<usize> = (0..=to.len()).collect();
-    for (place, letter) in from.chars().enumerate() {
-        let mut diagonal = place;
-        let mut left = place + 1;
-        let mut next = vec![left];
-        for (other, above) in to.iter().zip(row.iter().skip(1)) {
-            let replaced = diagonal + usize::from(letter != *other);
-            left = replaced.min(left + 1).min(above + 1);
-            diagonal = *above;
-            next.push(left);
-        }
-        row = next;
-    }
-    row.last().copied().unwrap_or_default()
 }
 
 #[cfg(test)]
@@ -130,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn commands_are_found_behind_flags_and_by_their_beginning() {
+    fn commands_are_found_after_flags_and_by_prefix() {
         assert_eq!(find("--endpoints x -w json get a").0, "get");
         assert_eq!(find("--endpoints=x --hex p a b").1, ["--endpoints=x", "--hex", "a", "b"]);
         assert_eq!(find("end --cluster heal").0, "endpoint health");
@@ -161,19 +135,8 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_there_is_said_with_what_may_have_been_meant() {
+    fn an_unknown_command_gets_suggestions() {
         assert_eq!(find("nonsense").0, "unknown command \"nonsense\" for \"etcdctl\"");
         assert!(find("gte").0.ends_with("Did you mean this?\n\tget\n"));
-    }
-
-    #[test]
-    fn likely_commands_are_suggested() {
-        assert_eq!(distance("ge", "get"), 1);
-        assert_eq!(distance("", "get"), 3);
-        assert_eq!(distance("dle", "del"), 2);
-        assert_eq!(
-            suggestions("e", &["get", "put", "del", "endpoint", "elect"]),
-            ["get", "del", "endpoint", "elect"]
-        );
     }
 }

@@ -1,84 +1,80 @@
-//! What a command of `etcdctl` or `etcdutl` is: its words, its help, its flags, and the function that runs it.
+//! The command framework of `etcdctl` and `etcdutl`, which behaves like Go's cobra library.
 
 pub(in crate::cli) mod completion;
 pub(in crate::cli) mod dispatch;
 pub(in crate::cli) mod failure;
 pub(in crate::cli) mod find;
-pub(in crate::cli) mod flags;
-pub(in crate::cli) mod go_flags;
+pub(in crate::cli) mod help;
 pub(in crate::cli) mod output;
 
 use failure::Failure;
-use flags::{Flag, Kind, Parsed};
 
-use crate::types::version;
+use crate::args::{Parsed, Spec};
+use crate::types::version::Level;
 
-/// The environment of the process.
 pub(in crate::cli) type Environment = std::collections::BTreeMap<String, String>;
 
-/// A program with commands.
+/// A program with subcommands.
 pub(in crate::cli) struct Tool {
     pub(in crate::cli) name: &'static str,
-    /// All commands and groups. Suggestions come in this order, which is the original's.
+    /// All commands and groups, in the order in which etcd's tool suggests them.
     pub(in crate::cli) commands: &'static [&'static Command],
-    /// Flags of every command.
-    pub(in crate::cli) global: &'static [Flag],
-    /// The help of a command.
-    pub(in crate::cli) help: fn(&Command) -> String,
-    /// Shows how a command is used, beside the error for a command line that it cannot use.
-    pub(in crate::cli) show_usage: fn(&Command) -> Result<(), Failure>,
-    /// What to do instead, for a word that is no command.
+    /// Flags that every command accepts.
+    pub(in crate::cli) global: &'static [Spec],
+    pub(in crate::cli) help: fn(&Command, Level) -> String,
+    /// Prints a command's usage after a command-line error.
+    pub(in crate::cli) show_usage: fn(&Command, Level) -> Result<(), Failure>,
+    /// Advice to print after the error for an unknown command.
     pub(in crate::cli) hint: fn(&str) -> Option<&'static str>,
 }
 
 impl Tool {
-    /// The command with these words.
     pub(in crate::cli) fn find(&self, path: &str) -> Option<&'static Command> {
         self.commands.iter().copied().find(|command| command.path == path)
     }
 }
 
-/// Runs a command with what was given on its command line.
+/// The function that implements a command.
 pub(in crate::cli) type Run = fn(&Command, &mut Parsed, &Environment) -> Result<(), Failure>;
 
-/// A command or a group of them.
+/// A command, or a group of subcommands.
 pub(in crate::cli) struct Command {
     pub(in crate::cli) tool: &'static Tool,
-    /// Its words, such as `endpoint health`.
+    /// The command's name without the program's, such as `endpoint health`; empty for the root.
     pub(in crate::cli) path: &'static str,
-    /// What stands behind the words in the usage line.
+    /// The command's arguments, as its usage line shows them.
     pub(in crate::cli) usage: &'static str,
-    /// One line about it.
+    /// The command's one-line summary in the help.
     pub(in crate::cli) about: &'static str,
-    /// More about it; nothing when the line says it all.
+    /// A longer description for the help; may be empty.
     pub(in crate::cli) description: &'static str,
-    /// A command line that shows it at work, without the tool's name.
+    /// Example command lines, without the tool's name.
     pub(in crate::cli) example: &'static str,
-    pub(in crate::cli) flags: &'static [Flag],
-    /// Flags its commands have as well.
-    pub(in crate::cli) inherited: &'static [Flag],
+    pub(in crate::cli) flags: &'static [Spec],
+    /// Flags of this command that its subcommands accept as well.
+    pub(in crate::cli) inherited: &'static [Spec],
     /// Flags that must be given.
-    pub(in crate::cli) required: &'static [&'static str],
+    pub(in crate::cli) required: &'static [Spec],
     pub(in crate::cli) arguments: Arguments,
-    /// Found by its whole name, and not shown in any help: users of the tool do not need it.
+    /// Whether the command is left out of all help texts, and found only by its full name.
     pub(in crate::cli) hidden: bool,
-    /// `None` for a group.
+    /// The function that runs the command; `None` for a group of subcommands.
     pub(in crate::cli) run: Option<Run>,
 }
 
-/// How many arguments a command takes, where etcd has them counted before the command runs.
+/// The check of positional arguments that cobra makes before it runs a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::cli) enum Arguments {
-    /// The command counts for itself.
+    /// No check: the command validates its arguments itself.
     Any,
     None,
     One,
-    /// The name of a command of the group, without which the group fails.
+    /// The command only groups subcommands, and fails unless one of them is named.
     Subcommand,
 }
 
 impl Command {
-    /// A group of commands, or the common part of one.
+    /// A command without flags or handler, as the base for struct update syntax.
     pub(in crate::cli) const fn new(
         tool: &'static Tool,
         path: &'static str,
@@ -101,13 +97,10 @@ impl Command {
         }
     }
 
-    /// Refuses a command line without a flag that must be given, or with other arguments than the command takes.
-    ///
-    /// # Errors
-    /// The words of etcd's library for commands.
+    /// Checks the required flags and the number of arguments, with cobra's error messages.
     pub(in crate::cli) fn check(&self, parsed: &Parsed) -> Result<(), String> {
-        let missing = self.required.iter().filter(|name| !parsed.values.is_given(name));
-        let missing: Vec<String> = missing.map(|name| format!("\"{name}\"")).collect();
+        let missing = self.required.iter().filter(|flag| !parsed.values.is_given(flag));
+        let missing: Vec<String> = missing.map(|flag| format!("\"{}\"", flag.name)).collect();
         if !missing.is_empty() {
             return Err(format!("required flag(s) {} not set", missing.join(", ")));
         }
@@ -127,25 +120,24 @@ impl Command {
         }
     }
 
-    /// The group it belongs to.
     pub(in crate::cli) fn parent(&self) -> Option<&'static Self> {
         let (group, _) = self.path.rsplit_once(' ')?;
         self.tool.find(group)
     }
 
-    /// Its last word.
+    /// The last word of the command's path.
     pub(in crate::cli) fn name(&self) -> &'static str {
         self.path.rsplit(' ').next().unwrap_or(self.path)
     }
 
-    /// The commands and groups that are one word further, in the order of the table.
+    /// The direct subcommands and subgroups, in the order of the command table.
     pub(in crate::cli) fn subcommands(&self) -> Vec<&'static Self> {
         let group = |path: &'static str| path.rsplit_once(' ').map_or("", |(group, _)| group);
         let below = |other: &&Self| !other.path.is_empty() && group(other.path) == self.path;
         self.tool.commands.iter().copied().filter(below).collect()
     }
 
-    /// What can be run below it and is shown in the help, in alphabetical order.
+    /// All visible runnable commands below this one, at any depth, in alphabetical order.
     pub(in crate::cli) fn children(&self) -> Vec<&'static Self> {
         let start = if self.path.is_empty() { String::new() } else { format!("{} ", self.path) };
         let below = |command: &&Self| {
@@ -156,43 +148,17 @@ impl Command {
         children
     }
 
-    /// Every flag it takes but `--help`.
-    pub(in crate::cli) fn all_flags(&self) -> Vec<&'static Flag> {
+    /// The command's own, inherited and global flags, without `--help`.
+    pub(in crate::cli) fn all_flags(&self) -> Vec<Spec> {
         let inherited = self.parent().map_or(&[][..], |parent| parent.inherited);
         let global = self.tool.global;
-        self.flags.iter().chain(self.inherited).chain(inherited).chain(global).collect()
+        self.flags.iter().chain(self.inherited).chain(inherited).chain(global).copied().collect()
     }
 }
 
-/// `--help`, which every command takes.
-pub(in crate::cli) static HELP: Flag =
-    Flag { name: "help", short: Some('h'), kind: Kind::Switch, default: "false", help: "" };
-
-/// Major and minor of the API spoken.
-pub(in crate::cli) fn api_version() -> &'static str {
-    version::ETCD_API.rsplit_once('.').map_or(version::ETCD_API, |(minor, _)| minor)
-}
-
-pub(in crate::cli) const fn switch(name: &'static str, help: &'static str) -> Flag {
-    Flag { name, short: None, kind: Kind::Switch, default: "false", help }
-}
-
-pub(in crate::cli) const fn number(name: &'static str, help: &'static str) -> Flag {
-    Flag { name, short: None, kind: Kind::Number, default: "0", help }
-}
-
-pub(in crate::cli) const fn text(
-    name: &'static str,
-    default: &'static str,
-    help: &'static str,
-) -> Flag {
-    Flag { name, short: None, kind: Kind::Text, default, help }
-}
-
-pub(in crate::cli) const fn span(
-    name: &'static str,
-    default: &'static str,
-    help: &'static str,
-) -> Flag {
-    Flag { name, short: None, kind: Kind::Span, default, help }
+/// Parses the value of the tools' `--emulated-version`.
+pub(in crate::cli) fn emulated_level(text: &str) -> Result<Level, Failure> {
+    Level::parse(text).ok_or_else(|| {
+        Failure::bad_args(format!("--emulated-version must be 3.5 or 3.7, not {text:?}"))
+    })
 }

@@ -1,34 +1,32 @@
-//! What users type and write, for hostile bytes: a command line, a transaction, a file of settings.
+//! Fuzz targets for the input of `etcdctl`: command lines, transactions and settings files.
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
 use super::ETCDCTL;
-use super::commands::{interactive_words, txn};
+use super::commands::kv::{interactive_words, txn};
 use super::session::settings;
-use crate::cli::command::flags;
 use crate::types::fuzz::Seed;
+use crate::types::version::Level;
 
-/// The words of a command line, parted by zero bytes, for every command there is.
+/// Parses NUL-separated words as the command line of every command.
 pub(crate) fn words(bytes: &[u8]) {
     let words: Vec<OsString> = bytes
         .split(|byte| *byte == 0)
         .map(|word| std::ffi::OsStr::from_bytes(word).to_owned())
         .collect();
     for command in ETCDCTL.commands {
-        if let Ok(parsed) = flags::parse(&words, &command.all_flags()) {
+        if let Ok(parsed) = crate::args::parse(&words, &command.all_flags()) {
             assert!(parsed.arguments.len() <= words.len());
         }
     }
 }
 
-/// A transaction and a line as they are typed.
 pub(crate) fn typed(bytes: &[u8]) {
-    let _ = (txn::read(&mut &*bytes, false), interactive_words::words(bytes));
+    let _ = (txn::read(&mut &*bytes, Level::V3_5, false), interactive_words::words(bytes));
 }
 
-/// A file of settings.
 pub(crate) fn settings(bytes: &[u8]) {
     settings::parse_file(Path::new("/etc/etcdctl.yml"), &String::from_utf8_lossy(bytes));
 }

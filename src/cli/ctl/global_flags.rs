@@ -1,62 +1,46 @@
-//! The flags of every `etcdctl` command, which files and variables set as well.
+//! The global flags of `etcdctl`, which settings files and `ETCDCTL_*` variables can set too.
 
-use crate::cli::command::flags::{Flag, Kind};
-use crate::cli::command::{number, span, switch, text};
+use std::time::Duration;
 
-/// Flags of every command, also read from `ETCDCTL_*`.
-pub(in crate::cli) static GLOBAL: &[Flag] = &[
-    text("auth-jwt-token", "", "JWT token to authenticate with, instead of --user"),
-    text("cacert", "", "verify certificates of servers with this CA bundle"),
-    text("cert", "", "TLS certificate of this client"),
-    span("command-timeout", "5s", "timeout of short commands, without dialing"),
-    switch("debug", "print the settings in effect"),
-    span("dial-timeout", "2s", "timeout for dialing a server"),
-    Flag {
-        name: "discovery-srv",
-        short: Some('d'),
-        kind: Kind::Text,
-        default: "",
-        help: "domain name to query for SRV records of the endpoints",
-    },
-    text("discovery-srv-name", "", "service name to query with --discovery-srv"),
-    Flag {
-        name: "endpoints",
-        short: None,
-        kind: Kind::List,
-        default: "127.0.0.1:2379",
-        help: "gRPC endpoints, separated by commas",
-    },
-    switch("hex", "print byte strings as hex encoded strings"),
-    Flag {
-        name: "insecure-discovery",
-        short: None,
-        kind: Kind::Switch,
-        default: "true",
-        help: "accept SRV records of endpoints without TLS",
-    },
-    switch(
-        "insecure-skip-tls-verify",
-        "skip verification of the server certificate (for tests only)",
-    ),
-    Flag {
-        name: "insecure-transport",
-        short: None,
-        kind: Kind::Switch,
-        default: "true",
-        help: "allow connections without TLS",
-    },
-    span("keepalive-time", "2s", "keepalive: silence after which the server is pinged"),
-    span("keepalive-timeout", "6s", "keepalive: time to answer the ping"),
-    text("key", "", "private key of --cert"),
-    number("max-recv-bytes", "maximum bytes of a response; 0 is 2 GiB"),
-    number("max-request-bytes", "maximum bytes of a request; 0 is 2 MiB"),
-    text("password", "", "password of --user, which then holds the name only"),
-    text("user", "", "username[:password]; prompts for a password that is left out"),
-    Flag {
-        name: "write-out",
-        short: Some('w'),
-        kind: Kind::Text,
-        default: "simple",
-        help: "output format: fields, json, protobuf, simple or table",
-    },
-];
+use crate::args::{Values, flags};
+use crate::types::version::Level;
+
+flags! { pub(in crate::cli) GLOBAL;
+    AUTH_JWT_TOKEN: String = "auth-jwt-token", "JWT token to authenticate with, instead of --user";
+    CACERT: String = "cacert", "verify certificates of servers with this CA bundle";
+    CERT: String = "cert", "TLS certificate of this client";
+    COMMAND_TIMEOUT: Duration = "command-timeout",
+        "timeout of short commands, without dialing", default("5s");
+    DEBUG: bool = "debug", "print the settings in effect";
+    DIAL_TIMEOUT: Duration = "dial-timeout", "timeout for dialing a server", default("2s");
+    DISCOVERY_SRV: String = "discovery-srv",
+        "domain name to query for SRV records of the endpoints", short('d');
+    DISCOVERY_SRV_NAME: String = "discovery-srv-name", "service name to query with --discovery-srv";
+    EMULATED_VERSION: String = "emulated-version",
+        "etcd release whose output layout to use: 3.5 or 3.7", default("3.5");
+    ENDPOINTS: Vec<String> = "endpoints",
+        "gRPC endpoints, separated by commas", default("127.0.0.1:2379");
+    HEX: bool = "hex", "print byte strings as hex encoded strings";
+    INSECURE_DISCOVERY: bool = "insecure-discovery",
+        "accept SRV records of endpoints without TLS", default("true");
+    INSECURE_SKIP_TLS_VERIFY: bool = "insecure-skip-tls-verify",
+        "skip verification of the server certificate (for tests only)";
+    INSECURE_TRANSPORT: bool = "insecure-transport",
+        "allow connections without TLS", default("true");
+    KEEPALIVE_TIME: Duration = "keepalive-time",
+        "keepalive: silence after which the server is pinged", default("2s");
+    KEEPALIVE_TIMEOUT: Duration = "keepalive-timeout",
+        "keepalive: timeout for the reply to a ping", default("6s");
+    KEY: String = "key", "private key of --cert";
+    MAX_RECV_BYTES: i64 = "max-recv-bytes", "maximum bytes of a response; 0 is 2 GiB";
+    MAX_REQUEST_BYTES: i64 = "max-request-bytes", "maximum bytes of a request; 0 is 2 MiB";
+    PASSWORD: String = "password", "password of --user, which then holds the name only";
+    USER: String = "user", "username[:password]; prompts for a password that is left out";
+    WRITE_OUT: String = "write-out",
+        "output format: fields, json, protobuf, simple or table", default("simple"), short('w');
+}
+
+/// The etcd version that `--emulated-version` selects; it is validated before any command runs.
+pub(in crate::cli::ctl) fn level(values: &Values) -> Level {
+    Level::parse(values.text(&EMULATED_VERSION)).unwrap_or(Level::V3_5)
+}

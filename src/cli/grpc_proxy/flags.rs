@@ -1,143 +1,79 @@
-//! The flags of `etcd grpc-proxy start`, and how its help shows them.
+//! The flags and the help of `etcd grpc-proxy start`.
 
-use crate::cli::command::flags::{Flag, Kind};
-use crate::cli::command::go_flags::{HELP, flag, table};
+use std::time::Duration;
 
-/// In the order of the help.
-pub(super) const FLAGS: &[&Flag] = &[
-    &flag(
-        "advertise-client-url",
-        Kind::Text,
-        "127.0.0.1:23790",
-        "address of this proxy in the member list that clients get",
-    ),
-    &flag(
-        "auto-tls",
-        Kind::Switch,
-        "false",
-        "serve TLS with a certificate that the proxy makes itself",
-    ),
-    &flag("cacert", Kind::Text, "", "CA bundle that the certificates of the members must lead to"),
-    &flag(
-        "cert",
-        Kind::Text,
-        "",
-        "client certificate for the members; it must not have a common name",
-    ),
-    &flag("cert-file", Kind::Text, "", "server certificate for clients"),
-    &flag("client-crl-file", Kind::Text, "", "revocation list for client certificates"),
-    &flag("data-dir", Kind::Text, "default.proxy", "directory for certificates of --auto-tls"),
-    &flag("debug", Kind::Switch, "false", "log at debug level"),
-    &flag(
-        "dial-keepalive-time",
-        Kind::Span,
-        "0s",
-        "silence after which a member is pinged (30s while calls are under way, if not given)",
-    ),
-    &flag("dial-keepalive-timeout", Kind::Span, "20s", "time a member has to answer a ping"),
-    &flag("discovery-srv", Kind::Text, "", "domain whose SRV records name the endpoints"),
-    &flag("discovery-srv-name", Kind::Text, "", "suffix of the service name in SRV records"),
-    &flag("enable-pprof", Kind::Switch, "false", "serve CPU profiles under /debug/pprof/"),
-    &flag("endpoints", Kind::List, "127.0.0.1:2379", "client addresses of the members"),
-    &flag(
-        "endpoints-auto-sync-interval",
-        Kind::Span,
-        "0s",
-        "interval at which the endpoints are replaced by the member list; 0 is never",
-    ),
-    &flag(
-        "experimental-enable-grpc-logging",
-        Kind::Switch,
-        "false",
-        "log each call, its request and its outcome",
-    ),
-    &flag(
-        "experimental-leasing-prefix",
-        Kind::Text,
-        "",
-        "prefix of the keys that mark which keys this proxy owns and answers itself",
-    ),
-    &flag(
-        "experimental-serializable-ordering",
-        Kind::Switch,
-        "false",
-        "never answer a serializable read with an older revision than before",
-    ),
-    &flag(
-        "grpc-keepalive-interval",
-        Kind::Span,
-        "2h0m0s",
-        "silence after which a client is pinged",
-    ),
-    &flag(
-        "grpc-keepalive-min-time",
-        Kind::Span,
-        "5s",
-        "shortest interval at which clients may ping",
-    ),
-    &flag("grpc-keepalive-timeout", Kind::Span, "20s", "time a client has to answer a ping"),
-    &HELP,
-    &flag("insecure-discovery", Kind::Switch, "false", "accept SRV records of servers without TLS"),
-    &flag(
-        "insecure-skip-tls-verify",
-        Kind::Switch,
-        "false",
-        "do not verify the certificates of the members; for tests only",
-    ),
-    &flag("key", Kind::Text, "", "private key of --cert"),
-    &flag("key-file", Kind::Text, "", "private key of --cert-file"),
-    &flag("listen-addr", Kind::Text, "127.0.0.1:23790", "address to serve clients at"),
-    &flag(
-        "listen-cipher-suites",
-        Kind::List,
-        "",
-        "TLS 1.2 cipher suites for clients; all secure ones if empty",
-    ),
-    &flag(
-        "max-concurrent-streams",
-        Kind::Count,
-        "4294967295",
-        "most calls under way on one connection",
-    ),
-    &flag("max-recv-bytes", Kind::Number, "2147483647", "largest response of a member"),
-    &flag("max-send-bytes", Kind::Number, "1572864", "largest request of a client"),
-    &flag("metrics-addr", Kind::Text, "", "URL of another listener for /metrics and /health"),
-    &flag("namespace", Kind::Text, "", "prefix put before all keys of clients"),
-    &flag(
-        "permit-without-stream",
-        Kind::Switch,
-        "false",
-        "ping members also while no call is under way",
-    ),
-    &flag(
-        "resolver-prefix",
-        Kind::Text,
-        "",
-        "prefix under which proxies register; the same for all that serve one cluster",
-    ),
-    &flag("resolver-ttl", Kind::Number, "0", "seconds a proxy stays registered after it has died"),
-    &flag(
-        "self-signed-cert-validity",
-        Kind::Count,
-        "1",
-        "years for which the certificate of --auto-tls is valid",
-    ),
-    &flag("tls-max-version", Kind::Text, "", "highest TLS version: TLS1.2 or TLS1.3"),
-    &flag("tls-min-version", Kind::Text, "TLS1.2", "lowest TLS version: TLS1.2 or TLS1.3"),
-    &flag(
-        "trusted-ca-file",
-        Kind::Text,
-        "",
-        "CA bundle that client certificates must lead to; makes them mandatory",
-    ),
-];
+use crate::args::{HELP, flags};
+use crate::cli::command::help::sorted_flag_table;
 
-/// The help of the command itself.
+flags! { pub(super) FLAGS + [HELP];
+    ADVERTISE_CLIENT_URL: String = "advertise-client-url",
+        "address of this proxy in the member list that clients get", default("127.0.0.1:23790");
+    AUTO_TLS: bool = "auto-tls", "serve TLS with a certificate that the proxy makes itself";
+    CACERT: String = "cacert", "CA bundle that the certificates of the members must lead to";
+    CERT: String = "cert", "client certificate for the members; it must not have a common name";
+    CERT_FILE: String = "cert-file", "server certificate for clients";
+    CLIENT_CRL_FILE: String = "client-crl-file", "revocation list for client certificates";
+    DATA_DIR: String = "data-dir",
+        "directory for certificates of --auto-tls", default("default.proxy");
+    DEBUG: bool = "debug", "log at debug level";
+    DIAL_KEEPALIVE_TIME: Duration = "dial-keepalive-time",
+        "silence after which a member is pinged (30s while calls are under way, if not given)";
+    DIAL_KEEPALIVE_TIMEOUT: Duration = "dial-keepalive-timeout",
+        "time a member has to acknowledge a ping", default("20s");
+    DISCOVERY_SRV: String = "discovery-srv", "domain whose SRV records name the endpoints";
+    DISCOVERY_SRV_NAME: String = "discovery-srv-name", "suffix of the service name in SRV records";
+    ENABLE_PPROF: bool = "enable-pprof", "serve CPU profiles under /debug/pprof/";
+    ENDPOINTS: Vec<String> = "endpoints",
+        "client addresses of the members", default("127.0.0.1:2379");
+    ENDPOINTS_AUTO_SYNC_INTERVAL: Duration = "endpoints-auto-sync-interval",
+        "interval at which the endpoints are replaced by the member list; 0 is never";
+    ENABLE_GRPC_LOGGING: bool = "experimental-enable-grpc-logging",
+        "log each call, its request and its outcome";
+    LEASING_PREFIX: String = "experimental-leasing-prefix",
+        "prefix of the keys that mark which keys this proxy owns and serves itself";
+    SERIALIZABLE_ORDERING: bool = "experimental-serializable-ordering",
+        "never serve a serializable read with an older revision than before";
+    GRPC_KEEPALIVE_INTERVAL: Duration = "grpc-keepalive-interval",
+        "silence after which a client is pinged", default("2h0m0s");
+    GRPC_KEEPALIVE_MIN_TIME: Duration = "grpc-keepalive-min-time",
+        "shortest interval at which clients may ping", default("5s");
+    GRPC_KEEPALIVE_TIMEOUT: Duration = "grpc-keepalive-timeout",
+        "time a client has to acknowledge a ping", default("20s");
+    INSECURE_DISCOVERY: bool = "insecure-discovery", "accept SRV records of servers without TLS";
+    INSECURE_SKIP_TLS_VERIFY: bool = "insecure-skip-tls-verify",
+        "do not verify the certificates of the members; for tests only";
+    KEY: String = "key", "private key of --cert";
+    KEY_FILE: String = "key-file", "private key of --cert-file";
+    LISTEN_ADDR: String = "listen-addr", "address to serve clients at", default("127.0.0.1:23790");
+    LISTEN_CIPHER_SUITES: Vec<String> = "listen-cipher-suites",
+        "TLS 1.2 cipher suites for clients; all secure ones if empty";
+    MAX_CONCURRENT_STREAMS: u64 = "max-concurrent-streams",
+        "maximum number of concurrent calls on one connection", default("4294967295"), placeholder("uint32");
+    MAX_RECV_BYTES: i64 = "max-recv-bytes", "largest response of a member", default("2147483647");
+    MAX_SEND_BYTES: i64 = "max-send-bytes", "largest request of a client", default("1572864");
+    METRICS_ADDR: String = "metrics-addr", "URL of another listener for /metrics and /health";
+    NAMESPACE: String = "namespace", "prefix put before all keys of clients";
+    PERMIT_WITHOUT_STREAM: bool = "permit-without-stream",
+        "ping members also while no call is under way";
+    RESOLVER_PREFIX: String = "resolver-prefix",
+        "prefix under which proxies register; the same for all that serve one cluster";
+    RESOLVER_TTL: i64 = "resolver-ttl", "seconds a proxy stays registered after it has died";
+    SELF_SIGNED_CERT_VALIDITY: u64 = "self-signed-cert-validity",
+        "years for which the certificate of --auto-tls is valid", default("1");
+    TLS_MAX_VERSION: String = "tls-max-version", "highest TLS version: TLS1.2 or TLS1.3";
+    TLS_MIN_VERSION: String = "tls-min-version",
+        "lowest TLS version: TLS1.2 or TLS1.3", default("TLS1.2");
+    TRUSTED_CA_FILE: String = "trusted-ca-file",
+        "CA bundle that client certificates must lead to; makes them mandatory";
+}
+
 pub(super) fn help() -> String {
     format!("Starts the gRPC proxy\n\n{}", usage())
 }
 
-/// Its usage and flags.
 pub(super) fn usage() -> String {
-    format!("Usage:\n  etcd grpc-proxy start [flags]\n\nFlags:\n{}", table(FLAGS))
+    format!(
+        "Usage:\n  etcd grpc-proxy start [flags]\n\nFlags:\n{}",
+        sorted_flag_table(FLAGS, "start")
+    )
 }

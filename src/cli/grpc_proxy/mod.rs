@@ -8,12 +8,11 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use self::flags::FLAGS;
-use super::command::flags::{Values, parse};
-use super::command::go_flags;
 use super::ctl::discover;
-use crate::certs::Facts;
+use crate::args::{Flag, HELP, Values, parse};
+use crate::certs::CertificateInfo;
 use crate::client::Options;
-use crate::config::{Exit, Tls, TlsLimits, TlsVersion, spoken_suite};
+use crate::config::{Exit, Tls, TlsLimits, TlsVersion, supported_suite};
 use crate::proxy::{self, Listening, Registration, Settings};
 use crate::systemd::Notifier;
 use crate::tasks::{Signal, Signals, Supervisor};
@@ -21,7 +20,7 @@ use crate::telemetry::logging::{self, LogHandle};
 use crate::transport::{BindOptions, Limits, bind, open_file_limit};
 use crate::types::url::Url;
 
-const HELP: &str = "Serves clients in front of a cluster
+const GROUP_HELP: &str = "Serves clients in front of a cluster
 
 Usage:
   etcd grpc-proxy [command]
@@ -34,58 +33,57 @@ Flags:
 
 `etcd grpc-proxy start --help` has the flags.
 ";
-/// Time to end in, for each group of tasks.
-const GRACE: Duration = Duration::from_secs(5);
-/// How long the members may be silent before they are asked for a sign of life while a call is under way, if the
-/// flags do not say: a call without a deadline would otherwise wait for ever for one that hangs.
-const SILENCE: Duration = Duration::from_secs(30);
-/// As in Go's gRPC: members send away who pings them too often.
-const SHORTEST_SILENCE: Duration = Duration::from_secs(10);
-/// What flags that are zero mean in etcd's client.
-const PING_TIMEOUT: Duration = Duration::from_secs(20);
-const REQUEST_BYTES: usize = 2 << 20;
-const RESPONSE_BYTES: usize = i32::MAX as usize;
+/// How long each stage of the gRPC proxy's shutdown waits for its tasks to stop.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
+/// Without `--dial-keepalive-time`, a member is pinged after this much silence while a call is in
+/// flight. Otherwise a call without a deadline would wait forever for a member that hangs.
+const DEFAULT_KEEPALIVE_TIME: Duration = Duration::from_secs(30);
+/// grpc-go's minimum keepalive interval. Members disconnect clients that ping too often.
+const MIN_KEEPALIVE_TIME: Duration = Duration::from_secs(10);
+/// The values that etcd's Go client uses when the corresponding flag is zero.
+const DEFAULT_KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(20);
+const DEFAULT_MAX_REQUEST_BYTES: usize = 2 << 20;
+const DEFAULT_MAX_RESPONSE_BYTES: usize = i32::MAX as usize;
 
-/// Runs one command line behind `etcd grpc-proxy`. Returns the signal that ended the proxy.
-///
-/// # Errors
-/// What to print, and the exit code, if there was no proxy to be ended.
+/// Runs the command line after `etcd grpc-proxy`. Returns the signal that stopped the proxy, or the
+/// output and exit code if it did not start or failed.
 pub fn run(words: &[OsString]) -> Result<Signal, Exit> {
-    let told = |stdout: String| Exit { code: 0, stdout, stderr: String::new() };
+    let help_exit = |stdout: String| Exit { code: 0, stdout, stderr: String::new() };
     let Some(start) = words.iter().position(|word| word == "start") else {
-        return Err(match parse(words, &[&go_flags::HELP]) {
-            Ok(_) => told(HELP.to_owned()),
-            Err(fault) => {
-                misused(&fault, HELP.trim_start_matches("Serves clients in front of a cluster\n\n"))
-            }
+        return Err(match parse(words, &[HELP.spec]) {
+            Ok(_) => help_exit(GROUP_HELP.to_owned()),
+            Err(error) => usage_error(
+                &error,
+                GROUP_HELP.trim_start_matches("Serves clients in front of a cluster\n\n"),
+            ),
         });
     };
     let (before, after) = (words.iter().take(start), words.iter().skip(start + 1));
     if words.iter().take(start).any(|word| word == "--help" || word == "-h") {
-        return Err(told(HELP.to_owned()));
+        return Err(help_exit(GROUP_HELP.to_owned()));
     }
     let words: Vec<OsString> = before.chain(after).cloned().collect();
     let values = parse(&words, FLAGS).and_then(|parsed| check(parsed.values));
-    let values = values.map_err(|fault| misused(&fault, &flags::usage()))?;
-    if values.on("help") {
-        return Err(told(flags::help()));
+    let values = values.map_err(|error| usage_error(&error, &flags::usage()))?;
+    if values.get(&HELP) {
+        return Err(help_exit(flags::help()));
     }
     start_with(&values).map_err(failed)
 }
 
-fn misused(fault: &str, usage: &str) -> Exit {
-    let stderr = format!("Error: {fault}\n{usage}\n{fault}\n");
+fn usage_error(error: &str, usage: &str) -> Exit {
+    let stderr = format!("Error: {error}\n{usage}\n{error}\n");
     Exit { code: 1, stdout: String::new(), stderr }
 }
 
-fn failed(fault: String) -> Exit {
-    Exit { code: 1, stdout: String::new(), stderr: fault + "\n" }
+fn failed(error: String) -> Exit {
+    Exit { code: 1, stdout: String::new(), stderr: error + "\n" }
 }
 
-/// Numbers that fit in fewer bits than others.
+/// Rejects a `--max-concurrent-streams` that does not fit in 32 bits, with pflag's message.
 fn check(values: Values) -> Result<Values, String> {
-    let name = "max-concurrent-streams";
-    let text = values.text(name);
+    let flag = &flags::MAX_CONCURRENT_STREAMS;
+    let (name, text) = (flag.name, values.text(flag));
     match text.parse::<u32>() {
         Ok(_) => Ok(values),
         Err(_) => Err(format!(
@@ -95,7 +93,7 @@ fn check(values: Values) -> Result<Values, String> {
 }
 
 fn start_with(values: &Values) -> Result<Signal, String> {
-    let level = if values.on("debug") { "debug" } else { "info" }.to_owned();
+    let level = if values.get(&flags::DEBUG) { "debug" } else { "info" }.to_owned();
     let log = logging::init(&logging::Options { level, ..logging::Options::default() });
     let log = log.map_err(|error| error.to_string())?;
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
@@ -105,14 +103,14 @@ fn start_with(values: &Values) -> Result<Signal, String> {
     ended
 }
 
-/// Serves until a signal comes.
 async fn serve(values: &Values, log: &LogHandle) -> Result<Signal, String> {
     open_file_limit::raise_limit();
-    let mut signals = Signals::listen().map_err(|error| format!("cannot hear signals: {error}"))?;
+    let mut signals =
+        Signals::listen().map_err(|error| format!("cannot listen for signals: {error}"))?;
     let settings = settings(values).await?;
     let listening = listening(values, settings.tls.is_some()).await?;
     let address = listening.clients.first().map(|bound| bound.url().authority.clone());
-    let supervisor = Supervisor::attended().map_err(|error| error.to_string())?;
+    let supervisor = Supervisor::with_stall_monitor().map_err(|error| error.to_string())?;
     proxy::start(&settings, listening, &supervisor).map_err(|error| error.to_string())?;
     tracing::info!(address, "started gRPC proxy");
     let notifier = Notifier::from_env();
@@ -123,26 +121,26 @@ async fn serve(values: &Values, log: &LogHandle) -> Result<Signal, String> {
                 Signal::Reload => log.reopen(),
                 signal => break Ok(signal),
             },
-            fault = supervisor.failed() => break Err(fault),
+            error = supervisor.failed() => break Err(error),
         }
     };
     notifier.stopping("ending calls");
-    supervisor.shutdown(GRACE).await;
+    supervisor.shutdown(SHUTDOWN_TIMEOUT).await;
     ended
 }
 
-/// The socket for clients, and that for metrics if there is to be one.
+/// Binds the client listener and, with `--metrics-addr`, the metrics listener.
 async fn listening(values: &Values, is_encrypted: bool) -> Result<Listening, String> {
     let open = async |url: &Url| {
         let bound = bind(url, BindOptions::default()).await;
         bound.map(|bound| vec![bound]).map_err(|error| error.to_string())
     };
     let (scheme, address) =
-        (if is_encrypted { "https" } else { "http" }, values.text("listen-addr"));
+        (if is_encrypted { "https" } else { "http" }, values.text(&flags::LISTEN_ADDR));
     let clients = Url::parse(&format!("{scheme}://{address}"))
         .map_err(|error| format!("listen address {address:?}: {error}"))?;
     let clients = open(&clients).await?;
-    let http = match values.text("metrics-addr") {
+    let http = match values.text(&flags::METRICS_ADDR) {
         "" => Vec::new(),
         address => {
             let url = Url::parse(address);
@@ -154,29 +152,30 @@ async fn listening(values: &Values, is_encrypted: bool) -> Result<Listening, Str
 
 async fn settings(values: &Values) -> Result<Settings, String> {
     let registration = registration(values)?;
-    let text = |name| values.text(name).as_bytes().to_vec().into();
+    let text = |flag: &Flag<String>| values.get(flag).into_bytes().into();
     let defaults = Limits::default();
-    let [interval, timeout] =
-        ["grpc-keepalive-interval", "grpc-keepalive-timeout"].map(|name| values.span(name));
-    let streams = values.text("max-concurrent-streams").parse();
+    let [interval, timeout] = [flags::GRPC_KEEPALIVE_INTERVAL, flags::GRPC_KEEPALIVE_TIMEOUT]
+        .map(|flag| values.get(&flag));
+    let streams = values.text(&flags::MAX_CONCURRENT_STREAMS).parse();
     let is_off = interval.is_zero() || timeout.is_zero();
     Ok(Settings {
         cluster: cluster(values).await?,
-        sync_interval: values.span("endpoints-auto-sync-interval"),
-        advertised: values.text("advertise-client-url").to_owned(),
+        sync_interval: values.get(&flags::ENDPOINTS_AUTO_SYNC_INTERVAL),
+        advertised: values.text(&flags::ADVERTISE_CLIENT_URL).to_owned(),
         registration,
-        namespace: text("namespace"),
-        pprof: values.on("enable-pprof"),
-        data_dir: values.text("data-dir").into(),
-        max_request_bytes: bytes(values, "max-send-bytes")?.unwrap_or(REQUEST_BYTES),
+        namespace: text(&flags::NAMESPACE),
+        pprof: values.get(&flags::ENABLE_PPROF),
+        data_dir: values.text(&flags::DATA_DIR).into(),
+        max_request_bytes: bytes(values, &flags::MAX_SEND_BYTES)?
+            .unwrap_or(DEFAULT_MAX_REQUEST_BYTES),
         tls: client_tls(values)?,
         tls_limits: tls_limits(values)?,
-        leasing_prefix: text("experimental-leasing-prefix"),
-        ordering: values.on("experimental-serializable-ordering"),
-        logs_calls: values.on("experimental-enable-grpc-logging"),
+        leasing_prefix: text(&flags::LEASING_PREFIX),
+        ordering: values.get(&flags::SERIALIZABLE_ORDERING),
+        logs_calls: values.get(&flags::ENABLE_GRPC_LOGGING),
         limits: Limits {
             max_concurrent_streams: streams.map_or(u32::MAX, NonZeroU32::get),
-            ping_interval: Some(values.span("grpc-keepalive-min-time")),
+            ping_interval: Some(values.get(&flags::GRPC_KEEPALIVE_MIN_TIME)),
             keepalive_interval: if is_off { defaults.keepalive_interval } else { interval },
             keepalive_timeout: if is_off { defaults.keepalive_timeout } else { timeout },
             drain: Duration::from_secs(2),
@@ -188,25 +187,25 @@ async fn settings(values: &Values) -> Result<Settings, String> {
     })
 }
 
-fn file(values: &Values, name: &str) -> Option<PathBuf> {
-    Some(values.text(name)).filter(|path| !path.is_empty()).map(Into::into)
+fn file(values: &Values, flag: &Flag<String>) -> Option<PathBuf> {
+    values.non_empty(flag).map(Into::into)
 }
 
-/// What clients are served with; `None` for plaintext.
+/// The TLS settings towards clients; `None` for plaintext.
 fn client_tls(values: &Values) -> Result<Option<Tls>, String> {
     let tls = Tls {
-        cert_file: file(values, "cert-file"),
-        key_file: file(values, "key-file"),
-        trusted_ca_file: file(values, "trusted-ca-file"),
-        crl_file: file(values, "client-crl-file"),
-        auto: values.on("auto-tls"),
+        cert_file: file(values, &flags::CERT_FILE),
+        key_file: file(values, &flags::KEY_FILE),
+        trusted_ca_file: file(values, &flags::TRUSTED_CA_FILE),
+        crl_file: file(values, &flags::CLIENT_CRL_FILE),
+        auto: values.get(&flags::AUTO_TLS),
         ..Tls::default()
     };
     if tls.cert_file.is_some() || tls.auto {
         return Ok(Some(tls));
     }
-    let is_given = |name: &&str| file(values, name).is_some();
-    match ["key-file", "trusted-ca-file", "client-crl-file"].into_iter().find(is_given) {
+    let tls_flags = [flags::KEY_FILE, flags::TRUSTED_CA_FILE, flags::CLIENT_CRL_FILE];
+    match tls_flags.iter().find(|flag| values.non_empty(flag).is_some()).map(|flag| flag.name) {
         Some(name) => Err(format!(
             "--{name} is given without a certificate, so anybody would be served in plaintext: add --cert-file and \
              --key-file, or --auto-tls"
@@ -215,65 +214,72 @@ fn client_tls(values: &Values) -> Result<Option<Tls>, String> {
     }
 }
 
-/// A limit in bytes, which Go takes as a signed number; `None` for zero.
-fn bytes(values: &Values, name: &str) -> Result<Option<usize>, String> {
-    let given = values.number(name);
+/// Reads a size limit, which is a signed flag in etcd; `None` for zero.
+fn bytes(values: &Values, flag: &Flag<i64>) -> Result<Option<usize>, String> {
+    let (name, given) = (flag.name, values.get(flag));
     let bytes = usize::try_from(given);
     let bytes = bytes.map_err(|_| format!("invalid {name} {given}: it must not be negative"))?;
     Ok(Some(bytes).filter(|bytes| *bytes > 0))
 }
 
-/// Where to register, in the words of etcd if that cannot be done.
+/// Validates `--resolver-prefix` and `--resolver-ttl`, with etcd's error messages.
 fn registration(values: &Values) -> Result<Option<Registration>, String> {
-    let (prefix, ttl) = (values.text("resolver-prefix"), values.number("resolver-ttl"));
+    let (prefix, ttl) = (values.text(&flags::RESOLVER_PREFIX), values.get(&flags::RESOLVER_TTL));
     match (prefix, u64::try_from(ttl)) {
         ("", Ok(0)) => Ok(None),
         ("", _) => Err("invalid resolver-prefix \"\"".to_owned()),
         (_, Err(_) | Ok(0)) => Err(format!("invalid resolver-ttl {ttl}")),
-        _ if values.text("advertise-client-url").is_empty() => {
+        _ if values.text(&flags::ADVERTISE_CLIENT_URL).is_empty() => {
             Err("invalid advertise-client-url \"\"".to_owned())
         }
         (prefix, Ok(ttl)) => Ok(Some(Registration { prefix: prefix.to_owned(), ttl })),
     }
 }
 
-/// How to reach the cluster.
 async fn cluster(values: &Values) -> Result<Options, String> {
-    let found = discover(values).await;
+    let (domain, service) =
+        (values.text(&flags::DISCOVERY_SRV), values.text(&flags::DISCOVERY_SRV_NAME));
+    let found = discover(domain, service, values.get(&flags::INSECURE_DISCOVERY)).await;
     let found = found.map_err(|failure| failure.message.unwrap_or_default())?.unwrap_or_default();
     let discovered = !found.endpoints.is_empty();
-    let endpoints = if discovered { found.endpoints } else { values.list("endpoints") };
+    let endpoints = if discovered { found.endpoints } else { values.get(&flags::ENDPOINTS) };
     let tls = Tls {
-        cert_file: file(values, "cert"),
-        key_file: file(values, "key"),
-        trusted_ca_file: file(values, "cacert"),
+        cert_file: file(values, &flags::CERT),
+        key_file: file(values, &flags::KEY),
+        trusted_ca_file: file(values, &flags::CACERT),
         ..Tls::default()
     };
-    let skip = values.on("insecure-skip-tls-verify");
+    let skip = values.get(&flags::INSECURE_SKIP_TLS_VERIFY);
     if tls.cert_file.is_some() {
-        require_no_name(values.text("cert"))?;
+        require_no_common_name(values.text(&flags::CERT))?;
     }
-    let [silence, timeout] =
-        ["dial-keepalive-time", "dial-keepalive-timeout"].map(|name| values.span(name));
+    let [time, timeout] =
+        [flags::DIAL_KEEPALIVE_TIME, flags::DIAL_KEEPALIVE_TIMEOUT].map(|flag| values.get(&flag));
     Ok(Options {
         endpoints,
         tls: (!tls.is_empty() || skip).then_some(tls),
         insecure_skip_verify: skip,
         server_name: found.server_name,
-        keepalive_time: if silence.is_zero() { SILENCE } else { silence.max(SHORTEST_SILENCE) },
-        keepalive_timeout: if timeout.is_zero() { PING_TIMEOUT } else { timeout },
-        keepalive_idle: values.on("permit-without-stream") && !silence.is_zero(),
-        max_answer_bytes: bytes(values, "max-recv-bytes")?.unwrap_or(RESPONSE_BYTES),
+        keepalive_time: if time.is_zero() {
+            DEFAULT_KEEPALIVE_TIME
+        } else {
+            time.max(MIN_KEEPALIVE_TIME)
+        },
+        keepalive_timeout: if timeout.is_zero() { DEFAULT_KEEPALIVE_TIMEOUT } else { timeout },
+        keepalive_idle: values.get(&flags::PERMIT_WITHOUT_STREAM) && !time.is_zero(),
+        max_answer_bytes: bytes(values, &flags::MAX_RECV_BYTES)?
+            .unwrap_or(DEFAULT_MAX_RESPONSE_BYTES),
         persistent: true,
         ..Options::default()
     })
 }
 
-/// A cluster may take the common name of a certificate for a user, whose rights all clients would have.
-fn require_no_name(path: &str) -> Result<(), String> {
+/// Rejects a client certificate with a common name: the cluster may treat it as a user, whose
+/// permissions all clients of the proxy would get.
+fn require_no_common_name(path: &str) -> Result<(), String> {
     let text = std::fs::read_to_string(path)
         .map_err(|error| format!("cannot read --cert {path}: {error}"))?;
-    let found = Facts::from_pem(path, &text).map_err(|error| error.to_string())?;
+    let found = CertificateInfo::from_pem(path, &text).map_err(|error| error.to_string())?;
     match found.first() {
         Some(leaf) if !leaf.common_name.is_empty() => Err(format!(
             "cert has non empty Common Name ({}): {path} would give all clients the rights of that user; use one without",
@@ -284,24 +290,27 @@ fn require_no_name(path: &str) -> Result<(), String> {
 }
 
 fn tls_limits(values: &Values) -> Result<TlsLimits, String> {
-    let version = |name: &str| match values.text(name) {
+    let version = |flag: &Flag<String>| match values.text(flag) {
         "" => Ok(None),
         "TLS1.2" => Ok(Some(TlsVersion::V12)),
         "TLS1.3" => Ok(Some(TlsVersion::V13)),
         other => Err(format!(
-            "{name} is invalid: unexpected TLS version {other:?} (must be one of: TLS1.2, TLS1.3)"
+            "{} is invalid: unexpected TLS version {other:?} (must be one of: TLS1.2, TLS1.3)",
+            flag.name
         )),
     };
-    let suites = values.list("listen-cipher-suites");
+    let suites = values.get(&flags::LISTEN_CIPHER_SUITES);
     let suite = |name: &String| {
-        spoken_suite(name).ok_or_else(|| format!("unexpected TLS cipher suite {name:?}"))
+        supported_suite(name).ok_or_else(|| format!("unexpected TLS cipher suite {name:?}"))
     };
     Ok(TlsLimits {
-        min: version("tls-min-version")?.unwrap_or(TlsVersion::V12),
-        max: version("tls-max-version")?,
+        min: version(&flags::TLS_MIN_VERSION)?.unwrap_or(TlsVersion::V12),
+        max: version(&flags::TLS_MAX_VERSION)?,
         cipher_suites: suites.iter().map(suite).collect::<Result<_, _>>()?,
-        self_signed_cert_validity_years: u32::try_from(values.number("self-signed-cert-validity"))
-            .unwrap_or(1),
+        self_signed_cert_validity_years: u32::try_from(
+            values.get(&flags::SELF_SIGNED_CERT_VALIDITY),
+        )
+        .unwrap_or(1),
         ..TlsLimits::default()
     })
 }
@@ -320,7 +329,7 @@ mod tests {
     }
 
     #[test]
-    fn no_file_of_tls_is_passed_over() {
+    fn tls_files_without_a_certificate_are_rejected() {
         assert!(client_tls(&values(&[])).unwrap().is_none());
         for flag in ["--key-file", "--trusted-ca-file", "--client-crl-file"] {
             assert!(client_tls(&values(&[flag, "f"])).unwrap_err().starts_with(flag));
@@ -341,7 +350,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn members_are_pinged_between_calls_only_if_that_is_asked_for() {
+    async fn idle_pings_need_permit_without_stream_and_a_keepalive_time() {
         let (permit, time) = ("--permit-without-stream", "--dial-keepalive-time=10s");
         for (flags, is_pinged) in
             [(&[permit, time][..], true), (&[permit], false), (&[time], false)]
@@ -359,7 +368,7 @@ mod tests {
         assert_eq!(registered(&[]), Ok(None));
         let both = registered(&["--resolver-prefix=p", "--resolver-ttl=5"]);
         assert_eq!(both, Ok(Some(Registration { prefix: "p".into(), ttl: 5 })));
-        for (flags, told) in [
+        for (flags, error) in [
             (&["--resolver-prefix=p"][..], "invalid resolver-ttl 0"),
             (&["--resolver-ttl=5"], "invalid resolver-prefix \"\""),
             (
@@ -367,7 +376,7 @@ mod tests {
                 "invalid advertise-client-url \"\"",
             ),
         ] {
-            assert_eq!(registered(flags), Err(told.to_owned()));
+            assert_eq!(registered(flags), Err(error.to_owned()));
         }
     }
 }

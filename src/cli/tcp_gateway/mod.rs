@@ -1,7 +1,6 @@
-//! `etcd gateway start`: passes connections on to members, byte for byte.
+//! `etcd gateway start`: a TCP proxy that gives local programs one stable address for the cluster.
 //!
-//! Programs on a machine use one address that stays, and the gateway knows where the members are. It reads nothing of
-//! what passes, so TLS is between the client and the member.
+//! The gateway does not inspect the traffic, so TLS runs end to end between client and member.
 
 mod relay;
 mod remotes;
@@ -15,8 +14,8 @@ use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream};
 
 use self::remotes::{Remote, Remotes};
-use super::command::flags::{self, Flag, Kind, Values};
-use super::command::go_flags::{HELP, flag, table};
+use super::command::help::sorted_flag_table;
+use crate::args::{self, HELP, Values, flags};
 use crate::client::{Resolver, Service};
 use crate::config::{Exit, Tls, TlsLimits};
 use crate::systemd::Notifier;
@@ -25,51 +24,52 @@ use crate::telemetry::logging;
 use crate::transport::{Material, dial_as, open_file_limit};
 use crate::types::url::{Scheme, Url};
 
-const FLAGS: &[&Flag] = &[
-    &flag("discovery-srv", Kind::Text, "", "domain whose SRV records name the endpoints"),
-    &flag("discovery-srv-name", Kind::Text, "", "suffix of the service name in SRV records"),
-    &flag("endpoints", Kind::List, "127.0.0.1:2379", "client addresses of the members"),
-    &HELP,
-    &flag("insecure-discovery", Kind::Switch, "false", "accept SRV records of servers without TLS"),
-    &flag("listen-addr", Kind::Text, "127.0.0.1:23790", "address to take connections at"),
-    &flag("retry-delay", Kind::Span, "1m0s", "pause before an endpoint that failed is tried again"),
-    &flag(
-        "trusted-ca-file",
-        Kind::Text,
-        "",
-        "CA bundle that certificates of endpoints found by SRV records must lead to",
-    ),
-];
-/// How long the members may take to show their certificates.
-const HANDSHAKE: Duration = Duration::from_secs(5);
-/// How long one end of a connection may go on sending when the other has ended.
+flags! { FLAGS + [HELP];
+    DISCOVERY_SRV: String = "discovery-srv", "domain whose SRV records name the endpoints";
+    DISCOVERY_SRV_NAME: String = "discovery-srv-name", "suffix of the service name in SRV records";
+    ENDPOINTS: Vec<String> = "endpoints",
+        "client addresses of the members", default("127.0.0.1:2379");
+    INSECURE_DISCOVERY: bool = "insecure-discovery", "accept SRV records of servers without TLS";
+    LISTEN_ADDR: String = "listen-addr",
+        "address to take connections at", default("127.0.0.1:23790");
+    RETRY_DELAY: Duration = "retry-delay",
+        "pause before an endpoint that failed is tried again", default("1m0s");
+    TRUSTED_CA_FILE: String = "trusted-ca-file",
+        "CA bundle that certificates of endpoints found by SRV records must lead to";
+}
+
+/// Timeout of the TLS handshake that validates an endpoint found by SRV records.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long one side of a connection may keep sending after the other has half-closed it.
 const LINGER: Duration = Duration::from_secs(60);
 
-/// Runs one command line behind `etcd gateway`, and returns when it has ended.
+/// Runs the command line after `etcd gateway`.
 pub fn run(words: &[OsString]) -> Exit {
-    let told = |stdout: String, code| Exit { code, stdout, stderr: String::new() };
-    // Flags may also stand before `start`.
-    let parsed = match flags::parse(words, FLAGS) {
+    let exit = |stdout: String, code| Exit { code, stdout, stderr: String::new() };
+    // The gateway's flags may also stand before the subcommand `start`.
+    let parsed = match args::parse(words, FLAGS) {
         Ok(parsed) => parsed,
-        Err(fault) => {
-            let stderr = format!("Error: {fault}\n{}\n", help());
+        Err(error) => {
+            let stderr = format!("Error: {error}\n{}\n", help());
             return Exit { code: 1, stdout: String::new(), stderr };
         }
     };
     let is_start = parsed.arguments.first().is_some_and(|word| word == "start");
-    if !is_start || parsed.values.on("help") {
-        return told(help(), 0);
+    if !is_start || parsed.values.get(&HELP) {
+        return exit(help(), 0);
     }
     match start(&parsed.values) {
-        Ok(()) => told(String::new(), 0),
-        Err(fault) => told(format!("{fault}\n"), 1),
+        Ok(()) => exit(String::new(), 0),
+        Err(error) => exit(format!("{error}\n"), 1),
     }
 }
 
-/// What it is for, and its flags.
 pub fn help() -> String {
     let about = "Passes connections on to the members of a cluster";
-    format!("{about}\n\nUsage:\n  etcd gateway start [flags]\n\nFlags:\n{}", table(FLAGS))
+    format!(
+        "{about}\n\nUsage:\n  etcd gateway start [flags]\n\nFlags:\n{}",
+        sorted_flag_table(FLAGS, "start")
+    )
 }
 
 fn start(values: &Values) -> Result<(), String> {
@@ -83,13 +83,13 @@ fn start(values: &Values) -> Result<(), String> {
 
 async fn serve(values: &Values) -> Result<(), String> {
     open_file_limit::raise_limit();
-    let listen = values.text("listen-addr");
+    let listen = values.text(&LISTEN_ADDR);
     let endpoints = endpoints(values).await?;
     let own =
-        resolve(listen).await.map_err(|why| format!("failed to resolve listen host: {why}"))?;
+        resolve(listen).await.map_err(|error| format!("failed to resolve listen host: {error}"))?;
     for Remote { address, .. } in &endpoints {
         let found = resolve(address).await;
-        let found = found.map_err(|why| format!("failed to resolve endpoint host: {why}"))?;
+        let found = found.map_err(|error| format!("failed to resolve endpoint host: {error}"))?;
         if let Some(same) = found.iter().find(|found| own.contains(found)) {
             return Err(format!(
                 "SRV or endpoint ({address}->{same}) should not resolve to the gateway listen addr ({listen})"
@@ -107,15 +107,15 @@ async fn serve(values: &Values) -> Result<(), String> {
     Notifier::from_env().ready("passing connections on");
     let remotes = Arc::new(Remotes::new(endpoints));
     let supervisor = Supervisor::new();
-    let retested = Arc::clone(&remotes).retest(values.span("retry-delay"));
-    supervisor.spawn("retest endpoints", Stage::Upkeep, retested);
+    let retested = Arc::clone(&remotes).retest(values.get(&RETRY_DELAY));
+    supervisor.spawn("retest endpoints", Stage::Maintenance, retested);
     loop {
         match listener.accept().await {
             Ok((client, _)) => {
                 let passed = pass(client, Arc::clone(&remotes));
                 supervisor.spawn("pass a connection on", Stage::Serving, passed);
             }
-            // There are no files left for more connections. Those that end make room.
+            // `accept` usually fails for lack of file descriptors; wait for connections to close.
             Err(error) => {
                 tracing::warn!(%error, "cannot accept a connection");
                 tokio::time::sleep(Duration::from_millis(100)).await;
@@ -124,7 +124,7 @@ async fn serve(values: &Values) -> Result<(), String> {
     }
 }
 
-/// Passes a connection on to the first member that takes it.
+/// Relays a client's connection to the first member that accepts one.
 async fn pass(client: TcpStream, remotes: Arc<Remotes>) {
     if let Some(member) = remotes.connect().await {
         relay::between(client, member, LINGER).await;
@@ -136,13 +136,13 @@ async fn resolve(address: &str) -> Result<Vec<SocketAddr>, String> {
     found.map(Iterator::collect).map_err(|error| format!("{address}: {error}"))
 }
 
-/// Where the members are: in the records of a domain, or as they are listed.
+/// The members: from the SRV records of `--discovery-srv`, or else from `--endpoints`.
 async fn endpoints(values: &Values) -> Result<Vec<Remote>, String> {
-    let domain = values.text("discovery-srv");
+    let domain = values.text(&DISCOVERY_SRV);
     if !domain.is_empty() {
         return discovered(values, domain).await;
     }
-    let endpoints = values.list("endpoints");
+    let endpoints = values.get(&ENDPOINTS);
     let remotes = endpoints.iter().filter(|endpoint| !endpoint.is_empty()).map(|endpoint| {
         let address = endpoint.split_once("://").map_or(endpoint.as_str(), |(_, address)| address);
         let url = Url::parse(&format!("http://{}", address.trim_end_matches('/')));
@@ -153,7 +153,7 @@ async fn endpoints(values: &Values) -> Result<Vec<Remote>, String> {
 }
 
 async fn discovered(values: &Values, domain: &str) -> Result<Vec<Remote>, String> {
-    let suffix = values.text("discovery-srv-name");
+    let suffix = values.text(&DISCOVERY_SRV_NAME);
     let resolver = Resolver::read(Path::new("/etc/resolv.conf"));
     let found = resolver.of_domain("etcd-client", domain, suffix).await;
     let [secure, plain] =
@@ -162,12 +162,12 @@ async fn discovered(values: &Values, domain: &str) -> Result<Vec<Remote>, String
         let host = service.host.trim_end_matches('.');
         Remote::new(format!("{host}:{}", service.port), service.priority, service.weight)
     };
-    if values.on("insecure-discovery") {
+    if values.get(&INSECURE_DISCOVERY) {
         return Ok(secure.iter().chain(&plain).map(remote).collect());
     }
     let mut verified = Vec::new();
     for remote in secure.iter().map(remote) {
-        match is_trusted(&remote.address, domain, values.text("trusted-ca-file")).await {
+        match is_trusted(&remote.address, domain, values.text(&TRUSTED_CA_FILE)).await {
             Ok(()) => verified.push(remote),
             Err(error) => tracing::warn!(endpoint = remote.address, error, "ignoring an endpoint"),
         }
@@ -175,10 +175,10 @@ async fn discovered(values: &Values, domain: &str) -> Result<Vec<Remote>, String
     Ok(verified)
 }
 
-/// Whether a member shows a certificate for the domain.
-async fn is_trusted(address: &str, domain: &str, authority: &str) -> Result<(), String> {
+/// Checks that a member presents a trusted certificate for `domain`.
+async fn is_trusted(address: &str, domain: &str, ca_file: &str) -> Result<(), String> {
     let files = Tls {
-        trusted_ca_file: Some(authority.into()).filter(|_| !authority.is_empty()),
+        trusted_ca_file: Some(ca_file.into()).filter(|_| !ca_file.is_empty()),
         ..Tls::default()
     };
     let material =
@@ -186,10 +186,11 @@ async fn is_trusted(address: &str, domain: &str, authority: &str) -> Result<(), 
     let config = material.client_config(false).map_err(|error| error.to_string())?;
     let url = Url { scheme: Scheme::Https, authority: address.to_owned() };
     let config = Arc::new(config);
-    let dialled = tokio::time::timeout(HANDSHAKE, dial_as(&url, Some(&config), Some(domain))).await;
+    let dialled =
+        tokio::time::timeout(HANDSHAKE_TIMEOUT, dial_as(&url, Some(&config), Some(domain))).await;
     match dialled {
         Ok(Ok(_)) => Ok(()),
         Ok(Err(error)) => Err(error.to_string()),
-        Err(_) => Err(format!("no handshake within {HANDSHAKE:?}")),
+        Err(_) => Err(format!("no handshake within {HANDSHAKE_TIMEOUT:?}")),
     }
 }

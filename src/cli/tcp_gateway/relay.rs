@@ -1,4 +1,4 @@
-//! The bytes between a client and its member.
+//! Copies bytes in both directions between a client and a member.
 
 use std::io;
 use std::pin::pin;
@@ -12,22 +12,23 @@ use tokio::time::timeout;
 
 use crate::transport::keep_alive;
 
-/// Passes on what either sends. When one has ended, the other has `linger` to follow: a member that hangs never does.
+/// Relays until both sides have closed. After one side half-closes, the other gets `linger` to
+/// follow, so that a member that hangs does not hold the connection forever.
 pub(super) async fn between(mut client: TcpStream, mut member: TcpStream, linger: Duration) {
     for socket in [&client, &member] {
         keep_alive(socket);
         let _ = socket.set_nodelay(true);
     }
     let ((from_client, to_client), (from_member, to_member)) = (client.split(), member.split());
-    let requests = pin!(carry(from_client, to_member));
-    let answers = pin!(carry(from_member, to_client));
-    // Either end may break it off, which the other one sees.
-    if let (Ok(()), other) = select(requests, answers).await.into_inner() {
+    let requests = pin!(forward(from_client, to_member));
+    let responses = pin!(forward(from_member, to_client));
+    // After an error in either direction both sockets are dropped at once.
+    if let (Ok(()), other) = select(requests, responses).await.into_inner() {
         let _ = timeout(linger, other).await;
     }
 }
 
-async fn carry(mut from: ReadHalf<'_>, mut to: WriteHalf<'_>) -> io::Result<()> {
+async fn forward(mut from: ReadHalf<'_>, mut to: WriteHalf<'_>) -> io::Result<()> {
     copy(&mut from, &mut to).await?;
     to.shutdown().await
 }
@@ -46,7 +47,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_client_that_has_ended_its_side_is_answered() {
+    async fn a_half_closed_client_still_gets_the_response() {
         let ((mut client, near), (far, mut member)) = (connection().await, connection().await);
         let talk = async move {
             client.shutdown().await.unwrap();

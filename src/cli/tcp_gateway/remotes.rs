@@ -1,51 +1,51 @@
-//! The members behind a gateway: which of them answers, and whose turn it is.
+//! Chooses the member for each connection, by SRV priority and weight (RFC 2782), skipping members
+//! that are down.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use tokio::net::TcpStream;
 
-/// A member that does not take a connection within this time is passed over.
-const DIAL: Duration = Duration::from_secs(5);
-/// The golden section of 2³². Its multiples spread evenly, so members take turns whatever their weights are.
+/// A member that does not accept a connection within this time is marked as down.
+const DIAL_TIMEOUT: Duration = Duration::from_secs(5);
+/// 2³² divided by the golden ratio. Its multiples spread evenly, so members are interleaved
+/// whatever their weights.
 const GOLDEN_STEP: u32 = 0x9e37_79b9;
 
-/// A member.
 pub(super) struct Remote {
-    /// Its host and port.
+    /// The member's address as `host:port`.
     pub(super) address: String,
-    /// Those with the lowest number are used as long as one of them answers.
+    /// Only the members with the lowest priority value are used, as long as one of them is up.
     priority: u16,
-    /// Its share of the connections among those of the same priority.
+    /// The SRV weight: the member's share of connections among members of the same priority.
     weight: u16,
-    is_away: AtomicBool,
+    is_down: AtomicBool,
 }
 
 impl Remote {
     pub(super) fn new(address: String, priority: u16, weight: u16) -> Self {
-        Self { address, priority, weight, is_away: AtomicBool::new(false) }
+        Self { address, priority, weight, is_down: AtomicBool::new(false) }
     }
 
     async fn dial(&self) -> Option<TcpStream> {
-        let dialled = tokio::time::timeout(DIAL, TcpStream::connect(&self.address)).await;
+        let dialled = tokio::time::timeout(DIAL_TIMEOUT, TcpStream::connect(&self.address)).await;
         let error = match dialled {
             Ok(Ok(stream)) => {
-                if self.is_away.swap(false, Ordering::Relaxed) {
+                if self.is_down.swap(false, Ordering::Relaxed) {
                     tracing::info!(address = self.address, "activated");
                 }
                 return Some(stream);
             }
             Ok(Err(error)) => error.to_string(),
-            Err(_) => format!("no connection within {DIAL:?}"),
+            Err(_) => format!("no connection within {DIAL_TIMEOUT:?}"),
         };
-        if !self.is_away.swap(true, Ordering::Relaxed) {
+        if !self.is_down.swap(true, Ordering::Relaxed) {
             tracing::warn!(address = self.address, error, "deactivated endpoint");
         }
         None
     }
 }
 
-/// All members, in turn.
 pub(super) struct Remotes {
     all: Vec<Remote>,
     next: AtomicUsize,
@@ -57,11 +57,11 @@ impl Remotes {
         Self { all, next: AtomicUsize::new(0) }
     }
 
-    /// The member whose turn it is among those that answer and come first.
+    /// The next member among those that are up and have the best priority.
     fn pick(&self) -> Option<&Remote> {
-        let here = || self.all.iter().filter(|remote| !remote.is_away.load(Ordering::Relaxed));
-        let first = here().next()?.priority;
-        let group = || here().filter(|remote| remote.priority == first);
+        let up = || self.all.iter().filter(|remote| !remote.is_down.load(Ordering::Relaxed));
+        let first = up().next()?.priority;
+        let group = || up().filter(|remote| remote.priority == first);
         let turn = self.next.fetch_add(1, Ordering::Relaxed);
         let weights: u64 = group().map(|remote| u64::from(remote.weight)).sum();
         if weights == 0 {
@@ -73,11 +73,11 @@ impl Remotes {
             passed += u64::from(remote.weight);
             passed > point
         };
-        // One may have gone away meanwhile.
-        group().find(is_hit).or_else(|| here().next())
+        // Fall back to any live member: one may have gone down since the SRV weights were summed.
+        group().find(is_hit).or_else(|| up().next())
     }
 
-    /// A connection to a member; `None` if none takes one.
+    /// Connects to the first member that accepts a TCP connection; `None` if none does.
     pub(super) async fn connect(&self) -> Option<TcpStream> {
         for _ in 0..=self.all.len() {
             if let Some(stream) = self.pick()?.dial().await {
@@ -87,12 +87,12 @@ impl Remotes {
         None
     }
 
-    /// Looks after members that were away, for good.
+    /// Periodically dials the members that are down, to bring them back into use. Never returns.
     pub(super) async fn retest(self: std::sync::Arc<Self>, pause: Duration) {
         loop {
             tokio::time::sleep(pause.max(Duration::from_millis(10))).await;
-            for remote in self.all.iter().filter(|remote| remote.is_away.load(Ordering::Relaxed)) {
-                let _looked = remote.dial().await;
+            for remote in self.all.iter().filter(|remote| remote.is_down.load(Ordering::Relaxed)) {
+                let _probe = remote.dial().await;
             }
         }
     }
@@ -103,7 +103,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn weights_share_the_connections_out() {
+    fn connections_are_distributed_by_weight() {
         let remote = |weight: u16| Remote::new(weight.to_string(), 1, weight);
         let remotes = Remotes::new(vec![remote(0), remote(750), remote(250)]);
         let picked: Vec<u16> = (0..100).map(|_| remotes.pick().unwrap().weight).collect();
@@ -113,16 +113,16 @@ mod tests {
     }
 
     #[test]
-    fn members_take_turns_and_others_stand_in() {
+    fn round_robin_falls_back_to_the_next_priority() {
         let remote = |name: &str, priority| Remote::new(name.to_owned(), priority, 0);
         let remotes = Remotes::new(vec![remote("c", 2), remote("a", 1), remote("b", 1)]);
         let picked = || remotes.pick().map(|remote| remote.address.clone()).unwrap();
         assert_eq!([picked(), picked(), picked()], ["a", "b", "a"]);
-        remotes.all[0].is_away.store(true, Ordering::Relaxed);
+        remotes.all[0].is_down.store(true, Ordering::Relaxed);
         assert_eq!([picked(), picked()], ["b", "b"]);
-        remotes.all[1].is_away.store(true, Ordering::Relaxed);
+        remotes.all[1].is_down.store(true, Ordering::Relaxed);
         assert_eq!(picked(), "c");
-        remotes.all[2].is_away.store(true, Ordering::Relaxed);
+        remotes.all[2].is_down.store(true, Ordering::Relaxed);
         assert!(remotes.pick().is_none());
     }
 }

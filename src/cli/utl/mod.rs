@@ -2,33 +2,45 @@
 
 mod commands;
 pub(in crate::cli) mod data_dir;
-mod help;
+mod global_flags;
 pub(in crate::cli) mod new_cluster;
 pub(in crate::cli) mod offline;
-mod snapshot_file;
 
 use std::ffi::OsString;
 use std::process::ExitCode;
 
-use super::command::dispatch::{dispatch, finish};
-use super::command::{Environment, Tool};
-pub(in crate::cli) use commands::defrag;
-pub(in crate::cli) use commands::snapshot;
+use super::command::dispatch::{finish, resolve};
+use super::command::failure::Failure;
+use super::command::{Environment, Tool, help};
+use crate::types::version::Level;
+pub(in crate::cli) use commands::snapshot::{restore, restore_flags, snapshot_status};
+pub(in crate::cli) use commands::stopped_member::defrag;
 
-/// The tool and its commands.
 pub(in crate::cli) static ETCDUTL: Tool = Tool {
     name: "etcdutl",
     commands: commands::COMMANDS,
-    global: commands::GLOBAL,
-    help: help::render,
-    show_usage: |command| {
+    global: global_flags::GLOBAL,
+    help: |command, _| help::render(command),
+    show_usage: |command, _| {
         eprint!("{}", help::usage(command));
         Ok(())
     },
     hint: |_| None,
 };
 
-/// Runs one command line, without the program's name, and returns how it ended.
-pub fn run(arguments: &[OsString]) -> ExitCode {
-    finish(dispatch(&ETCDUTL, arguments, &Environment::new()))
+/// Runs one command line. `arguments` excludes the program's name.
+pub fn run(
+    arguments: &[OsString],
+    environment: impl IntoIterator<Item = (String, String)>,
+) -> ExitCode {
+    finish(execute(arguments, &environment.into_iter().collect()))
+}
+
+fn execute(arguments: &[OsString], environment: &Environment) -> Result<(), Failure> {
+    // Help and usage errors of `etcdutl` are the same for every `--emulated-version`.
+    let Some((command, run, mut parsed)) = resolve(&ETCDUTL, Level::V3_5, arguments)? else {
+        return Ok(());
+    };
+    global_flags::apply(&mut parsed.values, environment)?;
+    run(command, &mut parsed, environment)
 }

@@ -1,43 +1,37 @@
-//! Flags that describe a new cluster, and the member of it that a data directory is made for.
+//! The flags that describe the new cluster for which a data directory is created.
 
+use crate::args::{Flag, Parsed};
 use crate::bootstrap;
 use crate::cli::command::failure::{Exit, Failure};
-use crate::cli::command::flags::{Flag, Parsed};
-use crate::cli::command::text;
 use crate::config::{self, Config};
 use crate::consensus::Member;
 use crate::types::identity::Identity;
 use crate::types::url::Url;
 
-pub(in crate::cli) const ADVERTISE: Flag = text(
-    "initial-advertise-peer-urls",
-    "http://localhost:2380",
-    "peer URLs of this member, as the cluster knows them",
-);
-pub(in crate::cli) const INITIAL_CLUSTER: Flag = text(
-    "initial-cluster",
-    "default=http://localhost:2380",
-    "initial cluster configuration: all members",
-);
-pub(in crate::cli) const TOKEN: Flag = text(
-    "initial-cluster-token",
-    "etcd-cluster",
-    "initial cluster token; another one makes another cluster",
-);
-pub(in crate::cli) const NAME: Flag = text("name", "default", "human-readable name of this member");
-pub(in crate::cli) const NEW_WAL_DIR: Flag =
-    text("wal-dir", "", "WAL directory (DATA-DIR/member/wal if not given)");
+pub(in crate::cli) const ADVERTISE: Flag<String> =
+    Flag::new("initial-advertise-peer-urls", "peer URLs of this member, as the cluster knows them")
+        .default("http://localhost:2380");
+pub(in crate::cli) const INITIAL_CLUSTER: Flag<String> =
+    Flag::new("initial-cluster", "initial cluster configuration: all members")
+        .default("default=http://localhost:2380");
+pub(in crate::cli) const TOKEN: Flag<String> =
+    Flag::new("initial-cluster-token", "initial cluster token; another one makes another cluster")
+        .default("etcd-cluster");
+pub(in crate::cli) const NAME: Flag<String> =
+    Flag::new("name", "human-readable name of this member").default("default");
+pub(in crate::cli) const NEW_WAL_DIR: Flag<String> =
+    Flag::new("wal-dir", "WAL directory (DATA-DIR/member/wal if not given)");
 
-/// The member that the flags describe, and all members of its cluster.
+/// Computes the IDs of this member and its cluster, and the initial members, from the flags.
 pub(in crate::cli) async fn new_cluster(
     parsed: &Parsed,
 ) -> Result<(Identity, Vec<Member>), Failure> {
-    let fault = |text| Failure::new(Exit::Error, text);
-    let founders = bootstrap::founders(&described(parsed).map_err(fault)?).await;
-    founders.map_err(|error| fault(error.to_string()))
+    let failure = |text| Failure::new(Exit::Error, text);
+    let founders = bootstrap::founders(&cluster_config(parsed).map_err(failure)?).await;
+    founders.map_err(|error| failure(error.to_string()))
 }
 
-/// A line for each member of a new cluster.
+/// Formats an "added member" line with name, ID and peer URLs for each member of a new cluster.
 pub(in crate::cli) fn added(members: &[Member]) -> String {
     let added = members.iter().map(|member| {
         let (name, id, urls) = (&member.name, member.id, member.peer_urls.join(","));
@@ -46,15 +40,15 @@ pub(in crate::cli) fn added(members: &[Member]) -> String {
     added.collect()
 }
 
-/// The cluster that the flags describe, as the daemon understands the same flags.
-fn described(parsed: &Parsed) -> Result<Config, String> {
-    let text = |name: &str| parsed.values.text(name).to_owned();
+/// A server configuration from the flags, so that member and cluster IDs match the daemon's.
+fn cluster_config(parsed: &Parsed) -> Result<Config, String> {
+    let values = &parsed.values;
     let mut config = Config::default();
-    config.member.name = text("name");
+    config.member.name = values.get(&NAME);
     config.member.initial_advertise_peer_urls =
-        Url::parse_list(&text("initial-advertise-peer-urls")).map_err(|why| why.to_string())?;
-    config.cluster.initial_cluster = text("initial-cluster");
+        Url::parse_list(values.text(&ADVERTISE)).map_err(|error| error.to_string())?;
+    config.cluster.initial_cluster = values.get(&INITIAL_CLUSTER);
     config.cluster.initial_members = config::initial_members(&config.cluster.initial_cluster)?;
-    config.cluster.token = text("initial-cluster-token");
+    config.cluster.token = values.get(&TOKEN);
     Ok(config)
 }

@@ -1,4 +1,4 @@
-//! What all work on files has in common: who may read the result, how it is interrupted, and how it fails.
+//! Shared by the commands that work on files: umask, interruption by signals, and error messages.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -6,24 +6,25 @@ use std::sync::atomic::AtomicBool;
 use rustix::fs::Mode;
 use rustix::process::umask;
 
+use crate::args::Parsed;
 use crate::backup::BackupError;
 use crate::backup::carried::Carried;
-use crate::backup::go_v2::V2Counts;
+use crate::backup::go::v2::V2Counts;
 use crate::cli::command::failure::{Exit, Failure};
-use crate::cli::command::flags::Parsed;
+use crate::storage::datadir::cancel_lock_waits_on;
 use crate::types::go_formats::io_error;
 
-/// Runs a command whose files only their owner can read: they hold all keys, as the data directory of a member does.
-pub(in crate::cli) fn perform(
-    work: fn(&Parsed) -> Result<(), Failure>,
+/// Runs a command under umask 077: the files that it creates hold all keys, like a data directory.
+pub(in crate::cli) fn with_private_umask(
+    work: impl FnOnce(&Parsed) -> Result<(), Failure>,
     parsed: &Parsed,
 ) -> Result<(), Failure> {
     let _inherited = umask(Mode::from_raw_mode(0o077));
     work(parsed)
 }
 
-/// The error for a file that cannot be used; what the system refuses is in Go's words.
-pub(in crate::cli) fn refused(error: BackupError) -> Failure {
+/// Converts a backup error into a failure, with Go's wording for operating system errors.
+pub(in crate::cli) fn backup_failure(error: BackupError) -> Failure {
     let text = match error {
         BackupError::Open { what, path, source } => {
             format!("{what} {}: {}", path.display(), io_error(&source))
@@ -33,7 +34,7 @@ pub(in crate::cli) fn refused(error: BackupError) -> Failure {
     Failure::new(Exit::Error, text)
 }
 
-/// The last lines of an import, and of `etcdctl follow`.
+/// Prints the summary of `etcdutl import` and `etcdctl follow`.
 pub(in crate::cli) fn print_carried(carried: &Carried) {
     if carried.v2 != V2Counts::default() {
         eprintln!("start the new members with --enable-v2 to serve the keys of API version 2");
@@ -41,13 +42,15 @@ pub(in crate::cli) fn print_carried(carried: &Carried) {
     eprintln!("carried over: {carried}");
 }
 
-/// A flag that SIGINT and SIGTERM set: the command then removes what is unfinished, and ends.
-pub(in crate::cli) fn stop() -> Result<Arc<AtomicBool>, Failure> {
+/// Returns a flag that SIGINT and SIGTERM set. The command then removes its unfinished output and
+/// exits.
+pub(in crate::cli) fn interrupt_flag() -> Result<Arc<AtomicBool>, Failure> {
     let stop = Arc::new(AtomicBool::new(false));
-    for signal in [2, 15] {
+    for signal in [signal_hook::consts::SIGINT, signal_hook::consts::SIGTERM] {
         signal_hook::flag::register(signal, Arc::clone(&stop)).map_err(|error| {
             Failure::new(Exit::Error, format!("cannot listen to signals: {error}"))
         })?;
     }
+    cancel_lock_waits_on(&stop);
     Ok(stop)
 }

@@ -1,13 +1,16 @@
-//! URLs to listen on and to advertise, and the TLS they need.
+//! Validates the listen and advertise URLs, and the TLS files that they need.
 
 use std::path::PathBuf;
 
-use super::Findings;
-use crate::config::layers::{Origin, Settings};
-use crate::config::{Config, Tls};
+use super::Diagnostics;
+use crate::config::settings::Config;
+use crate::config::settings::member::Member;
+use crate::config::settings::process::General;
+use crate::config::settings::tls::{Tls, TlsLimits};
+use crate::config::stack::{Layer, Stack};
 use crate::types::url::{Scheme, Url};
 
-pub(super) fn check(settings: &Settings, config: &Config, found: &mut Findings) {
+pub(super) fn check(stack: &Stack, config: &Config, found: &mut Diagnostics) {
     let member = &config.member;
     let client = [&member.listen_client_urls[..], &member.listen_client_http_urls].concat();
     for urls in [&member.listen_peer_urls, &client, &member.listen_metrics_urls] {
@@ -15,44 +18,45 @@ pub(super) fn check(settings: &Settings, config: &Config, found: &mut Findings) 
     }
     for url in &member.listen_client_http_urls {
         if member.listen_client_urls.contains(url) {
-            found.fault(format!(
+            found.error(format!(
                 "cannot bind both --client-listen-urls and --client-listen-http-urls on the same \
                  url {url}"
             ));
         }
     }
-    reachable("initial-advertise-peer-urls", &member.initial_advertise_peer_urls, found);
-    reachable("advertise-client-urls", &member.advertise_client_urls, found);
-    material("client", &client, &config.client_tls, found);
-    material("peer", &member.listen_peer_urls, &config.peer_tls, found);
-    plaintext_anywhere(settings, config, found);
+    reachable(Member::ADVERTISE_PEER_URLS.name, &member.initial_advertise_peer_urls, found);
+    reachable(Member::ADVERTISE_CLIENT_URLS.name, &member.advertise_client_urls, found);
+    certificates("client", &client, &config.client_tls, found);
+    certificates("peer", &member.listen_peer_urls, &config.peer_tls, found);
+    plaintext_anywhere(stack, config, found);
     let secure = member.listen_metrics_urls.iter().any(|url| url.scheme.is_tls());
-    if secure && missing(&config.client_tls) {
-        found.fault(
+    if secure && lacks_certificate(&config.client_tls) {
+        found.error(
             "client TLS key/cert (--cert-file, --key-file) must be provided for metrics secure url",
         );
     }
 }
 
-/// Plaintext listeners and URLs: refused with `--require-tls`, else warned of.
-fn plaintext_anywhere(settings: &Settings, config: &Config, found: &mut Findings) {
+/// Refuses plaintext URLs under `--require-tls`; otherwise warns of those that other machines can
+/// reach.
+fn plaintext_anywhere(stack: &Stack, config: &Config, found: &mut Diagnostics) {
     let member = &config.member;
     let open = |url: &&Url| url.scheme == Scheme::Http;
     if config.tls.required {
-        let (demand, remedy) = tls_demand(settings);
+        let (demand, remedy) = tls_demand(stack);
         for (flag, urls) in [
-            ("listen-client-urls", &member.listen_client_urls),
-            ("listen-client-http-urls", &member.listen_client_http_urls),
-            ("listen-peer-urls", &member.listen_peer_urls),
-            ("listen-metrics-urls", &member.listen_metrics_urls),
-            ("advertise-client-urls", &member.advertise_client_urls),
-            ("initial-advertise-peer-urls", &member.initial_advertise_peer_urls),
+            (Member::LISTEN_CLIENT_URLS.name, &member.listen_client_urls),
+            (Member::LISTEN_CLIENT_HTTP_URLS.name, &member.listen_client_http_urls),
+            (Member::LISTEN_PEER_URLS.name, &member.listen_peer_urls),
+            (Member::LISTEN_METRICS_URLS.name, &member.listen_metrics_urls),
+            (Member::ADVERTISE_CLIENT_URLS.name, &member.advertise_client_urls),
+            (Member::ADVERTISE_PEER_URLS.name, &member.initial_advertise_peer_urls),
         ] {
             for url in urls.iter().filter(open) {
-                found.fault(format!(
+                found.error(format!(
                     "--{flag} has {url} ({}), and {demand} allows no plaintext: write https://{}, \
                      with certificates (`etcd cert init` makes them), or {remedy}",
-                    settings.origin(flag),
+                    stack.describe(flag),
                     url.authority
                 ));
             }
@@ -61,10 +65,10 @@ fn plaintext_anywhere(settings: &Settings, config: &Config, found: &mut Findings
     }
     let everything = "read and write everything";
     for (flag, urls, may) in [
-        ("listen-client-urls", &member.listen_client_urls, everything),
-        ("listen-client-http-urls", &member.listen_client_http_urls, everything),
-        ("listen-peer-urls", &member.listen_peer_urls, everything),
-        ("listen-metrics-urls", &member.listen_metrics_urls, "read metrics and health"),
+        (Member::LISTEN_CLIENT_URLS.name, &member.listen_client_urls, everything),
+        (Member::LISTEN_CLIENT_HTTP_URLS.name, &member.listen_client_http_urls, everything),
+        (Member::LISTEN_PEER_URLS.name, &member.listen_peer_urls, everything),
+        (Member::LISTEN_METRICS_URLS.name, &member.listen_metrics_urls, "read metrics and health"),
     ] {
         for url in urls.iter().filter(open).filter(|url| !url.is_local()) {
             found.warn(format!(
@@ -75,64 +79,59 @@ fn plaintext_anywhere(settings: &Settings, config: &Config, found: &mut Findings
     }
 }
 
-/// What demands TLS and how to lift that, in the terms in which it was set.
-fn tls_demand(settings: &Settings) -> (String, String) {
-    match settings.given_as("require-tls").map(|given| &given.origin) {
-        Some(Origin::Variable(_)) => {
-            let pki = settings.given_as("pki-dir").map(|given| &given.origin);
-            let pki = if matches!(pki, Some(Origin::Variable(_))) {
-                " and an empty ETCD_PKI_DIR"
-            } else {
-                ""
-            };
+/// Names the flag, variable or file key that requires TLS, and says how to turn it off.
+fn tls_demand(stack: &Stack) -> (String, String) {
+    match stack.origin(TlsLimits::REQUIRED.name) {
+        Some(origin) if origin.layer == Layer::Environment => {
+            let has_pki_variable = General::PKI_DIR.layer(stack) == Some(Layer::Environment);
+            let pki = if has_pki_variable { " and an empty ETCD_PKI_DIR" } else { "" };
             let remedy =
                 format!("set ETCD_REQUIRE_TLS=false{pki} (for the service in /etc/etcd/etcd.conf)");
             ("ETCD_REQUIRE_TLS=true".to_owned(), remedy)
         }
-        Some(origin @ Origin::File { .. }) => {
+        Some(origin) if origin.layer == Layer::File => {
             (format!("require-tls ({origin})"), "write require-tls: false there".to_owned())
         }
         _ => ("--require-tls".to_owned(), "drop --require-tls".to_owned()),
     }
 }
 
-/// A host name may resolve to anything, so only an address or `localhost` is bound.
-fn bindable(urls: &[Url], found: &mut Findings) {
+/// A listen URL needs an IP address or `localhost`, because other names may resolve to anything.
+fn bindable(urls: &[Url], found: &mut Diagnostics) {
     for url in urls.iter().filter(|url| !url.scheme.is_unix()) {
         let host = url.host();
         if host != "localhost" && host.parse::<std::net::IpAddr>().is_err() {
-            found.fault(format!("expected IP in URL for binding ({url})"));
+            found.error(format!("expected IP in URL for binding ({url})"));
         }
     }
 }
 
-fn reachable(name: &str, urls: &[Url], found: &mut Findings) {
+fn reachable(name: &str, urls: &[Url], found: &mut Diagnostics) {
     let nowhere = urls.iter().find(|url| !url.scheme.is_unix() && url.host().is_empty());
     if let Some(url) = nowhere {
         let list: Vec<String> = urls.iter().map(ToString::to_string).collect();
-        found.fault(format!(
+        found.error(format!(
             "--{name} {:?} must be \"host:port\" (unexpected empty host ({url}))",
             list.join(",")
         ));
     }
 }
 
-/// Neither certificate nor key, and none to be made.
-fn missing(tls: &Tls) -> bool {
+fn lacks_certificate(tls: &Tls) -> bool {
     tls.cert_file.is_none() && tls.key_file.is_none() && !tls.auto
 }
 
-fn material(side: &str, urls: &[Url], tls: &Tls, found: &mut Findings) {
+fn certificates(side: &str, urls: &[Url], tls: &Tls, found: &mut Diagnostics) {
     if urls.iter().any(|url| url.scheme.is_tls()) {
-        halves(tls, found);
+        key_pairs(tls, found);
     }
     for url in urls {
         match (url.scheme.is_tls(), side) {
-            (true, "client") if missing(tls) => found.fault(format!(
+            (true, "client") if lacks_certificate(tls) => found.error(format!(
                 "TLS key/cert (--cert-file, --key-file) must be provided for client url {url} \
                  with HTTPS scheme"
             )),
-            (true, _) if missing(tls) => found.fault(format!(
+            (true, _) if lacks_certificate(tls) => found.error(format!(
                 "cannot listen on TLS for {}: KeyFile and CertFile are not presented",
                 url.authority
             )),
@@ -142,14 +141,14 @@ fn material(side: &str, urls: &[Url], tls: &Tls, found: &mut Findings) {
     }
 }
 
-/// A certificate without its key or a key without its certificate.
-fn halves(tls: &Tls, found: &mut Findings) {
+/// Refuses a certificate without its key, and a key without its certificate.
+fn key_pairs(tls: &Tls, found: &mut Diagnostics) {
     let show = |path: &Option<PathBuf>| {
         path.as_ref().map(|path| path.display().to_string()).unwrap_or_default()
     };
     let (cert, key) = (&tls.cert_file, &tls.key_file);
     if cert.is_some() != key.is_some() {
-        found.fault(format!(
+        found.error(format!(
             "KeyFile and CertFile must both be present[key: {}, cert: {}]",
             show(key),
             show(cert)
@@ -157,7 +156,7 @@ fn halves(tls: &Tls, found: &mut Findings) {
     }
     let (cert, key) = (&tls.client_cert_file, &tls.client_key_file);
     if cert.is_some() != key.is_some() {
-        found.fault(format!(
+        found.error(format!(
             "ClientKeyFile and ClientCertFile must both be present or both absent: key: {}, cert: {}",
             show(key),
             show(cert)
@@ -165,7 +164,7 @@ fn halves(tls: &Tls, found: &mut Findings) {
     }
 }
 
-fn plaintext(side: &str, url: &Url, tls: &Tls, found: &mut Findings) {
+fn plaintext(side: &str, url: &Url, tls: &Tls, found: &mut Diagnostics) {
     if tls.cert_file.is_some() || tls.key_file.is_some() {
         found.warn(format!(
             "scheme is HTTP while key and cert files are present; ignoring key and cert files \
@@ -174,7 +173,7 @@ fn plaintext(side: &str, url: &Url, tls: &Tls, found: &mut Findings) {
     }
     if tls.auto {
         found.warn(format!(
-            "scheme is HTTP while self-made certificates are asked for; none is made ({side} url \
+            "scheme is HTTP while auto TLS is enabled; no certificate is generated ({side} url \
              {url})"
         ));
     }

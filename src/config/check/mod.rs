@@ -1,27 +1,32 @@
-//! What must fit together. Every fault is reported, in etcd's words where etcd has words for it.
+//! Validation across settings. Every error is reported, in etcd's wording where etcd has one.
 
 mod listeners;
-mod status;
 
 use serde::Deserialize;
 
-use super::layers::{Origin, Settings};
-use super::{
-    Config, ProxyMode, TlsVersion, auth, cipher_suites, invisible, log_outputs, table, value,
-};
+use super::settings::auth::{self, Auth};
+use super::settings::cluster::Cluster;
+use super::settings::compaction::CorruptionChecks;
+use super::settings::discovery::{DiscoveryFlags, ProxyMode};
+use super::settings::features::Features;
+use super::settings::logging::{Log, Tracing};
+use super::settings::member::Member;
+use super::settings::process::General;
+use super::settings::tls::{TlsLimits, TlsVersion};
+use super::settings::{Config, cipher_suites, log_outputs};
+use super::stack::{Entry, Layer, Stack};
+use super::{invisible, settings};
+use crate::args::suggest::nearest;
 
-/// What is wrong and what is only worth saying.
 #[derive(Debug, Default)]
-pub(super) struct Findings {
-    /// Reasons not to start.
-    pub(super) faults: Vec<String>,
-    /// Remarks to log once.
+pub(super) struct Diagnostics {
+    pub(super) errors: Vec<String>,
     pub(super) warnings: Vec<String>,
 }
 
-impl Findings {
-    fn fault(&mut self, text: impl Into<String>) {
-        self.faults.push(text.into());
+impl Diagnostics {
+    fn error(&mut self, text: impl Into<String>) {
+        self.errors.push(text.into());
     }
 
     fn warn(&mut self, text: impl Into<String>) {
@@ -29,51 +34,112 @@ impl Findings {
     }
 }
 
-/// etcd's text for a missing advertise URL; also logged by itself.
+/// etcd's error for a missing advertise URL, which it logs a second time under its own message.
 pub(super) const UNADVERTISED: &str =
     "--advertise-client-urls is required when --listen-client-urls is set explicitly";
 
-/// Looks at everything, in the order etcd does.
-pub(super) fn check(settings: &Settings, config: &Config, found: &mut Findings) {
-    logs(settings, config, found);
-    listeners::check(settings, config, found);
-    discovery(settings, found);
+/// Runs all checks, in etcd's order.
+pub(super) fn check(stack: &Stack, config: &Config, found: &mut Diagnostics) {
+    logs(stack, config, found);
+    listeners::check(stack, config, found);
+    discovery(stack, found);
     timers(config, found);
-    advertised(settings, config, found);
-    leases(settings, config, found);
-    comparisons(settings, config, found);
+    advertised(stack, config, found);
+    leases(stack, config, found);
+    if config.comparisons.kept_pause.is_zero() {
+        let name = CorruptionChecks::COMPACT_HASH_INTERVAL.spelling(stack);
+        found.error(format!("--{name} must be >0 (set to 0s)"));
+    }
     tls(config, found);
-    suites(settings, config, found);
+    suites(stack, config, found);
     limits(config, found);
-    version_2(settings, config, found);
-    found.warnings.extend(auth::cost(settings.get("bcrypt-cost")).1);
-    status::check(settings, found);
-    invisible_characters(settings, found);
+    let stage = General::V2_DEPRECATION.get(stack);
+    if config.member.enable_v2 && !General::V2_DEPRECATION.has_default(stack) {
+        found.error(format!("--enable-v2 and --v2-deprecation={stage} are mutually exclusive"));
+    }
+    found.warnings.extend(auth::cost(Auth::BCRYPT_COST.get(stack)).1);
+    tracing(stack, config, found);
+    explicit_values(stack, found);
 }
 
-/// A name or a path with such a character is another one than it seems.
-fn invisible_characters(settings: &Settings, found: &mut Findings) {
-    for given in settings.tops().filter(|given| !matches!(given.origin, Origin::Derived(_))) {
-        if let Some(name) = invisible::find(&value::show(given.setting, &given.value)) {
-            found.warn(format!("the value of {} ({}) contains {name}", given.spelt, given.origin));
+/// As in etcd, the tracing settings are validated only if tracing is enabled.
+fn tracing(stack: &Stack, config: &Config, found: &mut Diagnostics) {
+    let (key, tracing) = (Tracing::SAMPLING_RATE, &config.tracing);
+    let rate = key.get(stack);
+    if tracing.enabled && rate != i64::from(tracing.sampling_rate) {
+        let (name, origin) = (key.spelling(stack), stack.describe(key.name));
+        found.error(format!("{name} ({origin}) is {rate}; it must be between 0 and 1000000"));
+    }
+    if !tracing.enabled && (*tracing != Tracing::default() || rate != 0) {
+        found.warn(
+            "the distributed tracing settings change nothing without --enable-distributed-tracing",
+        );
+    }
+}
+
+/// Warns of settings that have no effect, and of values with invisible characters.
+fn explicit_values(stack: &Stack, found: &mut Diagnostics) {
+    for (setting, entry) in settings::effective(stack) {
+        let Entry { spelling, origin, .. } = &entry;
+        if let Some(reason) = setting.no_effect.filter(|_| !settings::is_default(&entry)) {
+            let is_listed_gate = setting.is_gate() && spelling == General::FEATURE_GATES.name;
+            let name = if is_listed_gate { setting.name } else { spelling };
+            found.warn(format!("{name} ({origin}) changes nothing: {reason}"));
+        }
+        let character = invisible::find(&settings::display(&entry));
+        if let Some(character) = character.filter(|_| origin.layer != Layer::Derived) {
+            found.warn(format!("the value of {spelling} ({origin}) contains {character}"));
         }
     }
 }
 
-fn logs(settings: &Settings, config: &Config, found: &mut Findings) {
-    match settings.get::<String>("logger").as_str() {
+/// An error for each setting that one layer sets under two of its names.
+pub(super) fn alias_conflicts(entries: &[Entry]) -> Vec<String> {
+    let is_alias = |entry: &Entry| {
+        settings::named(entry.key)
+            .is_some_and(|setting| setting.aliases.contains(&&*entry.spelling))
+    };
+    let conflict = |(position, old): (usize, &Entry)| {
+        let (_, new) = entries.iter().enumerate().find(|(at, new)| {
+            let is_other_name = new.key == old.key && new.spelling != old.spelling;
+            is_other_name
+                && new.origin.layer == old.origin.layer
+                && (!is_alias(new) || *at > position)
+        })?;
+        let (old_name, new_name, key) = (&old.spelling, &new.spelling, old.key);
+        let (old_value, new_value) = (settings::display(old), settings::display(new));
+        Some(if settings::named(key)?.is_gate() {
+            format!(
+                "cannot specify both flags: --{old_name}={old_value} and \
+                 --feature-gates={key}={new_value} at the same time, please just use \
+                 --feature-gates={key}={new_value}"
+            )
+        } else if key == Member::WARNING_UNARY_REQUEST_DURATION.name {
+            format!("both --{old_name} and --{new_name} flags are set. Use only --{new_name}")
+        } else {
+            format!(
+                "cannot set --{old_name} and --{new_name} at the same time, please use \
+                 --{new_name} only"
+            )
+        })
+    };
+    entries.iter().enumerate().filter(|(_, entry)| is_alias(entry)).filter_map(conflict).collect()
+}
+
+fn logs(stack: &Stack, config: &Config, found: &mut Diagnostics) {
+    match config.log.logger.as_str() {
         "zap" => {}
-        "capnslog" => found.fault("--logger=capnslog is removed in v3.5"),
-        other => found.fault(format!("unknown logger option {other:?}")),
+        "capnslog" => found.error("--logger=capnslog is removed in v3.5"),
+        other => found.error(format!("unknown logger option {other:?}")),
     }
     let outputs = &config.log.outputs;
     let has = |name: &str| outputs.iter().any(|output| output == name);
     if outputs.len() > 1 && has("default") {
-        found.fault("multi logoutput for \"default\" is not supported yet");
+        found.error("multi logoutput for \"default\" is not supported yet");
     }
     if outputs.len() > 1 && has("systemd/journal") {
         let quoted: Vec<String> = outputs.iter().map(|output| format!("{output:?}")).collect();
-        found.fault(format!(
+        found.error(format!(
             "running with systemd/journal but other '--log-outputs' values ([{}]) are configured \
              with 'default'; override 'default' value with something else",
             quoted.join(" ")
@@ -81,13 +147,13 @@ fn logs(settings: &Settings, config: &Config, found: &mut Findings) {
     }
     if config.log.enable_rotation {
         rotation(config, found);
-        for key in log_outputs::rotation(settings.get("log-rotation-config-json")).1 {
+        for key in log_outputs::rotation(Log::ROTATION.get(stack)).1 {
             found.warn(format!("log-rotation-config-json: unknown key {key} is ignored"));
         }
     }
 }
 
-/// The shape of `log-rotation-config-json`; read here only to find faults.
+/// The schema of `--log-rotation-config-json`, deserialized here only to validate it.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Rotation {
@@ -103,99 +169,98 @@ struct Rotation {
     _compress: bool,
 }
 
-fn rotation(config: &Config, found: &mut Findings) {
+fn rotation(config: &Config, found: &mut Diagnostics) {
     let files = config.log.outputs.iter().filter(|output| {
         !matches!(output.as_str(), "default" | "stderr" | "stdout" | "systemd/journal")
     });
     if files.count() != 1 {
-        found.fault(
+        found.error(
             "--log-outputs requires a single file path when --log-rotate-config-json is defined",
         );
     }
     let text = &config.log.rotation_config_json;
     match serde_json::from_str::<Rotation>(text) {
         Ok(_) if !text.trim_start().starts_with('{') => {
-            found.fault("invalid log rotation config: expected an object with names");
+            found.error("invalid log rotation config: expected an object with names");
         }
-        Err(why) if why.is_data() => found.fault(format!("invalid log rotation config: {why}")),
-        Err(why) if why.is_eof() => {
-            found.fault("improperly formatted log rotation config: unexpected end of JSON input");
+        Err(error) if error.is_data() => {
+            found.error(format!("invalid log rotation config: {error}"))
         }
-        Err(why) => found.fault(format!("improperly formatted log rotation config: {why}")),
+        Err(error) if error.is_eof() => {
+            found.error("improperly formatted log rotation config: unexpected end of JSON input");
+        }
+        Err(error) => found.error(format!("improperly formatted log rotation config: {error}")),
         Ok(_) => {}
     }
 }
 
-/// One way to the first members is enough.
-fn discovery(settings: &Settings, found: &mut Findings) {
-    let text = |name: &str| !settings.get::<String>(name).is_empty();
-    let endpoints: Vec<String> = settings.get("discovery-endpoints");
-    let ways = [
-        settings.is_given("initial-cluster")
-            && !settings.follows("initial-cluster")
-            && text("initial-cluster"),
-        text("discovery"),
-        text("discovery-srv"),
+/// At most one bootstrap method may be configured.
+fn discovery(stack: &Stack, found: &mut Diagnostics) {
+    let endpoints = DiscoveryFlags::ENDPOINTS.get(stack);
+    let methods = [
+        Cluster::is_explicit(stack) && !Cluster::INITIAL_CLUSTER.get(stack).is_empty(),
+        !DiscoveryFlags::URL.get(stack).is_empty(),
+        !DiscoveryFlags::DOMAIN.get(stack).is_empty(),
         !endpoints.is_empty(),
     ];
-    if ways.into_iter().filter(|way| *way).count() > 1 {
-        found.fault(
+    if methods.into_iter().filter(|is_set| *is_set).count() > 1 {
+        found.error(
             "multiple discovery or bootstrap flags are set. Choose one of \"initial-cluster\", \
              \"discovery\", \"discovery-endpoints\" or \"discovery-srv\"",
         );
     }
-    if text("discovery-token") == endpoints.is_empty() {
-        found.fault("both --discovery-token and --discovery-endpoints must be set");
+    if DiscoveryFlags::TOKEN.get(stack).is_empty() != endpoints.is_empty() {
+        found.error("both --discovery-token and --discovery-endpoints must be set");
     }
     if endpoints.iter().any(|endpoint| endpoint.trim().is_empty()) {
-        found.fault("--discovery-endpoints must not contain empty endpoints");
+        found.error("--discovery-endpoints must not contain empty endpoints");
     }
 }
 
-fn timers(config: &Config, found: &mut Findings) {
+fn timers(config: &Config, found: &mut Diagnostics) {
     let heartbeat = config.member.heartbeat_interval.as_millis();
     let election = config.member.election_timeout.as_millis();
     for (name, time) in [("heartbeat-interval", heartbeat), ("election-timeout", election)] {
         if time == 0 {
-            found.fault(format!("--{name} must be >0 (set to 0ms)"));
+            found.error(format!("--{name} must be >0 (set to 0ms)"));
         }
     }
     if heartbeat == 0 || election == 0 {
         return;
     }
     if heartbeat.saturating_mul(5) > election {
-        found.fault(format!(
+        found.error(format!(
             "--election-timeout[{election}ms] should be at least as 5 times as \
              --heartbeat-interval[{heartbeat}ms]"
         ));
     }
     if election > 50_000 {
-        found.fault(format!(
+        found.error(format!(
             "--election-timeout[{election}ms] is too long, and should be set less than 50000ms"
         ));
     }
 }
 
-/// As in etcd, only flags and variables make the server ask for what it advertises; a file that
-/// says nothing of it means the default.
-fn advertised(settings: &Settings, config: &Config, found: &mut Findings) {
+/// As in etcd, listen URLs require advertise URLs only if a flag or variable sets them, not the
+/// file.
+fn advertised(stack: &Stack, config: &Config, found: &mut Diagnostics) {
     if config.proxying.mode != ProxyMode::Off {
         return;
     }
-    let listen = settings.given_as("listen-client-urls");
-    let by_hand =
-        listen.is_some_and(|given| matches!(given.origin, Origin::Flag(_) | Origin::Variable(_)));
-    if by_hand && !settings.is_given("advertise-client-urls") {
-        found.fault(UNADVERTISED);
+    let layer = Member::LISTEN_CLIENT_URLS.layer(stack);
+    if matches!(layer, Some(Layer::Flag | Layer::Environment))
+        && !Member::ADVERTISE_CLIENT_URLS.is_set(stack)
+    {
+        found.error(UNADVERTISED);
     }
 }
 
-fn leases(settings: &Settings, config: &Config, found: &mut Findings) {
+fn leases(stack: &Stack, config: &Config, found: &mut Diagnostics) {
     if config.features.lease_checkpoint || !config.features.lease_checkpoint_persist {
         return;
     }
-    let given = settings.given_as("LeaseCheckpointPersist");
-    found.fault(if given.is_some_and(|given| given.spelt.starts_with("experimental")) {
+    let spelling = Features::LEASE_CHECKPOINT_PERSIST.spelling(stack);
+    found.error(if spelling.starts_with("experimental") {
         "setting experimental-enable-lease-checkpoint-persist requires \
          experimental-enable-lease-checkpoint"
     } else {
@@ -204,30 +269,14 @@ fn leases(settings: &Settings, config: &Config, found: &mut Findings) {
     });
 }
 
-/// An operator who asks for the end of API version 2 does not mean to serve it.
-fn version_2(settings: &Settings, config: &Config, found: &mut Findings) {
-    let stage: String = settings.get("v2-deprecation");
-    if config.member.enable_v2 && stage != "not-yet" {
-        found.fault(format!("--enable-v2 and --v2-deprecation={stage} are mutually exclusive"));
-    }
-}
-
-fn comparisons(settings: &Settings, config: &Config, found: &mut Findings) {
-    if config.comparisons.kept_pause.is_zero() {
-        let given = settings.given_as("compact-hash-check-time");
-        let name = given.map_or("compact-hash-check-time", |given| given.spelt.as_str());
-        found.fault(format!("--{name} must be >0 (set to 0s)"));
-    }
-}
-
-fn tls(config: &Config, found: &mut Findings) {
+fn tls(config: &Config, found: &mut Diagnostics) {
     let limits = &config.tls;
     if limits.max.is_some_and(|max| limits.min > max) {
-        found.fault("min version (TLS1.3) is greater than max version (TLS1.2)");
+        found.error("min version (TLS1.3) is greater than max version (TLS1.2)");
     }
     for side in [&config.client_tls, &config.peer_tls] {
         if !side.allowed_cn.is_empty() && !side.allowed_hostname.is_empty() {
-            found.fault(format!(
+            found.error(format!(
                 "AllowedCN and AllowedHostname are mutually exclusive (cn={:?}, hostname={:?})",
                 side.allowed_cn.join(","),
                 side.allowed_hostname.join(",")
@@ -236,23 +285,23 @@ fn tls(config: &Config, found: &mut Findings) {
     }
 }
 
-/// The suites are looked at even when nothing listens with TLS, as etcd does.
-fn suites(settings: &Settings, config: &Config, found: &mut Findings) {
-    let names: Vec<String> = settings.get("cipher-suites");
+/// As in etcd, cipher suites are validated even if no listener uses TLS.
+fn suites(stack: &Stack, config: &Config, found: &mut Diagnostics) {
+    let names = TlsLimits::CIPHER_SUITES.get(stack);
     if config.tls.min == TlsVersion::V13 && !names.is_empty() {
-        found.fault("cipher suites cannot be configured when only TLS1.3 is enabled");
+        found.error("cipher suites cannot be configured when only TLS1.3 is enabled");
         return;
     }
     let (retired, rest): (Vec<_>, Vec<_>) =
         names.into_iter().partition(|name| cipher_suites::is_retired(name));
-    for name in rest.iter().filter(|name| cipher_suites::spoken(name).is_none()) {
-        let near = table::nearest(name, cipher_suites::SPOKEN.into_iter());
+    for name in rest.iter().filter(|name| cipher_suites::supported(name).is_none()) {
+        let near = nearest(name, cipher_suites::SUPPORTED.into_iter());
         let hint = near.map(|near| format!("; did you mean {near}?")).unwrap_or_default();
-        found.fault(format!("unexpected TLS cipher suite {name:?}{hint}"));
+        found.error(format!("unexpected TLS cipher suite {name:?}{hint}"));
     }
     match (retired.is_empty(), rest.is_empty()) {
         (true, _) => {}
-        (false, true) => found.fault(format!(
+        (false, true) => found.error(format!(
             "none of the cipher suites {} is available here: all use CBC, RC4, 3DES or static RSA; \
              name at least one ECDHE suite with GCM or CHACHA20",
             retired.join(",")
@@ -263,7 +312,7 @@ fn suites(settings: &Settings, config: &Config, found: &mut Findings) {
     }
 }
 
-fn limits(config: &Config, found: &mut Findings) {
+fn limits(config: &Config, found: &mut Diagnostics) {
     const REQUEST: usize = 10 << 20;
     const QUOTA: i64 = 8 << 30;
     let request = config.member.max_request_bytes;

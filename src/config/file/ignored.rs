@@ -1,57 +1,60 @@
-//! What etcd ignores in a file: unknown keys, all but the last of equal keys, and all behind the first document.
+//! Handles what etcd silently ignores in a file: unknown keys, all but the last of repeated keys,
+//! and everything after the first YAML document.
 
 use super::protections::{self, Intent};
-use super::{Walk, join};
+use super::{Parser, join};
 use crate::config::invisible;
-use crate::config::layers::Given;
-use crate::config::table::Setting;
-use crate::config::value;
+use crate::config::schema::Setting;
+use crate::config::settings::is_default;
 use crate::config::yaml::{Content, Node};
 
-/// An entry that etcd ignores.
+/// An entry of the configuration file that etcd ignores, such as an unknown or repeated key.
 pub(super) struct Ignored<'a> {
     pub(super) section: String,
     pub(super) key: &'a str,
     pub(super) line: usize,
     pub(super) node: &'a Node,
-    /// Why, as a sentence that names it.
-    pub(super) why: String,
+    /// The message that names the configuration key and says why it is ignored.
+    pub(super) reason: String,
 }
 
-impl Walk<'_> {
-    /// Reports `entry` and honours the protections in it. Call it when all other keys are read.
+impl Parser<'_> {
+    /// Reports a configuration key that etcd ignores, and applies any security settings in it. Must
+    /// run after all other keys are parsed.
     pub(super) fn ignore(&mut self, entry: &Ignored<'_>) {
-        let Ignored { section, key, line, node, why } = entry;
+        let Ignored { section, key, line, node, reason } = entry;
         let mut applied = Vec::new();
         match self.protect(section, key, *line, node, &mut applied) {
-            Err(reason) => self.fault(*line, &format!("{why} ({reason})")),
-            Ok(()) if applied.is_empty() => self.mistake(*line, why),
+            Err(error) => self.report_error(*line, &format!("{reason} ({error})")),
+            Ok(()) if applied.is_empty() => self.report_ignored(*line, reason),
             Ok(()) => {
                 let applied = applied.join(" and ");
-                self.mistake(
+                self.report_ignored(
                     *line,
-                    &format!("{why} (it asks for security, so it counts as {applied})"),
+                    &format!("{reason} (it is a security setting, so it counts as {applied})"),
                 );
             }
         }
     }
 
-    /// Reports that the text is not read from `first` on.
+    /// Reports that the configuration file is ignored from line `first` on; it is an error if the
+    /// ignored part enables a security setting.
     pub(super) fn ignore_rest(&mut self, text: &str, first: usize) {
-        let why = "only the first YAML document counts, and it ends before this line";
+        let reason = "only the first YAML document counts, and it ends before this line";
         let mut rest = (1..).zip(text.lines()).skip(first.saturating_sub(1));
-        match rest.find(|(_, line)| protections::is_asked_in(line)) {
+        match rest.find(|(_, line)| protections::is_enabled_in(line)) {
             Some((line, _)) => {
-                self.fault(first, &format!("{why}; line {line} asks for security: move it there"));
+                self.report_error(
+                    first,
+                    &format!("{reason}; line {line} enables security: move it there"),
+                );
             }
-            None => self.mistake(first, why),
+            None => self.report_ignored(first, reason),
         }
     }
 
-    /// Applies what the entry asks for, and adds the keys that it stands for to `applied`.
-    ///
-    /// # Errors
-    /// Why no server may start: the entry asks for a protection that the file lacks, and that cannot be applied.
+    /// Applies the security settings that an ignored key stands for, and adds their paths to
+    /// `applied`. Fails if the file lacks such a setting and it cannot be applied with certainty.
     fn protect(
         &mut self,
         section: &str,
@@ -69,7 +72,7 @@ impl Walk<'_> {
         let Some(intent) = protections::intent(section, key) else { return Ok(()) };
         let Intent { setting, alternative, is_certain } = intent;
         let path = setting.paths().next().unwrap_or(setting.name);
-        let given = self.given(setting, path, line, node);
+        let given = self.entries(setting, path, line, node);
         if given.as_ref().is_ok_and(|given| given.iter().all(is_default)) {
             return Ok(());
         }
@@ -82,23 +85,19 @@ impl Walk<'_> {
         }
         if !is_certain {
             return Err(format!(
-                "no server starts without the security it may ask for: write {path}"
+                "no server starts without the security it may specify: write {path}"
             ));
         }
         self.contents
-            .given
-            .extend(given.map_err(|reason| format!("it stands for {path}: {reason}"))?);
+            .entries
+            .extend(given.map_err(|error| format!("it stands for {path}: {error}"))?);
         applied.push(path);
         Ok(())
     }
 
-    /// Whether the file gives the setting another value than its default.
+    /// Whether the configuration file gives the setting `name` a value other than its default.
     fn is_set(&self, name: &str) -> bool {
-        let given = self.contents.given.iter().rfind(|given| given.setting.name == name);
-        given.is_some_and(|given| !is_default(given))
+        let last = self.contents.entries.iter().rfind(|entry| entry.key == name);
+        last.is_some_and(|entry| !is_default(entry))
     }
-}
-
-fn is_default(given: &Given) -> bool {
-    value::parse(given.setting.kind, given.setting.default).as_ref() == Ok(&given.value)
 }

@@ -1,29 +1,37 @@
-//! Keys that etcd ignores, but that ask for security. A server must not start with less than they ask for.
+//! Recognizes security settings among the keys that etcd ignores. A server must not start with less
+//! security than the operator meant to configure.
 
-use crate::config::invisible;
-use crate::config::table::{self, Setting};
+use crate::args::suggest::nearest;
+use crate::config::schema::Setting;
+use crate::config::settings::member::Member;
+use crate::config::settings::tls::{ClientTls, PeerTls, TlsLimits};
+use crate::config::{invisible, settings};
 
 /// A setting that restricts who may connect, or how.
 struct Protection {
-    /// Its keys of any time and section, as [`squeeze`] leaves them and without a leading `peer`.
+    /// The security setting's YAML keys in any etcd version or section, after [`normalize`] and
+    /// without a leading `peer`.
     keys: &'static [&'static str],
-    /// Its flag for clients, and that for peers.
+    /// The security setting's flag name for client connections, and that for peer connections.
     flags: [&'static str; 2],
 }
 
 const PROTECTIONS: [Protection; 9] = [
     Protection {
         keys: &["clientcertauth", "certauth"],
-        flags: ["client-cert-auth", "peer-client-cert-auth"],
+        flags: [ClientTls::CERT_AUTH.name, PeerTls::CERT_AUTH.name],
     },
     Protection {
         keys: &["trustedcafile", "cafile"],
-        flags: ["trusted-ca-file", "peer-trusted-ca-file"],
+        flags: [ClientTls::TRUSTED_CA_FILE.name, PeerTls::TRUSTED_CA_FILE.name],
     },
-    Protection { keys: &["clientcrlfile", "crlfile"], flags: ["client-crl-file", "peer-crl-file"] },
+    Protection {
+        keys: &["clientcrlfile", "crlfile"],
+        flags: [ClientTls::CRL_FILE.name, PeerTls::CRL_FILE.name],
+    },
     Protection {
         keys: &["clientcertallowedcn", "certallowedcn", "allowedcn", "allowedcns"],
-        flags: ["client-cert-allowed-cn", "peer-cert-allowed-cn"],
+        flags: [ClientTls::ALLOWED_CN.name, PeerTls::ALLOWED_CN.name],
     },
     Protection {
         keys: &[
@@ -32,65 +40,65 @@ const PROTECTIONS: [Protection; 9] = [
             "allowedhostname",
             "allowedhostnames",
         ],
-        flags: ["client-cert-allowed-hostname", "peer-cert-allowed-hostname"],
+        flags: [ClientTls::ALLOWED_HOSTNAME.name, PeerTls::ALLOWED_HOSTNAME.name],
     },
-    Protection { keys: &["ciphersuites"], flags: ["cipher-suites"; 2] },
-    Protection { keys: &["tlsminversion"], flags: ["tls-min-version"; 2] },
-    Protection { keys: &["requiretls"], flags: ["require-tls"; 2] },
-    Protection { keys: &["hostwhitelist"], flags: ["host-whitelist"; 2] },
+    Protection { keys: &["ciphersuites"], flags: [TlsLimits::CIPHER_SUITES.name; 2] },
+    Protection { keys: &["tlsminversion"], flags: [TlsLimits::MIN_VERSION.name; 2] },
+    Protection { keys: &["requiretls"], flags: [TlsLimits::REQUIRED.name; 2] },
+    Protection { keys: &["hostwhitelist"], flags: [Member::HOST_WHITELIST.name; 2] },
 ];
 
-/// The setting that an ignored key stands for.
+/// The security setting that the operator meant by a YAML key that etcd ignores.
 pub(super) struct Intent {
     pub(super) setting: &'static Setting,
-    /// The same setting for peers, if the key may as well mean that.
+    /// The `--peer-*` counterpart of `setting`, if the ignored YAML key could mean either one.
     pub(super) alternative: Option<&'static Setting>,
-    /// False if the key or its section is misspelt, so that the setting is a guess.
+    /// False if the YAML key or its section is misspelt, so that the intended setting is a guess.
     pub(super) is_certain: bool,
 }
 
-/// What `key` in `section` asks for, if that is a protection.
+/// The security setting that `key` in `section` stands for, if any.
 pub(super) fn intent(section: &str, key: &str) -> Option<Intent> {
-    let (outer, squeezed) = (squeeze(section), squeeze(key));
+    let (outer, squeezed) = (normalize(section), normalize(key));
     let stem = squeezed.strip_prefix("peer").unwrap_or(&squeezed);
     let keys = || PROTECTIONS.iter().flat_map(|protection| protection.keys.iter().copied());
     let is_exact = keys().any(|known| known == stem);
-    // `client-cert-file` is a setting of its own, however near it is to `client-crl-file`.
-    if !is_exact && table::by_flag(key).is_some() {
+    // A YAML key that names a real flag is no typo: `client-cert-file` is not `client-crl-file`.
+    if !is_exact && settings::by_flag(key).is_some() {
         return None;
     }
-    let nearest = table::nearest(stem, keys())?;
-    let protection = PROTECTIONS.iter().find(|protection| protection.keys.contains(&nearest))?;
-    let [client, peer] = protection.flags.map(table::named);
+    let similar = nearest(stem, keys())?;
+    let protection = PROTECTIONS.iter().find(|protection| protection.keys.contains(&similar))?;
+    let [client, peer] = protection.flags.map(settings::named);
     let is_peer = outer.contains("peer") || squeezed.starts_with("peer");
     let has_side = is_peer || section.is_empty() || outer.contains("client");
     // A key that is indented with no-break spaces has lost its section.
-    let is_placed =
+    let is_in_section =
         (section.is_empty() || super::is_section(section)) && invisible::find(key).is_none();
     Some(Intent {
         setting: if is_peer { peer? } else { client? },
         alternative: peer.filter(|_| !has_side),
-        is_certain: is_exact && is_placed,
+        is_certain: is_exact && is_in_section,
     })
 }
 
-/// Whether a line that is not parsed seems to turn a protection on.
-pub(super) fn is_asked_in(line: &str) -> bool {
-    let line = squeeze(line.split('#').next().unwrap_or_default());
+/// Whether an unparsed line seems to enable a security setting.
+pub(super) fn is_enabled_in(line: &str) -> bool {
+    let line = normalize(line.split('#').next().unwrap_or_default());
     let mut keys = PROTECTIONS.iter().flat_map(|protection| protection.keys);
     keys.any(|key| line.split_once(key).is_some_and(|(_, value)| !matches!(value, "" | "false")))
 }
 
-/// The setting that implies `name`: trusted CAs make a server demand certificates.
+/// The setting that implies `name`: trusted CAs make a server require client certificates.
 pub(super) fn implied_by(name: &str) -> Option<&'static str> {
-    match name {
-        "client-cert-auth" => Some("trusted-ca-file"),
-        "peer-client-cert-auth" => Some("peer-trusted-ca-file"),
-        _ => None,
-    }
+    let pairs = [
+        (ClientTls::CERT_AUTH, ClientTls::TRUSTED_CA_FILE),
+        (PeerTls::CERT_AUTH, PeerTls::TRUSTED_CA_FILE),
+    ];
+    pairs.into_iter().find(|(implied, _)| implied.name == name).map(|(_, by)| by.name)
 }
 
-/// Only the letters and digits, in lower case.
-fn squeeze(text: &str) -> String {
+/// Keeps only letters and digits, in lower case.
+fn normalize(text: &str) -> String {
     text.chars().filter(char::is_ascii_alphanumeric).collect::<String>().to_ascii_lowercase()
 }

@@ -1,25 +1,20 @@
 use super::*;
-use crate::config::value;
 
 fn values(text: &str) -> Vec<(&'static str, String)> {
     let contents = parse("f", text);
-    assert!(contents.faults.is_empty(), "{:?}", contents.faults);
-    contents
-        .given
-        .iter()
-        .map(|one| (one.setting.name, value::show(one.setting, &one.value)))
-        .collect()
+    assert!(contents.errors.is_empty(), "{:?}", contents.errors);
+    contents.entries.iter().map(|entry| (entry.key, settings::display(entry))).collect()
 }
 
-/// What `etcd config check` refuses.
-fn faults(text: &str) -> Vec<String> {
+/// The errors that `etcd config check` reports for `text`.
+fn errors(text: &str) -> Vec<String> {
     let contents = parse("f", text);
-    [contents.faults, contents.mistakes].concat()
+    [contents.errors, contents.ignored].concat()
 }
 
 #[test]
-fn keys_are_those_of_every_etcd_whatever_their_case() {
-    for (text, name, shown) in [
+fn keys_of_every_etcd_version_are_accepted_in_any_case() {
+    for (text, name, displayed) in [
         ("name: x", "name", "x"),
         ("Name: 123", "name", "123"),
         ("client-transport-security:\n  cert-file: /c", "cert-file", "/c"),
@@ -33,13 +28,13 @@ fn keys_are_those_of_every_etcd_whatever_their_case() {
         ("experimental-enable-lease-checkpoint: true", "LeaseCheckpoint", "true"),
         ("discovery-config: {client: {secure: {cert: /c}}}", "discovery-cert", "/c"),
     ] {
-        assert_eq!(values(text), [(name, shown.to_owned())], "{text}");
+        assert_eq!(values(text), [(name, displayed.to_owned())], "{text}");
     }
 }
 
 #[test]
 fn values_are_read_as_etcd_reads_them_and_a_little_more() {
-    for (text, shown) in [
+    for (text, displayed) in [
         ("grpc-keepalive-min-time: 5000000000", "5s"),
         ("grpc-keepalive-min-time: 5s", "5s"),
         ("grpc-keepalive-min-time: 0", "0s"),
@@ -51,21 +46,21 @@ fn values_are_read_as_etcd_reads_them_and_a_little_more() {
         ("election-timeout: \"5000\"", "5000"),
         ("pre-vote: off", "false"),
         ("listen-metrics-urls: \"\"", ""),
-        // As templates write large numbers.
+        // Configuration templates write large integers as floats.
         ("quota-backend-bytes: 8.589934592e+09", "8589934592"),
         ("max-txn-ops: 1000.0", "1000"),
         ("grpc-keepalive-min-time: 5e+09", "5s"),
     ] {
         let values = values(text);
         assert_eq!(
-            values.iter().map(|(_, shown)| shown.as_str()).collect::<Vec<_>>(),
-            [shown],
+            values.iter().map(|(_, displayed)| displayed.as_str()).collect::<Vec<_>>(),
+            [displayed],
             "{text}"
         );
     }
     assert_eq!(values("name:\nwal-dir: ~\nclient-transport-security:\n"), []);
     let half = "f:1: max-txn-ops: invalid value \"1000.5\": parse error";
-    assert_eq!(faults("max-txn-ops: 1000.5"), [half]);
+    assert_eq!(errors("max-txn-ops: 1000.5"), [half]);
 }
 
 #[test]
@@ -83,16 +78,16 @@ fn an_empty_text_keeps_the_default_where_etcd_keeps_it() {
         assert_eq!(values(&format!("{key}: \"\"")), [], "{key}");
     }
     assert_eq!(values("listen-client-urls: []"), []);
-    // These are texts, and an empty one is a text.
+    // For a text setting, the empty string is a value.
     assert_eq!(values("initial-cluster-token: \"\""), [("initial-cluster-token", String::new())]);
 }
 
 #[test]
-fn keys_of_older_files_are_passed_over_with_a_warning() {
+fn keys_of_older_versions_are_ignored_with_a_warning() {
     let old = "debug: false\nlog-package-levels:\nlog-output: stderr\n\
                client-transport-security:\n  ca-file: ''\n";
     let read = parse("f", old);
-    assert_eq!((read.faults, read.given.len()), (Vec::new(), 0));
+    assert_eq!((read.errors, read.entries.len()), (Vec::new(), 0));
     let why = "changes nothing: etcd removed it long ago;";
     assert_eq!(
         read.warnings,
@@ -101,18 +96,18 @@ fn keys_of_older_files_are_passed_over_with_a_warning() {
             format!("log-output (file f:3) {why} log-outputs took its place"),
         ]
     );
-    let secured = faults("client-transport-security:\n  ca-file: /c");
+    let secured = errors("client-transport-security:\n  ca-file: /c");
     assert!(secured[0].contains("trusted-ca-file and client-cert-auth: true"), "{secured:?}");
 }
 
 #[test]
-fn an_unknown_key_is_named_with_its_line_and_its_neighbour() {
-    for (text, fault) in [
+fn an_unknown_key_is_reported_with_its_line_and_a_suggestion() {
+    for (text, expected) in [
         (
             "name: x\nclient-transport-security:\n  client-cert-auht: true",
             "f:3: unknown key client-transport-security.client-cert-auht; did you mean \
              client-transport-security.client-cert-auth? (no server starts without the security it \
-             may ask for: write client-transport-security.client-cert-auth)",
+             may specify: write client-transport-security.client-cert-auth)",
         ),
         (
             "lisen-client-urls: x",
@@ -133,18 +128,18 @@ fn an_unknown_key_is_named_with_its_line_and_its_neighbour() {
         ),
         ("LeaseCheckpoint: true", "f:1: unknown key LeaseCheckpoint"),
     ] {
-        assert_eq!(faults(text), [fault], "{text}");
+        assert_eq!(errors(text), [expected], "{text}");
     }
 }
 
 #[test]
-fn every_fault_of_a_file_is_told_at_once() {
+fn all_errors_of_a_file_are_reported_at_once() {
     let text = "name: x\nname: y\nelection-timeout: abc\npeer-transport-security: 1\n\
                 log-outputs: {a: b}\nname2:\n  - [\n";
-    assert_eq!(faults(text).len(), 1, "syntax comes first");
+    assert_eq!(errors(text).len(), 1, "syntax comes first");
     let text = text.trim_end_matches("name2:\n  - [\n");
     assert_eq!(
-        faults(text),
+        errors(text),
         [
             "f:3: election-timeout: invalid value \"abc\": parse error",
             "f:4: peer-transport-security must be a section of keys and values",
@@ -155,8 +150,8 @@ fn every_fault_of_a_file_is_told_at_once() {
 }
 
 #[test]
-fn a_missing_file_is_told_in_the_words_of_etcd() {
-    assert_eq!(read("/nope.yml").faults, ["open /nope.yml: no such file or directory"]);
-    assert_eq!(read("/").faults, ["read /: is a directory"]);
-    assert_eq!(faults("- a\n- b"), ["f:1: the file must consist of keys and values"]);
+fn a_missing_file_gets_the_error_text_of_etcd() {
+    assert_eq!(read("/nope.yml").errors, ["open /nope.yml: no such file or directory"]);
+    assert_eq!(read("/").errors, ["read /: is a directory"]);
+    assert_eq!(errors("- a\n- b"), ["f:1: the file must consist of keys and values"]);
 }

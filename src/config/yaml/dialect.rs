@@ -3,10 +3,10 @@
 
 use saphyr_parser::ScanError;
 
-/// Added to a line of a flow collection, in which indentation has no meaning.
+/// Spaces added before a line of a YAML flow collection, in which indentation has no meaning.
 const INDENT: usize = 32;
 
-/// The text of a file in UTF-8, or in UTF-16 with a byte order mark.
+/// Decodes UTF-8, or UTF-16 with a byte order mark.
 pub(in crate::config) fn decode(bytes: &[u8]) -> Option<String> {
     let utf16 = |rest: &[u8], unit: fn([u8; 2]) -> u16| {
         let units = rest.chunks(2).map(|pair| pair.try_into().ok().map(unit));
@@ -19,13 +19,13 @@ pub(in crate::config) fn decode(bytes: &[u8]) -> Option<String> {
     }
 }
 
-/// Without a byte order mark, and with `\n` for every line break of YAML 1.1.
+/// Removes a byte order mark and turns every line break of YAML 1.1 into `\n`.
 pub(in crate::config) fn normalize(text: &str) -> String {
     let text = text.trim_start_matches('\u{feff}').replace("\r\n", "\n");
     text.replace(['\r', '\u{85}', '\u{2028}', '\u{2029}'], "\n")
 }
 
-/// The text without the cause of `error`, if go-yaml accepts that cause.
+/// Rewrites the construct that caused saphyr's `error`, if go-yaml accepts that construct.
 pub(super) fn repair(text: &str, error: &ScanError) -> Option<String> {
     let (line, column) = (error.marker().line(), error.marker().col());
     let start: usize = text.split_inclusive('\n').take(line.saturating_sub(1)).map(str::len).sum();

@@ -1,81 +1,85 @@
-//! Applying what was committed: to the state machine, and to the clients that wait for it.
+//! Applies committed entries to the state machine and responds to the clients that wait for them.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use openraft::EntryPayload;
 
-use super::state_machine::{Durable, position};
 use crate::consensus::peers::Removal;
 use crate::consensus::propose::proposer::Shared;
 use crate::consensus::raft::types::{
-    LogEntry, StoredMembership, decode_log_id, decode_membership, encode_log_id, encode_membership,
+    LogEntry, LogId, StoredMembership, decode_log_id, decode_membership, encode_log_id,
+    encode_membership, position,
 };
 #[cfg(test)]
 use crate::consensus::simulation;
 use crate::failpoint::{self, Point};
 use crate::proto::internal::ProposalBatch;
 use crate::state::{
-    Entry, Image, Machine, Outcome, Payload, Persisting, Reader, Received, Shown, StateError,
-    Upkeep,
+    Entry, Image, Machine, Maintenance, Outcome, Payload, Persisting, Reader, Received,
+    RequestText, StateError,
 };
 use crate::tasks::Supervisor;
 use crate::types::ids::MemberId;
 
-/// Requests that may be quick together. With more, it pays that the core logs the next ones meanwhile.
+/// Maximum number of requests that are applied inline. Above it, the apply thread is faster,
+/// because openraft can append the next entries meanwhile.
 const QUICK_REQUESTS: usize = 128;
-/// Bytes of entries that may be quick: what is written is copied, and hashed.
+/// Maximum bytes of entries that are applied inline; applying copies and hashes every byte.
 const QUICK_BYTES: usize = 64 << 10;
 
-/// Once so many requests are applied their clients are answered, and go on while the rest is applied. To answer fewer at
-/// once would cost more in writes of the state than it gains.
-const ANSWERED_TOGETHER: usize = 16;
+/// Clients get their responses after this many requests are applied, while the rest is still being
+/// applied. Smaller groups would cost more in state writes than they save in latency.
+const RESPONSE_BATCH: usize = 16;
 
-/// Owns the state machine and answers clients.
+/// The last applied entry and the membership of a state that is synced to disk.
+#[derive(Clone, Debug)]
+pub(crate) struct Durable {
+    pub(crate) applied: Option<LogId>,
+    pub(crate) membership: StoredMembership,
+}
+
+/// Owns the state machine and delivers the outcomes of proposals to their clients.
 pub(crate) struct Apply {
     pub(crate) machine: Machine,
     pub(crate) shared: Arc<Shared>,
     pub(crate) id: MemberId,
-    /// What the state has published.
     pub(crate) reader: Reader,
-    /// Set when an entry removes this member.
+    /// Set when an applied entry removes this member from the cluster.
     pub(crate) removal: Removal,
-    /// Applying longer than this is worth a line in the log.
+    /// Applying for longer than this logs a warning (`--warning-apply-duration`).
     pub(crate) slow: Duration,
     pub(crate) supervisor: Supervisor,
 }
 
-/// What the state machine says it has applied.
-///
-/// # Errors
-/// `InvalidData` when it does not read back.
+/// Decodes the last applied log ID and the membership that the state machine has stored.
 pub(crate) fn applied_state(machine: &Machine) -> std::io::Result<Durable> {
     let applied = machine.applied().as_deref().map(decode_log_id).transpose()?;
     let membership = machine.membership().map(decode_membership).transpose()?.unwrap_or_default();
     Ok(Durable { applied, membership })
 }
 
-/// A failure of the state in any of these stops the process: what it holds is then unknown, and the log
-/// rebuilds it.
+/// A state machine error while applying, syncing or installing a snapshot stops the process: the
+/// state is then unknown, and the next start rebuilds it from the log.
 impl Apply {
     pub(crate) fn entries(&mut self, entries: Vec<LogEntry>) -> Result<(), StateError> {
         let mut entries = entries.into_iter().peekable();
         while entries.peek().is_some() {
             let mut requests = 0;
             let next = || {
-                let next = entries.next_if(|_| requests < ANSWERED_TOGETHER)?;
+                let next = entries.next_if(|_| requests < RESPONSE_BATCH)?;
                 requests += request_count(&next);
                 Some(next)
             };
             let applied = self.apply(std::iter::from_fn(next).collect());
-            self.reported(applied)?;
+            self.report_failure(applied)?;
         }
         Ok(())
     }
 
-    /// Handles for a thread that makes everything applied so far durable.
+    /// Returns a job that another thread runs to make everything applied so far durable.
     pub(crate) fn persist(&mut self) -> Result<Persist, StateError> {
-        let state = self.reported(self.state())?;
+        let state = self.report_failure(self.state())?;
         Ok(Persist {
             work: self.machine.persisting(),
             state,
@@ -87,25 +91,25 @@ impl Apply {
 
     pub(crate) fn image(&mut self) -> Result<Image, StateError> {
         let image = self.machine.image();
-        self.reported(image)
+        self.report_failure(image)
     }
 
-    /// Goes on from the state of another member.
+    /// Replaces the state with a snapshot received from the leader.
     pub(crate) fn install_snapshot(&mut self, received: Received) -> Result<(), StateError> {
         let before = self.shared.progress.applied().0;
         let installed = self.machine.install_snapshot(received).and_then(|()| self.installed());
         let lost = self.shared.waiters.skip(&(before + 1..=self.shared.progress.applied().0));
         self.shared.metrics.failed.inc_by(lost as u64);
-        self.reported(installed)
+        self.shared.waiters.reach_term(self.shared.progress.applied().1);
+        self.report_failure(installed)
     }
 
-    /// As [`Machine::maintain`].
-    pub(crate) fn maintain(&mut self) -> Result<Upkeep, StateError> {
+    pub(crate) fn maintain(&mut self) -> Result<Maintenance, StateError> {
         let maintained = self.machine.maintain();
-        self.reported(maintained)
+        self.report_failure(maintained)
     }
 
-    /// Whether they are applied within about a millisecond: [`Machine::is_quick`].
+    /// Whether applying `entries` takes at most about a millisecond; see [`Machine::is_quick`].
     pub(crate) fn is_quick(&self, entries: &[LogEntry]) -> bool {
         let (mut bytes, mut requests) = (0, 0);
         entries.iter().all(|entry| {
@@ -118,19 +122,20 @@ impl Apply {
         })
     }
 
-    /// For an orderly stop, with everything applied.
+    /// Closes the state machine at a clean shutdown, after every committed entry was applied.
     pub(crate) fn close(self) {
         if let Err(error) = self.machine.close() {
             self.supervisor.fail("apply", error.to_string());
         }
     }
 
-    /// Shows who belongs to the cluster, and takes note if this member does no longer.
-    pub(crate) fn look_at_members(&self) {
+    /// Updates the known-peers metric, and signals if the applied membership has removed this
+    /// member.
+    pub(crate) fn observe_members(&self) {
         let members = self.reader.members();
         self.shared.metrics.peers.known(self.id, &members);
         if members.is_removed(self.id) {
-            self.removal.heard();
+            self.removal.set();
         }
     }
 
@@ -143,13 +148,14 @@ impl Apply {
             self.shared.progress.apply(index, last.leader_id.term, 0);
             self.shared.metrics.applied.set(index.cast_signed());
         }
-        self.look_at_members();
+        self.observe_members();
         Ok(())
     }
 
-    /// Reports a failure before the waiters learn that the work is not done: consensus would say only that,
-    /// and it is the first words that end the process.
-    fn reported<T>(&self, result: Result<T, StateError>) -> Result<T, StateError> {
+    /// Reports a state machine error to the supervisor before any waiter sees it. The first
+    /// reported error becomes the exit message, and openraft would only say that applying has
+    /// ended.
+    fn report_failure<T>(&self, result: Result<T, StateError>) -> Result<T, StateError> {
         result.inspect_err(|error| self.supervisor.fail("apply", error.to_string()))
     }
 
@@ -162,39 +168,40 @@ impl Apply {
 
     fn apply(&mut self, entries: Vec<LogEntry>) -> Result<(), StateError> {
         let Some(last) = entries.last().map(|entry| entry.log_id) else { return Ok(()) };
-        let began = self.shared.clock.now();
+        let began = Instant::now();
         let batches: Vec<_> = entries.iter().map(batch_of).collect();
-        let requests = entries.iter().map(request_count).sum::<usize>();
-        let changes = entries.iter().any(is_change_of_members);
+        let requests = entries.iter().map(backlog).sum::<u64>();
+        let changes = entries.iter().any(is_membership_change);
         let outcomes = self.machine.apply(entries.into_iter().map(state_entry).collect())?;
         if changes {
-            self.look_at_members();
+            self.observe_members();
         }
         failpoint::hit(Point::ApplyUnanswered);
         let index = position(last);
-        self.shared.progress.apply(index, last.leader_id.term, requests as u64);
+        self.shared.progress.apply(index, last.leader_id.term, requests);
         self.shared.metrics.applied.set(index.cast_signed());
         for (batch, outcomes) in batches.iter().zip(outcomes) {
-            self.answer(batch.as_deref(), outcomes);
+            self.respond(batch.as_deref(), outcomes);
         }
-        self.note_duration(began, &batches);
+        self.shared.waiters.reach_term(last.leader_id.term);
+        self.warn_if_slow(began, &batches);
         Ok(())
     }
 
-    /// Answers the clients that wait for a batch that this member proposed.
-    fn answer(&self, batch: Option<&ProposalBatch>, outcomes: Option<Vec<Outcome>>) {
+    /// Delivers the outcomes of a batch to its waiting clients, if this member proposed the batch.
+    fn respond(&self, batch: Option<&ProposalBatch>, outcomes: Option<Vec<Outcome>>) {
         let own = batch.filter(|batch| batch.origin == self.id.0);
         if let (Some(batch), Some(outcomes)) = (own, outcomes) {
             self.shared.waiters.resolve(batch.id, outcomes);
         }
     }
 
-    fn note_duration(&self, began: Instant, batches: &[Option<Arc<ProposalBatch>>]) {
-        let took = self.shared.clock.now().duration_since(began);
+    fn warn_if_slow(&self, began: Instant, batches: &[Option<Arc<ProposalBatch>>]) {
+        let took = Instant::now().duration_since(began);
         if took > self.slow {
             self.shared.metrics.slow_applies.inc();
             let requests = || batches.iter().flatten().flat_map(|batch| &batch.requests);
-            let request = Shown::all(requests().filter_map(|request| request.op.as_ref()));
+            let request = RequestText::all(requests().filter_map(|request| request.op.as_ref()));
             tracing::warn!(
                 took = ?took,
                 "expected-duration" = ?self.slow,
@@ -207,8 +214,7 @@ impl Apply {
     }
 }
 
-/// Makes durable what a member had applied at some moment. The disk may take its time, which applying need not
-/// wait for.
+/// A job that syncs the applied state to disk, off the apply thread so that applying continues.
 pub(crate) struct Persist {
     work: Persisting,
     state: Durable,
@@ -218,10 +224,8 @@ pub(crate) struct Persist {
 }
 
 impl Persist {
-    /// Returns up to which entry the state is durable.
-    ///
-    /// # Errors
-    /// When the disk failed, which stops the process.
+    /// Syncs the state and returns the entry up to which it is durable. A disk error stops the
+    /// process.
     pub(crate) fn finish(self) -> Result<Durable, StateError> {
         self.work.finish().inspect_err(|error| self.supervisor.fail("apply", error.to_string()))?;
         #[cfg(test)]
@@ -244,7 +248,14 @@ fn request_count(entry: &LogEntry) -> usize {
     }
 }
 
-fn is_change_of_members(entry: &LogEntry) -> bool {
+fn backlog(entry: &LogEntry) -> u64 {
+    match &entry.payload {
+        EntryPayload::Normal(proposal) => proposal.backlog(),
+        EntryPayload::Blank | EntryPayload::Membership(_) => 0,
+    }
+}
+
+fn is_membership_change(entry: &LogEntry) -> bool {
     matches!(entry.payload, EntryPayload::Membership(_))
 }
 

@@ -1,10 +1,9 @@
-//! The apply thread, and how work comes to it.
+//! The apply thread and its work queue.
 //!
-//! A thread of its own, because there may be much to apply, and records to read from a slow disk, and
-//! neither heartbeats nor clients' connections may wait for that. To change threads twice costs small
-//! requests more than to apply them, though. So what is [quick](Apply::is_quick) is applied where it was
-//! committed, if nothing waits here that came before, and if another worker is there for the clients should
-//! it take longer after all.
+//! Applying has its own thread because large batches and reads from a slow disk must not delay
+//! heartbeats or client connections. For small requests, however, two thread switches cost more
+//! than applying. So [quick](Apply::is_quick) entries are applied inline by the task that commits
+//! them, provided that the queue is empty and another tokio worker can serve clients meanwhile.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -13,56 +12,68 @@ use std::time::Instant;
 use openraft::EntryPayload;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
-use super::apply::Apply;
-use super::state_machine::Work;
+use super::apply::{Apply, Persist};
 use crate::consensus::propose::channel_wait;
 use crate::consensus::raft::types::LogEntry;
 #[cfg(test)]
 use crate::consensus::simulation;
-use crate::state::{StateError, Upkeep};
+use crate::state::{Image, Maintenance, Received, StateError};
 use crate::tasks::{Stage, Supervisor};
 
-/// Commits that may wait for the thread. Proposals are refused long before it is full; it bounds a member
-/// that follows.
+/// Capacity of the apply queue, in groups of committed entries. A leader refuses proposals long
+/// before it is full, so the limit matters only on followers.
 const QUEUE: usize = 1024;
-/// KiB of entries that may wait for the thread: a member that catches up is sent them faster than it applies
-/// them. More than that comes alone.
+/// Maximum KiB of entries in the apply queue: a follower that catches up receives entries faster
+/// than it applies them. A larger group is admitted when the queue is empty.
 const QUEUED_KIB: u32 = 64 << 10;
-/// Writes between two turns of upkeep, so that compaction goes on under load.
-const WRITES_PER_UPKEEP: u32 = 16;
+/// State maintenance runs at least once per this many writes, so that compaction progresses under
+/// load.
+const WRITES_PER_MAINTENANCE: u32 = 16;
 
-/// Applying has ended.
+pub(crate) enum Work {
+    /// Apply committed entries. The permit bounds the bytes in the queue.
+    Apply(Vec<LogEntry>, OwnedSemaphorePermit),
+    /// Return a job that makes everything applied so far durable.
+    Persist(oneshot::Sender<Persist>),
+    /// Capture a consistent view of the whole state machine, for sending as a snapshot.
+    Image(oneshot::Sender<Image>),
+    /// Reply at once, to show that the apply thread is not stuck.
+    Ping(oneshot::Sender<()>),
+    /// Install a snapshot received from the leader, then reply.
+    InstallSnapshot(Box<Received>, oneshot::Sender<()>),
+}
+
+/// Error: the state machine has failed or was closed, and applies nothing more.
 pub(crate) struct Ended;
 
-/// What queue and thread share.
-struct Common {
-    /// Nothing once applying has ended.
+struct ApplyShared {
+    /// The state machine; `None` after it has failed or was closed.
     apply: Mutex<Option<Box<Apply>>>,
-    /// Messages with entries that are on their way to the thread, or being applied there.
-    under_way: AtomicUsize,
+    /// Groups of entries that are queued for the apply thread or being applied by it.
+    in_flight: AtomicUsize,
 }
 
-/// Where entries are handed in.
+/// The sending side of the apply thread's queue.
 pub(crate) struct ApplyQueue {
-    common: Arc<Common>,
+    common: Arc<ApplyShared>,
     work: mpsc::Sender<Work>,
-    /// In KiB.
-    room: Arc<Semaphore>,
-    /// Whether anything may be applied here.
-    may_apply: bool,
+    /// Limits the size of the apply queue: queued Raft entries hold one permit per KiB.
+    permits: Arc<Semaphore>,
+    /// Whether cheap Raft entries may bypass the apply thread; needs a second tokio worker.
+    may_apply_inline: bool,
 }
 
-/// Does what was handed in.
+/// The receiving side of the apply queue, which runs on its own thread.
 pub(crate) struct ApplyThread {
-    common: Arc<Common>,
+    common: Arc<ApplyShared>,
     work: mpsc::Receiver<Work>,
 }
 
-/// Does something to the state, and ends applying if that fails, or panics: the state is unknown then and
-/// must not be used.
-fn act<T>(
+/// Runs `action` on the state machine. After an error or a panic the state is unknown, so `apply`
+/// is left `None` and never used again.
+fn use_or_poison<T>(
     apply: &mut Option<Box<Apply>>,
     action: impl FnOnce(&mut Apply) -> Result<T, StateError>,
 ) -> Result<T, Ended> {
@@ -83,27 +94,26 @@ fn size(entry: &LogEntry) -> usize {
 }
 
 impl ApplyQueue {
-    /// Has committed entries applied, in the order of the calls. There is one caller at a time.
-    ///
-    /// # Errors
-    /// When the apply thread has ended.
+    /// Applies committed entries inline or queues them, in call order. Calls must not overlap.
     pub(crate) async fn apply(&self, entries: Vec<LogEntry>) -> Result<(), Ended> {
-        let Some(entries) = self.apply_here(entries)? else { return Ok(()) };
+        let Some(entries) = self.apply_inline(entries)? else { return Ok(()) };
         let bytes: usize = entries.iter().map(size).sum();
         let size = u32::try_from(bytes >> 10).unwrap_or(u32::MAX).min(QUEUED_KIB);
-        let room = Arc::clone(&self.room).acquire_many_owned(size).await.map_err(|_| Ended)?;
-        self.common.under_way.fetch_add(1, Ordering::AcqRel);
-        self.work.send(Work::Apply(entries, room)).await.map_err(|_| Ended)
+        let permits =
+            Arc::clone(&self.permits).acquire_many_owned(size).await.map_err(|_| Ended)?;
+        self.common.in_flight.fetch_add(1, Ordering::AcqRel);
+        self.work.send(Work::Apply(entries, permits)).await.map_err(|_| Ended)
     }
 
-    /// For work that is not applying.
+    /// A sender for the apply thread's other jobs, such as building or installing a snapshot.
     pub(crate) fn work(&self) -> mpsc::Sender<Work> {
         self.work.clone()
     }
 
-    /// Gives back what is not to be applied here.
-    fn apply_here(&self, entries: Vec<LogEntry>) -> Result<Option<Vec<LogEntry>>, Ended> {
-        if !self.may_apply || self.common.under_way.load(Ordering::Acquire) > 0 {
+    /// Applies Raft entries on the calling task if that is allowed; otherwise returns them, to be
+    /// queued for the apply thread.
+    fn apply_inline(&self, entries: Vec<LogEntry>) -> Result<Option<Vec<LogEntry>>, Ended> {
+        if !self.may_apply_inline || self.common.in_flight.load(Ordering::Acquire) > 0 {
             return Ok(Some(entries));
         }
         #[cfg(test)]
@@ -111,7 +121,7 @@ impl ApplyQueue {
             return Ok(Some(entries));
         }
         let Some(mut apply) = self.common.apply.try_lock() else { return Ok(Some(entries)) };
-        act(&mut apply, |apply| {
+        use_or_poison(&mut apply, |apply| {
             if !apply.is_quick(&entries) {
                 return Ok(Some(entries));
             }
@@ -121,22 +131,18 @@ impl ApplyQueue {
 }
 
 impl ApplyThread {
-    /// Starts the thread; entries are handed to the queue, other work is sent.
-    ///
-    /// # Errors
-    /// When the system refuses another thread.
     pub(crate) fn start(apply: Apply) -> std::io::Result<ApplyQueue> {
         let (work, queue) = mpsc::channel(QUEUE);
         let supervisor = apply.supervisor.clone();
         let apply = Mutex::new(Some(Box::new(apply)));
-        let common = Arc::new(Common { apply, under_way: AtomicUsize::new(0) });
+        let common = Arc::new(ApplyShared { apply, in_flight: AtomicUsize::new(0) });
         let thread = Self { common: Arc::clone(&common), work: queue };
         thread.spawn(&supervisor)?;
-        let may_apply = Handle::current().metrics().num_workers() > 1;
+        let may_apply_inline = Handle::current().metrics().num_workers() > 1;
         #[cfg(test)]
-        let may_apply = may_apply || simulation::runs();
-        let room = Arc::new(Semaphore::new(QUEUED_KIB as usize));
-        Ok(ApplyQueue { common, work, room, may_apply })
+        let may_apply_inline = may_apply_inline || simulation::runs();
+        let permits = Arc::new(Semaphore::new(QUEUED_KIB as usize));
+        Ok(ApplyQueue { common, work, permits, may_apply_inline })
     }
 
     fn spawn(self, supervisor: &Supervisor) -> std::io::Result<()> {
@@ -148,11 +154,11 @@ impl ApplyThread {
         supervisor.thread("apply", Stage::Consensus, move |_| channel_wait::block_on(self.run()))
     }
 
-    /// Runs until all senders are gone.
+    /// Runs the apply thread until every sender of its queue is dropped.
     async fn run(mut self) {
         let _ = self.serve().await;
         let apply = self.common.apply.lock().take();
-        // Senders must learn that their work is not done.
+        // Close the apply queue first, so that senders see that their work will not be done.
         drop(self.work);
         if let Some(apply) = apply {
             apply.shared.stop();
@@ -160,15 +166,16 @@ impl ApplyThread {
         }
     }
 
-    /// Ends early when the state has failed, here or where an entry was applied inline.
+    /// Processes the queue. Returns early if the state machine has failed, on this thread or
+    /// inline.
     async fn serve(&mut self) -> Result<(), Ended> {
-        let mut upkeep = Upkeep::Done;
+        let mut maintenance = Maintenance::Done;
         let mut writes = 0;
         loop {
-            let received = match upkeep {
-                Upkeep::Done => self.work.recv().await.map(Some),
-                Upkeep::More => channel_wait::at_once(&mut self.work),
-                Upkeep::Rest(until) => self.received_until(until).await,
+            let received = match maintenance {
+                Maintenance::Done => self.work.recv().await.map(Some),
+                Maintenance::More => channel_wait::at_once(&mut self.work),
+                Maintenance::Rest(until) => self.received_until(until).await,
             };
             let Some(work) = received else { return Ok(()) };
             let idle = work.is_none();
@@ -176,14 +183,15 @@ impl ApplyThread {
                 self.handle(work)?;
                 writes += 1;
             }
-            if idle || writes >= WRITES_PER_UPKEEP || self.work.is_empty() {
+            if idle || writes >= WRITES_PER_MAINTENANCE || self.work.is_empty() {
                 writes = 0;
-                upkeep = self.with_apply(Apply::maintain)?;
+                maintenance = self.with_apply(Apply::maintain)?;
             }
         }
     }
 
-    /// As [`receive::until`], which holds up the thread.
+    /// Waits for work until `end`, like [`channel_wait::until`], but without blocking in the
+    /// simulation.
     #[cfg_attr(not(test), expect(clippy::unused_async, reason = "the simulation does not block"))]
     async fn received_until(&mut self, end: Instant) -> Option<Option<Work>> {
         #[cfg(test)]
@@ -191,23 +199,23 @@ impl ApplyThread {
             let received = tokio::time::timeout_at(end.into(), self.work.recv()).await;
             return received.map_or(Some(None), |work| work.map(Some));
         }
-        let clock = self.common.apply.lock().as_ref().map(|apply| apply.shared.clock)?;
-        channel_wait::until(&mut self.work, clock, end)
+        self.common.apply.lock().as_ref()?;
+        channel_wait::until(&mut self.work, end)
     }
 
     fn with_apply<T>(
         &self,
         action: impl FnOnce(&mut Apply) -> Result<T, StateError>,
     ) -> Result<T, Ended> {
-        act(&mut self.common.apply.lock(), action)
+        use_or_poison(&mut self.common.apply.lock(), action)
     }
 
     fn handle(&mut self, work: Work) -> Result<(), Ended> {
-        // The waiter may have given up.
+        // Errors of sending a reply are ignored: the requester may have timed out.
         match work {
-            Work::Apply(entries, _room) => {
+            Work::Apply(entries, _permits) => {
                 self.with_apply(|apply| apply.entries(entries))?;
-                self.common.under_way.fetch_sub(1, Ordering::AcqRel);
+                self.common.in_flight.fetch_sub(1, Ordering::AcqRel);
                 Ok(())
             }
             Work::Persist(done) => {
@@ -218,7 +226,7 @@ impl ApplyThread {
                 let _ = reply.send(self.with_apply(Apply::image)?);
                 Ok(())
             }
-            Work::Answer(reply) => {
+            Work::Ping(reply) => {
                 let _ = reply.send(self.with_apply(|_| Ok(()))?);
                 Ok(())
             }

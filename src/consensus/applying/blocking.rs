@@ -1,11 +1,8 @@
-//! Work that may wait for the disk, on the runtime's threads for blocking work.
+//! Runs work that may wait for the disk on tokio's blocking threads.
 
 use std::io;
 
-/// Runs `work` on such a thread.
-///
-/// # Errors
-/// When it panics, or the runtime ends.
+/// Runs `work` with `spawn_blocking`, or inline in the simulation. Fails if `work` panics.
 pub(crate) async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> io::Result<T> {

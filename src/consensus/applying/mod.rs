@@ -1,4 +1,4 @@
-//! Applying committed entries, and answering the clients that wait for them.
+//! Applies committed entries and responds to the clients that wait for them.
 
 pub(crate) mod apply;
 pub(crate) mod apply_thread;

@@ -1,8 +1,8 @@
-//! The state machine as openraft sees it: the queue where entries are handed in to be applied.
+//! openraft's `RaftStateMachine`, implemented on top of the apply queue.
 //!
-//! Entries count as applied for openraft once they are handed in, so that it goes on while they are applied;
-//! the true position is in [`Progress`]. Nothing is lost by that: the log is purged only up to what a
-//! snapshot covers, and a snapshot is made by the apply thread itself.
+//! openraft regards an entry as applied once it is queued, so that it can continue meanwhile; the
+//! real applied index is in [`Progress`]. This is safe because the log is purged only up to a
+//! snapshot, and the apply thread itself builds snapshots.
 //!
 //! [`Progress`]: crate::consensus::status::Progress
 
@@ -14,50 +14,29 @@ use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::type_config::alias::{SnapshotMetaOf, SnapshotOf};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
 use parking_lot::Mutex;
-use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot};
 
-use super::apply::Persist;
-use super::apply_thread::ApplyQueue;
+use super::apply::Durable;
+use super::apply_thread::{ApplyQueue, Work};
 use super::blocking::run_blocking;
 use crate::consensus::members;
 use crate::consensus::propose::proposer::Shared;
 use crate::consensus::raft::log_store::OnDisk;
-use crate::consensus::raft::types::{LogEntry, LogId, StoredMembership, TypeConfig};
-use crate::state::{Image, Received};
+use crate::consensus::raft::types::{LogId, StoredMembership, TypeConfig, position};
+use crate::state::Received;
 use crate::types::ids::{ClusterId, MemberId};
 
 type Meta = SnapshotMetaOf<TypeConfig>;
 
-/// What the apply thread is asked to do.
-pub(crate) enum Work {
-    /// Apply committed entries, which hold room until that is done.
-    Apply(Vec<LogEntry>, OwnedSemaphorePermit),
-    /// Give what makes everything applied so far durable.
-    Persist(oneshot::Sender<Persist>),
-    /// Capture the whole state as it is now.
-    Image(oneshot::Sender<Image>),
-    /// Answer, which shows that the thread is alive.
-    Answer(oneshot::Sender<()>),
-    /// Install the snapshot of another member, and answer when that is done.
-    InstallSnapshot(Box<Received>, oneshot::Sender<()>),
-}
-
-/// What is on disk for good.
-#[derive(Clone, Debug)]
-pub(crate) struct Durable {
-    pub(crate) applied: Option<LogId>,
-    pub(crate) membership: StoredMembership,
-}
-
-/// A state as of one entry, which its metadata names.
+/// openraft's snapshot data: a reference to a state, not a copy of it.
 pub(crate) enum SnapshotHandle {
-    /// In the state machine of this member, where it stays until it is sent.
-    Here,
-    /// From another member, durable and ready to be taken over.
+    /// This member's own state machine, whose contents are captured only when a snapshot is sent.
+    Local,
+    /// A snapshot received from the leader, synced to disk and ready to be installed.
     Received(Box<Received>),
 }
 
-/// Hands in what is committed.
+/// openraft's state machine: passes committed entries to the apply queue.
 pub(crate) struct Applier {
     apply_queue: ApplyQueue,
     shared: Arc<Shared>,
@@ -65,12 +44,10 @@ pub(crate) struct Applier {
     membership: StoredMembership,
     snapshot: Arc<Mutex<Option<Meta>>>,
     log: OnDisk,
-    /// Whose it is.
     owner: (ClusterId, MemberId),
 }
 
 impl Applier {
-    /// The state machine of `owner`, which has applied what `state` says, fed at `apply_queue` with what `log` holds.
     pub(crate) fn new(
         apply_queue: ApplyQueue,
         shared: Arc<Shared>,
@@ -79,8 +56,8 @@ impl Applier {
         owner: (ClusterId, MemberId),
     ) -> Self {
         let Durable { applied, membership } = state;
-        // What is durable is a snapshot: a member whose log was cut before it stopped can be asked for
-        // one right away.
+        // The durable state counts as the current snapshot. A member whose log was purged before a
+        // restart may have to send one immediately.
         let meta = applied.map(|applied| Meta {
             last_log_id: Some(applied),
             last_membership: membership.clone(),
@@ -89,8 +66,7 @@ impl Applier {
         Self { apply_queue, shared, accepted: applied, membership, snapshot, log, owner }
     }
 
-    /// These are the members from now on.
-    fn learn(&mut self, next: StoredMembership) {
+    fn set_membership(&mut self, next: StoredMembership) {
         members::log_changes(self.owner, self.membership.membership(), next.membership());
         self.membership = next;
     }
@@ -98,7 +74,7 @@ impl Applier {
 
 impl RaftStateMachine<TypeConfig> for Applier {
     type SnapshotData = SnapshotHandle;
-    type SnapshotBuilder = Builder;
+    type SnapshotBuilder = SnapshotBuilder;
 
     async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembership)> {
         Ok((self.accepted, self.membership.clone()))
@@ -115,11 +91,14 @@ impl RaftStateMachine<TypeConfig> for Applier {
             match &entry.payload {
                 EntryPayload::Blank => {}
                 EntryPayload::Normal(proposal) => {
-                    requests += proposal.batch().requests.len() as u64;
+                    requests += proposal.backlog();
                     bytes += proposal.len() as u64;
                 }
                 EntryPayload::Membership(membership) => {
-                    self.learn(StoredMembership::new(Some(entry.log_id), membership.clone()));
+                    self.set_membership(StoredMembership::new(
+                        Some(entry.log_id),
+                        membership.clone(),
+                    ));
                 }
             }
             self.accepted = Some(entry.log_id);
@@ -132,25 +111,27 @@ impl RaftStateMachine<TypeConfig> for Applier {
             self.shared.metrics.committed.set(position.cast_signed());
             self.shared.retention.committed(last, bytes);
         }
-        // A quorum of others can commit what our own log does not hold yet. After a crash the state
-        // would be ahead of the log, as if the end of the log had been lost.
+        // A quorum of other members can commit entries that the local log has not synced yet. Wait
+        // for the sync: after a crash, a state ahead of the log would look like a lost end of the
+        // log.
         if let Some(last) = entries.last() {
             self.log.holds(last.log_id.index).await?;
         }
         self.apply_queue.apply(entries).await.map_err(|_| ended())?;
-        // Noted after the entries are on their way: this only makes room for the next proposals.
+        // openraft's responders only free slots in the proposal batcher; clients get their outcomes
+        // when entries are applied.
         for responder in responders {
             responder.send(());
         }
         Ok(())
     }
 
-    async fn get_snapshot_builder(&mut self) -> Builder {
-        Builder { work: self.apply_queue.work(), snapshot: Arc::clone(&self.snapshot) }
+    async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {
+        SnapshotBuilder { work: self.apply_queue.work(), snapshot: Arc::clone(&self.snapshot) }
     }
 
     async fn install_snapshot(&mut self, meta: &Meta, snapshot: SnapshotHandle) -> io::Result<()> {
-        // Our own is here already.
+        // A local snapshot is the current state, so there is nothing to install.
         let SnapshotHandle::Received(received) = snapshot else { return Ok(()) };
         let installing = self.shared.metrics.installing();
         let (done, installed) = oneshot::channel();
@@ -162,7 +143,7 @@ impl RaftStateMachine<TypeConfig> for Applier {
         installed.await.map_err(|_| ended())?;
         drop(installing);
         self.accepted = meta.last_log_id;
-        self.learn(meta.last_membership.clone());
+        self.set_membership(meta.last_membership.clone());
         *self.snapshot.lock() = Some(meta.clone());
         if let Some(last) = meta.last_log_id {
             let position = position(last);
@@ -176,17 +157,17 @@ impl RaftStateMachine<TypeConfig> for Applier {
         &mut self,
     ) -> io::Result<Option<SnapshotOf<TypeConfig, SnapshotHandle>>> {
         let meta = self.snapshot.lock().clone();
-        Ok(meta.map(|meta| SnapshotOf::<TypeConfig, _> { meta, snapshot: SnapshotHandle::Here }))
+        Ok(meta.map(|meta| SnapshotOf::<TypeConfig, _> { meta, snapshot: SnapshotHandle::Local }))
     }
 }
 
-/// Makes snapshots by asking the apply thread.
-pub(crate) struct Builder {
+/// Builds openraft's snapshots by syncing the state that the apply thread has reached.
+pub(crate) struct SnapshotBuilder {
     work: mpsc::Sender<Work>,
     snapshot: Arc<Mutex<Option<Meta>>>,
 }
 
-impl RaftSnapshotBuilder<TypeConfig> for Builder {
+impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
     type SnapshotData = SnapshotHandle;
 
     async fn build_snapshot(&mut self) -> io::Result<SnapshotOf<TypeConfig, SnapshotHandle>> {
@@ -197,20 +178,14 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
         let Durable { applied, membership } = persisted.map_err(io::Error::other)?;
         let meta = Meta { last_log_id: applied, last_membership: membership };
         let mut newest = self.snapshot.lock();
-        // The state of another member may have been taken over meanwhile.
+        // Keep the newer snapshot: one from the leader may have been installed during the sync.
         if newest.as_ref().is_none_or(|newest| newest.last_log_id < meta.last_log_id) {
             *newest = Some(meta.clone());
         }
         drop(newest);
         tracing::info!(applied = applied.map(position), "saved snapshot");
-        Ok(SnapshotOf::<TypeConfig, _> { meta, snapshot: SnapshotHandle::Here })
+        Ok(SnapshotOf::<TypeConfig, _> { meta, snapshot: SnapshotHandle::Local })
     }
-}
-
-/// A log id's place counted from one, as clients and the state machine see it; openraft counts
-/// from zero.
-pub(crate) fn position(log_id: LogId) -> u64 {
-    log_id.index + 1
 }
 
 fn ended() -> io::Error {

@@ -1,81 +1,66 @@
-//! What may be changed, and what can be wrong with it; also as it travels to the leader.
+//! Membership changes and their errors, and how both are encoded for forwarding to the leader.
 
 use crate::proto::peer::{self, change_request};
 use crate::types::ids::MemberId;
 
-/// A change of one member.
+/// A membership change that concerns one member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change {
-    /// A new member.
     Add {
-        /// Where the others will reach it.
         peer_urls: Vec<String>,
-        /// Whether it begins without a vote.
+        /// Whether the new member starts as a non-voting learner.
         is_learner: bool,
     },
-    /// A member leaves for ever.
     Remove(MemberId),
-    /// A member moves.
     Update {
-        /// Who.
         id: MemberId,
-        /// Where the others will reach it.
         peer_urls: Vec<String>,
     },
-    /// A learner gets a vote.
     Promote(MemberId),
-    /// A new member joins without a vote, and takes the place of another once it has caught up.
+    /// Adds a learner that replaces the voter `id` once it has caught up.
     Replace {
-        /// Who leaves then.
         id: MemberId,
-        /// Where the others will reach the new one.
         peer_urls: Vec<String>,
     },
 }
 
-/// Why a change is not made.
+/// Why a membership change was refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ChangeError {
     /// There is no such member, or it was removed.
     #[error("member not found")]
     NotFound,
-    /// The new member's id is taken.
     #[error("member ID already exists")]
     IdExists,
-    /// Another member is reached there.
     #[error("peer URLs already exist")]
     UrlExists,
     /// Too few voters of the new configuration have ever started.
     #[error("not enough started members")]
     NotEnoughStarted,
-    /// Too few voters answer, or have been connected for long enough.
+    /// Too few voters respond, or have been connected long enough, for a membership change.
     #[error("unhealthy cluster")]
     Unhealthy,
-    /// A voter cannot be promoted.
     #[error("can only promote a learner member")]
     NotLearner,
-    /// The learner has too little of the log.
+    /// The learner's log lags too far behind the leader's.
     #[error("can only promote a learner member which is in sync with leader")]
     LearnerNotReady,
-    /// There may be no more learners.
     #[error("too many learners")]
     TooManyLearners,
-    /// Only the place of a voter can be taken.
+    /// Only a voter can be replaced.
     #[error("the member has no vote")]
     NotVoter,
-    /// Nothing was tried: this member does not lead.
     #[error("this member does not lead")]
     NotLeader,
-    /// There was no decision in time; the change may still happen.
+    /// The membership change was not committed in time; it may still take effect.
     #[error("the change was not decided in time")]
     Timeout,
-    /// The member is stopping.
     #[error("the member is stopping")]
     Stopped,
 }
 
-/// The numbers of refusals between members; zero is none.
-const NUMBERS: [ChangeError; 12] = [
+/// Errors in the order of their wire codes, starting at 1; code 0 means success. Append only.
+const ERROR_CODES: [ChangeError; 12] = [
     ChangeError::NotFound,
     ChangeError::IdExists,
     ChangeError::UrlExists,
@@ -90,12 +75,11 @@ const NUMBERS: [ChangeError; 12] = [
     ChangeError::NotVoter,
 ];
 
-/// A change that was made.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Changed {
-    /// The member it was about.
+    /// The member that was added, removed or changed.
     pub id: MemberId,
-    /// The entry that holds it, counted from one.
+    /// The 1-based index of the membership entry.
     pub index: u64,
 }
 
@@ -112,7 +96,6 @@ impl Change {
         peer::ChangeRequest { change: Some(change) }
     }
 
-    /// Reads what another member asks for.
     pub(crate) fn read(message: peer::ChangeRequest) -> Option<Self> {
         use change_request::Change::{Add, Promote, Remove, Replace, Update};
         Some(match message.change? {
@@ -125,24 +108,24 @@ impl Change {
     }
 }
 
-/// The answer to the member that asked.
-pub(crate) fn answer(decided: Result<Changed, ChangeError>) -> peer::ChangeAnswer {
+pub(crate) fn encode_result(decided: Result<Changed, ChangeError>) -> peer::ChangeAnswer {
     match decided {
         Ok(changed) => peer::ChangeAnswer { refusal: 0, id: changed.id.0, index: changed.index },
         Err(error) => {
-            let number = NUMBERS.iter().zip(1..).find(|(known, _)| **known == error);
+            let number = ERROR_CODES.iter().zip(1..).find(|(known, _)| **known == error);
             let refusal = number.map_or(u32::MAX, |(_, number)| number);
             peer::ChangeAnswer { refusal, ..Default::default() }
         }
     }
 }
 
-/// Reads [`answer`]. What a newer version refuses for a reason unknown here is not tried again.
-pub(super) fn read_answer(answer: peer::ChangeAnswer) -> Result<Changed, ChangeError> {
-    match answer.refusal {
-        0 => Ok(Changed { id: MemberId(answer.id), index: answer.index }),
+/// Decodes [`encode_result`]. An unknown code from a newer release becomes a timeout, which is not
+/// retried.
+pub(super) fn decode_result(response: peer::ChangeAnswer) -> Result<Changed, ChangeError> {
+    match response.refusal {
+        0 => Ok(Changed { id: MemberId(response.id), index: response.index }),
         number => {
-            let known = NUMBERS.get(number as usize - 1).copied();
+            let known = ERROR_CODES.get(number as usize - 1).copied();
             Err(known.unwrap_or(ChangeError::Timeout))
         }
     }
@@ -153,7 +136,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn changes_and_answers_travel_whole() {
+    fn changes_and_results_round_trip() {
         let peer_urls = vec!["http://a:1".to_owned()];
         for change in [
             Change::Add { peer_urls: peer_urls.clone(), is_learner: true },
@@ -165,10 +148,10 @@ mod tests {
             assert_eq!(Change::read(change.message()), Some(change));
         }
         assert_eq!(Change::read(peer::ChangeRequest::default()), None);
-        let made = Ok(Changed { id: MemberId(7), index: 9 });
-        assert_eq!(read_answer(answer(made)), made);
-        for error in NUMBERS {
-            assert_eq!(read_answer(answer(Err(error))), Err(error));
+        let already_applied = Ok(Changed { id: MemberId(7), index: 9 });
+        assert_eq!(decode_result(encode_result(already_applied)), already_applied);
+        for error in ERROR_CODES {
+            assert_eq!(decode_result(encode_result(Err(error))), Err(error));
         }
     }
 }

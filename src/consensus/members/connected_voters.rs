@@ -1,8 +1,8 @@
-//! Who is there, found out at the moment a change of members is decided: what a leader has heard before may
-//! be a second old, and a member that died within it would still count.
+//! Probes the voters at the moment a membership change is decided. Heartbeat responses can be a
+//! second old, so a member that has just died would still count as alive.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 
@@ -11,11 +11,12 @@ use super::rules::Voters;
 use crate::consensus::raft::types::{Peer, StoredMembership};
 use crate::types::ids::MemberId;
 
-/// How long a member must have been connected without a break for the quorum to depend on it, as in etcd.
-const STEADY: Duration = Duration::from_secs(5);
+/// How long a member must have been connected without interruption to count towards the quorum for
+/// a membership change, as in etcd.
+const MIN_CONNECTED: Duration = Duration::from_secs(5);
 
 impl Inner {
-    /// What the rules look at, as it is now.
+    /// Probes all voters and returns which of them are started, responsive and steadily connected.
     pub(super) async fn voters(&self, observed: &StoredMembership) -> Voters {
         let all: BTreeSet<MemberId> = observed.voter_ids().map(MemberId).collect();
         let published = self.reader.members();
@@ -23,20 +24,23 @@ impl Inner {
         let named = |id: &MemberId| observed.membership().get_node(&id.0).is_some_and(has_name);
         let has_started = |id: &&MemberId| published.get(**id).is_some() || named(id);
         let started = all.iter().filter(has_started).copied().collect();
-        let asked = join_all(all.iter().map(async |id| (*id, self.is_there(*id).await))).await;
-        let present: BTreeSet<MemberId> =
-            asked.into_iter().filter_map(|(id, is_there)| is_there.then_some(id)).collect();
+        let probed =
+            join_all(all.iter().map(async |id| (*id, self.is_responsive(*id).await))).await;
+        let present: BTreeSet<MemberId> = probed
+            .into_iter()
+            .filter_map(|(id, is_responsive)| is_responsive.then_some(id))
+            .collect();
         let steady = present.iter().filter(|id| self.is_steady(**id)).copied().collect();
         Voters { all, started, present, steady }
     }
 
-    /// Whether a member answers within an election timeout.
-    pub(super) async fn is_there(&self, id: MemberId) -> bool {
+    /// Whether a member responds to a probe within an election timeout.
+    pub(super) async fn is_responsive(&self, id: MemberId) -> bool {
         self.links.responds(id, self.shared.limits.election).await
     }
 
     fn is_steady(&self, id: MemberId) -> bool {
-        let since = self.shared.clock.now().checked_sub(STEADY);
+        let since = Instant::now().checked_sub(MIN_CONNECTED);
         id == self.id || since.is_some_and(|since| self.links.is_connected_since(id, since))
     }
 }

@@ -1,7 +1,8 @@
-//! The leader makes a change: looks at the members, applies the rules, appends the new configuration.
+//! Membership changes on the leader: check the rules, then append the new configuration.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
+use std::time::Instant;
 
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
@@ -14,6 +15,7 @@ use super::{Change, ChangeError, Changed, Inner};
 use crate::consensus::raft::leadership_transfer::hand_over;
 use crate::consensus::raft::progress;
 use crate::consensus::raft::types::{LogId, Membership, Peer, StoredMembership, TypeConfig};
+use crate::types::clock::unix_time;
 use crate::types::ids::MemberId;
 
 type Written =
@@ -51,18 +53,18 @@ impl Inner {
             self.voters(observed).await.may_add(is_learner)?;
         }
         let new = peer(String::new(), peer_urls);
-        let (next, id) = self.with_new(Next::from(observed), new, is_learner)?;
+        let (next, id) = self.with_new(NextMembership::from(observed), new, is_learner)?;
         self.append(observed, next, id).await
     }
 
-    /// The members and a new one.
+    /// Adds `new` to a membership, after checking its ID, its peer URLs and the learner limit.
     pub(super) fn with_new(
         &self,
-        mut next: Next,
+        mut next: NextMembership,
         new: Peer,
         is_learner: bool,
-    ) -> Result<(Next, MemberId), ChangeError> {
-        let now = self.shared.clock.unix().as_secs().cast_signed();
+    ) -> Result<(NextMembership, MemberId), ChangeError> {
+        let now = unix_time().as_secs().cast_signed();
         let id = MemberId::derive(&new.peer_urls, "", Some(now));
         if self.reader.members().is_removed(id) {
             return Err(ChangeError::NotFound);
@@ -86,7 +88,7 @@ impl Inner {
         observed: &StoredMembership,
         id: MemberId,
     ) -> Result<Changed, ChangeError> {
-        let mut next = Next::from(observed);
+        let mut next = NextMembership::from(observed);
         if !next.nodes.contains_key(&id.0) {
             return Err(ChangeError::NotFound);
         }
@@ -98,16 +100,15 @@ impl Inner {
         if next.voters.is_empty() {
             return Err(ChangeError::NotEnoughStarted);
         }
-        self.bow_out(observed, id).await?;
+        self.transfer_before_removal(observed, id).await?;
         self.append(observed, next, id).await
     }
 
-    /// A leader that is to be removed first transfers leadership to another voter, which removes it: the
-    /// cluster does not miss a leader for an election timeout. If the transfer fails it leaves all the same.
-    ///
-    /// # Errors
-    /// [`ChangeError::NotLeader`] when another one leads now.
-    pub(super) async fn bow_out(
+    /// If the member to be removed is this leader, first transfers leadership to another voter,
+    /// which then removes it (Raft thesis, section 4.2.2). This avoids an election timeout without
+    /// a leader. Returns [`ChangeError::NotLeader`] if the transfer succeeds; otherwise the removal
+    /// proceeds here.
+    pub(super) async fn transfer_before_removal(
         &self,
         observed: &StoredMembership,
         leaving: MemberId,
@@ -115,26 +116,28 @@ impl Inner {
         if leaving != self.id {
             return Ok(());
         }
-        self.acquainted(observed).await;
+        self.wait_for_voters(observed).await;
         match hand_over(&self.core, &self.shared, self.id).await {
             true => Err(ChangeError::NotLeader),
             false => Ok(()),
         }
     }
 
-    /// Waits until all voters have answered this leader, for an election timeout after it was elected at the
-    /// longest: who takes over is chosen among those that have.
-    async fn acquainted(&self, observed: &StoredMembership) {
+    /// Waits until all voters have responded to this leader, but no longer than an election timeout
+    /// after its election. The transferee is chosen among the voters that have responded.
+    async fn wait_for_voters(&self, observed: &StoredMembership) {
         let Some(elected) = self.shared.leadership.borrow().since else { return };
         let mut metrics = self.core.metrics();
         loop {
-            let age = self.shared.clock.now().saturating_duration_since(elected);
+            let age = Instant::now().saturating_duration_since(elected);
             let left = self.shared.limits.election.saturating_sub(age);
-            if left.is_zero() || observed.voter_ids().all(|id| self.answers(MemberId(id))) {
+            if left.is_zero()
+                || observed.voter_ids().all(|id| self.responded_recently(MemberId(id)))
+            {
                 return;
             }
             if let Ok(Err(_)) = tokio::time::timeout(left, metrics.changed()).await {
-                // The core is gone: the change itself says so.
+                // openraft has stopped; the membership change itself reports that.
                 return;
             }
         }
@@ -146,7 +149,7 @@ impl Inner {
         id: MemberId,
         peer_urls: &[String],
     ) -> Result<Changed, ChangeError> {
-        let next = Next::from(observed);
+        let next = NextMembership::from(observed);
         let Some(known) = next.nodes.get(&id.0) else { return Err(ChangeError::NotFound) };
         next.check_urls(peer_urls, Some(id))?;
         let moved = Peer { replaces: known.replaces, ..peer(known.name.clone(), peer_urls) };
@@ -154,13 +157,12 @@ impl Inner {
         self.wait_until_decided(observed, id, self.core.change_membership(set, false)).await
     }
 
-    /// Gives a learner a vote.
     pub(super) async fn promote(
         &self,
         observed: &StoredMembership,
         id: MemberId,
     ) -> Result<Changed, ChangeError> {
-        let mut next = Next::from(observed);
+        let mut next = NextMembership::from(observed);
         if !next.nodes.contains_key(&id.0) {
             return Err(ChangeError::NotFound);
         }
@@ -174,14 +176,15 @@ impl Inner {
             return self.exchange(observed, id, old).await;
         }
         if self.rules.strict {
-            let (voters, is_there) = tokio::join!(self.voters(observed), self.is_there(id));
-            voters.may_promote(is_there)?;
+            let (voters, is_responsive) =
+                tokio::join!(self.voters(observed), self.is_responsive(id));
+            voters.may_promote(is_responsive)?;
         }
         next.voters.insert(id.0);
         self.append(observed, next, id).await
     }
 
-    /// How much of the log a member is known to have, in entries.
+    /// The number of log entries that a member is known to have (Raft's `matchIndex`).
     pub(super) fn matched(&self, id: u64) -> u64 {
         let metrics = self.core.metrics();
         let metrics = metrics.borrow_watched();
@@ -191,19 +194,19 @@ impl Inner {
         progress::matched(&metrics, id).map_or(0, |id| id.index + 1)
     }
 
-    /// Whether a member has answered within the last election timeout.
-    pub(super) fn answers(&self, id: MemberId) -> bool {
+    /// Whether a member has responded to the leader within the last election timeout.
+    pub(super) fn responded_recently(&self, id: MemberId) -> bool {
         if id == self.id {
             return true;
         }
         let metrics = self.core.metrics();
-        progress::answers(&metrics.borrow_watched(), id.0, self.shared.limits.election)
+        progress::responded_recently(&metrics.borrow_watched(), id.0, self.shared.limits.election)
     }
 
     pub(super) async fn append(
         &self,
         observed: &StoredMembership,
-        next: Next,
+        next: NextMembership,
         id: MemberId,
     ) -> Result<Changed, ChangeError> {
         let membership = membership(vec![next.voters], next.nodes)?;
@@ -213,9 +216,9 @@ impl Inner {
         self.wait_until_decided(observed, id, written).await
     }
 
-    /// Waits until a change is decided: committed, or held by a quorum of the members before it. The
-    /// second is what etcd waits for, and all there can be when the change itself makes a member
-    /// needed that has not started yet.
+    /// Waits until a membership entry is committed, or stored by a quorum of the previous voters.
+    /// etcd waits for the latter, and nothing more is possible when the new quorum needs a member
+    /// that has not started yet.
     async fn wait_until_decided(
         &self,
         observed: &StoredMembership,
@@ -225,14 +228,14 @@ impl Inner {
         let limit = self.shared.limits.timeout();
         let log_id = tokio::select! {
             written = written => outcome(written)?,
-            held = self.held(observed) => held,
+            held = self.replicated_to_old_quorum(observed) => held,
             () = tokio::time::sleep(limit) => return Err(ChangeError::Timeout),
         };
         Ok(Changed { id, index: log_id.index + 1 })
     }
 
-    /// Waits until a quorum of the voters of `before` has the configuration that follows it.
-    async fn held(&self, before: &StoredMembership) -> LogId {
+    /// Waits until a quorum of the voters of `before` has stored the next membership entry.
+    async fn replicated_to_old_quorum(&self, before: &StoredMembership) -> LogId {
         let mut metrics = self.core.metrics();
         loop {
             let held = {
@@ -249,13 +252,13 @@ impl Inner {
                 }
             }
             if metrics.changed().await.is_err() {
-                // The core is gone: the write itself says so.
+                // openraft has stopped; the pending write reports that.
                 std::future::pending::<()>().await;
             }
         }
     }
 
-    /// Entries a member has on its disk, as far as is known.
+    /// The number of log entries that a member is known to have synced to disk.
     fn durable(&self, id: u64) -> u64 {
         if id != self.id.0 {
             return self.matched(id);
@@ -265,27 +268,27 @@ impl Inner {
     }
 }
 
-/// A member as the log knows it: its addresses sorted, as etcd has them.
+/// Builds the membership record of a member, with its peer URLs sorted as in etcd.
 pub(super) fn peer(name: String, peer_urls: &[String]) -> Peer {
     let mut peer_urls = peer_urls.to_vec();
     peer_urls.sort_unstable();
     Peer { name, peer_urls, replaces: 0 }
 }
 
-/// A configuration in the making.
-pub(super) struct Next {
+/// The membership that a change is about to append.
+pub(super) struct NextMembership {
     pub(super) voters: BTreeSet<u64>,
     pub(super) nodes: BTreeMap<u64, Peer>,
 }
 
-impl From<&StoredMembership> for Next {
+impl From<&StoredMembership> for NextMembership {
     fn from(observed: &StoredMembership) -> Self {
         let nodes = observed.nodes().map(|(id, peer)| (*id, peer.clone()));
         Self { voters: observed.voter_ids().collect(), nodes: nodes.collect() }
     }
 }
 
-impl Next {
+impl NextMembership {
     /// Refuses peer URLs that belong to a member other than `own`.
     fn check_urls(&self, peer_urls: &[String], own: Option<MemberId>) -> Result<(), ChangeError> {
         let mut others = self.nodes.iter().filter(|(id, _)| own.is_none_or(|own| own.0 != **id));
@@ -302,22 +305,23 @@ pub(super) fn membership(
     Membership::new(configs, nodes).map_err(|error| refused("the new configuration", &error))
 }
 
-/// The entry of a change that is committed, or why it is none.
+/// The log ID of a committed membership change, or the reason why it failed.
 pub(super) fn outcome(written: Written) -> Result<LogId, ChangeError> {
     match written {
         Ok(response) => Ok(response.log_id),
-        Err(RaftError::APIError(error)) => Err(why(&error)),
+        Err(RaftError::APIError(error)) => Err(to_change_error(&error)),
         Err(RaftError::Fatal(_)) => Err(ChangeError::Stopped),
     }
 }
 
-/// openraft's refusal as the caller's error.
-fn why(error: &ClientWriteError<TypeConfig>) -> ChangeError {
+/// Maps openraft's error for a membership write to a [`ChangeError`].
+fn to_change_error(error: &ClientWriteError<TypeConfig>) -> ChangeError {
     match error {
         ClientWriteError::ForwardToLeader(_) | ClientWriteError::PreconditionFailed(_) => {
             ChangeError::NotLeader
         }
-        // One before it is not decided yet, or this leader knows too little so far.
+        // An earlier change is still uncommitted, or this leader has not committed an entry in its
+        // term yet.
         ClientWriteError::ChangeMembershipError(
             ChangeMembershipError::InProgress(_) | ChangeMembershipError::UncommittedLeaderLog(_),
         ) => ChangeError::Unhealthy,

@@ -1,10 +1,10 @@
-//! Who has come, moved, got a vote or left, in etcd's words: people and tools look for these lines.
+//! Logs membership changes with etcd's messages, which operators and scripts search for.
 
 use crate::consensus::raft::types::Membership;
 use crate::types::ids::{ClusterId, MemberId};
 
-/// Says how `after` differs from `before`. Every member logs the changes it applies, so that a new one lists
-/// all members.
+/// Logs each member that was added, promoted, updated or removed between `before` and `after`.
+/// Every member logs the changes it applies, so a new member logs all members.
 pub(crate) fn log_changes(
     (cluster, local): (ClusterId, MemberId),
     before: &Membership,

@@ -1,9 +1,9 @@
-//! Changes of who belongs to the cluster: asked for anywhere, checked and made by the leader.
+//! Membership changes: accepted by any member, then checked and appended by the leader.
 //!
-//! A change is one log entry that adds, removes, promotes or renames one member; consecutive
-//! configurations share a quorum, so no second phase is needed (Raft dissertation, 4.1). Only the
-//! replacement of a member, which etcd has not, takes two (`replace.rs`). The rules that refuse a change
-//! are etcd's, and so is the order they are looked at in; who is there is asked for each change (`connected_voters.rs`).
+//! A change is one log entry that adds, removes, promotes or updates one member. Consecutive
+//! configurations then share a quorum, so no joint consensus is needed (Raft thesis, section 4.1).
+//! Only replacing a member, which etcd does not offer, takes two entries (`replace.rs`). The rules
+//! that refuse a change, and their order, are etcd's.
 
 mod change;
 mod connected_voters;
@@ -18,7 +18,7 @@ use std::time::Duration;
 pub use change::{Change, ChangeError};
 pub use rules::Rules;
 
-pub(crate) use change::{Changed, answer};
+pub(crate) use change::{Changed, encode_result};
 pub(crate) use membership_log::log_changes;
 
 use super::node::Core;
@@ -29,10 +29,9 @@ use crate::proto::peer::raft_client::RaftClient;
 use crate::state::Reader;
 use crate::types::ids::MemberId;
 
-/// How long to wait for news before another leader is asked.
-const ASK_AGAIN: Duration = Duration::from_millis(100);
+/// How long to wait for a leader change before the request is sent to the leader again.
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The way to change the members. Clones share one.
 #[derive(Clone)]
 pub struct Changes {
     inner: Arc<Inner>,
@@ -42,12 +41,13 @@ pub(super) struct Inner {
     core: Core,
     shared: Arc<Shared>,
     links: Links,
-    /// The state, which knows the removed and the started members.
+    /// The applied state, which records removed members and those that have published themselves.
     reader: Reader,
     rules: Rules,
     id: MemberId,
-    /// One change at a time: the rules look at what the one before has made.
-    turn: tokio::sync::Mutex<()>,
+    /// Serializes membership changes, so that each is checked against the result of the previous
+    /// one.
+    serial: tokio::sync::Mutex<()>,
 }
 
 impl Changes {
@@ -59,75 +59,73 @@ impl Changes {
         rules: Rules,
     ) -> Self {
         let id = links.identity().member;
-        let turn = tokio::sync::Mutex::new(());
-        let inner = Inner { core, shared, links, reader, rules, id, turn };
+        let serial = tokio::sync::Mutex::new(());
+        let inner = Inner { core, shared, links, reader, rules, id, serial };
         Self { inner: Arc::new(inner) }
     }
 
-    /// Has the leader make a change, and waits until this member knows it.
-    ///
-    /// # Errors
-    /// Why the change is refused, or that no leader answered within the time of a proposal.
+    /// Has the leader make a membership change, and waits until this member has applied it.
     pub async fn change(&self, change: Change) -> Result<MemberId, ChangeError> {
         let limit = self.inner.shared.limits.timeout();
-        match tokio::time::timeout(limit, self.insist(&change)).await {
+        match tokio::time::timeout(limit, self.retry(&change)).await {
             Ok(result) => result,
             Err(_) => Err(ChangeError::Timeout),
         }
     }
 
-    /// Asks the leader, and waits for one if there is none. After a leader that died before it answered, the
-    /// next one is asked: it refuses what the other had made already.
-    async fn insist(&self, change: &Change) -> Result<MemberId, ChangeError> {
+    /// Sends a change to the leader, waiting for an election if needed. If the leader dies before
+    /// it responds, the next leader gets the change, and refuses it if it was already made.
+    async fn retry(&self, change: &Change) -> Result<MemberId, ChangeError> {
         let mut is_repeated = false;
         loop {
             let mut leadership = self.inner.shared.leadership.subscribe();
             let now = *leadership.borrow_and_update();
             let decided = match now.leader {
                 Some(leader) if leader == self.inner.id => Some(self.decide(change).await),
-                Some(leader) => self.ask(leader, change).await,
+                Some(leader) => self.forward(leader, change).await,
                 None => Some(Err(ChangeError::NotLeader)),
             };
             match decided {
                 Some(Ok(changed)) => {
-                    self.inner.follow(changed.index).await;
+                    self.inner.wait_applied(changed.index).await;
                     return Ok(changed.id);
                 }
                 Some(Err(ChangeError::NotLeader)) => {}
                 Some(Err(refusal)) if is_repeated => {
-                    return self.inner.made(change, refusal).await.ok_or(refusal);
+                    return self.inner.already_applied(change, refusal).await.ok_or(refusal);
                 }
                 Some(Err(refusal)) => return Err(refusal),
                 None => is_repeated = true,
             }
-            // A new leader may be there at once; without news the old one is asked again.
-            let _ = tokio::time::timeout(ASK_AGAIN, leadership.changed()).await;
+            // Retry the membership change once the leader changes, or else after the interval.
+            let _ = tokio::time::timeout(RETRY_INTERVAL, leadership.changed()).await;
         }
     }
 
-    /// What the leader says to a change; none if it may have made it and did not answer.
-    async fn ask(&self, leader: MemberId, change: &Change) -> Option<Result<Changed, ChangeError>> {
+    /// Forwards a change to the leader. `None` if there was no response and it may have been made.
+    async fn forward(
+        &self,
+        leader: MemberId,
+        change: &Change,
+    ) -> Option<Result<Changed, ChangeError>> {
         let Some(channel) = self.inner.links.to(leader.0) else {
             return Some(Err(ChangeError::NotLeader));
         };
         let mut client = RaftClient::new(channel);
         match client.change_members(change.message()).await {
-            Ok(answer) => Some(change::read_answer(answer.into_inner())),
+            Ok(encode_result) => Some(change::decode_result(encode_result.into_inner())),
             Err(status) if never_sent(&status) => Some(Err(ChangeError::NotLeader)),
             Err(status) => {
                 let (code, error) = (status.code(), status.message());
-                tracing::warn!(?code, error, "the leader did not answer to a change of members");
+                tracing::warn!(?code, error, "the leader did not respond to a membership change");
                 None
             }
         }
     }
 
-    /// Makes a change as the leader.
-    ///
-    /// # Errors
-    /// Why it is refused; [`ChangeError::NotLeader`] if nothing was tried.
+    /// Makes a membership change as the leader. [`ChangeError::NotLeader`] means nothing was tried.
     pub(crate) async fn decide(&self, change: &Change) -> Result<Changed, ChangeError> {
-        let _turn = self.inner.turn.lock().await;
+        let _serial = self.inner.serial.lock().await;
         if !self.inner.shared.leadership.borrow().is_leader {
             return Err(ChangeError::NotLeader);
         }
@@ -136,23 +134,25 @@ impl Changes {
 }
 
 impl Inner {
-    /// Waits a while until this member has applied an entry. No longer: with the change itself a
-    /// quorum may need a member that has not started.
-    async fn follow(&self, index: u64) {
+    /// Waits up to an election timeout for entry `index` to be applied. It may never commit while
+    /// the new quorum depends on a member that has not started.
+    async fn wait_applied(&self, index: u64) {
         let mut applied = self.shared.progress.watch_applied();
         let reached = applied.wait_for(|(applied, _)| *applied >= index);
         let _ = tokio::time::timeout(self.shared.limits.election, reached).await;
     }
 
-    /// Whom a change was about that was made before it was refused; waits a while until this member knows.
-    async fn made(&self, change: &Change, refusal: ChangeError) -> Option<MemberId> {
+    /// After a retried change was refused, checks whether the first attempt had succeeded, and
+    /// returns the affected member if so. Waits up to an election timeout for that attempt to be
+    /// applied locally.
+    async fn already_applied(&self, change: &Change, refusal: ChangeError) -> Option<MemberId> {
         let mut applied = self.shared.progress.watch_applied();
-        let known = applied.wait_for(|_| self.is_about(change, refusal).is_some());
+        let known = applied.wait_for(|_| self.affected_member(change, refusal).is_some());
         let _ = tokio::time::timeout(self.shared.limits.election, known).await;
-        self.is_about(change, refusal)
+        self.affected_member(change, refusal)
     }
 
-    fn is_about(&self, change: &Change, refusal: ChangeError) -> Option<MemberId> {
+    fn affected_member(&self, change: &Change, refusal: ChangeError) -> Option<MemberId> {
         let known = self.reader.members();
         match change {
             Change::Remove(id) => known.is_removed(*id).then_some(*id),
@@ -162,7 +162,7 @@ impl Inner {
                 let new = leader_changes::peer(String::new(), peer_urls);
                 let observed = self.observed();
                 let mut members = observed.nodes().map(|(id, peer)| (MemberId(*id), peer));
-                // A member that has started was there before.
+                // A member that has published its name and URLs existed before this `member add`.
                 let is_new = |id| known.get(id).is_none();
                 let found = members.find(|(id, it)| it.peer_urls == new.peer_urls && is_new(*id));
                 found.map(|(id, _)| id)

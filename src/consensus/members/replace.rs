@@ -1,52 +1,52 @@
-//! A new member takes the place of an old one.
+//! Replaces a voter with a new member in one step.
 //!
-//! The new one joins as a learner whose record in the membership names the member it replaces, so that later
-//! leaders know. Once it has caught up, its promotion takes it in and the old one out in one step, by joint
-//! consensus (Raft paper, section 6): there is never one voter more to agree with, as between adding and
-//! removing, nor one less, as between removing and adding. Two configurations that differ in two members have
-//! majorities that do not meet; therefore the step is two entries, of which the first needs a majority of
-//! both. The leader after the first writes the second. A leader that is replaced has another one lead before,
-//! who carries it on.
+//! The new member joins as a learner whose membership record names the voter it replaces, so later
+//! leaders know too. Once it has caught up, joint consensus (Raft thesis, section 4.3) promotes it
+//! and removes the old voter together, so the number of voters never changes. This takes two
+//! entries: the joint configuration, which needs a majority of both voter sets, and then the new
+//! one, appended by whoever leads by then. A leader that is being replaced transfers leadership
+//! first.
 //!
-//! Two members cannot share a peer URL. So a dead member whose URL the new one takes leaves at once, in the entry that
-//! adds the learner: that changes one voter, and costs nothing since it was not voting. The learner's record then
-//! names itself, and it is promoted as any learner once it has caught up.
+//! Two members cannot share a peer URL. So a dead voter whose URL is reused is removed at once, in
+//! the entry that adds the learner; that is a single-voter change and loses no working vote. The
+//! learner's record then names itself, and it is promoted normally once it has caught up.
 
 use openraft::EntryPayload;
 use openraft::raft::Precondition;
 
-use super::leader_changes::{Next, membership, outcome, peer};
+use super::leader_changes::{NextMembership, membership, outcome, peer};
 use super::{ChangeError, Changed, Changes, Inner};
 use crate::consensus::raft::types::{Peer, StoredMembership};
 use crate::failpoint::{self, Point};
 use crate::tasks::Stop;
 use crate::types::ids::MemberId;
 
-/// Entries a new member may lack when it takes its place by itself: what is on its way under load.
-const NEAR: u64 = 1_000;
+/// Maximum entries by which a learner may lag when it replaces a voter; allows for entries in
+/// flight.
+const MAX_LAG: u64 = 1_000;
 
 impl Changes {
-    /// Carries replacements on whenever this member leads, until asked to stop.
-    pub(crate) async fn carry_on(self, stop: Stop) {
+    /// Advances pending member replacements whenever this member leads, until `stop`.
+    pub(crate) async fn run_replacements(self, stop: Stop) {
         let pause = self.inner.shared.limits.election;
         loop {
             tokio::select! {
                 () = stop.stopped() => return,
                 () = tokio::time::sleep(pause) => {}
             }
-            if let Err(error) = self.carry().await {
+            if let Err(error) = self.advance_replacement().await {
                 tracing::debug!(%error, "the replacement of a member waits");
             }
         }
     }
 
-    async fn carry(&self) -> Result<(), ChangeError> {
-        let _turn = self.inner.turn.lock().await;
+    async fn advance_replacement(&self) -> Result<(), ChangeError> {
+        let _serial = self.inner.serial.lock().await;
         if !self.inner.shared.leadership.borrow().is_leader {
             return Ok(());
         }
         let observed = self.inner.finished_membership().await?;
-        match self.inner.due(&observed) {
+        match self.inner.ready_learner(&observed) {
             Some(id) => self.inner.promote(&observed, id).await.map(drop),
             None => Ok(()),
         }
@@ -54,7 +54,8 @@ impl Changes {
 }
 
 impl Inner {
-    /// The members, after an exchange of two that another leader has begun is brought to its end.
+    /// Returns the current membership, after completing a joint configuration left by an earlier
+    /// leader.
     pub(super) async fn finished_membership(&self) -> Result<StoredMembership, ChangeError> {
         let observed = self.observed();
         if observed.membership().get_joint_config().len() > 1 {
@@ -64,7 +65,7 @@ impl Inner {
         Ok(observed)
     }
 
-    /// Adds the learner that will take the place of a voter.
+    /// Adds the learner that will replace the voter `old`.
     pub(super) async fn replace(
         &self,
         observed: &StoredMembership,
@@ -84,11 +85,11 @@ impl Inner {
             self.voters(observed).await.may_replace(old)?;
         }
         let new = Peer { replaces: old.0, ..peer(String::new(), peer_urls) };
-        let (next, id) = self.with_new(Next::from(observed), new, true)?;
+        let (next, id) = self.with_new(NextMembership::from(observed), new, true)?;
         self.append(observed, next, id).await
     }
 
-    /// Removes a dead voter, and adds a learner at its URL.
+    /// Removes a dead voter and adds a learner with the same peer URL, in one entry.
     async fn replace_in_place(
         &self,
         observed: &StoredMembership,
@@ -103,11 +104,11 @@ impl Inner {
             voters.may_replace(old)?;
             voters.may_remove(old)?;
         }
-        let mut rest = Next::from(observed);
+        let mut rest = NextMembership::from(observed);
         rest.nodes.remove(&old.0);
         rest.voters.remove(&old.0);
         let (mut next, id) = self.with_new(rest, peer(String::new(), peer_urls), true)?;
-        // A new member must not get the id of the old one, as it would within a second of that one's addition.
+        // Member IDs derive from the peer URLs and the current second, so the two may be equal.
         if id == old {
             return Err(ChangeError::IdExists);
         }
@@ -115,8 +116,8 @@ impl Inner {
         self.append(observed, next, id).await
     }
 
-    /// A learner that can take its place now.
-    fn due(&self, observed: &StoredMembership) -> Option<MemberId> {
+    /// A learner that was added to replace a voter, has caught up, and can be promoted now.
+    fn ready_learner(&self, observed: &StoredMembership) -> Option<MemberId> {
         let learners = observed.membership().learner_ids().map(MemberId);
         let is_in_place = |id: MemberId| {
             observed.membership().get_node(&id.0).is_some_and(|peer| peer.replaces == id.0)
@@ -124,10 +125,10 @@ impl Inner {
         let mut replacing =
             learners.filter(|id| replaced(observed, *id).is_some() || is_in_place(*id));
         let newest = self.matched(self.id.0);
-        replacing.find(|id| self.answers(*id) && self.matched(id.0) + NEAR >= newest)
+        replacing.find(|id| self.responded_recently(*id) && self.matched(id.0) + MAX_LAG >= newest)
     }
 
-    /// Exchanges two voters.
+    /// Promotes the learner `new` and removes the voter `old`, by joint consensus.
     pub(super) async fn exchange(
         &self,
         observed: &StoredMembership,
@@ -135,11 +136,12 @@ impl Inner {
         old: MemberId,
     ) -> Result<Changed, ChangeError> {
         if self.rules.strict {
-            let (voters, is_there) = tokio::join!(self.voters(observed), self.is_there(new));
-            voters.may_exchange(old, is_there)?;
+            let (voters, is_responsive) =
+                tokio::join!(self.voters(observed), self.is_responsive(new));
+            voters.may_exchange(old, is_responsive)?;
         }
-        self.bow_out(observed, old).await?;
-        let Next { voters, nodes } = Next::from(observed);
+        self.transfer_before_removal(observed, old).await?;
+        let NextMembership { voters, nodes } = NextMembership::from(observed);
         let mut after = voters.clone();
         after.remove(&old.0);
         after.insert(new.0);
@@ -154,7 +156,8 @@ impl Inner {
         self.finish(&StoredMembership::new(Some(log_id), joint), new).await
     }
 
-    /// Leaves the older of two configurations, and the members that are only in it.
+    /// Leaves joint consensus: appends the new configuration and drops the voters only in the old
+    /// one.
     async fn finish(
         &self,
         joint: &StoredMembership,
@@ -163,7 +166,7 @@ impl Inner {
         let Some(voters) = joint.membership().get_joint_config().last().cloned() else {
             return Err(ChangeError::Unhealthy);
         };
-        let mut next = Next::from(joint);
+        let mut next = NextMembership::from(joint);
         let leaving = &next.voters - &voters;
         next.nodes.retain(|id, _| !leaving.contains(id));
         next.voters = voters;
@@ -175,7 +178,7 @@ impl Inner {
     }
 }
 
-/// Whom a learner replaces, as long as that one has a vote.
+/// The voter that the learner `new` is to replace, if it is still a voter.
 pub(super) fn replaced(observed: &StoredMembership, new: MemberId) -> Option<MemberId> {
     let old = observed.membership().get_node(&new.0)?.replaces;
     observed.voter_ids().any(|id| id == old).then_some(MemberId(old))

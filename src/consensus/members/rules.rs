@@ -1,43 +1,35 @@
-//! When a change is refused, by what is known of the members.
+//! etcd's rules for refusing a membership change that could cost the quorum.
 
 use std::collections::BTreeSet;
 
 use super::ChangeError;
 use crate::types::ids::MemberId;
 
-/// Rules of the configuration.
 #[derive(Clone, Copy, Debug)]
 pub struct Rules {
-    /// Learners at one time.
     pub max_learners: usize,
-    /// Whether changes are refused that could cost the quorum.
+    /// Whether to refuse changes that could cost the quorum (`--strict-reconfig-check`).
     pub strict: bool,
 }
 
-impl Default for Rules {
-    /// etcd's defaults.
-    fn default() -> Self {
-        Self { max_learners: 1, strict: true }
-    }
-}
-
-/// What the leader knows of the voters.
+/// The leader's view of the voters when it decides a membership change.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Voters {
     pub(super) all: BTreeSet<MemberId>,
-    /// Those that have published their names.
+    /// Voters that have a name, from `--initial-cluster` or because they have published one.
     pub(super) started: BTreeSet<MemberId>,
-    /// Those that answer the leader at this moment, itself included.
+    /// Voters that respond to the leader right now, including the leader.
     pub(super) present: BTreeSet<MemberId>,
-    /// Those of them that have been connected to it for long enough to count on them.
+    /// Responding voters that have been connected to the leader for at least five seconds.
     pub(super) steady: BTreeSet<MemberId>,
 }
 
 impl Voters {
-    /// Whether a member may join. A learner is to get a vote, so that the same is asked for, as in etcd.
+    /// Whether a member may be added. As in etcd, adding a learner also requires a healthy cluster.
     pub(super) fn may_add(&self, is_learner: bool) -> Result<(), ChangeError> {
         let (started, after) = (self.started.len(), self.all.len() + 1);
-        // A single member that gets its second loses the quorum either way until that one starts.
+        // Adding the second member always costs the quorum until that member starts, so it is
+        // allowed.
         let is_second = after == 2;
         let are_enough = started >= quorum(after) || is_second && started == 1;
         if !is_learner && !are_enough {
@@ -46,7 +38,7 @@ impl Voters {
         healthy(is_second || self.steady.len() >= quorum(after))
     }
 
-    /// Whether a voter may leave.
+    /// Whether a member may be removed without costing the quorum.
     pub(super) fn may_remove(&self, id: MemberId) -> Result<(), ChangeError> {
         if !self.all.contains(&id) {
             return Ok(());
@@ -55,23 +47,29 @@ impl Voters {
         if others(&self.started, id) < quorum(after) {
             return Err(ChangeError::NotEnoughStarted);
         }
-        // One that does not answer takes nothing with it: the others are no worse off without it.
+        // Removing an unresponsive voter cannot hurt, so the others need not have been connected
+        // for long.
         let counted = if self.present.contains(&id) { &self.steady } else { &self.present };
         healthy(others(counted, id) >= quorum(after))
     }
 
-    /// Whether a new member may join to replace a voter, which may be dead. The others are to be a quorum without
-    /// the new one; where there are too few for that, all of them are needed.
+    /// Whether a learner may be added to replace the possibly dead voter `old`. The other voters
+    /// must form a quorum by themselves; if they are too few for that, all of them must be
+    /// connected.
     pub(super) fn may_replace(&self, old: MemberId) -> Result<(), ChangeError> {
         self.enough_for_exchange(old)?;
         let needed = quorum(self.all.len()).min(others(&self.all, old));
         healthy(others(&self.steady, old) >= needed)
     }
 
-    /// Whether a new member may take the place of a voter now; `is_there` tells whether it answers.
-    pub(super) fn may_exchange(&self, old: MemberId, is_there: bool) -> Result<(), ChangeError> {
+    /// Whether a learner may replace the voter `old` now. `is_responsive` refers to the learner.
+    pub(super) fn may_exchange(
+        &self,
+        old: MemberId,
+        is_responsive: bool,
+    ) -> Result<(), ChangeError> {
         self.enough_for_exchange(old)?;
-        healthy(others(&self.steady, old) + usize::from(is_there) >= quorum(self.all.len()))
+        healthy(others(&self.steady, old) + usize::from(is_responsive) >= quorum(self.all.len()))
     }
 
     fn enough_for_exchange(&self, old: MemberId) -> Result<(), ChangeError> {
@@ -79,14 +77,14 @@ impl Voters {
         if enough { Ok(()) } else { Err(ChangeError::NotEnoughStarted) }
     }
 
-    /// Whether a learner may become a voter; `is_there` tells whether it answers. It may have been connected for less
-    /// than voters must: it has just shown that it keeps up.
-    pub(super) fn may_promote(&self, is_there: bool) -> Result<(), ChangeError> {
+    /// Whether a learner may be promoted. It must respond, but need not have been connected as long
+    /// as the voters, since it has just caught up.
+    pub(super) fn may_promote(&self, is_responsive: bool) -> Result<(), ChangeError> {
         let after = self.all.len() + 1;
         if self.started.len() + 1 < quorum(after) {
             return Err(ChangeError::NotEnoughStarted);
         }
-        healthy(self.steady.len() + usize::from(is_there) >= quorum(after))
+        healthy(self.steady.len() + usize::from(is_responsive) >= quorum(after))
     }
 }
 
@@ -102,7 +100,7 @@ fn quorum(voters: usize) -> usize {
     voters / 2 + 1
 }
 
-/// Whether a learner has nine tenths of what the leader has, as etcd asks.
+/// Whether a learner has at least 90% of the leader's log, etcd's condition for a promotion.
 pub(super) fn is_ready(learner: u64, leader: u64) -> bool {
     u128::from(learner) * 10 >= u128::from(leader) * 9
 }
@@ -114,7 +112,8 @@ mod tests {
     const UNHEALTHY: Result<(), ChangeError> = Err(ChangeError::Unhealthy);
     const TOO_FEW: Result<(), ChangeError> = Err(ChangeError::NotEnoughStarted);
 
-    /// Those with the lowest ids have started, are there, and have been for long.
+    /// Test voters with IDs 1 to `all`: the first `started` have started, the first `present`
+    /// respond, and the first `steady` have been connected for long enough.
     fn voters(all: u64, started: u64, present: u64, steady: u64) -> Voters {
         let ids = |count| (1..=count).map(MemberId).collect();
         Voters { all: ids(all), started: ids(started), present: ids(present), steady: ids(steady) }

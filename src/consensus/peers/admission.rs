@@ -1,54 +1,94 @@
-//! Who may speak to this member: members of the same cluster, in the same protocol, that were not removed.
-//! Others are refused with the reason, and their messages do not reach consensus.
+//! Admission of peer requests. The caller must have this cluster's ID and protocol version, and
+//! must not have been removed. Other requests are refused with the reason and never reach Raft.
+
+use std::net::IpAddr;
+use std::time::Duration;
 
 use tonic::metadata::MetadataMap;
 use tonic::{Code, Status};
 
-use super::connections::PeerIdentity;
 use crate::state::Reader;
-use crate::telemetry::rate_limited_log::Quiet;
+use crate::telemetry::rate_limited_log::RateLimitedLog;
+use crate::transport::Credentials;
 use crate::types::ids::{ClusterId, MemberId};
 
-/// Metadata of every call: hexadecimal ids, as in etcd's headers.
+/// Headers of every peer request; the IDs are hexadecimal, as in etcd.
 pub(super) const CLUSTER: &str = "x-etcd-cluster-id";
 pub(super) const FROM: &str = "x-server-from";
 pub(super) const TO: &str = "x-raft-to";
-/// The version of what is said; counts up when members of two versions could not understand each
-/// other.
+/// Header with the peer protocol version. Increment [`VERSION`] only for incompatible changes.
 pub(super) const PROTOCOL: &str = "x-etcd-rs-protocol";
 pub(super) const VERSION: &str = "1";
 
-/// The refusal that tells a member it was removed.
+/// The error message by which a member learns that it was removed.
 const REMOVED: &str = "the member has been permanently removed from the cluster";
-/// How refusals of other clusters and protocol versions begin.
+/// Prefixes of the errors for a wrong cluster ID and a wrong protocol version.
 const MISMATCH: &str = "cluster ID mismatch";
 const INCOMPATIBLE: &str = "incompatible version";
-/// How the refusal of a call for another member begins.
-const ELSEWHERE: &str = "to field mismatch";
+/// Prefix of the error for a request that is addressed to another member.
+const WRONG_RECIPIENT: &str = "to field mismatch";
 
-/// Looks at who calls.
+/// The identity and credentials with which this member calls and admits its peers.
 #[derive(Clone)]
-pub(super) struct Guard {
-    identity: PeerIdentity,
-    reader: Reader,
-    quiet: std::sync::Arc<Quiet>,
+pub struct PeerIdentity {
+    /// The cluster ID, sent with every peer request; members of other clusters refuse it.
+    pub cluster: ClusterId,
+    pub member: MemberId,
+    /// TLS credentials for `https` peer URLs.
+    pub credentials: Option<Credentials>,
+    /// The source address of connections to peers (feature gate `SetMemberLocalAddr`).
+    pub local_address: Option<IpAddr>,
+    /// Timeout of an HTTP/2 ping to a peer. Connecting may take twice as long.
+    pub ping_timeout: Duration,
+    /// The peer URLs that a joining member fetched from the cluster. Until its log has a
+    /// membership, only these peers can report that it was removed.
+    pub initial_peers: Vec<(MemberId, Vec<String>)>,
+    /// Dials peers over the simulated network instead of real sockets.
+    #[cfg(test)]
+    pub(crate) dialer: Option<crate::consensus::simulation::SimulatedDialer>,
 }
 
-impl Guard {
+impl PeerIdentity {
+    pub fn new(
+        cluster: ClusterId,
+        member: MemberId,
+        credentials: Option<Credentials>,
+        ping_timeout: Duration,
+    ) -> Self {
+        Self {
+            cluster,
+            member,
+            credentials,
+            ping_timeout,
+            local_address: None,
+            initial_peers: Vec::new(),
+            #[cfg(test)]
+            dialer: None,
+        }
+    }
+}
+
+/// Checks the identity headers of peer requests.
+#[derive(Clone)]
+pub(super) struct Admission {
+    identity: PeerIdentity,
+    reader: Reader,
+    quiet: std::sync::Arc<RateLimitedLog>,
+}
+
+impl Admission {
     pub(super) fn new(identity: PeerIdentity, reader: Reader) -> Self {
         Self { identity, reader, quiet: std::sync::Arc::default() }
     }
 
-    /// The member that calls, if it may.
-    ///
-    /// # Errors
-    /// Sent to the caller, and logged here now and then.
+    /// Returns the ID of the calling member, or the error to send back. Logs refusals,
+    /// rate-limited.
     pub(super) fn admit(&self, metadata: &MetadataMap) -> Result<MemberId, Status> {
         let id = |name| {
             let text = metadata.get(name).and_then(|value| value.to_str().ok())?;
             u64::from_str_radix(text, 16).ok()
         };
-        let Some((cluster, from, to)) = id(CLUSTER).zip(id(FROM)).zip(id(TO)).map(flat) else {
+        let (Some(cluster), Some(from), Some(to)) = (id(CLUSTER), id(FROM), id(TO)) else {
             return Err(Status::failed_precondition(format!(
                 "{INCOMPATIBLE}: not a member's call"
             )));
@@ -61,21 +101,21 @@ impl Guard {
             let got = protocol.unwrap_or("none");
             format!("{INCOMPATIBLE}: caller speaks protocol {got}, this member {VERSION}")
         } else if to != local.0 {
-            format!("{ELSEWHERE}: caller wants {to:x}, this member is {local}")
+            format!("{WRONG_RECIPIENT}: caller wants {to:x}, this member is {local}")
         } else if self.reader.members().is_removed(MemberId(from)) {
             return Err(Status::new(Code::PermissionDenied, REMOVED));
         } else {
             return Ok(MemberId(from));
         };
-        // etcd's words for the first two; operators and start scripts look for them.
-        let said = if cluster != ours {
+        // The first two messages are etcd's; operators and start scripts search for them.
+        let message = if cluster != ours {
             "request cluster ID mismatch"
         } else if to != local.0 {
             "ignored streaming request; ID mismatch"
         } else {
             "request from a peer refused"
         };
-        self.quiet.say(|hidden| {
+        self.quiet.log(|hidden| {
             tracing::warn!(
                 "local-member-id" = %local,
                 "local-member-cluster-id" = %self.identity.cluster,
@@ -83,31 +123,28 @@ impl Guard {
                 "remote-peer-cluster-id" = %ClusterId(cluster),
                 reason = refusal,
                 hidden,
-                "{said}"
+                "{message}"
             );
         });
         Err(Status::failed_precondition(refusal))
     }
 }
 
-fn flat(((a, b), c): ((u64, u64), u64)) -> (u64, u64, u64) {
-    (a, b, c)
-}
-
-/// Whether a member was told that it is no longer one.
-pub(super) fn says_removed(status: &Status) -> bool {
+/// Whether a peer's error says that the calling member was removed from the cluster.
+pub(super) fn is_removed_error(status: &Status) -> bool {
     status.code() == Code::PermissionDenied && status.message() == REMOVED
 }
 
-/// Why a member cannot belong to the other one's cluster as it is, if it was told so; in etcd's words.
-pub(super) fn says_stranger(status: &Status) -> Option<&'static str> {
+/// etcd's text for the reason, if a peer's error reports a wrong cluster ID or protocol version.
+pub(super) fn mismatch_reason(status: &Status) -> Option<&'static str> {
     [MISMATCH, INCOMPATIBLE].into_iter().find(|reason| refuses(status, reason))
 }
 
-/// Whether a member was told that it speaks with another one than it looks for, or with something that is no
-/// peer port at all.
-pub(super) fn says_another(status: &Status) -> bool {
-    status.code() == Code::Unimplemented || refuses(status, MISMATCH) || refuses(status, ELSEWHERE)
+/// Whether an error shows that the address belongs to another member, or is not a peer port at all.
+pub(super) fn is_wrong_peer(status: &Status) -> bool {
+    status.code() == Code::Unimplemented
+        || refuses(status, MISMATCH)
+        || refuses(status, WRONG_RECIPIENT)
 }
 
 fn refuses(status: &Status, reason: &str) -> bool {

@@ -1,5 +1,5 @@
-//! Pauses between attempts to connect to a member, which grow as long as it cannot be reached. Calls to it
-//! are made many times a second; meanwhile they fail at once, and the caller can turn to another member.
+//! Exponential backoff for connecting to a peer. Calls during a pause fail at once, so that the
+//! caller can try another member.
 
 use std::io;
 use std::time::Duration;
@@ -7,59 +7,53 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// The first pause, and the longest.
-const FIRST: Duration = Duration::from_millis(20);
-const LONGEST: Duration = Duration::from_secs(1);
+const MIN_PAUSE: Duration = Duration::from_millis(20);
+const MAX_PAUSE: Duration = Duration::from_secs(1);
 
-/// When a member may be tried again.
 pub(super) struct Backoff {
     longest: Duration,
-    /// None as long as the member is reached.
+    /// The current or last pause between attempts to connect; `None` while the peer is reachable.
     last: Mutex<Option<Pause>>,
 }
 
 struct Pause {
     length: Duration,
     end: Instant,
-    /// Why the member was not reached.
-    why: String,
+    reason: String,
 }
 
 impl Backoff {
-    /// None yet, and never one of more than a tenth of an election timeout: a member that can be reached again is to
-    /// hear of its leader before it stands for election.
+    /// Pauses are capped at a tenth of the election timeout, so that a follower that becomes
+    /// reachable hears from its leader before it campaigns.
     pub(super) fn new(election: Duration) -> Self {
-        Self { longest: (election / 10).clamp(FIRST, LONGEST), last: Mutex::default() }
+        Self { longest: (election / 10).clamp(MIN_PAUSE, MAX_PAUSE), last: Mutex::default() }
     }
 
-    /// Whether the member may be tried now.
-    ///
-    /// # Errors
-    /// During a pause.
-    pub(super) fn over(&self) -> io::Result<()> {
+    /// Fails with the last connection error while the backoff for this peer lasts.
+    pub(super) fn check(&self) -> io::Result<()> {
         match &*self.last.lock() {
-            Some(Pause { length, end, why }) if Instant::now() < *end => {
-                Err(io::Error::other(format!("{why}; not tried again for {length:?}")))
+            Some(Pause { length, end, reason }) if Instant::now() < *end => {
+                Err(io::Error::other(format!("{reason}; not tried again for {length:?}")))
             }
             _ => Ok(()),
         }
     }
 
-    /// The member could not be reached. Returns whether that is news.
-    pub(super) fn begin(&self, why: &str) -> bool {
+    /// Starts the next pause after a failed connection attempt. Returns whether the reason is new.
+    pub(super) fn begin(&self, reason: &str) -> bool {
         let mut last = self.last.lock();
-        let length = last.as_ref().map_or(FIRST, |last| (2 * last.length).min(self.longest));
-        let is_known = last.as_ref().is_some_and(|last| last.why == why);
-        *last = Some(Pause { length, end: Instant::now() + length, why: why.to_owned() });
+        let length = last.as_ref().map_or(MIN_PAUSE, |last| (2 * last.length).min(self.longest));
+        let is_known = last.as_ref().is_some_and(|last| last.reason == reason);
+        *last = Some(Pause { length, end: Instant::now() + length, reason: reason.to_owned() });
         !is_known
     }
 
-    /// Whether the last attempt has failed.
+    /// Whether the last connection attempt failed.
     pub(super) fn has_failed(&self) -> bool {
         self.last.lock().is_some()
     }
 
-    /// The member is there.
+    /// Resets the backoff, because the peer is reachable.
     pub(super) fn end(&self) {
         *self.last.lock() = None;
     }

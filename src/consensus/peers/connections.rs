@@ -1,9 +1,9 @@
-//! The ways to the other members: one connection each, made when first needed, made anew when it
-//! breaks, always to the addresses and with the certificates of that moment.
+//! gRPC channels to the other members. Each connects lazily and reconnects with the peer URLs and
+//! certificates that are current at that time.
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
@@ -13,59 +13,18 @@ use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Channel;
 use tonic::{Request, Status};
 
-use super::admission;
-use super::connector::Place;
+use super::admission::{self, PeerIdentity};
+use super::connector::Connector;
 use super::metrics::PeerMetrics;
 use super::tunnel::Tunnel;
 use crate::consensus::raft::types::{Membership, Peer};
 use crate::tasks::Supervisor;
-use crate::transport::Credentials;
-use crate::types::ids::{ClusterId, MemberId};
+use crate::types::ids::MemberId;
 
-/// What calls to another member go through.
-pub type PeerChannel = InterceptedService<Channel, Introduction>;
+/// A gRPC channel to a peer that adds the identity headers to every request.
+pub type PeerChannel = InterceptedService<Channel, PeerHeaders>;
 
-/// Who we are, and how we reach others.
-#[derive(Clone)]
-pub struct PeerIdentity {
-    /// The cluster; every call says it, and members of another refuse it.
-    pub cluster: ClusterId,
-    /// This member.
-    pub member: MemberId,
-    /// Certificates for `https` addresses.
-    pub credentials: Option<Credentials>,
-    /// Longest time to answer a ping; a connection may take twice as long to make.
-    pub patience: Duration,
-    /// Where the members are that a joining one was told of. Until the log says who belongs to the cluster, it
-    /// hears from them alone whether it still does.
-    pub told: Vec<(MemberId, Vec<String>)>,
-    /// The way to the others where there are no sockets.
-    #[cfg(test)]
-    pub(crate) road: Option<crate::consensus::simulation::SimulatedDialer>,
-}
-
-impl PeerIdentity {
-    /// A member of a cluster, with certificates for `https` addresses if it has some. `patience` is the
-    /// longest time to answer a ping.
-    pub fn new(
-        cluster: ClusterId,
-        member: MemberId,
-        credentials: Option<Credentials>,
-        patience: Duration,
-    ) -> Self {
-        Self {
-            cluster,
-            member,
-            credentials,
-            patience,
-            told: Vec::new(),
-            #[cfg(test)]
-            road: None,
-        }
-    }
-}
-
-/// The ways to all other members. Clones share them.
+/// The channels to all other members. Clones share them.
 #[derive(Clone)]
 pub(crate) struct Links {
     inner: Arc<Inner>,
@@ -76,47 +35,45 @@ struct Inner {
     metrics: PeerMetrics,
     supervisor: Supervisor,
     links: Mutex<HashMap<u64, Link>>,
-    /// Receives every new connection.
-    news: mpsc::UnboundedSender<NewLink>,
-    told: Mutex<Option<mpsc::UnboundedReceiver<NewLink>>>,
+    /// Announces each new peer channel to the task that opens reverse tunnels to peers.
+    new_links: mpsc::UnboundedSender<NewLink>,
+    new_links_receiver: Mutex<Option<mpsc::UnboundedReceiver<NewLink>>>,
 }
 
-/// The way to one member.
 struct Link {
-    place: Arc<Place>,
+    connector: Arc<Connector>,
     channel: PeerChannel,
-    /// A connection of its own for what is large and in no hurry.
+    /// A separate connection for snapshots, so that they do not delay heartbeats.
     bulk: PeerChannel,
-    /// Dropped with the link.
+    /// Dropped with the peer's channels, which ends the task that keeps a tunnel open to the peer.
     _end: oneshot::Sender<()>,
 }
 
 impl Link {
-    fn is_held_since(&self, since: Instant) -> bool {
-        self.place.connected_since().is_some_and(|made| made <= since)
+    fn is_connected_since(&self, since: Instant) -> bool {
+        self.connector.connected_since().is_some_and(|made| made <= since)
     }
 }
 
-/// A link that was made, for the task that keeps a tunnel open on it.
+/// A newly created channel to a peer, for the task that keeps a reverse tunnel open on it.
 pub(super) struct NewLink {
     pub(super) to: MemberId,
     pub(super) channel: PeerChannel,
-    /// Comes to an end with the link.
+    /// Completes when the channels to this peer are dropped.
     pub(super) end: oneshot::Receiver<()>,
 }
 
 impl Links {
-    /// Connections to the members named by the flags, for a member that joins. Connections are made by tasks
-    /// of `supervisor`.
+    /// Creates channels to `identity.initial_peers`, which tasks of `supervisor` dial.
     pub(crate) fn new(
         identity: PeerIdentity,
         metrics: PeerMetrics,
         supervisor: Supervisor,
     ) -> Self {
-        let members = identity.told.clone();
-        let (news, told) = mpsc::unbounded_channel();
-        let (links, told) = (Mutex::default(), Mutex::new(Some(told)));
-        let inner = Inner { identity, metrics, supervisor, links, news, told };
+        let members = identity.initial_peers.clone();
+        let (new_links, receiver) = mpsc::unbounded_channel();
+        let (links, new_links_receiver) = (Mutex::default(), Mutex::new(Some(receiver)));
+        let inner = Inner { identity, metrics, supervisor, links, new_links, new_links_receiver };
         let links = Self { inner: Arc::new(inner) };
         for (id, peer_urls) in members {
             links.add(id.0, &Peer { peer_urls, ..Peer::default() });
@@ -124,18 +81,16 @@ impl Links {
         links
     }
 
-    /// Who we are.
     pub(crate) fn identity(&self) -> &PeerIdentity {
         &self.inner.identity
     }
 
-    /// Where what goes over them is counted.
     pub(super) fn metrics(&self) -> &PeerMetrics {
         &self.inner.metrics
     }
 
-    /// Takes the addresses of a new membership; connections to members that left are closed once they are
-    /// unused. One without members is that of a log that has not begun, and says nothing.
+    /// Updates the peer channels to match a new membership; connections to removed members close
+    /// once unused. An empty membership, as in a new log, is ignored.
     pub(crate) fn learn(&self, membership: &Membership) {
         if membership.nodes().next().is_none() {
             return;
@@ -147,138 +102,136 @@ impl Links {
         }
     }
 
-    /// Takes the addresses of one member.
     pub(crate) fn add(&self, id: u64, peer: &Peer) {
         self.set(&mut self.inner.links.lock(), id, peer);
     }
 
-    /// A connection that is there stays: a member is told to move before it does, and listens at the old place
-    /// until it is restarted.
+    /// Sets a member's peer URLs, but keeps an open connection: after `member update`, the member
+    /// listens at its old URL until it is restarted.
     fn set(&self, links: &mut HashMap<u64, Link>, id: u64, peer: &Peer) {
         if id != self.inner.identity.member.0 {
             let new = || {
                 let Inner { identity, metrics, supervisor, .. } = &*self.inner;
-                let place = Place::new(identity, metrics, supervisor.clone(), MemberId(id));
-                self.link(id, Arc::new(place))
+                let connector = Connector::new(identity, metrics, supervisor.clone(), MemberId(id));
+                self.link(id, Arc::new(connector))
             };
             let link = links.entry(id).or_insert_with(new);
-            link.place.move_to(&peer.peer_urls);
+            link.connector.set_urls(&peer.peer_urls);
         }
     }
 
-    /// Looks for a member anew, at the next of its addresses: another member answers at the last one.
-    pub(super) fn leave(&self, id: MemberId) {
+    /// Reconnects to a member at its next peer URL, because something else listens at the current
+    /// one.
+    pub(super) fn skip_address(&self, id: MemberId) {
         if let Some(link) = self.inner.links.lock().get_mut(&id.0) {
-            link.place.try_next();
-            *link = self.link(id.0, Arc::clone(&link.place));
+            link.connector.try_next();
+            *link = self.link(id.0, Arc::clone(&link.connector));
         }
     }
 
-    /// Calls to a member that go through a tunnel have a connection of their own from now on, if one can be made
-    /// again.
+    /// Switches from a peer's tunnel back to a direct connection, if it can be dialled again.
     pub(super) async fn leave_tunnel(&self, id: MemberId) {
-        let place = self.inner.links.lock().get(&id.0).map(|link| Arc::clone(&link.place));
-        let Some(place) = place else { return };
-        if place.can_leave_tunnel().await
+        let connector = self.inner.links.lock().get(&id.0).map(|link| Arc::clone(&link.connector));
+        let Some(connector) = connector else { return };
+        if connector.can_leave_tunnel().await
             && let Some(link) = self.inner.links.lock().get_mut(&id.0)
-            && Arc::ptr_eq(&link.place, &place)
+            && Arc::ptr_eq(&link.connector, &connector)
         {
-            *link = self.link(id.0, place);
+            *link = self.link(id.0, connector);
         }
     }
 
-    /// A member has opened a tunnel for calls to it.
-    pub(super) fn opened(&self, by: MemberId, tunnel: Tunnel) {
+    /// Stores a tunnel that a peer has opened, for use if that peer cannot be dialled.
+    pub(super) fn offer_tunnel(&self, by: MemberId, tunnel: Tunnel) {
         if let Some(link) = self.inner.links.lock().get(&by.0) {
-            link.place.keep(tunnel);
+            link.connector.keep_tunnel(tunnel);
         }
     }
 
-    /// All links there are and will be; for one caller.
-    pub(super) fn news(&self) -> Option<mpsc::UnboundedReceiver<NewLink>> {
-        self.inner.told.lock().take()
+    /// The receiver of every past and future peer channel. Only the first call returns it.
+    pub(super) fn new_links(&self) -> Option<mpsc::UnboundedReceiver<NewLink>> {
+        self.inner.new_links_receiver.lock().take()
     }
 
-    /// A member has called, so it is there: the next call need not wait for the backoff.
-    pub(super) fn heard(&self, id: MemberId) {
+    /// Ends the backoff for a peer that has just called this member and so is up.
+    pub(super) fn reset_backoff(&self, id: MemberId) {
         if let Some(link) = self.inner.links.lock().get(&id.0) {
-            link.place.heard();
+            link.connector.reset_backoff();
         }
     }
 
-    fn link(&self, id: u64, place: Arc<Place>) -> Link {
-        let introduction = Introduction::new(&self.inner.identity, id);
-        let channel = InterceptedService::new(place.channel(), introduction.clone());
-        let bulk = InterceptedService::new(place.bulk_channel(), introduction);
+    fn link(&self, id: u64, connector: Arc<Connector>) -> Link {
+        let headers = PeerHeaders::new(&self.inner.identity, id);
+        let channel = InterceptedService::new(connector.channel(), headers.clone());
+        let bulk = InterceptedService::new(connector.bulk_channel(), headers);
         let (_end, end) = oneshot::channel();
-        // There is no receiver where no tunnels are kept.
-        let _ = self.inner.news.send(NewLink { to: MemberId(id), channel: channel.clone(), end });
-        Link { place, channel, bulk, _end }
+        // Ignore a send error: the task that keeps reverse tunnels to peers may not be running.
+        let _ =
+            self.inner.new_links.send(NewLink { to: MemberId(id), channel: channel.clone(), end });
+        Link { connector, channel, bulk, _end }
     }
 
-    /// The way to a member, if its addresses are known.
+    /// The channel to a member, if its peer URLs are known.
     pub(crate) fn to(&self, id: u64) -> Option<PeerChannel> {
         self.inner.links.lock().get(&id).map(|link| link.channel.clone())
     }
 
-    /// The ways to all of them.
     pub(crate) fn all(&self) -> Vec<(MemberId, PeerChannel)> {
         let links = self.inner.links.lock();
         links.iter().map(|(id, link)| (MemberId(*id), link.channel.clone())).collect()
     }
 
-    /// The members there is a connection to.
     pub(crate) fn connected(&self) -> Vec<MemberId> {
         let links = self.inner.links.lock();
-        let connected = links.iter().filter(|(_, link)| link.place.connected_since().is_some());
+        let connected = links.iter().filter(|(_, link)| link.connector.connected_since().is_some());
         connected.map(|(id, _)| MemberId(*id)).collect()
     }
 
-    /// Whether there is no connection to a member, and the last attempt to make one has failed.
+    /// Whether there is no connection to a member and the last attempt to connect failed.
     pub(crate) fn is_unreachable(&self, id: MemberId) -> bool {
-        self.inner.links.lock().get(&id.0).is_some_and(|link| link.place.is_unreachable())
+        self.inner.links.lock().get(&id.0).is_some_and(|link| link.connector.is_unreachable())
     }
 
-    /// Whether a member has been connected ever since then, without a break.
+    /// Whether a member has been connected without interruption since `since`.
     pub(crate) fn is_connected_since(&self, id: MemberId, since: Instant) -> bool {
-        self.inner.links.lock().get(&id.0).is_some_and(|link| link.is_held_since(since))
+        self.inner.links.lock().get(&id.0).is_some_and(|link| link.is_connected_since(since))
     }
 
-    /// Whether the leader has been in touch ever since: with this member, or, if it is this one, with others that are
-    /// more than half of all members together with it.
-    pub(crate) fn is_held(&self, leader: MemberId, since: Instant) -> bool {
+    /// Whether this member has been connected to `leader` without interruption since `since`, or,
+    /// if it is the leader, to a majority of all members.
+    pub(crate) fn has_contact_since(&self, leader: MemberId, since: Instant) -> bool {
         if leader != self.inner.identity.member {
             return self.is_connected_since(leader, since);
         }
         let links = self.inner.links.lock();
-        let others = links.values().filter(|link| link.is_held_since(since)).count();
+        let others = links.values().filter(|link| link.is_connected_since(since)).count();
         2 * (others + 1) > links.len() + 1
     }
 
-    /// As [`Self::to`], for what is large.
+    /// The snapshot channel to a member, if its peer URLs are known.
     pub(crate) fn bulk(&self, id: u64) -> Option<PeerChannel> {
         self.inner.links.lock().get(&id).map(|link| link.bulk.clone())
     }
 }
 
-/// Names the calling and the called member in every call.
+/// A tonic interceptor that adds cluster ID, sender, recipient and protocol version to a request.
 #[derive(Clone)]
-pub struct Introduction {
+pub struct PeerHeaders {
     cluster: MetadataValue<Ascii>,
     from: MetadataValue<Ascii>,
     to: MetadataValue<Ascii>,
 }
 
-impl Introduction {
+impl PeerHeaders {
     fn new(identity: &PeerIdentity, to: u64) -> Self {
-        // Hexadecimal digits are always valid there.
+        // Hexadecimal digits are always a valid header value, so the fallback is never used.
         let hex =
             |id: u64| format!("{id:x}").parse().unwrap_or_else(|_| MetadataValue::from_static("0"));
         Self { cluster: hex(identity.cluster.0), from: hex(identity.member.0), to: hex(to) }
     }
 }
 
-impl Interceptor for Introduction {
+impl Interceptor for PeerHeaders {
     fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
         let metadata = request.metadata_mut();
         metadata.insert(admission::CLUSTER, self.cluster.clone());

@@ -1,8 +1,8 @@
-//! Where another member is, and how connections to it come about: to one of its addresses, or else through a tunnel that
-//! it has opened.
+//! Connects to one peer: directly at one of its URLs, or else through a tunnel that it has opened.
 
 use std::future::Future;
 use std::io;
+use std::net::IpAddr;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -16,8 +16,8 @@ use tokio::time::{sleep, timeout};
 use tonic::transport::{Channel, Uri};
 use tower::service_fn;
 
+use super::admission::PeerIdentity;
 use super::backoff::Backoff;
-use super::connections::PeerIdentity;
 use super::counted_stream::Counted;
 use super::metrics::{PeerMetrics, Presence, Traffic};
 use super::tunnel::Tunnel;
@@ -26,35 +26,35 @@ use crate::transport::{Connection, Credentials, dial_with};
 use crate::types::ids::MemberId;
 use crate::types::url::Url;
 
-/// Bytes a member may send ahead on one connection: enough for a fast network far away, little enough
-/// that a heartbeat behind it is not late.
+/// HTTP/2 flow-control windows of peer connections: large enough for a fast long-distance link,
+/// small enough that a heartbeat queued behind a full window is not late.
 pub(super) const CONNECTION_WINDOW: u32 = 4 << 20;
 pub(super) const STREAM_WINDOW: u32 = 1 << 20;
-/// In election timeouts; by default enough for a stream window at 2 Mbit/s.
+/// Ping timeout of the snapshot connection, in election timeouts. With the defaults, a stream
+/// window drains within it at 2 Mbit/s.
 const BULK_PING_TIMEOUT: u32 = 4;
 
-/// Where a member is reached.
-pub(super) struct Place {
-    /// For the next connection.
+pub(super) struct Connector {
+    /// The peer URLs for the next connection attempt.
     urls: Mutex<Vec<String>>,
-    /// The address that answered last.
+    /// Index of the peer URL that connected last.
     current: AtomicUsize,
     credentials: Option<Credentials>,
-    patience: Duration,
+    local_address: Option<IpAddr>,
+    ping_timeout: Duration,
     backoff: Backoff,
     presence: Presence,
     traffic: Traffic,
     supervisor: Supervisor,
-    /// The newest that the member has opened, until it is needed.
+    /// The newest unused tunnel that the peer has opened.
     tunnel: Mutex<Option<Tunnel>>,
-    /// Calls go through one.
+    /// Whether calls to the peer currently go through a tunnel.
     is_tunnelled: AtomicBool,
     #[cfg(test)]
-    road: Option<crate::consensus::simulation::SimulatedDialer>,
+    dialer: Option<crate::consensus::simulation::SimulatedDialer>,
 }
 
-impl Place {
-    /// A member whose addresses are not known yet.
+impl Connector {
     pub(super) fn new(
         identity: &PeerIdentity,
         metrics: &PeerMetrics,
@@ -65,50 +65,51 @@ impl Place {
             urls: Mutex::default(),
             current: AtomicUsize::new(0),
             credentials: identity.credentials.clone(),
-            patience: identity.patience,
-            backoff: Backoff::new(identity.patience),
+            local_address: identity.local_address,
+            ping_timeout: identity.ping_timeout,
+            backoff: Backoff::new(identity.ping_timeout),
             presence: metrics.presence(identity.member, id),
             traffic: metrics.traffic(id),
             supervisor,
             tunnel: Mutex::default(),
             is_tunnelled: AtomicBool::new(false),
             #[cfg(test)]
-            road: identity.road.clone(),
+            dialer: identity.dialer.clone(),
         }
     }
 
-    /// The next connection is made to one of these.
-    pub(super) fn move_to(&self, urls: &[String]) {
+    pub(super) fn set_urls(&self, urls: &[String]) {
         urls.clone_into(&mut self.urls.lock());
     }
 
-    /// The next connection is made to the address after the one that answered last.
+    /// Makes the next connection start with the URL after the one that connected last.
     pub(super) fn try_next(&self) {
         self.current.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// The member is there, and may be tried at once.
-    pub(super) fn heard(&self) {
+    /// Ends the backoff, so that the peer may be dialled again at once.
+    pub(super) fn reset_backoff(&self) {
         self.backoff.end();
     }
 
-    /// Since when there has been a connection all the time.
+    /// Since when the peer has been connected without interruption.
     pub(super) fn connected_since(&self) -> Option<Instant> {
         self.presence.since()
     }
 
-    /// Whether there is no connection, and the last attempt to make one has failed.
+    /// Whether there is no connection to the peer and the last attempt to connect failed.
     pub(super) fn is_unreachable(&self) -> bool {
         self.connected_since().is_none() && self.backoff.has_failed()
     }
 
-    /// Keeps a tunnel for when no connection can be made.
-    pub(super) fn keep(&self, tunnel: Tunnel) {
+    /// Stores a tunnel as the fallback for when the peer cannot be dialled.
+    pub(super) fn keep_tunnel(&self, tunnel: Tunnel) {
         *self.tunnel.lock() = Some(tunnel);
-        self.heard();
+        self.reset_backoff();
     }
 
-    /// Whether calls went through a tunnel and need not any more.
+    /// Whether calls to the peer go through its tunnel although it can be dialled again; if so,
+    /// clears `is_tunnelled`.
     pub(super) async fn can_leave_tunnel(&self) -> bool {
         let can = self.is_tunnelled.load(Ordering::Relaxed) && self.dial_any().await.is_ok();
         if can {
@@ -117,44 +118,45 @@ impl Place {
         can
     }
 
-    /// A channel that connects at its first call and again after every loss.
+    /// A channel that connects at its first call and reconnects after every loss.
     pub(super) fn channel(self: &Arc<Self>) -> Channel {
-        self.channel_with(self.patience)
+        self.channel_with(self.ping_timeout)
     }
 
-    /// The same for snapshots. A ping waits behind a whole window of chunks there, which takes long on a slow link.
+    /// A channel for snapshots, with a longer ping timeout: on a slow link a ping queues behind a
+    /// whole window of chunks.
     pub(super) fn bulk_channel(self: &Arc<Self>) -> Channel {
-        self.channel_with(BULK_PING_TIMEOUT * self.patience)
+        self.channel_with(BULK_PING_TIMEOUT * self.ping_timeout)
     }
 
-    fn channel_with(self: &Arc<Self>, ping_timeout: Duration) -> Channel {
-        let patience = self.patience;
-        let place = Arc::clone(self);
-        let connector = service_fn(move |_: Uri| {
-            let connected = Arc::clone(&place).connect_in_task();
+    fn channel_with(self: &Arc<Self>, keepalive_timeout: Duration) -> Channel {
+        let ping_timeout = self.ping_timeout;
+        let connector = Arc::clone(self);
+        let service = service_fn(move |_: Uri| {
+            let connected = Arc::clone(&connector).connect_in_task();
             async move { connected.await.map(TokioIo::new) }
         });
-        // A peer that vanished without a word is noticed by its silence.
+        // HTTP/2 pings detect a peer that has vanished without closing the connection.
         Channel::builder(Uri::from_static("http://peer"))
             .executor(RepollExecutor)
             .initial_stream_window_size(STREAM_WINDOW)
             .initial_connection_window_size(CONNECTION_WINDOW)
-            .http2_keep_alive_interval(patience)
-            .keep_alive_timeout(ping_timeout)
+            .http2_keep_alive_interval(ping_timeout)
+            .keep_alive_timeout(keepalive_timeout)
             .keep_alive_while_idle(true)
-            .connect_with_connector_lazy(connector)
+            .connect_with_connector_lazy(service)
     }
 
-    /// Connects in a task of its own. A channel goes on with a connection only while a call waits for it, and
-    /// where a handshake takes longer than calls have patience, none would ever be made.
+    /// Connects in a separate task. tonic drives a connection attempt only while a call waits for
+    /// it, so a handshake slower than the call timeout would never finish.
     pub(super) async fn connect_in_task(self: Arc<Self>) -> io::Result<Counted> {
-        self.backoff.over()?;
+        self.backoff.check()?;
         let (made, connection) = oneshot::channel();
         let stop = self.supervisor.stop_token(Stage::Consensus);
         self.supervisor.clone().spawn("dial", Stage::Consensus, async move {
             tokio::select! {
                 () = stop.stopped() => {}
-                // Dropped with the channel if that is not wanted any more.
+                // Nobody awaits the connection if the gRPC channel was dropped meanwhile.
                 connected = self.connect() => drop(made.send(connected)),
             }
         });
@@ -166,27 +168,28 @@ impl Place {
         let made = tokio::select! {
             biased;
             made = &mut dialled => made,
-            // A firewall that drops what comes does not even refuse.
-            () = sleep(self.patience / 2) => match self.enter_tunnel("no answer yet").await {
+            // A firewall that drops packets makes the dial hang, so try the tunnel after half the
+            // timeout.
+            () = sleep(self.ping_timeout / 2) => match self.enter_tunnel("no response yet").await {
                 Some(tunnel) => return Ok(tunnel),
                 None => dialled.await,
             },
         };
-        let why = match made {
+        let reason = match made {
             Ok(connection) => return Ok(self.connected(connection)),
-            Err(why) => why,
+            Err(reason) => reason,
         };
-        if let Some(tunnel) = self.enter_tunnel(&why).await {
+        if let Some(tunnel) = self.enter_tunnel(&reason).await {
             return Ok(tunnel);
         }
-        if self.backoff.begin(&why) {
+        if self.backoff.begin(&reason) {
             tracing::warn!(
                 "peer-id" = self.presence.remote(),
-                error = why,
+                error = reason,
                 "cannot reach a member"
             );
         }
-        Err(io::Error::other(why))
+        Err(io::Error::other(reason))
     }
 
     fn connected(&self, connection: Connection) -> Counted {
@@ -194,23 +197,24 @@ impl Place {
         Counted::new(connection, self.traffic.clone(), self.presence.connected())
     }
 
-    /// A connection inside one that the member has made, if it has and still answers there.
-    async fn enter_tunnel(&self, why: &str) -> Option<Counted> {
+    /// Uses the tunnel that the peer has opened as the connection, if there is one and it still
+    /// responds.
+    async fn enter_tunnel(&self, reason: &str) -> Option<Counted> {
         let tunnel = self.tunnel.lock().take()?;
-        let tunnel = timeout(self.patience, tunnel.enter()).await.ok()?.ok()?;
+        let tunnel = timeout(self.ping_timeout, tunnel.enter()).await.ok()?.ok()?;
         tracing::warn!(
             "peer-id" = self.presence.remote(),
-            error = why,
+            error = reason,
             "cannot connect to a member, which can connect to this one: calls to it go through its connection"
         );
         self.is_tunnelled.store(true, Ordering::Relaxed);
         Some(self.connected(Box::new(tunnel)))
     }
 
-    /// A connection to the first address that answers, from the last one that did on.
+    /// Dials the peer URLs in turn, starting with the one that connected last.
     async fn dial_any(&self) -> Result<Connection, String> {
         let first = self.current.load(Ordering::Relaxed);
-        // Addresses are checked before they become part of a membership.
+        // Peer URLs are validated before they enter the membership, so none is skipped here.
         let urls =
             self.urls.lock().iter().filter_map(|url| Url::parse(url).ok()).collect::<Vec<_>>();
         let mut failures = Vec::new();
@@ -230,12 +234,12 @@ impl Place {
 
     async fn dial(&self, url: &Url) -> Result<Connection, String> {
         #[cfg(test)]
-        if let Some(road) = &self.road {
-            return road.dial(url, self.patience).await;
+        if let Some(dialer) = &self.dialer {
+            return dialer.dial(url, self.ping_timeout).await;
         }
-        let dialled = dial_with(url, self.credentials.as_ref());
-        // TCP and TLS 1.2 take three round trips, where a call takes one.
-        let limit = 2 * self.patience;
+        let dialled = dial_with(url, self.credentials.as_ref(), self.local_address);
+        // Double the ping timeout: TCP and TLS 1.2 take three round trips, a ping only one.
+        let limit = 2 * self.ping_timeout;
         match timeout(limit, dialled).await {
             Ok(result) => result.map_err(|error| error.to_string()),
             Err(_) => Err(format!("dial {url}: no connection within {limit:?}")),
@@ -243,7 +247,7 @@ impl Place {
     }
 }
 
-/// Runs what belongs to a connection.
+/// A hyper executor that runs the tasks of a peer connection under [`Repoll`].
 #[derive(Clone)]
 pub(super) struct RepollExecutor;
 

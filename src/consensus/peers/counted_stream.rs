@@ -1,4 +1,4 @@
-//! A connection to another member that counts what goes over it, and that it is there.
+//! A peer connection that counts its bytes and marks the peer as active while it is open.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -9,7 +9,6 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use super::metrics::{Connected, Traffic};
 use crate::transport::{Connection, forward_ends};
 
-/// The connection.
 pub(super) struct Counted {
     inner: Connection,
     traffic: Traffic,
@@ -17,7 +16,6 @@ pub(super) struct Counted {
 }
 
 impl Counted {
-    /// Counts as `traffic` what goes over `inner`; `connected` says that it is there.
     pub(super) fn new(inner: Connection, traffic: Traffic, connected: Connected) -> Self {
         Self { inner, traffic, _connected: connected }
     }

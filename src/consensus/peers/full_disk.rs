@@ -1,7 +1,8 @@
-//! Append streams of a follower whose log waits for disk space.
+//! Flow control for the append streams of a follower whose WAL waits for disk space.
 //!
-//! Entries are held back in the stream, so that they do not pile up in memory and go on as soon as there is space. If
-//! none comes, the stream fails: a leader does not purge entries that are in flight, and would fill its own disk.
+//! Entries stay in the stream, so that they do not pile up in memory and resume as soon as there is
+//! space. If none appears, the stream fails: a leader does not purge entries that are in flight,
+//! and would fill its own disk.
 
 use std::future::ready;
 use std::time::Duration;
@@ -13,10 +14,10 @@ use tonic::Status;
 use crate::proto::peer::AppendRequest;
 use crate::storage::disk_space::Space;
 
-/// How long a stream waits for space. After that the leader pauses between its attempts.
+/// How long an append stream waits for disk space before it fails and the leader backs off.
 const STALL_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Holds back requests with entries while the log is stalled; heartbeats have their own streams.
+/// Holds back appends while the WAL waits for disk space; heartbeats have their own streams.
 pub(super) fn hold_entries<S>(
     requests: S,
     space: &Space,
@@ -30,7 +31,8 @@ where
         let stalls = (has_entries && *stalls.borrow()).then(|| stalls.clone());
         async move {
             if let Some(mut stalls) = stalls {
-                // Longer than the responses wait, so that the leader sees an error and not an orderly end.
+                // Wait for disk space longer than `fail_when_stalled` does, so that the leader sees
+                // its error and not a clean end of the append stream.
                 let resumed = timeout(2 * STALL_TIMEOUT, stalls.wait_for(|stalled| !stalled));
                 resumed.await.map(drop).map_err(|_| no_space())?;
             }
@@ -39,7 +41,7 @@ where
     })
 }
 
-/// Ends `responses` with an error once the log has been stalled for too long.
+/// Ends a stream of append responses with an error once the WAL has lacked disk space too long.
 pub(super) fn fail_when_stalled<S, T>(
     responses: S,
     space: &Space,
@@ -56,7 +58,8 @@ where
         }
         std::future::pending().await
     };
-    // `None` marks the end of the responses, which `select` alone would wait beyond.
+    // `None` marks the end of the responses; `select` alone would keep waiting for the timer
+    // stream.
     let responses = responses.map(Some).chain(futures::stream::iter([None]));
     futures::stream::select(responses, futures::stream::once(overdue))
         .scan((), |(), response| ready(response))

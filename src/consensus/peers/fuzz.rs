@@ -1,4 +1,4 @@
-//! The decoders of what other members say, for hostile bytes.
+//! Fuzz entry points for the decoders of peer messages.
 
 use openraft::EntryPayload;
 use openraft::raft::{
@@ -16,17 +16,17 @@ use crate::proto::internal::{ProposalBatch, Request};
 use crate::proto::peer;
 use crate::types::fuzz::Seed;
 
-/// Entries and heartbeats: a decoded message encodes to the same bytes.
+/// Decodes an append request; whatever decodes must survive a round trip.
 pub(crate) fn append(bytes: &[u8]) {
     let Ok(message) = peer::AppendRequest::decode(bytes) else { return };
     if let Ok(request) = wire::to_append(message) {
-        let said = wire::from_append(&request);
-        let again = wire::to_append(said.clone()).map(|again| wire::from_append(&again));
-        assert_eq!(again.ok(), Some(said));
+        let encoded = wire::from_append(&request);
+        let again = wire::to_append(encoded.clone()).map(|again| wire::from_append(&again));
+        assert_eq!(again.ok(), Some(encoded));
     }
 }
 
-/// Everything else members say: what reads is written the same.
+/// Fuzzes the decoders of peer messages other than append requests, checking round trips.
 pub(crate) fn message(bytes: &[u8]) {
     appended(bytes);
     votes(bytes);
@@ -35,8 +35,8 @@ pub(crate) fn message(bytes: &[u8]) {
 }
 
 fn appended(bytes: &[u8]) {
-    let answer = peer::AppendAnswer::decode(bytes).ok();
-    if let Some(result) = answer.and_then(|answer| wire::to_appended(answer).ok()) {
+    let response = peer::AppendAnswer::decode(bytes).ok();
+    if let Some(result) = response.and_then(|response| wire::to_appended(response).ok()) {
         assert_eq!(wire::to_appended(wire::from_appended(&result)).ok(), Some(result));
     }
 }
@@ -47,9 +47,12 @@ fn votes(bytes: &[u8]) {
         let again = wire::to_vote_request(&wire::from_vote_request(&request));
         assert_eq!(again.ok(), Some(request));
     }
-    let answer = peer::VoteAnswer::decode(bytes).ok();
-    if let Some(answer) = answer.and_then(|answer| wire::to_vote_answer(&answer).ok()) {
-        assert_eq!(wire::to_vote_answer(&wire::from_vote_answer(&answer)).ok(), Some(answer));
+    let response = peer::VoteAnswer::decode(bytes).ok();
+    if let Some(response) = response.and_then(|response| wire::to_vote_response(&response).ok()) {
+        assert_eq!(
+            wire::to_vote_response(&wire::from_vote_response(&response)).ok(),
+            Some(response)
+        );
     }
 }
 
@@ -59,24 +62,29 @@ fn transfers(bytes: &[u8]) {
         let again = wire::to_transfer(&wire::from_transfer(&request));
         assert_eq!(again.ok(), Some(request));
     }
-    let asked = TransferLeaderRequest::<TypeConfig>::new(Vote::new_committed(4, 2), 7, None);
-    let answer = peer::TransferAnswer::decode(bytes).ok();
-    if let Some(answer) = answer.and_then(|answer| wire::to_transferred(&answer, &asked).ok()) {
-        let again = wire::to_transferred(&wire::from_transferred(answer.clone()), &asked);
-        assert_eq!(again.ok(), Some(answer));
+    let sent = TransferLeaderRequest::<TypeConfig>::new(Vote::new_committed(4, 2), 7, None);
+    let response = peer::TransferAnswer::decode(bytes).ok();
+    if let Some(response) =
+        response.and_then(|response| wire::to_transferred(&response, &sent).ok())
+    {
+        let again = wire::to_transferred(&wire::from_transferred(response.clone()), &sent);
+        assert_eq!(again.ok(), Some(response));
     }
 }
 
-/// What comes for the leader, and pieces of states.
+/// Decodes forwarded requests, snapshot chunks and the lease and hash responses.
 fn requests(bytes: &[u8]) {
+    if let Ok(request) = peer::ForwardRequest::decode(bytes) {
+        let _ = Proposal::read(request.record);
+    }
     if let Ok(request) = peer::ProposeRequest::decode(bytes) {
         let _ = Proposal::read(request.record);
     }
     if let Ok(request) = peer::ChangeRequest::decode(bytes) {
         let _ = Change::read(request);
     }
-    if let Ok(piece) = peer::SnapshotPiece::decode(bytes)
-        && let Some(peer::snapshot_piece::Part::Head(head)) = piece.part
+    if let Ok(chunk) = peer::SnapshotPiece::decode(bytes)
+        && let Some(peer::snapshot_piece::Part::Head(head)) = chunk.part
     {
         let _ = wire::to_vote(head.vote);
     }
@@ -119,7 +127,7 @@ pub(crate) fn seeds() -> Vec<Seed> {
         other("conflict", conflict.encode_to_vec()),
         other("matched", wire::from_appended(&Ok(Some(id(6)))).encode_to_vec()),
         other("vote", wire::from_vote_request(&vote).encode_to_vec()),
-        other("voted", wire::from_vote_answer(&voted).encode_to_vec()),
+        other("voted", wire::from_vote_response(&voted).encode_to_vec()),
         other("transfer", wire::from_transfer(&transfer).encode_to_vec()),
         other("transferred", wire::from_transferred(Err(behind)).encode_to_vec()),
         other("snapshot_head", head.encode_to_vec()),

@@ -1,23 +1,25 @@
-//! Finds a member that has lost log entries it had acknowledged: its data was deleted, or put back from an older copy.
+//! Detects a follower that has lost log entries it had acknowledged, because its data directory was
+//! deleted or restored from an older copy.
 //!
-//! Raft is safe only while members keep what they acknowledge, so such a member must be replaced. It cannot know by
-//! itself. The leader tells it how far it had acknowledged, and both ends take a conflict below that mark for the loss.
+//! Raft is safe only while members keep what they acknowledge, so such a member must be replaced.
+//! It cannot notice the loss by itself. The leader therefore sends the acknowledged index with each
+//! append, and both sides treat a conflict at or below that index as data loss.
 
 use std::collections::HashMap;
 
 use openraft::raft::{StreamAppendError, StreamAppendResult};
 use parking_lot::Mutex;
 
-use crate::consensus::applying::state_machine::position;
-use crate::consensus::raft::types::TypeConfig;
+use crate::consensus::raft::types::{TypeConfig, position};
 use crate::types::ids::MemberId;
 
-/// The newest entry, counted from one, that each member has acknowledged to this leader in its current term.
+/// The highest 1-based index that each follower has acknowledged to this leader in its current
+/// term.
 #[derive(Default)]
 pub(super) struct Acknowledged(Mutex<(u64, HashMap<MemberId, u64>)>);
 
 impl Acknowledged {
-    /// Zero if the member has acknowledged nothing in `term`.
+    /// The highest index that `member` has acknowledged in `term`; 0 if none.
     pub(super) fn get(&self, term: u64, member: MemberId) -> u64 {
         let (current, entries) = &*self.0.lock();
         entries.get(&member).copied().filter(|_| *current == term).unwrap_or_default()
@@ -36,13 +38,13 @@ impl Acknowledged {
     }
 }
 
-/// Whether `response` says that an entry is missing which was `acknowledged` before the request was sent. Another leader
-/// may have cut the log since, but then the response names its higher vote instead.
+/// Whether `response` reports a conflict at an entry that was `acknowledged` before the request was
+/// sent. If a newer leader had truncated the log, the response would carry its higher vote instead.
 pub(super) fn is_reverted(response: &StreamAppendResult<TypeConfig>, acknowledged: u64) -> bool {
     matches!(response, Err(StreamAppendError::Conflict(at)) if position(*at) <= acknowledged)
 }
 
-/// What has happened to the member, and the remedy.
+/// The error message for a member that has lost data, including the remedy.
 pub(super) fn describe(member: MemberId, acknowledged: u64) -> String {
     format!(
         "member {member} has lost data: it had acknowledged the log up to entry {acknowledged}, and no longer has \

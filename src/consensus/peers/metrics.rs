@@ -1,4 +1,4 @@
-//! What goes between members, counted under etcd's names. A member appears when it is first heard of.
+//! Peer network metrics, under etcd's names. A peer's series appear when they are first used.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -10,10 +10,8 @@ use crate::state::membership::Members;
 use crate::telemetry::metrics::{
     HistogramVec, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Registry, buckets,
 };
-use crate::types::clock::Clock;
 use crate::types::ids::MemberId;
 
-/// What is counted of the other members.
 #[derive(Clone, Debug)]
 pub(crate) struct PeerMetrics {
     sent: IntCounterVec,
@@ -25,14 +23,11 @@ pub(crate) struct PeerMetrics {
     known: IntGaugeVec,
     disconnected: IntCounterVec,
     statistics: Arc<Mutex<RaftStatistics>>,
-    /// Whole states that are sent.
     pub(super) sending: Transfers,
-    /// Whole states that are received.
     pub(super) receiving: Transfers,
 }
 
 impl PeerMetrics {
-    /// Registers everything with `registry`.
     pub(crate) fn new(registry: &Registry) -> Self {
         let counter = |name, help, label| registry.counter_vec(name, help, &[label]);
         Self {
@@ -44,7 +39,7 @@ impl PeerMetrics {
             ),
             sent_failures: counter(
                 "etcd_network_peer_sent_failures_total",
-                "Messages to members that were not answered.",
+                "Messages to peers that were lost or timed out.",
                 "To",
             ),
             received_failures: counter(
@@ -54,7 +49,7 @@ impl PeerMetrics {
             ),
             round_trip: registry.histogram_vec(
                 "etcd_network_peer_round_trip_time_seconds",
-                "Time from a question to a member to its answer.",
+                "Round-trip time of probes to peers.",
                 buckets::round_trip(),
                 &["To"],
             ),
@@ -79,7 +74,7 @@ impl PeerMetrics {
         }
     }
 
-    /// Shows who belongs to the cluster, this member included, and who no longer does.
+    /// Sets `etcd_network_known_peers` to 1 for every current member and to 0 for removed ones.
     pub(crate) fn known(&self, local: MemberId, members: &Members) {
         let present = members.present().map(|member| (member, 1));
         for (member, known) in present.chain(members.removed().map(|member| (member, 0))) {
@@ -87,8 +82,8 @@ impl PeerMetrics {
         }
     }
 
-    /// What goes to and comes from a member: on connections to it every byte, on its own connections
-    /// the messages, since only those say who sends them.
+    /// The byte counters of one peer. Outgoing connections count every byte; incoming ones count
+    /// only message sizes, because only a request identifies its sender.
     pub(super) fn traffic(&self, member: MemberId) -> Traffic {
         let labels = [member.to_string()];
         Traffic {
@@ -97,44 +92,42 @@ impl PeerMetrics {
         }
     }
 
-    /// A single message of so many bytes came from a member.
-    pub(super) fn heard(&self, from: MemberId, bytes: usize) {
+    pub(super) fn message_received(&self, from: MemberId, bytes: usize) {
         self.received.with_label_values(&[&from.to_string()]).inc_by(bytes as u64);
     }
 
-    /// A message to a member was lost, or was not answered in time.
-    pub(super) fn not_sent(&self, to: MemberId) {
+    /// Counts a message to a peer that was lost or timed out.
+    pub(super) fn send_failed(&self, to: MemberId) {
         self.statistics.lock().peers.entry(to).or_default().failures += 1;
         self.sent_failures.with_label_values(&[&to.to_string()]).inc();
     }
 
-    /// A message of a member made no sense.
-    pub(super) fn not_received(&self, from: MemberId) {
+    /// Counts a malformed message from a peer.
+    pub(super) fn receive_failed(&self, from: MemberId) {
         self.received_failures.with_label_values(&[&from.to_string()]).inc();
     }
 
-    /// A member answered after this time.
-    pub(super) fn answered(&self, to: MemberId, took: Duration) {
+    /// Records the round-trip time of a probe.
+    pub(super) fn round_trip_took(&self, to: MemberId, took: Duration) {
         self.statistics.lock().peers.entry(to).or_default().latency.add(took);
         self.round_trip.with_label_values(&[&to.to_string()]).observe(took.as_secs_f64());
     }
 
-    /// Entries were sent to a member.
+    /// Counts an append request with entries sent to a peer.
     pub(super) fn append_sent(&self, to: MemberId) {
         self.statistics.lock().peers.entry(to).or_default().appends_sent += 1;
     }
 
-    /// Entries came from a leader.
+    /// Counts an append request with entries received from a leader.
     pub(super) fn append_received(&self) {
         self.statistics.lock().appends_received += 1;
     }
 
-    /// What was counted beside the metrics.
     pub(crate) fn statistics(&self) -> RaftStatistics {
         self.statistics.lock().clone()
     }
 
-    /// Counts the connections of `local` to `remote`.
+    /// Creates the tracker of connections from `local` to `remote`.
     pub(super) fn presence(&self, local: MemberId, remote: MemberId) -> Presence {
         let labels = [local.to_string(), remote.to_string()];
         let active = self.active.with_label_values(&labels);
@@ -147,7 +140,7 @@ impl PeerMetrics {
     }
 }
 
-/// Bytes that go to and come from one member.
+/// Counters of the bytes sent to and received from one peer.
 #[derive(Clone, Debug)]
 pub(super) struct Traffic {
     sent: IntCounter,
@@ -155,18 +148,16 @@ pub(super) struct Traffic {
 }
 
 impl Traffic {
-    /// So many went there.
     pub(super) fn sent(&self, bytes: usize) {
         self.sent.inc_by(bytes as u64);
     }
 
-    /// So many came from there.
     pub(super) fn received(&self, bytes: usize) {
         self.received.inc_by(bytes as u64);
     }
 }
 
-/// Whether a member is connected: it is as long as any connection to it is there. Clones share it.
+/// Tracks whether a peer is active, which it is while any connection to it is open.
 #[derive(Clone, Debug)]
 pub(super) struct Presence {
     contact: Arc<Mutex<Contact>>,
@@ -175,37 +166,34 @@ pub(super) struct Presence {
     labels: Arc<[String; 2]>,
 }
 
-/// The connections to a member.
 #[derive(Debug, Default)]
 struct Contact {
     connections: usize,
-    /// Since when there has been any; none as long as there is none.
+    /// Since when at least one connection has been open; `None` while there is none.
     since: Option<Instant>,
 }
 
-/// One connection that is there; gone when dropped.
+/// Marks one connection to a peer as open until dropped.
 #[derive(Debug)]
 pub(super) struct Connected(Presence);
 
 impl Presence {
-    /// One more connection is there.
     pub(super) fn connected(&self) -> Connected {
         let mut contact = self.contact.lock();
         contact.connections += 1;
         if contact.since.is_none() {
-            contact.since = Some(Clock.now());
+            contact.since = Some(Instant::now());
             self.active.set(1);
             tracing::info!("peer-id" = self.remote(), "peer became active");
         }
         Connected(self.clone())
     }
 
-    /// Since when any connection has been there all the time.
+    /// Since when the peer has been connected without interruption.
     pub(super) fn since(&self) -> Option<Instant> {
         self.contact.lock().since
     }
 
-    /// The id of the member they lead to.
     pub(super) fn remote(&self) -> &str {
         let [_, remote] = &*self.labels;
         remote
@@ -228,7 +216,7 @@ impl Drop for Connected {
     }
 }
 
-/// Whole states on their way in one direction.
+/// Metrics of snapshot transfers in one direction.
 #[derive(Clone, Debug)]
 pub(super) struct Transfers {
     running: IntGaugeVec,
@@ -237,7 +225,7 @@ pub(super) struct Transfers {
     seconds: HistogramVec,
 }
 
-/// One transfer; it failed unless it is said to have succeeded.
+/// A snapshot transfer in progress. Counts as failed if dropped before [`Self::succeeded`].
 pub(super) struct Transferring<'a> {
     transfers: &'a Transfers,
     member: String,
@@ -245,23 +233,23 @@ pub(super) struct Transferring<'a> {
 }
 
 impl Transfers {
-    fn new(registry: &Registry, way: &str, label: &str) -> Self {
-        let name = |what: &str| format!("etcd_network_snapshot_{way}_{what}");
-        let help = |what: &str| format!("Whole states, by member: {what}.");
+    fn new(registry: &Registry, direction: &str, label: &str) -> Self {
+        let name = |what: &str| format!("etcd_network_snapshot_{direction}_{what}");
+        let help = |what: &str| format!("Snapshots, by peer: {what}.");
         Self {
-            running: registry.gauge_vec(&name("inflights_total"), &help("under way"), &[label]),
-            succeeded: registry.counter_vec(&name("success"), &help("arrived"), &[label]),
-            failed: registry.counter_vec(&name("failures"), &help("broken off"), &[label]),
+            running: registry.gauge_vec(&name("inflights_total"), &help("in flight"), &[label]),
+            succeeded: registry.counter_vec(&name("success"), &help("transferred"), &[label]),
+            failed: registry.counter_vec(&name("failures"), &help("failed"), &[label]),
             seconds: registry.histogram_vec(
                 &name("total_duration_seconds"),
-                &help("time until they had arrived"),
+                &help("duration of the transfer"),
                 buckets::defrag(),
                 &[label],
             ),
         }
     }
 
-    /// A transfer begins; it ends with the value.
+    /// Counts a snapshot transfer as in flight until the guard is dropped.
     pub(super) fn begin(&self, member: MemberId) -> Transferring<'_> {
         let member = member.to_string();
         self.running.with_label_values(&[&member]).inc();
@@ -270,7 +258,6 @@ impl Transfers {
 }
 
 impl Transferring<'_> {
-    /// It arrived after this time.
     pub(super) fn succeeded(mut self, took: Duration) {
         self.succeeded = true;
         let labels = [self.member.as_str()];
@@ -296,51 +283,51 @@ mod tests {
     const ONE: MemberId = MemberId(0xa);
     const TWO: MemberId = MemberId(0xb);
 
-    fn shows(registry: &Registry, line: &str) -> bool {
+    fn has_line(registry: &Registry, line: &str) -> bool {
         registry.render().lines().any(|shown| shown == line)
     }
 
     #[test]
-    fn a_member_shows_once_it_is_heard_of() {
+    fn peer_series_appear_on_first_use() {
         let registry = Registry::new();
         let metrics = PeerMetrics::new(&registry);
         assert_eq!(registry.render(), "");
         metrics.traffic(TWO).sent(7);
-        metrics.not_received(TWO);
-        assert!(shows(&registry, "etcd_network_peer_sent_bytes_total{To=\"b\"} 7"));
-        assert!(shows(&registry, "etcd_network_peer_received_failures_total{From=\"b\"} 1"));
+        metrics.receive_failed(TWO);
+        assert!(has_line(&registry, "etcd_network_peer_sent_bytes_total{To=\"b\"} 7"));
+        assert!(has_line(&registry, "etcd_network_peer_received_failures_total{From=\"b\"} 1"));
         assert!(!registry.render().contains("round_trip"));
-        metrics.answered(TWO, Duration::from_micros(150));
+        metrics.round_trip_took(TWO, Duration::from_micros(150));
         let bucket = "etcd_network_peer_round_trip_time_seconds_bucket{To=\"b\",le=\"0.0002\"} 1";
-        assert!(shows(&registry, bucket), "{}", registry.render());
+        assert!(has_line(&registry, bucket), "{}", registry.render());
     }
 
     #[test]
-    fn a_member_is_there_as_long_as_any_connection_is() {
+    fn a_peer_is_active_while_any_connection_is_open() {
         let registry = Registry::new();
         let presence = PeerMetrics::new(&registry).presence(ONE, TWO);
         let active =
             |now: u32| format!("etcd_network_active_peers{{Local=\"a\",Remote=\"b\"}} {now}");
         let (first, second) = (presence.connected(), presence.connected());
         drop(first);
-        assert!(shows(&registry, &active(1)));
+        assert!(has_line(&registry, &active(1)));
         assert!(!registry.render().contains("disconnected"));
         drop(second);
-        assert!(shows(&registry, &active(0)));
+        assert!(has_line(&registry, &active(0)));
         let lost = "etcd_network_disconnected_peers_total{Local=\"a\",Remote=\"b\"} 1";
-        assert!(shows(&registry, lost));
+        assert!(has_line(&registry, lost));
     }
 
     #[test]
-    fn a_transfer_has_failed_unless_it_is_said_to_have_arrived() {
+    fn a_dropped_snapshot_transfer_counts_as_failed() {
         let registry = Registry::new();
         let metrics = PeerMetrics::new(&registry);
         let first = metrics.sending.begin(TWO);
-        assert!(shows(&registry, "etcd_network_snapshot_send_inflights_total{To=\"b\"} 1"));
+        assert!(has_line(&registry, "etcd_network_snapshot_send_inflights_total{To=\"b\"} 1"));
         drop(first);
         metrics.sending.begin(TWO).succeeded(Duration::from_secs(1));
-        assert!(shows(&registry, "etcd_network_snapshot_send_inflights_total{To=\"b\"} 0"));
-        assert!(shows(&registry, "etcd_network_snapshot_send_failures{To=\"b\"} 1"));
-        assert!(shows(&registry, "etcd_network_snapshot_send_success{To=\"b\"} 1"));
+        assert!(has_line(&registry, "etcd_network_snapshot_send_inflights_total{To=\"b\"} 0"));
+        assert!(has_line(&registry, "etcd_network_snapshot_send_failures{To=\"b\"} 1"));
+        assert!(has_line(&registry, "etcd_network_snapshot_send_success{To=\"b\"} 1"));
     }
 }

@@ -1,10 +1,11 @@
-//! Members among themselves: ways to the others, what is said on them, and who may say it.
+//! The peer protocol: connections to other members, Raft messages, snapshots and admission.
 
 mod admission;
 mod backoff;
 mod connections;
 mod connector;
 mod counted_stream;
+mod forwarded;
 mod full_disk;
 #[cfg(any(test, fuzzing))]
 pub(crate) mod fuzz;
@@ -21,12 +22,13 @@ mod term_queries;
 mod tunnel;
 mod wire;
 
+pub use admission::PeerIdentity;
 pub(crate) use connections::Links;
-pub use connections::{PeerChannel, PeerIdentity};
+pub use connections::PeerChannel;
 pub(crate) use metrics::PeerMetrics;
 pub(crate) use network::Network;
 pub use removal::Removal;
 pub(crate) use service::Host;
 pub use service::PeerService;
 pub use statistics::{PeerStatistics, RaftStatistics};
-pub(crate) use term_queries::Terms;
+pub(crate) use term_queries::TermPoller;

@@ -1,7 +1,7 @@
-//! How openraft reaches another member.
+//! openraft's network interface over gRPC.
 //!
-//! Openraft makes one of these for each purpose: log, heartbeats, votes, snapshots. All of them go
-//! through the one connection of the target, but for snapshots, which have their own.
+//! openraft creates a separate client for replication, heartbeats, votes and snapshots. They all
+//! share one connection to the peer, except for snapshots, which have their own.
 
 use std::future::Future;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -22,57 +22,62 @@ use openraft::{AnyError, OptionalSend};
 use tokio::sync::{mpsc, oneshot};
 use tonic::{Response, Status};
 
-use super::admission::{says_removed, says_stranger};
+use super::admission::{is_removed_error, mismatch_reason};
 use super::connections::{Links, PeerChannel};
 use super::log_reversion::{self, Acknowledged};
 use super::removal::Removal;
 use super::wire::{self, Malformed};
-use crate::consensus::applying::state_machine::{SnapshotHandle, Work, position};
+use crate::consensus::applying::apply_thread::Work;
+use crate::consensus::applying::state_machine::SnapshotHandle;
 use crate::consensus::propose::proposer::Shared;
-use crate::consensus::raft::types::{Peer, TypeConfig, Vote};
+use crate::consensus::raft::types::{Peer, TypeConfig, Vote, position};
 use crate::proto::peer::raft_client::RaftClient;
 use crate::proto::peer::{AppendRequest, VoteAnswer};
-use crate::telemetry::rate_limited_log::Quiet;
+use crate::state::Reader;
+use crate::telemetry::rate_limited_log::RateLimitedLog;
+use crate::types::clock::unix_time;
 use crate::types::ids::{MemberId, RequestIds};
 
 pub(super) type Failed = RPCError<TypeConfig>;
 type Appended = Result<StreamAppendResult<TypeConfig>, Failed>;
 
-/// Pauses between attempts to reach a member that does not answer.
+/// Bounds of openraft's backoff for an unreachable peer.
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
 const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 
-/// Makes the ways to other members.
 #[derive(Clone)]
 pub(crate) struct Network {
     pub(crate) links: Links,
-    /// Set when another member answers that this one was removed.
+    /// Set when a peer responds that this member was removed.
     pub(super) removal: Removal,
-    /// The way to the state, which is sent to members that lack too much.
+    /// The apply thread's queue, through which the state is captured for a snapshot to send.
     pub(super) work: mpsc::Sender<Work>,
     pub(super) shared: Arc<Shared>,
-    /// Numbers of transfers, different from those of earlier runs.
+    /// Keeps compactions from deleting the records of a snapshot that is being sent.
+    pub(super) reader: Reader,
+    /// Generates snapshot transfer IDs that differ from those of earlier runs.
     transfers: Arc<RequestIds>,
-    quiet: Arc<Quiet>,
+    quiet: Arc<RateLimitedLog>,
     acknowledged: Arc<Acknowledged>,
     longer_log: Arc<AtomicBool>,
 }
 
 impl Network {
-    /// Ways through `links`; states that are sent come from the apply thread behind `work`.
     pub(crate) fn new(
         links: Links,
         removal: Removal,
         work: mpsc::Sender<Work>,
         shared: Arc<Shared>,
+        reader: Reader,
     ) -> Self {
-        let started = shared.clock.unix().as_millis() as u64;
+        let started = unix_time().as_millis() as u64;
         let transfers = Arc::new(RequestIds::new(links.identity().member, started));
         let (quiet, acknowledged, longer_log) = Default::default();
-        Self { links, removal, work, shared, transfers, quiet, acknowledged, longer_log }
+        Self { links, removal, work, shared, reader, transfers, quiet, acknowledged, longer_log }
     }
 
-    /// Whether a voter has refused this member with a longer log than its own, since [`Self::forget_longer_log`].
+    /// Whether a voter with a longer log has refused this member's candidacy since
+    /// [`Self::forget_longer_log`].
     pub(crate) fn has_seen_longer_log(&self) -> bool {
         self.longer_log.load(Ordering::Relaxed)
     }
@@ -85,16 +90,16 @@ impl Network {
         self.transfers.next_id()
     }
 
-    /// A member refused a call or did not get it. What that says of this member is heeded, or logged now and
-    /// then for the operator.
-    pub(super) fn not_taken(&self, by: MemberId, status: &Status) {
-        self.links.metrics().not_sent(by);
-        if says_removed(status) {
-            self.removal.heard();
+    /// Handles a failed peer call: counts it, notes a removal of this member, and logs a cluster ID
+    /// or version mismatch (rate-limited).
+    pub(super) fn call_failed(&self, by: MemberId, status: &Status) {
+        self.links.metrics().send_failed(by);
+        if is_removed_error(status) {
+            self.removal.set();
         }
-        if let Some(error) = says_stranger(status) {
+        if let Some(error) = mismatch_reason(status) {
             let identity = self.links.identity();
-            self.quiet.say(|hidden| {
+            self.quiet.log(|hidden| {
                 tracing::warn!(
                     "local-member-id" = %identity.member,
                     "remote-peer-id" = %by,
@@ -110,23 +115,22 @@ impl Network {
 }
 
 impl RaftNetworkFactory<TypeConfig> for Network {
-    type Network = ToPeer;
+    type Network = PeerClient;
 
-    async fn new_client(&mut self, target: u64, node: &Peer) -> ToPeer {
+    async fn new_client(&mut self, target: u64, node: &Peer) -> PeerClient {
         self.links.add(target, node);
         let local = self.links.identity().member.0;
-        ToPeer { network: self.clone(), local, target }
+        PeerClient { network: self.clone(), local, target }
     }
 }
 
-/// The way to one member.
-pub(crate) struct ToPeer {
+pub(crate) struct PeerClient {
     pub(super) network: Network,
     local: u64,
     target: u64,
 }
 
-impl ToPeer {
+impl PeerClient {
     fn client(&self) -> Result<RaftClient<PeerChannel>, Failed> {
         let channel = self.network.links.to(self.target).ok_or_else(|| self.unknown())?;
         Ok(RaftClient::new(channel))
@@ -140,46 +144,48 @@ impl ToPeer {
         self.unreachable("it is no member any more, or its addresses are not known yet")
     }
 
-    pub(super) fn unreachable(&self, why: impl std::fmt::Display) -> Failed {
+    pub(super) fn unreachable(&self, reason: impl std::fmt::Display) -> Failed {
         let target = self.target;
-        Unreachable::new(&AnyError::error(format!("member {target:x}: {why}"))).into()
+        Unreachable::new(&AnyError::error(format!("member {target:x}: {reason}"))).into()
     }
 
-    /// What a call that failed means.
+    /// Records a failed call and converts its status to openraft's error.
     pub(super) fn failed(&self, status: &Status) -> Failed {
-        self.network.not_taken(self.target(), status);
+        self.network.call_failed(self.target(), status);
         self.unreachable(format_args!("{:?}: {}", status.code(), status.message()))
     }
 
-    /// No answer came in time.
-    fn late(&self, action: RPCTypes, timeout: Duration) -> Failed {
-        self.network.links.metrics().not_sent(self.target());
+    /// Records a timed-out call and returns openraft's timeout error.
+    fn timed_out(&self, action: RPCTypes, timeout: Duration) -> Failed {
+        self.network.links.metrics().send_failed(self.target());
         Timeout { action, id: self.local, target: self.target, timeout }.into()
     }
 
     pub(super) fn malformed(&self, error: &Malformed) -> Failed {
-        self.network.links.metrics().not_received(self.target());
+        self.network.links.metrics().receive_failed(self.target());
         self.unreachable(error)
     }
 
-    /// The answer to either kind of vote.
+    /// Awaits the response to a vote or pre-vote request, and notes whether the voter has a longer
+    /// log.
     async fn voted(
         &self,
         request: &VoteRequest<TypeConfig>,
         option: &RPCOption,
-        asked: impl Future<Output = Result<Response<VoteAnswer>, Status>>,
+        call: impl Future<Output = Result<Response<VoteAnswer>, Status>>,
     ) -> Result<VoteResponse<TypeConfig>, Failed> {
-        let answer = self.within(RPCTypes::Vote, option.soft_ttl(), asked).await?;
+        let reply = self.within(RPCTypes::Vote, option.soft_ttl(), call).await?;
         let response =
-            wire::to_vote_answer(answer.get_ref()).map_err(|error| self.malformed(&error))?;
+            wire::to_vote_response(reply.get_ref()).map_err(|error| self.malformed(&error))?;
         if response.last_log_id > request.last_log_id {
             self.network.longer_log.store(true, Ordering::Relaxed);
         }
         Ok(response)
     }
 
-    /// Records what the member acknowledges in `term`. One that has lost what it had `acknowledged` counts as unreachable:
-    /// it is no part of a quorum, and openraft must not see a log go back.
+    /// Records the index that the follower acknowledges in `term`. A follower that has lost
+    /// `acknowledged` entries is reported as unreachable: it must not count towards a quorum, and
+    /// openraft must not see a log shrink.
     fn check_appended(
         &self,
         response: StreamAppendResult<TypeConfig>,
@@ -192,13 +198,12 @@ impl ToPeer {
             let error = log_reversion::describe(self.target(), acknowledged);
             self.network
                 .quiet
-                .say(|hidden| tracing::error!(error, hidden, "a member has lost data"));
+                .log(|hidden| tracing::error!(error, hidden, "a member has lost data"));
             return Err(self.unreachable(error));
         }
         Ok(response)
     }
 
-    /// Waits for an answer for so long.
     async fn within<T>(
         &self,
         action: RPCTypes,
@@ -206,16 +211,17 @@ impl ToPeer {
         call: impl Future<Output = Result<T, Status>>,
     ) -> Result<T, Failed> {
         match tokio::time::timeout(limit, call).await {
-            Ok(answer) => answer.map_err(|status| self.failed(&status)),
-            Err(_) => Err(self.late(action, limit)),
+            Ok(reply) => reply.map_err(|status| self.failed(&status)),
+            Err(_) => Err(self.timed_out(action, limit)),
         }
     }
 }
 
-/// A stream, and the session it ends with: when that is dropped. The HTTP/2 library goes on reading the
-/// requests of a stream whose answers are no longer awaited, until the other end resets it, and openraft's
-/// next session shares where it stands with this one: entries taken meanwhile would never be acknowledged,
-/// nor sent again before there are newer ones.
+/// Wraps `input` so that it ends when the returned session handle is dropped.
+///
+/// hyper keeps reading a request stream after its responses are dropped, until the peer resets it.
+/// openraft's next replication session shares its position with the old stream, so entries read
+/// meanwhile would be neither acknowledged nor resent until newer ones arrive.
 fn bound<S>(input: S) -> (oneshot::Sender<()>, impl Stream<Item = S::Item> + Unpin)
 where
     S: Stream + Unpin,
@@ -224,7 +230,7 @@ where
     (session, input.take_until(over))
 }
 
-impl ToPeer {
+impl PeerClient {
     async fn begin_append<S>(&self, input: S) -> Result<BoxStream<'_, Appended>, Failed>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
@@ -232,14 +238,16 @@ impl ToPeer {
         let mut client = self.client()?;
         let (session, input) = bound(input);
         let (shared, target) = (Arc::clone(&self.network.shared), self.target());
-        // The leader's term, and what the member had acknowledged in it before this stream.
+        // The leader's term, and the log index that the follower had acknowledged in that term
+        // before this replication stream began.
         let began = Arc::new(OnceLock::new());
         let (first, all) = (Arc::clone(&began), Arc::clone(&self.network.acknowledged));
         let requests = input.map(move |request| {
             let term = request.vote.leader_id.term;
             let (_, acknowledged) = *first.get_or_init(|| (term, all.get(term, target)));
             if let Some(committed) = request.leader_commit {
-                // Noted before it can be acknowledged to a client: reads depend on it.
+                // Publish the commit index before a follower can acknowledge the entry to a client;
+                // linearizable reads depend on that order.
                 shared.progress.commit(position(committed), 0);
             }
             if !request.entries.is_empty() {
@@ -248,19 +256,19 @@ impl ToPeer {
             AppendRequest { acknowledged, ..wire::from_append(&request) }
         });
         let call = client.append(requests);
-        let patience = self.network.links.identity().patience;
-        let answers = self.within(RPCTypes::AppendEntries, patience, call).await?.into_inner();
-        let answers = answers.map(move |answer| {
+        let ping_timeout = self.network.links.identity().ping_timeout;
+        let replies = self.within(RPCTypes::AppendEntries, ping_timeout, call).await?.into_inner();
+        let replies = replies.map(move |reply| {
             let _bound = &session;
-            let answer = answer.map_err(|status| self.failed(&status))?;
-            let response = wire::to_appended(answer).map_err(|error| self.malformed(&error))?;
+            let reply = reply.map_err(|status| self.failed(&status))?;
+            let response = wire::to_appended(reply).map_err(|error| self.malformed(&error))?;
             self.check_appended(response, began.get().copied().unwrap_or_default())
         });
-        Ok(answers.boxed())
+        Ok(replies.boxed())
     }
 }
 
-impl RaftNetworkV2<TypeConfig> for ToPeer {
+impl RaftNetworkV2<TypeConfig> for PeerClient {
     type SnapshotData = SnapshotHandle;
 
     async fn append_entries(
@@ -269,13 +277,13 @@ impl RaftNetworkV2<TypeConfig> for ToPeer {
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<TypeConfig>, Failed> {
         let request = stream::iter([request]);
-        let answer = self.stream_append(request, option).await?.next().await;
-        let answer = answer.ok_or_else(|| self.unreachable("no answer to an append"))??;
-        Ok(AppendEntriesResponse::from(answer))
+        let reply = self.stream_append(request, option).await?.next().await;
+        let reply = reply.ok_or_else(|| self.unreachable("no response to an append"))??;
+        Ok(AppendEntriesResponse::from(reply))
     }
 
-    /// One stream of requests and one of answers. The first request may come late, and so may any
-    /// answer: that the other end is alive, the connection itself looks after.
+    /// Replicates over one bidirectional gRPC stream. Single messages have no timeout, since HTTP/2
+    /// pings detect a dead peer.
     fn stream_append<'s, S>(
         &'s mut self,
         input: S,
@@ -287,7 +295,8 @@ impl RaftNetworkV2<TypeConfig> for ToPeer {
         Box::pin(async move {
             let begun = self.begin_append(input).await;
             if begun.is_err() {
-                // Openraft begins anew at once, and its own pauses count only where a request was read.
+                // Pause after failing to open a replication stream: openraft retries at once, and
+                // backs off only after one of its requests was read.
                 tokio::time::sleep(FIRST_PAUSE).await;
             }
             begun
@@ -300,8 +309,8 @@ impl RaftNetworkV2<TypeConfig> for ToPeer {
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, Failed> {
         let mut client = self.client()?;
-        let asked = client.vote(wire::from_vote_request(&request));
-        self.voted(&request, &option, asked).await
+        let call = client.vote(wire::from_vote_request(&request));
+        self.voted(&request, &option, call).await
     }
 
     async fn pre_vote(
@@ -310,8 +319,8 @@ impl RaftNetworkV2<TypeConfig> for ToPeer {
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, Failed> {
         let mut client = self.client()?;
-        let asked = client.pre_vote(wire::from_vote_request(&request));
-        self.voted(&request, &option, asked).await
+        let call = client.pre_vote(wire::from_vote_request(&request));
+        self.voted(&request, &option, call).await
     }
 
     async fn full_snapshot(
@@ -322,7 +331,7 @@ impl RaftNetworkV2<TypeConfig> for ToPeer {
         _option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
         let promised = snapshot.meta.last_log_id.map(|last| last.index);
-        self.send_state(vote, promised, cancel).await
+        self.send_snapshot(vote, promised, cancel).await
     }
 
     async fn transfer_leader(
@@ -332,8 +341,8 @@ impl RaftNetworkV2<TypeConfig> for ToPeer {
     ) -> Result<TransferLeaderResponse<TypeConfig>, Failed> {
         let mut client = self.client()?;
         let call = client.transfer_leader(wire::from_transfer(&request));
-        let answer = self.within(RPCTypes::TransferLeader, option.soft_ttl(), call).await?;
-        wire::to_transferred(answer.get_ref(), &request).map_err(|error| self.malformed(&error))
+        let reply = self.within(RPCTypes::TransferLeader, option.soft_ttl(), call).await?;
+        wire::to_transferred(reply.get_ref(), &request).map_err(|error| self.malformed(&error))
     }
 
     fn backoff(&self) -> Option<Backoff> {
@@ -350,7 +359,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn nothing_is_taken_for_a_stream_whose_answers_nobody_waits_for() {
+    async fn an_append_stream_takes_no_requests_after_its_session_ends() {
         let (entries, input) = mpsc::channel(4);
         let (session, mut requests) = bound(ReceiverStream::new(input));
         entries.send("first").await.unwrap();

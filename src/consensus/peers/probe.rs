@@ -1,13 +1,12 @@
-//! Asking the others every now and then whether they are there: so every member is connected to every
-//! other before it has something to say, and knows how long an answer takes.
+//! Probes all peers periodically, which keeps connections open and measures round-trip times.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 use openraft::raft::VoteResponse;
 use tokio::time::timeout;
 
-use super::admission::says_another;
+use super::admission::is_wrong_peer;
 use super::connections::{Links, PeerChannel};
 use super::network::Network;
 use super::wire;
@@ -17,11 +16,11 @@ use crate::proto::peer::raft_client::RaftClient;
 use crate::tasks::Stop;
 use crate::types::ids::MemberId;
 
-/// How often, as in etcd.
-const EVERY: Duration = Duration::from_secs(4);
+/// Interval between probes of a peer, as in etcd.
+const INTERVAL: Duration = Duration::from_secs(4);
 
 impl Links {
-    /// Whether a member responds within `limit`; this one always does.
+    /// Whether a member responds to a probe within `limit`; always true for this member.
     pub(crate) async fn responds(&self, id: MemberId, limit: Duration) -> bool {
         if id == self.identity().member {
             return true;
@@ -32,55 +31,57 @@ impl Links {
 }
 
 impl Network {
-    /// Calls the member until asked to stop, and notes when it answers that this one was removed.
+    /// Probes every peer periodically until `stop`. A probe also reveals that this member was
+    /// removed.
     pub(crate) async fn probe(self, stop: Stop) {
         loop {
-            let round = self.links.all().into_iter().map(|(id, way)| self.ask(id, way));
+            let round =
+                self.links.all().into_iter().map(|(id, channel)| self.probe_peer(id, channel));
             tokio::select! {
                 () = stop.stopped() => return,
                 _ = join_all(round) => {}
             }
             tokio::select! {
                 () = stop.stopped() => return,
-                () = tokio::time::sleep(EVERY) => {}
+                () = tokio::time::sleep(INTERVAL) => {}
             }
         }
     }
 
-    /// Calls a member now, which makes a connection if there is none.
+    /// Probes a peer now, which dials it if there is no connection.
     pub(crate) async fn reconnect(&self, id: MemberId) {
-        if let Some(way) = self.links.to(id.0) {
-            self.ask(id, way).await;
+        if let Some(channel) = self.links.to(id.0) {
+            self.probe_peer(id, channel).await;
         }
     }
 
-    /// Asks a member whether it has lost its leader; `None` without an answer within `limit`.
+    /// Queries whether a peer has lost its leader; `None` if it does not respond within `limit`.
     pub(crate) async fn leader_loss(
         &self,
         id: u64,
         limit: Duration,
     ) -> Option<VoteResponse<TypeConfig>> {
         let mut client = RaftClient::new(self.links.to(id)?);
-        let answer = timeout(limit, client.leader_loss(ProbeQuestion {})).await.ok()?.ok()?;
-        wire::to_vote_answer(answer.get_ref()).ok()
+        let response = timeout(limit, client.leader_loss(ProbeQuestion {})).await.ok()?.ok()?;
+        wire::to_vote_response(response.get_ref()).ok()
     }
 
-    async fn ask(&self, id: MemberId, way: PeerChannel) {
-        let began = self.shared.clock.now();
-        let mut client = RaftClient::new(way);
-        let limit = self.links.identity().patience;
+    async fn probe_peer(&self, id: MemberId, channel: PeerChannel) {
+        let began = Instant::now();
+        let mut client = RaftClient::new(channel);
+        let limit = self.links.identity().ping_timeout;
         match timeout(limit, client.probe(ProbeQuestion {})).await {
             Ok(Ok(_)) => {
-                self.links.metrics().answered(id, self.shared.clock.now() - began);
+                self.links.metrics().round_trip_took(id, Instant::now() - began);
                 self.links.leave_tunnel(id).await;
             }
             Ok(Err(status)) => {
-                self.not_taken(id, &status);
-                if says_another(&status) {
-                    self.links.leave(id);
+                self.call_failed(id, &status);
+                if is_wrong_peer(&status) {
+                    self.links.skip_address(id);
                 }
             }
-            Err(_) => self.links.metrics().not_sent(id),
+            Err(_) => self.links.metrics().send_failed(id),
         }
     }
 }

@@ -1,7 +1,7 @@
-//! Receiving the state of the leader, piece by piece, and taking it over.
+//! Receives a snapshot from the leader in chunks and installs it (Raft thesis, section 5.1).
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use openraft::type_config::alias::{SnapshotMetaOf, SnapshotOf};
 use prost::Message;
@@ -10,7 +10,6 @@ use tokio::time::timeout;
 use tonic::{Status, Streaming};
 
 use super::metrics::{PeerMetrics, Traffic};
-use super::send_snapshot::broken;
 use super::wire;
 use crate::consensus::applying::blocking::run_blocking;
 use crate::consensus::applying::state_machine::SnapshotHandle;
@@ -19,162 +18,156 @@ use crate::consensus::raft::types::{TypeConfig, Vote, decode_log_id, decode_memb
 use crate::proto::peer::{
     SnapshotAnswer, SnapshotHead, SnapshotPiece, snapshot_answer, snapshot_piece,
 };
-use crate::state::{Intake, Received, Receiver, Taken};
+use crate::state::{ChunkOutcome, Received, Receiver, SnapshotInbox};
 use crate::tasks::Stop;
-use crate::types::clock::Clock;
 use crate::types::ids::MemberId;
 
-/// How long a part of a state waits for the rest: about as long as a sender goes on that gets no further.
-const PATIENCE: Duration = Duration::from_secs(600);
-/// The next chunk for a receiver that has all of them.
-const BEYOND: u64 = u64::MAX;
+/// How long a partial snapshot is kept for resuming; about as long as a sender retries without
+/// progress.
+const RESUME_TIMEOUT: Duration = Duration::from_secs(600);
+/// The wanted chunk number by which a receiver says that it already has all chunks.
+const ALL_RECEIVED: u64 = u64::MAX;
 
-/// Where answers go.
-pub(super) type Answers = mpsc::Sender<Result<SnapshotAnswer, Status>>;
+pub(super) type Responses = mpsc::Sender<Result<SnapshotAnswer, Status>>;
 
-/// Takes states. Clones share what is on its way.
+/// Receives snapshots, one at a time. Clones share the transfer in progress.
 #[derive(Clone)]
-pub(super) struct Arrivals {
+pub(super) struct SnapshotReceiver {
     core: Core,
-    intake: Option<Intake>,
+    intake: Option<SnapshotInbox>,
     metrics: PeerMetrics,
-    clock: Clock,
-    place: Place,
+    slot: TransferSlot,
 }
 
-/// Where states arrive. Clones share it.
 #[derive(Clone, Default)]
-struct Place {
+struct TransferSlot {
     latest: Arc<Mutex<Latest>>,
-    /// How many connections have brought a state. The newest is the one that counts: an older one may
-    /// be dead without having said so, its sender cut off or standing still.
+    /// The number of snapshot streams opened so far. Only the newest counts: an older one may be
+    /// dead without having closed, because its sender is partitioned or paused.
     begun: watch::Sender<u64>,
 }
 
 #[derive(Default)]
 struct Latest {
-    /// What has come so far: one state at a time, kept when its connection breaks.
-    arriving: Option<Arriving>,
-    /// The transfer that was completed last, and the answer to it.
+    /// The snapshot chunks received so far, kept for resuming when the stream breaks.
+    partial: Option<Partial>,
+    /// The ID of the last completed snapshot transfer, and the vote that was sent in response.
     complete: Option<(u64, Vote)>,
 }
 
-struct Arriving {
+struct Partial {
     transfer: u64,
     receiver: Receiver,
 }
 
-impl Arrivals {
-    pub(super) fn new(
-        core: Core,
-        intake: Option<Intake>,
-        metrics: PeerMetrics,
-        clock: Clock,
-    ) -> Self {
-        Self { core, intake, metrics, clock, place: Place::default() }
+impl SnapshotReceiver {
+    pub(super) fn new(core: Core, intake: Option<SnapshotInbox>, metrics: PeerMetrics) -> Self {
+        Self { core, intake, metrics, slot: TransferSlot::default() }
     }
 
-    /// Whether a state is on its way here, or being taken over.
+    /// Whether a snapshot is being received or installed.
     pub(super) fn is_receiving(&self) -> bool {
-        // Its connection holds the lock from the first message to the answer.
-        self.place.latest.try_lock().map_or(true, |latest| latest.arriving.is_some())
+        // A snapshot stream holds the lock from its first message until its final response.
+        self.slot.latest.try_lock().map_or(true, |latest| latest.partial.is_some())
     }
 
-    /// Takes what one connection brings and answers it. If it breaks, waits until another one comes, or for so
-    /// long that none will.
+    /// Serves one snapshot stream. If it breaks, keeps the partial snapshot until the sender
+    /// resumes or [`RESUME_TIMEOUT`] passes.
     pub(super) async fn take(
         &self,
         from: MemberId,
-        pieces: Streaming<SnapshotPiece>,
-        answers: Answers,
+        chunks: Streaming<SnapshotPiece>,
+        responses: Responses,
         stop: Stop,
     ) {
         let receiving = self.metrics.receiving.begin(from);
-        let began = self.clock.now();
-        let incoming = self.incoming(from, pieces);
+        let began = Instant::now();
+        let incoming = self.incoming(from, chunks);
         let number = incoming.number;
-        match self.converse(incoming, &answers).await {
-            Ok(()) => receiving.succeeded(self.clock.now() - began),
+        match self.receive(incoming, &responses).await {
+            Ok(()) => receiving.succeeded(Instant::now() - began),
             Err(status) => {
                 drop(receiving);
                 tracing::warn!(error = status.message(), "receiving database snapshot broke off");
-                // The sender does not get it if the connection is gone.
-                let _ = answers.send(Err(status)).await;
-                drop(answers);
+                let _ = responses.send(Err(status)).await;
+                drop(responses);
                 tokio::select! {
                     () = stop.stopped() => {}
-                    () = self.place.clear(number, PATIENCE) => {}
+                    () = self.slot.clear(number, RESUME_TIMEOUT) => {}
                 }
             }
         }
     }
 
-    fn incoming(&self, from: MemberId, pieces: Streaming<SnapshotPiece>) -> Incoming {
-        let (number, traffic) = (self.place.begin(), self.metrics.traffic(from));
-        Incoming { pieces, traffic, number, begun: self.place.begun.subscribe() }
+    fn incoming(&self, from: MemberId, chunks: Streaming<SnapshotPiece>) -> Incoming {
+        let (number, traffic) = (self.slot.begin(), self.metrics.traffic(from));
+        Incoming { chunks, traffic, number, begun: self.slot.begun.subscribe() }
     }
 
-    async fn converse(&self, mut pieces: Incoming, answers: &Answers) -> Result<(), Status> {
-        let head = match pieces.next().await? {
+    async fn receive(&self, mut chunks: Incoming, responses: &Responses) -> Result<(), Status> {
+        let head = match chunks.next().await? {
             snapshot_piece::Part::Head(head) => head,
             snapshot_piece::Part::Piece(_) => {
-                return Err(Status::invalid_argument("a piece of a state that was not announced"));
+                return Err(Status::invalid_argument("a snapshot chunk arrived before its header"));
             }
         };
         let vote = wire::to_vote(head.vote).map_err(|error| broken(&error))?;
-        let mut latest = self.place.latest.lock().await;
+        let mut latest = self.slot.latest.lock().await;
         if let Some((_, vote)) = latest.complete.filter(|(transfer, _)| *transfer == head.transfer)
         {
-            // It was the answer that got lost.
-            reply(answers, snapshot_answer::Answer::Wanted(BEYOND)).await?;
-            return reply(answers, snapshot_answer::Answer::Vote(wire::from_vote(&vote))).await;
+            // This snapshot is already installed and only the response was lost, so repeat the
+            // response.
+            reply(responses, snapshot_answer::Answer::Wanted(ALL_RECEIVED)).await?;
+            return reply(responses, snapshot_answer::Answer::Vote(wire::from_vote(&vote))).await;
         }
-        let arriving = self.arriving_of(latest.arriving.take(), &head).await?;
-        let receiver = gather(arriving, &mut latest.arriving, &mut pieces, answers).await?;
+        let partial = self.resume_or_begin(latest.partial.take(), &head).await?;
+        let receiver = receive_chunks(partial, &mut latest.partial, &mut chunks, responses).await?;
         let received = run_blocking(move || receiver.finish()).await;
         let received = received.map_err(|error| broken(&error))?.map_err(|error| broken(&error))?;
-        // Consensus drops what it does not want in its loop, where nothing may wait for the disk.
+        // openraft drops an unwanted snapshot on its core task, which must not wait for the disk.
+        // Hold the files here, and delete them on a blocking thread.
         let files = received.hold();
-        let told = match self.install(vote, received).await {
+        let result = match self.install(vote, received).await {
             Ok(vote) => {
                 latest.complete = Some((head.transfer, vote));
-                reply(answers, snapshot_answer::Answer::Vote(wire::from_vote(&vote))).await
+                reply(responses, snapshot_answer::Answer::Vote(wire::from_vote(&vote))).await
             }
             Err(status) => Err(status),
         };
         let dropped = run_blocking(move || drop(files)).await;
-        told.and(dropped.map_err(|error| broken(&error)))
+        result.and(dropped.map_err(|error| broken(&error)))
     }
 
-    /// What has come of a transfer so far; what came of another is dropped.
-    async fn arriving_of(
+    /// Resumes the partial snapshot if it belongs to this transfer; otherwise deletes it and starts
+    /// anew.
+    async fn resume_or_begin(
         &self,
-        kept: Option<Arriving>,
+        kept: Option<Partial>,
         head: &SnapshotHead,
-    ) -> Result<Arriving, Status> {
+    ) -> Result<Partial, Status> {
         let other = match kept {
             Some(kept) if kept.transfer == head.transfer => {
-                let piece = kept.receiver.wanted();
-                tracing::info!(piece, "receiving database snapshot goes on");
+                let chunk = kept.receiver.wanted();
+                tracing::info!(chunk, "receiving database snapshot goes on");
                 return Ok(kept);
             }
             other => other,
         };
         let Some(intake) = self.intake.clone() else {
-            return Err(Status::unimplemented("this member has no place to receive a state"));
+            return Err(Status::unimplemented("this member cannot receive snapshots"));
         };
         tracing::info!("receiving database snapshot");
         let created = run_blocking(move || {
-            // First, as there may be no room for both.
+            // Delete the old partial snapshot first, as the disk may not hold both.
             drop(other);
             Receiver::create(&intake)
         })
         .await;
         let receiver = created.map_err(|e| broken(&e))?.map_err(|error| broken(&error))?;
-        Ok(Arriving { transfer: head.transfer, receiver })
+        Ok(Partial { transfer: head.transfer, receiver })
     }
 
-    /// Hands a complete state to consensus, which takes it unless it follows a newer leader.
+    /// Passes a complete snapshot to openraft, which installs it unless it knows a newer leader.
     async fn install(&self, vote: Vote, received: Received) -> Result<Vote, Status> {
         let last_log_id = received.applied().as_deref().map(decode_log_id).transpose();
         let last_membership = received.membership().map(decode_membership).transpose();
@@ -189,8 +182,8 @@ impl Arrivals {
     }
 }
 
-impl Place {
-    /// One more connection brings a state; returns its number.
+impl TransferSlot {
+    /// Registers a new snapshot stream and returns its number.
     fn begin(&self) -> u64 {
         let mut number = 0;
         self.begun.send_modify(|begun| {
@@ -200,83 +193,88 @@ impl Place {
         number
     }
 
-    /// Drops what the connection of this number has left, unless another one comes within that time. The sender
-    /// may be gone for good, and this member have caught up by the log.
-    async fn clear(&self, number: u64, patience: Duration) {
+    /// Deletes the partial snapshot of stream `number`, unless another stream opens within `limit`.
+    /// The sender may be gone for good, or this member may have caught up from the log.
+    async fn clear(&self, number: u64, limit: Duration) {
         let mut begun = self.begun.subscribe();
-        if timeout(patience, begun.wait_for(|begun| *begun != number)).await.is_ok() {
+        if timeout(limit, begun.wait_for(|begun| *begun != number)).await.is_ok() {
             return;
         }
         let mut latest = self.latest.lock().await;
         if *self.begun.borrow() != number {
             return;
         }
-        if let Some(left) = latest.arriving.take() {
+        if let Some(left) = latest.partial.take() {
             tracing::info!("dropped a database snapshot whose rest did not come");
-            // Fails only when the runtime ends.
+            // `run_blocking` fails only when the runtime shuts down.
             let _ = run_blocking(move || drop(left)).await;
         }
     }
 }
 
-/// Takes pieces up to the last one. If the connection breaks before, what has come is `kept`: the sender comes back
-/// and goes on there.
-async fn gather(
-    mut arriving: Arriving,
-    kept: &mut Option<Arriving>,
-    pieces: &mut Incoming,
-    answers: &Answers,
+/// Stores snapshot chunks up to the last one. If the stream breaks earlier, the partial snapshot is
+/// left in `kept` so that the sender can resume.
+async fn receive_chunks(
+    mut partial: Partial,
+    kept: &mut Option<Partial>,
+    chunks: &mut Incoming,
+    responses: &Responses,
 ) -> Result<Receiver, Status> {
-    // Who is not there to hear it brings nothing either.
-    let _ = reply(answers, snapshot_answer::Answer::Wanted(arriving.receiver.wanted())).await;
+    // If the snapshot's sender is gone, the first read of a chunk reports that.
+    let _ = reply(responses, snapshot_answer::Answer::Wanted(partial.receiver.wanted())).await;
     loop {
-        let piece = match pieces.next().await {
-            Ok(snapshot_piece::Part::Piece(piece)) => piece,
+        let chunk = match chunks.next().await {
+            Ok(snapshot_piece::Part::Piece(chunk)) => chunk,
             other => {
-                *kept = Some(arriving);
-                let twice = || Status::invalid_argument("a state was announced twice");
+                *kept = Some(partial);
+                let twice = || Status::invalid_argument("a snapshot header arrived twice");
                 return Err(other.err().unwrap_or_else(twice));
             }
         };
-        let Arriving { transfer, mut receiver } = arriving;
-        // One that cannot go on is dropped there, too.
+        let Partial { transfer, mut receiver } = partial;
+        // After an error the snapshot receiver is dropped on the blocking thread too, since
+        // dropping it deletes files.
         let stored =
-            run_blocking(move || receiver.take(piece).map(|taken| (taken, receiver))).await;
+            run_blocking(move || receiver.take(chunk).map(|taken| (taken, receiver))).await;
         let (taken, receiver) =
             stored.map_err(|error| broken(&error))?.map_err(|error| broken(&error))?;
         match taken {
-            Taken::Stored | Taken::Known => arriving = Arriving { transfer, receiver },
-            Taken::Last => return Ok(receiver),
+            ChunkOutcome::Stored | ChunkOutcome::Known => partial = Partial { transfer, receiver },
+            ChunkOutcome::Last => return Ok(receiver),
         }
     }
 }
 
-/// What one connection brings.
 struct Incoming {
-    pieces: Streaming<SnapshotPiece>,
+    chunks: Streaming<SnapshotPiece>,
     traffic: Traffic,
-    /// Of how many it is the newest, and how many there are now.
+    /// This snapshot stream's sequence number; the stream is aborted once a newer one has begun.
     number: u64,
     begun: watch::Receiver<u64>,
 }
 
 impl Incoming {
     async fn next(&mut self) -> Result<snapshot_piece::Part, Status> {
-        let piece = tokio::select! {
-            piece = self.pieces.message() => piece?,
+        let chunk = tokio::select! {
+            chunk = self.chunks.message() => chunk?,
             _ = self.begun.wait_for(|begun| *begun != self.number) => {
-                return Err(Status::aborted("a newer connection brings a state"));
+                return Err(Status::aborted("a newer snapshot stream has begun"));
             }
         };
-        let piece = piece.inspect(|piece| self.traffic.received(piece.encoded_len()));
-        let piece = piece.and_then(|piece| piece.part);
-        piece.ok_or_else(|| Status::aborted("the state ended before it was complete"))
+        let chunk = chunk.inspect(|chunk| self.traffic.received(chunk.encoded_len()));
+        let chunk = chunk.and_then(|chunk| chunk.part);
+        chunk.ok_or_else(|| Status::aborted("the snapshot stream ended early"))
     }
 }
 
-async fn reply(answers: &Answers, answer: snapshot_answer::Answer) -> Result<(), Status> {
-    let answer = Ok(SnapshotAnswer { answer: Some(answer) });
-    answers.send(answer).await.map_err(|_| Status::cancelled("the connection is gone"))
+async fn reply(responses: &Responses, response: snapshot_answer::Answer) -> Result<(), Status> {
+    let response = Ok(SnapshotAnswer { answer: Some(response) });
+    responses.send(response).await.map_err(|_| Status::cancelled("the connection is gone"))
+}
+
+/// The gRPC status with which a receiver aborts a snapshot transfer.
+fn broken(error: &impl std::fmt::Display) -> Status {
+    Status::aborted(error.to_string())
 }
 
 #[cfg(test)]

@@ -4,28 +4,26 @@ use std::sync::Arc;
 
 use tokio::sync::watch;
 
-/// Set once the member was removed from its cluster. Clones share it.
+/// A flag that is set once this member was removed from its cluster. Clones share it.
 #[derive(Clone, Debug)]
 pub struct Removal {
-    heard: Arc<watch::Sender<bool>>,
+    flag: Arc<watch::Sender<bool>>,
 }
 
 impl Removal {
-    /// Not removed, as far as is known.
     pub(crate) fn new() -> Self {
-        Self { heard: Arc::new(watch::Sender::new(false)) }
+        Self { flag: Arc::new(watch::Sender::new(false)) }
     }
 
-    /// The log, or another member, says that it was removed.
-    pub(crate) fn heard(&self) {
-        self.heard.send_replace(true);
+    /// Records that this member was removed from the cluster, as an applied entry or a peer said.
+    pub(crate) fn set(&self) {
+        self.flag.send_replace(true);
     }
 
     /// Waits until the member is removed.
     pub async fn removed(&self) {
-        let mut heard = self.heard.subscribe();
-        if heard.wait_for(|heard| *heard).await.is_err() {
-            // Cannot be: we hold the sender.
+        let mut flag = self.flag.subscribe();
+        if flag.wait_for(|flag| *flag).await.is_err() {
             std::future::pending::<()>().await;
         }
     }

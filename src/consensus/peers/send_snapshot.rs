@@ -1,51 +1,57 @@
-//! Sending the state to a member that lacks more than the log still holds.
+//! Sends a snapshot to a follower that needs entries the log has already purged.
 //!
-//! The state goes as it is when the transfer begins, which is what the log promised or newer. The core
-//! believes the promise afterwards; if the log was cut behind it before the receiver answered, nothing is
-//! sent, and the core promises anew. A connection that breaks is made again and goes on with the piece the
-//! receiver lacks.
+//! The image is captured when the transfer begins, so it is at least as new as the snapshot that
+//! openraft announced (`promised`). openraft assumes afterwards that the follower has exactly that
+//! one. So if the log was purged beyond it in the meantime, nothing is sent and openraft starts
+//! over. A broken connection is reopened and resumes at the first chunk that the receiver lacks.
 
 use std::future::Future;
 use std::pin::pin;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use openraft::errors::{ReplicationClosed, StreamingError};
 use openraft::raft::SnapshotResponse;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::{Status, Streaming};
+use tonic::Streaming;
 
 use super::connections::PeerChannel;
-use super::network::{Failed, ToPeer};
+use super::network::{Failed, PeerClient};
 use super::wire;
+use crate::consensus::applying::apply_thread::Work;
 use crate::consensus::applying::blocking::run_blocking;
-use crate::consensus::applying::state_machine::Work;
 use crate::consensus::raft::log_retention::RetentionGuard;
 use crate::consensus::raft::types::{TypeConfig, Vote};
+use crate::failpoint::scaled;
 use crate::proto::peer::raft_client::RaftClient;
 use crate::proto::peer::{
     SnapshotAnswer, SnapshotHead, SnapshotPiece, snapshot_answer, snapshot_piece,
 };
 use crate::state::Image;
 
-/// Pieces read ahead of the network; each is about 1 MiB.
-const AHEAD: usize = 2;
-/// Connections in a row that may bring the receiver no further, and the pause between them.
-const ATTEMPTS: u32 = 10;
+/// Snapshot chunks, about 1 MiB each, that are read ahead of the network.
+const READ_AHEAD: usize = 2;
+/// Consecutive connections without progress after which a snapshot transfer is abandoned.
+const MAX_ATTEMPTS: u32 = 10;
 const PAUSE: Duration = Duration::from_millis(300);
-/// Time a receiver gets to answer, for one piece, and for its verdict. An image that is kept costs memory and
-/// disk, so a receiver may keep it only while it fetches from it. A receiver that does not answer pings
-/// either has five election timeouts (`connector.rs`), and in both cases as many attempts as there are.
-const PIECE: Duration = Duration::from_secs(60);
-const VERDICT: Duration = Duration::from_secs(600);
+/// Time that a receiver gets for one chunk, and for installing the snapshot. A held image costs
+/// memory and disk space, so a stalled receiver must not keep it for ever. One that does not even
+/// respond to pings is dropped after five election timeouts (`connector.rs`).
+const CHUNK_TIMEOUT: Duration = Duration::from_secs(60);
+const INSTALL_TIMEOUT: Duration = Duration::from_secs(600);
+/// Size of a state from which its transfer delays compactions, instead of holding all that is written
+/// meanwhile in memory. A smaller one is sent within a second or so.
+const LARGE_STATE: u64 = 64 << 20;
+/// Polling interval while a transfer waits for a compaction.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 type Sent = Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>>;
 
-impl ToPeer {
-    /// Sends the whole state, which has at least what the log held up to `promised`, until it is installed,
-    /// refused or no longer wanted.
-    pub(super) async fn send_state(
+impl PeerClient {
+    /// Sends a snapshot that covers at least index `promised`, until it is installed, refused or
+    /// cancelled.
+    pub(super) async fn send_snapshot(
         &self,
         vote: Vote,
         promised: Option<u64>,
@@ -53,30 +59,34 @@ impl ToPeer {
     ) -> Sent {
         let mut cancel = pin!(cancel);
         tokio::select! {
-            sent = self.insist(vote, promised) => sent,
+            sent = self.send_with_retries(vote, promised) => sent,
             closed = &mut cancel => Err(StreamingError::Closed(closed)),
         }
     }
 
-    async fn insist(&self, vote: Vote, promised: Option<u64>) -> Sent {
-        let (to, began) = (self.target(), self.network.shared.clock.now());
+    async fn send_with_retries(&self, vote: Vote, promised: Option<u64>) -> Sent {
+        let (to, began) = (self.target(), Instant::now());
         let sending = self.network.links.metrics().sending.begin(to);
         let number = self.network.next_transfer();
         let attempts = Attempts::default();
-        let mut transfer = Transfer { number, promised, image: None, held: None, attempts };
+        let mut transfer =
+            Transfer { number, promised, image: None, guarded: None, held: None, attempts };
         loop {
             let error = match self.attempt(&mut transfer, vote).await {
                 Ok(vote) => {
-                    let took = self.network.shared.clock.now() - began;
+                    let took = Instant::now() - began;
                     tracing::info!(%to, took = ?took, "sent database snapshot");
                     sending.succeeded(took);
+                    if let Some(held) = &transfer.held {
+                        held.until_caught_up(to.0);
+                    }
                     return Ok(SnapshotResponse::new(vote));
                 }
                 Err(error) => error,
             };
             let attempt = transfer.attempts.broke();
-            // As long as nothing was sent, nothing is lost by beginning anew.
-            if transfer.image.is_none() || attempt >= ATTEMPTS {
+            // With no snapshot captured yet there is nothing to resume: openraft starts over.
+            if transfer.image.is_none() || attempt >= MAX_ATTEMPTS {
                 return Err(error.into());
             }
             tracing::warn!(%to, %error, attempt, "sending database snapshot broke off");
@@ -84,139 +94,168 @@ impl ToPeer {
         }
     }
 
-    /// One connection: tells what comes, sends from the piece that is wanted, waits for the verdict.
+    /// One attempt of a snapshot transfer: announces it, resumes at the chunk that the receiver
+    /// requests, and returns openraft's `Vote` (term and leader) from the final response.
     async fn attempt<'a>(
         &'a self,
         transfer: &mut Transfer<'a>,
         vote: Vote,
     ) -> Result<Vote, Failed> {
         let channel = self.network.links.bulk(self.target().0).ok_or_else(|| self.unknown())?;
-        let (pieces, requests) = mpsc::channel(AHEAD);
+        let (chunks, requests) = mpsc::channel(READ_AHEAD);
         let gone = || self.unreachable("the connection was closed");
         let head = SnapshotHead { vote: Some(wire::from_vote(&vote)), transfer: transfer.number };
-        pieces.send(message(snapshot_piece::Part::Head(head))).await.map_err(|_| gone())?;
-        let opened = timeout(PIECE, self.open(channel, requests)).await;
-        let silent = |_| Err(self.unreachable("it does not say which piece it wants"));
-        let (mut answers, from) = opened.unwrap_or_else(silent)?;
+        chunks.send(message(snapshot_piece::Part::Head(head))).await.map_err(|_| gone())?;
+        let opened = timeout(CHUNK_TIMEOUT, self.open(channel, requests)).await;
+        let silent = |_| Err(self.unreachable("it requested no snapshot chunk in time"));
+        let (mut responses, from) = opened.unwrap_or_else(silent)?;
         transfer.attempts.wanted(from);
+        // A receiver that keeps starting over, as one whose disk is too small, must not delay
+        // compactions until the quota is exceeded. They get as much time as its last attempt took.
+        if from == 0
+            && let Some(since) = transfer.guarded.take()
+        {
+            transfer.image = None;
+            let _ = timeout(Instant::now() - since, self.compacted()).await;
+        }
         let image = self.image(transfer).await?;
-        let fed = feed(&image, from, pieces);
+        let fed = feed(&image, from, chunks);
         tokio::select! {
-            told = answers.message() => {
-                match told.map_err(|status| self.failed(&status))?.and_then(|told| told.answer) {
+            response = responses.message() => {
+                match response.map_err(|status| self.failed(&status))?.and_then(|response| response.answer) {
                     Some(snapshot_answer::Answer::Vote(vote)) => {
                         wire::to_vote(Some(vote)).map_err(|error| self.malformed(&error))
                     }
                     _ => Err(gone()),
                 }
             }
-            () = stalled(fed) => Err(self.unreachable("it takes nothing of the state any more")),
+            () = stalled(fed) => Err(self.unreachable("it stopped accepting snapshot chunks")),
         }
     }
 
-    /// A stream of pieces, and the piece the receiver wants first.
+    /// Completes when no compaction has records left to delete.
+    async fn compacted(&self) {
+        while self.network.reader.is_compacting() {
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Opens the snapshot stream, and returns its responses and the first chunk that the receiver
+    /// wants.
     async fn open(
         &self,
         channel: PeerChannel,
         requests: mpsc::Receiver<SnapshotPiece>,
     ) -> Result<(Streaming<SnapshotAnswer>, u64), Failed> {
         let call = RaftClient::new(channel).snapshot(ReceiverStream::new(requests)).await;
-        let mut answers = call.map_err(|status| self.failed(&status))?.into_inner();
-        let told = answers.message().await.map_err(|status| self.failed(&status))?;
-        match told.and_then(|told| told.answer) {
-            Some(snapshot_answer::Answer::Wanted(from)) => Ok((answers, from)),
+        let mut responses = call.map_err(|status| self.failed(&status))?.into_inner();
+        let response = responses.message().await.map_err(|status| self.failed(&status))?;
+        match response.and_then(|response| response.answer) {
+            Some(snapshot_answer::Answer::Wanted(from)) => Ok((responses, from)),
             _ => Err(self.unreachable("the connection was closed")),
         }
     }
 
-    /// The state that is sent: of the moment when it is first asked for, so that a member that cannot
-    /// be reached costs nothing.
+    /// The snapshot image to send. It is captured only once the receiver has responded, so that an
+    /// unreachable member costs nothing.
     async fn image<'a>(&'a self, transfer: &mut Transfer<'a>) -> Result<Image, Failed> {
         if let Some(image) = &transfer.image {
             return Ok(image.clone());
         }
         let Some(held) = self.network.shared.retention.hold(transfer.promised) else {
-            return Err(self.unreachable("the log was cut behind the state that was to be sent"));
+            return Err(self.unreachable("the log was purged beyond the snapshot to be sent"));
         };
-        transfer.held = Some(held);
+        let bytes = self.network.reader.sizes().in_use;
+        let is_large = bytes >= scaled(LARGE_STATE);
+        let guard = if is_large { Some(self.network.reader.keep().await) } else { None };
         let (reply, taken) = oneshot::channel();
         let gone = || self.unreachable("the apply thread has ended");
         self.network.work.send(Work::Image(reply)).await.map_err(|_| gone())?;
         let image = taken.await.map_err(|_| gone())?;
+        if let Some(guard) = guard {
+            let shared = image.clone();
+            let released = run_blocking(move || shared.release_view(guard)).await;
+            let released = released.map_err(|error| self.unreachable(error))?;
+            released.map_err(|error| self.unreachable(error))?;
+            transfer.guarded = Some(Instant::now());
+        }
+        // A log as long as the state is still quicker to send than another snapshot.
+        held.allow(bytes.min(image.free_disk_bytes() / 2));
+        transfer.held = Some(held);
         tracing::info!(to = %self.target(), "sending database snapshot");
         transfer.image = Some(image.clone());
         Ok(image)
     }
 }
 
-/// One state on its way to one member.
+/// A snapshot transfer to one member, across reconnections.
 struct Transfer<'a> {
     number: u64,
     promised: Option<u64>,
     image: Option<Image>,
-    /// What has happened since is in the log, and stays there.
+    /// Since when the image keeps compactions from deleting records, if it does.
+    guarded: Option<Instant>,
+    /// Keeps the entries after the snapshot in the log, for the receiver to catch up from.
     held: Option<RetentionGuard<'a>>,
     attempts: Attempts,
 }
 
-/// Counts connections that break, anew whenever one has brought the receiver further.
+/// Counts the broken connections of a snapshot transfer since the receiver last made progress.
 #[derive(Default)]
 struct Attempts {
     broken: u32,
-    /// The piece the receiver wanted last.
+    /// The highest chunk number that the receiver has requested.
     wanted: u64,
 }
 
 impl Attempts {
-    /// The receiver wants this piece.
-    fn wanted(&mut self, piece: u64) {
-        if piece > self.wanted {
-            *self = Self { broken: 0, wanted: piece };
+    fn wanted(&mut self, chunk: u64) {
+        if chunk > self.wanted {
+            *self = Self { broken: 0, wanted: chunk };
         }
     }
 
-    /// One more has broken; returns how many that makes.
+    /// Counts a broken connection and returns the new count.
     fn broke(&mut self) -> u32 {
         self.broken += 1;
         self.broken
     }
 }
 
-/// How sending pieces ended.
+/// How the sending of snapshot chunks ended.
 enum Fed {
-    /// All of them are on their way.
-    Whole,
-    /// The connection is gone or the state cannot be read; the other end says so.
+    Complete,
+    /// The connection is gone or the snapshot is unreadable; the response stream has the error.
     Broken,
-    /// The receiver takes nothing.
+    /// The receiver accepted no chunk within [`CHUNK_TIMEOUT`].
     Stalled,
 }
 
-/// Waits until the receiver has had its time.
+/// Completes when the receiver has exceeded its time for a chunk or for the installation.
 async fn stalled(fed: impl Future<Output = Fed>) {
     match fed.await {
         Fed::Stalled => {}
-        Fed::Whole => tokio::time::sleep(VERDICT).await,
+        Fed::Complete => tokio::time::sleep(INSTALL_TIMEOUT).await,
         Fed::Broken => std::future::pending().await,
     }
 }
 
-/// Reads pieces as fast as they leave.
+/// Reads chunks of the captured snapshot and sends them to `out` as fast as it takes them.
 async fn feed(image: &Image, from: u64, out: mpsc::Sender<SnapshotPiece>) -> Fed {
-    let mut pieces = image.pieces(from);
+    let mut chunks = image.chunks(from);
     loop {
-        let read = run_blocking(move || (pieces.next(), pieces)).await;
-        let piece = match read {
-            Ok((None, _)) => return Fed::Whole,
-            Ok((Some(Ok(piece)), rest)) => {
-                pieces = rest;
-                piece
+        let read = run_blocking(move || (chunks.next(), chunks)).await;
+        let chunk = match read {
+            Ok((None, _)) => return Fed::Complete,
+            Ok((Some(Ok(chunk)), rest)) => {
+                chunks = rest;
+                chunk
             }
-            // The receiver sees the stream end too early and asks again.
+            // The follower sees the snapshot stream end too early and fails the transfer.
             Ok((Some(Err(error)), _)) => return unread(&error),
             Err(error) => return unread(&error),
         };
-        match timeout(PIECE, out.send(message(snapshot_piece::Part::Piece(piece)))).await {
+        match timeout(CHUNK_TIMEOUT, out.send(message(snapshot_piece::Part::Piece(chunk)))).await {
             Ok(Ok(())) => {}
             Ok(Err(_)) => return Fed::Broken,
             Err(_) => return Fed::Stalled,
@@ -225,17 +264,12 @@ async fn feed(image: &Image, from: u64, out: mpsc::Sender<SnapshotPiece>) -> Fed
 }
 
 fn unread(error: &impl std::fmt::Display) -> Fed {
-    tracing::error!(%error, "cannot read the state that is to be sent");
+    tracing::error!(%error, "cannot read the snapshot to be sent");
     Fed::Broken
 }
 
 fn message(part: snapshot_piece::Part) -> SnapshotPiece {
     SnapshotPiece { part: Some(part) }
-}
-
-/// What the receiver of a piece that did not fit tells.
-pub(super) fn broken(error: &impl std::fmt::Display) -> Status {
-    Status::aborted(error.to_string())
 }
 
 #[cfg(test)]
@@ -245,11 +279,11 @@ mod tests {
     #[test]
     fn breaks_count_anew_when_the_receiver_got_further() {
         let mut attempts = Attempts::default();
-        for piece in 0..3 * u64::from(ATTEMPTS) {
-            attempts.wanted(piece);
+        for chunk in 0..3 * u64::from(MAX_ATTEMPTS) {
+            attempts.wanted(chunk);
             assert_eq!(attempts.broke(), 1);
         }
-        for broken in 2..=ATTEMPTS {
+        for broken in 2..=MAX_ATTEMPTS {
             attempts.wanted(1);
             assert_eq!(attempts.broke(), broken);
         }

@@ -5,39 +5,33 @@ use std::time::Duration;
 
 use crate::types::ids::MemberId;
 
-/// Counted since this member's start.
 #[derive(Clone, Debug, Default)]
 pub struct RaftStatistics {
-    /// Append requests with entries that were received.
+    /// The number of Raft append requests received that carried entries.
     pub appends_received: u64,
-    /// By the member that was called.
+    /// Statistics of outgoing calls, by peer.
     pub peers: BTreeMap<MemberId, PeerStatistics>,
 }
 
-/// The calls to one member.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct PeerStatistics {
-    /// Append requests with entries that were sent.
+    /// The number of Raft append requests sent to this peer that carried entries.
     pub appends_sent: u64,
-    /// Messages that were lost, or not answered in time.
+    /// The number of messages to this peer that were lost or timed out.
     pub failures: u64,
-    /// Round trips of probes.
+    /// Round-trip times of the probes sent to this peer.
     pub latency: Latency,
 }
 
-/// A summary of round trips, in milliseconds.
+/// Statistics of the round-trip times to a peer, in milliseconds.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Latency {
-    /// The newest.
     pub current: f64,
-    /// The mean of all.
     pub average: f64,
-    /// The shortest.
     pub minimum: f64,
-    /// The longest.
     pub maximum: f64,
     count: u64,
-    /// The sum of squared distances from the mean, by Welford's method.
+    /// The round-trip times' sum of squared distances from their mean, by Welford's method.
     squares: f64,
 }
 
@@ -52,7 +46,7 @@ impl Latency {
         self.squares += distance * (self.current - self.average);
     }
 
-    /// The standard deviation; zero without a round trip.
+    /// The standard deviation of the round-trip times; zero if none was measured.
     pub fn deviation(&self) -> f64 {
         (self.squares / self.count.max(1) as f64).sqrt()
     }

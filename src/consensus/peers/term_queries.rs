@@ -1,5 +1,5 @@
-//! Asking other members for the newest term they have voted in. Every round of linearizable reads does, so the
-//! questions to a member go on one stream, which stays open.
+//! Polls the other voters for their current term, to confirm the leader for linearizable reads.
+//! Every read round does this, so each voter has one long-lived stream.
 
 use std::collections::BTreeSet;
 use std::future::{Future, poll_fn};
@@ -18,98 +18,97 @@ use super::connections::{Links, PeerChannel};
 use crate::proto::peer::raft_client::RaftClient;
 use crate::proto::peer::{TermAnswer, TermQuestion};
 
-/// Questions a member may leave open. One that does stands still, and is asked again once it goes on.
-const OPEN: usize = 16;
-/// Before a member that could not be reached is tried again.
+/// Maximum queued term requests per voter. A voter that reaches it is stalled, and is polled again
+/// once it drains them.
+const MAX_OUTSTANDING: usize = 16;
+/// Pause before the term stream to an unreachable voter is reopened.
 const PAUSE: Duration = Duration::from_millis(50);
-/// How long the asked members have to answer before all others are asked.
-const PATIENCE: Duration = Duration::from_millis(10);
-/// Every so many rounds all members are asked in any case: others may be faster by now. More often costs more
-/// than it finds, as all of them answer at once.
-const TRIAL: u64 = 256;
+/// How long the fastest voters get to report their term before all other voters are polled too.
+const HEDGE_DELAY: Duration = Duration::from_millis(10);
+/// Once in this many read index rounds all voters are polled, in case others have become faster.
+const POLL_ALL_EVERY: u64 = 256;
 
-/// The members that are asked, and the round of questions that is on.
-pub(crate) struct Terms {
+/// Polls voters for their terms, one round at a time.
+pub(crate) struct TermPoller {
     links: Links,
     round: u64,
-    /// Those that answered first come first.
-    asked: Vec<Asked>,
-    /// How many are to be asked in this round, and how many have answered.
+    /// The gRPC streams on which voters are polled for their terms, fastest voter first.
+    polled: Vec<Polled>,
+    /// How many voters are polled in this round, and how many have responded.
     wanted: usize,
-    answered: usize,
-    /// Ends the patience. Each round postpones it; setting a new timer would wake a thread.
-    alarm: Pin<Box<Sleep>>,
+    responded: usize,
+    /// Fires after [`HEDGE_DELAY`]. It is reset for each round, since a new timer would wake a
+    /// thread.
+    hedge_timer: Pin<Box<Sleep>>,
 }
 
-struct Asked {
+struct Polled {
     member: u64,
-    questions: mpsc::Sender<TermQuestion>,
-    answers: BoxStream<'static, Result<TermAnswer, Status>>,
-    /// The last round it was asked in.
+    requests: mpsc::Sender<TermQuestion>,
+    responses: BoxStream<'static, Result<TermAnswer, Status>>,
+    /// The last read index round in which this voter was polled for its term.
     round: u64,
 }
 
-impl Terms {
-    /// No member is asked yet.
+impl TermPoller {
     pub(crate) fn new(links: Links) -> Self {
-        let alarm = Box::pin(sleep(PATIENCE));
-        Self { links, round: 0, asked: Vec::new(), wanted: 0, answered: 0, alarm }
+        let hedge_timer = Box::pin(sleep(HEDGE_DELAY));
+        Self { links, round: 0, polled: Vec::new(), wanted: 0, responded: 0, hedge_timer }
     }
 
-    /// Begins a round among these members, of which half are enough: asks the half that was the fastest last time.
-    /// Answers to earlier rounds do not count any more.
+    /// Starts a round by polling the faster half of `members`, which with the leader is a quorum.
+    /// Responses to earlier rounds are ignored from now on.
     pub(crate) fn begin(&mut self, members: &BTreeSet<u64>) {
         self.round += 1;
-        self.answered = 0;
-        self.asked.retain(|asked| members.contains(&asked.member));
+        self.responded = 0;
+        self.polled.retain(|polled| members.contains(&polled.member));
         for member in members {
-            if self.asked.iter().all(|asked| asked.member != *member) {
+            if self.polled.iter().all(|polled| polled.member != *member) {
                 self.open(*member);
             }
         }
-        let is_trial = self.round.is_multiple_of(TRIAL);
-        self.wanted = if is_trial { members.len() } else { members.len().div_ceil(2) };
-        self.alarm.as_mut().reset(Instant::now() + PATIENCE);
-        self.ask();
+        let polls_all = self.round.is_multiple_of(POLL_ALL_EVERY);
+        self.wanted = if polls_all { members.len() } else { members.len().div_ceil(2) };
+        self.hedge_timer.as_mut().reset(Instant::now() + HEDGE_DELAY);
+        self.send_requests();
     }
 
-    /// Asks the chosen members that were not asked yet.
-    fn ask(&mut self) {
-        for asked in self.asked.iter_mut().take(self.wanted) {
-            asked.ask(self.round);
+    /// Sends the term request to each chosen voter that has not had it in this read index round.
+    fn send_requests(&mut self) {
+        for polled in self.polled.iter_mut().take(self.wanted) {
+            polled.send_requests(self.round);
         }
     }
 
-    /// The next answer of this round: a member and the newest term it has voted in. Waits while no member can
-    /// be reached.
+    /// The next response of this round: a voter and its term. Waits while no voter is reachable.
     pub(crate) async fn next(&mut self) -> (u64, u64) {
         loop {
-            let (at, answer) = poll_fn(|context| self.poll(context)).await;
-            let asked = self.asked.remove(at);
-            match answer {
-                Some(answer) if answer.round == self.round => {
-                    let member = asked.member;
-                    self.asked.insert(self.answered.min(self.asked.len()), asked);
-                    self.answered += 1;
-                    return (member, answer.term);
+            let (at, response) = poll_fn(|context| self.poll(context)).await;
+            let polled = self.polled.remove(at);
+            match response {
+                Some(response) if response.round == self.round => {
+                    let member = polled.member;
+                    self.polled.insert(self.responded.min(self.polled.len()), polled);
+                    self.responded += 1;
+                    return (member, response.term);
                 }
-                Some(_) => self.asked.insert(at, asked),
-                None => self.open(asked.member),
+                Some(_) => self.polled.insert(at, polled),
+                None => self.open(polled.member),
             }
-            self.ask();
+            self.send_requests();
         }
     }
 
-    /// The index of a member that answered, and its answer; nothing if its stream broke.
+    /// The list index of a polled voter, with its term response, or `None` if its stream broke.
     fn poll(&mut self, context: &mut Context<'_>) -> Poll<(usize, Option<TermAnswer>)> {
-        while self.alarm.as_mut().poll(context).is_ready() {
-            self.alarm.as_mut().reset(Instant::now() + PATIENCE);
-            self.wanted = self.asked.len();
-            self.ask();
+        while self.hedge_timer.as_mut().poll(context).is_ready() {
+            self.hedge_timer.as_mut().reset(Instant::now() + HEDGE_DELAY);
+            self.wanted = self.polled.len();
+            self.send_requests();
         }
-        for (at, asked) in self.asked.iter_mut().enumerate() {
-            if let Poll::Ready(answer) = asked.answers.poll_next_unpin(context) {
-                return Poll::Ready((at, answer.and_then(Result::ok)));
+        for (at, polled) in self.polled.iter_mut().enumerate() {
+            if let Poll::Ready(response) = polled.responses.poll_next_unpin(context) {
+                return Poll::Ready((at, response.and_then(Result::ok)));
             }
         }
         Poll::Pending
@@ -117,31 +116,31 @@ impl Terms {
 
     fn open(&mut self, member: u64) {
         if let Some(channel) = self.links.to(member) {
-            self.asked.push(Asked::new(member, channel));
+            self.polled.push(Polled::new(member, channel));
         }
     }
 }
 
-impl Asked {
+impl Polled {
     fn new(member: u64, channel: PeerChannel) -> Self {
-        let (questions, input) = mpsc::channel(OPEN);
+        let (requests, input) = mpsc::channel(MAX_OUTSTANDING);
         let open = async move {
             match RaftClient::new(channel).terms(ReceiverStream::new(input)).await {
-                Ok(answers) => Ok(answers.into_inner()),
+                Ok(responses) => Ok(responses.into_inner()),
                 Err(status) => {
                     sleep(PAUSE).await;
                     Err(status)
                 }
             }
         };
-        let answers = stream::once(open).try_flatten().boxed();
-        Self { member, questions, answers, round: 0 }
+        let responses = stream::once(open).try_flatten().boxed();
+        Self { member, requests, responses, round: 0 }
     }
 
-    /// Asks, unless it was asked in this round or has too many questions open. That its stream broke, the answers
-    /// tell.
-    fn ask(&mut self, round: u64) {
-        if self.round != round && self.questions.try_send(TermQuestion { round }).is_ok() {
+    /// Sends the voter this round's term request, unless it was sent or the queue is full. A broken
+    /// stream is noticed when responses are read.
+    fn send_requests(&mut self, round: u64) {
+        if self.round != round && self.requests.try_send(TermQuestion { round }).is_ok() {
             self.round = round;
         }
     }

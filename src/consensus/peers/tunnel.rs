@@ -1,12 +1,12 @@
-//! Connections inside calls, for a member that cannot connect to another one which can connect to it.
+//! Reverse tunnels, for a member that cannot dial a peer which can dial it.
 //!
-//! A firewall that is closed on one side is enough for that. Each member therefore opens a tunnel to every
-//! other one: a call whose messages are the bytes of a connection that leads back. The other end makes its
-//! calls there, as if it had connected to the peer port. So two members work together as long as either
-//! reaches the other, and no leader has to step down because of the direction of a connection.
+//! A one-sided firewall rule causes that. Each member therefore opens a tunnel to every peer: a
+//! streaming gRPC call whose messages carry the bytes of a connection in the opposite direction.
+//! The peer can make its calls there as if it had dialled the peer port. So two members cooperate
+//! as long as either can dial the other.
 //!
-//! Who may call is decided as at the peer port: the certificate of the far end was checked when the connection was made,
-//! and [`super::admission`] looks at every call.
+//! Access is checked as on the peer port: the peer's certificate was verified for the outer
+//! connection, and [`super::admission`] checks every call.
 
 use std::io;
 use std::pin::Pin;
@@ -31,26 +31,24 @@ use crate::proto::peer::raft_client::RaftClient;
 use crate::tasks::{Stage, Stop, Supervisor};
 use crate::types::ids::MemberId;
 
-/// Bytes of one message.
+/// Maximum bytes in one tunnel message.
 const CHUNK: usize = 64 << 10;
-/// Messages that wait to be sent.
-const WAITING: usize = 4;
-/// Before a member that refuses is asked again: its version may know no tunnels, and be replaced by one that does.
-const REFUSED: Duration = Duration::from_secs(10);
+const MAX_QUEUED: usize = 4;
+/// Pause before a tunnel is offered again to a peer that refused it, for example an older release.
+const RETRY_AFTER_REFUSAL: Duration = Duration::from_secs(10);
 const REFUSALS: [Code; 3] = [Code::Unimplemented, Code::FailedPrecondition, Code::PermissionDenied];
-/// Calls under way in one tunnel, as on any connection between members.
-const MOST_CALLS: u32 = 32_768;
+/// Maximum concurrent calls in one tunnel, as on any peer connection.
+const MAX_STREAMS: u32 = 32_768;
 
-/// One end of a tunnel.
+/// One end of a tunnel, as a byte stream.
 pub(super) struct Tunnel {
     incoming: Streaming<TunnelBytes>,
-    /// Of the last message.
+    /// The unread bytes of the last message received through the tunnel.
     unread: Bytes,
     outgoing: mpsc::Sender<TunnelBytes>,
 }
 
 impl Tunnel {
-    /// The end that receives `incoming` and sends what comes out of `outgoing`.
     pub(super) fn new(
         incoming: Streaming<TunnelBytes>,
         outgoing: mpsc::Sender<TunnelBytes>,
@@ -58,19 +56,19 @@ impl Tunnel {
         Self { incoming, unread: Bytes::new(), outgoing }
     }
 
-    /// Begins to use a tunnel that another member has opened, once that answers: it may have died meanwhile.
+    /// Starts using a tunnel that a peer has opened, after checking that the peer is still alive.
     pub(super) async fn enter(mut self) -> io::Result<Self> {
-        self.knock().await?;
-        self.hear().await?;
+        self.send_hello().await?;
+        self.receive_hello().await?;
         Ok(self)
     }
 
-    /// An empty message says that the other end is there.
-    async fn knock(&mut self) -> io::Result<()> {
+    /// Sends an empty message, which shows the other end that this one is alive.
+    async fn send_hello(&mut self) -> io::Result<()> {
         self.outgoing.send(TunnelBytes::default()).await.map_err(io::Error::other)
     }
 
-    async fn hear(&mut self) -> io::Result<()> {
+    async fn receive_hello(&mut self) -> io::Result<()> {
         let message = self.incoming.message().await.map_err(io::Error::other)?;
         self.unread = message.ok_or(io::ErrorKind::UnexpectedEof)?.bytes;
         Ok(())
@@ -119,53 +117,53 @@ impl AsyncWrite for Tunnel {
     }
 }
 
-/// What goes into one end, and comes out as messages of a call.
+/// Creates the bounded channel that carries a tunnel's outgoing messages.
 pub(super) fn messages() -> (mpsc::Sender<TunnelBytes>, mpsc::Receiver<TunnelBytes>) {
-    mpsc::channel(WAITING)
+    mpsc::channel(MAX_QUEUED)
 }
 
 fn broken(error: mpsc::SendError) -> io::Error {
     io::Error::new(io::ErrorKind::BrokenPipe, error)
 }
 
-/// Keeps a tunnel open to every other member, and answers there with `services`.
+/// Keeps a tunnel open to every peer, and serves `services` in it.
 pub(super) async fn open_tunnels(
     links: Links,
     services: Routes,
     supervisor: Supervisor,
     stop: Stop,
 ) {
-    let Some(mut news) = links.news() else { return };
-    let (local, patience) = (links.identity().member, links.identity().patience);
+    let Some(mut new_links) = links.new_links() else { return };
+    let (local, ping_timeout) = (links.identity().member, links.identity().ping_timeout);
     drop(links);
     loop {
         let link = tokio::select! {
             () = stop.stopped() => return,
-            link = news.recv() => link,
+            link = new_links.recv() => link,
         };
         let Some(NewLink { to, channel, end }) = link else { return };
         let (services, owner, stop) = (services.clone(), supervisor.clone(), stop.clone());
         supervisor.spawn("tunnels", Stage::Consensus, async move {
             tokio::select! {
                 () = stop.stopped() => {}
-                // Nothing is ever sent: the link is gone.
+                // Nothing is ever sent on `end`; it completes when the peer's link is dropped.
                 _ = end => {}
-                () = keep_open([local, to], &channel, &services, &owner, patience) => {}
+                () = keep_open([local, to], &channel, &services, &owner, ping_timeout) => {}
             }
         });
     }
 }
 
-/// Opens a tunnel, and another one as soon as it is used.
+/// Keeps one spare tunnel open to a peer: opens the next as soon as the peer starts using one.
 async fn keep_open(
     members: [MemberId; 2],
     channel: &PeerChannel,
     services: &Routes,
     supervisor: &Supervisor,
-    patience: Duration,
+    ping_timeout: Duration,
 ) {
     loop {
-        match open(members, channel.clone(), patience).await {
+        match open(members, channel.clone(), ping_timeout).await {
             Ok(tunnel) => {
                 let (services, stop) = (services.clone(), supervisor.stop_token(Stage::Consensus));
                 supervisor.spawn("tunnel", Stage::Consensus, async move {
@@ -175,31 +173,32 @@ async fn keep_open(
                     }
                 });
             }
-            Err(status) if REFUSALS.contains(&status.code()) => sleep(REFUSED).await,
-            Err(_) => sleep(patience / 4).await,
+            Err(status) if REFUSALS.contains(&status.code()) => sleep(RETRY_AFTER_REFUSAL).await,
+            Err(_) => sleep(ping_timeout / 4).await,
         }
     }
 }
 
-/// A tunnel to a member, once that begins to use it.
+/// Opens a tunnel to a peer and waits until the peer starts using it.
 async fn open(
     [local, remote]: [MemberId; 2],
     channel: PeerChannel,
-    patience: Duration,
+    ping_timeout: Duration,
 ) -> Result<Tunnel, Status> {
     let (outgoing, messages) = messages();
     let mut client = RaftClient::new(channel);
-    let opened = timeout(patience, client.tunnel(messages)).await;
-    let incoming = opened.map_err(|_| Status::deadline_exceeded("no answer"))??.into_inner();
-    // Bitnami's start script takes these words of etcd for proof that the others still accept this member.
+    let opened = timeout(ping_timeout, client.tunnel(messages)).await;
+    let incoming = opened.map_err(|_| Status::deadline_exceeded("no response"))??.into_inner();
+    // Bitnami's start script takes this etcd message as proof that the cluster still accepts the
+    // member.
     tracing::info!(
         "local-member-id" = %local,
         "remote-peer-id" = %remote,
         "established TCP streaming connection with remote peer"
     );
     let mut tunnel = Tunnel::new(incoming, outgoing);
-    tunnel.hear().await?;
-    tunnel.knock().await?;
+    tunnel.receive_hello().await?;
+    tunnel.send_hello().await?;
     Ok(tunnel)
 }
 
@@ -207,7 +206,7 @@ async fn serve(tunnel: Tunnel, services: Routes) {
     let mut server = http2::Builder::new(RepollExecutor);
     server
         .timer(TokioTimer::new())
-        .max_concurrent_streams(MOST_CALLS)
+        .max_concurrent_streams(MAX_STREAMS)
         .initial_stream_window_size(STREAM_WINDOW)
         .initial_connection_window_size(CONNECTION_WINDOW);
     let served = server.serve_connection(TokioIo::new(tunnel), TowerToHyperService::new(services));

@@ -1,4 +1,4 @@
-//! Openraft's messages as they travel between members, and back.
+//! Conversion between openraft's messages and their protobuf form in the peer protocol.
 
 use std::io;
 
@@ -12,13 +12,11 @@ use crate::consensus::raft::types::{
 };
 use crate::proto::peer::{self, append_answer, transfer_answer};
 
-/// A message that lacks what it must have, or holds a record that does not read.
+/// A peer message that lacks a required field or holds an undecodable log record.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Malformed {
-    /// A field that every such message has.
     #[error("message from a member lacks its {0}")]
     Lacks(&'static str),
-    /// A record of the log.
     #[error("message from a member: {0}")]
     Record(#[source] io::Error),
 }
@@ -85,10 +83,10 @@ pub(crate) fn from_appended(result: &StreamAppendResult<TypeConfig>) -> peer::Ap
 }
 
 pub(crate) fn to_appended(
-    answer: peer::AppendAnswer,
+    response: peer::AppendAnswer,
 ) -> Result<StreamAppendResult<TypeConfig>, Malformed> {
     use append_answer::Result::{Conflict, HigherVote, Matched};
-    Ok(match answer.result.ok_or(Malformed::Lacks("result"))? {
+    Ok(match response.result.ok_or(Malformed::Lacks("result"))? {
         Matched(matched) => Ok(matched.last.map(to_log_id)),
         Conflict(at) => Err(StreamAppendError::Conflict(to_log_id(at))),
         HigherVote(vote) => Err(StreamAppendError::HigherVote(to_vote(Some(vote))?)),
@@ -111,18 +109,18 @@ pub(crate) fn to_vote_request(
     Ok(vote)
 }
 
-pub(crate) fn from_vote_answer(answer: &VoteResponse<TypeConfig>) -> peer::VoteAnswer {
+pub(crate) fn from_vote_response(response: &VoteResponse<TypeConfig>) -> peer::VoteAnswer {
     peer::VoteAnswer {
-        vote: Some(from_vote(&answer.vote)),
-        granted: answer.vote_granted,
-        last: answer.last_log_id.map(from_log_id),
+        vote: Some(from_vote(&response.vote)),
+        granted: response.vote_granted,
+        last: response.last_log_id.map(from_log_id),
     }
 }
 
-pub(crate) fn to_vote_answer(
-    answer: &peer::VoteAnswer,
+pub(crate) fn to_vote_response(
+    response: &peer::VoteAnswer,
 ) -> Result<VoteResponse<TypeConfig>, Malformed> {
-    Ok(VoteResponse::new(to_vote(answer.vote)?, answer.last.map(to_log_id), answer.granted))
+    Ok(VoteResponse::new(to_vote(response.vote)?, response.last.map(to_log_id), response.granted))
 }
 
 pub(crate) fn from_transfer(request: &TransferLeaderRequest<TypeConfig>) -> peer::TransferRequest {
@@ -140,9 +138,11 @@ pub(crate) fn to_transfer(
     Ok(TransferLeaderRequest::new(to_vote(request.from_leader)?, request.to, last))
 }
 
-pub(crate) fn from_transferred(answer: TransferLeaderResponse<TypeConfig>) -> peer::TransferAnswer {
+pub(crate) fn from_transferred(
+    response: TransferLeaderResponse<TypeConfig>,
+) -> peer::TransferAnswer {
     use transfer_answer::Refusal::{ChangedVote, NotFlushed};
-    let refusal = answer.err().map(|error| match error {
+    let refusal = response.err().map(|error| match error {
         TransferLeaderError::VoteChanged { actual, .. } => ChangedVote(from_vote(&actual)),
         TransferLeaderError::LogNotFlushed { actual, .. } => {
             NotFlushed(peer::Matched { last: actual.map(from_log_id) })
@@ -152,11 +152,11 @@ pub(crate) fn from_transferred(answer: TransferLeaderResponse<TypeConfig>) -> pe
 }
 
 pub(crate) fn to_transferred(
-    answer: &peer::TransferAnswer,
+    response: &peer::TransferAnswer,
     request: &TransferLeaderRequest<TypeConfig>,
 ) -> Result<TransferLeaderResponse<TypeConfig>, Malformed> {
     use transfer_answer::Refusal::{ChangedVote, NotFlushed};
-    Ok(match answer.refusal {
+    Ok(match response.refusal {
         None => Ok(()),
         Some(ChangedVote(actual)) => Err(TransferLeaderError::VoteChanged {
             expected: *request.from_leader(),
@@ -180,7 +180,7 @@ mod tests {
     const ID: fn(u64) -> LogId = |index| LogId::new_term_index(3, index);
 
     #[test]
-    fn appends_travel_whole() {
+    fn append_messages_round_trip() {
         let batch = ProposalBatch { origin: 1, id: 2, requests: vec![Request::default()] };
         let request = AppendEntriesRequest::<TypeConfig> {
             vote: Vote::new_committed(3, 9),
@@ -206,12 +206,12 @@ mod tests {
     }
 
     #[test]
-    fn votes_and_transfers_travel_whole() {
+    fn vote_and_transfer_messages_round_trip() {
         let mut request = VoteRequest::<TypeConfig>::new(Vote::new(4, 2), Some(ID(1)));
         request.leadership_transfer = true;
         assert_eq!(to_vote_request(&from_vote_request(&request)).unwrap(), request);
-        let answer = VoteResponse::<TypeConfig>::new(Vote::new(4, 2), None, true);
-        assert_eq!(to_vote_answer(&from_vote_answer(&answer)).unwrap(), answer);
+        let response = VoteResponse::<TypeConfig>::new(Vote::new(4, 2), None, true);
+        assert_eq!(to_vote_response(&from_vote_response(&response)).unwrap(), response);
         let vote = Vote::new_committed(4, 2);
         let transfer = TransferLeaderRequest::<TypeConfig>::new(vote, 7, Some(ID(1)));
         assert_eq!(to_transfer(&from_transfer(&transfer)).unwrap(), transfer);
@@ -219,9 +219,9 @@ mod tests {
             Err(TransferLeaderError::VoteChanged { expected: vote, actual: Vote::new(5, 1) });
         let behind =
             Err(TransferLeaderError::LogNotFlushed { expected: Some(ID(1)), actual: None });
-        for answer in [Ok(()), changed, behind] {
-            let back = to_transferred(&from_transferred(answer.clone()), &transfer).unwrap();
-            assert_eq!(back, answer);
+        for response in [Ok(()), changed, behind] {
+            let back = to_transferred(&from_transferred(response.clone()), &transfer).unwrap();
+            assert_eq!(back, response);
         }
     }
 }

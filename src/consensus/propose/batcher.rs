@@ -1,7 +1,11 @@
-//! Turns queued requests into log entries: our own if this member leads, else the leader's.
+//! Packs queued requests into log entries, and appends them or forwards them to the leader.
 //!
-//! No timers: whenever one of a few slots is free, everything that waits becomes an entry. Alone,
-//! a request leaves at once; under load, requests gather while the log syncs.
+//! There is no batching timer: whenever one of a few slots is free, all waiting requests become an
+//! entry. A lone request leaves at once; under load, requests accumulate while the WAL syncs.
+//!
+//! A batch is appended only in the term for which it was made. If a leader change leaves its fate
+//! open, the first applied entry of a later term decides it: terms never fall along the log, so a
+//! batch that has not come by then never will, and its requests are queued again.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -11,43 +15,72 @@ use std::time::Duration;
 use openraft::Raft;
 use openraft::errors::ClientWriteError;
 use openraft::raft::ClientWriteResult;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
-use super::forward_to_leader;
 use super::forward_to_leader::Forwarded;
+use super::forwarder::Forwarder;
 use super::proposer::Shared;
 use super::request_queue::Queued;
-use super::responder::Ticket;
 use crate::consensus::applying::state_machine::Applier;
+use crate::consensus::error::ProposeError;
 use crate::consensus::peers::Links;
-use crate::consensus::raft::types::{Proposal, TypeConfig};
+use crate::consensus::raft::types::{Callback, Proposal, TypeConfig};
 use crate::consensus::status::Leadership;
 use crate::proto::internal::ProposalBatch;
 use crate::tasks::{Stage, Stop, Supervisor};
+use crate::types::clock::unix_time;
 use crate::types::ids::{MemberId, RequestIds};
 
-/// Entries proposed and not committed. More would split the same requests over more entries; fewer
-/// would leave the log idle while the core works.
+/// Maximum entries that are proposed but not committed. More would split the same requests over
+/// more entries; fewer would leave the WAL idle while openraft works.
 const SLOTS: usize = 4;
-/// Pause before a member that does not lead, or does not answer, is asked again.
-const ASK_AGAIN: Duration = Duration::from_millis(20);
-/// How often clients are looked at whose time may be up.
+/// Pause before a batch is proposed again after the leader refused it or was unreachable.
+const RETRY_INTERVAL: Duration = Duration::from_millis(20);
+/// How often waiting requests are checked for their timeout.
 const EXPIRE_EVERY: Duration = Duration::from_millis(250);
 
-/// The task between the queue and the core.
+/// The task that moves requests from the proposal queue into openraft.
 pub(crate) struct Batcher {
     shared: Arc<Shared>,
     raft: Raft<TypeConfig, Applier>,
     links: Links,
     supervisor: Supervisor,
     id: MemberId,
-    /// Numbers of batches, different from those of earlier runs that the log may still hold.
+    /// Generates batch IDs that differ from those of earlier runs, which the log may still hold.
     ids: RequestIds,
+    in_flight: Arc<AtomicUsize>,
+    forwarder: Arc<Forwarder>,
+}
+
+/// Counts a batch as in flight until it is dropped.
+struct Slot {
+    shared: Arc<Shared>,
     in_flight: Arc<AtomicUsize>,
 }
 
+impl Slot {
+    fn take(shared: &Arc<Shared>, in_flight: &Arc<AtomicUsize>) -> Self {
+        in_flight.fetch_add(1, Ordering::AcqRel);
+        Self { shared: Arc::clone(shared), in_flight: Arc::clone(in_flight) }
+    }
+
+    /// Frees the slot after a pause, since a member that refuses does so at once and would cause a
+    /// busy loop.
+    async fn refused(self) {
+        sleep(RETRY_INTERVAL).await;
+    }
+}
+
+impl Drop for Slot {
+    fn drop(&mut self) {
+        self.in_flight.fetch_sub(1, Ordering::AcqRel);
+        if !self.shared.queue.is_empty() {
+            self.shared.queue.wake();
+        }
+    }
+}
+
 impl Batcher {
-    /// A batcher of this member that proposes to `raft`, or through `links` to the leader.
     pub(crate) fn new(
         shared: Arc<Shared>,
         raft: Raft<TypeConfig, Applier>,
@@ -55,18 +88,17 @@ impl Batcher {
         supervisor: Supervisor,
     ) -> Self {
         let id = links.identity().member;
-        let started = shared.clock.unix().as_millis() as u64;
+        let started = unix_time().as_millis() as u64;
         let ids = RequestIds::new(id, started);
-        Self { shared, raft, links, supervisor, id, ids, in_flight: Arc::default() }
+        let forwarder = Arc::new(Forwarder::new(Arc::clone(&shared), links.clone()));
+        Self { shared, raft, links, supervisor, id, ids, in_flight: Arc::default(), forwarder }
     }
 
-    /// Proposes until `stop`.
     pub(crate) async fn run(self, stop: Stop) {
         let mut leadership = self.shared.leadership.subscribe();
         let mut expiry = tokio::time::interval(EXPIRE_EVERY);
         expiry.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-        let stopped = stop.stopped();
-        tokio::pin!(stopped);
+        let mut stopped = pin!(stop.stopped());
         loop {
             tokio::select! {
                 () = &mut stopped => break,
@@ -74,10 +106,10 @@ impl Batcher {
                 _ = leadership.changed() => {}
                 _ = expiry.tick() => self.shared.expire(&self.links),
             }
-            // Only a leader that knows everything committed before takes requests; until there
-            // is one they wait in the queue, where their time runs.
+            // A leader takes requests only after it has applied an entry of its own term. Until
+            // then they stay in the queue, where their timeout runs.
             let now = *leadership.borrow_and_update();
-            let Some(leader) = self.taker(now) else { continue };
+            let Some(leader) = self.target_leader(now) else { continue };
             while self.has_slot() && self.propose_next(leader, now.term).await {}
         }
     }
@@ -86,12 +118,12 @@ impl Batcher {
         self.in_flight.load(Ordering::Acquire) < SLOTS
     }
 
-    /// Who takes requests now.
-    fn taker(&self, now: Leadership) -> Option<MemberId> {
+    /// The leader to propose to, if there is one that is ready.
+    fn target_leader(&self, now: Leadership) -> Option<MemberId> {
         now.leader.filter(|leader| now.is_leader || *leader != self.id)
     }
 
-    /// Proposes what waits to the leader of `term`; `false` when nothing does.
+    /// Proposes the next batch to the leader of `term`; returns `false` if the queue is empty.
     async fn propose_next(&self, leader: MemberId, term: u64) -> bool {
         let leads = leader == self.id;
         let batch = self.shared.queue.take_batch(leads.then_some(term), &self.shared.fenced);
@@ -107,103 +139,121 @@ impl Batcher {
         }
         self.shared.waiters.insert(id, waiters);
         let proposal = Proposal::new(ProposalBatch { origin: self.id.0, id, requests });
-        self.in_flight.fetch_add(1, Ordering::AcqRel);
+        let slot = Slot::take(&self.shared, &self.in_flight);
         if leads {
-            // The core may be a term ahead, and some requests are for this one alone.
-            let ticket = self.ticket(proposal.clone());
-            let write = self.raft.write(proposal).responder(ticket).with_leader(term);
+            // Bind the proposal to `term`: openraft may be a term ahead, and some requests are
+            // valid only in the term they were made for.
+            let callback = self.callback(term, proposal.clone(), slot);
+            let write = self.raft.write(proposal).responder(callback).with_leader(term);
             if let Err(error) = write.await {
                 tracing::error!(error = %error, "consensus core is gone");
                 self.shared.stop();
             }
         } else {
-            self.forward(leader, proposal);
+            let forwarder = Arc::clone(&self.forwarder);
+            let forwarding = forward(forwarder, leader, term, proposal, slot);
+            spawn_until_stop(&self.supervisor, "forward", forwarding);
         }
         true
     }
 
-    /// Has another member propose a batch. What becomes of it is seen when it is applied here.
-    fn forward(&self, leader: MemberId, proposal: Proposal) {
-        let shared = Arc::clone(&self.shared);
-        let in_flight = Arc::clone(&self.in_flight);
-        let channel = self.links.to(leader.0);
-        self.supervisor.spawn("forward", Stage::Consensus, async move {
-            let mut leadership = shared.leadership.subscribe();
-            let replaced = async {
-                // Fails only when the member is gone.
-                let _ = leadership.wait_for(|now| now.leader != Some(leader)).await;
-            };
-            let mut call = pin!(forward_to_leader::propose(channel, &proposal));
-            let taken = tokio::select! {
-                biased;
-                taken = &mut call => taken,
-                // One whose disk hangs, or that others do not reach, may never answer, and the next
-                // leader needs the slot. One that hands over is about to refuse.
-                () = replaced => {
-                    free_slot(&shared, &in_flight);
-                    if let Ok(taken) = timeout(2 * shared.limits.election, call).await {
-                        take_answer(&shared, &proposal, taken);
-                    }
-                    return;
-                }
-            };
-            take_answer(&shared, &proposal, taken);
-            if taken == Forwarded::NotTaken {
-                tokio::time::sleep(ASK_AGAIN).await;
-            }
-            free_slot(&shared, &in_flight);
-        });
-    }
-
-    /// What happens when the core has answered for `proposal`: its slot is free, and if it was
-    /// never appended its requests go back to the queue.
-    fn ticket(&self, proposal: Proposal) -> Ticket<ClientWriteResult<TypeConfig>> {
-        let shared = Arc::clone(&self.shared);
-        let in_flight = Arc::clone(&self.in_flight);
+    /// The callback for openraft's result of `proposal`: frees its slot, and requeues its requests
+    /// if it will never be committed.
+    fn callback(
+        &self,
+        term: u64,
+        proposal: Proposal,
+        slot: Slot,
+    ) -> Callback<ClientWriteResult<TypeConfig>> {
         let supervisor = self.supervisor.clone();
-        Ticket::new(move |result: ClientWriteResult<TypeConfig>| {
-            match result {
-                Ok(_) => {}
-                Err(ClientWriteError::LogEntryDiscarded(_)) => {
-                    // Another leader may still commit the entry, and it is answered if it comes
-                    // to be applied here; else its clients' time runs out.
-                }
-                Err(error) => {
-                    tracing::debug!(error = %error, "proposal was not taken; it waits for a leader");
-                    give_back(&shared, &proposal);
-                    // A leader that has lost its quorum refuses at once, for as long as it hopes.
-                    supervisor.spawn("ask-again", Stage::Consensus, async move {
-                        tokio::time::sleep(ASK_AGAIN).await;
-                        free_slot(&shared, &in_flight);
-                    });
-                    return;
-                }
+        Callback::new(move |result: ClientWriteResult<TypeConfig>| match result {
+            Ok(_) => drop(slot),
+            Err(ClientWriteError::LogEntryDiscarded(_)) => {
+                // Another member may still hold the entry, and a later leader commit it.
+                let shared = Arc::clone(&slot.shared);
+                spawn_until_stop(&supervisor, "propose-retry", async move {
+                    let ended = timeout(shared.limits.timeout(), shared.waiters.term_ended(term));
+                    if ended.await.is_ok() {
+                        give_back_unapplied(&shared, &proposal);
+                    }
+                });
             }
-            free_slot(&shared, &in_flight);
+            Err(error) => {
+                tracing::debug!(error = %error, "proposal was not taken; it waits for a leader");
+                give_back(&slot.shared, &proposal);
+                spawn_until_stop(&supervisor, "propose-retry", slot.refused());
+            }
         })
     }
 }
 
-fn free_slot(shared: &Shared, in_flight: &AtomicUsize) {
-    in_flight.fetch_sub(1, Ordering::AcqRel);
-    if !shared.queue.is_empty() {
-        shared.queue.wake();
-    }
-}
-
-/// What the leader has said about a batch.
-fn take_answer(shared: &Shared, proposal: &Proposal, taken: Forwarded) {
-    match taken {
-        Forwarded::Committed(entry) => {
-            let lost = shared.waiters.committed(proposal.batch().id, entry);
-            shared.metrics.failed.inc_by(lost as u64);
+fn spawn_until_stop(
+    supervisor: &Supervisor,
+    name: &'static str,
+    task: impl Future<Output = ()> + Send + 'static,
+) {
+    let stop = supervisor.stop_token(Stage::Consensus);
+    supervisor.spawn(name, Stage::Consensus, async move {
+        tokio::select! {
+            biased;
+            () = task => {}
+            () = stop.stopped() => {}
         }
-        Forwarded::MayBe => {}
-        Forwarded::NotTaken => give_back(shared, proposal),
+    });
+}
+
+/// Forwards a batch to the leader. Its clients get their outcomes when it is applied locally.
+async fn forward(
+    forwarder: Arc<Forwarder>,
+    leader: MemberId,
+    term: u64,
+    proposal: Proposal,
+    slot: Slot,
+) {
+    let (shared, id) = (Arc::clone(&slot.shared), proposal.batch().id);
+    let mut leadership = shared.leadership.subscribe();
+    let replaced = async {
+        // The leadership channel closes only when the member stops.
+        let _ = leadership.wait_for(|now| now.leader != Some(leader)).await;
+    };
+    let mut call = pin!(forwarder.forward(leader, term, &proposal));
+    let (forwarded, slot) = tokio::select! {
+        biased;
+        forwarded = &mut call => (forwarded, Some(slot)),
+        // The old leader may never respond, so stop counting this batch as in flight.
+        () = replaced => {
+            drop(slot);
+            let Ok(forwarded) = timeout(shared.limits.timeout(), call).await else { return };
+            (forwarded, None)
+        }
+    };
+    match forwarded {
+        Some(Forwarded::Committed(entry)) => {
+            let lost = shared.waiters.committed(id, entry);
+            return shared.metrics.failed.inc_by(lost as u64);
+        }
+        // The batch comes back through the log, or its clients time out.
+        Some(Forwarded::MayBe) => return,
+        Some(Forwarded::NotTaken) => give_back(&shared, &proposal),
+        None => give_back_unapplied(&shared, &proposal),
+    }
+    if let Some(slot) = slot {
+        slot.refused().await;
     }
 }
 
-/// Returns the requests of a batch that was not appended, with their waiters, to the queue.
+/// Requeues a batch whose term has ended, unless it was applied or a snapshot may have held it.
+fn give_back_unapplied(shared: &Shared, proposal: &Proposal) {
+    let id = proposal.batch().id;
+    if shared.waiters.may_be_skipped(id) {
+        let failed = shared.waiters.fail(id, ProposeError::TimeoutLeaderFail);
+        shared.metrics.failed.inc_by(failed as u64);
+    } else {
+        give_back(shared, proposal);
+    }
+}
+
+/// Returns the requests of a batch that will never be committed, with their waiters, to the queue.
 fn give_back(shared: &Shared, proposal: &Proposal) {
     let batch = proposal.batch();
     let waiters = shared.waiters.remove(batch.id);

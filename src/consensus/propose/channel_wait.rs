@@ -1,5 +1,4 @@
-//! Waiting for messages on a thread that is no task: as long as it takes, not at all, or no longer than
-//! to a moment.
+//! Receives from a tokio channel on a plain thread: blocking, without waiting, or until a deadline.
 
 use std::future::Future;
 use std::pin::pin;
@@ -11,9 +10,7 @@ use std::time::Instant;
 use tokio::sync::mpsc::Receiver;
 use tokio::sync::mpsc::error::TryRecvError;
 
-use crate::types::clock::Clock;
-
-/// Runs a future on this thread, which does nothing else meanwhile.
+/// Blocks the current thread on a future, without a runtime.
 pub(crate) fn block_on<T>(future: impl Future<Output = T>) -> T {
     let waker = Waker::from(Arc::new(Unpark(thread::current())));
     let mut context = Context::from_waker(&waker);
@@ -26,7 +23,7 @@ pub(crate) fn block_on<T>(future: impl Future<Output = T>) -> T {
     }
 }
 
-/// The next message if one is there; none when all senders are gone.
+/// Receives without waiting: `Some(None)` if the channel is empty, `None` if it is closed.
 pub(crate) fn at_once<T>(queue: &mut Receiver<T>) -> Option<Option<T>> {
     match queue.try_recv() {
         Ok(message) => Some(Some(message)),
@@ -35,17 +32,16 @@ pub(crate) fn at_once<T>(queue: &mut Receiver<T>) -> Option<Option<T>> {
     }
 }
 
-/// The next message if one comes before `end`; none when all senders are gone.
-///
-/// The runtime has no part in it: the thread may outlive the timers there.
-pub(crate) fn until<T>(queue: &mut Receiver<T>, clock: Clock, end: Instant) -> Option<Option<T>> {
+/// Receives until `end`: `Some(None)` on timeout, `None` if the channel is closed. It does not use
+/// tokio's timers, since the thread may outlive the runtime.
+pub(crate) fn until<T>(queue: &mut Receiver<T>, end: Instant) -> Option<Option<T>> {
     let waker = Waker::from(Arc::new(Unpark(thread::current())));
     let mut context = Context::from_waker(&waker);
     loop {
         if let Poll::Ready(message) = queue.poll_recv(&mut context) {
             return message.map(Some);
         }
-        let left = end.saturating_duration_since(clock.now());
+        let left = end.saturating_duration_since(Instant::now());
         if left.is_zero() {
             return Some(None);
         }
@@ -74,10 +70,10 @@ mod tests {
     #[test]
     fn a_message_or_the_end_of_all_senders_ends_the_wait() {
         let (sender, mut queue) = mpsc::channel(1);
-        let end = Clock.now() + HOUR;
+        let end = Instant::now() + HOUR;
         let receiving = thread::spawn(move || {
-            let first = until(&mut queue, Clock, end);
-            (first, until(&mut queue, Clock, end), at_once(&mut queue))
+            let first = until(&mut queue, end);
+            (first, until(&mut queue, end), at_once(&mut queue))
         });
         sender.blocking_send(7).unwrap();
         drop(sender);
@@ -87,14 +83,11 @@ mod tests {
     #[test]
     fn the_wait_ends_at_its_moment() {
         let (sender, mut queue) = mpsc::channel::<i32>(1);
-        let begun = Clock.now();
+        let begun = Instant::now();
         let pause = Duration::from_millis(20);
-        assert_eq!(until(&mut queue, Clock, begun + pause), Some(None));
-        assert!(Clock.now() - begun >= pause);
-        assert_eq!(
-            (until(&mut queue, Clock, begun), at_once(&mut queue)),
-            (Some(None), Some(None))
-        );
+        assert_eq!(until(&mut queue, begun + pause), Some(None));
+        assert!(Instant::now() - begun >= pause);
+        assert_eq!((until(&mut queue, begun), at_once(&mut queue)), (Some(None), Some(None)));
         drop(sender);
     }
 }

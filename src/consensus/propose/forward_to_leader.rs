@@ -1,34 +1,52 @@
-//! What a member that does not lead asks of the one that does.
+//! Calls from a follower to the leader: forwarded proposals and read index requests.
 
-use tonic::Code;
+use tonic::{Code, Response, Status};
 
 use crate::consensus::peers::PeerChannel;
 use crate::consensus::raft::types::Proposal;
 use crate::proto::peer::raft_client::RaftClient;
-use crate::proto::peer::{ProposeRequest, ReadIndexRequest};
+use crate::proto::peer::{ForwardRequest, ProposeAnswer, ProposeRequest, ReadIndexRequest};
 
-/// What became of a batch that was sent to the leader.
+/// The result of forwarding a batch to the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Forwarded {
-    /// It is committed as this entry, counted from one.
+    /// The batch is committed at this 1-based index.
     Committed(u64),
-    /// It is in the log, or may be.
+    /// The batch may have been appended to the log.
     MayBe,
-    /// It certainly is not.
+    /// The batch was certainly not appended by this call.
     NotTaken,
 }
 
-/// Sends a batch to the leader and waits until it is committed, or until it is known that it was not
-/// taken. A batch that may have been appended is never sent twice.
+/// Sends a batch to the leader with a call that may be repeated, and waits until it is committed or
+/// refused. `None` if the leader's release lacks that call.
+pub(crate) async fn forward(
+    channel: Option<PeerChannel>,
+    request: ForwardRequest,
+    proposal: &Proposal,
+) -> Option<Forwarded> {
+    let Some(channel) = channel else { return Some(Forwarded::NotTaken) };
+    match RaftClient::new(channel).forward(request).await {
+        Err(status) if status.code() == Code::Unimplemented => None,
+        response => Some(read_response(response, proposal)),
+    }
+}
+
+/// Like [`forward`], for a leader of an earlier release, which appends every copy that it gets.
 pub(crate) async fn propose(channel: Option<PeerChannel>, proposal: &Proposal) -> Forwarded {
     let Some(channel) = channel else { return Forwarded::NotTaken };
     let request = ProposeRequest { record: proposal.record().clone() };
-    match RaftClient::new(channel).propose(request).await {
-        Ok(answer) if answer.get_ref().not_leader => Forwarded::NotTaken,
-        Ok(answer) => match answer.get_ref().entry {
-            0 => Forwarded::MayBe,
-            entry => Forwarded::Committed(entry),
-        },
+    read_response(RaftClient::new(channel).propose(request).await, proposal)
+}
+
+fn read_response(
+    response: Result<Response<ProposeAnswer>, Status>,
+    proposal: &Proposal,
+) -> Forwarded {
+    match response.map(Response::into_inner) {
+        Ok(ProposeAnswer { not_leader: true, .. }) => Forwarded::NotTaken,
+        Ok(ProposeAnswer { entry: 0, .. }) => Forwarded::MayBe,
+        Ok(ProposeAnswer { entry, .. }) => Forwarded::Committed(entry),
         Err(status) if never_sent(&status) => Forwarded::NotTaken,
         Err(status) => {
             tracing::warn!(
@@ -42,9 +60,8 @@ pub(crate) async fn propose(channel: Option<PeerChannel>, proposal: &Proposal) -
     }
 }
 
-/// Whether a call failed before the other end could hear of it: there was no connection, or the other
-/// end refused to listen.
-pub(crate) fn never_sent(status: &tonic::Status) -> bool {
+/// Whether a peer call certainly had no effect: no connection was made, or admission refused it.
+pub(crate) fn never_sent(status: &Status) -> bool {
     let mut cause = std::error::Error::source(status);
     while let Some(error) = cause {
         if error.downcast_ref::<tonic::ConnectError>().is_some() {
@@ -56,10 +73,10 @@ pub(crate) fn never_sent(status: &tonic::Status) -> bool {
         .contains(&status.code())
 }
 
-/// How far a quorum had committed when the leader was asked, counted from one; `None` if it does not lead or
-/// could not be asked. `term` is the newest this member has voted in.
+/// Requests the leader's 1-based commit index for a linearizable read; `None` if the peer is not
+/// the leader or is unreachable. `term` is this member's current term.
 pub(crate) async fn read_index(channel: Option<PeerChannel>, term: u64) -> Option<u64> {
-    let asked = RaftClient::new(channel?).read_index(ReadIndexRequest { term }).await;
-    let answer = asked.ok()?.into_inner();
-    (!answer.not_leader).then_some(answer.index)
+    let result = RaftClient::new(channel?).read_index(ReadIndexRequest { term }).await;
+    let response = result.ok()?.into_inner();
+    (!response.not_leader).then_some(response.index)
 }

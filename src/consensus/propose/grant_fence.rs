@@ -20,27 +20,29 @@ use crate::types::ids::LeaseId;
 /// The lease IDs that must not be granted at the moment.
 #[derive(Debug, Default)]
 pub(crate) struct FencedIds {
-    /// With the number of fences around each.
+    /// For each lease ID, the number of guards that currently block its grant.
     ids: Mutex<HashMap<LeaseId, usize>>,
-    /// Read-locked from the check of a forwarded batch until the Raft core has it.
+    /// Read-locked while a forwarded proposal is checked for fenced lease IDs and given to
+    /// openraft.
     forwarding: RwLock<()>,
 }
 
 impl FencedIds {
-    /// Whether a request has to wait.
+    /// Whether `request` grants a lease whose ID is fenced (blocked for now), and so has to wait.
     pub(crate) fn blocks(&self, request: &Request) -> bool {
         let Some(Op::LeaseGrant(grant)) = &request.op else { return false };
         self.ids.lock().contains_key(&LeaseId(grant.id))
     }
 
-    /// Lets a follower's batch pass, unless it has to wait. The guard must be held until the core has the batch.
+    /// Admits a forwarded batch unless it grants a lease ID that is blocked for now. Hold the guard
+    /// until openraft has the batch.
     pub(crate) async fn admit(&self, batch: &[Request]) -> Option<RwLockReadGuard<'_, ()>> {
         let guard = self.forwarding.read().await;
         (!batch.iter().any(|request| self.blocks(request))).then_some(guard)
     }
 }
 
-/// While it exists, this member appends no grant of its IDs.
+/// While this guard exists, the member appends no grant of its lease IDs.
 #[must_use]
 pub struct GrantFence {
     shared: Arc<Shared>,
@@ -48,7 +50,8 @@ pub struct GrantFence {
 }
 
 impl GrantFence {
-    /// Returns once every forwarded batch that passed before is ahead of any later proposal.
+    /// Blocks lease grants with these IDs. Returns once every batch of proposals that followers
+    /// forwarded, and that was admitted earlier, has been passed to openraft.
     pub(super) async fn raise(shared: Arc<Shared>, ids: Vec<LeaseId>) -> Self {
         {
             let mut fenced = shared.fenced.ids.lock();

@@ -3,8 +3,9 @@
 pub(crate) mod batcher;
 pub(crate) mod channel_wait;
 pub(crate) mod forward_to_leader;
+pub(crate) mod forwarder;
 pub(crate) mod grant_fence;
 pub(crate) mod proposer;
 pub(crate) mod request_queue;
-pub(crate) mod responder;
+pub(crate) mod sessions;
 pub(crate) mod waiters;

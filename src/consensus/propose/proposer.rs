@@ -1,4 +1,4 @@
-//! The door to the log: checks that a request may enter, queues it, waits for its outcome.
+//! The entry point for writes: admits a request, queues it for the log, and waits for its outcome.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -20,29 +20,45 @@ use crate::proto::internal::Request;
 use crate::proto::internal::request::Op;
 use crate::state::auth::Caller;
 use crate::state::{Outcome, kind};
-use crate::types::clock::Clock;
 use crate::types::ids::LeaseId;
 
 /// What etcd's own envelope adds to a request: a header field with a 64-bit id. Counted so that
 /// the size limit falls on the same byte.
 const ETCD_ENVELOPE_BYTES: usize = 14;
-/// Requests committed and not applied above which new ones are refused, as in etcd.
+/// New requests are refused while more than this many are committed but not applied, as in etcd.
 const MAX_BACKLOG: u64 = 5000;
-/// Limits and timers of proposals.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ProposeLimits {
     /// Largest encoded request, in bytes.
     pub(crate) request_bytes: usize,
-    /// What a request may take beside a change of leader.
+    /// Timeout of a request, excluding the allowance for a leader change.
     pub(crate) base_timeout: Duration,
-    /// The election timeout.
     pub(crate) election: Duration,
+    /// Whether the lease revocations of clients have priority (feature gate `PriorityRequest`).
+    pub(crate) priority_requests: bool,
 }
 
 impl ProposeLimits {
-    /// How long a request may take, so that a change of leader fits in.
+    /// The timeout of a request, including two election timeouts for a leader change.
     pub(crate) fn timeout(&self) -> Duration {
         self.base_timeout + 2 * self.election
+    }
+
+    /// Whether a request has priority: it is admitted up to twice the backlog at which others get
+    /// "too many requests". Requests that free memory or disk space, raise alarms or let a member
+    /// start have it. `PriorityRequest=false` removes it from a client's lease revocation but not
+    /// from the lessor's, since an expired lease must release its locks under any load.
+    fn has_priority(&self, caller: &Caller, op: &Op) -> bool {
+        match op {
+            Op::LeaseRevoke(_) => self.priority_requests || matches!(caller, Caller::Member),
+            Op::LeaseCheckpoint(_)
+            | Op::Compaction(_)
+            | Op::TrimV2(_)
+            | Op::Alarm(_)
+            | Op::MemberAttributes(_)
+            | Op::ClusterVersion(_) => true,
+            _ => false,
+        }
     }
 }
 
@@ -52,7 +68,7 @@ pub struct Proposer {
     shared: Arc<Shared>,
 }
 
-/// What the proposer, the batcher and the applying side share.
+/// The state that the tasks of one Raft node share.
 #[derive(Debug)]
 pub(crate) struct Shared {
     pub(crate) queue: Queue,
@@ -63,13 +79,11 @@ pub(crate) struct Shared {
     pub(crate) metrics: Metrics,
     pub(crate) retention: Retention,
     pub(crate) limits: ProposeLimits,
-    pub(crate) clock: Clock,
     budget: Arc<Budget>,
 }
 
 impl Shared {
-    /// Nothing queued, nothing committed beyond `applied`, no leader.
-    pub(crate) fn new(applied: u64, metrics: Metrics, limits: ProposeLimits, clock: Clock) -> Self {
+    pub(crate) fn new(applied: u64, metrics: Metrics, limits: ProposeLimits) -> Self {
         Self {
             queue: Queue::default(),
             waiters: Waiters::default(),
@@ -77,34 +91,34 @@ impl Shared {
             progress: Progress::new(applied),
             leadership: watch::Sender::new(Leadership::default()),
             metrics,
-            retention: Retention::new(clock),
+            retention: Retention::new(),
             limits,
-            clock,
             budget: Arc::default(),
         }
     }
 
-    /// Refuses new requests and answers every waiting client that the member stops.
+    /// Refuses new requests and fails every waiting one with [`ProposeError::Stopped`].
     pub(crate) fn stop(&self) {
         self.queue.close();
         self.waiters.stop();
     }
 
-    /// Answers clients whose requests have timed out. `links` know who has been in touch.
+    /// Fails the requests that have timed out. `links` show whether a lost connection is to blame.
     pub(crate) fn expire(&self, links: &Links) {
-        let now = self.clock.now();
+        let now = Instant::now();
         let Some(limit) = now.checked_sub(self.limits.timeout()) else { return };
         let known = *self.leadership.borrow();
-        let why = |since| {
-            let is_lost = known.leader.is_some_and(|leader| !links.is_held(leader, since));
+        let error_for = |since| {
+            let is_lost =
+                known.leader.is_some_and(|leader| !links.has_contact_since(leader, since));
             self.timeout_error(since, known.since, is_lost)
         };
-        let failed = self.queue.expire(limit) + self.waiters.expire(limit, why);
+        let failed = self.queue.expire(limit) + self.waiters.expire(limit, error_for);
         self.metrics.failed.inc_by(failed as u64);
     }
 
-    /// etcd blames a failed leader when the request began at most two election timeouts before the present leader was
-    /// elected, and else a lost connection if the present leader has not been in touch since the request began.
+    /// Chooses the timeout error as etcd does: a failed leader if the request began at most two
+    /// election timeouts before the last election, else a lost connection if there was one.
     fn timeout_error(
         &self,
         since: Instant,
@@ -127,58 +141,49 @@ impl Proposer {
         Self { shared }
     }
 
-    /// Proposes `op` on the member's own account and waits until it is applied on this member.
+    /// Proposes `op` with the server's own permissions, and waits until it is applied locally.
     ///
-    /// Dropping the future abandons the wait, not the request: it may still be applied.
-    ///
-    /// # Errors
-    /// When the request was not admitted, not applied in time, or
-    /// the member stops. A refusal by the state machine is an outcome, not an error.
+    /// Dropping the future does not withdraw the request. A refusal by the state machine is an
+    /// outcome, not an error.
     pub async fn propose(&self, op: Op) -> Result<Outcome, ProposeError> {
         self.propose_for(&Caller::Member, op).await
     }
 
-    /// As [`Self::propose`], for a caller whose permission is checked when it is applied.
-    ///
-    /// # Errors
-    /// As [`Self::propose`].
+    /// Like [`Self::propose`], for a client whose permissions are checked when the request is
+    /// applied.
     pub async fn propose_for(&self, caller: &Caller, op: Op) -> Result<Outcome, ProposeError> {
-        self.enter(caller, op, None).await
+        self.submit(caller, op, None).await
     }
 
-    /// As [`Self::propose`], of what this member decided as the leader of `term`: it is never handed to
-    /// another leader, who may know better by now, nor kept for a later term.
-    ///
-    /// # Errors
-    /// As [`Self::propose`], and [`ProposeError::LeaderChanged`] once that term is over.
+    /// Like [`Self::propose`], for a decision that this member made as the leader of `term`. It is
+    /// never forwarded to another leader; once the term is over it fails with
+    /// [`ProposeError::LeaderChanged`].
     pub async fn propose_in(&self, term: u64, op: Op) -> Result<Outcome, ProposeError> {
-        self.enter(&Caller::Member, op, Some(term)).await
+        self.submit(&Caller::Member, op, Some(term)).await
     }
 
-    /// Keeps grants of these IDs out of the log of the leader of `term`, and waits until all that the log held before
-    /// is applied. While the fence stands, each ID means the lease that the state has now, or none.
-    ///
-    /// # Errors
-    /// As [`Self::propose_in`].
+    /// Blocks LeaseGrant requests for `ids` from entering the log of the leader of `term`, and
+    /// waits until all earlier entries are applied. Until the returned fence is dropped, none of
+    /// these IDs can come to name a new lease.
     pub async fn fence_grants(
         &self,
         term: u64,
         ids: Vec<LeaseId>,
     ) -> Result<GrantFence, ProposeError> {
         let fence = GrantFence::raise(Arc::clone(&self.shared), ids).await;
-        // A checkpoint of no lease changes nothing, in any version.
+        // Wait for earlier entries by proposing an empty lease checkpoint, a no-op in all releases.
         self.propose_in(term, Op::LeaseCheckpoint(LeaseCheckpointRequest::default())).await?;
         Ok(fence)
     }
 
-    async fn enter(
+    async fn submit(
         &self,
         caller: &Caller,
         op: Op,
         term: Option<u64>,
     ) -> Result<Outcome, ProposeError> {
         let shared = &*self.shared;
-        let (privileged, kind) = (makes_room(&op), kind(&op));
+        let (privileged, kind) = (shared.limits.has_priority(caller, &op), kind(&op));
         let mut request = Request { op: Some(op), ..Request::default() };
         caller.sign(&mut request);
         let size = request.encoded_len() + ETCD_ENVELOPE_BYTES;
@@ -189,34 +194,33 @@ impl Proposer {
         if shared.progress.backlog() > limit {
             return Err(ProposeError::TooManyRequests);
         }
-        let place = shared
+        let permit = shared
             .budget
             .admit(size + entries_bytes(&request), privileged)
             .ok_or(ProposeError::TooManyRequests)?;
-        let begun = shared.clock.now();
-        let (waiter, answer) = Waiter::new(begun, place, term);
+        let begun = Instant::now();
+        let (waiter, response) = Waiter::new(begun, permit, term);
         let _pending = shared.metrics.pending();
         shared.queue.push(Queued { request, size, waiter });
-        // A waiter that is dropped without an answer was lost to a failing core.
-        let outcome = answer.await.unwrap_or(Err(ProposeError::Stopped));
-        shared.metrics.requested(kind, outcome.is_ok(), shared.clock.now() - begun);
+        // The proposal's response channel closes without an outcome only if openraft fails.
+        let outcome = response.await.unwrap_or(Err(ProposeError::Stopped));
+        shared.metrics.requested(kind, outcome.is_ok(), Instant::now() - begun);
         outcome
     }
 
-    /// Batches without an outcome.
     #[cfg(test)]
     pub(crate) fn batches(&self) -> usize {
         self.shared.waiters.len()
     }
 
-    /// Requests that wait for an outcome.
     #[cfg(test)]
     pub fn waiting(&self) -> usize {
         self.shared.budget.requests()
     }
 }
 
-/// What the lists of a transaction take decoded, which may be far more than their encoding.
+/// The memory that the decoded lists of a transaction take, which can far exceed their encoded
+/// size.
 fn entries_bytes(request: &Request) -> usize {
     fn entries(txn: &TxnRequest) -> usize {
         let ops = txn.success.iter().chain(&txn.failure);
@@ -232,32 +236,23 @@ fn entries_bytes(request: &Request) -> usize {
     }
 }
 
-/// Requests that free memory or space, or tell of its lack, go ahead when others are refused.
-fn makes_room(op: &Op) -> bool {
-    matches!(
-        op,
-        Op::LeaseRevoke(_)
-            | Op::LeaseCheckpoint(_)
-            | Op::Compaction(_)
-            | Op::TrimV2(_)
-            | Op::Alarm(_)
-            | Op::MemberAttributes(_)
-            | Op::ClusterVersion(_)
-    )
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::telemetry::metrics::Registry;
 
     #[test]
-    fn a_request_that_is_late_hears_what_may_be_to_blame() {
+    fn a_timeout_names_a_failed_leader_or_a_lost_connection() {
         let second = Duration::from_secs(1);
-        let limits = ProposeLimits { request_bytes: 1, base_timeout: second, election: second };
-        let shared = Shared::new(0, Metrics::new(&Registry::new()), limits, Clock);
-        let elected = Clock.now() + 10 * second;
-        for (since, is_lost, told) in [
+        let limits = ProposeLimits {
+            request_bytes: 1,
+            base_timeout: second,
+            election: second,
+            priority_requests: false,
+        };
+        let shared = Shared::new(0, Metrics::new(&Registry::new()), limits);
+        let elected = Instant::now() + 10 * second;
+        for (since, is_lost, expected) in [
             (elected - 3 * second, false, ProposeError::Timeout),
             (elected - 3 * second, true, ProposeError::TimeoutConnectionLost),
             (elected - 2 * second, true, ProposeError::TimeoutLeaderFail),
@@ -265,7 +260,7 @@ mod tests {
             (elected + second, true, ProposeError::TimeoutConnectionLost),
             (elected + second, false, ProposeError::Timeout),
         ] {
-            assert_eq!(shared.timeout_error(since, Some(elected), is_lost), told);
+            assert_eq!(shared.timeout_error(since, Some(elected), is_lost), expected);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Requests between their client and a log entry.
+//! The queue of requests that wait to be packed into a log entry.
 
 use std::collections::VecDeque;
 use std::time::Instant;
@@ -11,21 +11,19 @@ use super::waiters::Waiter;
 use crate::consensus::error::ProposeError;
 use crate::proto::internal::Request;
 
-/// Most requests in one log entry.
+/// Maximum requests in one log entry.
 pub(crate) const MAX_BATCH_REQUESTS: usize = 256;
-/// An entry takes no further request once it holds this many bytes.
+/// A log entry takes no further request once it holds this many bytes.
 pub(crate) const MAX_BATCH_BYTES: usize = 1024 * 1024;
 
-/// A request and its client.
 #[derive(Debug)]
 pub(crate) struct Queued {
     pub(crate) request: Request,
-    /// Encoded bytes.
     pub(crate) size: usize,
     pub(crate) waiter: Waiter,
 }
 
-/// Requests in the order they came. Bounded by the budget their clients were admitted under.
+/// A FIFO queue of proposals, bounded by the admission [`Budget`](super::waiters::Budget).
 #[derive(Debug, Default)]
 pub(crate) struct Queue {
     state: Mutex<State>,
@@ -39,7 +37,7 @@ struct State {
 }
 
 impl Queue {
-    /// Adds a request; answers its client at once when the member stops.
+    /// Queues a request, or fails it at once if the member is stopping.
     pub(crate) fn push(&self, queued: Queued) {
         let refused = {
             let mut state = self.state.lock();
@@ -51,14 +49,18 @@ impl Queue {
             }
         };
         match refused {
-            Some(queued) => queued.waiter.answer(Err(ProposeError::Stopped)),
+            Some(queued) => queued.waiter.respond(Err(ProposeError::Stopped)),
             None => self.filled.notify_one(),
         }
     }
 
-    /// Puts requests that were not proposed back in front, in their order.
+    /// Puts requests that were not appended back at the front of the queue, in order.
     pub(crate) fn give_back(&self, requests: impl DoubleEndedIterator<Item = Queued>) {
         let mut state = self.state.lock();
+        if state.closed {
+            drop(state);
+            return requests.for_each(|queued| queued.waiter.respond(Err(ProposeError::Stopped)));
+        }
         for queued in requests.rev() {
             state.requests.push_front(queued);
         }
@@ -66,9 +68,9 @@ impl Queue {
         self.filled.notify_one();
     }
 
-    /// The requests of the next entry, without those whose client went away. Empty when none waits.
-    /// `leading` is the term in which this member leads; who waits for another one is told that it
-    /// is over. Grants of `fenced` IDs stay at the front.
+    /// Takes the requests for the next log entry. `leading` is the term in which this member leads,
+    /// if any; requests bound to another term fail. Cancelled requests are dropped, and grants of
+    /// `fenced` lease IDs stay at the front.
     pub(crate) fn take_batch(&self, leading: Option<u64>, fenced: &FencedIds) -> Vec<Queued> {
         let mut state = self.state.lock();
         let (mut over, mut blocked) = (Vec::new(), Vec::new());
@@ -76,7 +78,7 @@ impl Queue {
         let mut bytes = 0;
         while batch.len() < MAX_BATCH_REQUESTS && bytes < MAX_BATCH_BYTES {
             let Some(queued) = state.requests.pop_front() else { break };
-            if !queued.waiter.agrees(leading) {
+            if !queued.waiter.may_propose_in(leading) {
                 over.push(queued.waiter);
             } else if fenced.blocks(&queued.request) {
                 blocked.push(queued);
@@ -88,50 +90,48 @@ impl Queue {
         blocked.into_iter().rev().for_each(|queued| state.requests.push_front(queued));
         drop(state);
         for waiter in over {
-            waiter.answer(Err(ProposeError::LeaderChanged));
+            waiter.respond(Err(ProposeError::LeaderChanged));
         }
         batch
     }
 
-    /// Waits until a request may have come since the last wait.
     pub(crate) async fn filled(&self) {
         self.filled.notified().await;
     }
 
-    /// Wakes the task that waits in [`Self::filled`].
+    /// Wakes the task that waits in [`Self::filled`] for queued proposals.
     pub(crate) fn wake(&self) {
         self.filled.notify_one();
     }
 
-    /// Whether nothing waits.
     pub(crate) fn is_empty(&self) -> bool {
         self.state.lock().requests.is_empty()
     }
 
-    /// Answers every client that began before `limit` that its request has timed out.
+    /// Fails every queued request that began before `limit`, and returns their number.
     pub(crate) fn expire(&self, limit: Instant) -> usize {
         let mut late = Vec::new();
         let mut state = self.state.lock();
-        // Requests that were given back keep their place, so the front is always the oldest.
+        // Requeued requests go to the front, so the front is always the oldest.
         while state.requests.front().is_some_and(|queued| queued.waiter.since() < limit) {
             late.extend(state.requests.pop_front());
         }
         drop(state);
         let count = late.len();
         for queued in late {
-            queued.waiter.answer(Err(ProposeError::Deadline));
+            queued.waiter.respond(Err(ProposeError::Deadline));
         }
         count
     }
 
-    /// Refuses every later request and answers the waiting clients that the member stops.
+    /// Fails all queued and future requests with [`ProposeError::Stopped`].
     pub(crate) fn close(&self) {
         let mut state = self.state.lock();
         state.closed = true;
         let requests = std::mem::take(&mut state.requests);
         drop(state);
         for queued in requests {
-            queued.waiter.answer(Err(ProposeError::Stopped));
+            queued.waiter.respond(Err(ProposeError::Stopped));
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Clients that wait for the outcome of a proposal: how many there may be, and their answers.
+//! Clients that wait for the outcome of a proposal, and the limits on their number and size.
 
 use std::collections::HashMap;
 use std::ops::RangeInclusive;
@@ -7,24 +7,23 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Instant;
 
 use parking_lot::Mutex;
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 
 use crate::consensus::error::ProposeError;
 use crate::state::Outcome;
 
-/// What a client is answered.
-pub(crate) type Answer = Result<Outcome, ProposeError>;
+pub(crate) type ProposeResult = Result<Outcome, ProposeError>;
 
-/// Most requests that may wait at once. Far above what clients keep in flight; a request costs a
-/// few hundred bytes beside its own.
+/// Maximum proposed requests that may wait for their outcome at once. Far above what clients keep
+/// in flight; each costs a few hundred bytes beyond its own size.
 const MAX_REQUESTS: usize = 64 * 1024;
-/// Most bytes the waiting requests may hold together.
+/// Maximum total bytes of the proposed requests that wait for their outcome.
 const MAX_BYTES: usize = 256 * 1024 * 1024;
-/// The share kept free for what makes room: lease revocations, compactions, alarms.
+/// The part of the pending-proposal limits kept for priority requests, like compactions and alarms.
 const RESERVE_REQUESTS: usize = MAX_REQUESTS / 8;
 const RESERVE_BYTES: usize = MAX_BYTES / 8;
 
-/// What waits, in requests and bytes, from admission until the answer.
+/// The number and total size of the proposed requests that have no response yet.
 #[derive(Debug, Default)]
 pub(crate) struct Budget {
     requests: AtomicUsize,
@@ -32,104 +31,104 @@ pub(crate) struct Budget {
 }
 
 impl Budget {
-    /// A place for a request of `size` bytes, or `None` when there is none left; `privileged`
+    /// A permit for a request of `size` bytes, or `None` if the budget is used up. `privileged`
     /// requests may use the reserve.
-    pub(crate) fn admit(self: &Arc<Self>, size: usize, privileged: bool) -> Option<Place> {
+    pub(crate) fn admit(self: &Arc<Self>, size: usize, privileged: bool) -> Option<Permit> {
         let (requests, bytes) = if privileged { (0, 0) } else { (RESERVE_REQUESTS, RESERVE_BYTES) };
         let before = self.requests.fetch_add(1, Ordering::Relaxed);
         let held = self.bytes.fetch_add(size, Ordering::Relaxed);
-        // Made first, so that a refusal gives back through its drop.
-        let place = Place { budget: Arc::clone(self), size };
-        // A request larger than everything is let in when nothing else waits.
+        // Create the permit before the limit check: on a refusal, its drop restores the counters.
+        let permit = Permit { budget: Arc::clone(self), size };
+        // A proposal larger than the whole byte limit is admitted when no other is pending.
         let fits = held == 0 || held + size <= MAX_BYTES - bytes;
-        (before < MAX_REQUESTS - requests && fits).then_some(place)
+        (before < MAX_REQUESTS - requests && fits).then_some(permit)
     }
 
-    /// Requests waiting now.
     #[cfg(test)]
     pub(crate) fn requests(&self) -> usize {
         self.requests.load(Ordering::Relaxed)
     }
 }
 
-/// An admitted request's share of the budget, given back when dropped.
+/// An admitted request's slot and bytes in the budget of pending proposals; freed when dropped.
 #[derive(Debug)]
-pub(crate) struct Place {
+pub(crate) struct Permit {
     budget: Arc<Budget>,
     size: usize,
 }
 
-impl Drop for Place {
+impl Drop for Permit {
     fn drop(&mut self) {
         self.budget.requests.fetch_sub(1, Ordering::Relaxed);
         self.budget.bytes.fetch_sub(self.size, Ordering::Relaxed);
     }
 }
 
-/// One client that waits.
 #[derive(Debug)]
 pub(crate) struct Waiter {
-    reply: oneshot::Sender<Answer>,
+    reply: oneshot::Sender<ProposeResult>,
     since: Instant,
-    place: Place,
-    /// The only term in which its request may be proposed, and only by the leader of that term.
+    permit: Permit,
+    /// If set, the request may be proposed only by the leader of this term.
     term: Option<u64>,
 }
 
 impl Waiter {
-    /// A client that began to wait at `since`, and where it hears its answer. With a `term`, its
-    /// request may only be proposed by the leader of that term.
+    /// Creates a waiter and the channel on which its client receives the outcome.
     pub(crate) fn new(
         since: Instant,
-        place: Place,
+        permit: Permit,
         term: Option<u64>,
-    ) -> (Self, oneshot::Receiver<Answer>) {
-        let (reply, answer) = oneshot::channel();
-        (Self { reply, since, place, term }, answer)
+    ) -> (Self, oneshot::Receiver<ProposeResult>) {
+        let (reply, response) = oneshot::channel();
+        (Self { reply, since, permit, term }, response)
     }
 
-    /// Whether its request may be proposed here: `leading` is the term in which this member leads.
-    pub(crate) fn agrees(&self, leading: Option<u64>) -> bool {
+    /// Whether the request may be proposed now; `leading` is the term in which this member leads.
+    pub(crate) fn may_propose_in(&self, leading: Option<u64>) -> bool {
         self.term.is_none() || self.term == leading
     }
 
-    /// Answers the client; nothing happens if it went away.
-    pub(crate) fn answer(self, answer: Answer) {
-        // Given back first: a client that has its answer no longer waits.
-        drop(self.place);
-        let _ = self.reply.send(answer);
+    /// Sends the outcome to the client, if it is still waiting.
+    pub(crate) fn respond(self, response: ProposeResult) {
+        // Release the permit first, so that a client that has its response no longer counts as
+        // waiting.
+        drop(self.permit);
+        let _ = self.reply.send(response);
     }
 
-    /// Whether the client went away.
     pub(crate) fn is_gone(&self) -> bool {
         self.reply.is_closed()
     }
 
-    /// When the client began to wait.
     pub(crate) fn since(&self) -> Instant {
         self.since
     }
 }
 
-/// The clients of proposed batches, by the number of the batch.
+/// The clients that wait for the outcomes of proposed batches, by batch ID.
 #[derive(Debug, Default)]
 pub(crate) struct Waiters {
     batches: Mutex<HashMap<u64, Batch>>,
+    /// The term of the last applied entry. It is raised only after the clients of that entry and of
+    /// all before it have their outcomes, which is later than the applied index shows it.
+    term: watch::Sender<u64>,
 }
 
-/// A batch without an outcome.
+/// A proposed batch that has not been applied yet.
 #[derive(Debug, Default)]
 struct Batch {
-    /// In the order of the requests. Places of clients that were told early, as their time was up, are empty.
+    /// One waiter per request, in order; `None` for those that have already timed out.
     waiters: Vec<Option<Waiter>>,
-    /// Its entry, counted from one, once the leader has told which it is.
+    /// The 1-based log index of the batch, once the leader has reported it.
     entry: Option<u64>,
-    /// Entries that came inside states of other members while the batch waited, and are not applied here.
+    /// Index ranges that were covered by snapshots while the batch waited, and so are never applied
+    /// here.
     skipped: Vec<RangeInclusive<u64>>,
 }
 
 impl Batch {
-    /// Whether it came inside a state, which does not tell what requests came to.
+    /// Whether the batch reached this member inside a snapshot, which holds no outcomes.
     fn is_skipped(&self) -> bool {
         let holds = |entry| self.skipped.iter().any(|skipped| skipped.contains(&entry));
         self.entry.is_some_and(holds)
@@ -143,22 +142,48 @@ impl Waiters {
         self.batches.lock().insert(batch, Batch { waiters, ..Batch::default() });
     }
 
-    /// Forgets a batch and hands out its clients.
     pub(crate) fn remove(&self, batch: u64) -> Vec<Option<Waiter>> {
         self.batches.lock().remove(&batch).unwrap_or_default().waiters
     }
 
-    /// Answers the clients of a batch with the outcomes of their requests.
+    /// Sends each client of a batch the outcome of its request.
     pub(crate) fn resolve(&self, batch: u64, outcomes: Vec<Outcome>) {
         for (waiter, outcome) in self.remove(batch).into_iter().zip(outcomes) {
             if let Some(waiter) = waiter {
-                waiter.answer(Ok(outcome));
+                waiter.respond(Ok(outcome));
             }
         }
     }
 
-    /// A batch is committed as this entry, counted from one. Returns how many clients hear that its outcome is not
-    /// known here.
+    /// Fails the clients of a batch, and returns their number.
+    pub(crate) fn fail(&self, batch: u64, error: ProposeError) -> usize {
+        self.remove(batch).into_iter().flatten().map(|waiter| waiter.respond(Err(error))).count()
+    }
+
+    /// Whether any client still waits for a batch.
+    pub(crate) fn is_awaited(&self, batch: u64) -> bool {
+        let waits = |batch: &Batch| batch.waiters.iter().flatten().any(|waiter| !waiter.is_gone());
+        self.batches.lock().get(&batch).is_some_and(waits)
+    }
+
+    /// Whether a snapshot was installed while a batch waited.
+    pub(crate) fn may_be_skipped(&self, batch: u64) -> bool {
+        self.batches.lock().get(&batch).is_some_and(|batch| !batch.skipped.is_empty())
+    }
+
+    /// Records that all batches up to an entry of `term` are resolved or skipped.
+    pub(crate) fn reach_term(&self, term: u64) {
+        self.term.send_if_modified(|known| std::mem::replace(known, term) != term);
+    }
+
+    /// Waits until every batch that `term` has added to the committed log is resolved or skipped.
+    pub(crate) async fn term_ended(&self, term: u64) {
+        // The channel cannot close, since `self` holds its sender.
+        let _ = self.term.subscribe().wait_for(|reached| *reached > term).await;
+    }
+
+    /// Records the 1-based index at which a batch was committed. If a snapshot has covered it,
+    /// fails its clients with an unknown outcome and returns their number.
     pub(crate) fn committed(&self, batch: u64, entry: u64) -> usize {
         let mut batches = self.batches.lock();
         let Some(known) = batches.get_mut(&batch) else { return 0 };
@@ -168,7 +193,8 @@ impl Waiters {
         lose(skipped)
     }
 
-    /// These entries came inside the state of another member. Returns the same as [`Self::committed`].
+    /// Records that a snapshot covered `entries`. Fails the clients of batches in that range with
+    /// an unknown outcome, and returns their number.
     pub(crate) fn skip(&self, entries: &RangeInclusive<u64>) -> usize {
         if entries.is_empty() {
             return 0;
@@ -181,10 +207,15 @@ impl Waiters {
         lose(skipped)
     }
 
-    /// Answers every client that began before `limit` with the error that `why` gives for its start.
-    pub(crate) fn expire(&self, limit: Instant, why: impl Fn(Instant) -> ProposeError) -> usize {
+    /// Fails every request that began before `limit`, with the error that `error_for` gives for its
+    /// start.
+    pub(crate) fn expire(
+        &self,
+        limit: Instant,
+        error_for: impl Fn(Instant) -> ProposeError,
+    ) -> usize {
         let mut late = Vec::new();
-        // A batch that another leader discarded is never heard of again.
+        // Drop batches without waiters: one that a later leader discarded is never applied.
         self.batches.lock().retain(|_, Batch { waiters, .. }| {
             let over =
                 |waiter: &&mut Option<Waiter>| waiter.as_ref().is_some_and(|one| one.since < limit);
@@ -193,31 +224,30 @@ impl Waiters {
         });
         let count = late.len();
         for waiter in late {
-            let error = why(waiter.since);
-            waiter.answer(Err(error));
+            let error = error_for(waiter.since);
+            waiter.respond(Err(error));
         }
         count
     }
 
-    /// Answers every client that the member stops.
+    /// Fails every waiting request with [`ProposeError::Stopped`].
     pub(crate) fn stop(&self) {
         let batches = std::mem::take(&mut *self.batches.lock());
         for waiter in batches.into_values().flat_map(|batch| batch.waiters).flatten() {
-            waiter.answer(Err(ProposeError::Stopped));
+            waiter.respond(Err(ProposeError::Stopped));
         }
     }
 
-    /// Batches without an answer yet.
     #[cfg(test)]
     pub(crate) fn len(&self) -> usize {
         self.batches.lock().len()
     }
 }
 
-/// Answers the clients of these batches that the outcome of their requests is unknown.
+/// Fails the clients of these batches with [`ProposeError::OutcomeUnknown`]; returns their number.
 fn lose(batches: impl IntoIterator<Item = Batch>) -> usize {
     let waiters = batches.into_iter().flat_map(|batch| batch.waiters).flatten();
-    waiters.map(|waiter| waiter.answer(Err(ProposeError::OutcomeUnknown))).count()
+    waiters.map(|waiter| waiter.respond(Err(ProposeError::OutcomeUnknown))).count()
 }
 
 #[cfg(test)]
@@ -225,12 +255,11 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::types::clock::Clock;
 
     #[test]
     fn a_batch_whose_clients_have_all_given_up_is_forgotten() {
         let (budget, waiters, start) =
-            (Arc::new(Budget::default()), Waiters::default(), Clock.now());
+            (Arc::new(Budget::default()), Waiters::default(), Instant::now());
         let waiter = |after: u64| {
             let since = start + Duration::from_secs(after);
             Waiter::new(since, budget.admit(1, false).unwrap(), None)
@@ -246,31 +275,32 @@ mod tests {
     }
 
     #[test]
-    fn who_waits_for_an_entry_that_came_inside_a_state_is_told_at_once() {
+    fn a_proposal_covered_by_a_snapshot_fails_at_once_with_an_unknown_outcome() {
         let (budget, waiters) = (Arc::new(Budget::default()), Waiters::default());
-        let mut answers = Vec::new();
+        let mut responses = Vec::new();
         for batch in 1..=4 {
-            let place = budget.admit(1, false).unwrap();
-            let (waiter, answer) = Waiter::new(Clock.now(), place, None);
+            let permit = budget.admit(1, false).unwrap();
+            let (waiter, response) = Waiter::new(Instant::now(), permit, None);
             waiters.insert(batch, vec![waiter]);
-            answers.push(answer);
+            responses.push(response);
         }
-        let mut told = |batch: usize| answers[batch - 1].try_recv().ok().and_then(Result::err);
+        let mut error_of =
+            |batch: usize| responses[batch - 1].try_recv().ok().and_then(Result::err);
         let lost = Some(ProposeError::OutcomeUnknown);
-        // Known before the state came, and after it.
+        // Batch 1's log index is reported before the snapshot arrives, batch 2's afterwards.
         assert_eq!(waiters.committed(1, 7), 0);
         assert_eq!(waiters.skip(&(5..=9)), 1);
-        assert_eq!(told(1), lost);
+        assert_eq!(error_of(1), lost);
         assert_eq!(waiters.committed(2, 9), 1);
-        assert_eq!(told(2), lost);
-        // These are applied here as usual.
+        assert_eq!(error_of(2), lost);
+        // Proposals committed at indexes that the snapshot did not cover still wait to be applied.
         assert_eq!((waiters.committed(3, 4), waiters.committed(4, 10)), (0, 0));
         assert_eq!(waiters.skip(&RangeInclusive::new(11, 10)), 0);
-        assert_eq!((told(3), told(4), waiters.len()), (None, None, 2));
+        assert_eq!((error_of(3), error_of(4), waiters.len()), (None, None, 2));
     }
 
     #[test]
-    fn places_run_out_and_come_back() {
+    fn permits_run_out_and_are_returned() {
         let budget = Arc::new(Budget::default());
         let first = budget.admit(MAX_BYTES - RESERVE_BYTES, false).unwrap();
         assert!(budget.admit(1, false).is_none());

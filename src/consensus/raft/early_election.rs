@@ -1,10 +1,12 @@
-//! An election before the election timeout, when the leader's process is gone.
+//! Starts an election before the election timeout when the leader's process is gone.
 //!
-//! Silence may be a slow leader, and is given the whole timeout. A process that has ended is known sooner: its
-//! connections are closed, and new ones are refused. A follower that finds this asks the other voters. If all that answer
-//! have lost the leader too and are a quorum, the one with the longest log campaigns as after a leadership transfer.
+//! A silent leader may just be slow, and gets the whole timeout. A dead process shows sooner: its
+//! connections close and new ones are refused. A follower that sees this queries the other voters.
+//! If those that respond form a quorum and have all lost the leader too, the one with the longest
+//! log campaigns as after a leadership transfer (Raft thesis, section 3.10).
 //!
-//! It is an ordinary Raft election. Nothing relies on a leader's lease: a quorum confirms each read and each renewal.
+//! This is safe because nothing relies on a leader lease: a quorum confirms every linearizable read
+//! and lease renewal.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,15 +22,15 @@ use crate::consensus::peers::{Links, Network};
 use crate::tasks::Stop;
 use crate::types::ids::MemberId;
 
-/// The part of the election timeout for which a lost leader has been silent: at least one heartbeat interval.
+/// The leader counts as lost after a silence of the election timeout divided by this number.
 const SILENCE: u32 = 5;
-/// Looks at the connection to the leader within one election timeout.
-const LOOKS: u32 = 20;
+/// How often per election timeout the connection to the leader is checked.
+const CHECKS_PER_TIMEOUT: u32 = 20;
 
-/// A member's vote and newest entry; granted if it has lost the leader of that vote.
+/// A member's vote and last log ID; `vote_granted` means that it has lost the leader of that vote.
 pub(crate) type LeaderLoss = VoteResponse<TypeConfig>;
 
-/// Whether this member has lost its leader; `None` once the core has ended.
+/// Whether this member has lost its leader; `None` once openraft has stopped.
 pub(crate) async fn leader_loss(
     core: &Core,
     links: &Links,
@@ -48,7 +50,7 @@ pub(crate) async fn leader_loss(
 pub(crate) async fn watch_leader(core: Core, network: Network, election: Duration, stop: Stop) {
     let watch = async {
         loop {
-            tokio::time::sleep(election / LOOKS).await;
+            tokio::time::sleep(election / CHECKS_PER_TIMEOUT).await;
             let leader = core.server_metrics().borrow_watched().current_leader;
             if let Some(leader) = leader.filter(|id| id != core.node_id()).map(MemberId)
                 && !network.links.connected().contains(&leader)
@@ -70,17 +72,19 @@ async fn campaign_if_lost(core: &Core, network: &Network, election: Duration) {
     let (id, leader) = (*core.node_id(), own.vote.leader_id.voted_for);
     let members = Arc::clone(&core.server_metrics().borrow_watched().membership_config);
     let others: Vec<u64> = members.voter_ids().filter(|one| ![id, leader].contains(one)).collect();
-    let asked = others.iter().map(|voter| network.leader_loss(*voter, election / SILENCE));
-    let answers = others.iter().zip(join_all(asked).await);
-    let answers = answers.filter_map(|(voter, answer)| Some((*voter, answer?))).collect();
-    if is_successor(id, &own, &answers, members.membership()) {
+    let calls = others.iter().map(|voter| network.leader_loss(*voter, election / SILENCE));
+    let responses = others.iter().zip(join_all(calls).await);
+    let responses = responses.filter_map(|(voter, response)| Some((*voter, response?))).collect();
+    if is_successor(id, &own, &responses, members.membership()) {
         tracing::info!("leader-id" = %MemberId(leader), "a quorum has lost the leader; starting an election");
-        // The core ignores it if the vote has changed meanwhile. If it fails, the election timeout is left.
+        // openraft ignores the transfer request if the vote has changed meanwhile. On failure the
+        // election timer takes over.
         let _ = core.handle_transfer_leader(TransferLeaderRequest::new(own.vote, id, None)).await;
     }
 }
 
-/// Whether the member `id` is the one to campaign. Ids decide between equal logs, so that no vote is split.
+/// Whether member `id` is the one to campaign. IDs break ties between equal logs, to avoid split
+/// votes.
 fn is_successor(
     id: u64,
     own: &LeaderLoss,
@@ -92,11 +96,11 @@ fn is_successor(
             && loss.vote == own.vote
             && (loss.last_log_id, *other) < (own.last_log_id, id)
     };
-    let has_answered = |voter: &&u64| **voter == id || others.contains_key(voter);
+    let has_responded = |voter: &&u64| **voter == id || others.contains_key(voter);
     let mut configs = members.get_joint_config().iter();
     members.voter_ids().any(|voter| voter == id)
         && others.iter().all(yields)
-        && configs.all(|voters| 2 * voters.iter().filter(has_answered).count() > voters.len())
+        && configs.all(|voters| 2 * voters.iter().filter(has_responded).count() > voters.len())
 }
 
 #[cfg(test)]
@@ -104,7 +108,8 @@ mod tests {
     use super::*;
     use crate::consensus::raft::types::{Vote, decode_log_id};
 
-    /// Who campaigns among these members, of which 1 to 5 are voters: id, newest index, and whether leader 5 is lost.
+    /// Which of the voters 1 to 5 campaign, given each live member's ID, last log index and whether
+    /// it has lost its leader, member 5.
     fn successors(alive: &[(u64, u8, bool)]) -> Vec<u64> {
         let members = Membership::new_with_defaults(vec![(1..=5).collect()], [6]);
         let loss = |(id, index, is_lost): &(u64, u8, bool)| {

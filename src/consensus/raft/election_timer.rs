@@ -1,20 +1,22 @@
-//! Starts an election when the leader has been silent for the election timeout (Raft paper, section 5.2).
+//! Starts an election when the leader has been silent for the election timeout (Raft thesis,
+//! section 3.4).
 //!
-//! openraft has such a timer, but it waits for its leader lease and then for its own timeout, and gives a heartbeat or
-//! a vote less than either. To elect after one election timeout that way, a response would have less than half of it,
-//! too little for members that are far apart. With the timer here, openraft's timeouts are a whole election timeout.
+//! openraft's own timer waits for its leader lease and then for its own timeout, and gives
+//! heartbeats and votes less time than either. To elect after one election timeout that way, a
+//! response would get less than half of it, too little for distant members. With this timer,
+//! openraft's request timeouts can be a whole election timeout.
 
 use std::time::Duration;
 
 use openraft::async_runtime::Instant as _;
 use tokio::time::{Instant, sleep};
 
-use crate::consensus::member_parts::Settings;
 use crate::consensus::node::Core;
 use crate::consensus::peers::Network;
+use crate::consensus::settings::Settings;
 use crate::tasks::Stop;
 
-/// Campaigns whenever the timeout passes, until `stop`.
+/// Campaigns whenever the election timeout passes, until `stop`.
 pub(crate) async fn run_election_timer(
     core: Core,
     network: Network,
@@ -23,12 +25,12 @@ pub(crate) async fn run_election_timer(
 ) {
     tokio::select! {
         () = stop.stopped() => {}
-        // The leadership task reports why the core has ended.
+        // The leadership task reports why openraft has stopped.
         _ = campaign_on_silence(&core, &network, settings) => {}
     }
 }
 
-/// Returns only when the core has ended.
+/// The election timer's loop; returns only when openraft has stopped.
 async fn campaign_on_silence(core: &Core, network: &Network, settings: Settings) -> Option<()> {
     let election = settings.election;
     let (mut last_campaign, mut failed, mut jitter) = (Instant::now(), 0, random_fraction());
@@ -48,7 +50,7 @@ async fn campaign_on_silence(core: &Core, network: &Network, settings: Settings)
             network.forget_longer_log();
             first_timeout(election, jitter)
         } else if network.has_seen_longer_log() {
-            // This member cannot win, and without pre-vote each campaign would outbid the one that can.
+            // A voter has a longer log: delay, or without pre-vote we would disrupt its campaign.
             election + retry_timeout(election, failed, jitter)
         } else {
             retry_timeout(election, failed, jitter)
@@ -56,31 +58,34 @@ async fn campaign_on_silence(core: &Core, network: &Network, settings: Settings)
         let left = timeout.saturating_sub(silence.unwrap_or(since_campaign));
         if left.is_zero() {
             network.forget_longer_log();
-            // openraft ignores it on a learner.
+            // openraft ignores the election trigger on a learner.
             core.trigger().elect(settings.pre_vote).await.ok()?;
             (last_campaign, jitter) = (Instant::now(), random_fraction());
             failed = failed.saturating_add(1);
         } else {
-            // A vote that comes meanwhile shortens the timeout, to half an election timeout at the least.
+            // Wake early: granting a vote during the sleep can shorten the wait before campaigning,
+            // to no less than half an election timeout.
             sleep(left.min(election / 2)).await;
         }
     }
 }
 
-/// After the leader's last message: never before the other voters' lease of that leader has ended, and on average sooner
-/// than etcd, which waits between one and two election timeouts.
+/// How long after the leader's last message to campaign: after the other voters' leader lease ends,
+/// and on average sooner than etcd, which waits between one and two election timeouts.
 fn first_timeout(election: Duration, jitter: f64) -> Duration {
     election.mul_f64(1.05 + 0.2 * jitter)
 }
 
-/// After the start, a campaign or a vote. Votes split when members campaign within a message's travel time of each
-/// other, so the spread doubles with each campaign that has `failed`.
+/// The timeout after a start, a campaign or a granted vote. Votes split when members campaign
+/// within one message delay of each other, so the random spread doubles with each `failed`
+/// campaign.
 fn retry_timeout(election: Duration, failed: u32, jitter: f64) -> Duration {
     let spread = (0.15 * f64::from(1 << failed.min(3))).min(1.0);
     election.mul_f64(0.5 + spread * jitter)
 }
 
-/// From 0 to 1. Should the system have no random bytes, members still differ in when they last heard the leader.
+/// A random number from 0 to 1. Without system randomness, members still differ in when they last
+/// heard from the leader.
 fn random_fraction() -> f64 {
     f64::from(getrandom::u32().unwrap_or(u32::MAX / 2)) / f64::from(u32::MAX)
 }

@@ -1,11 +1,12 @@
-//! Sends a leader's heartbeats, and warns the operator when they are late: before followers start an election.
+//! Sends the leader's heartbeats, and warns when they are late.
 //!
-//! A leader that a quorum does not answer is of no use, but followers that hear it vote for no other member;
-//! and one of them may be the only member that reaches a quorum. So it pauses its heartbeats for long enough
-//! for an election, and resumes them for as long: only its log may hold everything.
+//! A leader that no quorum acknowledges is useless, yet followers that hear it vote for nobody
+//! else, and one of them may be the only member that reaches a quorum. So such a leader alternates:
+//! it pauses its heartbeats long enough for an election, then resumes them for as long, since it
+//! may be the only member with a complete log.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use openraft::async_runtime::WatchReceiver;
 
@@ -15,7 +16,7 @@ use crate::consensus::propose::proposer::Shared;
 use crate::tasks::Stop;
 
 /// Triggers a heartbeat at each interval while this member leads.
-pub(crate) async fn beat(
+pub(crate) async fn run_heartbeats(
     core: Core,
     shared: Arc<Shared>,
     links: Links,
@@ -24,7 +25,7 @@ pub(crate) async fn beat(
 ) {
     let mut next = tokio::time::interval(every);
     next.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    let mut last = shared.clock.now();
+    let mut last = Instant::now();
     let (mut heard_at, mut acked) = (last, None);
     loop {
         tokio::select! {
@@ -32,24 +33,25 @@ pub(crate) async fn beat(
             _ = next.tick() => {}
         }
         let leads = shared.leadership.borrow().is_leader;
-        let unanswered = {
-            let (now, metrics) = (shared.clock.now(), core.metrics());
+        let unacknowledged = {
+            let (now, metrics) = (Instant::now(), core.metrics());
             let metrics = metrics.borrow_watched();
             let is_alone = metrics.membership_config.voter_ids().eq([metrics.id]);
-            // openraft dates a response by its request, which makes it a round trip older than it is.
+            // Record when a new quorum acknowledgement is seen: openraft dates it by the request
+            // that it answers, a round trip too early.
             if !metrics.state.is_leader() || is_alone || metrics.last_quorum_acked != acked {
                 (heard_at, acked) = (now, metrics.last_quorum_acked);
             }
             now.duration_since(heard_at)
         };
-        if !send(&core, leads, speaks(unanswered, shared.limits.election)).await {
-            // The leadership task reports why the core has ended.
+        if !send(&core, leads, should_send(unacknowledged, shared.limits.election)).await {
+            // The leadership task reports why openraft has stopped.
             return;
         }
-        let (now, allowed) = (shared.clock.now(), 2 * every);
+        let (now, allowed) = (Instant::now(), 2 * every);
         let over = now.duration_since(last).saturating_sub(allowed);
         last = now;
-        // A single member sends no heartbeats.
+        // Without peers there are no heartbeats, so none can be late.
         if leads && !over.is_zero() && !links.all().is_empty() {
             shared.metrics.late_heartbeats.inc();
             tracing::warn!(
@@ -63,19 +65,19 @@ pub(crate) async fn beat(
     }
 }
 
-/// Whether a leader sends heartbeats that a quorum has not answered for so long.
-fn speaks(unanswered: Duration, election: Duration) -> bool {
-    let Some(since) = unanswered.checked_sub(election) else { return true };
-    // An election takes up to one and a quarter of the timeout.
+/// Whether a leader should send heartbeats after a quorum has not acknowledged any for this long.
+fn should_send(unacknowledged: Duration, election: Duration) -> bool {
+    let Some(since) = unacknowledged.checked_sub(election) else { return true };
+    // Each pause lasts 1.5 election timeouts, because an election starts within 1.25.
     let turn = since.as_micros() / (election * 3 / 2).as_micros().max(1);
     !turn.is_multiple_of(2)
 }
 
-/// `false` once the core has ended. The consensus loop sends the heartbeats of a leader, which is waited for: they are
-/// late when it is held up.
-async fn send(core: &Core, leads: bool, speaks: bool) -> bool {
-    (!speaks || core.trigger().heartbeat().await.is_ok())
-        && ((speaks && !leads) || core.with_raft_state(|_| ()).await.is_ok())
+/// Triggers a heartbeat if `should_send`. A leader then waits for openraft's core task, so that a
+/// stalled core shows as a late heartbeat. Returns `false` once openraft has stopped.
+async fn send(core: &Core, leads: bool, should_send: bool) -> bool {
+    (!should_send || core.trigger().heartbeat().await.is_ok())
+        && ((should_send && !leads) || core.with_raft_state(|_| ()).await.is_ok())
 }
 
 #[cfg(test)]
@@ -85,9 +87,9 @@ mod tests {
     #[test]
     fn a_leader_without_a_quorum_lets_the_others_elect_and_then_tries_again() {
         let election = Duration::from_secs(1);
-        let spoken: Vec<bool> =
-            (0..=11).map(|half| speaks(half * election / 2, election)).collect();
+        let sent: Vec<bool> =
+            (0..=11).map(|half| should_send(half * election / 2, election)).collect();
         let (yes, no) = (true, false);
-        assert_eq!(spoken, [yes, yes, no, no, no, yes, yes, yes, no, no, no, yes]);
+        assert_eq!(sent, [yes, yes, no, no, no, yes, yes, yes, no, no, no, yes]);
     }
 }

@@ -1,4 +1,4 @@
-//! Follows who leads, for everyone who asks or waits; notices when the core is gone.
+//! Tracks the current leader and term for the rest of the server, and notices when openraft stops.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,8 +15,9 @@ use crate::consensus::status::Leadership;
 use crate::tasks::{Stop, Supervisor};
 use crate::types::ids::MemberId;
 
-/// Publishes changes of leadership and of addresses until the core ends; an unexpected end is a fault.
-pub(crate) async fn follow(
+/// Publishes leadership changes and updates the peer links until openraft stops. An unexpected stop
+/// ends the process.
+pub(crate) async fn track_leadership(
     shared: Arc<Shared>,
     core: Core,
     links: Links,
@@ -25,22 +26,23 @@ pub(crate) async fn follow(
 ) {
     let mut server = core.server_metrics();
     let mut applied = shared.progress.watch_applied();
-    let mut look = tokio::time::interval(shared.limits.election / 4);
-    look.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut recheck = tokio::time::interval(shared.limits.election / 4);
+    recheck.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         let heard = is_heard(&core, shared.limits.election).await;
-        let seen = {
+        let observed = {
             let server = server.borrow_watched();
             links.learn(server.membership_config.membership());
             observe(&server, &shared, heard)
         };
-        // A leader that has not applied an entry of its own term yet is about to.
-        let arriving = seen.leader == Some(MemberId(*core.node_id())) && !seen.is_leader;
-        publish(&shared, seen, MemberId(*core.node_id()));
+        // A new leader becomes ready when it applies an entry of its own term, so watch for that
+        // too.
+        let arriving = observed.leader == Some(MemberId(*core.node_id())) && !observed.is_leader;
+        publish(&shared, observed, MemberId(*core.node_id()));
         tokio::select! {
             changed = server.changed() => if changed.is_err() { break },
             advanced = applied.changed(), if arriving => if advanced.is_err() { break },
-            _ = look.tick() => {}
+            _ = recheck.tick() => {}
         }
     }
     shared.stop();
@@ -50,9 +52,9 @@ pub(crate) async fn follow(
     }
 }
 
-/// Whether a leader is heard: by a quorum if this member leads, else by this member, within two
-/// election timeouts. Openraft remembers a leader until there is another; etcd's clients are told when
-/// there is none.
+/// Whether there was contact within two election timeouts: with a quorum if this member leads, else
+/// with the leader. openraft remembers a leader until the next one, but etcd's clients expect "no
+/// leader".
 async fn is_heard(core: &Core, election: Duration) -> bool {
     let limit = 2 * election;
     let leading = {
@@ -83,11 +85,11 @@ fn observe(server: &RaftServerMetrics<TypeConfig>, shared: &Shared, heard: bool)
     }
 }
 
-fn publish(shared: &Shared, seen: Leadership, id: MemberId) {
-    let now = shared.clock.now();
+fn publish(shared: &Shared, observed: Leadership, id: MemberId) {
+    let now = Instant::now();
     shared.leadership.send_if_modified(|known| {
-        let elected = seen.leader != known.leader && seen.leader.is_some();
-        let next = Leadership { since: if elected { Some(now) } else { known.since }, ..seen };
+        let elected = observed.leader != known.leader && observed.leader.is_some();
+        let next = Leadership { since: if elected { Some(now) } else { known.since }, ..observed };
         let changed = next != *known;
         log_change(*known, next, id);
         count(shared, *known, next);
@@ -96,7 +98,7 @@ fn publish(shared: &Shared, seen: Leadership, id: MemberId) {
     });
 }
 
-/// The lines that dashboards and tests look for.
+/// Logs leader changes with etcd's messages, which dashboards and tests search for.
 fn log_change(known: Leadership, next: Leadership, id: MemberId) {
     let term = next.term;
     match (known.leader, next.leader) {

@@ -1,4 +1,7 @@
-//! Leadership on its way to another member: on request, or because this one stops, leaves or is too slow.
+//! Leadership transfer (Raft thesis, section 3.10): on request, or because the leader stops, is
+//! removed or has a slow disk.
+
+use std::time::Instant;
 
 use openraft::async_runtime::WatchReceiver;
 
@@ -9,10 +12,7 @@ use crate::consensus::propose::proposer::Shared;
 use crate::types::ids::MemberId;
 
 impl Node {
-    /// Hands leadership over to another voter and waits until it leads.
-    ///
-    /// # Errors
-    /// When this member does not lead, the target has no vote, or it did not take over in time.
+    /// Transfers leadership to another voter and waits until it leads.
     pub async fn move_leader(&self, to: MemberId) -> Result<(), MoveError> {
         if !self.shared.leadership.borrow().is_leader {
             return Err(MoveError::NotLeader);
@@ -26,8 +26,8 @@ impl Node {
         transfer(&self.core, &self.shared, to).await
     }
 
-    /// Hands leadership to whichever voter has most of the log among those that answer, if this member
-    /// leads and there is one, so that a member that stops is not missed for an election timeout.
+    /// If this member leads, transfers leadership to the responsive voter with the longest log, so
+    /// that a shutdown does not cost the cluster an election timeout.
     pub async fn hand_over(&self) {
         if self.shared.leadership.borrow().is_leader {
             hand_over(&self.core, &self.shared, self.id).await;
@@ -35,14 +35,15 @@ impl Node {
     }
 }
 
-/// As [`Node::hand_over`], of a member that leads; returns whether another one does now.
+/// Transfers leadership to the responsive voter with the longest log; returns whether that
+/// succeeded.
 pub(crate) async fn hand_over(core: &Core, shared: &Shared, own: MemberId) -> bool {
     let limit = shared.limits.election;
     let target = {
         let metrics = core.metrics();
         let metrics = metrics.borrow_watched();
         let voters = metrics.membership_config.voter_ids().filter(|id| *id != own.0);
-        let alive = voters.filter(|id| progress::answers(&metrics, *id, limit));
+        let alive = voters.filter(|id| progress::responded_recently(&metrics, *id, limit));
         alive.filter_map(|id| Some((progress::matched(&metrics, id)?, id))).max()
     };
     let Some((_, target)) = target else { return false };
@@ -57,9 +58,9 @@ pub(crate) async fn hand_over(core: &Core, shared: &Shared, own: MemberId) -> bo
     false
 }
 
-/// Has another voter take over, and waits until it leads.
+/// Transfers leadership to `to` and waits until it leads.
 async fn transfer(core: &Core, shared: &Shared, to: MemberId) -> Result<(), MoveError> {
-    let (own, began) = (MemberId(*core.node_id()), shared.clock.now());
+    let (own, began) = (MemberId(*core.node_id()), Instant::now());
     tracing::info!(
         "local-member-id" = %own,
         "current-leader-member-id" = %own,
@@ -71,7 +72,7 @@ async fn transfer(core: &Core, shared: &Shared, to: MemberId) -> Result<(), Move
         loop {
             core.trigger().transfer_leader(to.0).await.map_err(|_| MoveError::Stopped)?;
             let led = leadership.wait_for(|now| now.leader == Some(to));
-            // One that was lost on the way is sent again.
+            // Repeat the transfer after an election timeout, in case the request was lost.
             match tokio::time::timeout(shared.limits.election, led).await {
                 Ok(Ok(_)) => return Ok(()),
                 Ok(Err(_)) => return Err(MoveError::Stopped),
@@ -85,7 +86,7 @@ async fn transfer(core: &Core, shared: &Shared, to: MemberId) -> Result<(), Move
         "local-member-id" = %own,
         "old-leader-member-id" = %own,
         "new-leader-member-id" = %to,
-        took = ?(shared.clock.now() - began),
+        took = ?(Instant::now() - began),
         "leadership transfer finished"
     );
     Ok(())

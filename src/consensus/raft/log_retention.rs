@@ -1,67 +1,87 @@
-//! How much log is kept. Entries hold many requests and up to a megabyte, so counting them, as
-//! the core does, bounds neither disk nor the time to replay; this counts bytes too. While a state is on
-//! its way to a member the log stays whole: what the member lacks afterwards must not be gone.
+//! Decides when snapshots are built and the log is purged.
+//!
+//! openraft counts entries, but an entry can hold a megabyte, so that bounds neither disk use nor
+//! replay time; this module counts bytes too. While a snapshot is being sent nothing is purged, so
+//! that its receiver can catch up from the log afterwards.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
+use openraft::async_runtime::WatchReceiver;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+use super::progress::matched;
 use super::types::LogId;
 use crate::consensus::node::Core;
 use crate::failpoint::scaled;
 use crate::tasks::Stop;
-use crate::types::clock::Clock;
 
-/// Bytes of log after which the state is made durable, so that the log may shrink.
+/// Bytes of new log entries after which a snapshot is built, so that the log can be purged.
 const SNAPSHOT_BYTES: u64 = 64 * 1024 * 1024;
-/// Bytes of log kept behind that for members that lag.
+/// Bytes of log kept before a snapshot, for followers that lag.
 const KEEP_BYTES: u64 = 32 * 1024 * 1024;
-/// Bytes between two places at which the log may be cut.
+/// Bytes of Raft log between two recorded indexes up to which the log may be purged.
 const MARK_BYTES: u64 = 1024 * 1024;
 
-/// How long the log stays whole after a state was sent, as in etcd: time to catch up with it.
-const AFTERWARDS: Duration = Duration::from_secs(30);
-/// Bytes of log that are kept for members that are sent a state; with more the state is sent again.
-const MOST_BYTES: u64 = 4 << 30;
+/// How long purging stays suspended after a snapshot was sent, as in etcd: time to catch up.
+const HOLD_AFTER_SEND: Duration = Duration::from_secs(30);
+/// Bytes of log retained for receivers of snapshots, unless [`RetentionGuard::allow`] grants more.
+/// Beyond that they need another snapshot.
+const MAX_HELD_BYTES: u64 = 4 << 30;
 
-/// Counts the bytes of committed entries.
+/// Tracks the size of the Raft log in bytes, to decide when to snapshot and how far to purge.
 #[derive(Debug)]
 pub(crate) struct Retention {
     state: Mutex<State>,
     due: Notify,
-    clock: Clock,
 }
 
-/// Keeps the log whole until half a minute after it is dropped.
+/// Suspends purging of the log until [`HOLD_AFTER_SEND`] after it is dropped.
 #[derive(Debug)]
 pub(crate) struct RetentionGuard<'a> {
     retention: &'a Retention,
+}
+
+impl RetentionGuard<'_> {
+    /// Lets the retained log grow to `bytes`, if that is more than [`MAX_HELD_BYTES`].
+    pub(crate) fn allow(&self, bytes: u64) {
+        self.retention.state.lock().allowed = bytes;
+    }
+
+    /// Keeps purging suspended while `member`, which has installed the snapshot, works through the
+    /// entries written during the transfer.
+    pub(crate) fn until_caught_up(&self, member: u64) {
+        self.retention.state.lock().catching_up.insert(member, None);
+    }
 }
 
 impl Drop for RetentionGuard<'_> {
     fn drop(&mut self) {
         let mut state = self.retention.state.lock();
         state.holds -= 1;
-        state.released = Some(self.retention.clock.now());
+        state.released = Some(Instant::now());
     }
 }
 
 #[derive(Debug, Default)]
 struct State {
-    /// Bytes of all entries since start.
+    /// Total bytes of the log entries committed since this process started.
     total: u64,
     saved_at: u64,
     marks: VecDeque<Mark>,
-    /// The newest entry that had to go since start, with everything before it.
+    /// The highest index up to which the log was purged since the start.
     cut: Option<u64>,
-    /// States that are on their way, and when the last one was not any more.
+    /// The number of snapshot transfers in progress, and when the last one ended.
     holds: usize,
     released: Option<Instant>,
+    /// Bytes of log that the newest transfer may retain.
+    allowed: u64,
+    /// Receivers of snapshots that still lag, each with its match index when it was last checked.
+    catching_up: BTreeMap<u64, Option<u64>>,
 }
 
-/// Bytes of all entries up to and including an index.
+/// A log index, with the total bytes of the committed entries up to and including it.
 #[derive(Debug)]
 struct Mark {
     index: u64,
@@ -69,35 +89,55 @@ struct Mark {
 }
 
 impl State {
-    /// Whether the log is to stay whole.
+    /// Whether purging is suspended for a snapshot transfer.
     fn is_held(&self, now: Instant) -> bool {
-        let lately = |at: Instant| now.duration_since(at) < AFTERWARDS;
+        let lately = |at: Instant| now.duration_since(at) < HOLD_AFTER_SEND;
         let wanted = self.holds > 0 || self.released.is_some_and(lately);
         let oldest = self.marks.front().map_or(self.total, |mark| mark.total);
-        wanted && self.total - oldest < scaled(MOST_BYTES)
+        wanted && self.total - oldest < scaled(MAX_HELD_BYTES).max(self.allowed)
+    }
+
+    /// Renews the suspension for each receiver that has advanced but has not reached index `target`.
+    /// Forgets those that have reached it, and the others when the suspension is over.
+    fn follow_receivers(
+        &mut self,
+        now: Instant,
+        target: u64,
+        matched: impl Fn(u64) -> Option<u64>,
+    ) {
+        self.catching_up.retain(|member, before| {
+            let index = matched(*member);
+            let lags = index < Some(target);
+            if lags && index > *before {
+                (*before, self.released) = (index, Some(now));
+            }
+            lags
+        });
+        if !self.is_held(now) {
+            self.catching_up.clear();
+        }
     }
 }
 
 impl Retention {
-    /// Nothing is there yet.
-    pub(crate) fn new(clock: Clock) -> Self {
-        Self { state: Mutex::default(), due: Notify::new(), clock }
+    pub(crate) fn new() -> Self {
+        Self { state: Mutex::default(), due: Notify::new() }
     }
 
-    /// Keeps the log whole for a member that is sent a state, and that is known afterwards to have what the
-    /// log held up to `promised`, though it may have more. Nothing if the log does not reach back so far any
-    /// more: the member would have to be sent another state. A promise renewed soon finds the log whole.
+    /// Suspends purging for the transfer of a snapshot that covers at least index `promised`.
+    /// `None` if the log is already purged beyond that, so the receiver would need another
+    /// snapshot; purging is then suspended for a while so that the next attempt succeeds.
     pub(crate) fn hold(&self, promised: Option<u64>) -> Option<RetentionGuard<'_>> {
         let mut state = self.state.lock();
         if state.cut > promised {
-            state.released = Some(self.clock.now());
+            state.released = Some(Instant::now());
             return None;
         }
         state.holds += 1;
         Some(RetentionGuard { retention: self })
     }
 
-    /// Notes committed entries of `bytes`, the last of them being `newest`.
+    /// Counts `bytes` of newly committed entries, of which `newest` is the last.
     pub(crate) fn committed(&self, newest: LogId, bytes: u64) {
         let mut state = self.state.lock();
         state.total += bytes;
@@ -112,11 +152,11 @@ impl Retention {
         }
     }
 
-    /// The newest entry that may go, with everything before it, when a snapshot reaches up to `saved`:
-    /// behind it are `entries`, or enough bytes. Forgets what lies before.
+    /// The highest index that may be purged after a snapshot at `saved`, keeping `entries` entries
+    /// or [`KEEP_BYTES`], whichever is less.
     fn cut(&self, saved: u64, entries: u64) -> Option<u64> {
         let mut state = self.state.lock();
-        if state.is_held(self.clock.now()) {
+        if state.is_held(Instant::now()) {
             return None;
         }
         let mut cut = saved.checked_sub(entries);
@@ -131,8 +171,15 @@ impl Retention {
         cut
     }
 
-    /// Has snapshots made, and the log cut after each of them but for `entries` or enough bytes, until
-    /// `stop`.
+    /// Checks the receivers of snapshots against the index `target`.
+    fn follow_receivers(&self, core: &Core, target: u64) {
+        let metrics = core.metrics();
+        let metrics = metrics.borrow_watched();
+        let matched = |member| matched(&metrics, member).map(|matched| matched.index);
+        self.state.lock().follow_receivers(Instant::now(), target, matched);
+    }
+
+    /// Triggers snapshots by log size, and purges the log after every snapshot, until `stop`.
     pub(crate) async fn run(&self, core: Core, entries: u64, stop: Stop) {
         let stopped = stop.stopped();
         tokio::pin!(stopped);
@@ -140,7 +187,7 @@ impl Retention {
         let mut saved = progress.get();
         loop {
             let before = saved;
-            // The core may be gone; the leadership task reports that.
+            // Return if openraft has stopped; the leadership task reports why.
             tokio::select! {
                 () = &mut stopped => return,
                 () = self.due.notified() => {
@@ -149,6 +196,8 @@ impl Retention {
                 now = progress.wait_until(move |now| *now > before) => {
                     let Ok(now) = now else { return };
                     saved = now;
+                    // Even a follower that keeps up may lack the newest snapshot's last entries.
+                    self.follow_receivers(&core, before.map_or(0, |before| before.index));
                     let cut = now.and_then(|now| self.cut(now.index, entries));
                     if let Some(cut) = cut && core.trigger().purge_log(cut).await.is_err() { return }
                 }
@@ -163,12 +212,12 @@ mod tests {
 
     #[test]
     fn old_entries_may_go_once_newer_ones_hold_enough() {
-        let retention = Retention::new(Clock);
+        let retention = Retention::new();
         let entry = |index| LogId::new_term_index(1, index);
         for index in 0..40 {
             retention.committed(entry(index), MARK_BYTES);
         }
-        // 40 MiB are there and 32 stay: the first eight may go.
+        // Of 40 entries of 1 MiB, 32 are kept, so the first eight may be purged.
         assert_eq!(retention.cut(5, 100), Some(5));
         assert_eq!(retention.cut(39, 100), Some(7));
         assert_eq!(retention.cut(39, 100), None);
@@ -178,8 +227,8 @@ mod tests {
     }
 
     #[test]
-    fn the_log_stays_whole_for_a_state_on_its_way_up_to_a_limit() {
-        let retention = Retention::new(Clock);
+    fn the_log_is_retained_during_a_snapshot_transfer_up_to_a_limit() {
+        let retention = Retention::new();
         let entry = |index| LogId::new_term_index(1, index);
         retention.committed(entry(0), MARK_BYTES);
         assert_eq!(retention.cut(20, 10), Some(10));
@@ -188,15 +237,47 @@ mod tests {
         assert_eq!(retention.cut(30, 10), None);
         drop(two);
         assert_eq!(retention.cut(30, 10), None);
-        assert!(!retention.state.lock().is_held(Clock.now() + AFTERWARDS));
-        retention.committed(entry(1), MOST_BYTES);
+        assert!(!retention.state.lock().is_held(Instant::now() + HOLD_AFTER_SEND));
+        retention.committed(entry(1), MAX_HELD_BYTES);
         assert_eq!(retention.cut(30, 10), Some(20));
     }
 
-    /// A state that was promised before the log was cut behind it would be sent for nothing.
+    #[test]
+    fn a_large_state_may_retain_more_log() {
+        let retention = Retention::new();
+        let entry = |index| LogId::new_term_index(1, index);
+        retention.committed(entry(0), MARK_BYTES);
+        let held = retention.hold(None).unwrap();
+        held.allow(2 * MAX_HELD_BYTES);
+        retention.committed(entry(1), MAX_HELD_BYTES);
+        assert_eq!(retention.cut(30, 10), None);
+        retention.committed(entry(2), MAX_HELD_BYTES);
+        assert_eq!(retention.cut(30, 10), Some(20));
+    }
+
+    #[test]
+    fn the_log_is_retained_while_a_receiver_advances_and_lags() {
+        // The receiver's match index at each check, and whether the log is retained afterwards.
+        for checks in [
+            &[(Some(10), true), (Some(20), true), (Some(99), true), (Some(100), false)][..],
+            &[(Some(10), true), (Some(10), false), (Some(20), false)],
+            &[(Some(10), true), (None, false), (Some(20), false)],
+        ] {
+            let retention = Retention::new();
+            retention.hold(None).unwrap().until_caught_up(7);
+            let (mut state, mut now) = (retention.state.lock(), Instant::now());
+            for (index, is_held) in checks {
+                now += HOLD_AFTER_SEND;
+                state.follow_receivers(now, 100, |_| *index);
+                assert_eq!(state.is_held(now), *is_held, "{index:?} of {checks:?}");
+            }
+        }
+    }
+
+    /// A snapshot would be useless if the log after it is already purged.
     #[test]
     fn a_log_that_was_cut_too_far_is_held_for_the_next_promise() {
-        let retention = Retention::new(Clock);
+        let retention = Retention::new();
         assert!(retention.hold(None).is_some());
         retention.state.lock().released = None;
         assert_eq!(retention.cut(30, 10), Some(20));

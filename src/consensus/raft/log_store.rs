@@ -1,8 +1,8 @@
-//! The log as openraft sees it, over [`Wal`].
+//! openraft's log storage, implemented on [`Wal`].
 //!
-//! The newest entries stay here decoded, so that applying and replicating them costs neither a
-//! read nor a decode. Everything older is read on a blocking thread: a disk must not hold up
-//! heartbeats.
+//! The newest entries are cached in decoded form, so that applying and replicating them needs
+//! neither a read nor a decode. Older ones are read on a blocking thread, so that the disk cannot
+//! delay heartbeats.
 
 mod on_disk;
 mod tail;
@@ -28,17 +28,17 @@ use super::types::{
 };
 use crate::consensus::applying::blocking::run_blocking;
 use crate::failpoint::{self, Point};
-use crate::storage::wal::{Frame, LogPos, Positions, Recovered, Wal, WalError};
+use crate::storage::wal::{Frame, LogPos, Recovered, Wal};
 use crate::types::ids::MemberId;
 
-/// Bytes of one answer to [`RaftLogReader::limited_get_log_entries`], so that a message to a
+/// Maximum bytes that [`RaftLogReader::limited_get_log_entries`] returns, so that a message to a
 /// follower that is far behind stays small.
 const LIMITED_READ_BYTES: usize = 4 * 1024 * 1024;
 
-/// Bytes of entries that may be written where they are appended.
-const WRITTEN_HERE: usize = 64 << 10;
+/// Maximum bytes of an append that is written on the calling thread instead of the WAL thread.
+const MAX_INLINE_BYTES: usize = 64 << 10;
 
-/// Log, vote and committed mark. Clones share them.
+/// The Raft log with its vote and commit index. Clones share them.
 #[derive(Clone)]
 pub(crate) struct LogStore {
     wal: Wal,
@@ -46,98 +46,85 @@ pub(crate) struct LogStore {
     tail: Arc<Mutex<Tail>>,
     on_disk: OnDisk,
     id: MemberId,
-    /// The appending thread may wait for the disk: another worker is free.
-    may_wait: bool,
-    /// This member is the whole cluster, by the log's last membership.
+    /// Whether an append may block its thread on the disk; needs a second tokio worker.
+    may_block: bool,
+    /// Whether the log's last membership has only one member.
     is_alone: Arc<AtomicBool>,
 }
 
-/// The newest vote and membership in the log. It knows a vote or a membership before another member can rely on it.
+/// Read access to the log's latest vote and membership, which are updated before any other member
+/// can rely on them.
 #[derive(Clone)]
-pub(crate) struct Newest {
+pub(crate) struct LatestMarks {
     marks: Arc<Mutex<Marks>>,
 }
 
-impl Newest {
+impl LatestMarks {
     /// The newest term this member has voted in; zero before its first vote.
     pub(crate) fn term(&self) -> u64 {
         self.marks.lock().vote.map_or(0, |vote| vote.leader_id.term)
     }
 
-    /// The leader this member follows, or itself if it led.
+    /// The leader of the latest vote, if it was elected; may be this member.
     pub(crate) fn leader(&self) -> Option<u64> {
         let vote = self.marks.lock().vote.filter(|vote| vote.committed)?;
         Some(vote.leader_id.voted_for)
     }
 
-    /// The newest membership among the entries since the start.
+    /// The latest membership entry appended since the start.
     pub(crate) fn members(&self) -> Option<Arc<StoredMembership>> {
         self.marks.lock().members.clone()
     }
 }
 
-/// The newest values, durable or on their way.
+/// The latest vote, commit index and membership of the log.
 #[derive(Debug, Default)]
 struct Marks {
     vote: Option<Vote>,
     committed: Option<LogId>,
-    /// Of the entries since the start.
+    /// The latest membership entry appended since the start.
     members: Option<Arc<StoredMembership>>,
 }
 
 impl LogStore {
-    /// The log of the member `id` behind `wal`, which held `recovered` when it was opened.
-    ///
-    /// # Errors
-    /// `InvalidData` when the marks do not read back.
+    /// Wraps the WAL of member `id`. Fails if the `recovered` vote or commit index cannot be
+    /// decoded.
     pub(crate) fn new(wal: Wal, recovered: &Recovered, id: MemberId) -> io::Result<Self> {
         let vote = recovered.vote.as_deref().map(decode_vote).transpose()?;
         let committed = recovered.committed.as_deref().map(decode_log_id).transpose()?;
         let marks = Marks { vote, committed, members: None };
         let on_disk = OnDisk::before(recovered.last.as_ref().map_or(0, |last| last.index + 1));
-        let may_wait = Handle::try_current().is_ok_and(|on| on.metrics().num_workers() > 1);
+        let may_block = Handle::try_current().is_ok_and(|on| on.metrics().num_workers() > 1);
         Ok(Self {
             wal,
             marks: Arc::new(Mutex::new(marks)),
             tail: Arc::default(),
             on_disk,
             id,
-            may_wait,
+            may_block,
             is_alone: Arc::default(),
         })
     }
 
-    /// The newest entry of the log, also when it has been purged.
-    ///
-    /// # Errors
-    /// When the log failed or its ids do not read back.
+    /// The ID of the last log entry, even if it has been purged.
     pub(crate) fn last(&self) -> io::Result<Option<LogId>> {
-        read_position(self.positions()?.last)
+        read_position(self.wal.positions().last)
     }
 
-    /// The newest entry that was purged.
-    ///
-    /// # Errors
-    /// When its id does not read back.
+    /// The ID of the last purged entry.
     pub(crate) fn purged(&self) -> io::Result<Option<LogId>> {
-        read_position(self.positions()?.purged)
+        read_position(self.wal.positions().purged)
     }
 
-    /// Returns the newest vote and membership.
-    pub(crate) fn newest(&self) -> Newest {
-        Newest { marks: Arc::clone(&self.marks) }
+    pub(crate) fn newest(&self) -> LatestMarks {
+        LatestMarks { marks: Arc::clone(&self.marks) }
     }
 
-    /// Returns how far it is on disk.
     pub(crate) fn on_disk(&self) -> OnDisk {
         self.on_disk.clone()
     }
 
-    fn positions(&self) -> io::Result<Positions> {
-        Ok(self.wal.positions())
-    }
-
-    /// Appends entries and calls `done` once they are durable, or why they are not.
+    /// Appends entries, and calls `done` once they are durable or have failed.
     pub(crate) fn append_then(
         &self,
         entries: impl IntoIterator<Item = LogEntry>,
@@ -168,17 +155,14 @@ impl LogStore {
             }
             done(result);
         };
-        if self.writes_here(&frames) {
+        if self.writes_inline(&frames) {
             self.wal.append_here(frames, written);
         } else {
             self.wal.append(frames, written);
         }
     }
 
-    /// Appends an entry before the core runs.
-    ///
-    /// # Errors
-    /// When the log failed.
+    /// Appends an entry and waits for the sync. For use before openraft is started.
     pub(crate) async fn append_durably(&self, entry: LogEntry) -> io::Result<()> {
         let (done, written) = oneshot::channel();
         self.append_then([entry], move |result| {
@@ -187,26 +171,25 @@ impl LogStore {
         written.await.map_err(io::Error::other)?
     }
 
-    /// Notes the members there are.
     pub(crate) fn note_members(&self, members: &StoredMembership) {
         self.is_alone.store(members.nodes().count() == 1, Ordering::Relaxed);
     }
 
-    /// Whether to write entries where they are appended, which spares their requests two changes of threads. A
-    /// leader sends them to others meanwhile.
-    fn writes_here(&self, frames: &[Frame]) -> bool {
+    /// Whether to write these frames on the calling thread, which saves two thread switches. A
+    /// leader with followers never does, since it replicates while its WAL thread writes.
+    fn writes_inline(&self, frames: &[Frame]) -> bool {
         let bytes: usize = frames.iter().map(|frame| frame.payload.len()).sum();
         let follows =
             || self.marks.lock().vote.is_some_and(|vote| vote.leader_id.voted_for != self.id.0);
-        (1..=WRITTEN_HERE).contains(&bytes)
-            && self.may_wait
+        (1..=MAX_INLINE_BYTES).contains(&bytes)
+            && self.may_block
             && self.wal.is_brisk()
             && (self.is_alone.load(Ordering::Relaxed) || follows())
     }
 
-    /// Entries of `range`, which the log holds. Those that have to be read are no more than fit into `most`
-    /// bytes, but one at least.
-    async fn entries(&self, range: Range<u64>, most: u64) -> io::Result<Vec<LogEntry>> {
+    /// The entries of `range`, which the log must hold. A read from disk returns at most
+    /// `max_bytes`, but at least one entry.
+    async fn entries(&self, range: Range<u64>, max_bytes: u64) -> io::Result<Vec<LogEntry>> {
         if range.is_empty() {
             return Ok(Vec::new());
         }
@@ -215,7 +198,7 @@ impl LogStore {
         }
         let wal = self.wal.clone();
         let read = move || {
-            let frames = wal.read_some(range, most).map_err(wal_error)?;
+            let frames = wal.read_some(range, max_bytes).map_err(io::Error::other)?;
             frames
                 .into_iter()
                 .map(|frame| decode_entry(decode_log_id(&frame.id)?, frame.payload))
@@ -224,9 +207,9 @@ impl LogStore {
         run_blocking(read).await?
     }
 
-    /// `range` cut down to what the log holds.
-    fn clamp(&self, range: &impl RangeBounds<u64>) -> io::Result<Range<u64>> {
-        let positions = self.positions()?;
+    /// Limits `range` to the indexes that the log holds.
+    fn clamp(&self, range: &impl RangeBounds<u64>) -> Range<u64> {
+        let positions = self.wal.positions();
         let start = match range.start_bound() {
             Bound::Included(start) => *start,
             Bound::Excluded(start) => start.saturating_add(1),
@@ -238,7 +221,7 @@ impl LogStore {
             Bound::Unbounded => u64::MAX,
         };
         let held = positions.last.map_or(0, |last| last.index + 1);
-        Ok(start.max(positions.first)..end.min(held))
+        start.max(positions.first)..end.min(held)
     }
 }
 
@@ -247,7 +230,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
     where
         R: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
-        self.entries(self.clamp(&range)?, u64::MAX).await
+        self.entries(self.clamp(&range), u64::MAX).await
     }
 
     async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
@@ -255,7 +238,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<LogEntry>> {
-        let range = self.clamp(&(start..end))?;
+        let range = self.clamp(&(start..end));
         let mut entries = self.entries(range, LIMITED_READ_BYTES as u64).await?;
         let mut bytes = 0;
         let fits = |entry: &LogEntry| {
@@ -272,7 +255,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     type LogReader = Self;
 
     async fn get_log_state(&mut self) -> io::Result<LogState<TypeConfig>> {
-        let positions = self.positions()?;
+        let positions = self.wal.positions();
         Ok(LogState {
             last_purged_log_id: read_position(positions.purged)?,
             last_log_id: read_position(positions.last)?,
@@ -295,7 +278,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
         if let Some(committed) = committed {
-            // It travels with the next append: losing it costs a replay, no answer depends on it.
+            // The commit index is written with the next append. Losing it is harmless: no response
+            // depends on it.
             self.wal.save_committed(encode_log_id(committed));
             self.tail.lock().committed = committed.index;
         }
@@ -312,7 +296,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         I: IntoIterator<Item = LogEntry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
-        failpoint::hit(Point::LogAsked);
+        failpoint::hit(Point::LogAppend);
         self.append_then(entries, move |result| callback.io_completed(result));
         Ok(())
     }
@@ -321,7 +305,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let from = last.map_or(0, |last| last.index + 1);
         self.tail.lock().truncate(from);
         self.marks.lock().members.take_if(|members| *members.log_id() > last);
-        if self.positions()?.last.is_none_or(|last| last.index < from) {
+        if self.wal.positions().last.is_none_or(|last| last.index < from) {
             return Ok(());
         }
         let (done, truncated) = oneshot::channel();
@@ -335,13 +319,14 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn purge(&mut self, upto: LogId) -> io::Result<()> {
         self.tail.lock().purge(upto.index);
-        // What is purged is in the state, where others know it from. After the state of another member was taken over,
-        // it may be a change that was never committed, whose term is newer than that of the valid one.
+        // Forget a membership entry that is purged; the state has the valid one. After a snapshot
+        // from the leader it could be an uncommitted change whose term is higher than the valid
+        // one's.
         let is_purged = |id: &Option<LogId>| id.is_none_or(|id| id.index <= upto.index);
         self.marks.lock().members.take_if(|members| is_purged(members.log_id()));
         let position = LogPos { index: upto.index, id: encode_log_id(upto) };
-        // Not awaited: unlinking files must not hold up the core. A failure is sticky in the log
-        // and ends the process through the next append.
+        // The purge is not awaited, since unlinking files must not block openraft. A failure is
+        // sticky in the WAL and ends the process at the next append.
         self.wal.purge_to(position, |result| {
             if let Err(error) = result {
                 tracing::error!(error = %error, "failed to purge the log");
@@ -353,11 +338,6 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
 fn read_position(position: Option<LogPos>) -> io::Result<Option<LogId>> {
     position.map(|position| decode_log_id(&position.id)).transpose()
-}
-
-/// The log's error as openraft takes it, cause included.
-fn wal_error(error: WalError) -> io::Error {
-    io::Error::other(error)
 }
 
 #[cfg(test)]

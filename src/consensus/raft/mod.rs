@@ -1,4 +1,4 @@
-//! The Raft core: openraft with the runtime, the timers and the log that it works on.
+//! openraft and what it runs on: type configuration, runtime, timers and log storage.
 
 pub(crate) mod early_election;
 mod election_timer;
@@ -11,5 +11,4 @@ pub(crate) mod progress;
 mod quorum_warning;
 pub(crate) mod raft_core;
 pub(crate) mod runtime;
-mod snapshot_policy;
 pub(crate) mod types;

@@ -1,29 +1,30 @@
-//! Warns, for as long as a member has no quorum, and names the voters that it cannot reach.
+//! Logs a repeated warning while this member has no quorum, naming the unreachable voters.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 use openraft::async_runtime::WatchReceiver;
 use tokio::time::sleep;
 
-use crate::consensus::node::{Core, listed};
+use crate::consensus::membership::members_of;
+use crate::consensus::node::Core;
 use crate::consensus::peers::Links;
 use crate::consensus::propose::proposer::Shared;
 use crate::state::Reader;
 use crate::tasks::Stop;
 
-/// Election timeouts between two checks. An ordinary election is over before the second one.
+/// Election timeouts between two checks for a quorum; long enough for an ordinary election.
 const CHECK_EVERY: u32 = 2;
-/// Between two warnings.
+/// Interval between repeated warnings about a missing quorum.
 const REPEAT_AFTER: Duration = Duration::from_secs(15);
 
-/// What the warning is made from.
+/// The task that warns about a missing quorum.
 pub(crate) struct QuorumWarning {
     pub(crate) core: Core,
     pub(crate) shared: Arc<Shared>,
     pub(crate) links: Links,
-    /// Has the names that members have published.
+    /// Reads the members' names from the state machine, for the warning about a missing quorum.
     pub(crate) reader: Reader,
 }
 
@@ -43,7 +44,7 @@ impl QuorumWarning {
                 (lost_at, warned_at) = (None, None);
                 continue;
             };
-            let now = self.shared.clock.now();
+            let now = Instant::now();
             let Some(since) = lost_at else {
                 lost_at = Some(now);
                 continue;
@@ -61,10 +62,11 @@ impl QuorumWarning {
         }
     }
 
-    /// The voters that do not respond, unless this member has a leader and reaches a quorum. A leader without a quorum
-    /// sends heartbeats in turns, so knowing one proves nothing.
+    /// Describes the voters that do not respond; `None` if this member has a leader and reaches a
+    /// quorum. Knowing a leader is not enough, since one without a quorum still sends heartbeats
+    /// intermittently.
     async fn missing_quorum(&self) -> Option<Vec<String>> {
-        let mut voters = listed(&self.core.server_metrics().borrow_watched().membership_config);
+        let mut voters = members_of(&self.core.server_metrics().borrow_watched().membership_config);
         voters.retain(|member| !member.is_learner);
         let leadership = *self.shared.leadership.borrow();
         let probes = voters.iter().map(async |voter| {

@@ -1,4 +1,4 @@
-//! The core of consensus and the tasks around it, from their start to their end.
+//! Starts and stops openraft and the tasks around it.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -7,55 +7,55 @@ use std::time::Duration;
 
 use openraft::errors::{InitializeError, RaftError};
 use openraft::storage::RaftLogStorage;
-use openraft::{Config, EntryPayload};
+use openraft::{Config, EntryPayload, SnapshotPolicy};
 
 use super::early_election::watch_leader;
 use super::election_timer::run_election_timer;
-use super::heartbeats::beat;
-use super::leadership::follow;
+use super::heartbeats::run_heartbeats;
+use super::leadership::track_leadership;
 use super::log_store::LogStore;
 use super::quorum_warning::QuorumWarning;
-use super::snapshot_policy::with_snapshots;
 use super::types::{LogEntry, LogId, Peer, Vote};
+use crate::consensus::applying::apply::Durable;
 use crate::consensus::applying::apply_thread::ApplyQueue;
-use crate::consensus::applying::state_machine::{Applier, Durable};
+use crate::consensus::applying::state_machine::Applier;
 use crate::consensus::error::ConsensusError;
-use crate::consensus::member_parts::{Beginning, Member, Settings};
+use crate::consensus::membership::Member;
 use crate::consensus::node::Core;
 use crate::consensus::peers::Network;
 use crate::consensus::propose::batcher::Batcher;
 use crate::consensus::propose::proposer::Shared;
 use crate::consensus::read::linearizable_reads::LinearReader;
+use crate::consensus::settings::{Bootstrap, Settings};
 use crate::state::Reader;
 use crate::tasks::joined::FutureSet;
 use crate::tasks::{Stage, Stop, Supervisor};
 use crate::types::ids::MemberId;
 
-/// What is needed to start the core and its tasks.
 pub(crate) struct RaftCoreParts {
     pub(crate) id: MemberId,
     pub(crate) config: Arc<Config>,
     pub(crate) settings: Settings,
     pub(crate) shared: Arc<Shared>,
     pub(crate) network: Network,
-    pub(crate) beginning: Beginning,
+    pub(crate) bootstrap: Bootstrap,
     pub(crate) supervisor: Supervisor,
 }
 
 impl RaftCoreParts {
-    /// Starts the core; founds the cluster if nothing has been written yet.
+    /// Starts openraft, and initializes the cluster if this is a founding member with an empty log.
     pub(crate) async fn start(
         &self,
         mut log: LogStore,
         apply_queue: ApplyQueue,
         state: Durable,
     ) -> Result<Core, ConsensusError> {
-        if let Beginning::Found(founders) = &self.beginning
+        if let Bootstrap::Found(founders) = &self.bootstrap
             && let [only] = founders.as_slice()
             && only.id == self.id
             && state.applied.is_none()
         {
-            found_alone(&mut log, only).await.map_err(ConsensusError::Log)?;
+            bootstrap_single_member(&mut log, only).await.map_err(ConsensusError::Log)?;
         }
         let identity = self.network.links.identity();
         let owner = (identity.cluster, identity.member);
@@ -63,12 +63,12 @@ impl RaftCoreParts {
             Applier::new(apply_queue, Arc::clone(&self.shared), state, log.on_disk(), owner);
         let config = Arc::clone(&self.config);
         let network = self.network.clone();
-        let core = FutureSet::found(Core::new(self.id.0, config, network, log, applier)).await;
+        let core = FutureSet::scope(Core::new(self.id.0, config, network, log, applier)).await;
         let core = core.map_err(core_error)?;
-        if let Beginning::Found(founders) = &self.beginning {
+        if let Bootstrap::Found(founders) = &self.bootstrap {
             let founders: BTreeMap<u64, Peer> = founders.iter().map(founder).collect();
             match core.initialize(founders).await {
-                // A log that has entries was founded before.
+                // `NotAllowed` means that the log already has entries from an earlier start.
                 Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => {}
                 Err(error) => return Err(core_error(error)),
             }
@@ -79,7 +79,8 @@ impl RaftCoreParts {
             .await
             .map_err(core_error)?;
         if alone {
-            // No other member could win: waiting for an election timeout would only delay the start.
+            // The only voter campaigns at once; waiting for the election timeout would just delay
+            // the start.
             core.trigger().elect(false).await.map_err(core_error)?;
         }
         Ok(core)
@@ -90,7 +91,8 @@ impl RaftCoreParts {
         let shared = || Arc::clone(&self.shared);
         let links = self.network.links.clone();
         self.spawn("probe", self.network.clone().probe(stop()));
-        let beating = beat(core.clone(), shared(), links.clone(), self.settings.heartbeat, stop());
+        let beating =
+            run_heartbeats(core.clone(), shared(), links.clone(), self.settings.heartbeat, stop());
         self.spawn("heartbeats", beating);
         let (network, settings) = (|| self.network.clone(), self.settings);
         self.spawn("election-timer", run_election_timer(core.clone(), network(), settings, stop()));
@@ -110,7 +112,7 @@ impl RaftCoreParts {
         self.spawn("reads", reader.clone().run(stop()));
         self.spawn(
             "leadership",
-            follow(shared(), core.clone(), links, self.supervisor.clone(), stop()),
+            track_leadership(shared(), core.clone(), links, self.supervisor.clone(), stop()),
         );
         let (keeper, core_to_trim) = (shared(), core.clone());
         let (entries, stop_keeping) = (self.config.max_in_snapshot_log_to_keep, stop());
@@ -125,9 +127,9 @@ impl RaftCoreParts {
     }
 }
 
-/// Begins an empty log with its only member, at term 1 as in etcd, so that the first leader has term 2. Openraft would
-/// begin at term 0.
-async fn found_alone(log: &mut LogStore, member: &Member) -> std::io::Result<()> {
+/// Initializes the empty log of a single-member cluster at term 1, so that the first leader has
+/// term 2 as in etcd. openraft would begin at term 0.
+async fn bootstrap_single_member(log: &mut LogStore, member: &Member) -> std::io::Result<()> {
     if log.last()?.is_some() || log.newest().term() > 0 {
         return Ok(());
     }
@@ -136,8 +138,7 @@ async fn found_alone(log: &mut LogStore, member: &Member) -> std::io::Result<()>
     log.save_vote(&Vote::new(1, member.id.0)).await
 }
 
-/// Ends the core once asked to stop. The apply thread ends by itself when the core no longer feeds
-/// it, with everything that was committed applied and durable.
+/// Shuts openraft down at `stop`. The apply thread then drains its queue, syncs and ends by itself.
 async fn shut_down(core: Core, shared: Arc<Shared>, stop: Stop) {
     stop.stopped().await;
     if core.shutdown().await.is_err() {
@@ -146,17 +147,18 @@ async fn shut_down(core: Core, shared: Arc<Shared>, stop: Stop) {
     shared.queue.close();
 }
 
-/// A member as the log knows it, with its id.
+/// A member's ID and its record in the Raft membership.
 pub(crate) fn founder(member: &Member) -> (u64, Peer) {
     let (name, peer_urls) = (member.name.clone(), member.peer_urls.clone());
     (member.id.0, Peer { name, peer_urls, replaces: 0 })
 }
 
 pub(crate) fn core_config(settings: &Settings) -> Result<Config, ConsensusError> {
-    // openraft's own timers are off: `election_timer.rs` and `heartbeats.rs` take their part. What is left of these
-    // three is how long a heartbeat and a vote may take, and how long a leader that was heard is not voted out. Each is
-    // the election timeout, but they must be ascending.
+    // openraft's own timers are off; `election_timer.rs` and `heartbeats.rs` replace them. Its
+    // heartbeat interval and min and max election timeouts only set the timeouts of heartbeats and
+    // votes, and the leader lease. Each should be the election timeout, but they must be ascending.
     let election = millis(settings.election);
+    let (count, catchup) = (settings.snapshot_count, settings.snapshot_catchup_entries);
     let config = Config {
         cluster_name: "etcd".into(),
         heartbeat_interval: election.saturating_sub(2),
@@ -164,15 +166,20 @@ pub(crate) fn core_config(settings: &Settings) -> Result<Config, ConsensusError>
         election_timeout_max: election,
         enable_heartbeat: false,
         enable_elect: false,
-        // A member that led before it stopped stands for election like any other: a term has one
-        // leader, and clients see a new term after a restart, as with etcd.
+        // A restarted leader campaigns like any other member, so clients see a new term, as with
+        // etcd.
         enable_leader_restore: Some(false),
         install_snapshot_timeout: 10 * 60 * 1000,
-        // Applying stalls when the disk does; the core must not stall with it.
+        // Applying stalls when the disk does; openraft's core task must not stall with it.
         state_machine_channel_size: Some(64 * 1024),
+        snapshot_policy: SnapshotPolicy::LogsSinceLast(count.max(1)),
+        max_in_snapshot_log_to_keep: catchup,
+        // A follower further behind than this is sent a snapshot, so the log must reach as far.
+        replication_lag_threshold: count.saturating_add(catchup),
+        // openraft must never purge by itself, since it does not know about snapshots being sent.
+        purge_batch_size: u64::MAX / 2,
         ..Config::default()
     };
-    let config = with_snapshots(config, settings);
     config.validate().map_err(|error| ConsensusError::Timers(error.to_string()))
 }
 

@@ -1,7 +1,8 @@
-//! The runtime openraft runs on: tokio, with two differences. Openraft waits a microsecond between
-//! two completions of the log to gather them; tokio's timer would make a millisecond of it, five
-//! times a sync of the log. Waits that short let other tasks run once instead, which gathers just as well.
-//! And what a core spawns runs as one task with it (`tasks/joined.rs`).
+//! The async runtime for openraft: tokio, with two changes.
+//!
+//! openraft sleeps for a microsecond to batch log completions. tokio's timer would round that up to
+//! a millisecond, five times a WAL sync, so such short sleeps only yield. And the tasks that
+//! openraft spawns run joined in one tokio task with its core ([`joined`]).
 
 use std::future::Future;
 use std::pin::Pin;
@@ -20,7 +21,6 @@ type Instant = <Tokio as AsyncRuntime>::Instant;
 /// The shortest wait worth a timer: tokio's wheel ticks in milliseconds.
 const SHORTEST_TIMER: Duration = Duration::from_micros(500);
 
-/// See the module.
 #[derive(Debug)]
 pub(crate) struct Runtime(Tokio);
 
@@ -44,7 +44,6 @@ impl AsyncRuntime for Runtime {
     {
         let (done, result) = oneshot::channel();
         joined::spawn(async move {
-            // Most of them are not awaited.
             let _ = done.send(future.await);
         });
         Joined(result)
@@ -99,13 +98,11 @@ impl AsyncRuntime for Runtime {
     }
 }
 
-/// A wait: by timer, or until other tasks had their turn.
+/// A sleep that uses a timer or, if very short, only yields to other tasks.
 pub(crate) type Sleep = Pin<Box<dyn Future<Output = ()> + Send>>;
 
-/// Gives the result of a task.
 pub(crate) struct Joined<T>(oneshot::Receiver<T>);
 
-/// A task has ended without a result.
 #[derive(Debug, thiserror::Error)]
 #[error("the task has panicked")]
 pub(crate) struct Panicked;

@@ -1,6 +1,6 @@
-//! The types that openraft is used with: ids, peers, what an entry carries, and how all of it looks as
-//! bytes in the log. Log ids have a fixed form, so that they sort and compare without decoding;
-//! memberships are protobuf, so that they can grow.
+//! openraft's type configuration, and the byte encoding of entries, log IDs, votes and memberships.
+//! Log IDs have a fixed form, so that they compare without decoding; memberships are protobuf, so
+//! that they can gain fields.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -8,14 +8,15 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::{BufMut, Bytes, BytesMut};
+use openraft::raft::responder::Responder;
 use openraft::type_config::alias::{EntryOf, LogIdOf, StoredMembershipOf, VoteOf};
 use openraft::vote::leader_id_std;
 use openraft::{EntryPayload, RaftTypeConfig};
 use prost::Message;
 
 use super::runtime::Runtime;
-use crate::consensus::propose::responder::Ticket;
-use crate::proto::internal::ProposalBatch;
+use crate::proto::internal::request::Op;
+use crate::proto::internal::{ProposalBatch, Request};
 
 /// Standard Raft: one leader per term, so a term and an index name an entry.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -33,7 +34,7 @@ impl RaftTypeConfig for TypeConfig {
     type Entry = openraft::Entry<leader_id_std::CommittedLeaderId<u64>, Self::Payload>;
     type AsyncRuntime = Runtime;
     type Responder<T>
-        = Ticket<T>
+        = Callback<T>
     where
         T: Send + 'static;
     type Batch<T>
@@ -49,25 +50,23 @@ pub(crate) type LogEntry = EntryOf<TypeConfig>;
 pub(crate) type Membership = openraft::Membership<u64, Peer>;
 pub(crate) type StoredMembership = StoredMembershipOf<TypeConfig>;
 
-/// A member as the log knows it.
+/// A member's record in the Raft membership.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub(crate) struct Peer {
-    /// The member's name; empty until it publishes one.
+    /// The name from `--initial-cluster`; empty for a member that was added later.
     #[prost(string, tag = "1")]
     pub(crate) name: String,
-    /// Where other members reach it.
     #[prost(string, repeated, tag = "2")]
     pub(crate) peer_urls: Vec<String>,
-    /// The member whose place it takes once it has caught up; zero for none.
+    /// The ID of the voter that this learner replaces once it has caught up; 0 for none.
     #[prost(uint64, tag = "3")]
     pub(crate) replaces: u64,
 }
 
-/// A batch of client requests: its bytes as they go into the log, and the same decoded. Cloning
-/// counts references.
+/// A batch of client requests, both encoded for the log and decoded. Cloning is cheap.
 #[derive(Clone)]
 pub(crate) struct Proposal {
-    /// The whole record, kind byte included, so that the log stores it as it is.
+    /// The encoded batch as the WAL stores it, including the leading byte for the entry's kind.
     record: Bytes,
     batch: Arc<ProposalBatch>,
 }
@@ -81,10 +80,7 @@ impl Proposal {
         Self { record: record.freeze(), batch: Arc::new(batch) }
     }
 
-    /// A batch from another member, as it goes into the log.
-    ///
-    /// # Errors
-    /// `InvalidData` when the bytes are no such record.
+    /// Decodes the log record of a batch.
     pub(crate) fn read(record: Bytes) -> io::Result<Self> {
         let damaged = |what: String| io::Error::new(io::ErrorKind::InvalidData, what);
         match record.first() {
@@ -97,19 +93,24 @@ impl Proposal {
         }
     }
 
-    /// The record as it goes into the log.
     pub(crate) fn record(&self) -> &Bytes {
         &self.record
     }
 
-    /// The decoded batch.
     pub(crate) fn batch(&self) -> &Arc<ProposalBatch> {
         &self.batch
     }
 
-    /// Bytes of the record.
     pub(crate) fn len(&self) -> usize {
         self.record.len()
+    }
+
+    /// How many requests count toward the backlog at which clients are refused. Revocations of
+    /// expired leases do not: they come in bursts, which the leader paces and no client can slow down.
+    pub(crate) fn backlog(&self) -> u64 {
+        let is_expiry =
+            |request: &Request| request.internal && matches!(request.op, Some(Op::LeaseRevoke(_)));
+        self.batch.requests.iter().filter(|request| !is_expiry(request)).count() as u64
     }
 }
 
@@ -120,14 +121,14 @@ impl fmt::Debug for Proposal {
 }
 
 impl fmt::Display for Proposal {
-    /// Sizes only: keys and values stay out of logs.
+    /// Shows sizes only, so that keys and values stay out of logs.
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let requests = self.batch.requests.len();
         write!(out, "batch {:x}/{}: {requests} requests", self.batch.origin, self.batch.id)
     }
 }
 
-/// First byte of a record in the log.
+/// The type of a Raft entry's payload, stored as the first byte of its WAL record.
 #[derive(Clone, Copy)]
 enum Kind {
     Blank = 0,
@@ -150,10 +151,7 @@ pub(crate) fn encode_payload(entry: &LogEntry) -> Bytes {
     }
 }
 
-/// The entry behind stored bytes. Keys and values of a batch stay slices of `record`.
-///
-/// # Errors
-/// `InvalidData` naming the entry when the bytes are not such a record.
+/// Decodes a log record. The keys and values of a batch are slices of `record`, not copies.
 pub(crate) fn decode_entry(log_id: LogId, record: Bytes) -> io::Result<LogEntry> {
     let damaged = |what: String| {
         io::Error::new(io::ErrorKind::InvalidData, format!("log entry {log_id}: {what}"))
@@ -175,10 +173,9 @@ pub(crate) fn decode_entry(log_id: LogId, record: Bytes) -> io::Result<LogEntry>
     Ok(LogEntry { log_id, payload })
 }
 
-/// Length of the byte form of a log id.
 pub(crate) const LOG_ID_BYTES: usize = 16;
 
-/// Big-endian term, big-endian index.
+/// Encodes a log ID as big-endian term and big-endian index.
 pub(crate) fn encode_log_id(log_id: LogId) -> Bytes {
     let mut bytes = BytesMut::with_capacity(LOG_ID_BYTES);
     bytes.put_u64(log_id.leader_id.term);
@@ -186,10 +183,6 @@ pub(crate) fn encode_log_id(log_id: LogId) -> Bytes {
     bytes.freeze()
 }
 
-/// Reads [`encode_log_id`]'s form.
-///
-/// # Errors
-/// `InvalidData` with the length that was found.
 pub(crate) fn decode_log_id(bytes: &[u8]) -> io::Result<LogId> {
     let words: [u8; LOG_ID_BYTES] = bytes.try_into().map_err(|_| {
         let found = bytes.len();
@@ -203,7 +196,8 @@ pub(crate) fn decode_log_id(bytes: &[u8]) -> io::Result<LogId> {
     Ok(LogId::new_term_index(term, index))
 }
 
-/// Big-endian term, big-endian candidate, one byte that says whether a quorum granted it.
+/// Encodes a vote as big-endian term, big-endian candidate, and a byte that is 1 if a quorum
+/// granted it.
 pub(crate) fn encode_vote(vote: &Vote) -> Bytes {
     let mut bytes = BytesMut::with_capacity(17);
     bytes.put_u64(vote.leader_id.term);
@@ -212,10 +206,6 @@ pub(crate) fn encode_vote(vote: &Vote) -> Bytes {
     bytes.freeze()
 }
 
-/// Reads [`encode_vote`]'s form.
-///
-/// # Errors
-/// `InvalidData` with what was found.
 pub(crate) fn decode_vote(bytes: &[u8]) -> io::Result<Vote> {
     let damaged =
         || io::Error::new(io::ErrorKind::InvalidData, format!("stored vote: got {bytes:?}"));
@@ -228,16 +218,12 @@ pub(crate) fn decode_vote(bytes: &[u8]) -> io::Result<Vote> {
     Ok(if committed { Vote::new_committed(term, candidate) } else { Vote::new(term, candidate) })
 }
 
-/// The bytes the state machine keeps for a membership.
+/// Encodes a membership as the state machine stores it.
 pub(crate) fn encode_membership(membership: &StoredMembership) -> Bytes {
     let record = MembershipRecord::new(*membership.log_id(), membership.membership());
     record.encode_to_vec().into()
 }
 
-/// Reads [`encode_membership`]'s form.
-///
-/// # Errors
-/// `InvalidData` when it is not.
 pub(crate) fn decode_membership(bytes: Bytes) -> io::Result<StoredMembership> {
     let damaged = |what: String| {
         io::Error::new(io::ErrorKind::InvalidData, format!("stored membership: {what}"))
@@ -249,10 +235,10 @@ pub(crate) fn decode_membership(bytes: Bytes) -> io::Result<StoredMembership> {
 
 #[derive(Clone, PartialEq, Message)]
 struct MembershipRecord {
-    /// Absent in a membership that no entry made.
+    /// The entry that set this membership; absent in the initial, empty one.
     #[prost(message, optional, tag = "1")]
     log_id: Option<LogIdRecord>,
-    /// Two configurations while one replaces the other, else one.
+    /// The voter sets: two during joint consensus, otherwise one.
     #[prost(message, repeated, tag = "2")]
     configs: Vec<VoterRecord>,
     #[prost(message, repeated, tag = "3")]
@@ -309,10 +295,31 @@ impl MembershipRecord {
     }
 }
 
+/// The 1-based Raft index of a log ID, as clients and the state machine see it. openraft counts
+/// from 0.
+pub(crate) fn position(log_id: LogId) -> u64 {
+    log_id.index + 1
+}
+
+/// An openraft responder that runs a closure with the result of a proposal. It runs nothing if
+/// dropped, so waiters must be failed separately when Raft stops.
+pub(crate) struct Callback<T>(Box<dyn FnOnce(T) + Send>);
+
+impl<T> Callback<T> {
+    pub(crate) fn new(done: impl FnOnce(T) + Send + 'static) -> Self {
+        Self(Box::new(done))
+    }
+}
+
+impl<T: Send + 'static> Responder<TypeConfig, T> for Callback<T> {
+    fn on_complete(self, result: T) {
+        (self.0)(result);
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::proto::internal::Request;
 
     #[test]
     fn every_kind_of_entry_reads_back() {

@@ -1,12 +1,12 @@
-//! Linearizable reads: a read sees everything that was acknowledged before it began.
+//! Linearizable reads: a read sees every write that was acknowledged before it began.
 //!
-//! A member that is the whole cluster is its own quorum: it cannot be deposed, and it acknowledges
-//! nothing it has not applied, so once it has applied an entry of its own term its state is always
-//! current and a read costs two loads. Openraft publishes a membership before any vote it could
-//! decide is granted, which makes the check safe while members are added.
+//! The only member of a cluster cannot be deposed and acknowledges nothing it has not applied. Once
+//! it has applied an entry of its own term, its state is always current and needs no confirmation.
+//! This stays safe while members are added, because openraft publishes a membership before any vote
+//! under it can be granted.
 //!
-//! Otherwise a quorum confirms who leads (`read_index.rs`), one round at a time: reads that come while a round runs share
-//! the next. A member that does not lead asks the one that does.
+//! Otherwise a quorum confirms the leader (`read_index.rs`), one round at a time; reads that arrive
+//! during a round share the next. A follower requests the read index from the leader.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -20,21 +20,21 @@ use tokio::sync::{Notify, oneshot};
 use super::read_index::{LeaderState, leads};
 use crate::consensus::error::ReadError;
 use crate::consensus::node::Core;
-use crate::consensus::peers::{Links, Terms};
+use crate::consensus::peers::{Links, TermPoller};
 use crate::consensus::propose::forward_to_leader;
 use crate::consensus::propose::proposer::Shared;
-use crate::consensus::raft::log_store::Newest;
+use crate::consensus::raft::log_store::LatestMarks;
 use crate::consensus::raft::types::TypeConfig;
 use crate::tasks::Stop;
 use crate::types::ids::MemberId;
 
-/// How long to wait before leadership is to be confirmed once more.
-const ASK_AGAIN: Duration = Duration::from_millis(500);
+/// Pause before a failed read index round is retried, as in etcd.
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 type ServerMetrics = openraft::metrics::RaftServerMetrics<TypeConfig>;
 type Reply = oneshot::Sender<Result<u64, ReadError>>;
 
-/// Confirms that the local state is current. Clones share rounds.
+/// Makes reads linearizable. Clones share confirmation rounds.
 #[derive(Clone)]
 pub struct LinearReader {
     inner: Arc<Inner>,
@@ -43,7 +43,7 @@ pub struct LinearReader {
 struct Inner {
     shared: Arc<Shared>,
     links: Links,
-    newest: Newest,
+    newest: LatestMarks,
     id: MemberId,
     server: WatchReceiverOf<TypeConfig, ServerMetrics>,
     /// Reads waiting for the next round; `None` once the member stops.
@@ -52,7 +52,7 @@ struct Inner {
 }
 
 impl LinearReader {
-    pub(crate) fn new(shared: Arc<Shared>, core: &Core, links: Links, newest: Newest) -> Self {
+    pub(crate) fn new(shared: Arc<Shared>, core: &Core, links: Links, newest: LatestMarks) -> Self {
         let inner = Inner {
             shared,
             id: links.identity().member,
@@ -65,10 +65,8 @@ impl LinearReader {
         Self { inner: Arc::new(inner) }
     }
 
-    /// Waits until the local state holds everything that was acknowledged anywhere before the call.
-    ///
-    /// # Errors
-    /// When that could not be confirmed within the time of a proposal, or the member stops.
+    /// Waits until the local state holds every write that was acknowledged anywhere before the
+    /// call.
     pub async fn read_index(&self) -> Result<(), ReadError> {
         if self.inner.is_whole_cluster() {
             return Ok(());
@@ -89,19 +87,16 @@ impl LinearReader {
         }
     }
 
-    /// How far a quorum has committed, counted from one, once that is applied here. Waits while no member can
-    /// tell.
-    ///
-    /// # Errors
-    /// When the leader is lost meanwhile, or the member stops.
+    /// Joins the next read index round, and returns its 1-based commit index once that is applied
+    /// locally. Has no timeout, but fails if the leader changes.
     pub(crate) async fn committed(&self) -> Result<u64, ReadError> {
-        let (reply, answer) = oneshot::channel();
+        let (reply, response) = oneshot::channel();
         match &mut *self.inner.next.lock() {
             Some(waiting) => waiting.push(reply),
             None => return Err(ReadError::Stopped),
         }
         self.inner.wanted.notify_one();
-        answer.await.unwrap_or(Err(ReadError::Stopped))
+        response.await.unwrap_or(Err(ReadError::Stopped))
     }
 
     /// The newest term this member has voted in.
@@ -109,11 +104,11 @@ impl LinearReader {
         self.inner.newest.term()
     }
 
-    /// As [`Self::committed`], if this member leads, for another one that has voted in no newer term than `term`.
-    pub(crate) async fn committed_for(&self, asker: MemberId, term: u64) -> Option<u64> {
+    /// The read index for a follower whose current term is `term`; `None` unless this member leads.
+    pub(crate) async fn committed_for(&self, requester: MemberId, term: u64) -> Option<u64> {
         match self.inner.lead() {
-            Some(lead) if lead.is_confirmed_with(asker, term) => Some(lead.committed),
-            // A leader that is new will know soon.
+            Some(lead) if lead.is_confirmed_with(requester, term) => Some(lead.committed),
+            // This leader and the requester are no quorum, or the leader is not ready: poll voters.
             _ if self.inner.server.borrow_watched().state.is_leader() => {
                 self.committed().await.ok()
             }
@@ -121,9 +116,9 @@ impl LinearReader {
         }
     }
 
-    /// Confirms rounds until `stop`.
+    /// Runs read index rounds until `stop`.
     pub(crate) async fn run(self, stop: Stop) {
-        let mut terms = Terms::new(self.inner.links.clone());
+        let mut terms = TermPoller::new(self.inner.links.clone());
         let stopped = stop.stopped();
         tokio::pin!(stopped);
         loop {
@@ -137,11 +132,11 @@ impl LinearReader {
             }
             tokio::select! {
                 () = &mut stopped => break,
-                result = self.inner.round(&mut terms) => answer(waiting, result),
+                result = self.inner.round(&mut terms) => respond(waiting, result),
             }
         }
         let waiting = self.inner.next.lock().take().unwrap_or_default();
-        answer(waiting, Err(ReadError::Stopped));
+        respond(waiting, Err(ReadError::Stopped));
     }
 }
 
@@ -154,8 +149,8 @@ impl Inner {
         alone && leads(&server, &self.shared.progress)
     }
 
-    /// Confirms, unless the leader that is known now is lost meanwhile.
-    async fn round(&self, terms: &mut Terms) -> Result<u64, ReadError> {
+    /// Runs one read index round, which fails if the current leader is lost meanwhile.
+    async fn round(&self, terms: &mut TermPoller) -> Result<u64, ReadError> {
         let mut leadership = self.shared.leadership.subscribe();
         let leader = leadership.borrow_and_update().leader;
         let lost = leadership.wait_for(|now| leader.is_some() && now.leader != leader);
@@ -165,13 +160,13 @@ impl Inner {
         }
     }
 
-    /// Learns how far a quorum has committed, asking until a member knows, and waits until that is applied
-    /// here. Callers have their own timeout.
-    async fn confirm(&self, terms: &mut Terms) -> Result<u64, ReadError> {
+    /// Obtains a read index, retrying until a leader provides one, and waits until it is applied
+    /// locally. Callers enforce their own timeout.
+    async fn confirm(&self, terms: &mut TermPoller) -> Result<u64, ReadError> {
         let mut leadership = self.shared.leadership.subscribe();
         let committed = loop {
             leadership.borrow_and_update();
-            // Up to three round trips: to the leader, its round that is under way, and the next.
+            // Allow three round trips: to the leader, its current read index round, and its next.
             let limit = 2 * self.shared.limits.election;
             tokio::select! {
                 biased;
@@ -182,17 +177,17 @@ impl Inner {
                 }
                 Ok(()) = leadership.changed() => continue,
             }
-            // A new leader may answer at once; without news it is asked again as etcd does.
-            let _ = tokio::time::timeout(ASK_AGAIN, leadership.changed()).await;
+            // Retry as soon as the leader changes, or after the interval with the same leader.
+            let _ = tokio::time::timeout(RETRY_INTERVAL, leadership.changed()).await;
         };
         let mut applied = self.shared.progress.watch_applied();
         let reached = applied.wait_for(|(index, _)| *index >= committed).await;
         reached.map(|_| committed).map_err(|_| ReadError::Stopped)
     }
 
-    /// The newest entry, counted from one, that was committed when the question was asked; `None` if no
-    /// member could tell.
-    async fn committed(&self, terms: &mut Terms) -> Option<u64> {
+    /// One attempt to get the 1-based commit index as of now, from the leader or by polling a
+    /// quorum.
+    async fn committed(&self, terms: &mut TermPoller) -> Option<u64> {
         if let Some(leader) = self.newest.leader().filter(|leader| *leader != self.id.0) {
             return forward_to_leader::read_index(self.links.to(leader), self.newest.term()).await;
         }
@@ -214,9 +209,9 @@ impl Inner {
     }
 }
 
-fn answer(waiting: Vec<Reply>, result: Result<u64, ReadError>) {
+fn respond(waiting: Vec<Reply>, result: Result<u64, ReadError>) {
     for reply in waiting {
-        // Callers that gave up need no answer.
+        // Sending fails for readers that have timed out, which is fine.
         let _ = reply.send(result);
     }
 }

@@ -1,46 +1,44 @@
-//! What a leader knows of itself, and whether it still led when a read began: it did if, asked after that, enough
-//! members had voted in no newer term.
+//! Confirms that a leader was still the leader when a read began: after that moment, a quorum must
+//! report no newer term.
 //!
-//! This is ReadIndex (Raft, section 6.4) with the newest vote of a member in place of its answer to a heartbeat.
-//! Another leader needs the votes of a quorum, and one of them is of a member that was asked. It can only have voted
-//! after that, and what was committed with its vote is newer than the read.
+//! This is `ReadIndex` (Raft thesis, section 6.4), using each voter's latest vote instead of a
+//! heartbeat response. A newer leader needs a quorum of votes, and so one from a polled voter. That
+//! vote can only come after the poll, so everything the newer leader commits is later than the
+//! read.
 //!
-//! No consensus loop is asked, neither here nor there. Each would be woken for it, which takes longer than
-//! all the rest of a read. What counts is known beside the loop, before a client can rely on it: a vote and a
-//! membership once the log was told, and how far a quorum has committed before that is told to others or
-//! applied.
+//! openraft's core task is bypassed on both sides, because waking it would take longer than the
+//! rest of the read. The needed values are published outside it before a client can rely on them:
+//! votes and memberships when they reach the log, the commit index before it is sent or applied.
 
 use std::collections::BTreeSet;
 
 use openraft::metrics::RaftServerMetrics;
 
-use crate::consensus::raft::log_store::Newest;
+use crate::consensus::raft::log_store::LatestMarks;
 use crate::consensus::raft::types::TypeConfig;
 use crate::consensus::status::Progress;
 use crate::types::ids::MemberId;
 
-/// Whether a member leads and knows what earlier leaders have committed: it has applied an entry of its own term, which
-/// comes after all of those.
+/// Whether this member is the leader and has applied an entry of its own term, and so everything
+/// that earlier leaders committed.
 pub(crate) fn leads(server: &RaftServerMetrics<TypeConfig>, progress: &Progress) -> bool {
     server.state.is_leader() && progress.applied().1 == server.vote.leader_id.term
 }
 
-/// A leader.
 pub(crate) struct LeaderState {
     leader: u64,
-    /// Its term.
     pub(crate) term: u64,
-    /// The newest entry, counted from one, that any member or client may know to be committed.
+    /// The highest 1-based index that any member or client may know to be committed.
     pub(crate) committed: u64,
-    /// The voters; two sets of them while members are replaced.
+    /// The voter sets: two during joint consensus, otherwise one.
     configs: Vec<BTreeSet<u64>>,
 }
 
 impl LeaderState {
-    /// What `server`, the log and `progress` say of this member, if it [`leads`].
+    /// This member's term, commit index and voters, if it [`leads`].
     pub(crate) fn of(
         server: &RaftServerMetrics<TypeConfig>,
-        newest: &Newest,
+        newest: &LatestMarks,
         progress: &Progress,
     ) -> Option<Self> {
         let term = server.vote.leader_id.term;
@@ -55,12 +53,12 @@ impl LeaderState {
         Some(Self { leader: server.id, term, committed, configs })
     }
 
-    /// The other voters.
+    /// The voters other than the leader.
     pub(crate) fn others(&self) -> BTreeSet<u64> {
         self.configs.iter().flatten().copied().filter(|id| *id != self.leader).collect()
     }
 
-    /// Whether the leader and these members are enough to confirm it: more than half of every set of voters.
+    /// Whether the leader and `others` are a majority of every voter set.
     pub(crate) fn is_confirmed_by(&self, others: &BTreeSet<u64>) -> bool {
         self.configs.iter().all(|voters| {
             let own = usize::from(voters.contains(&self.leader));
@@ -68,10 +66,10 @@ impl LeaderState {
         })
     }
 
-    /// Whether it is confirmed by the question of `asker`, as of three members two are enough. `term` is the newest
-    /// the asker has voted in.
-    pub(crate) fn is_confirmed_with(&self, asker: MemberId, term: u64) -> bool {
-        term <= self.term && self.is_confirmed_by(&BTreeSet::from([asker.0]))
+    /// Whether the leader and the requesting follower, whose current term is `term`, are a quorum
+    /// by themselves, as in a cluster of three.
+    pub(crate) fn is_confirmed_with(&self, requester: MemberId, term: u64) -> bool {
+        term <= self.term && self.is_confirmed_by(&BTreeSet::from([requester.0]))
     }
 }
 
@@ -98,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn who_has_voted_in_a_newer_term_confirms_nobody() {
+    fn a_member_with_a_newer_term_does_not_confirm_the_leader() {
         let lead =
             LeaderState { leader: 1, term: 2, committed: 3, configs: vec![[1, 2, 3].into()] };
         assert!(lead.is_confirmed_with(MemberId(2), 2));

@@ -1,19 +1,22 @@
-//! What must be true in the end: of what members hold, and of what clients were told.
+//! The final checks of a simulation: all members hold the same state, and clients saw a
+//! linearizable history.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 
 use super::checker;
 use super::client::{Acknowledged, ClientHistory, name, number};
 use super::member::Running;
 use super::operation::{Operation, Value};
+use super::world::World;
 use crate::state::reader::Limits;
 use crate::types::ids::MemberId;
 use crate::types::range::KeyRange;
 
-/// A change of a key: when, which, and to what.
+/// A put (with its value) or a delete of a key at a revision.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Event {
     revision: i64,
@@ -21,26 +24,27 @@ struct Event {
     value: Option<Value>,
 }
 
-/// All members hold the same.
+/// Checks that all members have the same rolling hash and key hash.
 pub(super) fn members(members: &[Arc<Running>]) -> Result<(), String> {
     let first = facts(&members[0]);
-    for (place, member) in members.iter().enumerate().skip(1) {
+    for (index, member) in members.iter().enumerate().skip(1) {
         let other = facts(member);
         if other != first {
-            return Err(format!("member 0 holds {first:?}\nmember {place} holds {other:?}"));
+            return Err(format!("member 0 holds {first:?}\nmember {index} holds {other:?}"));
         }
     }
     Ok(())
 }
 
-/// All members know the same voters, and no others.
+/// Checks that every member has exactly `all` as voters, with no learner and no joint
+/// configuration.
 pub(super) fn voters(members: &[Arc<Running>], mut all: Vec<MemberId>) -> Result<(), String> {
     all.sort_unstable();
     for member in members {
         let known = member.node.members();
         let mut ids: Vec<MemberId> = known.iter().map(|member| member.id).collect();
         ids.sort_unstable();
-        if ids != all || member.is_between() || known.iter().any(|member| member.is_learner) {
+        if ids != all || member.is_joint() || known.iter().any(|member| member.is_learner) {
             return Err(format!("members are {all:?}, but one knows {known:?}"));
         }
     }
@@ -53,8 +57,11 @@ fn facts(member: &Running) -> String {
     format!("{applied:?} {stored:?}")
 }
 
-/// Clients were told the history of one store, and what was acknowledged is there.
-pub(super) fn told(told: &ClientHistory, members: &[Arc<Running>]) -> Result<(), String> {
+/// Checks that the clients' history is linearizable and that no acknowledged write was lost.
+pub(super) fn check_history(
+    clients: &ClientHistory,
+    members: &[Arc<Running>],
+) -> Result<(), String> {
     let history = history(&members[0]);
     for member in &members[1..] {
         if let Some((one, other)) = history.iter().zip(&self::history(member)).find(|(a, b)| a != b)
@@ -62,24 +69,27 @@ pub(super) fn told(told: &ClientHistory, members: &[Arc<Running>]) -> Result<(),
             return Err(format!("members hold different histories: {one:?} and {other:?}"));
         }
     }
-    for written in &told.acknowledged {
+    for written in &clients.acknowledged {
         is_there(written, &history)?;
     }
-    let done: BTreeSet<Value> = history.iter().filter_map(|event| event.value).collect();
-    // Some writes have an unknown outcome; writes that were refused were not done.
+    let mut done = BTreeSet::new();
+    if let Some(again) = history.iter().find(|it| it.value.is_some_and(|it| !done.insert(it))) {
+        return Err(format!("applied twice: {again:?}"));
+    }
+    // Drop the writes with an unknown outcome that never reached the store.
     let happened = |operation: &&Operation| {
         operation.known() || operation.writes().is_none_or(|value| done.contains(&value))
     };
-    let operations: Vec<Operation> = told.operations.iter().filter(happened).copied().collect();
+    let operations: Vec<Operation> = clients.operations.iter().filter(happened).copied().collect();
     checker::check(&operations).map_err(|operations| {
-        let lines: Vec<String> = operations.iter().map(|told| format!("{told:?}")).collect();
-        format!("no register tells this:\n{}", lines.join("\n"))
+        let lines: Vec<String> = operations.iter().map(|clients| format!("{clients:?}")).collect();
+        format!("not linearizable:\n{}", lines.join("\n"))
     })
 }
 
 fn is_there(written: &Acknowledged, history: &[Event]) -> Result<(), String> {
-    let place = history.binary_search_by_key(&written.revision, |event| event.revision);
-    let event = place.ok().map(|place| &history[place]);
+    let index = history.binary_search_by_key(&written.revision, |event| event.revision);
+    let event = index.ok().map(|index| &history[index]);
     let found =
         event.is_some_and(|event| event.key == name(written.key) && event.value == written.value);
     if found {
@@ -88,7 +98,7 @@ fn is_there(written: &Acknowledged, history: &[Event]) -> Result<(), String> {
     Err(format!("lost: {written:?}, at its revision there is {event:?}"))
 }
 
-/// Everything that was ever written to the registers of a member.
+/// Every event on the clients' keys, read from a member's MVCC history.
 fn history(member: &Running) -> Vec<Event> {
     let reader = &member.reader;
     let (mut events, mut next) = (Vec::new(), 2);
@@ -108,4 +118,32 @@ fn history(member: &Running) -> Vec<Event> {
         }
     }
     events
+}
+
+/// Checks Raft's election safety: at most one leader per term.
+pub(super) struct LeaderHistory {
+    world: Arc<World>,
+    leaders: Mutex<BTreeMap<u64, MemberId>>,
+}
+
+impl LeaderHistory {
+    pub(super) fn new(world: &Arc<World>) -> Self {
+        Self { world: Arc::clone(world), leaders: Mutex::default() }
+    }
+
+    /// Records that `member` leads in `term`, and fails the simulation if another member did.
+    pub(super) fn leads(&self, term: u64, member: MemberId) {
+        let mut leaders = self.leaders.lock();
+        let known = *leaders.entry(term).or_insert_with(|| {
+            self.world.note(format_args!("{member} leads term {term}"));
+            member
+        });
+        if known != member {
+            self.world.fail(format!("members {known} and {member} both lead in term {term}"));
+        }
+    }
+
+    pub(super) fn count(&self) -> usize {
+        self.leaders.lock().len()
+    }
 }

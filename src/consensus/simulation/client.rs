@@ -1,4 +1,4 @@
-//! Clients: one operation after the other at whichever member, and what they were told.
+//! Simulated clients, which send one operation at a time to a random member and record the results.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,15 +18,15 @@ use crate::proto::etcdserverpb::{
 use crate::proto::internal::request::Op;
 use crate::state::Response;
 
-/// Few enough that clients meet at each.
+/// How many keys the simulation uses; few, so that its clients contend for each.
 pub(super) const KEYS: usize = 4;
-/// After so long a client asks another member.
-pub(super) const PATIENCE: Duration = Duration::from_millis(700);
+/// How long a simulated client waits for a response before it gives up.
+pub(super) const TIMEOUT: Duration = Duration::from_millis(700);
 
-/// The members that run, by place.
+/// The simulation's running members, by their index in the cluster.
 pub(super) type Members = Arc<Mutex<BTreeMap<usize, Arc<Running>>>>;
 
-/// A write that was acknowledged, and at which revision.
+/// A write that was acknowledged, with its revision.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Acknowledged {
     pub(super) key: usize,
@@ -34,40 +34,41 @@ pub(super) struct Acknowledged {
     pub(super) revision: i64,
 }
 
-/// What clients were told.
+/// The operations of all clients and their results.
 #[derive(Default)]
 pub(super) struct ClientHistory {
     pub(super) operations: Vec<Operation>,
     pub(super) acknowledged: Vec<Acknowledged>,
 }
 
-/// What clients share.
+/// The state shared by all simulated clients.
 pub(super) struct Clients {
     pub(super) world: Arc<World>,
     pub(super) members: Members,
-    pub(super) told: Mutex<ClientHistory>,
-    /// The order of questions and answers: one thread, so that there is one.
+    pub(super) history: Mutex<ClientHistory>,
+    /// A logical clock that orders calls and returns; exact, since the simulation has one thread.
     moments: AtomicU64,
     values: AtomicU64,
     pub(super) stop: AtomicBool,
 }
 
-/// What a key held when it was last read.
+/// The value and mod revision of a key when a client last read it.
 #[derive(Clone, Copy, Default)]
-struct Seen {
+struct LastRead {
     value: Option<Value>,
     revision: i64,
 }
 
-/// An answer in short: what came of it, at which revision, and what it wrote.
-type Answer = (Outcome, i64, Option<Option<Value>>);
+/// The outcome of an operation, the store revision, and the value written (`Some(None)` for a
+/// delete).
+type Reply = (Outcome, i64, Option<Option<Value>>);
 
 impl Clients {
     pub(super) fn new(world: &Arc<World>, members: &Members) -> Self {
         Self {
             world: Arc::clone(world),
             members: Arc::clone(members),
-            told: Mutex::default(),
+            history: Mutex::default(),
             moments: AtomicU64::new(0),
             values: AtomicU64::new(0),
             stop: AtomicBool::new(false),
@@ -84,9 +85,9 @@ impl Clients {
         (!all.is_empty()).then(|| Arc::clone(all[self.world.below(all.len())]))
     }
 
-    /// The work of one client.
+    /// Runs one client until the simulation stops it.
     pub(super) async fn work(self: Arc<Self>, client: usize) {
-        let mut seen = [Seen::default(); KEYS];
+        let mut seen = [LastRead::default(); KEYS];
         let mut newest = 0;
         while !self.stop.load(Ordering::Relaxed) {
             let pause = self.world.millis(5, 60);
@@ -95,36 +96,36 @@ impl Clients {
             let key = self.world.below(KEYS);
             let action = self.choose(seen[key]);
             let called = self.moment();
-            let answer = tokio::select! {
+            let response = tokio::select! {
                 biased;
                 () = member.death() => None,
-                () = tokio::time::sleep(PATIENCE) => None,
-                answer = ask(&self.world, &member, key, action, &mut seen[key]) => answer,
+                () = tokio::time::sleep(TIMEOUT) => None,
+                response = execute(&self.world, &member, key, action, &mut seen[key]) => response,
             };
             let returned = self.moment();
-            self.world.note(format_args!("client {client}: {action:?} {key}: {answer:?}"));
-            let outcome = answer.map_or(Outcome::Unknown, |answer| answer.0);
-            let mut told = self.told.lock();
-            if let Some((_, revision, written)) = answer {
-                // Reads that are broken on purpose are for the checker to find.
+            self.world.note(format_args!("client {client}: {action:?} {key}: {response:?}"));
+            let outcome = response.map_or(Outcome::Unknown, |response| response.0);
+            let mut history = self.history.lock();
+            if let Some((_, revision, written)) = response {
+                // With the injected read bug, leave stale reads for the linearizability checker to
+                // find.
                 if revision < newest && !self.world.is_broken("reads") {
-                    let what =
-                        format!("client {client} is told revision {revision} after {newest}");
+                    let what = format!("client {client} got revision {revision} after {newest}");
                     self.world.fail(what);
                 }
                 newest = revision;
                 let acknowledged = |value| Acknowledged { key, value, revision };
-                told.acknowledged.extend(written.map(acknowledged));
+                history.acknowledged.extend(written.map(acknowledged));
             }
-            // A read that was not answered says nothing.
+            // A read without a response constrains nothing, so it is not recorded.
             if outcome != Outcome::Unknown || action != Action::Get {
                 let operation = Operation { client, key, action, outcome, called, returned };
-                told.operations.push(operation);
+                history.operations.push(operation);
             }
         }
     }
 
-    fn choose(&self, seen: Seen) -> Action {
+    fn choose(&self, seen: LastRead) -> Action {
         let value = self.values.fetch_add(1, Ordering::Relaxed);
         match self.world.below(100) {
             0..45 => Action::Get,
@@ -135,23 +136,22 @@ impl Clients {
     }
 }
 
-/// The name of a key.
 pub(super) fn name(key: usize) -> String {
     format!("key{key}")
 }
 
-/// A value as clients write it.
+/// Parses a stored value as the number that a client wrote.
 pub(super) fn number(bytes: &[u8]) -> Value {
     std::str::from_utf8(bytes).unwrap().parse().unwrap()
 }
 
-async fn ask(
+async fn execute(
     world: &World,
     member: &Running,
     key: usize,
     action: Action,
-    seen: &mut Seen,
-) -> Option<Answer> {
+    seen: &mut LastRead,
+) -> Option<Reply> {
     let op = match action {
         Action::Get => return read(world, member, key, seen).await,
         Action::Put(value) => Op::Put(put(key, value)),
@@ -168,35 +168,36 @@ async fn ask(
     let revision = outcome.revision;
     Some(match (outcome.result.ok()?, action) {
         (Response::Put(_), Action::Put(value)) => (Outcome::Done, revision, Some(Some(value))),
-        (Response::DeleteRange(answer), _) => {
-            (Outcome::Done, revision, (answer.deleted == 1).then_some(None))
+        (Response::DeleteRange(response), _) => {
+            (Outcome::Done, revision, (response.deleted == 1).then_some(None))
         }
-        (Response::Txn(answer), Action::Swap { to, .. }) => {
-            let written = answer.succeeded.then_some(Some(to));
-            (Outcome::Swapped(answer.succeeded), revision, written)
+        (Response::Txn(response), Action::Swap { to, .. }) => {
+            let written = response.succeeded.then_some(Some(to));
+            (Outcome::Swapped(response.succeeded), revision, written)
         }
-        (other, _) => panic!("{action:?} was answered by {other:?}"),
+        (other, _) => panic!("{action:?} got the response {other:?}"),
     })
 }
 
-async fn read(world: &World, member: &Running, key: usize, seen: &mut Seen) -> Option<Answer> {
+async fn read(world: &World, member: &Running, key: usize, seen: &mut LastRead) -> Option<Reply> {
     if !world.is_broken("reads") {
         member.node.linear().read_index().await.ok()?;
     }
     let request = RangeRequest { key: name(key).into(), ..Default::default() };
-    let answer = member.reader.range(&request).unwrap();
-    let kv = answer.kvs.first();
+    let response = member.reader.range(&request).unwrap();
+    let kv = response.kvs.first();
     let value = kv.map(|kv| number(&kv.value));
-    *seen = Seen { value, revision: kv.map_or(0, |kv| kv.mod_revision) };
-    Some((Outcome::Read(value), answer.header?.revision, None))
+    *seen = LastRead { value, revision: kv.map_or(0, |kv| kv.mod_revision) };
+    Some((Outcome::Read(value), response.header?.revision, None))
 }
 
 fn put(key: usize, value: Value) -> PutRequest {
     PutRequest { key: name(key).into(), value: value.to_string().into(), ..Default::default() }
 }
 
-/// That the key is as it was seen: by what it holds, by when it was written, or not there.
-fn unchanged(key: usize, seen: Seen) -> Compare {
+/// A comparison that the key is unchanged since it was read: by value, by mod revision, or still
+/// absent.
+fn unchanged(key: usize, seen: LastRead) -> Compare {
     let (target, union) = match seen.value {
         None => (CompareTarget::Create, TargetUnion::CreateRevision(0)),
         Some(value) if value % 2 == 0 => {

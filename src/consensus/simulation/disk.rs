@@ -1,5 +1,5 @@
-//! A disk in memory. What was written and not synced is lost in a power cut: as a whole, in part by
-//! sectors, or not at all; of names that were not synced, the newest are lost.
+//! An in-memory disk. A power cut loses unsynced writes entirely, by sector, or not at all, and
+//! loses the newest unsynced directory changes.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -13,7 +13,7 @@ use crate::storage::wal::stepped::{Disk, DiskFile};
 
 const SECTOR: usize = 512;
 
-/// What is written of a file that is not safe yet.
+/// An unsynced write to a file.
 enum Change {
     Bytes(usize, Vec<u8>),
     Size(usize),
@@ -41,7 +41,7 @@ struct Content {
 
 type Names = BTreeMap<PathBuf, Arc<Mutex<Content>>>;
 
-/// A change of names.
+/// An unsynced creation, rename or removal of a file on the simulated disk.
 enum Naming {
     Set(PathBuf, Arc<Mutex<Content>>),
     Rename(PathBuf, PathBuf),
@@ -66,11 +66,11 @@ impl Naming {
     }
 }
 
-/// Whether a disk still works.
+/// Whether a simulated disk still works.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Health {
     Well,
-    /// It writes and syncs no more.
+    /// The power is failing: writes are accepted, but syncs fail.
     Dying,
     Dead,
 }
@@ -82,7 +82,7 @@ struct State {
     health: Health,
 }
 
-/// The disk of one member, up to its next crash.
+/// The simulated disk of one member, valid until its next crash.
 #[derive(Clone)]
 pub(super) struct SimDisk {
     world: Arc<World>,
@@ -97,7 +97,6 @@ struct SimFile {
 }
 
 impl SimDisk {
-    /// An empty one.
     pub(super) fn new(world: &Arc<World>, member: usize) -> Self {
         Self::with(world, member, Names::new())
     }
@@ -108,12 +107,13 @@ impl SimDisk {
         Self { world: Arc::clone(world), member, state: Arc::new(Mutex::new(state)) }
     }
 
-    /// Syncs no more: the power is failing.
+    /// Makes all further syncs fail, as when the power is failing.
     pub(super) fn fail(&self) {
         self.state.lock().health = Health::Dying;
     }
 
-    /// Ends this disk; returns what the next start finds. Without a power cut that is everything.
+    /// Ends this disk and returns what the next start finds; without a power cut, that is
+    /// everything.
     pub(super) fn crash(&self, power: bool) -> Self {
         let mut state = self.state.lock();
         state.health = Health::Dead;
@@ -130,8 +130,8 @@ impl SimDisk {
         Self::with(&self.world, self.member, fresh(&names, |content| self.left_of(content)))
     }
 
-    /// What a power cut leaves of a file. A sector gets to the disk as it was at some moment: with a
-    /// write, everything written to the same sector before is there too.
+    /// The content of a file after a power cut. Each sector holds its state at some moment: a
+    /// surviving write implies all earlier writes to that sector.
     fn left_of(&self, content: &Content) -> Vec<u8> {
         self.world.count("unsynced_writes", content.unsafe_yet.len());
         let mut left = content.safe.clone();
@@ -189,7 +189,7 @@ impl SimDisk {
     }
 }
 
-/// The parts of a write with the numbers of the sectors they belong to.
+/// Splits a write into its sectors, with their numbers.
 fn sectors(offset: usize, bytes: &[u8]) -> impl Iterator<Item = (usize, &[u8])> {
     let mut at = 0;
     std::iter::from_fn(move || {
@@ -201,7 +201,7 @@ fn sectors(offset: usize, bytes: &[u8]) -> impl Iterator<Item = (usize, &[u8])> 
     })
 }
 
-/// The same names with contents of their own, all of them safe.
+/// Builds the files of a restarted disk: each gets what `content` returns for it, as synced.
 fn fresh(names: &Names, content: impl Fn(&Content) -> Vec<u8>) -> Names {
     let fresh = names.iter().map(|(path, file)| {
         let now = content(&file.lock());

@@ -1,4 +1,4 @@
-//! Who wants to know when the state of a member is safe on its disk.
+//! Callbacks by which the simulation learns that a member's state was synced.
 
 use std::collections::BTreeMap;
 
@@ -10,17 +10,16 @@ type Watcher = Box<dyn Fn() + Send>;
 
 static WATCHERS: Mutex<BTreeMap<u64, Watcher>> = Mutex::new(BTreeMap::new());
 
-/// Has `watcher` called whenever the state of `member` is safe.
+/// Registers `watcher` to be called whenever the state of `member` is synced.
 pub(super) fn watch(member: MemberId, watcher: impl Fn() + Send + 'static) {
     WATCHERS.lock().insert(member.0, Box::new(watcher));
 }
 
-/// Ends [`watch`].
 pub(super) fn forget(member: MemberId) {
     WATCHERS.lock().remove(&member.0);
 }
 
-/// All that `member` has applied is safe.
+/// Reports that everything `member` has applied is synced.
 pub(in crate::consensus) fn is_durable(member: MemberId) {
     if let Some(watcher) = WATCHERS.lock().get(&member.0) {
         watcher();

@@ -1,14 +1,13 @@
-//! What goes wrong: one trouble after the other, now and then several at once.
+//! Random faults of a simulation, one at a time and sometimes two at once.
 
 use std::time::Duration;
 
-use super::member::{Death, DiskLatency, ELECTION};
-use super::network::Weather;
+use super::member::{Crash, DiskLatency, ELECTION};
+use super::network::Conditions;
 use super::run::Cluster;
 
-/// A kind of trouble.
 #[derive(Clone, Copy, Debug)]
-enum Trouble {
+enum Fault {
     OneDies,
     LeaderDies,
     MajorityDies,
@@ -29,57 +28,57 @@ enum Trouble {
     MemberIsReplaced,
 }
 
-const ALL: [Trouble; 18] = [
-    Trouble::OneDies,
-    Trouble::LeaderDies,
-    Trouble::MajorityDies,
-    Trouble::AllDie,
-    Trouble::PowerFails,
-    Trouble::DiesAgainAndAgain,
-    Trouble::LeaderIsCutOff,
-    Trouble::LeaderIsDeaf,
-    Trouble::LeaderIsMute,
-    Trouble::LeaderIsWalled,
-    Trouble::WaysAreCut,
-    Trouble::NetworkIsSplit,
-    Trouble::NetworkIsBad,
-    Trouble::DiskIsSlow,
-    Trouble::LeadershipMoves,
-    Trouble::LeaderStops,
-    Trouble::MemberLeaves,
-    Trouble::MemberIsReplaced,
+const ALL: [Fault; 18] = [
+    Fault::OneDies,
+    Fault::LeaderDies,
+    Fault::MajorityDies,
+    Fault::AllDie,
+    Fault::PowerFails,
+    Fault::DiesAgainAndAgain,
+    Fault::LeaderIsCutOff,
+    Fault::LeaderIsDeaf,
+    Fault::LeaderIsMute,
+    Fault::LeaderIsWalled,
+    Fault::WaysAreCut,
+    Fault::NetworkIsSplit,
+    Fault::NetworkIsBad,
+    Fault::DiskIsSlow,
+    Fault::LeadershipMoves,
+    Fault::LeaderStops,
+    Fault::MemberLeaves,
+    Fault::MemberIsReplaced,
 ];
 
-/// What happens in the middle of a replacement.
-const MEANWHILE: [Trouble; 10] = [
-    Trouble::OneDies,
-    Trouble::LeaderDies,
-    Trouble::MajorityDies,
-    Trouble::AllDie,
-    Trouble::PowerFails,
-    Trouble::LeaderIsCutOff,
-    Trouble::LeaderIsMute,
-    Trouble::NetworkIsSplit,
-    Trouble::LeadershipMoves,
-    Trouble::LeaderStops,
+/// The faults that may strike during joint consensus.
+const MEANWHILE: [Fault; 10] = [
+    Fault::OneDies,
+    Fault::LeaderDies,
+    Fault::MajorityDies,
+    Fault::AllDie,
+    Fault::PowerFails,
+    Fault::LeaderIsCutOff,
+    Fault::LeaderIsMute,
+    Fault::NetworkIsSplit,
+    Fault::LeadershipMoves,
+    Fault::LeaderStops,
 ];
 
-const BAD_WEATHER: Weather = Weather { delay: (0, 40), loss: 30 };
+const BAD_NETWORK: Conditions = Conditions { delay: (0, 40), loss: 30 };
 const SLOW_DISK: DiskLatency = DiskLatency { usual: (5, 60), stalls: 100, stall: (200, 900) };
 
 impl Cluster {
-    /// One round: some troubles, a while with them, and their end.
-    pub(super) async fn trouble(&mut self) {
-        let troubles = if self.world.chance(300) { 2 } else { 1 };
-        for _ in 0..troubles {
-            let trouble = self.world.pick(&ALL);
-            self.world.note(format_args!("trouble: {trouble:?}"));
-            self.begin(trouble).await;
-            let is_replacement = matches!(trouble, Trouble::MemberIsReplaced);
-            if is_replacement && self.world.chance(600) && self.is_between().await {
-                let trouble = self.world.pick(&MEANWHILE);
-                self.world.note(format_args!("trouble meanwhile: {trouble:?}"));
-                self.begin(trouble).await;
+    /// One round: injects faults, lets them last a while, then heals everything.
+    pub(super) async fn fault(&mut self) {
+        let faults = if self.world.chance(300) { 2 } else { 1 };
+        for _ in 0..faults {
+            let fault = self.world.pick(&ALL);
+            self.world.note(format_args!("trouble: {fault:?}"));
+            self.begin(fault).await;
+            let is_replacement = matches!(fault, Fault::MemberIsReplaced);
+            if is_replacement && self.world.chance(600) && self.is_joint().await {
+                let fault = self.world.pick(&MEANWHILE);
+                self.world.note(format_args!("trouble meanwhile: {fault:?}"));
+                self.begin(fault).await;
             }
             self.pause(20, 400).await;
         }
@@ -88,23 +87,23 @@ impl Cluster {
         self.heal();
         self.start_all().await;
         self.finish_exchange().await;
-        self.replace_leavers().await;
+        self.finish_removals().await;
     }
 
-    async fn begin(&mut self, trouble: Trouble) {
-        let places = self.places();
-        let (count, first) = (places.len(), self.world.below(places.len()));
-        let chosen = places[first];
+    async fn begin(&mut self, fault: Fault) {
+        let indexes = self.indexes();
+        let (count, first) = (indexes.len(), self.world.below(indexes.len()));
+        let chosen = indexes[first];
         let leader = self.leader().unwrap_or(chosen);
-        match trouble {
-            Trouble::OneDies => self.die(chosen).await,
-            Trouble::LeaderDies => self.die(leader).await,
-            Trouble::MajorityDies => {
-                self.all_die((0..=count / 2).map(|next| places[(first + next) % count])).await;
+        match fault {
+            Fault::OneDies => self.die(chosen).await,
+            Fault::LeaderDies => self.die(leader).await,
+            Fault::MajorityDies => {
+                self.all_die((0..=count / 2).map(|next| indexes[(first + next) % count])).await;
             }
-            Trouble::AllDie => self.all_die(places.into_iter()).await,
-            Trouble::PowerFails => self.power_fails(leader).await,
-            Trouble::DiesAgainAndAgain => {
+            Fault::AllDie => self.all_die(indexes.into_iter()).await,
+            Fault::PowerFails => self.power_fails(leader).await,
+            Fault::DiesAgainAndAgain => {
                 for _ in 0..3 {
                     self.die(chosen).await;
                     self.pause(0, 150).await;
@@ -112,53 +111,55 @@ impl Cluster {
                     self.pause(0, 150).await;
                 }
             }
-            Trouble::LeaderIsCutOff => {
-                self.others(leader).into_iter().for_each(|other| self.part(leader, other));
+            Fault::LeaderIsCutOff => {
+                self.others(leader).into_iter().for_each(|other| self.partition(leader, other));
             }
-            Trouble::LeaderIsDeaf => {
+            Fault::LeaderIsDeaf => {
                 self.others(leader).into_iter().for_each(|other| self.network.cut(other, leader));
             }
-            Trouble::LeaderIsMute => {
+            Fault::LeaderIsMute => {
                 self.others(leader).into_iter().for_each(|other| self.network.cut(leader, other));
             }
-            Trouble::LeaderIsWalled => {
-                self.others(leader).into_iter().for_each(|other| self.network.wall(other, leader));
+            Fault::LeaderIsWalled => {
+                self.others(leader)
+                    .into_iter()
+                    .for_each(|other| self.network.block_dialing(other, leader));
             }
-            Trouble::WaysAreCut => self.cut_ways(),
-            Trouble::NetworkIsSplit => self.split(first),
-            Trouble::LeadershipMoves => self.move_leader(leader, chosen).await,
-            Trouble::LeaderStops => self.stop(leader).await,
-            Trouble::MemberLeaves => self.ask_to_leave(chosen),
-            Trouble::MemberIsReplaced => self.ask_to_replace(chosen).await,
-            Trouble::NetworkIsBad => self.network.set_weather(BAD_WEATHER),
-            Trouble::DiskIsSlow => *self.slots[&chosen].pace.lock() = SLOW_DISK,
+            Fault::WaysAreCut => self.cut_ways(),
+            Fault::NetworkIsSplit => self.split(first),
+            Fault::LeadershipMoves => self.move_leader(leader, chosen).await,
+            Fault::LeaderStops => self.stop(leader).await,
+            Fault::MemberLeaves => self.request_removal(chosen),
+            Fault::MemberIsReplaced => self.request_replacement(chosen).await,
+            Fault::NetworkIsBad => self.network.set_conditions(BAD_NETWORK),
+            Fault::DiskIsSlow => *self.slots[&chosen].pace.lock() = SLOW_DISK,
         }
     }
 
-    /// Some ways, each in one direction.
+    /// Cuts or blocks random links, each in one direction.
     fn cut_ways(&self) {
-        for from in self.places() {
+        for from in self.indexes() {
             for to in self.others(from) {
                 match self.world.below(10) {
                     0..3 => self.network.cut(from, to),
-                    3 => self.network.wall(from, to),
+                    3 => self.network.block_dialing(from, to),
                     _ => {}
                 }
             }
         }
     }
 
-    /// Neighbours from the `first` on, and the others.
+    /// Partitions the simulated members into two sides; one side starts with member number `first`.
     fn split(&self, first: usize) {
-        let mut places = self.places();
-        places.rotate_left(first);
-        let (one, other) = places.split_at(1 + self.world.below(places.len() - 1));
+        let mut indexes = self.indexes();
+        indexes.rotate_left(first);
+        let (one, other) = indexes.split_at(1 + self.world.below(indexes.len() - 1));
         for near in one {
-            other.iter().for_each(|far| self.part(*near, *far));
+            other.iter().for_each(|far| self.partition(*near, *far));
         }
     }
 
-    /// One member hands leadership to another, or gives up.
+    /// Tries to transfer leadership from one member to another.
     pub(super) async fn move_leader(&self, from: usize, to: usize) {
         if let Some(running) = self.running(from) {
             let moved = running.node.move_leader(self.slots[&to].id);
@@ -167,33 +168,33 @@ impl Cluster {
         }
     }
 
-    /// As a daemon stops that is told to.
-    pub(super) async fn stop(&mut self, place: usize) {
-        if let Some(running) = self.running(place) {
+    /// Stops a member gracefully, as on SIGTERM.
+    pub(super) async fn stop(&mut self, index: usize) {
+        if let Some(running) = self.running(index) {
             running.node.hand_over().await;
             running.stop().await;
-            self.crash(place, Death::Process);
+            self.crash(index, Crash::Process);
         }
     }
 
-    /// The power mostly fails while something is written.
-    pub(super) async fn die(&mut self, place: usize) {
-        let death = if self.world.chance(600) { Death::Power } else { Death::Process };
-        if matches!(death, Death::Power) && self.world.chance(800) {
-            self.writes(place).await;
+    /// Kills a member or cuts its power, the latter preferably during a WAL write.
+    pub(super) async fn die(&mut self, index: usize) {
+        let death = if self.world.chance(600) { Crash::Power } else { Crash::Process };
+        if matches!(death, Crash::Power) && self.world.chance(800) {
+            self.writes(index).await;
         }
-        self.crash(place, death);
+        self.crash(index, death);
     }
 
-    /// The power of all members fails at the same moment, while one writes.
+    /// Cuts the power of all members at once, while `writer` writes to its WAL.
     pub(super) async fn power_fails(&mut self, writer: usize) {
         self.writes(writer).await;
-        self.places().into_iter().for_each(|place| self.crash(place, Death::Power));
+        self.indexes().into_iter().for_each(|index| self.crash(index, Crash::Power));
     }
 
-    /// Waits for a moment at which a member writes to its log.
-    async fn writes(&self, place: usize) {
-        let Some(running) = self.running(place) else { return };
+    /// Waits up to an election timeout for a member to be writing to its WAL.
+    async fn writes(&self, index: usize) {
+        let Some(running) = self.running(index) else { return };
         let writes = async {
             while !running.is_writing() {
                 tokio::time::sleep(Duration::from_millis(1)).await;
@@ -202,22 +203,22 @@ impl Cluster {
         let _ = tokio::time::timeout(ELECTION, writes).await;
     }
 
-    async fn all_die(&mut self, places: impl Iterator<Item = usize>) {
-        for place in places {
-            self.die(place).await;
+    async fn all_die(&mut self, indexes: impl Iterator<Item = usize>) {
+        for index in indexes {
+            self.die(index).await;
         }
     }
 
-    pub(super) fn part(&self, one: usize, other: usize) {
+    pub(super) fn partition(&self, one: usize, other: usize) {
         self.network.cut(one, other);
         self.network.cut(other, one);
     }
 
-    pub(super) fn others(&self, place: usize) -> Vec<usize> {
-        self.places().into_iter().filter(|other| *other != place).collect()
+    pub(super) fn others(&self, index: usize) -> Vec<usize> {
+        self.indexes().into_iter().filter(|other| *other != index).collect()
     }
 
-    /// No more trouble for those that live.
+    /// Heals the network and makes all disks fast again.
     pub(super) fn heal(&self) {
         self.network.heal();
         self.slots.values().for_each(|slot| *slot.pace.lock() = DiskLatency::FAST);

@@ -9,7 +9,7 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
 
-use super::client::{Clients, PATIENCE};
+use super::client::{Clients, TIMEOUT};
 use super::member::Running;
 use crate::proto::etcdserverpb::LeaseGrantRequest;
 use crate::proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
@@ -17,14 +17,14 @@ use crate::proto::internal::request::Op;
 use crate::state::lock_queue::{self, Attempt, Claim, Position, Revisions, keys_of};
 use crate::tasks::{Stage, Supervisor};
 
-/// The leases, one for each client. None expires: the simulation has no lessor.
+/// The lease IDs, one for each lock client. None expires: the simulation has no lessor.
 pub(super) const LEASES: [i64; 3] = [1, 2, 3];
 const NAME: &[u8] = b"lock";
 const POLL: Duration = Duration::from_millis(20);
 
 type PendingWrite = BoxFuture<'static, Option<(i64, Attempt)>>;
 
-/// One lock and its clients.
+/// One lock and the clients that contend for it.
 pub(super) struct Lock {
     clients: Arc<Clients>,
     owner: Supervisor,
@@ -32,16 +32,14 @@ pub(super) struct Lock {
     holder: Mutex<Option<i64>>,
 }
 
-/// One Lock call at one member.
 struct Call {
     member: Arc<Running>,
     claim: Claim,
     pending: Option<PendingWrite>,
-    /// The member's revision when the call arrived.
+    /// The member's store revision when the Lock call arrived.
     arrived: i64,
 }
 
-/// Grants [`LEASES`].
 pub(super) async fn grant_leases(clients: &Clients) {
     for id in LEASES {
         let grant = Op::LeaseGrant(LeaseGrantRequest { id, ttl: 600 });
@@ -60,7 +58,7 @@ impl Lock {
         Arc::new(Self { clients, owner, holder: Mutex::new(None) })
     }
 
-    /// The work of one client of a random seed.
+    /// Runs one lock client with random timing until the simulation stops it.
     pub(super) async fn work(self: Arc<Self>, lease: i64) {
         let (clients, world) = (&self.clients, &self.clients.world);
         while !clients.stop.load(Ordering::Relaxed) {
@@ -104,7 +102,8 @@ impl Lock {
         false
     }
 
-    /// Calls Unlock once. If that fails the client's next Lock meets the key, while the deletion may be under way.
+    /// Calls Unlock once. If that fails, the client's next Lock finds the key while its deletion
+    /// may still be in flight.
     async fn unlock(&self, member: Arc<Running>, lease: i64) {
         *self.holder.lock() = None;
         let key = Claim::new(keys_of(NAME), lease).key;
@@ -119,13 +118,13 @@ impl Lock {
         tokio::select! {
             biased;
             () = member.death() => {}
-            _ = timeout(PATIENCE / 4, delete) => {}
+            _ = timeout(TIMEOUT / 4, delete) => {}
         }
     }
 }
 
 impl Call {
-    /// Follows `api/grpc/queue.rs`, with polling in the place of watches.
+    /// Mirrors the server's lock queue, with polling instead of watches.
     async fn run(&mut self) -> Option<()> {
         while let Attempt::Conflict(_) = self.write().await? {}
         let mut is_current = true;
@@ -175,7 +174,7 @@ impl Call {
         }
     }
 
-    /// A cleanup that is wrong on purpose: the key may be that of a later call.
+    /// An injected bug: a cancelled Lock call's cleanup that may delete a later call's lock key.
     fn delete_if_created_since_arrival(&self) -> Op {
         let Op::Txn(mut txn) = lock_queue::delete(&self.claim.key, 0) else {
             panic!("no transaction")

@@ -1,4 +1,4 @@
-//! One member: its life from start to crash, and what is left of it for the next.
+//! One simulated member: its start, its crash, and the data left for its next start.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -10,17 +10,17 @@ use openraft::async_runtime::WatchReceiver;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tonic::service::Routes;
+use tower::util::MapRequest;
 
 use super::disk::SimDisk;
 use super::network::{Network, SimulatedDialer, address};
 use super::run::Cluster;
-use super::state_folder::{self, Safe};
+use super::state_dir::{self, Safe};
 use super::world::World;
-use super::{Terms, durable};
-use crate::consensus::{
-    Beginning, ConsensusError, Member, Node, Parts, PeerIdentity, Rules, Settings,
-};
-use crate::state::{Intake, Machine, Options, Reader};
+use super::{LeaderHistory, durable};
+use crate::consensus::members::Rules;
+use crate::consensus::{Bootstrap, ConsensusError, Member, Node, Parts, PeerIdentity, Settings};
+use crate::state::{Machine, Options, Reader, SnapshotInbox};
 use crate::storage::datadir::DataDir;
 use crate::storage::engine::{self, Engine};
 use crate::storage::wal::stepped::Stepper;
@@ -28,19 +28,17 @@ use crate::storage::wal::{Wal, WalOptions};
 use crate::tasks::{Stage, Supervisor};
 use crate::telemetry::metrics::Registry;
 use crate::transport::Connection;
-use crate::types::clock::Clock;
 use crate::types::ids::{ClusterId, MemberId};
 
-/// The election timeout of the simulated cluster.
 pub(super) const ELECTION: Duration = Duration::from_millis(200);
-/// A log that is not used for so long says on the disk what is safe.
+/// After this idle time the WAL records on disk how far it is synced.
 const IDLE: Duration = Duration::from_millis(100);
 
 /// How long writes to a disk take, in milliseconds.
 #[derive(Clone, Copy)]
 pub(super) struct DiskLatency {
     pub(super) usual: (usize, usize),
-    /// Of a thousand writes so many take `stall` instead.
+    /// How many simulated disk writes per thousand take the `stall` latency, not the `usual` one.
     pub(super) stalls: usize,
     pub(super) stall: (usize, usize),
 }
@@ -49,23 +47,24 @@ impl DiskLatency {
     pub(super) const FAST: Self = Self { usual: (0, 2), stalls: 5, stall: (10, 60) };
 }
 
-/// What a member keeps from one life to the next.
+/// The identity and disk of a simulated member, which outlast its crashes.
 pub(super) struct Slot {
     world: Arc<World>,
     network: Arc<Network>,
-    terms: Arc<Terms>,
-    place: usize,
-    /// Who lives here now; another one after a replacement.
+    terms: Arc<LeaderHistory>,
+    index: usize,
+    /// The current member ID; it changes when the member is replaced.
     pub(super) id: MemberId,
-    /// The founders of the cluster; nothing if the member joined later.
+    /// The number of founding members; `None` if this member joined later.
     founders: Option<usize>,
     disk: SimDisk,
-    folder: PathBuf,
+    dir: PathBuf,
     lives: u32,
     pub(super) pace: Arc<Mutex<DiskLatency>>,
+    /// Whether the member starts without the peer method `Forward`, like an earlier release.
+    pub(super) lacks_forward: bool,
 }
 
-/// A member that runs.
 pub(super) struct Running {
     pub(super) node: Node,
     pub(super) reader: Reader,
@@ -77,25 +76,23 @@ pub(super) struct Running {
     first_state: PathBuf,
 }
 
-/// How a member dies.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Death {
-    /// The process is killed; what it has written stays.
+pub(super) enum Crash {
+    /// The process is killed; everything it has written survives.
     Process,
-    /// The power fails; what was not synced is in doubt, and the machine does not answer.
+    /// The power fails: unsynced writes may be lost, and the machine stops responding.
     Power,
 }
 
-/// The id of the member that founds the cluster at a place.
-pub(super) fn founder(place: usize) -> MemberId {
-    MemberId(0x1000 + place as u64)
+pub(super) fn founder(index: usize) -> MemberId {
+    MemberId(0x1000 + index as u64)
 }
 
 impl Slot {
-    /// A place in a cluster, and who lives there: one of so many `founders`, or one that joins.
+    /// Creates one of `founders` founding members to simulate, or a joining one if that is `None`.
     pub(super) fn of(
         cluster: &Cluster,
-        place: usize,
+        index: usize,
         id: MemberId,
         founders: Option<usize>,
     ) -> Self {
@@ -103,23 +100,21 @@ impl Slot {
             world: Arc::clone(&cluster.world),
             network: Arc::clone(&cluster.network),
             terms: Arc::clone(&cluster.terms),
-            place,
+            index,
             id,
             founders,
-            disk: SimDisk::new(&cluster.world, place),
-            folder: cluster.folder.join(format!("{place}-0")),
+            disk: SimDisk::new(&cluster.world, index),
+            dir: cluster.dir.join(format!("{index}-0")),
             lives: 0,
             pace: Arc::new(Mutex::new(DiskLatency::FAST)),
+            lacks_forward: false,
         }
     }
 
-    /// Starts the member on what its last life left.
-    ///
-    /// # Errors
-    /// When it refuses that.
+    /// Starts the member on the data that its last run left.
     pub(super) async fn start(&self) -> Result<Arc<Running>, ConsensusError> {
-        self.world.note(format_args!("{} starts", self.place));
-        let mut data = DataDir::open(&self.folder, None).unwrap();
+        self.world.note(format_args!("{} starts", self.index));
+        let mut data = DataDir::open(&self.dir, None).unwrap();
         if data.identity().is_none() {
             data.mark_started(b"simulation").unwrap();
         }
@@ -131,31 +126,31 @@ impl Slot {
         self.world.count("torn_logs", usize::from(recovered.torn.is_some()));
         let stepper = Arc::new(Mutex::new(stepper));
         let blank = recovered.last.is_none() && recovered.vote.is_none();
-        let beginning = match self.founders {
-            Some(count) if blank => Beginning::Found(founders(count)),
-            None if blank => Beginning::Join,
-            _ => Beginning::Resume,
+        let bootstrap = match self.founders {
+            Some(count) if blank => Bootstrap::Found(founders(count)),
+            None if blank => Bootstrap::Join,
+            _ => Bootstrap::Resume,
         };
         self.run_disk(&supervisor, wal.clone(), Arc::clone(&stepper));
         let registry = Registry::new();
         let (machine, reader) = open_state(&data, &registry);
         let first_state = data.state();
-        let safe = Arc::new(Mutex::new(state_folder::safe(&first_state)));
+        let safe = Arc::new(Mutex::new(state_dir::safe(&first_state)));
         let (states, watched) = (data.generations(), Arc::clone(&safe));
         durable::watch(self.id, move || {
-            *watched.lock() = state_folder::safe(&states.state());
+            *watched.lock() = state_dir::safe(&states.state());
         });
-        let road = SimulatedDialer {
+        let dialer = SimulatedDialer {
             network: Arc::clone(&self.network),
-            from: self.place,
+            from: self.index,
             life: self.lives,
         };
         let mut identity = PeerIdentity::new(ClusterId(7), self.id, None, ELECTION);
-        identity.road = Some(road);
-        let come = self.network.listen(self.place, self.lives);
+        identity.dialer = Some(dialer);
+        let come = self.network.listen(self.index, self.lives);
         let parts = Parts {
             identity,
-            beginning,
+            bootstrap,
             wal,
             recovered,
             machine,
@@ -163,16 +158,15 @@ impl Slot {
             settings: settings(),
             supervisor: supervisor.clone(),
             registry,
-            clock: Clock,
         };
         let node = Node::start(parts).await?;
-        serve(&supervisor, &node, come);
+        serve(&supervisor, &node, come, self.lacks_forward);
         self.watch_terms(&supervisor, &node);
         let dead = watch::Sender::new(false);
         Ok(Arc::new(Running { node, reader, supervisor, stepper, safe, dead, data, first_state }))
     }
 
-    /// Writes what is queued, in the time a disk needs.
+    /// Performs the WAL's queued writes, with simulated latency.
     fn run_disk(&self, supervisor: &Supervisor, wal: Wal, stepper: Arc<Mutex<Stepper>>) {
         let (world, pace) = (Arc::clone(&self.world), Arc::clone(&self.pace));
         supervisor.spawn("disk", Stage::Storage, async move {
@@ -185,9 +179,9 @@ impl Slot {
                     let pace = *pace.lock();
                     let stalls = world.chance(pace.stalls);
                     let (mut from, mut to) = if stalls { pace.stall } else { pace.usual };
-                    if world.is_broken("answers") {
+                    if world.is_broken("early-acks") {
                         (from, to) = (from + 20, to + 80);
-                        stepper.lock().answer_early();
+                        stepper.lock().acknowledge_early();
                     }
                     tokio::time::sleep(world.millis(from, to)).await;
                     stepper.lock().complete();
@@ -196,11 +190,11 @@ impl Slot {
         });
     }
 
-    /// Sees to it that no term has two leaders.
+    /// Reports every term in which this member leads, to check that no term has two leaders.
     fn watch_terms(&self, supervisor: &Supervisor, node: &Node) {
         let (terms, id) = (Arc::clone(&self.terms), self.id);
         let mut server = node.core.server_metrics();
-        supervisor.spawn("terms", Stage::Upkeep, async move {
+        supervisor.spawn("terms", Stage::Maintenance, async move {
             loop {
                 let leads = {
                     let now = server.borrow_watched();
@@ -216,27 +210,27 @@ impl Slot {
         });
     }
 
-    /// Another member moves in, with an empty disk; the one before does not run any more.
+    /// Turns this simulated machine into a new member with an empty disk. The old one must be down.
     pub(super) fn renew(&mut self, id: MemberId) {
-        self.world.note(format_args!("{} is {id} from now on", self.place));
+        self.world.note(format_args!("{} is {id} from now on", self.index));
         self.id = id;
         self.founders = None;
-        self.disk = SimDisk::new(&self.world, self.place);
+        self.disk = SimDisk::new(&self.world, self.index);
         self.lives += 1;
-        self.folder = self.folder.with_file_name(format!("{}-{}", self.place, self.lives));
+        self.dir = self.dir.with_file_name(format!("{}-{}", self.index, self.lives));
     }
 
-    /// Ends a life at once.
-    pub(super) fn crash(&mut self, running: &Running, death: Death) {
-        self.world.note(format_args!("{} dies: {death:?}", self.place));
-        self.world.count(if matches!(death, Death::Power) { "power_cuts" } else { "kills" }, 1);
+    /// Crashes the running member and keeps what survives of its disk.
+    pub(super) fn crash(&mut self, running: &Running, death: Crash) {
+        self.world.note(format_args!("{} dies: {death:?}", self.index));
+        self.world.count(if matches!(death, Crash::Power) { "power_cuts" } else { "kills" }, 1);
         self.world.count("received", usize::from(running.has_received()));
         running.dead.send_replace(true);
         durable::forget(self.id);
-        let power = matches!(death, Death::Power);
-        self.network.sever(self.place, power);
+        let power = matches!(death, Crash::Power);
+        self.network.sever(self.index, power);
         if power && self.world.chance(700) {
-            // In the middle of a write.
+            // Let the power fail in the middle of a WAL write.
             self.disk.fail();
             let mut stepper = running.stepper.lock();
             stepper.begin();
@@ -244,52 +238,51 @@ impl Slot {
         }
         self.disk = self.disk.crash(power);
         self.lives += 1;
-        let name = format!("{}-{}", self.place, self.lives);
-        self.folder = self.folder.with_file_name(name);
-        state_folder::copy(running.data.root(), &self.folder);
+        let name = format!("{}-{}", self.index, self.lives);
+        self.dir = self.dir.with_file_name(name);
+        state_dir::copy(running.data.root(), &self.dir);
         if power {
             let state = running.data.state();
-            let state = self.folder.join(state.strip_prefix(running.data.root()).unwrap());
-            state_folder::cut(&self.world, &state, &running.safe.lock());
+            let state = self.dir.join(state.strip_prefix(running.data.root()).unwrap());
+            state_dir::cut(&self.world, &state, &running.safe.lock());
         }
         let (supervisor, core) = (running.supervisor.clone(), running.node.core.clone());
         Supervisor::new().spawn("burial", Stage::Storage, async move {
             supervisor.shutdown(Duration::ZERO).await;
-            // Its log lines are dropped.
+            // The result of shutting down a crashed member does not matter.
             let _ = core.shutdown().await;
         });
     }
 }
 
 impl Running {
-    /// Waits until the member dies.
+    /// Waits until the member crashes.
     pub(super) async fn death(&self) {
         let mut dead = self.dead.subscribe();
         let _ = dead.wait_for(|dead| *dead).await;
     }
 
-    /// Whether its log is being written.
+    /// Whether a WAL write is in progress.
     pub(super) fn is_writing(&self) -> bool {
         self.stepper.lock().is_writing()
     }
 
-    /// Whether it knows of two configurations that both hold.
-    pub(super) fn is_between(&self) -> bool {
+    pub(super) fn is_joint(&self) -> bool {
         let server = self.node.core.server_metrics();
         server.borrow_watched().membership_config.membership().get_joint_config().len() > 1
     }
 
-    /// Ends everything in order.
+    /// Shuts the member down gracefully.
     pub(super) async fn stop(&self) {
         self.supervisor.shutdown(ELECTION).await;
     }
 
-    /// Whether it goes on from the state of another member.
+    /// Whether this member has installed a snapshot since it started.
     pub(super) fn has_received(&self) -> bool {
         self.data.state() != self.first_state
     }
 
-    /// Waits until the member fails by itself.
+    /// Waits until the member reports a fatal error of its own.
     pub(super) async fn failure(&self) -> String {
         self.supervisor.failed().await
     }
@@ -302,7 +295,7 @@ fn open_state(data: &DataDir, registry: &Registry) -> (Machine, Reader) {
         Engine::open(&data.state(), &engine_options).unwrap_or_else(|error| panic!("{error}"));
     let options = Options {
         cache_bytes: 1 << 20,
-        intake: Some(Intake { generations: data.generations(), engine: engine_options }),
+        intake: Some(SnapshotInbox { generations: data.generations(), engine: engine_options }),
         ..Options::default()
     };
     Machine::open(engine, &options, registry).unwrap_or_else(|error| panic!("{error}"))
@@ -315,30 +308,36 @@ fn settings() -> Settings {
         request_timeout: Duration::from_secs(1),
         snapshot_count: 60,
         snapshot_catchup_entries: 20,
-        rules: Rules { strict: false, ..Rules::default() },
+        rules: Rules { strict: false, max_learners: 1 },
         ..Settings::default()
     }
 }
 
-/// The founders of a cluster.
 pub(super) fn founders(count: usize) -> Vec<Member> {
-    let member = |place: usize| Member {
-        id: founder(place),
-        name: format!("m{place}"),
-        peer_urls: vec![address(place)],
+    let member = |index: usize| Member {
+        id: founder(index),
+        name: format!("m{index}"),
+        peer_urls: vec![address(index)],
         is_learner: false,
     };
     (0..count).map(member).collect()
 }
 
-/// Serves the connections that come.
+/// Serves the peer protocol on incoming simulated connections.
 fn serve(
     supervisor: &Supervisor,
     node: &Node,
     mut come: tokio::sync::mpsc::UnboundedReceiver<Connection>,
+    lacks_forward: bool,
 ) {
     node.peers().serve_tunnels(Routes::new(node.peers().server()));
-    let service = TowerToHyperService::new(node.peers().server());
+    let route = move |mut request: http::Request<hyper::body::Incoming>| {
+        if lacks_forward && request.uri().path() == "/peer.Raft/Forward" {
+            *request.uri_mut() = http::Uri::from_static("/peer.Raft/Unknown");
+        }
+        request
+    };
+    let service = TowerToHyperService::new(MapRequest::new(node.peers().server(), route));
     let owner = supervisor.clone();
     supervisor.spawn("peers", Stage::Serving, async move {
         while let Some(connection) = come.recv().await {
@@ -348,7 +347,7 @@ fn serve(
                 let served = server
                     .timer(TokioTimer::new())
                     .serve_connection(TokioIo::new(connection), service);
-                // The other end may go away at any time.
+                // Connection errors are expected, since peers crash at any time.
                 let _ = served.await;
             });
         }

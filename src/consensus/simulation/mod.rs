@@ -1,24 +1,24 @@
-//! A whole cluster in one thread, in a time of its own: the same consensus, log and state as always, on
-//! disks that lose what was not synced and a network that delays, holds back and breaks.
+//! Deterministic simulation of a cluster in one thread and virtual time. It runs the real
+//! consensus, WAL and state on disks that lose unsynced writes and a network that delays and drops
+//! connections.
 //!
-//! One seed decides everything. It runs in a process of its own, under a library that answers what
-//! would differ between two runs (`shim.c`), so that a seed that failed fails again, event by event.
+//! One seed decides everything. Each seed runs in its own process under a preloaded library
+//! (`shim.c`) that fixes time and randomness, so a failing seed fails again, event by event.
 //!
-//! | file | idea |
+//! | file | subject |
 //! |---|---|
-//! | `shim.c`, `child.rs` | chance and time of the process; starting it |
-//! | `world.rs` | chance, the record of what happened, the first failure |
-//! | `disk.rs`, `state_folder.rs` | what a crash leaves of log and state |
+//! | `shim.c`, `child.rs` | the child process, its clock and randomness |
+//! | `world.rs` | the random generator, the event trace, the first failure |
+//! | `disk.rs`, `state_dir.rs` | what a crash leaves of WAL and state |
 //! | `network.rs` | connections |
-//! | `member.rs` | one member: start, work, death |
-//! | `client.rs` | what clients do and are told |
-//! | `locks.rs` | clients of a lock, of which one at most may hold it |
-//! | `faults.rs` | what goes wrong |
-//! | `script.rs`, `scenarios` | scenarios written by hand |
-//! | `cuts.rs` | every way in which a network can be cut in parts |
-//! | `replacement.rs` | members that leave and others that come in their places |
-//! | `exchange.rs` | members that take the place of others in one step |
-//! | `run.rs`, `check.rs` | one seed, and what must be true of it |
+//! | `member.rs` | start and crash of one member |
+//! | `client.rs`, `locks.rs` | clients of keys and of a lock |
+//! | `faults.rs` | random faults |
+//! | `script.rs`, `scenarios` | scripted faults |
+//! | `partitions.rs` | every partial partition of the network |
+//! | `forwarding.rs` | writes whose connection or leader fails |
+//! | `replacement.rs`, `joint_consensus.rs` | replacing a member in several steps, or in one |
+//! | `run.rs`, `check.rs` | one seed, and its final checks |
 
 #[path = "../../../tests/it/cluster/linearizability/checker.rs"]
 mod checker;
@@ -28,36 +28,38 @@ mod operation;
 mod check;
 mod child;
 mod client;
-mod cuts;
 mod disk;
 mod durable;
-mod exchange;
 mod faults;
+mod forwarding;
+mod joint_consensus;
 mod locks;
 mod member;
 mod network;
+mod partitions;
 mod replacement;
 mod run;
 mod script;
-mod state_folder;
-mod terms;
+mod state_dir;
+
 mod tests;
 mod world;
 
+use check::LeaderHistory;
 pub(super) use durable::is_durable;
 pub(crate) use network::SimulatedDialer;
-use terms::Terms;
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
 static RUNS: AtomicBool = AtomicBool::new(false);
 
-/// Whether this process runs a simulation: nothing may then wait for another thread.
+/// Whether this process runs a simulation, in which nothing may wait for another thread.
 pub(super) fn runs() -> bool {
     RUNS.load(Ordering::Relaxed)
 }
 
-/// Whether an entry is sent to the apply thread, quick or not: so both ways are played.
+/// Whether the simulation sends a Raft entry to the apply thread even if it is cheap enough to
+/// apply inline, so that both paths are tested.
 pub(super) fn sends_to_thread(index: u64) -> bool {
     runs() && index % 8 < 4
 }

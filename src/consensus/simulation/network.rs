@@ -1,5 +1,5 @@
-//! A network in memory: connections between members whose bytes take their time, come in order, and
-//! are held back while the way is cut, as TCP does it.
+//! An in-memory network. Like TCP, connections deliver in order after a delay, and hold data back
+//! while a link is cut.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
@@ -18,33 +18,33 @@ use super::world::World;
 use crate::transport::Connection;
 use crate::types::url::Url;
 
-/// Bytes on their way in one direction of a connection.
+/// Maximum bytes in flight in one direction of a connection.
 const WINDOW: usize = 256 << 10;
 
-/// How the network is now.
+/// The current latency and packet loss of the network.
 #[derive(Clone, Copy)]
-pub(super) struct Weather {
-    /// Milliseconds from one member to another, at least and at most.
+pub(super) struct Conditions {
+    /// Minimum and maximum one-way delay, in milliseconds.
     pub(super) delay: (usize, usize),
-    /// Of a thousand packets so many are lost, and come when they are sent again.
+    /// Packets per thousand that are lost, and arrive after a retransmission delay.
     pub(super) loss: usize,
 }
 
-impl Weather {
+impl Conditions {
     pub(super) const FAIR: Self = Self { delay: (0, 3), loss: 0 };
 }
 
-/// What answers at an address.
+/// The state of the machine at a simulated address.
 enum Host {
-    /// Connections are taken there.
+    /// The member accepts connections; the number tells its runs apart across restarts.
     Up(u32, mpsc::UnboundedSender<Connection>),
-    /// The machine refuses the connection.
+    /// The simulated machine is up but its member is not, so connections are refused.
     Down,
-    /// Not even the machine answers.
+    /// The simulated machine does not respond to connection attempts at all.
     Gone,
 }
 
-/// All ways between members.
+/// The simulated network between all members.
 pub(super) struct Network {
     world: Arc<World>,
     state: Mutex<State>,
@@ -54,39 +54,39 @@ pub(super) struct Network {
 struct State {
     hosts: BTreeMap<usize, Host>,
     cut: BTreeSet<(usize, usize)>,
-    /// Pairs of members of which the first may not connect to the second.
-    walls: BTreeSet<(usize, usize)>,
-    weather: Weather,
-    ways: Vec<Weak<Mutex<Way>>>,
+    /// Pairs of members of which the first cannot dial the second.
+    dial_blocks: BTreeSet<(usize, usize)>,
+    conditions: Conditions,
+    pipes: Vec<Weak<Mutex<Pipe>>>,
 }
 
-/// One direction of a connection.
-struct Way {
+/// One direction of a simulated connection.
+struct Pipe {
     from: usize,
     to: usize,
-    /// The member that connected, and the one it connected to.
+    /// The member that dialled this connection, and the one that accepted it.
     made: (usize, usize),
-    /// Bytes and when they arrive; none is the end.
+    /// Data with its arrival time; an empty packet is the end of the stream.
     packets: VecDeque<(Instant, Bytes)>,
     waiting: usize,
     newest: Instant,
-    /// Both ends are told that the connection broke.
+    /// The connection was reset, which both ends see as an error.
     broken: bool,
-    /// No message is delivered any more.
+    /// The machine at one end of this simulated connection lost power, so nothing is delivered.
     silent: bool,
-    /// The reader is gone.
+    /// The receiver has dropped its end of the simulated connection.
     unread: bool,
     reader: Option<Waker>,
     writer: Option<Waker>,
 }
 
-impl Way {
+impl Pipe {
     fn wake(&mut self) {
         self.reader.take().into_iter().chain(self.writer.take()).for_each(Waker::wake);
     }
 }
 
-/// How a member reaches others; of no use after its crash.
+/// Dials other simulated members on behalf of one run of a member.
 #[derive(Clone)]
 pub(crate) struct SimulatedDialer {
     pub(super) network: Arc<Network>,
@@ -94,18 +94,16 @@ pub(crate) struct SimulatedDialer {
     pub(super) life: u32,
 }
 
-/// The address of a member.
 pub(super) fn address(member: usize) -> String {
     format!("http://member:{}", member + 1)
 }
 
 impl SimulatedDialer {
-    /// A connection to the member at `url`.
-    pub(crate) async fn dial(&self, url: &Url, patience: Duration) -> Result<Connection, String> {
+    pub(crate) async fn dial(&self, url: &Url, limit: Duration) -> Result<Connection, String> {
         let port = url.authority.rsplit(':').next().and_then(|port| port.parse::<usize>().ok());
         let to = port.ok_or("no port")? - 1;
-        let dialed = tokio::time::timeout(patience, self.connect(to)).await;
-        dialed.unwrap_or_else(|_| Err(format!("member {to} does not answer")))
+        let dialed = tokio::time::timeout(limit, self.connect(to)).await;
+        dialed.unwrap_or_else(|_| Err(format!("member {to} does not respond")))
     }
 
     async fn connect(&self, to: usize) -> Result<Connection, String> {
@@ -120,10 +118,10 @@ impl SimulatedDialer {
                 if !network.lives(self.from, self.life) {
                     return Err("this member has crashed".to_owned());
                 }
-                match network.door(to) {
-                    Some(Some(door)) => {
+                match network.acceptor(to) {
+                    Some(Some(acceptor)) => {
                         let (here, there) = network.pair(self.from, to);
-                        door.send(there).map_err(|_| "nobody takes connections".to_owned())?;
+                        acceptor.send(there).map_err(|_| "nobody takes connections".to_owned())?;
                         return Ok(here);
                     }
                     Some(None) => return Err("connection refused".to_owned()),
@@ -140,76 +138,86 @@ impl Network {
         let state = State {
             hosts: BTreeMap::new(),
             cut: BTreeSet::new(),
-            walls: BTreeSet::new(),
-            weather: Weather::FAIR,
-            ways: Vec::new(),
+            dial_blocks: BTreeSet::new(),
+            conditions: Conditions::FAIR,
+            pipes: Vec::new(),
         };
         Self { world: Arc::clone(world), state: Mutex::new(state), changed: Notify::new() }
     }
 
-    /// Connections to a member go there from now on.
+    /// Starts accepting connections for a member, and returns them.
     pub(super) fn listen(&self, member: usize, life: u32) -> mpsc::UnboundedReceiver<Connection> {
-        let (door, come) = mpsc::unbounded_channel();
-        self.state.lock().hosts.insert(member, Host::Up(life, door));
+        let (acceptor, come) = mpsc::unbounded_channel();
+        self.state.lock().hosts.insert(member, Host::Up(life, acceptor));
         self.changed.notify_waiters();
         come
     }
 
-    /// A member has died: with its machine, or so that the machine says so.
+    /// Breaks a crashed member's connections: silently if its machine died too, else with a reset.
     pub(super) fn sever(&self, member: usize, with_machine: bool) {
         let mut state = self.state.lock();
         let host = if with_machine { Host::Gone } else { Host::Down };
         state.hosts.insert(member, host);
-        for way in state.ways.iter().filter_map(Weak::upgrade) {
-            let mut way = way.lock();
-            if way.from == member || way.to == member {
-                way.silent |= with_machine;
-                way.broken |= !with_machine;
-                way.wake();
+        for pipe in state.pipes.iter().filter_map(Weak::upgrade) {
+            let mut pipe = pipe.lock();
+            if pipe.from == member || pipe.to == member {
+                pipe.silent |= with_machine;
+                pipe.broken |= !with_machine;
+                pipe.wake();
             }
         }
         drop(state);
         self.changed.notify_waiters();
     }
 
-    /// Nothing gets from one member to the other.
+    /// Resets a running member's connections; the data in them is lost.
+    pub(super) fn reset(&self, member: usize) {
+        for pipe in self.state.lock().pipes.iter().filter_map(Weak::upgrade) {
+            let mut pipe = pipe.lock();
+            if pipe.from == member || pipe.to == member {
+                pipe.broken = true;
+                pipe.wake();
+            }
+        }
+    }
+
+    /// Stops all traffic from one member to another.
     pub(super) fn cut(&self, from: usize, to: usize) {
         self.state.lock().cut.insert((from, to));
     }
 
-    /// Connections that one member makes to the other carry nothing; those the other makes do.
-    pub(super) fn wall(&self, from: usize, to: usize) {
-        self.state.lock().walls.insert((from, to));
+    /// Stops traffic on connections that `from` dials to `to`; those that `to` dials still work.
+    pub(super) fn block_dialing(&self, from: usize, to: usize) {
+        self.state.lock().dial_blocks.insert((from, to));
     }
 
-    /// All ways are open, and what was held back comes.
+    /// Restores all links, and delivers the data that was held back.
     pub(super) fn heal(&self) {
         let mut state = self.state.lock();
         state.cut.clear();
-        state.walls.clear();
-        state.weather = Weather::FAIR;
-        state.ways.retain(|way| way.strong_count() > 0);
-        let ways: Vec<_> = state.ways.iter().filter_map(Weak::upgrade).collect();
+        state.dial_blocks.clear();
+        state.conditions = Conditions::FAIR;
+        state.pipes.retain(|pipe| pipe.strong_count() > 0);
+        let pipes: Vec<_> = state.pipes.iter().filter_map(Weak::upgrade).collect();
         drop(state);
-        for way in ways {
+        for pipe in pipes {
             let comes = Instant::now() + self.delay();
-            let mut way = way.lock();
-            way.packets.iter_mut().for_each(|(at, _)| *at = comes.max(*at));
-            way.newest = comes.max(way.newest);
-            way.wake();
+            let mut pipe = pipe.lock();
+            pipe.packets.iter_mut().for_each(|(at, _)| *at = comes.max(*at));
+            pipe.newest = comes.max(pipe.newest);
+            pipe.wake();
         }
         self.changed.notify_waiters();
     }
 
-    /// From now on.
-    pub(super) fn set_weather(&self, weather: Weather) {
-        self.state.lock().weather = weather;
+    pub(super) fn set_conditions(&self, conditions: Conditions) {
+        self.state.lock().conditions = conditions;
     }
 
-    /// Where connections to a member go; refused if no member listens there, silent if the machine is down.
-    fn door(&self, member: usize) -> Option<Option<mpsc::UnboundedSender<Connection>>> {
+    /// A member's listener: `Some(None)` if connections are refused, `None` if the machine is down.
+    fn acceptor(&self, member: usize) -> Option<Option<mpsc::UnboundedSender<Connection>>> {
         match self.state.lock().hosts.get(&member) {
-            Some(Host::Up(_, door)) => Some(Some(door.clone())),
+            Some(Host::Up(_, acceptor)) => Some(Some(acceptor.clone())),
             Some(Host::Down) | None => Some(None),
             Some(Host::Gone) => None,
         }
@@ -219,22 +227,22 @@ impl Network {
         matches!(self.state.lock().hosts.get(&member), Some(Host::Up(now, _)) if *now == life)
     }
 
-    /// Whether anything gets from one member to another on a connection that was `made` by one of them to the other.
-    fn is_open(&self, way: (usize, usize), made: (usize, usize)) -> bool {
+    /// Whether neither the direction `pipe` is cut nor the dial direction `made` is blocked.
+    fn is_open(&self, pipe: (usize, usize), made: (usize, usize)) -> bool {
         let state = self.state.lock();
-        !state.cut.contains(&way) && !state.walls.contains(&made)
+        !state.cut.contains(&pipe) && !state.dial_blocks.contains(&made)
     }
 
     fn delay(&self) -> Duration {
-        let weather = self.state.lock().weather;
-        let again = if self.world.chance(weather.loss) { self.world.below(200) } else { 0 };
-        self.world.millis(weather.delay.0 + again, weather.delay.1 + again)
+        let conditions = self.state.lock().conditions;
+        let again = if self.world.chance(conditions.loss) { self.world.below(200) } else { 0 };
+        self.world.millis(conditions.delay.0 + again, conditions.delay.1 + again)
     }
 
     fn pair(self: &Arc<Self>, from: usize, to: usize) -> (Connection, Connection) {
         let made = (from, to);
-        let way = |from, to| {
-            let way = Way {
+        let pipe = |from, to| {
+            let pipe = Pipe {
                 from,
                 to,
                 made,
@@ -247,11 +255,11 @@ impl Network {
                 reader: None,
                 writer: None,
             };
-            Arc::new(Mutex::new(way))
+            Arc::new(Mutex::new(pipe))
         };
-        let (there, back) = (way(from, to), way(to, from));
-        self.state.lock().ways.extend([Arc::downgrade(&there), Arc::downgrade(&back)]);
-        let end = |incoming: &Arc<Mutex<Way>>, outgoing: &Arc<Mutex<Way>>| End {
+        let (there, back) = (pipe(from, to), pipe(to, from));
+        self.state.lock().pipes.extend([Arc::downgrade(&there), Arc::downgrade(&back)]);
+        let end = |incoming: &Arc<Mutex<Pipe>>, outgoing: &Arc<Mutex<Pipe>>| End {
             network: Arc::clone(self),
             incoming: Arc::clone(incoming),
             outgoing: Arc::clone(outgoing),
@@ -261,26 +269,25 @@ impl Network {
     }
 }
 
-/// One end of a connection.
 struct End {
     network: Arc<Network>,
-    incoming: Arc<Mutex<Way>>,
-    outgoing: Arc<Mutex<Way>>,
+    incoming: Arc<Mutex<Pipe>>,
+    outgoing: Arc<Mutex<Pipe>>,
     timer: Pin<Box<Sleep>>,
 }
 
 impl End {
     fn send(&self, bytes: Bytes) {
         let delay = self.network.delay();
-        let mut way = self.outgoing.lock();
-        if way.silent {
+        let mut pipe = self.outgoing.lock();
+        if pipe.silent {
             return;
         }
-        way.newest = way.newest.max(Instant::now() + delay);
-        way.waiting += bytes.len();
-        let arrives = way.newest;
-        way.packets.push_back((arrives, bytes));
-        way.reader.take().into_iter().for_each(Waker::wake);
+        pipe.newest = pipe.newest.max(Instant::now() + delay);
+        pipe.waiting += bytes.len();
+        let arrives = pipe.newest;
+        pipe.packets.push_back((arrives, bytes));
+        pipe.reader.take().into_iter().for_each(Waker::wake);
     }
 }
 
@@ -291,29 +298,29 @@ impl AsyncRead for End {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let this = &mut *self;
-        let mut way = this.incoming.lock();
-        if way.broken {
+        let mut pipe = this.incoming.lock();
+        if pipe.broken {
             return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
         }
-        way.reader = Some(context.waker().clone());
-        if way.silent || !this.network.is_open((way.from, way.to), way.made) {
+        pipe.reader = Some(context.waker().clone());
+        if pipe.silent || !this.network.is_open((pipe.from, pipe.to), pipe.made) {
             return Poll::Pending;
         }
-        let Some((arrives, _)) = way.packets.front() else { return Poll::Pending };
+        let Some((arrives, _)) = pipe.packets.front() else { return Poll::Pending };
         if *arrives > Instant::now() {
             this.timer.as_mut().reset(*arrives);
             ready!(this.timer.as_mut().poll(context));
         }
-        let (from, to) = (way.from, way.to);
-        let Some((_, bytes)) = way.packets.front_mut() else { return Poll::Pending };
+        let (from, to) = (pipe.from, pipe.to);
+        let Some((_, bytes)) = pipe.packets.front_mut() else { return Poll::Pending };
         let taken = bytes.split_to(bytes.len().min(buffer.remaining()));
         buffer.put_slice(&taken);
-        // The end stays where it is.
+        // Keep the empty end-of-stream packet, so that every later read sees the end too.
         if !bytes.has_remaining() && !taken.is_empty() {
-            way.packets.pop_front();
+            pipe.packets.pop_front();
         }
-        way.waiting -= taken.len();
-        way.writer.take().into_iter().for_each(Waker::wake);
+        pipe.waiting -= taken.len();
+        pipe.writer.take().into_iter().for_each(Waker::wake);
         let (len, hash) = (taken.len(), crc32c::crc32c(&taken));
         this.network.world.note(format_args!("{to} hears {from} {len} {hash:x}"));
         Poll::Ready(Ok(()))
@@ -327,12 +334,12 @@ impl AsyncWrite for End {
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         {
-            let mut way = self.outgoing.lock();
-            if way.broken || way.unread {
+            let mut pipe = self.outgoing.lock();
+            if pipe.broken || pipe.unread {
                 return Poll::Ready(Err(io::ErrorKind::BrokenPipe.into()));
             }
-            if way.waiting >= WINDOW {
-                way.writer = Some(context.waker().clone());
+            if pipe.waiting >= WINDOW {
+                pipe.writer = Some(context.waker().clone());
                 return Poll::Pending;
             }
         }
@@ -355,8 +362,8 @@ impl AsyncWrite for End {
 impl Drop for End {
     fn drop(&mut self) {
         self.send(Bytes::new());
-        let mut way = self.incoming.lock();
-        way.unread = true;
-        way.wake();
+        let mut pipe = self.incoming.lock();
+        pipe.unread = true;
+        pipe.wake();
     }
 }

@@ -1,102 +1,103 @@
-//! A member leaves for ever, and another one with an empty disk comes in its place: learner first, voter
-//! once it has nearly everything, as an operator does it.
+//! Simulates replacing a member as an operator does: remove it, add an empty learner, promote that.
 //!
-//! The removal is asked for while other things go wrong, so that its outcome may be unknown. The rest follows
-//! when they are over, with a death in the middle now and then.
+//! The removal is requested during other faults, so its outcome may be unknown. The rest follows
+//! after they end, sometimes with a crash in between.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::exchange::known;
-use super::member::{Death, ELECTION, Running};
+use super::joint_consensus::known;
+use super::member::{Crash, ELECTION, Running};
 use super::network::address;
 use super::run::Cluster;
 use crate::consensus::{Change, ChangeError};
 use crate::tasks::Stage;
 
-/// Between two tries.
-pub(super) const AGAIN: Duration = Duration::from_millis(50);
-/// How long an operator tries while all is well.
-pub(super) const PATIENCE: Duration = ELECTION.saturating_mul(100);
+/// Pause between two attempts of a membership change.
+pub(super) const RETRY_INTERVAL: Duration = Duration::from_millis(50);
+/// How long a replacement may take in a healthy cluster.
+pub(super) const TIMEOUT: Duration = ELECTION.saturating_mul(100);
 
 impl Cluster {
-    /// Requests the removal of a member, without waiting for the answer.
-    pub(super) fn ask_to_leave(&mut self, place: usize) {
-        if self.exchange.is_some_and(|exchange| exchange.concerns(place)) {
+    /// Requests the removal of a member, without waiting for the response.
+    pub(super) fn request_removal(&mut self, index: usize) {
+        if self.exchange.is_some_and(|exchange| exchange.concerns(index)) {
             return;
         }
-        self.leavers.insert(place);
-        let Some(asked) = self.somebody(place) else { return };
-        let (id, world) = (self.slots[&place].id, Arc::clone(&self.world));
+        self.pending_removals.insert(index);
+        let Some(via) = self.other_member(index) else { return };
+        let (id, world) = (self.slots[&index].id, Arc::clone(&self.world));
         self.owner.spawn("operator", Stage::Serving, async move {
             tokio::select! {
                 biased;
-                () = asked.death() => {}
-                removed = asked.node.changes().change(Change::Remove(id)) => {
+                () = via.death() => {}
+                removed = via.node.changes().change(Change::Remove(id)) => {
                     world.note(format_args!("{id} leaves: {removed:?}"));
                 }
             }
         });
     }
 
-    /// Finishes what was begun.
-    pub(super) async fn replace_leavers(&mut self) {
-        while let Some(place) = self.leavers.pop_first() {
-            let replaced = tokio::time::timeout(PATIENCE, self.replace(place)).await;
+    /// Completes the replacement of every member whose removal was requested.
+    pub(super) async fn finish_removals(&mut self) {
+        while let Some(index) = self.pending_removals.pop_first() {
+            let replaced = tokio::time::timeout(TIMEOUT, self.replace(index)).await;
             if replaced.is_err() {
-                let id = self.slots[&place].id;
-                self.world.fail(format!("member {id} is not replaced within {PATIENCE:?}"));
+                let id = self.slots[&index].id;
+                self.world.fail(format!("member {id} is not replaced within {TIMEOUT:?}"));
             }
         }
     }
 
-    async fn replace(&mut self, place: usize) {
-        let old = self.slots[&place].id;
-        self.insist(place, Change::Remove(old), |error| error == ChangeError::NotFound).await;
-        self.crash(place, Death::Process);
-        let add = Change::Add { peer_urls: vec![address(place)], is_learner: true };
-        // It is there already if an earlier answer was lost.
-        let asked = self.insist(place, add, |error| error == ChangeError::UrlExists).await;
-        let id = known(&asked, &address(place)).await;
-        self.slots.get_mut(&place).unwrap().renew(id);
-        self.start(place).await;
+    async fn replace(&mut self, index: usize) {
+        let old = self.slots[&index].id;
+        self.retry_change(index, Change::Remove(old), |error| error == ChangeError::NotFound).await;
+        self.crash(index, Crash::Process);
+        let add = Change::Add { peer_urls: vec![address(index)], is_learner: true };
+        // `UrlExists` means that an earlier request succeeded and its response was lost.
+        let via = self.retry_change(index, add, |error| error == ChangeError::UrlExists).await;
+        let id = known(&via, &address(index)).await;
+        self.slots.get_mut(&index).unwrap().renew(id);
+        self.start(index).await;
         if self.world.chance(300) {
-            self.somebody_dies().await;
+            self.crash_random_member().await;
         }
-        self.insist(place, Change::Promote(id), |error| error == ChangeError::NotLearner).await;
+        self.retry_change(index, Change::Promote(id), |error| error == ChangeError::NotLearner)
+            .await;
         self.world.count("replaced", 1);
     }
 
-    /// And comes back soon.
-    pub(super) async fn somebody_dies(&mut self) {
-        let unlucky = self.world.pick(&self.places());
+    /// Crashes a random member and restarts it shortly afterwards.
+    pub(super) async fn crash_random_member(&mut self) {
+        let unlucky = self.world.pick(&self.indexes());
         self.die(unlucky).await;
         self.pause(0, 300).await;
         self.start(unlucky).await;
     }
 
-    /// Asks the others until the change is made, or `is_made` says that it was made before.
-    pub(super) async fn insist(
+    /// Retries a change through other members until it succeeds, or `is_made` shows that it already
+    /// had.
+    pub(super) async fn retry_change(
         &self,
-        place: usize,
+        index: usize,
         change: Change,
         is_made: impl Fn(ChangeError) -> bool,
     ) -> Arc<Running> {
         loop {
-            if let Some(asked) = self.somebody(place) {
-                let done = asked.node.changes().change(change.clone()).await;
+            if let Some(via) = self.other_member(index) {
+                let done = via.node.changes().change(change.clone()).await;
                 self.world.note(format_args!("{change:?}: {done:?}"));
                 if done.is_ok() || done.is_err_and(&is_made) {
-                    return asked;
+                    return via;
                 }
             }
-            tokio::time::sleep(AGAIN).await;
+            tokio::time::sleep(RETRY_INTERVAL).await;
         }
     }
 
-    /// A member that runs at another place.
-    pub(super) fn somebody(&self, place: usize) -> Option<Arc<Running>> {
-        let others = self.others(place).into_iter().filter_map(|other| self.running(other));
+    /// A random running member other than the one in slot `index`.
+    pub(super) fn other_member(&self, index: usize) -> Option<Arc<Running>> {
+        let others = self.others(index).into_iter().filter_map(|other| self.running(other));
         let others: Vec<Arc<Running>> = others.collect();
         (!others.is_empty()).then(|| Arc::clone(&others[self.world.below(others.len())]))
     }

@@ -1,4 +1,4 @@
-//! One seed: a cluster, its clients, its troubles, and the look at the end.
+//! Runs one seed: a cluster, its clients and faults, and the final checks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -8,52 +8,47 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use super::check;
-use super::client::{Clients, Members, PATIENCE};
-use super::exchange::Exchange;
+use super::check::{self, LeaderHistory};
+use super::client::{Clients, Members, TIMEOUT};
+use super::joint_consensus::Exchange;
 use super::locks::{self, Lock};
-use super::member::{Death, ELECTION, Running, Slot, founder};
+use super::member::{Crash, ELECTION, Running, Slot, founder};
 use super::network::Network;
 use super::script::Script;
-use super::terms::Terms;
+
 use super::world::World;
 use crate::tasks::{Stage, Supervisor};
 
-/// Clients that work at the same time.
 const CLIENTS: usize = 5;
-/// How soon there must be a leader once all is well.
+/// How soon a healed cluster must have a leader.
 pub(super) const LEADER: Duration = ELECTION.saturating_mul(10);
-/// How soon all members must have the same.
+/// How soon all members of a healed cluster must have applied the same entries.
 const SAME: Duration = Duration::from_secs(20);
 
-/// All members of a simulation.
 pub(super) struct Cluster {
     pub(super) world: Arc<World>,
     pub(super) network: Arc<Network>,
-    /// Who lives where.
+    /// The simulated machines, each with its member's identity and disk, by index.
     pub(super) slots: BTreeMap<usize, Slot>,
-    /// Places so far; a member that replaces another one in one step has a new one.
-    pub(super) places: usize,
+    /// The number of simulated machines so far; replacing a member by joint consensus adds one.
+    pub(super) indexes: usize,
     pub(super) owner: Supervisor,
-    /// Places whose members are to leave the cluster.
-    pub(super) leavers: BTreeSet<usize>,
-    /// Members that are to be exchanged.
+    /// The indexes of the simulated members whose removal was requested.
+    pub(super) pending_removals: BTreeSet<usize>,
+    /// The pending replacement of a member by joint consensus.
     pub(super) exchange: Option<Exchange>,
-    pub(super) folder: PathBuf,
-    pub(super) terms: Arc<Terms>,
+    pub(super) dir: PathBuf,
+    pub(super) terms: Arc<LeaderHistory>,
     members: Members,
 }
 
-/// Plays a seed in `folder`, which is empty. Returns what came of it as one line.
-///
-/// # Errors
-/// What was not as it must be.
-pub(super) async fn play(seed: u64, folder: &Path) -> Result<String, String> {
+/// Runs a seed in the empty directory `dir`; returns a one-line summary or the violation found.
+pub(super) async fn play(seed: u64, dir: &Path) -> Result<String, String> {
     let world = Arc::new(World::new(seed));
     tokio::select! {
         biased;
         what = world.failed() => Err(what),
-        played = rounds(&world, folder) => played,
+        played = rounds(&world, dir) => played,
     }?;
     let (events, hash) = world.summary();
     let counts = world.counts().into_iter().map(|(what, times)| format!("{what}={times}"));
@@ -61,11 +56,11 @@ pub(super) async fn play(seed: u64, folder: &Path) -> Result<String, String> {
     Ok(format!("{} events={events} hash={hash:016x}", counts.join(" ")))
 }
 
-async fn rounds(world: &Arc<World>, folder: &Path) -> Result<(), String> {
+async fn rounds(world: &Arc<World>, dir: &Path) -> Result<(), String> {
     let script = Script::given();
     let count =
         script.as_ref().map_or_else(|| world.pick(&[3, 3, 3, 3, 5]), |script| script.members);
-    let mut cluster = Cluster::new(world, count, folder);
+    let mut cluster = Cluster::new(world, count, dir);
     cluster.start_all().await;
     cluster.has_leader().await?;
     let clients = Arc::new(Clients::new(world, &cluster.members));
@@ -82,7 +77,7 @@ async fn rounds(world: &Arc<World>, folder: &Path) -> Result<(), String> {
             }
             for _ in 0..1 + world.below(3) {
                 cluster.pause(0, 500).await;
-                cluster.trouble().await;
+                cluster.fault().await;
                 cluster.has_leader().await?;
             }
         }
@@ -93,12 +88,12 @@ async fn rounds(world: &Arc<World>, folder: &Path) -> Result<(), String> {
     }
     clients.stop.store(true, Ordering::Relaxed);
     let members = cluster.same().await?;
-    let told = std::mem::take(&mut *clients.told.lock());
+    let history = std::mem::take(&mut *clients.history.lock());
     check::members(&members)?;
     check::voters(&members, cluster.slots.values().map(|slot| slot.id).collect())?;
-    check::told(&told, &members)?;
-    world.count("operations", told.operations.len());
-    world.count("acknowledged", told.acknowledged.len());
+    check::check_history(&history, &members)?;
+    world.count("operations", history.operations.len());
+    world.count("acknowledged", history.acknowledged.len());
     let received = members.iter().filter(|member| member.has_received()).count();
     world.count("received", received);
     world.count("terms", cluster.terms.count());
@@ -107,85 +102,85 @@ async fn rounds(world: &Arc<World>, folder: &Path) -> Result<(), String> {
 }
 
 impl Cluster {
-    pub(super) fn new(world: &Arc<World>, count: usize, folder: &Path) -> Self {
+    pub(super) fn new(world: &Arc<World>, count: usize, dir: &Path) -> Self {
         let network = Arc::new(Network::new(world));
-        let terms = Arc::new(Terms::new(world));
+        let terms = Arc::new(LeaderHistory::new(world));
         let mut cluster = Self {
             slots: BTreeMap::new(),
-            places: count,
+            indexes: count,
             world: Arc::clone(world),
             network,
             terms,
             members: Arc::new(Mutex::new(BTreeMap::new())),
             owner: Supervisor::new(),
-            leavers: BTreeSet::new(),
+            pending_removals: BTreeSet::new(),
             exchange: None,
-            folder: folder.to_owned(),
+            dir: dir.to_owned(),
         };
-        for place in 0..count {
-            let slot = Slot::of(&cluster, place, founder(place), Some(count));
-            cluster.slots.insert(place, slot);
+        for index in 0..count {
+            let slot = Slot::of(&cluster, index, founder(index), Some(count));
+            cluster.slots.insert(index, slot);
         }
         cluster
     }
 
-    /// The address of a member.
-    pub(super) fn places(&self) -> Vec<usize> {
+    pub(super) fn indexes(&self) -> Vec<usize> {
         self.slots.keys().copied().collect()
     }
 
-    /// Starts a member unless it runs.
-    pub(super) async fn start(&self, place: usize) {
-        if self.members.lock().contains_key(&place) {
+    /// Starts a member unless it is running.
+    pub(super) async fn start(&self, index: usize) {
+        if self.members.lock().contains_key(&index) {
             return;
         }
-        let running = match self.slots[&place].start().await {
+        let running = match self.slots[&index].start().await {
             Ok(running) => running,
             Err(error) => {
-                self.world.fail(format!("member {place} does not start: {error}"));
+                self.world.fail(format!("member {index} does not start: {error}"));
                 return std::future::pending().await;
             }
         };
-        self.members.lock().insert(place, Arc::clone(&running));
+        self.members.lock().insert(index, Arc::clone(&running));
         let world = Arc::clone(&self.world);
         self.owner.spawn("watch", Stage::Serving, async move {
             tokio::select! {
                 biased;
                 () = running.death() => {}
-                failure = running.failure() => world.fail(format!("member {place}: {failure}")),
+                failure = running.failure() => world.fail(format!("member {index}: {failure}")),
             }
         });
     }
 
     pub(super) async fn start_all(&self) {
-        for place in self.places() {
-            self.start(place).await;
+        for index in self.indexes() {
+            self.start(index).await;
         }
     }
 
-    /// Ends a member if it runs.
-    pub(super) fn crash(&mut self, place: usize, death: Death) {
-        let running = self.members.lock().remove(&place);
-        if let (Some(running), Some(slot)) = (running, self.slots.get_mut(&place)) {
+    /// Crashes a member if it is running.
+    pub(super) fn crash(&mut self, index: usize, death: Crash) {
+        let running = self.members.lock().remove(&index);
+        if let (Some(running), Some(slot)) = (running, self.slots.get_mut(&index)) {
             slot.crash(&running, death);
         }
     }
 
-    /// A member, if it runs.
-    pub(super) fn running(&self, place: usize) -> Option<Arc<Running>> {
-        self.members.lock().get(&place).cloned()
+    /// The simulated member with this index, if it is running.
+    pub(super) fn running(&self, index: usize) -> Option<Arc<Running>> {
+        self.members.lock().get(&index).cloned()
     }
 
-    /// Who leads by its own words.
+    /// The first member that believes it is the leader.
     pub(super) fn leader(&self) -> Option<usize> {
         let members = self.members.lock();
-        let leads = |(place, member): (&usize, &Arc<Running>)| {
-            member.node.status().is_leader.then_some(*place)
+        let leads = |(index, member): (&usize, &Arc<Running>)| {
+            member.node.status().is_leader.then_some(*index)
         };
         members.iter().find_map(leads)
     }
 
-    /// The power of all fails once more, and comes back: what was promised last is promised as well.
+    /// Cuts the power of all members once more, to check that the last acknowledged writes are
+    /// durable.
     async fn outage(&mut self) -> Result<(), String> {
         let writer = self.leader().unwrap_or(0);
         self.power_fails(writer).await;
@@ -203,7 +198,8 @@ impl Cluster {
         found.map_err(|_| format!("no leader within {LEADER:?} after all was well again"))
     }
 
-    /// Waits until all members have applied the same, and as much as any knows to be committed.
+    /// Waits until all members have applied the same index, and none knows of a higher commit
+    /// index.
     async fn same(&self) -> Result<Vec<Arc<Running>>, String> {
         let members: Vec<Arc<Running>> = self.members.lock().values().cloned().collect();
         let positions = || -> Vec<u64> {
@@ -211,8 +207,8 @@ impl Cluster {
             all.flat_map(|status| [status.committed, status.applied]).collect()
         };
         let same = async {
-            // Until then the last client has been answered, or has given up.
-            tokio::time::sleep(PATIENCE + Duration::from_millis(100)).await;
+            // Wait until the last client has its response or has timed out.
+            tokio::time::sleep(TIMEOUT + Duration::from_millis(100)).await;
             while positions().iter().any(|position| *position != positions()[0]) {
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }

@@ -22,20 +22,19 @@ use std::path::Path;
 use std::time::Duration;
 
 use super::locks::{LEASES, Lock};
-use super::member::{Death, DiskLatency, ELECTION};
+use super::member::{Crash, DiskLatency, ELECTION};
 use super::run::{Cluster, LEADER};
 
 const SLOW: DiskLatency = DiskLatency { usual: (5, 60), stalls: 100, stall: (200, 900) };
 
-/// A parsed scenario.
 pub(super) struct Script {
     pub(super) members: usize,
-    /// Numbers of lines, and their words.
+    /// Each step of the scenario, with its line number.
     steps: Vec<(usize, String)>,
 }
 
 impl Script {
-    /// The scenario that `SIMULATION_SCRIPT` names, if it does.
+    /// Reads the scenario that `SIMULATION_SCRIPT` names, if it is set.
     pub(super) fn given() -> Option<Self> {
         let path = std::env::var_os("SIMULATION_SCRIPT").filter(|path| !path.is_empty())?;
         let text = std::fs::read_to_string(Path::new(&path)).unwrap();
@@ -49,10 +48,7 @@ impl Script {
         Some(Self { members: size.unwrap_or(3), steps })
     }
 
-    /// Plays all steps.
-    ///
-    /// # Errors
-    /// A step that means nothing, or what was expected and did not happen.
+    /// Runs all steps. Fails at an unknown step or an unmet expectation.
     pub(super) async fn play(&self, cluster: &mut Cluster, lock: &Lock) -> Result<(), String> {
         for (line, step) in &self.steps {
             cluster.world.note(format_args!("step: {step}"));
@@ -73,17 +69,17 @@ fn millis(text: &str) -> Result<Duration, &'static str> {
 impl Cluster {
     async fn step(&mut self, words: &[&str], lock: &Lock) -> Result<(), String> {
         match words {
-            ["kill", who] => self.crash(self.place(who)?, Death::Process),
-            ["unplug", who] => self.crash(self.place(who)?, Death::Power),
-            ["stop", who] => self.stop(self.place(who)?).await,
+            ["kill", who] => self.crash(self.index(who)?, Crash::Process),
+            ["unplug", who] => self.crash(self.index(who)?, Crash::Power),
+            ["stop", who] => self.stop(self.index(who)?).await,
             ["start", "all"] => self.start_all().await,
-            ["start", who] => self.start(self.place(who)?).await,
-            ["cut", one, "from", other] => self.part(self.place(one)?, self.place(other)?),
-            ["mute", one, "to", other] => self.network.cut(self.place(one)?, self.place(other)?),
-            ["slow", "disk", who] => *self.slots[&self.place(who)?].pace.lock() = SLOW,
+            ["start", who] => self.start(self.index(who)?).await,
+            ["cut", one, "from", other] => self.partition(self.index(one)?, self.index(other)?),
+            ["mute", one, "to", other] => self.network.cut(self.index(one)?, self.index(other)?),
+            ["slow", "disk", who] => *self.slots[&self.index(who)?].pace.lock() = SLOW,
             ["heal"] => self.heal(),
             ["move", "leader", "to", who] => {
-                self.move_leader(self.place("leader")?, self.place(who)?).await;
+                self.move_leader(self.index("leader")?, self.index(who)?).await;
             }
             ["wait", time, "ms"] => tokio::time::sleep(millis(time)?).await,
             ["lock", lease, "at", who, "for", time, "ms"] => {
@@ -99,8 +95,8 @@ impl Cluster {
             }
             ["expect", "leader"] => self.has_leader().await?,
             ["expect", "leader", who] => {
-                let place = self.place(who)?;
-                self.becomes(|leader| leader == Some(place)).await?;
+                let index = self.index(who)?;
+                self.becomes(|leader| leader == Some(index)).await?;
             }
             ["expect", "no", "leader"] => self.becomes(|leader| leader.is_none()).await?,
             _ => return Err("no such step; script.rs lists them".to_owned()),
@@ -116,17 +112,17 @@ impl Cluster {
         time: Duration,
     ) -> Result<bool, String> {
         let lease = lease.parse().ok().filter(|id| LEASES.contains(id)).ok_or("no such lease")?;
-        let member = self.running(self.place(who)?).ok_or("the member does not run")?;
+        let member = self.running(self.index(who)?).ok_or("the member does not run")?;
         Ok(lock.lock(member, lease, time).await)
     }
 
-    fn place(&self, who: &str) -> Result<usize, String> {
+    fn index(&self, who: &str) -> Result<usize, String> {
         if who == "leader" {
             return self.leader().ok_or_else(|| "there is no leader".to_owned());
         }
-        let place = who.parse::<usize>().ok().and_then(|number| number.checked_sub(1));
-        place
-            .filter(|place| self.slots.contains_key(place))
+        let index = who.parse::<usize>().ok().and_then(|number| number.checked_sub(1));
+        index
+            .filter(|index| self.slots.contains_key(index))
             .ok_or_else(|| format!("no member {who}"))
     }
 

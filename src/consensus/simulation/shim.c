@@ -1,9 +1,8 @@
-/* Chance and time for a simulation: preloaded into the process that runs one, it answers what would
- * make two runs of one seed differ.
+/* Deterministic randomness and time for a simulation, preloaded into the process that runs a seed.
  *
- * Random bytes come from a generator seeded by SIMULATION_SEED, the same for every thread. The thread
- * that makes an event loop lives in a time of its own: it hardly moves while there is something to do,
- * and jumps to the end of the wait when there is not. All other threads have the system's time.
+ * getrandom() returns a SplitMix64 sequence seeded by SIMULATION_SEED, the same in every thread. The
+ * thread that creates an epoll instance gets a virtual clock, which barely advances while there is
+ * work and jumps to the end of each idle wait. All other threads keep the system's clock.
  */
 #define _GNU_SOURCE
 #include <stdint.h>
@@ -16,26 +15,26 @@
 #include <time.h>
 #include <unistd.h>
 
-/* Longer than any machine runs, so that a moment of the system's time lies before. */
+/* Above any real uptime, so that instants of the system clock lie in the virtual past. */
 #define BEGIN_MONOTONIC 1000000000ULL
 #define BEGIN_REAL 1700000000ULL
-/* Milliseconds to wait for another thread before the simulation is taken for stuck. */
-#define PATIENCE 20000
+/* How long to wait for another thread before the simulation counts as stuck. */
+#define IDLE_TIMEOUT_MS 20000
 
-static __thread uint64_t chance;
+static __thread uint64_t random_state;
 static __thread int simulated;
 static __thread uint64_t passed; /* ns */
 
-/* For a look at what else has happened. Without it, who looks at the clock again and again until a
- * moment has come would look for ever. */
-#define GLANCE 100000
+/* Nanoseconds that pass with each non-blocking poll; without them, a loop that spins until a
+ * deadline would never end. */
+#define POLL_STEP_NS 100000
 
-static uint64_t next_chance(void) {
-    if (!chance) {
+static uint64_t next_random(void) {
+    if (!random_state) {
         const char *seed = getenv("SIMULATION_SEED");
-        chance = (seed ? strtoull(seed, NULL, 10) : 0) * 2 + 1;
+        random_state = (seed ? strtoull(seed, NULL, 10) : 0) * 2 + 1;
     }
-    uint64_t z = chance += 0x9E3779B97F4A7C15ULL;
+    uint64_t z = random_state += 0x9E3779B97F4A7C15ULL;
     z = (z ^ (z >> 30)) * 0xBF58476D1CE4E5B9ULL;
     z = (z ^ (z >> 27)) * 0x94D049BB133111EBULL;
     return z ^ (z >> 31);
@@ -44,7 +43,7 @@ static uint64_t next_chance(void) {
 ssize_t getrandom(void *buffer, size_t length, unsigned flags) {
     (void)flags;
     for (size_t done = 0; done < length; done += 8) {
-        uint64_t bytes = next_chance();
+        uint64_t bytes = next_random();
         memcpy((char *)buffer + done, &bytes, length - done < 8 ? length - done : 8);
     }
     return length;
@@ -68,12 +67,12 @@ int epoll_create1(int flags) {
     return syscall(SYS_epoll_create1, flags);
 }
 
-int epoll_wait(int poll, struct epoll_event *events, int most, int timeout) {
+int epoll_wait(int poll, struct epoll_event *events, int max_events, int timeout) {
     if (simulated && timeout == 0)
-        passed += GLANCE;
+        passed += POLL_STEP_NS;
     if (!simulated || timeout == 0)
-        return syscall(SYS_epoll_pwait, poll, events, most, timeout, NULL, 8);
-    int found = syscall(SYS_epoll_pwait, poll, events, most, timeout < 0 ? PATIENCE : 0, NULL, 8);
+        return syscall(SYS_epoll_pwait, poll, events, max_events, timeout, NULL, 8);
+    int found = syscall(SYS_epoll_pwait, poll, events, max_events, timeout < 0 ? IDLE_TIMEOUT_MS : 0, NULL, 8);
     if (found == 0 && timeout < 0) {
         fprintf(stderr, "the simulation is stuck: nothing is left to wait for\n");
         abort();

@@ -1,16 +1,15 @@
-//! Many seeds; the same seed twice; one.
+//! The simulation's tests: random seeds, scenarios, injected bugs and determinism.
 
 use std::path::{Path, PathBuf};
 use std::process::Output;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use super::{child, cuts, run};
-use crate::types::clock::Clock;
+use super::{child, forwarding, partitions, run};
 
-/// How the line of a seed begins that went well.
-const RIGHT: &str = "all is right: ";
-/// Seeds of a usual run; `.ci/run faults` plays more.
+/// The prefix of the summary line of a successful seed.
+const SUCCESS: &str = "all is right: ";
+/// Seeds in an ordinary test run; `.ci/run faults` runs more.
 const SEEDS: u64 = 40;
 
 fn variable(name: &str) -> Option<u64> {
@@ -18,38 +17,41 @@ fn variable(name: &str) -> Option<u64> {
     Some(text.parse().unwrap_or_else(|_| panic!("{name}={text} is no number")))
 }
 
-/// What a seed that went well says last; the rest of its output otherwise.
+/// Runs a seed; returns its summary line, or its whole output if it failed.
 fn play(seed: u64) -> Result<String, String> {
     play_broken(seed, "")
 }
 
-/// The same with something broken on purpose.
+/// Runs a seed with an injected bug.
 fn play_broken(seed: u64, broken: &str) -> Result<String, String> {
     play_steps(seed, broken, Path::new(""))
 }
 
-/// The same with the steps of a scenario.
+/// Runs a seed with an injected bug and a scenario, either of which may be empty.
 fn play_steps(seed: u64, broken: &str, script: &Path) -> Result<String, String> {
-    told(&child::run("one_seed_in_this_process", seed, broken, script))
+    report_of(&child::run("one_seed_in_this_process", seed, broken, script))
 }
 
-/// What a process says last if all went well; the rest of its output otherwise.
-fn told(output: &Output) -> Result<String, String> {
-    let said = String::from_utf8_lossy(&output.stdout).into_owned();
-    let told = String::from_utf8_lossy(&output.stderr).into_owned();
-    let report = said.lines().find(|line| line.starts_with(RIGHT)).map(str::to_owned);
-    report.filter(|_| output.status.success()).ok_or_else(|| format!("{told}\n{said}"))
+/// The summary line of a successful child process, or its whole output as the error.
+fn report_of(output: &Output) -> Result<String, String> {
+    let output_text = String::from_utf8_lossy(&output.stdout).into_owned();
+    let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
+    let report = output_text.lines().find(|line| line.starts_with(SUCCESS)).map(str::to_owned);
+    report.filter(|_| output.status.success()).ok_or_else(|| format!("{stderr}\n{output_text}"))
 }
 
 #[test]
 fn whatever_fails_no_promise_is_broken() {
     if let Some(seed) = variable("SIMULATION_SEED") {
-        println!("{}", play(seed).unwrap_or_else(|said| panic!("seed {seed}: {said}")));
+        println!(
+            "{}",
+            play(seed).unwrap_or_else(|output_text| panic!("seed {seed}: {output_text}"))
+        );
         return;
     }
     let seeds = variable("SIMULATION_SEEDS").unwrap_or(SEEDS);
     let first = variable("SIMULATION_FIRST").unwrap_or(1);
-    let began = Clock.now();
+    let began = Instant::now();
     let (next, failed) = (AtomicU64::new(first), AtomicUsize::new(0));
     let lane = || {
         loop {
@@ -57,9 +59,11 @@ fn whatever_fails_no_promise_is_broken() {
             if seed >= first + seeds {
                 return;
             }
-            if let Err(said) = play(seed) {
+            if let Err(output_text) = play(seed) {
                 failed.fetch_add(1, Ordering::Relaxed);
-                eprintln!("{said}\nagain: SIMULATION_SEED={seed} cargo test --lib simulation");
+                eprintln!(
+                    "{output_text}\nagain: SIMULATION_SEED={seed} cargo test --lib simulation"
+                );
             }
         }
     };
@@ -69,7 +73,7 @@ fn whatever_fails_no_promise_is_broken() {
             scope.spawn(lane);
         });
     });
-    let (failed, took) = (failed.into_inner(), Clock.now() - began);
+    let (failed, took) = (failed.into_inner(), Instant::now() - began);
     println!("{seeds} seeds from {first} on took {took:?}, {failed} failed");
     assert_eq!(failed, 0, "seeds failed; what they said stands above");
 }
@@ -79,8 +83,8 @@ fn scenarios_written_by_hand_go_well() {
     let mut scripts: Vec<PathBuf> = match std::env::var_os("SIMULATION_SCRIPT") {
         Some(path) => vec![path.into()],
         None => {
-            let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/src/consensus/simulation/scenarios");
-            std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()).collect()
+            let dir = concat!(env!("CARGO_MANIFEST_DIR"), "/src/consensus/simulation/scenarios");
+            std::fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path()).collect()
         }
     };
     scripts.sort();
@@ -98,47 +102,62 @@ fn the_lock_scenario_finds_a_cleanup_that_deletes_the_key_of_a_later_call() {
         env!("CARGO_MANIFEST_DIR"),
         "/src/consensus/simulation/scenarios/lock-is-abandoned-at-a-partitioned-member.txt"
     );
-    let said = play_steps(1, "cleanups", Path::new(script)).unwrap_err();
-    assert!(said.contains("two holders"), "{said}");
+    let output_text = play_steps(1, "cleanups", Path::new(script)).unwrap_err();
+    assert!(output_text.contains("two holders"), "{output_text}");
 }
 
 #[test]
-fn promises_that_are_broken_are_found_out() {
-    let signs: [(&str, &[&str]); 3] = [
-        ("answers", &["lost:", "no register", "does not start"]),
-        ("reads", &["no register"]),
-        ("cleanups", &["two holders"]),
+fn injected_bugs_are_detected() {
+    // Each injected bug with the first seed to try. Only about one seed in twenty exposes the lock
+    // cleanup bug, so its search starts at one that does, and goes on in case the timing shifts.
+    let signs: [(&str, u64, &[&str]); 3] = [
+        ("early-acks", 1, &["lost:", "not linearizable", "does not start"]),
+        ("reads", 1, &["not linearizable"]),
+        ("cleanups", 41, &["two holders"]),
     ];
-    for (broken, signs) in signs {
-        let found = (1..=30).find_map(|seed| {
-            let said = play_broken(seed, broken).err()?;
-            signs.iter().any(|sign| said.contains(sign)).then_some((seed, said))
+    for (broken, first, signs) in signs {
+        let found = (first..first + 30).find_map(|seed| {
+            let output_text = play_broken(seed, broken).err()?;
+            signs.iter().any(|sign| output_text.contains(sign)).then_some((seed, output_text))
         });
-        let Some((seed, said)) = found else { panic!("nobody noticed the broken {broken}") };
+        let Some((seed, output_text)) = found else { panic!("nobody noticed the broken {broken}") };
         let again = play_broken(seed, broken).err().unwrap_or_default();
-        // What follows is the panic's, with numbers of threads and its time.
-        let finding = |said: &str| said.lines().next().map(str::to_owned);
+        // Compare only the first line: the panic message after it has thread IDs and timings.
+        let finding = |output_text: &str| output_text.lines().next().map(str::to_owned);
         assert_eq!(
             finding(&again),
-            finding(&said),
+            finding(&output_text),
             "seed {seed} fails in another way when played again"
         );
     }
 }
 
 #[test]
-fn a_seed_is_played_again_event_by_event() {
+fn a_seed_replays_deterministically() {
     for seed in [1, 2, 3] {
         assert_eq!(play(seed), play(seed), "seed {seed}");
     }
 }
 
-/// Members of the clusters whose networks are cut, and how many processes share them.
+#[test]
+fn a_write_outlasts_its_connection_and_its_leader_and_is_applied_once() {
+    let output = child::run("forwarding_in_this_process", 1, "", Path::new(""));
+    report_of(&output).unwrap_or_else(|output_text| panic!("{output_text}"));
+}
+
+#[test]
+#[ignore = "is started by another one, in a process prepared for it"]
+fn forwarding_in_this_process() {
+    in_this_process(forwarding::play);
+}
+
+/// The cluster sizes for partition tests, each with the number of processes that share its
+/// topologies.
 const CUT: [(usize, usize); 3] = [(3, 1), (4, 2), (5, 6)];
 
-/// The seeds of those processes: `count * 100 + lane`.
+/// The seed tells a child process which topologies to test: cluster size * 100 + shard number.
 #[test]
-fn whoever_is_connected_with_enough_others_goes_on_soon() {
+fn a_connected_quorum_makes_progress_in_every_topology() {
     let lanes =
         CUT.iter().flat_map(|(count, lanes)| (0..*lanes).map(move |lane| count * 100 + lane));
     let next = std::sync::Mutex::new(lanes);
@@ -146,9 +165,9 @@ fn whoever_is_connected_with_enough_others_goes_on_soon() {
         let mut failed = Vec::new();
         loop {
             let Some(seed) = next.lock().unwrap().next() else { return failed };
-            match told(&child::run("cuts_in_this_process", seed as u64, "", Path::new(""))) {
-                Ok(said) => println!("{said}"),
-                Err(said) => failed.push(said),
+            match report_of(&child::run("cuts_in_this_process", seed as u64, "", Path::new(""))) {
+                Ok(output_text) => println!("{output_text}"),
+                Err(output_text) => failed.push(output_text),
             }
         }
     };
@@ -163,11 +182,11 @@ fn whoever_is_connected_with_enough_others_goes_on_soon() {
 #[test]
 #[ignore = "is started by another one, in a process prepared for it"]
 fn cuts_in_this_process() {
-    in_this_process(async |seed, folder| {
+    in_this_process(async |seed, dir| {
         let (count, lane) =
             (usize::try_from(seed).unwrap() / 100, usize::try_from(seed).unwrap() % 100);
         let lanes = CUT.iter().find(|(members, _)| *members == count).unwrap().1;
-        cuts::play(seed, folder, count, (lane, lanes)).await
+        partitions::play(seed, dir, count, (lane, lanes)).await
     });
 }
 
@@ -179,16 +198,16 @@ fn one_seed_in_this_process() {
 
 fn in_this_process(play: impl AsyncFnOnce(u64, &Path) -> Result<String, String>) {
     let seed = variable("SIMULATION_SEED").expect("SIMULATION_SEED says which");
-    let folder = PathBuf::from(std::env::var_os("SIMULATION_FOLDER").expect("SIMULATION_FOLDER"));
+    let dir = PathBuf::from(std::env::var_os("SIMULATION_FOLDER").expect("SIMULATION_FOLDER"));
     super::RUNS.store(true, Ordering::Relaxed);
     let mut builder = tokio::runtime::Builder::new_current_thread();
-    // Time moves with each look at what else has happened, and consensus waits for microseconds now and
-    // then: looking seldom would make it wait for long.
+    // Virtual time advances each time tokio polls for events, and openraft sometimes waits for
+    // microseconds. Polling rarely would stretch those waits.
     let runtime = builder.enable_all().event_interval(3).build().unwrap();
-    let played = runtime.block_on(play(seed, &folder));
+    let played = runtime.block_on(play(seed, &dir));
     match &played {
-        // On a line of its own: the test program has begun one.
-        Ok(report) => println!("\n{RIGHT}{report}"),
+        // Start a new line, since the test harness has left one open.
+        Ok(report) => println!("\n{SUCCESS}{report}"),
         Err(what) => eprintln!("seed {seed}: {what}"),
     }
     let well = played.is_ok();

@@ -1,4 +1,4 @@
-//! Chance, and the record of everything that happened: what all parts of a simulation share.
+//! The state shared by all parts of a simulation: random generator, event trace and first failure.
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Write};
@@ -9,19 +9,18 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use xxhash_rust::xxh3::Xxh3;
 
-/// Shared by all parts of one simulation.
 pub(super) struct World {
     state: Mutex<State>,
     began: Instant,
-    /// Print every event.
+    /// Whether to print every event (`SIMULATION_TRACE`).
     loud: bool,
     failure: watch::Sender<Option<String>>,
-    /// What is broken on purpose, to see that it is found.
+    /// The name of a bug injected on purpose, to check that the simulation detects it.
     broken: Option<String>,
 }
 
 struct State {
-    random: u64,
+    random: fastrand::Rng,
     events: u64,
     hash: Xxh3,
     line: String,
@@ -30,7 +29,7 @@ struct State {
 
 impl World {
     pub(super) fn new(seed: u64) -> Self {
-        let random = seed.wrapping_mul(0x9E37_79B9_7F4A_7C15);
+        let random = fastrand::Rng::with_seed(seed);
         let state = State {
             random,
             events: 0,
@@ -44,47 +43,37 @@ impl World {
         Self { state: Mutex::new(state), began: Instant::now(), loud, failure, broken }
     }
 
-    /// Time since the beginning.
     pub(super) fn now(&self) -> Duration {
         self.began.elapsed()
     }
 
-    fn next(&self) -> u64 {
-        let random = &mut self.state.lock().random;
-        *random = random.wrapping_add(0x9E37_79B9_7F4A_7C15);
-        let mut mixed = *random;
-        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-        mixed ^ (mixed >> 31)
-    }
-
-    /// A number below `limit`, which is not zero.
+    /// A random number below `limit`, which must not be zero.
     pub(super) fn below(&self, limit: usize) -> usize {
-        usize::try_from(self.next() % limit as u64).unwrap()
+        self.state.lock().random.usize(..limit)
     }
 
-    /// Whether something happens that does so `times` in a thousand.
+    /// True with a probability of `times` in a thousand.
     pub(super) fn chance(&self, times: usize) -> bool {
         self.below(1000) < times
     }
 
-    /// A time between two, in milliseconds.
+    /// A random duration from `from` to `to` milliseconds.
     pub(super) fn millis(&self, from: usize, to: usize) -> Duration {
         Duration::from_millis((from + self.below(to - from + 1)) as u64)
     }
 
-    /// One of them.
     pub(super) fn pick<T: Copy>(&self, all: &[T]) -> T {
         all[self.below(all.len())]
     }
 
-    /// Whether something is broken on purpose: the log answers before it has written (`answers`), reads
-    /// ask no quorum (`reads`), or an abandoned Lock deletes whichever key came after it (`cleanups`).
+    /// Whether a bug is injected: the WAL acknowledges before it has written (`early-acks`), reads
+    /// skip the quorum (`reads`), or an abandoned Lock deletes the key of a later call
+    /// (`cleanups`).
     pub(super) fn is_broken(&self, what: &str) -> bool {
         self.broken.as_deref() == Some(what)
     }
 
-    /// Records an event.
+    /// Adds an event to the trace and its hash.
     pub(super) fn note(&self, what: fmt::Arguments<'_>) {
         let now = self.now().as_millis();
         let mut state = self.state.lock();
@@ -98,7 +87,7 @@ impl World {
         }
     }
 
-    /// Something happened that must not; the first is told.
+    /// Fails the simulation; only the first failure is reported.
     pub(super) fn fail(&self, what: String) {
         self.note(format_args!("FAILURE: {what}"));
         self.failure.send_if_modified(|failure| {
@@ -108,24 +97,23 @@ impl World {
         });
     }
 
-    /// Waits until something happens that must not.
+    /// Waits until the simulation fails, and returns the reason.
     pub(super) async fn failed(&self) -> String {
         let mut failure = self.failure.subscribe();
         let failed = failure.wait_for(Option::is_some).await;
         failed.unwrap().clone().unwrap()
     }
 
-    /// Counts what a seed should have met with.
+    /// Adds to a coverage counter that appears in the seed's summary.
     pub(super) fn count(&self, what: &'static str, times: usize) {
         *self.state.lock().counts.entry(what).or_default() += times;
     }
 
-    /// What was counted.
     pub(super) fn counts(&self) -> BTreeMap<&'static str, usize> {
         self.state.lock().counts.clone()
     }
 
-    /// How many events there were, and a hash over all of them.
+    /// The number of traced events and their hash.
     pub(super) fn summary(&self) -> (u64, u64) {
         let state = self.state.lock();
         (state.events, state.hash.digest())

@@ -4,23 +4,23 @@ fn cache_key(token: &'static str, request: &'static str) -> CacheKey {
     (Some(HeaderValue::from_static(token)), request.into())
 }
 
-fn ask(cache: &Arc<Cache>, cache_key: &CacheKey, range: &KeyRange) -> Fetch {
+fn miss(cache: &Arc<Cache>, cache_key: &CacheKey, range: &KeyRange) -> Fetch {
     match cache.look_up(cache_key, range.clone()) {
         Lookup::Miss(fetch) => fetch,
-        Lookup::Hit(_) | Lookup::Wait(_) => panic!("there is an answer"),
+        Lookup::Hit(_) | Lookup::Wait(_) => panic!("not a cache miss"),
     }
 }
 
 #[test]
-fn an_answer_is_kept_for_its_token_until_its_range_is_written() {
+fn a_response_is_cached_per_token_until_its_range_is_written() {
     let cache = Cache::new(&Registry::new());
     let one = KeyRange::Single("b".into());
     let span = KeyRange::prefix("b".into());
     let rest = KeyRange::From("a".into());
     let (first, second, third) = (cache_key("x", "1"), cache_key("x", "2"), cache_key("x", "3"));
     for (cache_key, range) in [(&first, &one), (&second, &span), (&third, &rest)] {
-        ask(&cache, cache_key, range).answer(&"told".into());
-        assert_eq!(cache.fresh(cache_key), Some("told".into()));
+        miss(&cache, cache_key, range).complete(&"value".into());
+        assert_eq!(cache.fresh(cache_key), Some("value".into()));
     }
     assert_eq!(cache.fresh(&cache_key("y", "1")), None);
     cache.forget(&KeyRange::Single("bb".into()));
@@ -34,57 +34,56 @@ fn an_answer_is_kept_for_its_token_until_its_range_is_written() {
 }
 
 #[test]
-fn an_answer_from_before_a_write_is_told_to_those_who_asked_before_it_alone() {
+fn a_response_from_before_a_write_reaches_only_earlier_waiters() {
     let cache = Cache::new(&Registry::new());
     let (cache_key, range) = (cache_key("x", "1"), KeyRange::Single("a".into()));
-    let fetch = ask(&cache, &cache_key, &range);
+    let fetch = miss(&cache, &cache_key, &range);
     let Lookup::Wait(early) = cache.look_up(&cache_key, range.clone()) else {
-        panic!("nobody asks")
+        panic!("no fetch is in flight")
     };
     cache.forget(&range);
-    let later = ask(&cache, &cache_key, &range);
-    fetch.answer(&"old".into());
+    let later = miss(&cache, &cache_key, &range);
+    fetch.complete(&"old".into());
     assert_eq!(*early.borrow(), Some("old".into()));
     assert_eq!(cache.fresh(&cache_key), None);
     drop(later);
-    // Who asked has given up: the next one asks.
-    ask(&cache, &cache_key, &range).answer(&"new".into());
+    // An abandoned fetch leaves nothing in the cache, so the next lookup of its key is a miss too.
+    miss(&cache, &cache_key, &range).complete(&"new".into());
     assert_eq!(cache.last(&cache_key), Some("new".into()));
 }
 
 #[test]
-fn calls_do_not_wait_one_after_another_while_no_member_answers() {
+fn waiters_share_the_stale_response_while_no_member_responds() {
     let cache = Cache::new(&Registry::new());
     let (cache_key, range) = (cache_key("x", "1"), KeyRange::Single("a".into()));
-    let fetch = ask(&cache, &cache_key, &range);
+    let fetch = miss(&cache, &cache_key, &range);
     let Lookup::Wait(receiver) = cache.look_up(&cache_key, range.clone()) else {
-        panic!("nobody asks")
+        panic!("no fetch is in flight")
     };
-    fetch.unanswered(&"old".into());
+    fetch.serve_stale(&"old".into());
     assert_eq!(*receiver.borrow(), Some("old".into()));
-    // The next call asks the cluster again.
-    ask(&cache, &cache_key, &range).answer(&"new".into());
+    miss(&cache, &cache_key, &range).complete(&"new".into());
     assert_eq!(cache.fresh(&cache_key), Some("new".into()));
 }
 
 #[test]
-fn an_old_answer_is_not_given_after_a_refusal_or_a_large_one() {
+fn a_stale_response_is_dropped_after_a_refusal_or_an_oversized_one() {
     let cache = Cache::new(&Registry::new());
     let (cache_key, range) = (cache_key("x", "1"), KeyRange::Single("a".into()));
-    let large = Bytes::from(vec![0; MAX_ANSWER_BYTES + 1]);
+    let large = Bytes::from(vec![0; MAX_RESPONSE_BYTES + 1]);
     for is_refused in [true, false] {
-        ask(&cache, &cache_key, &range).answer(&"old".into());
-        for entry in cache.state.lock().answers.values_mut() {
-            entry.answer.as_mut().unwrap().1 -= FRESH;
+        miss(&cache, &cache_key, &range).complete(&"old".into());
+        for entry in cache.state.lock().entries.values_mut() {
+            entry.response.as_mut().unwrap().1 -= FRESH;
         }
-        let fetch = ask(&cache, &cache_key, &range);
+        let fetch = miss(&cache, &cache_key, &range);
         let Lookup::Wait(receiver) = cache.look_up(&cache_key, range.clone()) else {
-            panic!("nobody asks")
+            panic!("no fetch is in flight")
         };
         if is_refused {
             fetch.refused();
         } else {
-            fetch.answer(&large);
+            fetch.complete(&large);
         }
         assert_eq!(cache.last(&cache_key), None);
         assert_eq!(*receiver.borrow(), (!is_refused).then(|| large.clone()));
@@ -92,12 +91,12 @@ fn an_old_answer_is_not_given_after_a_refusal_or_a_large_one() {
 }
 
 #[test]
-fn the_oldest_go_first() {
+fn the_oldest_entry_is_evicted_first() {
     let cache = Cache::new(&Registry::new());
     for number in 0..=MAX_ENTRIES {
         let key = Bytes::from(number.to_string());
         let cache_key = (None, key.clone());
-        ask(&cache, &cache_key, &KeyRange::Single(key)).answer(&"x".into());
+        miss(&cache, &cache_key, &KeyRange::Single(key)).complete(&"x".into());
     }
     assert_eq!(cache.fresh(&(None, "0".into())), None);
     assert!(cache.fresh(&(None, MAX_ENTRIES.to_string().into())).is_some());
@@ -105,17 +104,17 @@ fn the_oldest_go_first() {
 }
 
 #[test]
-fn only_small_answers_for_one_key_that_were_used_again_are_due() {
+fn only_small_reused_single_key_responses_are_refreshed() {
     let cache = Cache::new(&Registry::new());
     let (one, span) = (KeyRange::Single("a".into()), KeyRange::prefix("a".into()));
-    let kept = [
+    let copy = [
         ("used", &one, 1),
         ("unused", &one, 1),
         ("span", &span, 1),
         ("large", &one, MAX_REFRESHED_BYTES),
     ];
-    for (name, range, bytes) in kept {
-        ask(&cache, &cache_key("x", name), range).answer(&vec![0; bytes].into());
+    for (name, range, bytes) in copy {
+        miss(&cache, &cache_key("x", name), range).complete(&vec![0; bytes].into());
         assert!(name == "unused" || cache.fresh(&cache_key("x", name)).is_some());
     }
     assert!(cache.take_due(Duration::MAX).is_empty());
@@ -130,11 +129,11 @@ fn only_small_answers_for_one_key_that_were_used_again_are_due() {
 fn a_refresh_from_before_a_write_is_dropped() {
     let cache = Cache::new(&Registry::new());
     let (cache_key, range) = (cache_key("x", "1"), KeyRange::Single("a".into()));
-    ask(&cache, &cache_key, &range).answer(&"old".into());
+    miss(&cache, &cache_key, &range).complete(&"old".into());
     assert!(cache.fresh(&cache_key).is_some());
     let due = cache.take_due(Duration::ZERO);
     cache.forget(&range);
-    ask(&cache, &cache_key, &range).answer(&"written".into());
+    miss(&cache, &cache_key, &range).complete(&"written".into());
     cache.refresh(&due[0], "old".into());
     assert_eq!(cache.last(&cache_key), Some("written".into()));
 }

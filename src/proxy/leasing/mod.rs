@@ -1,15 +1,18 @@
-//! `--experimental-leasing-prefix`: linearizable ranges of single keys without asking the cluster.
+//! `--experimental-leasing-prefix`: serves linearizable reads of single keys without a round trip,
+//! by the protocol of etcd's `client/v3/leasing` package.
 //!
-//! A proxy owns a key while the leasing key `PREFIX/KEY` exists, which it creates on a lease that it keeps alive. No
-//! other client writes the key then, so what the owner has read is the present state. A client that wants to write it
-//! puts the value `REVOKE` into the leasing key; the owner then forgets what it has read and deletes the leasing key.
-//! All writes of such keys have to go this way: through proxies with this flag, or through etcd's leasing client.
+//! A proxy owns `KEY` while the leasing key `PREFIX/KEY` exists, which it creates on a lease that
+//! it keeps alive. No other client writes the key then, so the value that the owner has cached is
+//! current. A writer puts the value `REVOKE` into the leasing key; the owner then drops its cached
+//! value and deletes the leasing key. All writes of such keys have to follow this protocol: through
+//! proxies with this flag, or through etcd's leasing client.
 
 mod owned_keys;
 mod session;
 mod write;
 
 use std::sync::Arc;
+use std::time::Instant;
 
 use bytes::Bytes;
 use http::HeaderMap;
@@ -18,31 +21,28 @@ use prost::Message;
 use tonic::Status;
 
 use self::owned_keys::OwnedKeys;
-use super::answer;
 use super::namespace::Namespace;
-use super::services::{ask, message_of};
-use super::upstream::Upstream;
-use crate::api::status;
+use super::response;
+use super::services::message_of;
+use super::upstream::{Upstream, send_message};
+use crate::api::errors;
 use crate::proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use crate::proto::etcdserverpb::request_op::Request;
 use crate::proto::etcdserverpb::response_op::Response;
 use crate::proto::etcdserverpb::{
     Compare, PutRequest, RangeRequest, RangeResponse, RequestOp, TxnRequest, TxnResponse,
 };
-use crate::types::clock::Clock;
 use crate::types::method::Method;
 
 /// The value of a leasing key whose owner is to release the key.
 const REVOKE: &[u8] = b"REVOKE";
 
-/// The keys that this proxy owns.
 pub(super) struct Leasing {
     upstream: Arc<Upstream>,
     namespace: Namespace,
     prefix: Bytes,
     max_response_bytes: usize,
     owned_keys: Mutex<OwnedKeys>,
-    clock: Clock,
 }
 
 impl Leasing {
@@ -53,31 +53,28 @@ impl Leasing {
         max_response_bytes: usize,
     ) -> Arc<Self> {
         let (upstream, owned_keys) = (Arc::clone(upstream), Mutex::default());
-        Arc::new(Self { upstream, namespace, prefix, max_response_bytes, owned_keys, clock: Clock })
+        Arc::new(Self { upstream, namespace, prefix, max_response_bytes, owned_keys })
     }
 
-    /// The leasing key of a key.
     fn leasing_key(&self, key: &[u8]) -> Bytes {
         [&*self.prefix, key].concat().into()
     }
 
-    /// Answers a range from what is owned, or takes the key. `None` if the cluster is to answer as usual.
-    ///
-    /// # Errors
-    /// What the cluster refuses.
+    /// Serves a range request from an owned key, or tries to acquire the key. `None` if the request
+    /// is to be forwarded as usual.
     pub(super) async fn range(
         self: &Arc<Self>,
         request: &RangeRequest,
         metadata: &HeaderMap,
     ) -> Result<Option<RangeResponse>, Status> {
-        // The cluster checks the permissions of clients with a token.
+        // Requests with an auth token are forwarded, so that the cluster checks their permissions.
         if !is_plain(request)
             || ["token", "authorization"].iter().any(|name| metadata.contains_key(*name))
         {
             return Ok(None);
         }
         let key = &request.key;
-        let now = self.clock.now();
+        let now = Instant::now();
         let (read, unread) = {
             let owned_keys = self.owned_keys.lock();
             (owned_keys.read(key, now), owned_keys.unread(key, now))
@@ -92,7 +89,7 @@ impl Leasing {
         let leasing_key = PutRequest { key: self.leasing_key(key), lease, ..PutRequest::default() };
         let read = operation(Request::RequestRange(request.clone()));
         let txn = TxnRequest {
-            compare: vec![is_made_at(self.leasing_key(key), 0)],
+            compare: vec![created_at(self.leasing_key(key), 0)],
             success: vec![read.clone(), operation(Request::RequestPut(leasing_key))],
             failure: vec![read],
         };
@@ -104,7 +101,6 @@ impl Leasing {
         Ok(Some(read))
     }
 
-    /// Reads a key that is owned.
     async fn read_again(
         &self,
         request: &RangeRequest,
@@ -118,29 +114,25 @@ impl Leasing {
         Ok(read)
     }
 
-    /// A transaction with the keys that clients know.
+    /// Runs a transaction inside the proxy's namespace.
     async fn txn(&self, txn: &TxnRequest, metadata: &HeaderMap) -> Result<TxnResponse, Status> {
-        let message = self.namespace.enter(Method::Txn, txn.encode_to_vec().into())?;
+        let message = self.namespace.prefix_request(Method::Txn, txn.encode_to_vec().into())?;
         let client = self.upstream.client();
-        let received = ask(&client, Method::Txn, metadata.clone(), &message).await?;
-        let received = message_of(&answer::whole(received, self.max_response_bytes).await?);
-        let received = if self.namespace.is_all() {
-            received
-        } else {
-            self.namespace.leave(Method::Txn, received)?
-        };
-        TxnResponse::decode(received).map_err(|error| status::undecodable(&error))
+        let received = send_message(&client, Method::Txn, metadata.clone(), &message).await?;
+        let received = message_of(&response::read_unary(received, self.max_response_bytes).await?);
+        let received = self.namespace.strip_response(Method::Txn, received)?;
+        TxnResponse::decode(received).map_err(|error| errors::undecodable(&error))
     }
 }
 
-/// The answer to the range that a transaction began with.
+/// The response to the first operation of a transaction, which must be a range.
 fn first_range(received: &TxnResponse) -> RangeResponse {
     let first = received.responses.first().and_then(|first| first.response.clone());
     let Some(Response::ResponseRange(read)) = first else { return RangeResponse::default() };
     RangeResponse { header: received.header, ..read }
 }
 
-/// Whether a range is about the present state of one key, all of it.
+/// Whether a range request reads one key at the current revision, without any option.
 fn is_plain(request: &RangeRequest) -> bool {
     let plain = RangeRequest { key: request.key.clone(), ..RangeRequest::default() };
     !request.key.is_empty() && *request == plain
@@ -150,8 +142,8 @@ fn operation(request: Request) -> RequestOp {
     RequestOp { request: Some(request) }
 }
 
-/// Compares the revision that created a key; zero means that there is none.
-fn is_made_at(key: Bytes, revision: i64) -> Compare {
+/// A comparison of a key's create revision; zero means that the key does not exist.
+fn created_at(key: Bytes, revision: i64) -> Compare {
     Compare {
         result: CompareResult::Equal.into(),
         target: CompareTarget::Create.into(),

@@ -1,4 +1,4 @@
-//! The keys that the proxy owns, and their values.
+//! The keys that the proxy owns under `--experimental-leasing-prefix`, and their cached values.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -11,29 +11,30 @@ use crate::proto::etcdserverpb::RangeResponse;
 
 #[derive(Default)]
 pub(super) struct OwnedKeys {
-    /// The lease of the leasing keys, and until when it lives if it is not renewed.
+    /// The lease of the leasing keys, and the time until which it is certainly alive.
     session: Option<(i64, Instant)>,
     keys: HashMap<Bytes, Owned>,
-    /// Numbers claims and writes, each once.
+    /// The last sequence number given to a write, or to an attempt to acquire a key for leasing.
     last: u64,
 }
 
-/// A key that is owned, or is about to be.
+/// A key that the proxy owns under the leasing protocol, or is acquiring.
 struct Owned {
-    /// Distinguishes it from an earlier claim of the same key.
+    /// Distinguishes this attempt to acquire the key from an earlier one.
     number: u64,
-    /// The revision that created the leasing key; none until the cluster has answered.
+    /// The create revision of the leasing key; `None` until the cluster has responded.
     since: Option<i64>,
-    /// Leasing keys from up to this revision are deleted.
+    /// Leasing keys created at or before this revision are known to be deleted.
     lost: i64,
     read: Option<RangeResponse>,
-    /// Writes through this proxy: those under way, and the number of the last one.
+    /// `writes` counts the writes in flight through this proxy; `written` is the last one's
+    /// sequence number.
     writes: usize,
     written: u64,
 }
 
-/// A key on a lease is read anew each time: the end of its lease deletes it without asking its owner.
-fn to_keep(read: &RangeResponse) -> Option<RangeResponse> {
+/// A key with a lease is not cached: expiry would delete it without notifying the leasing proxy.
+fn cacheable(read: &RangeResponse) -> Option<RangeResponse> {
     read.kvs.iter().all(|kv| kv.lease == 0).then(|| read.clone())
 }
 
@@ -42,7 +43,7 @@ impl OwnedKeys {
         self.session = Some((lease, until));
     }
 
-    /// The lease is gone, and with it all leasing keys.
+    /// Forgets all owned keys, once the proxy's lease has ended and deleted its leasing keys.
     pub(super) fn clear(&mut self) {
         *self = Self { last: self.last, ..Self::default() };
     }
@@ -51,14 +52,14 @@ impl OwnedKeys {
         self.session.filter(|(_, until)| now < *until).map(|(lease, _)| lease)
     }
 
-    /// What was read of a key that is owned at `now`.
+    /// The cached response for a key, if the proxy still owns it at `now`.
     pub(super) fn read(&self, key: &Bytes, now: Instant) -> Option<RangeResponse> {
         self.lease(now)?;
         let owned = self.keys.get(key).filter(|owned| owned.writes == 0)?;
         owned.since.and(owned.read.clone())
     }
 
-    /// Whether a key is owned and was not read since its last write, of which this is the number.
+    /// The sequence number of a key's last write, if the proxy owns it and no write is in flight.
     pub(super) fn unread(&self, key: &Bytes, now: Instant) -> Option<u64> {
         self.lease(now)?;
         let owned =
@@ -66,43 +67,44 @@ impl OwnedKeys {
         Some(owned.written)
     }
 
-    /// Keeps what was read of an owned key, unless there was a write after that of this number, or another claim.
+    /// Caches a read of `key`, unless it was written or reacquired after sequence number `written`.
     pub(super) fn keep(&mut self, key: &Bytes, written: u64, read: &RangeResponse) {
         let owned = self.keys.get_mut(key).filter(|owned| owned.written == written);
         if let Some(owned) = owned {
-            owned.read = to_keep(read);
+            owned.read = cacheable(read);
         }
     }
 
-    /// Forgets a key whose leasing key was created no later than `revision`.
+    /// Ends the proxy's ownership of `key` if its leasing key was created at or before `revision`.
     pub(super) fn forget(&mut self, key: &Bytes, revision: i64) {
         let Some(owned) = self.keys.get_mut(key) else { return };
         owned.lost = owned.lost.max(revision);
-        // A claim that the cluster has not answered compares this revision with its own.
+        // Keep a key that is still being acquired: `Claim::succeed` checks `lost` for it later.
         if owned.since.is_some_and(|since| since <= revision) {
             self.keys.remove(key);
         }
     }
 
-    /// The keys that are owned among those which `is_meant`.
-    pub(super) fn owned(&self, is_meant: impl Fn(&Bytes) -> bool) -> Vec<(Bytes, i64)> {
-        let owned = self.keys.iter().filter(|(key, _)| is_meant(key));
+    /// The proxy's owned keys that `matches` accepts, with their leasing keys' create revisions.
+    pub(super) fn owned(&self, matches: impl Fn(&Bytes) -> bool) -> Vec<(Bytes, i64)> {
+        let owned = self.keys.iter().filter(|(key, _)| matches(key));
         owned.filter_map(|(key, owned)| Some((key.clone(), owned.since?))).collect()
     }
 }
 
-/// A key that is about to be owned. Dropped without success, it is not.
+/// The leasing proxy's attempt to own a key. Dropping it before `succeed` abandons the key.
 pub(super) struct Claim {
     leasing: Arc<Leasing>,
     key: Bytes,
     number: u64,
-    is_over: bool,
+    is_finished: bool,
 }
 
 impl Leasing {
-    /// Begins to take a key, with the lease for its leasing key; `None` if there is no lease, or another call does it.
+    /// Starts acquiring a key and returns the lease for its leasing key; `None` if there is no
+    /// lease or the key is already claimed.
     pub(super) fn claim(self: &Arc<Self>, key: &Bytes) -> Option<(i64, Claim)> {
-        let now = self.clock.now();
+        let now = Instant::now();
         let mut owned_keys = self.owned_keys.lock();
         let lease = owned_keys.lease(now)?;
         if owned_keys.keys.contains_key(key) {
@@ -112,10 +114,13 @@ impl Leasing {
         let number = owned_keys.last;
         let owned = Owned { number, since: None, lost: 0, read: None, writes: 0, written: number };
         owned_keys.keys.insert(key.clone(), owned);
-        Some((lease, Claim { leasing: Arc::clone(self), key: key.clone(), number, is_over: false }))
+        Some((
+            lease,
+            Claim { leasing: Arc::clone(self), key: key.clone(), number, is_finished: false },
+        ))
     }
 
-    /// Lets reads of an owned key go to the cluster while it is written.
+    /// Drops the cached value of an owned key, so that reads go to the cluster during the write.
     pub(super) fn begin_write(self: &Arc<Self>, key: &Bytes) -> Option<OwnedWrite> {
         let mut owned_keys = self.owned_keys.lock();
         let written = owned_keys.last + 1;
@@ -128,7 +133,7 @@ impl Leasing {
             key: key.clone(),
             number: owned.number,
             since: owned.since,
-            is_over: false,
+            is_finished: false,
         };
         owned_keys.last = written;
         Some(writing)
@@ -136,25 +141,26 @@ impl Leasing {
 }
 
 impl Claim {
-    /// The cluster has created the leasing key at `revision`, and read the key in the same transaction.
+    /// Records that the cluster created the leasing key at `revision` and read the key in the same
+    /// transaction.
     pub(super) fn succeed(mut self, revision: i64, read: &RangeResponse) {
-        self.is_over = true;
+        self.is_finished = true;
         let mut owned_keys = self.leasing.owned_keys.lock();
         let owned = owned_keys.keys.get_mut(&self.key).filter(|owned| owned.number == self.number);
-        // It is missing if the lease is gone, or if a write was not answered.
+        // The key is untracked if the proxy's lease is gone, or if a write to it got no response.
         let Some(owned) = owned else { return };
         if owned.lost >= revision {
             owned_keys.keys.remove(&self.key);
             return;
         }
         owned.since = Some(revision);
-        owned.read = to_keep(read).filter(|_| owned.writes == 0);
+        owned.read = cacheable(read).filter(|_| owned.writes == 0);
     }
 }
 
 impl Drop for Claim {
     fn drop(&mut self) {
-        if !self.is_over {
+        if !self.is_finished {
             let mut owned_keys = self.leasing.owned_keys.lock();
             if owned_keys.keys.get(&self.key).is_some_and(|owned| owned.number == self.number) {
                 owned_keys.keys.remove(&self.key);
@@ -163,24 +169,23 @@ impl Drop for Claim {
     }
 }
 
-/// A write of an owned key that is under way.
 pub(super) struct OwnedWrite {
     leasing: Arc<Leasing>,
     key: Bytes,
     number: u64,
     since: Option<i64>,
-    is_over: bool,
+    is_finished: bool,
 }
 
 impl OwnedWrite {
-    /// The revision that created the leasing key; none if there was none yet.
+    /// The create revision of the leasing key, if it existed when the write began.
     pub(super) fn since(&self) -> Option<i64> {
         self.since
     }
 
-    /// The cluster has answered.
+    /// Records that the cluster has responded to the write, so the proxy keeps owning the key.
     pub(super) fn end(mut self) {
-        self.is_over = true;
+        self.is_finished = true;
     }
 }
 
@@ -190,8 +195,9 @@ impl Drop for OwnedWrite {
         let owned = owned_keys.keys.get_mut(&self.key).filter(|owned| owned.number == self.number);
         let Some(owned) = owned else { return };
         owned.writes = owned.writes.saturating_sub(1);
-        // The cluster may still write after the next read. The leasing key stays until another write revokes it.
-        if !self.is_over {
+        // A write without a response may still be applied after a later read, so the proxy stops
+        // caching the key. Its leasing key stays in the cluster until another write revokes it.
+        if !self.is_finished {
             owned_keys.keys.remove(&self.key);
         }
     }

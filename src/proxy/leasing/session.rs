@@ -1,7 +1,7 @@
-//! The lease of the leasing keys, and their revocation by other clients.
+//! Keeps the lease of the leasing keys alive, and reacts to revocations by other clients.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures::StreamExt;
 use http::HeaderMap;
@@ -19,14 +19,15 @@ use crate::proxy::watch::changes;
 use crate::tasks::Stop;
 use crate::types::range::prefix_end;
 
-/// Life of the lease, which is how long writers wait for a proxy that has died.
+/// TTL of the proxy's lease for leasing keys, and so how long writers wait for a dead proxy.
 const TTL: Duration = Duration::from_secs(60);
-/// Less than the lease lives after it was renewed: the proxy answers nothing from keys that another may own.
-const SURE: Duration = Duration::from_secs(55);
-const RENEWAL: Duration = Duration::from_secs(20);
-/// The pause before a session is begun anew, and the time to give everything back in the end.
+/// How long after sending a keep-alive the proxy trusts its lease. Shorter than the TTL, so that it
+/// never serves a key that another proxy may own.
+const SAFE_OWNERSHIP: Duration = Duration::from_secs(55);
+const RENEWAL_INTERVAL: Duration = Duration::from_secs(20);
+/// Pause before the proxy requests a new lease for its leasing keys.
 const PAUSE: Duration = Duration::from_secs(1);
-const FAREWELL: Duration = Duration::from_secs(1);
+const REVOKE_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Leasing {
     /// Keeps a lease for the leasing keys until the server stops.
@@ -44,8 +45,8 @@ impl Leasing {
             self.owned_keys.lock().clear();
             let mut client = self.upstream.client().once().lease();
             let revoke = client.lease_revoke(LeaseRevokeRequest { id: lease });
-            // If that fails, the lease ends by itself.
-            let _ = timeout(FAREWELL, revoke).await;
+            // If the revocation fails, the lease expires anyway.
+            let _ = timeout(REVOKE_TIMEOUT, revoke).await;
             if stop.is_stopped() {
                 return;
             }
@@ -56,13 +57,13 @@ impl Leasing {
         }
     }
 
-    /// Returns when the lease is gone.
+    /// Grants a lease and keeps it alive; returns when it is lost.
     async fn session(&self, lease: &mut i64) -> Result<(), Status> {
         let request = LeaseGrantRequest { ttl: TTL.as_secs().cast_signed(), id: 0 };
-        let asked = self.clock.now();
+        let sent_at = Instant::now();
         let granted = self.upstream.client().lease().lease_grant(request).await?.into_inner();
         *lease = granted.id;
-        self.owned_keys.lock().renew(granted.id, asked + SURE);
+        self.owned_keys.lock().renew(granted.id, sent_at + SAFE_OWNERSHIP);
         let next = granted.header.map_or(0, |header| header.revision) + 1;
         tokio::select! {
             ended = self.renew(granted.id) => ended,
@@ -73,19 +74,19 @@ impl Leasing {
     async fn renew(&self, id: i64) -> Result<(), Status> {
         let stream_client = self.upstream.stream_client()?;
         let (renewals, taken) = mpsc::channel(1);
-        // The cluster answers the call with its first renewal.
-        let mut asked = self.clock.now();
+        // The cluster sends the response headers only after the first keep-alive request.
+        let mut sent_at = Instant::now();
         let _ = renewals.send(LeaseKeepAliveRequest { id }).await;
-        let answered = stream_client.lease().lease_keep_alive(ReceiverStream::new(taken)).await?;
-        let mut answers = answered.into_inner();
-        while let Some(renewed) = answers.message().await? {
+        let call = stream_client.lease().lease_keep_alive(ReceiverStream::new(taken)).await?;
+        let mut responses = call.into_inner();
+        while let Some(renewed) = responses.message().await? {
             if renewed.ttl <= 0 {
                 break;
             }
-            self.owned_keys.lock().renew(id, asked + SURE);
-            sleep(RENEWAL).await;
-            asked = self.clock.now();
-            // If it cannot be sent, the answers end.
+            self.owned_keys.lock().renew(id, sent_at + SAFE_OWNERSHIP);
+            sleep(RENEWAL_INTERVAL).await;
+            sent_at = Instant::now();
+            // If sending the keep-alive request fails, the response stream ends too.
             let _ = renewals.send(LeaseKeepAliveRequest { id }).await;
         }
         Ok(())
@@ -119,7 +120,6 @@ impl Leasing {
         Ok(())
     }
 
-    /// Metadata of calls that the proxy makes for itself.
     pub(super) fn own_metadata(&self) -> HeaderMap {
         Caller::default().metadata()
     }

@@ -1,4 +1,4 @@
-//! Writes of keys that other proxies may own.
+//! Writes through the leasing proxy, which first revokes other proxies' ownership of the keys.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use tokio::time::sleep;
 use tonic::Status;
 
 use super::owned_keys::OwnedWrite;
-use super::{Leasing, REVOKE, is_made_at, operation};
+use super::{Leasing, REVOKE, created_at, operation};
 use crate::proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use crate::proto::etcdserverpb::request_op::Request;
 use crate::proto::etcdserverpb::response_op::Response;
@@ -20,31 +20,29 @@ use crate::proto::etcdserverpb::{
 use crate::proto::mvccpb::KeyValue;
 use crate::types::range::{KeyRange, UNBOUNDED, prefix_end};
 
-/// Pauses while other proxies release their keys.
-const FIRST_PAUSE: Duration = Duration::from_millis(5);
-const LONGEST_PAUSE: Duration = Duration::from_millis(200);
-/// Transactions in flight while many keys are revoked or released, so that they share round trips.
+/// Backoff while waiting for other leasing proxies to give up ownership of the keys to write.
+const MIN_BACKOFF: Duration = Duration::from_millis(5);
+const MAX_BACKOFF: Duration = Duration::from_millis(200);
+/// Max concurrent transactions when revoking or releasing leasing keys, to overlap round trips.
 pub(super) const MAX_IN_FLIGHT: usize = 128;
 
 impl Leasing {
-    /// Carries out a request that writes `touched`, once no other proxy owns any of these keys.
-    ///
-    /// # Errors
-    /// What the cluster refuses.
+    /// Executes a request that writes the ranges `touched`, once no other leasing proxy owns any
+    /// key in them.
     pub(in crate::proxy) async fn write(
         self: &Arc<Self>,
         request: &Request,
         touched: &[KeyRange],
         metadata: &HeaderMap,
     ) -> Result<(Option<ResponseHeader>, Option<Response>), Status> {
-        let mut pause = FIRST_PAUSE;
+        let mut pause = MIN_BACKOFF;
         loop {
             let (mut writes, mut compare) = (Vec::new(), Vec::new());
             for range in touched {
                 if let KeyRange::Single(key) = range {
                     let own = self.begin_write(key);
                     let since = own.as_ref().and_then(|own| own.since());
-                    compare.push(is_made_at(self.leasing_key(key), since.unwrap_or(0)));
+                    compare.push(created_at(self.leasing_key(key), since.unwrap_or(0)));
                     writes.extend(own);
                 } else {
                     let owned = self.owned_keys.lock().owned(|key| range.contains(key));
@@ -71,11 +69,11 @@ impl Leasing {
                 }
             }
             sleep(pause).await;
-            pause = (pause * 2).min(LONGEST_PAUSE);
+            pause = (pause * 2).min(MAX_BACKOFF);
         }
     }
 
-    /// Asks the owners of keys to release them.
+    /// Marks leasing keys as revoked, which makes the proxies that own them release them.
     async fn revoke(&self, leasing_keys: &[KeyValue], metadata: &HeaderMap) -> Result<(), Status> {
         for chunk in leasing_keys.chunks(MAX_IN_FLIGHT) {
             let held = chunk.iter().filter(|leasing_key| leasing_key.value != REVOKE);
@@ -85,7 +83,7 @@ impl Leasing {
         Ok(())
     }
 
-    /// Releases keys, each with the revision since which it is owned.
+    /// Releases keys that this proxy owns, each given with the create revision of its leasing key.
     pub(super) async fn release_all(&self, keys: &[(Bytes, i64)]) -> Result<(), Status> {
         for chunk in keys.chunks(MAX_IN_FLIGHT) {
             try_join_all(chunk.iter().map(|(key, since)| self.release(key, *since))).await?;
@@ -93,20 +91,20 @@ impl Leasing {
         Ok(())
     }
 
-    /// Forgets an owned key and deletes its leasing key.
+    /// Gives up this proxy's ownership of a key: forgets the key and deletes its leasing key.
     pub(super) async fn release(&self, key: &Bytes, since: i64) -> Result<(), Status> {
         self.owned_keys.lock().forget(key, since);
         let key = self.leasing_key(key);
         let delete = DeleteRangeRequest { key: key.clone(), ..DeleteRangeRequest::default() };
         let txn = TxnRequest {
-            compare: vec![is_made_at(key, since)],
+            compare: vec![created_at(key, since)],
             success: vec![operation(Request::RequestDeleteRange(delete))],
             failure: Vec::new(),
         };
         self.txn(&txn, &self.own_metadata()).await.map(drop)
     }
 
-    /// The range of the leasing keys of all keys in a range.
+    /// Maps a key range to the range of the leasing keys that record which proxy owns each key.
     fn leasing_keys(&self, range: &KeyRange) -> (Bytes, Bytes) {
         let end = match range {
             KeyRange::Single(_) => Bytes::new(),
@@ -119,7 +117,7 @@ impl Leasing {
     }
 }
 
-/// Marks a leasing key as revoked, unless it has another owner by now.
+/// The transaction that marks a leasing key as revoked, unless another proxy owns it by now.
 fn revocation(leasing_key: &KeyValue) -> TxnRequest {
     let revoke = PutRequest {
         key: leasing_key.key.clone(),
@@ -128,13 +126,13 @@ fn revocation(leasing_key: &KeyValue) -> TxnRequest {
         ..PutRequest::default()
     };
     TxnRequest {
-        compare: vec![is_made_at(leasing_key.key.clone(), leasing_key.create_revision)],
+        compare: vec![created_at(leasing_key.key.clone(), leasing_key.create_revision)],
         success: vec![operation(Request::RequestPut(revoke))],
         failure: Vec::new(),
     }
 }
 
-/// That there is no key in a range.
+/// A comparison that holds if no key exists in the range.
 fn has_none(key: Bytes, range_end: Bytes) -> Compare {
     Compare {
         result: CompareResult::Less.into(),

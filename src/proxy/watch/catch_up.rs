@@ -1,11 +1,11 @@
-//! A watcher that its group cannot serve, because it begins in the past or reads too slowly: it has a watch of its
-//! own at the cluster, which goes as fast as its client reads, until it has come to where the group is.
+//! Catch-up for a watcher that starts in the past, or reads too slowly to share its range's watch.
+//! It gets an upstream watch of its own, paced by its client, until it reaches the shared events.
 
 use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
 use std::task::Poll;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures::Stream;
 use futures::stream::{AbortHandle, abortable, unfold};
@@ -14,23 +14,22 @@ use tonic::Status;
 
 use super::entry::revision;
 use super::group::WatchSpec;
-use super::places::{Place, Places};
+use super::slots::{Slot, Slots};
 use super::upstream_stream::{WatchStream, is_final};
 use crate::proto::etcdserverpb::WatchResponse;
 use crate::proxy::metadata::Caller;
 use crate::proxy::upstream::Upstream;
-use crate::types::clock::Clock;
 
-/// Watches of this kind at a time, for all clients. With their windows full they hold 1 GiB.
+/// Concurrent catch-up watches for all clients. With full HTTP/2 windows they hold 1 GiB.
 pub(super) const MAX_CATCH_UPS: usize = 1_024;
-/// How long one of them keeps its place while others wait: far longer than a member takes to begin with old events.
-const TURN: Duration = Duration::from_secs(10);
-/// How often a progress request asks the cluster whether the watcher has caught up.
+/// How long a catch-up watch may run before a waiting one preempts it: far longer than a member
+/// takes to send the first old events.
+const TIME_SLICE: Duration = Duration::from_secs(10);
+/// How often a progress request checks whether the watcher has caught up.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
-/// The pause before the cluster, or a place, is tried again.
+/// Pause before a catch-up watch is retried, after an error or because too many are running.
 const PAUSE: Duration = Duration::from_millis(250);
 
-/// Ends the watch when dropped.
 pub(in crate::proxy) struct AbortOnDrop(AbortHandle);
 
 impl Drop for AbortOnDrop {
@@ -41,25 +40,25 @@ impl Drop for AbortOnDrop {
 
 struct CatchUp {
     upstream: Arc<Upstream>,
-    places: Arc<Places<WatchStream>>,
+    slots: Arc<Slots<WatchStream>>,
     caller: Caller,
     spec: WatchSpec,
-    /// The first revision whose events were not received.
+    /// The first revision whose events this catch-up watch has not received.
     next: i64,
-    place: Option<Place<WatchStream>>,
+    slot: Option<Slot<WatchStream>>,
 }
 
-/// Responses of the cluster to a watch from revision `next` on.
+/// The cluster's responses to a watch that starts at revision `next`.
 pub(super) fn watch_from(
     upstream: &Arc<Upstream>,
-    places: &Arc<Places<WatchStream>>,
+    slots: &Arc<Slots<WatchStream>>,
     caller: &Caller,
     spec: &WatchSpec,
     next: i64,
 ) -> (impl Stream<Item = Result<WatchResponse, Status>> + Send + use<>, AbortOnDrop) {
-    let (upstream, places) = (Arc::clone(upstream), Arc::clone(places));
+    let (upstream, slots) = (Arc::clone(upstream), Arc::clone(slots));
     let (caller, spec) = (caller.clone(), spec.clone());
-    let catch_up = CatchUp { upstream, places, caller, spec, next, place: None };
+    let catch_up = CatchUp { upstream, slots, caller, spec, next, slot: None };
     let received = unfold(Some(catch_up), |catch_up| async {
         let mut catch_up = catch_up?;
         let received = catch_up.next().await;
@@ -72,24 +71,24 @@ pub(super) fn watch_from(
 
 impl CatchUp {
     async fn next(&mut self) -> Result<WatchResponse, Status> {
-        let mut turn = TURN;
+        let mut time_slice = TIME_SLICE;
         loop {
-            let place = match &self.place {
-                Some(place) => place,
-                None => self.place.insert(self.open(turn).await?),
+            let slot = match &self.slot {
+                Some(slot) => slot,
+                None => self.slot.insert(self.open(time_slice).await?),
             };
-            let ask_progress = || place.with(|stream| stream.ask_progress());
+            let request_progress = || slot.with(|stream| stream.request_progress());
             let received = tokio::select! {
-                received = next_in(place) => received,
-                // This also finds that the place was lost, which wakes nobody.
+                received = next_in(slot) => received,
+                // This timer also notices a preemption of the catch-up watch, which wakes no task.
                 () = sleep(PROGRESS_INTERVAL) => {
-                    ask_progress();
+                    request_progress();
                     continue;
                 }
             };
             match received {
                 Some(Ok(response)) if response.created && !response.canceled => {
-                    ask_progress();
+                    request_progress();
                 }
                 Some(Ok(response)) => {
                     let reached = match response.events.last() {
@@ -101,34 +100,36 @@ impl CatchUp {
                 }
                 Some(Err(status)) if is_final(&status, &self.caller) => return Err(status),
                 Some(Err(_)) | None => {
-                    // Half a response is lost with its place: on a slow line the next turn has to be longer.
-                    turn *= if received.is_none() { 2 } else { 1 };
-                    self.place = None;
+                    // Preempting a catch-up watch discards a half-received response, so on a slow
+                    // link its next time slice must be longer.
+                    time_slice *= if received.is_none() { 2 } else { 1 };
+                    self.slot = None;
                     sleep(PAUSE).await;
                 }
             }
         }
     }
 
-    /// Waits for a place, and begins the watch in it.
-    async fn open(&self, turn: Duration) -> Result<Place<WatchStream>, Status> {
+    /// Waits for one of the limited slots for catch-up watches, and opens the upstream watch in it.
+    async fn open(&self, time_slice: Duration) -> Result<Slot<WatchStream>, Status> {
         loop {
-            if let Some(place) = self.places.take(Clock.now(), turn) {
+            if let Some(slot) = self.slots.take(Instant::now(), time_slice) {
                 let stream = WatchStream::open(&self.upstream, &self.caller)?;
                 stream.create(self.spec.request(0, self.next));
-                place.fill(stream);
-                return Ok(place);
+                slot.fill(stream);
+                return Ok(slot);
             }
-            // Not in a queue: the turn could come to one whose client does not read.
+            // Poll for a catch-up slot: a queue could hand it to a watcher whose client does not
+            // read.
             sleep(PAUSE).await;
         }
     }
 }
 
-/// The next response, unless the place was lost.
-async fn next_in(place: &Place<WatchStream>) -> Option<Result<WatchResponse, Status>> {
+/// The catch-up watch's next response, or `None` if another watcher has preempted it.
+async fn next_in(slot: &Slot<WatchStream>) -> Option<Result<WatchResponse, Status>> {
     poll_fn(|context| {
-        let polled = place.with(|stream| pin!(stream.next()).poll(context));
+        let polled = slot.with(|stream| pin!(stream.next()).poll(context));
         polled.map_or(Poll::Ready(None), |polled| polled.map(Some))
     })
     .await

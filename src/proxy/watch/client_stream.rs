@@ -1,5 +1,3 @@
-//! The watch stream of one client.
-
 use std::collections::{HashMap, VecDeque};
 use std::pin::Pin;
 use std::sync::Arc;
@@ -18,35 +16,34 @@ use super::entry::Entry;
 use super::group::{Next, Notifier, Subscriber, WatchEnd, WatchSpec};
 use super::send_buffer::SendBuffer;
 use super::watcher::{EventSource, Watcher};
+use crate::api::errors;
 use crate::api::grpc::{Body, Frames, refuse};
-use crate::api::status;
 use crate::proto::etcdserverpb::watch_request::RequestUnion;
 use crate::proto::etcdserverpb::{ResponseHeader, WatchCreateRequest, WatchRequest, WatchResponse};
-use crate::proxy::answer;
 use crate::proxy::metadata::Caller;
+use crate::proxy::response;
 use crate::proxy::services::{Call, Shared};
 use crate::transport::{Charge, RequestBody};
 use crate::types::range::UNBOUNDED;
 
-/// Requests of one stream that are checked at the same time.
+/// Maximum requests of one client's watch stream whose permission checks run concurrently.
 const MAX_PENDING: usize = 64;
-/// Memory of a watcher, beside its keys.
+/// Estimated memory of a watcher, excluding its keys.
 const WATCHER_BYTES: usize = 512;
-/// The watch ID that stands for no watcher, or for all of a stream.
+/// The watch ID of responses that concern no single watcher.
 const ALL_WATCHERS: i64 = -1;
-/// What a message may have beyond the largest request, as in etcd.
+/// As in etcd, a response is fragmented above the request size limit plus this overhead.
 const OVERHEAD_BYTES: usize = 512 << 10;
-/// Reasons in etcd's words.
+/// The `cancel_reason` texts that etcd sends for an invalid watch create request.
 const EMPTY_RANGE: &str = "mvcc: watcher range is empty";
 const DUPLICATE_ID: &str = "mvcc: duplicate watch ID provided on the WatchStream";
 
-/// Answers a watch stream.
 pub(in crate::proxy) fn watch(call: Call) -> Response<Body> {
     let caller = call.caller();
     let Call { shared, frames, account, charge, .. } = call;
     let watchers = match account.charge(0) {
         Ok(charge) => charge,
-        Err(full) => return refuse(&status::memory_full(full)),
+        Err(full) => return refuse(&errors::memory_full(full)),
     };
     let stop = shared.stop.clone();
     let client_stream = ClientStream {
@@ -66,31 +63,31 @@ pub(in crate::proxy) fn watch(call: Call) -> Response<Body> {
         watcher_memory: watchers,
         stopped: async move { stop.stopped().await }.boxed(),
     };
-    answer::stream(client_stream, account, charge)
+    response::stream(client_stream, account, charge)
 }
 
 struct ClientStream {
     shared: Arc<Shared>,
     caller: Caller,
-    /// The client's requests. The stream goes on when they end.
+    /// The client's requests; `None` after it has half-closed the stream, which does not end the
+    /// watches.
     frames: Option<Frames<RequestBody>>,
-    /// Requests in the order they came, each with the cluster's permission once that is known.
+    /// Requests in arrival order, each waiting for its permission check.
     pending: FuturesOrdered<BoxFuture<'static, PendingRequest>>,
     watchers: HashMap<i64, Watcher>,
     next_id: i64,
-    /// The range of the last create request.
     last_range: Option<(Bytes, Bytes)>,
     notifier: Arc<Notifier>,
-    /// Watchers whose groups may have new entries.
+    /// The IDs of the watchers whose shared upstream watch may have new responses for them.
     notified: VecDeque<i64>,
-    /// Responses for watchers that are behind their groups.
+    /// Responses for watchers that lag their range's shared watch and so have one of their own.
     catching_up: SelectAll<BoxStream<'static, (i64, Result<WatchResponse, Status>)>>,
-    /// Whether one of these streams was not polled yet.
+    /// Whether a lagging watcher's upstream watch was added to `catching_up` since the last poll.
     has_new_catch_up: bool,
-    /// A progress request is answered with this header, once every watcher has sent all events up to its revision.
+    /// The header for a pending progress response, which is sent once every watcher has delivered
+    /// all events up to its revision.
     progress: Option<ResponseHeader>,
     buffer: SendBuffer,
-    /// Memory of all watchers.
     watcher_memory: Charge,
     stopped: BoxFuture<'static, ()>,
 }
@@ -102,7 +99,7 @@ enum PendingRequest {
 }
 
 impl ClientStream {
-    /// Reads requests, and lets the cluster check whether the client may read their ranges.
+    /// Reads a client's watch requests, and has the cluster check its permission for their ranges.
     fn read_requests(&mut self, context: &mut Context<'_>) -> Result<(), Status> {
         while self.pending.len() < MAX_PENDING
             && let Some(frames) = &mut self.frames
@@ -112,7 +109,7 @@ impl ClientStream {
                 self.frames = None;
                 break;
             };
-            let request = WatchRequest::decode(message?).map_err(|it| status::undecodable(&it))?;
+            let request = WatchRequest::decode(message?).map_err(|it| errors::undecodable(&it))?;
             let permissions = &self.shared.hub.permissions;
             let prepared = match request.request_union {
                 Some(RequestUnion::CreateRequest(mut request)) => {
@@ -122,7 +119,7 @@ impl ClientStream {
                     self.shared.namespace.span(&mut request.key, &mut request.range_end);
                     self.last_range = Some((request.key.clone(), request.range_end.clone()));
                     let permission =
-                        permissions.ask(&self.caller, &request.key, &request.range_end);
+                        permissions.check(&self.caller, &request.key, &request.range_end);
                     permission
                         .map(|permission| PendingRequest::Create(Box::new(request), permission))
                         .boxed()
@@ -131,10 +128,10 @@ impl ClientStream {
                     ready(PendingRequest::Cancel(request.watch_id)).boxed()
                 }
                 Some(RequestUnion::ProgressRequest(_)) => {
-                    // The permission to read any range comes with the present revision.
+                    // Get the current revision for the progress response from a permission check.
                     let Some((key, range_end)) = &self.last_range else { continue };
                     permissions
-                        .ask(&self.caller, key, range_end)
+                        .check(&self.caller, key, range_end)
                         .map(PendingRequest::Progress)
                         .boxed()
                 }
@@ -153,7 +150,7 @@ impl ClientStream {
         let present = match permission {
             Ok(header) => header,
             Err(status) if is_about_the_caller(&status) => {
-                self.refuse(status::as_go_prints(&status));
+                self.refuse(errors::as_go_prints(&status));
                 return Ok(());
             }
             Err(status) => return Err(status),
@@ -178,13 +175,13 @@ impl ClientStream {
             return Ok(());
         }
         let wants_now = request.start_revision <= 0;
-        let most = self.shared.max_request_bytes + OVERHEAD_BYTES;
+        let max_bytes = self.shared.max_request_bytes + OVERHEAD_BYTES;
         let watcher = Watcher {
             id,
             spec: WatchSpec::of(request, &self.caller),
             next: if wants_now { present.revision + 1 } else { request.start_revision },
             progress_notify: request.progress_notify,
-            fragment_bytes: request.fragment.then_some(most),
+            fragment_bytes: request.fragment.then_some(max_bytes),
             source: EventSource::None,
         };
         self.buffer.write(&WatchResponse {
@@ -219,14 +216,15 @@ impl ClientStream {
         });
     }
 
-    /// Subscribes a watcher to its group, unless the log of that begins too late.
+    /// Subscribes a watcher to the shared watch of its range. Returns false if the responses
+    /// retained for that watch start after the watcher's next revision.
     fn join(&mut self, id: i64, present: i64) -> bool {
         let Some(watcher) = self.watchers.get_mut(&id) else { return true };
         let subscriber = Subscriber::new(self.caller.clone(), id, Arc::clone(&self.notifier));
         let subscription = self.shared.hub.join(&watcher.spec, subscriber, watcher.next, present);
         let Some(subscription) = subscription else { return false };
         if self.progress.as_ref().is_some_and(|requested| watcher.next <= requested.revision) {
-            self.shared.hub.ask_progress(&subscription.group);
+            self.shared.hub.request_progress(&subscription.group);
         }
         watcher.source = EventSource::Group(subscription);
         self.notified.push_back(id);
@@ -236,9 +234,9 @@ impl ClientStream {
     /// Gives a watcher a watch of its own at the cluster.
     fn start_catch_up(&mut self, id: i64) {
         let Some(watcher) = self.watchers.get_mut(&id) else { return };
-        let (upstream, places) = (&self.shared.upstream, &self.shared.hub.catch_ups);
+        let (upstream, slots) = (&self.shared.upstream, &self.shared.hub.catch_ups);
         let (received, guard) =
-            watch_from(upstream, places, &self.caller, &watcher.spec, watcher.next);
+            watch_from(upstream, slots, &self.caller, &watcher.spec, watcher.next);
         self.catching_up.push(received.map(move |received| (id, received)).boxed());
         watcher.source = EventSource::CatchUp { _watch: guard };
         self.has_new_catch_up = true;
@@ -255,11 +253,11 @@ impl ClientStream {
         }
     }
 
-    /// Forgets a watcher, and says whether there was one.
+    /// Removes a watcher; returns whether it existed.
     fn remove(&mut self, id: i64) -> bool {
         let Some(Watcher { spec, .. }) = self.watchers.remove(&id) else { return false };
         let cost = cost(&spec.key, &spec.range_end);
-        // Less is never refused.
+        // Releasing the watcher's part of the memory reservation never fails.
         let _ = self.watcher_memory.resize(self.watcher_memory.bytes().saturating_sub(cost));
         true
     }
@@ -273,14 +271,14 @@ impl ClientStream {
                 PendingRequest::Cancel(id) => self.cancel(id),
                 PendingRequest::Progress(permission) => {
                     self.progress = Some(permission?);
-                    self.ask_progress();
+                    self.request_progress();
                 }
             }
         }
         Ok(())
     }
 
-    /// Sends the responses for watchers that are behind, and lets them join their groups.
+    /// Sends lagging watchers their responses, and moves those that caught up to the shared watch.
     fn forward_catch_up(&mut self, context: &mut Context<'_>) -> Result<(), Status> {
         self.has_new_catch_up = false;
         while !self.buffer.is_full()
@@ -302,10 +300,10 @@ impl ClientStream {
         Ok(())
     }
 
-    /// Sends watchers the new entries of their groups' logs.
+    /// Sends each watcher the new responses of the shared upstream watch for its range.
     fn send_group_events(&mut self) -> Result<(), Status> {
         self.notified.extend(self.notifier.take());
-        let mut is_answered = false;
+        let mut got_progress = false;
         while !self.buffer.is_full()
             && let Some(id) = self.notified.pop_front()
         {
@@ -316,8 +314,9 @@ impl ClientStream {
                 Next::Entry(entry) => {
                     watcher.send(&entry, &mut self.buffer);
                     self.notified.push_front(id);
-                    // The member that answered may be behind the one whose revision the client waits for.
-                    is_answered |= entry.is_progress_response;
+                    // The member that sent the progress response may be behind the revision that
+                    // the client waits for, so request progress again.
+                    got_progress |= entry.is_progress_response;
                 }
                 Next::Behind => self.start_catch_up(id),
                 Next::UpToDate => match subscription.subscriber.ending() {
@@ -327,35 +326,36 @@ impl ClientStream {
                         if watcher.next < response.compact_revision {
                             self.end(id, &response);
                         } else {
-                            // The events that this watcher still needs were not compacted.
+                            // The events this watcher needs were not compacted: it can catch up.
                             self.start_catch_up(id);
                         }
                     }
                 },
             }
         }
-        if is_answered {
-            self.ask_progress();
+        if got_progress {
+            self.request_progress();
         }
         Ok(())
     }
 
-    /// Tells a client that the cluster has ended one of its watchers.
+    /// Forwards the cluster's cancellation of a watcher to the client.
     fn end(&mut self, id: i64, response: &WatchResponse) {
         self.remove(id);
         self.buffer.write(&WatchResponse { watch_id: id, created: false, ..response.clone() });
     }
 
-    fn ask_progress(&self) {
+    fn request_progress(&self) {
         let Some(requested) = &self.progress else { return };
         for watcher in self.watchers.values().filter(|watcher| watcher.next <= requested.revision) {
             if let EventSource::Group(subscription) = &watcher.source {
-                self.shared.hub.ask_progress(&subscription.group);
+                self.shared.hub.request_progress(&subscription.group);
             }
         }
     }
 
-    /// Answers a progress request once every watcher has sent all events up to its revision.
+    /// Sends the pending progress response once every watcher has delivered all events up to its
+    /// revision.
     fn send_progress(&mut self) {
         let Some(requested) = &self.progress else { return };
         if self.watchers.values().all(|watcher| watcher.next > requested.revision) {
@@ -369,12 +369,11 @@ impl ClientStream {
     }
 }
 
-/// Memory of a watcher.
 fn cost(key: &Bytes, range_end: &Bytes) -> usize {
     WATCHER_BYTES + key.len() + range_end.len()
 }
 
-/// Whether the cluster refuses this client, and not the proxy.
+/// Whether the error concerns this client's request or credentials, not the proxy's connection.
 fn is_about_the_caller(status: &Status) -> bool {
     matches!(
         status.code(),
@@ -392,11 +391,11 @@ impl Stream for ClientStream {
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Bytes, Status>>> {
-        if let Some(piece) = self.buffer.take() {
-            return Poll::Ready(Some(Ok(piece)));
+        if let Some(chunk) = self.buffer.take() {
+            return Poll::Ready(Some(Ok(chunk)));
         }
         if self.stopped.poll_unpin(context).is_ready() {
-            return Poll::Ready(Some(Err(status::stopped())));
+            return Poll::Ready(Some(Err(errors::stopped())));
         }
         self.notifier.stream.register(context.waker());
         loop {
@@ -408,8 +407,8 @@ impl Stream for ClientStream {
             self.send_progress();
             let has_more = self.has_new_catch_up || (was_full && self.pending.len() < MAX_PENDING);
             match self.buffer.take() {
-                Some(piece) => return Poll::Ready(Some(Ok(piece))),
-                // Otherwise there is more to do, for which no waker is called.
+                Some(chunk) => return Poll::Ready(Some(Ok(chunk))),
+                // Return `Pending` only if no watcher has work left: nothing would wake us for it.
                 None if self.notified.is_empty() && !has_more => return Poll::Pending,
                 None => {}
             }

@@ -1,4 +1,4 @@
-//! A response of the cluster about a range, encoded once for all its watchers.
+//! An upstream watch response, encoded once for all watchers that share the watch.
 
 use bytes::Bytes;
 use prost::Message;
@@ -7,32 +7,32 @@ use prost::encoding::{encoded_len_varint, key_len};
 use crate::proto::etcdserverpb::WatchResponse;
 use crate::proto::mvccpb::Event;
 
-/// Number of the field with the events.
+/// The protobuf field number of `WatchResponse.events`.
 const EVENTS: u32 = 11;
 
-/// Events, or the progress notification that there are none up to a revision.
+/// A batch of events, or a progress notification.
 #[derive(Debug)]
 pub(in crate::proxy) struct Entry {
-    /// The revisions of its first and of its last event. A progress notification has one.
+    /// The revisions of the first and the last event. For a progress notification both are its
+    /// header's revision.
     pub(super) first: i64,
     pub(super) last: i64,
-    /// Whether there are events.
     pub(super) has_events: bool,
-    /// Whether this answers a progress request. Clients that made one get a response of their own.
+    /// Whether this watch response answers a progress request. It is not forwarded: a client that
+    /// sent one gets its own response.
     pub(super) is_progress_response: bool,
-    /// The response without the number of a watcher.
+    /// The encoded watch response without its `watch_id` field.
     pub(super) encoded: Bytes,
-    /// Where its events begin, and the end.
+    /// The offset of each event in `encoded`, followed by the total length.
     starts: Vec<usize>,
 }
 
-/// The revision of an event.
 pub(super) fn revision(event: &Event) -> i64 {
     event.kv.as_ref().map_or(0, |kv| kv.mod_revision)
 }
 
 impl Entry {
-    /// The response of a watcher; `None` if it has neither events nor a revision.
+    /// Encodes an upstream response; `None` if it has neither events nor a revision.
     pub(super) fn of(mut response: WatchResponse) -> Option<Self> {
         let is_progress_response = response.watch_id < 0;
         response.watch_id = 0;
@@ -59,35 +59,36 @@ impl Entry {
         Some(Self { first, last, has_events, is_progress_response, encoded, starts })
     }
 
-    /// The same without what is older than a revision; `None` if nothing is left.
+    /// A copy without the events before `revision`; `None` if no event is left.
     pub(super) fn from(&self, revision: i64) -> Option<Self> {
         let mut response = WatchResponse::decode(self.encoded.clone()).ok()?;
         response.events.retain(|event| self::revision(event) >= revision);
         (!response.events.is_empty()).then(|| Self::of(response))?
     }
 
-    /// What it takes in memory.
+    /// The bytes of memory that this encoded watch response takes.
     pub(super) fn bytes(&self) -> usize {
         size_of::<Self>() + self.encoded.len() + self.starts.len() * size_of::<usize>()
     }
 
-    /// Cut into responses of at most `limit` bytes, of at least one event each: the header, and its events.
-    pub(super) fn pieces(&self, limit: usize) -> Vec<[Bytes; 2]> {
+    /// Splits the response into fragments of at most `limit` bytes but at least one event, each as
+    /// encoded header and encoded events.
+    pub(super) fn fragments(&self, limit: usize) -> Vec<[Bytes; 2]> {
         let [head, .., end] = &*self.starts else {
             return vec![[self.encoded.clone(), Bytes::new()]];
         };
-        let (header, mut from, mut pieces) = (self.encoded.slice(..*head), *head, Vec::new());
+        let (header, mut from, mut fragments) = (self.encoded.slice(..*head), *head, Vec::new());
         for pair in self.starts.windows(2) {
             if let [start, next] = pair
                 && head + next - from > limit
                 && *start > from
             {
-                pieces.push([header.clone(), self.encoded.slice(from..*start)]);
+                fragments.push([header.clone(), self.encoded.slice(from..*start)]);
                 from = *start;
             }
         }
-        pieces.push([header, self.encoded.slice(from..*end)]);
-        pieces
+        fragments.push([header, self.encoded.slice(from..*end)]);
+        fragments
     }
 }
 
@@ -123,12 +124,13 @@ mod tests {
     fn events_are_cut_between_two_of_them() {
         let whole = entry(1..=5);
         assert_eq!((whole.first, whole.last), (1, 5));
-        let cut = |limit| whole.pieces(limit).iter().map(|piece| read(piece)).collect::<Vec<_>>();
+        let cut =
+            |limit| whole.fragments(limit).iter().map(|chunk| read(chunk)).collect::<Vec<_>>();
         assert_eq!(cut(1), [[1], [2], [3], [4], [5]]);
         assert_eq!(cut(150), [vec![1, 2], vec![3, 4], vec![5]]);
         assert_eq!(cut(10_000), [[1, 2, 3, 4, 5]]);
         assert_eq!(
-            entry([]).pieces(1).iter().map(|piece| read(piece)).collect::<Vec<_>>(),
+            entry([]).fragments(1).iter().map(|chunk| read(chunk)).collect::<Vec<_>>(),
             [[0; 0]]
         );
     }

@@ -1,5 +1,6 @@
-//! All watchers of the same range: one watch at the cluster, and a short log of its responses. Each watcher reads the
-//! log at a pace of its own. One that falls behind its beginning catches up by a watch of its own and joins again.
+//! A group is all watchers of the same range: one upstream watch, and a short log of its responses.
+//! Each watcher reads the log at its own pace. One that falls behind the start of the log catches
+//! up with an upstream watch of its own, then rejoins.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -16,18 +17,19 @@ use crate::proto::etcdserverpb::watch_create_request::FilterType;
 use crate::proto::etcdserverpb::{WatchCreateRequest, WatchResponse};
 use crate::proxy::metadata::Caller;
 
-/// What one log keeps for late and for slow watchers, and all logs together.
-const KEPT_BYTES: usize = 1 << 20;
-const KEPT_BYTES_IN_ALL: usize = 256 << 20;
-const KEPT_ENTRIES: usize = 4_096;
+/// Limits on the responses retained for late and slow watchers: per shared watch, and for all of
+/// them together.
+const MAX_LOG_BYTES: usize = 1 << 20;
+const MAX_TOTAL_LOG_BYTES: usize = 256 << 20;
+const MAX_LOG_ENTRIES: usize = 4_096;
 
-/// What is watched, with the keys of the cluster.
+/// What must be equal for watchers to share an upstream watch. Keys include the namespace prefix.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct WatchSpec {
     pub(super) key: Bytes,
     pub(super) range_end: Bytes,
     prev_kv: bool,
-    /// Whether puts and deletions are left out.
+    /// Whether the watch has the `NOPUT` filter, and whether it has `NODELETE`.
     left_out: [bool; 2],
     /// Whether the watch ends when there is no leader.
     needs_leader: bool,
@@ -46,7 +48,6 @@ impl WatchSpec {
         }
     }
 
-    /// The request for it, from a revision on.
     pub(super) fn request(&self, watch_id: i64, start_revision: i64) -> WatchCreateRequest {
         let filters = [FilterType::Noput, FilterType::Nodelete].into_iter().zip(self.left_out);
         WatchCreateRequest {
@@ -62,7 +63,7 @@ impl WatchSpec {
     }
 }
 
-/// Wakes the stream of a client, and says for which of its watchers.
+/// Wakes a client's watch stream and records which of its watchers have new responses.
 #[derive(Debug, Default)]
 pub(super) struct Notifier {
     notified: Mutex<Vec<i64>>,
@@ -75,22 +76,23 @@ impl Notifier {
     }
 }
 
-/// Why a watch at the cluster has ended.
+/// Why an upstream watch ended.
 #[derive(Clone, Debug)]
 pub(super) enum WatchEnd {
-    /// What comes next was compacted.
+    /// The next revision of the watch has been compacted.
     Compacted(Box<WatchResponse>),
-    /// The client's whole stream ends. When the client opens another one, the cluster's answer to that tells why.
+    /// The client's whole stream ends with this status. When it reconnects, the new permission
+    /// check reports the cause.
     Stream(Status),
 }
 
-/// One watcher of a client in its group.
+/// One client watcher's subscription to a shared upstream watch.
 #[derive(Debug)]
 pub(super) struct Subscriber {
     pub(super) caller: Caller,
     watcher: i64,
     notifier: Arc<Notifier>,
-    /// Whether the client's stream was notified and has not read the log since.
+    /// Whether the client's stream was notified of new watch responses and has not read them yet.
     notified: AtomicBool,
     ending: Mutex<Option<WatchEnd>>,
 }
@@ -106,7 +108,8 @@ impl Subscriber {
         }
     }
 
-    /// Says that there is news for it. Returns the waker of its stream, unless somebody else has that.
+    /// Marks this watcher as having new responses. Returns its stream's waker, unless a wake-up is
+    /// already pending.
     fn notify(&self) -> Option<Waker> {
         if self.notified.swap(true, Ordering::AcqRel) {
             return None;
@@ -115,7 +118,7 @@ impl Subscriber {
         self.notifier.stream.take()
     }
 
-    /// The client's stream reads the log, and is notified of entries after that.
+    /// Re-arms the watcher's wake-up. Call this before reading the buffered watch responses.
     pub(super) fn acknowledge(&self) {
         self.notified.store(false, Ordering::Release);
     }
@@ -130,18 +133,16 @@ impl Subscriber {
     }
 }
 
-/// What the next look at the log brings.
+/// The result of reading a shared watch's buffered responses at one watcher's position.
 pub(super) enum Next {
     Entry(Arc<Entry>),
-    /// Nothing new.
     UpToDate,
-    /// What comes next is gone.
+    /// The next response that the watcher needs has been evicted from the buffer.
     Behind,
 }
 
 #[derive(Debug)]
 pub(super) struct Group {
-    /// The ID of its watch at the cluster.
     pub(super) id: i64,
     pub(super) spec: WatchSpec,
     log: Mutex<Log>,
@@ -152,30 +153,30 @@ pub(super) struct Group {
 #[derive(Debug)]
 struct Log {
     entries: VecDeque<Arc<Entry>>,
-    /// The number of the first entry.
+    /// The sequence number of the oldest buffered watch response.
     first: u64,
-    /// From this revision on nothing is missing.
+    /// The buffered watch responses hold every event from this revision on.
     since: i64,
-    /// Up to this revision all events are in the log, or were.
+    /// Every event of the watched range up to this revision has been received and buffered.
     complete: i64,
     bytes: usize,
 }
 
 impl Group {
-    /// One whose log begins at a revision.
+    /// Creates a group of watchers of one range, whose shared events start at revision `since`.
     pub(super) fn new(id: i64, spec: WatchSpec, since: i64, total_bytes: Arc<AtomicUsize>) -> Self {
         let entries = VecDeque::new();
         let log = Log { entries, first: 0, since, complete: since - 1, bytes: 0 };
         Self { id, spec, log: Mutex::new(log), subscribers: Mutex::default(), total_bytes }
     }
 
-    /// The revision from which the cluster has to go on.
+    /// The revision at which the upstream watch resumes after a reconnect.
     pub(super) fn next_revision(&self) -> i64 {
         self.log.lock().complete + 1
     }
 
-    /// Adds a watcher that wants all events from revision `next` on, and returns where in the log it begins.
-    /// `None` if that is too far back.
+    /// Adds a watcher that needs all events from revision `next` on, and returns its position in
+    /// the buffered responses; `None` if they start later.
     pub(super) fn subscribe(&self, subscriber: &Arc<Subscriber>, next: i64) -> Option<u64> {
         let mut subscribers = self.subscribers.lock();
         let log = self.log.lock();
@@ -194,7 +195,7 @@ impl Group {
         subscribers.is_empty()
     }
 
-    /// The watchers whose watch has not ended.
+    /// The subscribers of this shared upstream watch whose own watch has not ended.
     pub(super) fn subscribers(&self) -> Vec<Arc<Subscriber>> {
         self.subscribers
             .lock()
@@ -219,7 +220,7 @@ impl Group {
     /// Adds a response of the cluster, and returns how many watchers are notified.
     pub(super) fn publish(&self, entry: Entry) -> usize {
         let mut log = self.log.lock();
-        // After a new connection the cluster may repeat itself.
+        // After a reconnect the cluster may resend events.
         if entry.has_events && entry.last <= log.complete {
             return 0;
         }
@@ -228,17 +229,18 @@ impl Group {
         log.bytes += bytes;
         let total_bytes = self.total_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes;
         log.entries.push_back(Arc::new(entry));
-        let is_much = |log: &Log| {
-            log.bytes > KEPT_BYTES
-                || log.entries.len() > KEPT_ENTRIES
-                || total_bytes > KEPT_BYTES_IN_ALL
+        let is_over_limit = |log: &Log| {
+            log.bytes > MAX_LOG_BYTES
+                || log.entries.len() > MAX_LOG_ENTRIES
+                || total_bytes > MAX_TOTAL_LOG_BYTES
         };
-        while log.entries.len() > 1 && is_much(&log) {
+        while log.entries.len() > 1 && is_over_limit(&log) {
             self.forget_first(&mut log);
         }
         drop(log);
         let subscribers = self.subscribers.lock();
-        // Afterwards, so that each stream and connection sends for all its watchers at once.
+        // Wake only after marking all subscribers, so that each stream sends for all its watchers
+        // in one batch.
         let streams: Vec<Waker> = subscribers.values().filter_map(|it| it.notify()).collect();
         streams.into_iter().for_each(Waker::wake);
         subscribers.len()

@@ -1,4 +1,4 @@
-//! All groups, and the upstream streams that watch for them.
+//! The registry of the watches that clients share, and of the upstream streams that feed them.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use super::catch_up::MAX_CATCH_UPS;
 use super::group::{Group, Subscriber, WatchEnd, WatchSpec};
 use super::permission_check::PermissionChecker;
-use super::places::Places;
+use super::slots::Slots;
 use super::upstream_stream::{StreamCommand, UpstreamStream, WatchStream};
 use crate::proto::etcdserverpb::ResponseHeader;
 use crate::proxy::metadata::Caller;
@@ -19,19 +19,19 @@ use crate::proxy::upstream::Upstream;
 use crate::tasks::{Stage, Supervisor};
 use crate::telemetry::metrics::{IntCounter, IntGauge, Registry};
 
-/// Revisions that a group may begin in the past. More would hold up watchers that only want new events.
-const NEAR: i64 = 10_000;
+/// How many revisions in the past a new shared watch may start. More would delay watchers that only
+/// want new events.
+const MAX_START_LAG: i64 = 10_000;
 
-/// The watches of all clients.
 pub(in crate::proxy) struct Hub {
     pub(super) upstream: Arc<Upstream>,
     pub(super) permissions: Arc<PermissionChecker>,
     pub(super) namespace: Namespace,
-    /// The watches of those that are behind their groups.
-    pub(super) catch_ups: Arc<Places<WatchStream>>,
+    /// Limits the concurrent upstream watches that lagging watchers get to catch up.
+    pub(super) catch_ups: Arc<Slots<WatchStream>>,
     supervisor: Supervisor,
     state: Mutex<State>,
-    /// What the logs of all groups hold.
+    /// Bytes of responses buffered for all shared watches together.
     total_bytes: Arc<AtomicUsize>,
     watchers: IntGauge,
     pub(super) events: IntCounter,
@@ -42,28 +42,28 @@ struct State {
     groups: HashMap<WatchSpec, WatchedGroup>,
     last_group: i64,
     streams: HashMap<Caller, OpenStream>,
-    /// The last one seen.
+    /// The newest response header received from the cluster.
     header: ResponseHeader,
 }
 
-/// A group, and the caller on whose upstream stream it is watched.
+/// A shared watch, and the client credentials with which it is opened at the cluster.
 struct WatchedGroup {
     group: Arc<Group>,
     caller: Caller,
 }
 
-/// An upstream stream, and how many groups it serves.
+/// A watch stream to the cluster, and how many shared watches it carries.
 struct OpenStream {
     commands: UnboundedSender<StreamCommand>,
     groups: usize,
 }
 
-/// A watcher in its group, which it leaves when this is dropped.
+/// A watcher's subscription to a shared upstream watch; dropping it unsubscribes.
 pub(super) struct Subscription {
     hub: Arc<Hub>,
     pub(super) group: Arc<Group>,
     pub(super) subscriber: Arc<Subscriber>,
-    /// The next entry of the log.
+    /// This watcher's position in the buffered responses of the shared watch.
     pub(super) at: u64,
 }
 
@@ -78,7 +78,7 @@ impl Hub {
             upstream: Arc::clone(upstream),
             permissions: PermissionChecker::new(Arc::clone(upstream)),
             namespace,
-            catch_ups: Places::new(MAX_CATCH_UPS),
+            catch_ups: Slots::new(MAX_CATCH_UPS),
             supervisor,
             state: Mutex::default(),
             total_bytes: Arc::default(),
@@ -88,13 +88,13 @@ impl Hub {
             ),
             events: registry.counter(
                 "etcd_grpc_proxy_events_coalescing_total",
-                "Events told to watchers beyond the one that the cluster told them to.",
+                "Events sent to additional watchers of a shared watch.",
             ),
         })
     }
 
-    /// Subscribes a watcher that wants all events from revision `next` on; `None` if that is too far back. The
-    /// cluster has reached `present`.
+    /// Subscribes a watcher that needs all events from revision `next` on; `None` if it must catch
+    /// up first. `present` is the cluster's current revision.
     pub(super) fn join(
         self: &Arc<Self>,
         spec: &WatchSpec,
@@ -106,9 +106,10 @@ impl Hub {
         let mut state = self.state.lock();
         let group = match state.groups.get(spec) {
             Some(watched) => Arc::clone(&watched.group),
-            None if present - next > NEAR => return None,
+            None if present - next > MAX_START_LAG => return None,
             None => {
-                // A watcher that begins in the future does not delay the others.
+                // Start a shared watch at the cluster's next revision at the latest, so that others
+                // can join it even if its first watcher wants a future revision.
                 let since = next.min(present + 1);
                 state.last_group += 1;
                 let (id, total_bytes) = (state.last_group, Arc::clone(&self.total_bytes));
@@ -125,7 +126,7 @@ impl Hub {
         Some(Subscription { hub: Arc::clone(self), group, subscriber, at })
     }
 
-    /// Lets the upstream stream of a caller watch for a group.
+    /// Opens a shared watch on the upstream stream of `caller`, starting that stream if needed.
     fn watch(self: &Arc<Self>, state: &mut State, caller: &Caller, group: &Arc<Group>) {
         let stream = state.streams.entry(caller.clone()).or_insert_with(|| {
             let (commands, receiver) = unbounded_channel();
@@ -143,12 +144,11 @@ impl Hub {
             OpenStream { commands, groups: 0 }
         });
         stream.groups += 1;
-        // The stream takes commands for as long as the server runs.
+        // The send fails only when the proxy is shutting down.
         let _ = stream.commands.send(StreamCommand::Open(Arc::clone(group)));
     }
 
-    /// Makes a progress request for a group.
-    pub(super) fn ask_progress(&self, group: &Group) {
+    pub(super) fn request_progress(&self, group: &Group) {
         let state = self.state.lock();
         let stream = state.groups.get(&group.spec).and_then(|it| state.streams.get(&it.caller));
         if let Some(stream) = stream {
@@ -156,7 +156,8 @@ impl Hub {
         }
     }
 
-    /// The cluster has ended the watch of a group for one caller. Other callers in the group keep it.
+    /// Handles the end of a shared upstream watch, which ran with the token of `caller`.
+    /// Subscribers with other tokens continue on a new watch.
     pub(super) fn watch_ended(
         self: &Arc<Self>,
         group: &Arc<Group>,
@@ -164,13 +165,13 @@ impl Hub {
         ending: &WatchEnd,
     ) {
         let mut state = self.state.lock();
-        // A refusal concerns one caller; what was compacted is gone for all.
+        // A refusal ends only the watchers with the refused credentials; a compaction ends all.
         let for_all = matches!(ending, WatchEnd::Compacted(_));
         let (ended, others): (Vec<_>, Vec<_>) = group
             .subscribers()
             .into_iter()
             .partition(|subscriber| for_all || subscriber.caller == *caller);
-        // Unless all watchers have left meanwhile.
+        // The shared watch is no longer registered if all its watchers have left meanwhile.
         let is_watched = |it: &WatchedGroup| Arc::ptr_eq(&it.group, group) && it.caller == *caller;
         if state.groups.get(&group.spec).is_some_and(is_watched) {
             Self::release_stream(&mut state, caller);
@@ -209,7 +210,7 @@ impl Hub {
         }
     }
 
-    /// The last header seen, for answers that the cluster had no part in.
+    /// The cluster's newest response header, for watch responses that the proxy generates itself.
     pub(super) fn header(&self) -> ResponseHeader {
         self.state.lock().header
     }

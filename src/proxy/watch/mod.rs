@@ -1,12 +1,12 @@
-//! Watches: as many clients as there are watch a range, and the cluster has one watcher for them.
+//! Watch coalescing: any number of client watchers of one range cost the cluster one watcher.
 //!
-//! A [client's stream](client_stream) lets the cluster check each create request ([`permission_check`]): the answer
-//! says whether this client may read the range, and which revision is the present one. The watcher then subscribes to
-//! the [group of all watchers](group) of the same range. A group has one watch at the cluster, on an
-//! [upstream stream](upstream_stream) that it shares with other groups, and a short log of encoded responses. Every
-//! watcher reads the log at the pace of its client. One that begins in the past, or falls behind the beginning of the
-//! log, [catches up](catch_up) by a watch of its own, once there is a [place](places) for it, and joins the
-//! group again.
+//! A [client's stream](client_stream) has the cluster check each create request
+//! ([`permission_check`]), which also yields the current revision. The watcher then subscribes to
+//! the [group](group) for its range. A group has one watch on an [upstream stream](upstream_stream)
+//! that it shares with other groups, and a short log of encoded responses. Every watcher reads the
+//! log at the pace of its client. One that starts in the past, or falls behind the start of the
+//! log, waits for a [slot](slots), [catches up](catch_up) with a watch of its own, and rejoins the
+//! group.
 
 mod catch_up;
 mod client_stream;
@@ -14,8 +14,8 @@ mod entry;
 mod group;
 mod hub;
 mod permission_check;
-mod places;
 mod send_buffer;
+mod slots;
 mod upstream_stream;
 mod watcher;
 
@@ -30,7 +30,7 @@ use self::catch_up::{AbortOnDrop, watch_from};
 pub(super) use self::client_stream::watch;
 use self::group::WatchSpec;
 pub(super) use self::hub::Hub;
-use self::places::Places;
+use self::slots::Slots;
 use super::metadata::Caller;
 use super::upstream::Upstream;
 use crate::proto::etcdserverpb::{WatchCreateRequest, WatchResponse};
@@ -44,8 +44,9 @@ pub(super) fn changes(
 ) -> (BoxStream<'static, Result<WatchResponse, Status>>, AbortOnDrop) {
     let request = WatchCreateRequest { key, range_end, ..WatchCreateRequest::default() };
     let caller = Caller::default();
-    // It lasts, and is always read: it competes with no client's watcher.
-    let own = Places::new(1);
+    // The proxy's own watch is permanent and always read, so exempt it from the limit on clients'
+    // catch-up watches.
+    let own = Slots::new(1);
     let (received, guard) =
         watch_from(upstream, &own, &caller, &WatchSpec::of(&request, &caller), next);
     (received.boxed(), guard)

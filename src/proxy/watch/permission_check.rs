@@ -1,4 +1,4 @@
-//! Asks the cluster whether a client may read a range, and which revision is the present one.
+//! Has the cluster check whether a client may read a range, which also yields the current revision.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -11,32 +11,33 @@ use prost::Message;
 use tokio::sync::Semaphore;
 use tonic::Status;
 
-use crate::api::status;
+use crate::api::errors;
 use crate::proto::etcdserverpb::request_op::Request;
 use crate::proto::etcdserverpb::{
     RangeRequest, RequestOp, ResponseHeader, TxnRequest, TxnResponse,
 };
-use crate::proxy::answer;
 use crate::proxy::metadata::Caller;
-use crate::proxy::services::{ask, message_of};
-use crate::proxy::upstream::Upstream;
+use crate::proxy::response;
+use crate::proxy::services::message_of;
+use crate::proxy::upstream::{Upstream, send_message};
 use crate::types::method::Method;
 use crate::types::range::UNBOUNDED;
 
-/// Checks under way. While there are so many, equal checks that wait share an answer.
+/// Maximum permission checks in flight. Identical ones that wait for a permit share one request.
 const MAX_CONCURRENT: usize = 16;
-/// The answer to a check has no keys.
-const MAX_ANSWER_BYTES: usize = 64 << 10;
+/// Size limit of the response to a permission check, which contains no keys.
+const MAX_RESPONSE_BYTES: usize = 64 << 10;
 
 type CheckKey = (Caller, Bytes, Bytes);
-/// The header of the cluster's answer, which is from after the call, or the refusal.
+/// A pending permission check. Resolves to the header of a response requested after the check was
+/// created, or to the cluster's error.
 pub(super) type PermissionCheck = Shared<BoxFuture<'static, Result<ResponseHeader, Status>>>;
 type Waiting = WeakShared<BoxFuture<'static, Result<ResponseHeader, Status>>>;
 
 pub(super) struct PermissionChecker {
     upstream: Arc<Upstream>,
     permits: Arc<Semaphore>,
-    /// Checks that were not sent yet.
+    /// The permission checks that were not sent to the cluster yet.
     waiting: Mutex<HashMap<CheckKey, Waiting>>,
 }
 
@@ -46,7 +47,7 @@ impl PermissionChecker {
         Arc::new(Self { upstream, permits, waiting: Mutex::default() })
     }
 
-    pub(super) fn ask(
+    pub(super) fn check(
         self: &Arc<Self>,
         caller: &Caller,
         key: &Bytes,
@@ -57,15 +58,15 @@ impl PermissionChecker {
         if let Some(check) = waiting.get(&check_key).and_then(WeakShared::upgrade) {
             return check;
         }
-        let (checker, asked) = (Arc::clone(self), check_key.clone());
+        let (checker, own_key) = (Arc::clone(self), check_key.clone());
         let check = async move {
-            // The semaphore is never closed.
+            // Acquiring a permit cannot fail, since the semaphore is never closed.
             let _permit = checker.permits.acquire().await;
-            checker.waiting.lock().remove(&asked);
-            checker.send(&asked).await
+            checker.waiting.lock().remove(&own_key);
+            checker.send(&own_key).await
         };
         let check = check.boxed().shared();
-        // Removes checks whose clients have gone, each time the map would have to grow.
+        // Removes permission checks whose clients have gone, each time the map would have to grow.
         if waiting.len() == waiting.capacity() {
             waiting.retain(|_, check| check.upgrade().is_some());
         }
@@ -75,8 +76,8 @@ impl PermissionChecker {
         check
     }
 
-    /// A transaction that reads the range only if it fails, which it cannot: the cluster checks the
-    /// permission all the same, and reads nothing.
+    /// Sends a transaction without comparisons whose failure branch reads the range. The cluster
+    /// checks permissions for both branches, but reads nothing.
     async fn send(&self, (caller, key, range_end): &CheckKey) -> Result<ResponseHeader, Status> {
         let key = if key.is_empty() { Bytes::from_static(UNBOUNDED) } else { key.clone() };
         let (range_end, serializable) = (range_end.clone(), true);
@@ -84,10 +85,11 @@ impl PermissionChecker {
         let never = RequestOp { request: Some(Request::RequestRange(range)) };
         let txn = TxnRequest { failure: vec![never], ..TxnRequest::default() };
         let client = self.upstream.client();
-        let received = ask(&client, Method::Txn, caller.metadata(), &txn.encode_to_vec()).await?;
-        let received = answer::whole(received, MAX_ANSWER_BYTES).await?;
+        let received =
+            send_message(&client, Method::Txn, caller.metadata(), &txn.encode_to_vec()).await?;
+        let received = response::read_unary(received, MAX_RESPONSE_BYTES).await?;
         let received = TxnResponse::decode(message_of(&received))
-            .map_err(|error| status::undecodable(&error))?;
+            .map_err(|error| errors::undecodable(&error))?;
         Ok(received.header.unwrap_or_default())
     }
 }

@@ -1,4 +1,5 @@
-//! Responses on their way to a client: small ones gathered, large ones as they are.
+//! Watch responses waiting to be sent to a client. Small ones are copied together; large ones are
+//! shared without a copy.
 
 use std::collections::VecDeque;
 
@@ -9,15 +10,14 @@ use prost::encoding::int64;
 use super::entry::Entry;
 use crate::proto::etcdserverpb::WatchResponse;
 
-/// From this length on the memory of a part is shared and not copied.
+/// Parts of a watch response with at least this many bytes are shared instead of copied.
 const LARGE: usize = 4 << 10;
-/// Bytes that are sent together.
+/// The send buffer of a client's watch stream counts as full at this many bytes.
 const GATHERED: usize = 32 << 10;
-/// The field `watch_id`, and `fragment` when it is set.
+/// The protobuf field number of `watch_id`, and the encoding of `fragment: true`.
 const WATCH_ID: u32 = 2;
 const IS_FRAGMENT: &[u8] = &[7 << 3, 1];
 
-/// What was written and not sent.
 #[derive(Default)]
 pub(super) struct SendBuffer {
     ready: VecDeque<Bytes>,
@@ -26,35 +26,34 @@ pub(super) struct SendBuffer {
 }
 
 impl SendBuffer {
-    /// Whether more should wait until some of it was sent.
+    /// Whether to add no more watch responses until some buffered bytes have been sent.
     pub(super) fn is_full(&self) -> bool {
         self.bytes >= GATHERED
     }
 
-    /// The next bytes to send.
     pub(super) fn take(&mut self) -> Option<Bytes> {
-        let piece = match self.ready.pop_front() {
-            Some(piece) => piece,
+        let chunk = match self.ready.pop_front() {
+            Some(chunk) => chunk,
             None if self.gathered.is_empty() => return None,
             None => self.gathered.split().freeze(),
         };
-        self.bytes -= piece.len();
-        Some(piece)
+        self.bytes -= chunk.len();
+        Some(chunk)
     }
 
-    /// A response of the proxy's own.
+    /// Appends a response that the proxy generated itself.
     pub(super) fn write(&mut self, response: &WatchResponse) {
         self.write_parts(0, &[&response.encode_to_vec().into()]);
     }
 
-    /// An entry for one watcher, in pieces of at most `limit` bytes if there is a limit.
+    /// Appends a watch response for one watcher, in fragments of at most `limit` bytes if given.
     pub(super) fn write_entry(&mut self, entry: &Entry, watcher: i64, limit: Option<usize>) {
         match limit.filter(|limit| entry.encoded.len() > *limit) {
             None => self.write_parts(watcher, &[&entry.encoded]),
             Some(limit) => {
-                let pieces = entry.pieces(limit);
-                let last = pieces.len() - 1;
-                for (number, [header, events]) in pieces.iter().enumerate() {
+                let fragments = entry.fragments(limit);
+                let last = fragments.len() - 1;
+                for (number, [header, events]) in fragments.iter().enumerate() {
                     let mark = if number < last { IS_FRAGMENT } else { &[] };
                     self.write_parts(watcher, &[header, events, &Bytes::from_static(mark)]);
                 }
@@ -62,13 +61,14 @@ impl SendBuffer {
         }
     }
 
-    /// One message: the ID of a watcher unless that is zero, and parts that follow each other.
+    /// Appends one gRPC message: the `watch_id` field (omitted if zero), followed by the encoded
+    /// parts.
     fn write_parts(&mut self, watcher: i64, parts: &[&Bytes]) {
         let id_length = if watcher == 0 { 0 } else { int64::encoded_len(WATCH_ID, &watcher) };
         let length = id_length + parts.iter().map(|part| part.len()).sum::<usize>();
         self.bytes += 5 + length;
         self.gathered.put_u8(0);
-        // What came from the cluster had such a length as well.
+        // The message length fits a `u32`, since the response arrived with a 32-bit length.
         self.gathered.put_u32(u32::try_from(length).unwrap_or(u32::MAX));
         if watcher != 0 {
             int64::encode(WATCH_ID, &watcher, &mut self.gathered);
@@ -101,8 +101,8 @@ mod tests {
             buffer.write_entry(&entry, watcher, None);
         }
         let mut sent = Vec::new();
-        while let Some(piece) = buffer.take() {
-            sent.extend_from_slice(&piece);
+        while let Some(chunk) = buffer.take() {
+            sent.extend_from_slice(&chunk);
         }
         assert_eq!(buffer.bytes, 0);
         let mut rest = &*sent;

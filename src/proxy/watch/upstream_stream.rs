@@ -1,5 +1,5 @@
-//! One watch stream to the cluster, for all groups that are watched in the name of one caller. When it breaks it is
-//! opened again, and the groups go on where they were.
+//! One watch stream to the cluster, for all coalesced watches that use one caller's token. If it
+//! breaks it is reopened, and each watch resumes at its next revision.
 
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::{Arc, Weak};
@@ -23,18 +23,18 @@ use crate::proxy::metadata::Caller;
 use crate::proxy::upstream::{self, Upstream};
 use crate::tasks::Stop;
 
-/// Pauses before the stream is opened again.
-const FIRST_PAUSE: Duration = Duration::from_millis(50);
-const LONGEST_PAUSE: Duration = Duration::from_secs(1);
-/// The time to answer a progress request. A member does not answer while one of the watches catches up.
+/// Backoff before a broken watch stream to the cluster is reopened.
+const MIN_BACKOFF: Duration = Duration::from_millis(50);
+const MAX_BACKOFF: Duration = Duration::from_secs(1);
+/// A progress request is repeated after this time: a member ignores it while one of the stream's
+/// watches is catching up.
 const PROGRESS_PAUSE: Duration = Duration::from_millis(100);
 
-/// What the hub wants of an upstream stream.
 pub(super) enum StreamCommand {
     Open(Arc<Group>),
-    /// Ends the watch of the group with this ID.
+    /// Cancels the shared upstream watch with this ID.
     Close(i64),
-    /// Finds out up to which revision the group with this ID has all events.
+    /// Requests progress: up to which revision the shared watch with this ID has all events.
     Progress(i64),
 }
 
@@ -42,42 +42,43 @@ pub(super) struct UpstreamStream {
     hub: Weak<Hub>,
     upstream: Arc<Upstream>,
     caller: Caller,
-    /// By the IDs of the groups.
+    /// The shared watches on this upstream stream, by watch ID.
     watches: HashMap<i64, UpstreamWatch>,
     /// Watches that the cluster has not created yet, in the order of their requests.
     unconfirmed: VecDeque<i64>,
     progress: Progress,
 }
 
-/// A group, and what the present stream knows about its watch.
+/// A watch that clients share, and its state on the current stream to the cluster.
 struct UpstreamWatch {
     group: Arc<Group>,
-    /// Progress requests that were sent before the create request.
-    asked_before: u64,
-    /// The revision of the cluster when it created the watch; the highest until then.
+    /// How many progress requests were sent before this watch's create request.
+    requests_before: u64,
+    /// The cluster's revision when it created the watch; `i64::MAX` until then.
     created_at: i64,
 }
 
-/// Progress requests on the present stream.
+/// Counts the progress requests and responses on the current watch stream to the cluster.
 #[derive(Default)]
 struct Progress {
-    asked: u64,
-    answered: u64,
-    /// The groups that wait for an answer.
+    requests: u64,
+    responses: u64,
+    /// The IDs of the shared watches that wait for a progress response.
     awaited: HashSet<i64>,
-    /// When the next one is sent, if a group waits for an answer.
+    /// When the progress request is repeated, while one is outstanding.
     again: Option<Instant>,
 }
 
-/// A watch stream: requests in, responses out. The cluster answers after the first request.
+/// A gRPC watch stream to the cluster, which sends its response headers only after the first
+/// request.
 pub(super) struct WatchStream {
     requests: UnboundedSender<WatchRequest>,
-    answers: Answers,
-    /// Keeps the connection.
+    responses: Responses,
+    /// Counts this gRPC stream against its HTTP/2 connection's limit of concurrent streams.
     _client: upstream::StreamClient,
 }
 
-enum Answers {
+enum Responses {
     Opening(BoxFuture<'static, Result<Response<Streaming<WatchResponse>>, Status>>),
     Open(Box<Streaming<WatchResponse>>),
 }
@@ -90,38 +91,38 @@ impl WatchStream {
         let stream = UnboundedReceiverStream::new(receiver);
         let request = Request::from_parts(metadata, Extensions::new(), stream);
         let mut client = stream_client.watch();
-        let answers = Answers::Opening(Box::pin(async move { client.watch(request).await }));
-        Ok(Self { requests, answers, _client: stream_client })
+        let responses = Responses::Opening(Box::pin(async move { client.watch(request).await }));
+        Ok(Self { requests, responses, _client: stream_client })
     }
 
     pub(super) fn create(&self, request: WatchCreateRequest) {
-        self.ask(RequestUnion::CreateRequest(request));
+        self.send(RequestUnion::CreateRequest(request));
     }
 
-    pub(super) fn ask_progress(&self) {
-        self.ask(RequestUnion::ProgressRequest(WatchProgressRequest {}));
+    pub(super) fn request_progress(&self) {
+        self.send(RequestUnion::ProgressRequest(WatchProgressRequest {}));
     }
 
-    fn ask(&self, request: RequestUnion) {
-        // If the stream has ended, `next` returns why.
+    fn send(&self, request: RequestUnion) {
+        // Sending fails only if the watch stream has ended, and then `next` returns the reason.
         let _ = self.requests.send(WatchRequest { request_union: Some(request) });
     }
 
-    /// The next response. The future may be dropped and the method called again.
+    /// The cluster's next response on this watch stream. Cancel-safe.
     pub(super) async fn next(&mut self) -> Result<WatchResponse, Status> {
-        if let Answers::Opening(opening) = &mut self.answers {
+        if let Responses::Opening(opening) = &mut self.responses {
             let opened = opening.await?.into_inner();
-            self.answers = Answers::Open(Box::new(opened));
+            self.responses = Responses::Open(Box::new(opened));
         }
-        let Answers::Open(answers) = &mut self.answers else {
+        let Responses::Open(responses) = &mut self.responses else {
             return Err(Status::unavailable("the stream is not open"));
         };
         let ended = || Status::unavailable("the cluster ended the stream");
-        answers.message().await?.ok_or_else(ended)
+        responses.message().await?.ok_or_else(ended)
     }
 }
 
-/// Whether a stream ended for a reason that another attempt does not change.
+/// Whether a stream's error is permanent, so that reconnecting would not help.
 pub(super) fn is_final(status: &Status, caller: &Caller) -> bool {
     let refused = matches!(
         status.code(),
@@ -130,7 +131,7 @@ pub(super) fn is_final(status: &Status, caller: &Caller) -> bool {
             | Code::InvalidArgument
             | Code::Unimplemented
     );
-    // A client that needs a leader wants to know that there is none.
+    // A client that sent `hasleader` must see the error instead of a silent reconnect.
     refused || caller.needs_leader
 }
 
@@ -141,9 +142,9 @@ impl UpstreamStream {
         Self { hub, upstream, caller, watches, unconfirmed, progress }
     }
 
-    /// Watches until the hub has dropped the sender of commands, or the server stops.
+    /// Runs the upstream watch stream until its command channel is closed or the server stops.
     pub(super) async fn run(mut self, mut commands: UnboundedReceiver<StreamCommand>, stop: Stop) {
-        let mut pause = FIRST_PAUSE;
+        let mut pause = MIN_BACKOFF;
         loop {
             let ended = tokio::select! {
                 () = stop.stopped() => return,
@@ -161,12 +162,12 @@ impl UpstreamStream {
                 () = stop.stopped() => return,
                 () = tokio::time::sleep(pause) => {}
             }
-            pause = (pause * 2).min(LONGEST_PAUSE);
+            pause = (pause * 2).min(MAX_BACKOFF);
         }
     }
 
-    /// Opens a stream once there is something to watch, and follows it until it ends. `None` if there are no more
-    /// commands.
+    /// Opens a watch stream to the cluster once there is a watch, and runs it until it fails.
+    /// `None` if the command channel is closed.
     async fn run_stream(
         &mut self,
         commands: &mut UnboundedReceiver<StreamCommand>,
@@ -180,7 +181,7 @@ impl UpstreamStream {
             Err(status) => return Some(status),
         };
         self.unconfirmed.clear();
-        // A progress request that the last stream did not answer is made again.
+        // Repeat a progress request that was outstanding on the previous stream.
         let awaited = std::mem::take(&mut self.progress.awaited);
         let again = (!awaited.is_empty()).then(Instant::now);
         self.progress = Progress { awaited, again, ..Progress::default() };
@@ -188,18 +189,18 @@ impl UpstreamStream {
             let group = &watch.group;
             stream.create(group.spec.request(*id, group.next_revision()));
             self.unconfirmed.push_back(*id);
-            (watch.asked_before, watch.created_at) = (0, i64::MAX);
+            (watch.requests_before, watch.created_at) = (0, i64::MAX);
         }
         loop {
             let again = self.progress.again;
             tokio::select! {
                 () = sleep_until(again.unwrap_or_else(Instant::now)), if again.is_some() => {
-                    self.ask_progress(&stream);
+                    self.request_progress(&stream);
                 }
                 command = commands.recv() => self.handle_command(command?, Some(&stream)),
                 received = stream.next() => match received {
                     Ok(response) => {
-                        *pause = FIRST_PAUSE;
+                        *pause = MIN_BACKOFF;
                         self.handle_response(response);
                     }
                     Err(status) => return Some(status),
@@ -216,32 +217,32 @@ impl UpstreamStream {
                     stream.create(group.spec.request(id, group.next_revision()));
                     self.unconfirmed.push_back(id);
                 }
-                let asked_before = self.progress.asked;
-                let watch = UpstreamWatch { group, asked_before, created_at: i64::MAX };
+                let requests_before = self.progress.requests;
+                let watch = UpstreamWatch { group, requests_before, created_at: i64::MAX };
                 self.watches.insert(id, watch);
             }
             StreamCommand::Close(watch_id) => {
                 if self.watches.remove(&watch_id).is_some()
                     && let Some(stream) = stream
                 {
-                    stream.ask(RequestUnion::CancelRequest(WatchCancelRequest { watch_id }));
+                    stream.send(RequestUnion::CancelRequest(WatchCancelRequest { watch_id }));
                 }
             }
             StreamCommand::Progress(id) => {
                 self.progress.awaited.insert(id);
-                // One answer is for all groups, so one request is enough at a time.
+                // A progress response covers all watches, so one outstanding request is enough.
                 if self.progress.again.is_none()
                     && let Some(stream) = stream
                 {
-                    self.ask_progress(stream);
+                    self.request_progress(stream);
                 }
             }
         }
     }
 
-    fn ask_progress(&mut self, stream: &WatchStream) {
-        stream.ask_progress();
-        self.progress.asked += 1;
+    fn request_progress(&mut self, stream: &WatchStream) {
+        stream.request_progress();
+        self.progress.requests += 1;
         self.progress.again = Some(Instant::now() + PROGRESS_PAUSE);
     }
 
@@ -261,20 +262,21 @@ impl UpstreamStream {
             let ending = if response.compact_revision > 0 {
                 WatchEnd::Compacted(Box::new(response))
             } else {
-                let why = &response.cancel_reason;
-                let text = format!("the cluster does not go on with a watch: {why}");
+                let reason = &response.cancel_reason;
+                let text = format!("the cluster does not go on with a watch: {reason}");
                 WatchEnd::Stream(Status::unavailable(text))
             };
             self.end(&group, &ending);
         } else if response.watch_id < 0 {
-            self.progress.answered += 1;
+            self.progress.responses += 1;
             self.progress.again = None;
             for id in std::mem::take(&mut self.progress.awaited) {
                 let Some(watch) = self.watches.get(&id) else { continue };
-                // An answer from before the watch was created does not cover the events it still has to send.
-                let is_about_it =
-                    self.progress.answered > watch.asked_before || reached > watch.created_at;
-                let reached = if is_about_it { reached } else { 0 };
+                // A progress response from before the watch was created does not cover the events
+                // that the watch has yet to deliver.
+                let covers_watch =
+                    self.progress.responses > watch.requests_before || reached > watch.created_at;
+                let reached = if covers_watch { reached } else { 0 };
                 publish_progress(&watch.group, response.clone(), reached);
             }
         } else if !response.created
@@ -298,9 +300,9 @@ impl UpstreamStream {
     }
 }
 
-/// Publishes that a group has all events up to `reached`, or up to its last event if the member is behind that.
+/// Announces that a shared watch has all events up to `reached`, or up to its last one if later.
 fn publish_progress(group: &Group, mut response: WatchResponse, reached: i64) {
-    // The first event has revision 2.
+    // Report at least revision 1, that of an empty store: `Entry::of` discards revision 0.
     let complete = reached.max(group.next_revision() - 1).max(1);
     response.header.get_or_insert_default().revision = complete;
     Entry::of(response).map(|entry| group.publish(entry));
@@ -330,8 +332,8 @@ mod tests {
         let mut stream = UpstreamStream::new(Arc::downgrade(&hub), upstream, caller.clone());
         let spec = WatchSpec::of(&WatchCreateRequest::default(), &caller);
         let group = Arc::new(Group::new(7, spec, 5, Arc::default()));
-        // The request is sent before the watch is, and its answer comes after the watch was created.
-        stream.progress.asked = 1;
+        // A progress request precedes the watch's creation, and its response follows the creation.
+        stream.progress.requests = 1;
         stream.handle_command(StreamCommand::Open(Arc::clone(&group)), None);
         stream.unconfirmed.push_back(7);
         stream.handle_response(WatchResponse { created: true, ..response(7, 6) });
@@ -344,7 +346,8 @@ mod tests {
         let mut at = 0;
         assert!(matches!(group.next(&mut at), Next::Entry(progress) if progress.last == 4));
         assert!(matches!(group.next(&mut at), Next::Entry(event) if event.last == 5));
-        // The next answer is to a request from after the watch. A member that is behind takes nothing back.
+        // Progress requested after the watch was created counts, but a lagging member's response
+        // does not lower the revision.
         for revision in [6, 3] {
             stream.handle_command(StreamCommand::Progress(7), None);
             stream.handle_response(response(-1, revision));

@@ -1,5 +1,3 @@
-//! One watcher of a client.
-
 use super::catch_up::AbortOnDrop;
 use super::entry::Entry;
 use super::group::WatchSpec;
@@ -9,28 +7,25 @@ use super::send_buffer::SendBuffer;
 pub(super) struct Watcher {
     pub(super) id: i64,
     pub(super) spec: WatchSpec,
-    /// The first revision whose events were not sent.
+    /// The first revision whose events have not been sent to the client.
     pub(super) next: i64,
-    /// Whether the client wants progress notifications.
     pub(super) progress_notify: bool,
-    /// Responses above this are sent in fragments; none leaves them whole.
+    /// Larger responses are sent in fragments; `None` if the client did not enable fragmentation.
     pub(super) fragment_bytes: Option<usize>,
     pub(super) source: EventSource,
 }
 
-/// Where its events come from.
 pub(super) enum EventSource {
     Group(Subscription),
-    /// A watch of its own at the cluster, which ends when this is dropped.
+    /// The watcher lags and has an upstream watch of its own, cancelled when this is dropped.
     CatchUp {
         _watch: AbortOnDrop,
     },
-    /// Neither yet.
     None,
 }
 
 impl Watcher {
-    /// Sends the client what it does not have yet.
+    /// Sends the events of a shared watch response that this watcher has not received yet.
     pub(super) fn send(&mut self, entry: &Entry, buffer: &mut SendBuffer) {
         if !entry.has_events {
             let is_present = entry.last + 1 >= self.next;

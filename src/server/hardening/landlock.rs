@@ -1,8 +1,7 @@
-//! Landlock: from here on the process writes below a few directories only, and starts no program.
+//! Uses Landlock to confine writes to a few directories and to forbid running programs.
 //!
-//! Reading is left as it is. Certificates are reached through links that are turned to directories not known
-//! beforehand, and a renewal that cannot be read ends in an outage; what the user may not read, the kernel
-//! refuses anyway.
+//! Reading stays unrestricted: certificates may be symbolic links that are later pointed at unknown
+//! directories, and a renewed certificate that cannot be read would cause an outage.
 
 use std::fs::{self, DirBuilder};
 use std::os::unix::fs::DirBuilderExt;
@@ -15,17 +14,14 @@ use landlock::{
 
 use crate::config::{Config, Tls};
 
-/// Raises the walls and says what they leave.
-///
-/// # Errors
-/// Why there are none: the kernel has no landlock, or one that cannot tell a rename within a directory
-/// from one between two, which the log and the store could not live with.
-pub(super) fn raise(config: &Config) -> Result<String, String> {
-    make_own(config)?;
+/// Applies the Landlock rules and describes them for the log. Fails on a kernel without ABI 2,
+/// since ABI 1 forbids the renames between directories that the WAL and fjall need.
+pub(super) fn restrict(config: &Config) -> Result<String, String> {
+    create_directories(config)?;
     let (directories, sockets) = (writable(config), socket_directories(config));
     let everything = AccessFs::from_write(ABI::V3);
     let socket = AccessFs::MakeSock | AccessFs::RemoveFile;
-    // Log outputs may be devices.
+    // Log outputs may be devices, so the Landlock rules must allow writing to those.
     let device: BitFlags<AccessFs> = AccessFs::WriteFile | AccessFs::Truncate;
     let text = |error: landlock::RulesetError| error.to_string();
     let mut rules = Ruleset::default()
@@ -50,53 +46,53 @@ pub(super) fn raise(config: &Config) -> Result<String, String> {
         RulesetStatus::PartiallyEnforced => "in part, as far as this kernel knows it: ",
         RulesetStatus::FullyEnforced => "",
     };
-    let shown: Vec<_> = directories.iter().chain(&sockets).map(|path| path.display()).collect();
-    let shown: Vec<String> = shown.iter().map(ToString::to_string).collect();
-    Ok(format!("{how}writes only below {}; starts no program", shown.join(", ")))
+    let listed: Vec<_> =
+        directories.iter().chain(&sockets).map(|path| path.display().to_string()).collect();
+    Ok(format!("{how}writes only below {}; starts no program", listed.join(", ")))
 }
 
-/// The directories that are made where they are missing have to be there to be named: those of data and log,
-/// and that of a log file which is rotated.
-fn make_own(config: &Config) -> Result<(), String> {
+/// Creates the data, WAL and rotated-log directories, because a Landlock rule needs an existing
+/// path.
+fn create_directories(config: &Config) -> Result<(), String> {
     let member = &config.member;
     let data = [Some(member.data_dir.clone()), member.wal_dir.clone()].into_iter().flatten();
     let rotated = log_files(config).into_iter().filter(|_| config.log.enable_rotation);
     for path in data.chain(rotated.map(|file| parent(&file))) {
         let made = DirBuilder::new().recursive(true).mode(0o700).create(&path);
-        // Opening it says so again, and ends the start.
+        // Failing to create the directory only disables Landlock; startup fails later, opening it.
         made.map_err(|error| format!("cannot create {}: {error}", path.display()))?;
     }
     Ok(())
 }
 
-/// Where files are made, renamed and removed: data and log, certificates, which are renewed in place,
-/// log files, which are rotated, and samples of the profiler, which keeps them in a temporary file.
+/// The directories in which the server writes: data and WAL, certificates (renewed in place), log
+/// files (rotated), and the temporary directory if the profiler needs it.
 fn writable(config: &Config) -> Vec<PathBuf> {
     let member = &config.member;
     let mut found = vec![member.data_dir.clone()];
-    found.extend(moved(&member.data_dir));
+    found.extend(linked_data_directories(&member.data_dir));
     found.extend(member.wal_dir.clone());
     found.extend(member.enable_pprof.then(std::env::temp_dir));
     let certificates = [&config.client_tls, &config.peer_tls].into_iter().flat_map(Tls::files);
-    // A standard output that is a file may be among the outputs under the name of its device.
-    let behind = config.log.outputs.iter().filter_map(|name| fs::canonicalize(name).ok());
-    let behind = behind.filter(|path| path.is_file());
-    for path in certificates.cloned().chain(log_files(config)).chain(behind) {
+    // A log output such as /dev/stdout may resolve to a regular file, which must stay writable.
+    let resolved = config.log.outputs.iter().filter_map(|name| fs::canonicalize(name).ok());
+    let resolved = resolved.filter(|path| path.is_file());
+    for path in certificates.cloned().chain(log_files(config)).chain(resolved) {
         found.push(parent(&path));
     }
-    tidy(found)
+    existing_directories(found)
 }
 
-/// Outputs of the log that are neither streams nor devices.
+/// The log outputs that are regular files.
 fn log_files(config: &Config) -> Vec<PathBuf> {
     let names = ["default", "stderr", "stdout", "systemd/journal"];
     let outputs = config.log.outputs.iter().filter(|name| !names.contains(&name.as_str()));
     outputs.map(PathBuf::from).filter(|path| !path.starts_with("/dev")).collect()
 }
 
-/// Where parts of the data directory lie that were moved to another disk and left a link behind. Only those without
-/// which nothing starts: any other link may be there to lead out of the walls.
-fn moved(data_dir: &Path) -> Vec<PathBuf> {
+/// The targets of symbolic links that move parts of the data directory to another disk. Only the
+/// essential parts count, since any other link could have been planted to escape the sandbox.
+fn linked_data_directories(data_dir: &Path) -> Vec<PathBuf> {
     let parts = ["member", "member/wal", "member/state"].map(|part| data_dir.join(part));
     let links = parts.into_iter().filter(|path| path.is_symlink());
     links.filter_map(|link| fs::canonicalize(link).ok()).collect()
@@ -111,7 +107,7 @@ fn socket_directories(config: &Config) -> Vec<PathBuf> {
         &member.listen_peer_urls,
     ];
     let sockets = urls.into_iter().flatten().filter(|url| url.scheme.is_unix());
-    tidy(sockets.map(|url| parent(Path::new(&url.authority))).collect())
+    existing_directories(sockets.map(|url| parent(Path::new(&url.authority))).collect())
 }
 
 fn parent(path: &Path) -> PathBuf {
@@ -121,8 +117,8 @@ fn parent(path: &Path) -> PathBuf {
     }
 }
 
-/// Each once, and only those that are there: missing ones are reported when they are needed.
-fn tidy(mut paths: Vec<PathBuf>) -> Vec<PathBuf> {
+/// Deduplicates `paths` and drops the missing ones, which are reported when they are opened.
+fn existing_directories(mut paths: Vec<PathBuf>) -> Vec<PathBuf> {
     paths.sort_unstable();
     paths.dedup();
     paths.retain(|path| path.is_dir());
@@ -136,19 +132,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn parts_of_the_data_on_another_disk_are_within_the_walls() {
+    fn data_linked_to_another_disk_is_writable() {
         let (home, disk) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         let disk = fs::canonicalize(disk.path()).unwrap();
-        for folder in ["member", "wal"] {
-            fs::create_dir(disk.join(folder)).unwrap();
+        for dir in ["member", "wal"] {
+            fs::create_dir(disk.join(dir)).unwrap();
         }
         symlink(disk.join("member"), home.path().join("member")).unwrap();
         symlink(disk.join("wal"), disk.join("member/wal")).unwrap();
         let mut config = Config::default();
         config.member.data_dir = home.path().to_path_buf();
         let found = writable(&config);
-        for folder in ["member", "wal"] {
-            assert!(found.contains(&disk.join(folder)), "{folder}: {found:?}");
+        for dir in ["member", "wal"] {
+            assert!(found.contains(&disk.join(dir)), "{dir}: {found:?}");
         }
     }
 }

@@ -1,6 +1,6 @@
-//! Directories of data that other users of the machine can get at. Volumes are mounted so, copies and
-//! archives are unpacked so; etcd warns of them. What is ours is closed instead, and
-//! `--allow-loose-modes=false` refuses.
+//! Handles data directories that other users can access, as mounted volumes and unpacked archives
+//! often are. etcd only warns. This server changes the mode of its own directories to 0700
+//! ("closes" them), or refuses to start under `--allow-loose-modes=false`.
 
 use std::ffi::OsStr;
 use std::fs::{self, Metadata, Permissions};
@@ -15,19 +15,15 @@ use crate::storage::datadir::{
     DataDir, OWN, holds_files, is_empty, is_ignored, is_same, is_within,
 };
 
-/// What others may not have of a directory, as in etcd.
-const OTHERS: u32 = 0o077;
-/// The bit of directories in which many users keep their files.
-const SHARED: u32 = 0o1000;
-/// Folders in our folders, as deep as they go.
-const DEPTH: usize = 4;
-/// Of many files that are not etcd's the first few are named.
-const NAMED: usize = 8;
+const GROUP_AND_OTHERS: u32 = 0o077;
+/// The mode bit that marks a directory shared by many users, such as /tmp.
+const STICKY_BIT: u32 = 0o1000;
+/// The deepest nesting of directories inside a data directory.
+const MAX_DEPTH: usize = 4;
+/// Maximum file names in the warning about unexpected files in the data directory.
+const MAX_NAMES: usize = 8;
 
-/// Opens the data directory and that of the log, once it is decided who else may look into them.
-///
-/// # Errors
-/// If one of them is open to others and that is to be refused, or it cannot be opened.
+/// Applies the `--allow-loose-modes` policy to the data and WAL directories, then opens them.
 pub(in crate::server) fn open_data_dir(config: &Config) -> Result<DataDir, ServerError> {
     let member = &config.member;
     let directories = [Some(&member.data_dir), member.wal_dir.as_ref()];
@@ -43,10 +39,12 @@ pub(in crate::server) fn open_data_dir(config: &Config) -> Result<DataDir, Serve
     Ok(DataDir::open(&member.data_dir, member.wal_dir.as_deref())?)
 }
 
-/// One that was made beforehand and is still empty has nothing to tell: it is closed instead.
+/// Refuses a directory open to other users. An empty one has exposed nothing, so it gets mode 0700.
 fn refuse(directory: &Path, wal_dir: Option<&Path>) -> Result<(), ServerError> {
-    let Some(mode) = loose(directory).map(|found| found.mode() & 0o777) else { return Ok(()) };
-    // A folder for the log in it is made before this.
+    let Some(mode) = loose(directory).map(|metadata| metadata.mode() & 0o777) else {
+        return Ok(());
+    };
+    // The Landlock setup may already have created the WAL directory inside a new data directory.
     let is_new = entries(directory).all(|path| is_ignored(&path) || is_own(&path, wal_dir))
         && holds_files(directory).is_ok_and(|holds| !holds);
     if is_new && close(directory, mode) {
@@ -55,31 +53,31 @@ fn refuse(directory: &Path, wal_dir: Option<&Path>) -> Result<(), ServerError> {
     Err(ServerError::LooseMode { directory: directory.to_owned(), mode })
 }
 
-/// Closes a directory and what the member keeps in it, as far as they are ours. What stays open is warned of
-/// when it is opened.
+/// Sets mode 0700 on a directory and the member's subdirectories, if this user owns them. Any that
+/// stay accessible to others get a warning when they are opened.
 fn close_all(directory: &Path, wal_dir: Option<&Path>) {
     let (own, foreign): (Vec<_>, Vec<_>) =
-        folders(directory).partition(|folder| is_own(folder, wal_dir));
-    // Closing it does no harm if it is this user's and no other user keeps folders in it: a service user's
-    // home with its hidden files is such a directory, `/var` and `/tmp` are not.
-    let is_ours = |found: &Metadata| {
-        let is_private = found.uid() == geteuid().as_raw() && found.mode() & SHARED == 0;
-        is_private && foreign.iter().all(|folder| is_hidden(folder))
+        subdirectories(directory).partition(|dir| is_own(dir, wal_dir));
+    // Mode 0700 is harmless if this user owns the directory and its other subdirectories are
+    // hidden. That holds for a service user's home, but not for `/var` or `/tmp`.
+    let is_ours = |metadata: &Metadata| {
+        let is_private = metadata.uid() == geteuid().as_raw() && metadata.mode() & STICKY_BIT == 0;
+        is_private && foreign.iter().all(|dir| is_hidden(dir))
     };
-    if let Some(found) = loose(directory)
-        && (is_empty(directory).unwrap_or(false) || is_ours(&found))
+    if let Some(metadata) = loose(directory)
+        && (is_empty(directory).unwrap_or(false) || is_ours(&metadata))
     {
-        close(directory, found.mode() & 0o777);
+        close(directory, metadata.mode() & 0o777);
     }
-    own.iter().for_each(|folder| close_below(folder, DEPTH));
+    own.iter().for_each(|dir| close_below(dir, MAX_DEPTH));
 }
 
-fn close_below(folder: &Path, depth: usize) {
-    if let Some(found) = loose(folder).filter(|found| found.uid() == geteuid().as_raw()) {
-        close(folder, found.mode() & 0o777);
+fn close_below(dir: &Path, depth: usize) {
+    if let Some(metadata) = loose(dir).filter(|metadata| metadata.uid() == geteuid().as_raw()) {
+        close(dir, metadata.mode() & 0o777);
     }
     if depth > 0 {
-        folders(folder).for_each(|inner| close_below(&inner, depth - 1));
+        subdirectories(dir).for_each(|inner| close_below(&inner, depth - 1));
     }
 }
 
@@ -91,8 +89,8 @@ fn warn_of_foreign(data_dir: &Path, foreign: impl Iterator<Item = PathBuf>) {
         return;
     }
     names.sort_unstable();
-    let more = names.len().saturating_sub(NAMED);
-    names.truncate(NAMED);
+    let more = names.len().saturating_sub(MAX_NAMES);
+    names.truncate(MAX_NAMES);
     let more = if more > 0 { format!(" and {more} more") } else { String::new() };
     tracing::warn!(
         filename = format!("{}{more}", names.join(", ")),
@@ -117,17 +115,16 @@ fn entries(directory: &Path) -> impl Iterator<Item = PathBuf> {
     fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path())
 }
 
-/// The folders in a directory; links lead elsewhere and are none.
-fn folders(directory: &Path) -> impl Iterator<Item = PathBuf> {
+fn subdirectories(directory: &Path) -> impl Iterator<Item = PathBuf> {
     entries(directory).filter(|path| path.is_dir() && !path.is_symlink())
 }
 
-/// A directory that others can get at; none if it is closed or still to be made.
+/// The metadata of a directory that exists and that its group or other users can access.
 fn loose(directory: &Path) -> Option<Metadata> {
-    fs::metadata(directory).ok().filter(|found| found.mode() & OTHERS != 0)
+    fs::metadata(directory).ok().filter(|metadata| metadata.mode() & GROUP_AND_OTHERS != 0)
 }
 
-/// Closes a directory to all but its owner, if that is allowed.
+/// Sets mode 0700 and returns whether that succeeded.
 fn close(directory: &Path, mode: u32) -> bool {
     let closed = fs::set_permissions(directory, Permissions::from_mode(0o700)).is_ok();
     if closed {

@@ -1,4 +1,4 @@
-//! Alarms: list, raise, clear.
+//! Applies Alarm requests: list, raise, clear.
 
 use std::sync::Arc;
 
@@ -7,7 +7,7 @@ use crate::proto::etcdserverpb::alarm_request::AlarmAction;
 use crate::proto::etcdserverpb::{AlarmRequest, AlarmResponse, AlarmType};
 
 impl Apply<'_> {
-    /// Carries out an alarm request. What it does not know, it answers with an empty list.
+    /// An unknown alarm action or type yields an empty list.
     pub(super) fn alarm(&mut self, request: AlarmRequest) -> AlarmResponse {
         let alarms = &mut self.tables.alarms;
         let action = AlarmAction::try_from(request.action);

@@ -1,4 +1,4 @@
-//! Users, roles and tokens: what entries about them do.
+//! Applies requests that change users and roles or issue tokens.
 
 use std::sync::Arc;
 
@@ -7,23 +7,24 @@ use crate::proto::internal::Authenticate;
 use crate::proto::internal::request::Op;
 use crate::state::auth::Auth;
 use crate::state::error::ApplyError;
-use crate::state::outcome::{Issued, Response};
+use crate::state::response::{Issued, Response};
 
-/// What a batch does to tokens; told once the batch is committed.
+/// A change to the simple auth tokens, performed once the applied entries are committed to storage.
 #[derive(Debug)]
 pub(in crate::state) enum TokenEvent {
-    /// A user was given one.
-    Issued { user: String, token: Issued },
-    /// Those of a user hold no more.
+    Issued {
+        user: String,
+        token: Issued,
+    },
     User(String),
-    /// No token holds any more.
+    /// Invalidates every token.
     All,
 }
 
 impl Apply<'_> {
-    /// Changes users or roles.
+    /// Applies a request that changes users, roles or whether authentication is enabled.
     pub(super) fn change_auth(&mut self, op: &Op) -> Result<Response, ApplyError> {
-        // A refusal leaves no mark, also not in what was copied to be changed.
+        // Change a copy of the auth store, so that a rejected request leaves it unchanged.
         let mut auth = Auth::clone(&self.tables.auth);
         let (auth_of, changes) = (&mut auth, &mut *self.changes);
         let ended = match op {
@@ -55,12 +56,12 @@ impl Apply<'_> {
         Ok(Response::Done)
     }
 
-    /// Gives a user that has shown its password a token, which ends with the entry's position in the
-    /// log.
-    pub(super) fn authenticate(&mut self, asked: &Authenticate) -> Result<Response, ApplyError> {
-        self.tables.auth.admits(&asked.name)?;
-        let token = Issued(format!("{}.{}", asked.token, self.index));
-        let event = TokenEvent::Issued { user: asked.name.clone(), token: token.clone() };
+    /// Issues a simple token to a user whose password was verified. The token ends in the Raft
+    /// index of the entry.
+    pub(super) fn authenticate(&mut self, request: &Authenticate) -> Result<Response, ApplyError> {
+        self.tables.auth.check_login(&request.name)?;
+        let token = Issued(format!("{}.{}", request.token, self.index));
+        let event = TokenEvent::Issued { user: request.name.clone(), token: token.clone() };
         self.tables.token_events.push(event);
         Ok(Response::Authenticate(token))
     }

@@ -1,55 +1,48 @@
-//! Permission: one function judges every request, whatever it is made of.
+//! Authorization: one function checks every request against the caller's permissions.
 //!
-//! What a request would do is flattened into demands on keys: conditions, both branches, transactions in
-//! them, previous values, the keys on its leases. The matches are exhaustive, so that an operation without a
-//! rule does not compile.
+//! It visits every key that a request could touch: comparisons, both branches of a transaction,
+//! nested transactions, previous values and the keys attached to leases. The matches are
+//! exhaustive, so an operation without a rule does not compile.
 
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
-use crate::proto::etcdserverpb::request_op::Request as Inner;
+use crate::proto::etcdserverpb::request_op::Request as OpRequest;
 use crate::proto::etcdserverpb::{DeleteRangeRequest, PutRequest, TxnRequest};
 use crate::proto::internal::request::Op;
-use crate::state::auth::{Auth, Caller, Standing};
+use crate::state::auth::{Auth, Caller, KeyAccess};
 use crate::state::error::ApplyError;
 use crate::state::lease::Leases;
 use crate::types::ids::LeaseId;
 
-/// What a caller wants to do.
+/// The access that a caller needs for a request.
 #[derive(Clone, Copy, Debug)]
 pub enum Demand<'a> {
-    /// What an entry of the log asks for.
+    /// Permission to apply this operation from the Raft log.
     Op(&'a Op),
-    /// A transaction that only reads.
+    /// Permission to run a read-only transaction.
     Txn(&'a TxnRequest),
-    /// To read, or to watch, the keys of a range.
+    /// Permission to read or watch a key range.
     Read {
-        /// Its first key.
         key: &'a [u8],
-        /// Its end, as requests give it.
         range_end: &'a [u8],
     },
-    /// To be told these keys, which are on a lease.
+    /// Permission to list these keys, which are attached to a lease.
     LeaseKeys(&'a [Bytes]),
-    /// To keep a lease alive, and with it the keys that are attached to it.
+    /// Renew a lease, which needs write permission on all its keys.
     RenewLease(LeaseId),
-    /// Nothing but that the caller has logged in.
+    /// Any logged-in user is allowed.
     Authenticated,
-    /// To see a user.
     SeeUser(&'a str),
-    /// To see a role.
     SeeRole(&'a str),
-    /// What root may, and users with this role.
+    /// Allowed for root and for users with this role.
     Role(&'a str),
-    /// What only root may.
+    /// Allowed for root only.
     Administer,
 }
 
-/// Whether a caller may do all of what it wants to.
-///
-/// # Errors
-/// Why not.
+/// Checks that `caller` has all the access in `demand`.
 pub(in crate::state) fn authorize(
     auth: &Auth,
     leases: &Leases,
@@ -59,18 +52,19 @@ pub(in crate::state) fn authorize(
     if !auth.is_enabled() || *caller == Caller::Member {
         return Ok(());
     }
-    let mut judge = Judge { auth, leases, caller, standing: None, leases_seen: BTreeSet::new() };
+    let mut checker =
+        Checker { auth, leases, caller, key_access: None, checked_leases: BTreeSet::new() };
     match demand {
-        Demand::Op(op) => judge.op(op),
-        Demand::Txn(txn) => judge.txn(txn),
-        Demand::Read { key, range_end } => judge.read(key, range_end),
+        Demand::Op(op) => checker.op(op),
+        Demand::Txn(txn) => checker.txn(txn),
+        Demand::Read { key, range_end } => checker.read(key, range_end),
         Demand::LeaseKeys(keys) => {
-            judge.standing()?;
-            keys.iter().try_for_each(|key| judge.read(key, b""))
+            checker.key_access()?;
+            keys.iter().try_for_each(|key| checker.read(key, b""))
         }
         Demand::RenewLease(lease) => {
-            judge.standing()?;
-            judge.whole_lease(lease.0)
+            checker.key_access()?;
+            checker.write_lease_keys(lease.0)
         }
         Demand::Authenticated => match caller {
             Caller::Nobody => Err(ApplyError::UserEmpty),
@@ -78,33 +72,35 @@ pub(in crate::state) fn authorize(
         },
         Demand::SeeUser(name) => {
             let own = caller.name().is_some_and(|caller| caller.as_ref() == name);
-            auth.administers(caller).or_else(|error| if own { Ok(()) } else { Err(error) })
+            auth.check_root(caller).or_else(|error| if own { Ok(()) } else { Err(error) })
         }
         Demand::SeeRole(role) | Demand::Role(role) => {
             let own = auth.has_role(caller, role);
-            auth.administers(caller).or_else(|error| if own { Ok(()) } else { Err(error) })
+            auth.check_root(caller).or_else(|error| if own { Ok(()) } else { Err(error) })
         }
-        Demand::Administer => auth.administers(caller),
+        Demand::Administer => auth.check_root(caller),
     }
 }
 
-struct Judge<'a> {
+struct Checker<'a> {
     auth: &'a Auth,
     leases: &'a Leases,
     caller: &'a Caller,
-    /// Determined for the first key: a request that touches none needs no user, as in etcd.
-    standing: Option<Standing<'a>>,
-    /// Leases whose keys were looked at. One that may not be written ends the judgement, so these may.
-    leases_seen: BTreeSet<i64>,
+    /// The caller's permissions, loaded when the first key is checked: as in etcd, a request that
+    /// touches no key needs no user.
+    key_access: Option<KeyAccess<'a>>,
+    /// Leases whose keys passed this request's permission check. A failed check ends the request,
+    /// so failures need no record.
+    checked_leases: BTreeSet<i64>,
 }
 
-impl Judge<'_> {
+impl Checker<'_> {
     fn op(&mut self, op: &Op) -> Result<(), ApplyError> {
         match op {
             Op::Put(put) => self.put(put),
             Op::DeleteRange(delete) => self.delete(delete),
             Op::Txn(txn) => self.txn(txn),
-            Op::LeaseRevoke(revoke) => self.whole_lease(revoke.id),
+            Op::LeaseRevoke(revoke) => self.write_lease_keys(revoke.id),
             Op::AuthEnable(_)
             | Op::AuthDisable(_)
             | Op::UserAdd(_)
@@ -115,10 +111,10 @@ impl Judge<'_> {
             | Op::RoleAdd(_)
             | Op::RoleDelete(_)
             | Op::RoleGrantPermission(_)
-            | Op::RoleRevokePermission(_) => self.auth.administers(self.caller),
-            // Judged by the member that is asked, before it proposes them, as in etcd.
+            | Op::RoleRevokePermission(_) => self.auth.check_root(self.caller),
+            // As in etcd, the receiving member authorizes these operations before proposing them.
             Op::Compaction(_) | Op::LeaseGrant(_) | Op::Alarm(_) | Op::Authenticate(_) => Ok(()),
-            // Members alone propose these.
+            // Only members propose these operations, never clients.
             Op::LeaseCheckpoint(_)
             | Op::MemberAttributes(_)
             | Op::ClusterVersion(_)
@@ -128,8 +124,8 @@ impl Judge<'_> {
 
     fn put(&mut self, put: &PutRequest) -> Result<(), ApplyError> {
         self.write(&put.key, b"")?;
-        // A key that is attached to a lease is deleted together with the others on it.
-        self.whole_lease(put.lease)?;
+        // Attaching a key to a lease needs write permission on the lease's other keys.
+        self.write_lease_keys(put.lease)?;
         if put.prev_kv { self.read(&put.key, b"") } else { Ok(()) }
     }
 
@@ -146,39 +142,39 @@ impl Judge<'_> {
         }
         for op in txn.success.iter().chain(&txn.failure) {
             match &op.request {
-                Some(Inner::RequestRange(range)) => self.read(&range.key, &range.range_end)?,
-                Some(Inner::RequestPut(put)) => self.put(put)?,
-                Some(Inner::RequestDeleteRange(delete)) => self.delete(delete)?,
-                Some(Inner::RequestTxn(inner)) => self.txn(inner)?,
+                Some(OpRequest::RequestRange(range)) => self.read(&range.key, &range.range_end)?,
+                Some(OpRequest::RequestPut(put)) => self.put(put)?,
+                Some(OpRequest::RequestDeleteRange(delete)) => self.delete(delete)?,
+                Some(OpRequest::RequestTxn(inner)) => self.txn(inner)?,
                 None => {}
             }
         }
         Ok(())
     }
 
-    /// To end a lease, or to bind a key to its end, is to delete the keys on it.
-    fn whole_lease(&mut self, lease: i64) -> Result<(), ApplyError> {
-        if lease == 0 || matches!(self.standing, Some(Standing::All)) {
+    /// Revoking a lease or attaching a key to it needs write permission on every key of the lease.
+    fn write_lease_keys(&mut self, lease: i64) -> Result<(), ApplyError> {
+        if lease == 0 || matches!(self.key_access, Some(KeyAccess::All)) {
             return Ok(());
         }
-        if !self.leases_seen.insert(lease) {
+        if !self.checked_leases.insert(lease) {
             return Ok(());
         }
         self.leases.keys(LeaseId(lease)).iter().try_for_each(|key| self.write(key, b""))
     }
 
     fn read(&mut self, key: &[u8], range_end: &[u8]) -> Result<(), ApplyError> {
-        permit(self.standing()?.may_read(key, range_end))
+        permit(self.key_access()?.may_read(key, range_end))
     }
 
     fn write(&mut self, key: &[u8], range_end: &[u8]) -> Result<(), ApplyError> {
-        permit(self.standing()?.may_write(key, range_end))
+        permit(self.key_access()?.may_write(key, range_end))
     }
 
-    fn standing(&mut self) -> Result<Standing<'_>, ApplyError> {
-        match self.standing {
-            Some(standing) => Ok(standing),
-            None => Ok(*self.standing.insert(self.auth.standing(self.caller)?)),
+    fn key_access(&mut self) -> Result<KeyAccess<'_>, ApplyError> {
+        match self.key_access {
+            Some(key_access) => Ok(key_access),
+            None => Ok(*self.key_access.insert(self.auth.key_access(self.caller)?)),
         }
     }
 }

@@ -1,17 +1,18 @@
-//! Compaction: the revision is recorded here; the machine deletes the records later.
+//! Applies compactions. Only the revision is recorded here; `Machine::maintain` deletes the records
+//! later.
 
 use tokio::sync::oneshot;
 
 use super::{Apply, Waiter};
 use crate::proto::etcdserverpb::CompactionRequest;
 use crate::state::error::ApplyError;
-use crate::state::metrics::Work;
-use crate::state::rolling_hash::Change;
+use crate::state::hash::rolling::Change;
+use crate::state::metrics::OpCounts;
 use crate::types::range::V2_PREFIX;
 
 impl Apply<'_> {
-    /// Accepts a compaction. Gives something to wait on if the request wants to wait for the
-    /// deletion.
+    /// Records a compaction. For a `physical` request, returns a receiver that fires once the
+    /// records are deleted.
     pub(super) fn compact(
         &mut self,
         request: CompactionRequest,
@@ -24,12 +25,12 @@ impl Apply<'_> {
             return Err(ApplyError::FutureRevision);
         }
         self.tables.compactions.scheduled = at;
-        // How far it has been carried out differs from member to member.
-        self.tables.compactions.store(self.changes.apart());
+        // Keep compaction progress out of the hash that members compare: it differs between them.
+        self.tables.compactions.store(self.changes.unhashed_batch());
         self.changes.rolling.add(Change::Compaction, &at.to_be_bytes(), &[]);
         self.tables.writer.set_compacted(at);
-        // etcd reads a key to learn the revision for its answer.
-        self.tables.tally.add(Work { ranges: 1, ..Work::default() });
+        // Count one range, because etcd reads a key to get the revision for its response.
+        self.tables.op_totals.add(OpCounts { ranges: 1, ..OpCounts::default() });
         Ok(request.physical.then(|| {
             let (done, wait) = oneshot::channel();
             self.tables.waiters.push(Waiter { at, done });
@@ -37,14 +38,14 @@ impl Apply<'_> {
         }))
     }
 
-    /// Accepts a trim of the history of API version 2. Members propose them independently, so one that comes too late
-    /// is no error.
+    /// Records a trim of the v2 API's history. Members propose trims independently, so an outdated
+    /// one is ignored.
     pub(super) fn trim_v2(&mut self, at: i64) {
         if at <= self.tables.v2_trim.revision || at >= self.tables.writer.visible() {
             return;
         }
         self.tables.v2_trim.revision = at;
-        self.tables.v2_trim.store(self.changes.apart());
+        self.tables.v2_trim.store(self.changes.unhashed_batch());
         self.changes.rolling.add(Change::Compaction, &at.to_be_bytes(), V2_PREFIX);
     }
 }

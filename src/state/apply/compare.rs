@@ -1,4 +1,4 @@
-//! The conditions of transactions.
+//! Evaluates the comparisons of a transaction.
 
 use std::cmp::Ordering;
 use std::ops::ControlFlow;
@@ -28,10 +28,10 @@ pub(super) fn holds(
     let mut holds = true;
     visit(view, compare, |meta| {
         exists = true;
-        holds = judge(compare.result, number(compare, &meta).cmp(&wanted));
+        holds = matches_result(compare.result, number(compare, &meta).cmp(&wanted));
         if holds { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
     });
-    Ok(if exists { holds } else { judge(compare.result, 0.cmp(&wanted)) })
+    Ok(if exists { holds } else { matches_result(compare.result, 0.cmp(&wanted)) })
 }
 
 fn value_holds(view: View<'_>, source: &impl Fetch, compare: &Compare) -> Result<bool, ReadError> {
@@ -45,25 +45,19 @@ fn value_holds(view: View<'_>, source: &impl Fetch, compare: &Compare) -> Result
         _ => Bytes::new(),
     };
     for at in &found {
-        if !judge(compare.result, source.fetch_kv(*at)?.value.cmp(&wanted)) {
+        if !matches_result(compare.result, source.fetch_kv(*at)?.value.cmp(&wanted)) {
             return Ok(false);
         }
     }
     Ok(!found.is_empty())
 }
 
-fn visit(view: View<'_>, compare: &Compare, mut see: impl FnMut(KeyMeta) -> ControlFlow<()>) {
-    match KeyRange::new(compare.key.clone(), compare.range_end.clone()) {
-        KeyRange::Single(key) => {
-            if let Some(meta) = view.root.get(&key) {
-                let _ = see(meta);
-            }
-        }
-        range => view.root.for_each(&range, |_, meta| see(meta)),
-    }
+fn visit(view: View<'_>, compare: &Compare, mut visit: impl FnMut(KeyMeta) -> ControlFlow<()>) {
+    let range = KeyRange::new(compare.key.clone(), compare.range_end.clone());
+    view.root.for_each(&range, |_, meta| visit(meta));
 }
 
-/// The number of a key that a condition looks at; zero for an unknown target.
+/// The numeric field of a key that the comparison targets; zero for an unknown target.
 fn number(compare: &Compare, meta: &KeyMeta) -> i64 {
     match CompareTarget::try_from(compare.target) {
         Ok(CompareTarget::Version) => meta.version,
@@ -74,7 +68,7 @@ fn number(compare: &Compare, meta: &KeyMeta) -> i64 {
     }
 }
 
-/// The number a condition compares with; zero when the request carries one for another target.
+/// The comparison's numeric operand; zero if the request carries an operand for another target.
 fn operand(compare: &Compare) -> i64 {
     match (CompareTarget::try_from(compare.target), &compare.target_union) {
         (Ok(CompareTarget::Version), Some(TargetUnion::Version(number)))
@@ -86,7 +80,7 @@ fn operand(compare: &Compare) -> i64 {
 }
 
 /// An unknown kind of comparison always holds, as in etcd.
-fn judge(result: i32, ordering: Ordering) -> bool {
+fn matches_result(result: i32, ordering: Ordering) -> bool {
     match CompareResult::try_from(result) {
         Ok(CompareResult::Equal) => ordering.is_eq(),
         Ok(CompareResult::Greater) => ordering.is_gt(),

@@ -1,6 +1,6 @@
-//! Put and delete.
+//! Applies put and delete requests to the MVCC store.
 
-use bytes::Bytes;
+use std::ops::ControlFlow;
 
 use super::Apply;
 use crate::failpoint;
@@ -8,9 +8,9 @@ use crate::proto::etcdserverpb::{
     DeleteRangeRequest, DeleteRangeResponse, PutRequest, PutResponse,
 };
 use crate::proto::mvccpb::KeyValue;
-use crate::state::deferred_reads::Missing;
-use crate::state::error::{ApplyError, Failure, StateError};
-use crate::state::metrics::Work;
+use crate::state::apply::deferred_reads::DeferredPart;
+use crate::state::error::{ApplyError, Failure, ReadError, StateError};
+use crate::state::metrics::OpCounts;
 use crate::state::mvcc::index::KeyMeta;
 use crate::state::mvcc::read::header;
 use crate::state::mvcc::record::Fetch;
@@ -18,7 +18,7 @@ use crate::types::ids::LeaseId;
 use crate::types::range::KeyRange;
 
 impl Apply<'_> {
-    /// A put on its own: lease first, then the key it builds on.
+    /// Applies a put outside a transaction. A missing lease is reported before a missing key.
     pub(super) fn put(&mut self, request: &PutRequest) -> Result<PutResponse, Failure> {
         if request.key.is_empty() {
             return Err(ApplyError::EmptyKey.into());
@@ -27,11 +27,11 @@ impl Apply<'_> {
         if builds_on_previous(request) && self.live(&request.key).is_none() {
             return Err(ApplyError::KeyNotFound.into());
         }
-        self.tables.tally.add(work_of_put(request));
+        self.tables.op_totals.add(put_counts(request));
         Ok(self.write_put(request)?)
     }
 
-    /// Refuses a put that hangs its key on a lease that does not exist.
+    /// Rejects a put that names a lease that does not exist.
     pub(super) fn check_lease(&self, request: &PutRequest) -> Result<(), ApplyError> {
         if request.lease != 0 && !self.tables.leases.contains(LeaseId(request.lease)) {
             return Err(ApplyError::LeaseNotFound);
@@ -39,7 +39,7 @@ impl Apply<'_> {
         Ok(())
     }
 
-    /// Carries out a put whose conditions have been looked at.
+    /// Writes a put that has already been validated.
     pub(super) fn write_put(&mut self, request: &PutRequest) -> Result<PutResponse, StateError> {
         let before = if reads_previous(request) { self.live(&request.key) } else { None };
         let value = match before {
@@ -58,7 +58,6 @@ impl Apply<'_> {
         Ok(PutResponse { header: header(self.tables.writer.visible()), prev_kv })
     }
 
-    /// Deletes a range of keys.
     pub(super) fn delete_range(
         &mut self,
         request: &DeleteRangeRequest,
@@ -66,57 +65,76 @@ impl Apply<'_> {
         if request.key.is_empty() {
             return Err(ApplyError::EmptyKey.into());
         }
-        self.tables.tally.add(work_of_delete(request));
+        self.tables.op_totals.add(delete_counts(request));
         Ok(self.write_delete(request)?)
     }
 
-    /// Carries out a deletion whose key is not empty.
+    /// Performs a deletion that has already been validated.
     pub(super) fn write_delete(
         &mut self,
         request: &DeleteRangeRequest,
     ) -> Result<DeleteRangeResponse, StateError> {
         let range = KeyRange::new(request.key.clone(), request.range_end.clone());
-        let deleted = self.tables.writer.delete(&range);
-        for (key, meta) in &deleted {
-            self.tables.leases.attach(key, meta.lease, 0);
+        let prev_kvs = if request.prev_kv { self.all_previous(&range)? } else { Vec::new() };
+        let mut leases = Vec::new();
+        let deleted = self.tables.writer.delete(&range, |meta| {
+            if meta.lease != 0 && leases.last() != Some(&meta.lease) {
+                leases.push(meta.lease);
+            }
+        });
+        leases.sort_unstable();
+        leases.dedup();
+        for lease in leases {
+            self.tables.leases.detach(LeaseId(lease), &range);
         }
-        let prev_kvs = if request.prev_kv { self.all_previous(&deleted)? } else { Vec::new() };
         Ok(DeleteRangeResponse {
             header: header(self.tables.writer.visible()),
-            deleted: i64::try_from(deleted.len()).unwrap_or(i64::MAX),
+            deleted: i64::try_from(deleted).unwrap_or(i64::MAX),
             prev_kvs,
         })
     }
 
-    /// The key's state as the open transaction sees it.
+    /// A key's index metadata as the open transaction sees it; `None` if the key does not exist.
     pub(super) fn live(&self, key: &[u8]) -> Option<KeyMeta> {
         self.tables.writer.view().root.get(key)
     }
 
-    /// The previous value of a key, unless it must come late.
+    /// Reads the previous value for a put's response, or defers the read if the byte budget is
+    /// spent.
     fn previous(&mut self, meta: KeyMeta) -> Result<Option<KeyValue>, StateError> {
         let kv = self.record(meta)?;
         let early = self.early.take_kv(kv).ok();
         if early.is_none() {
-            self.leave(Missing::PrevKv(meta.modified));
+            self.defer(DeferredPart::PrevKv(meta.modified));
         }
         Ok(early)
     }
 
-    /// The previous values of deleted keys, unless they must come late.
-    fn all_previous(&mut self, deleted: &[(Bytes, KeyMeta)]) -> Result<Vec<KeyValue>, StateError> {
-        let mut early = Vec::new();
-        for (_, meta) in deleted {
-            let kv = self.record(*meta)?;
-            let fits = self.early.take(size_of::<KeyValue>()).and_then(|()| self.early.take_kv(kv));
-            let Ok(kv) = fits else {
-                let all = deleted.iter().map(|(_, meta)| meta.modified).collect();
-                self.leave(Missing::PrevKvs(all));
-                return Ok(Vec::new());
-            };
-            early.push(kv);
+    /// Reads the values of a range that is about to be deleted, or defers the read if they exceed
+    /// the byte budget.
+    fn all_previous(&mut self, range: &KeyRange) -> Result<Vec<KeyValue>, StateError> {
+        match self.previous_within_budget(range) {
+            Ok(early) => Ok(early),
+            Err(ReadError::State(error)) => Err(error),
+            Err(_) => {
+                let root = self.tables.writer.root();
+                self.defer(DeferredPart::PrevKvs { range: range.clone(), root });
+                Ok(Vec::new())
+            }
         }
-        Ok(early)
+    }
+
+    fn previous_within_budget(&self, range: &KeyRange) -> Result<Vec<KeyValue>, ReadError> {
+        let root = self.tables.writer.view().root;
+        // Charge for all keys first, so that no value is read if their number alone is too large.
+        self.early.take((root.count(range) as usize).saturating_mul(size_of::<KeyValue>()))?;
+        let (mut early, mut read) = (Vec::new(), Ok(()));
+        root.for_each(range, |_, meta| {
+            let kv = self.record(meta).map_err(ReadError::from);
+            read = kv.and_then(|kv| self.early.take_kv(kv)).map(|kv| early.push(kv));
+            if read.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        });
+        read.map(|()| early)
     }
 
     fn record(&self, meta: KeyMeta) -> Result<KeyValue, StateError> {
@@ -124,21 +142,21 @@ impl Apply<'_> {
     }
 }
 
-/// What a put asks of the store: it reads its key if it needs anything of it.
-pub(super) fn work_of_put(request: &PutRequest) -> Work {
-    Work { ranges: u64::from(reads_previous(request)), puts: 1, deletes: 0 }
+/// Metric counts for a put. It also counts as a range if it reads the existing key.
+pub(super) fn put_counts(request: &PutRequest) -> OpCounts {
+    OpCounts { ranges: u64::from(reads_previous(request)), puts: 1, deletes: 0 }
 }
 
-/// What a deletion asks of the store.
-pub(super) fn work_of_delete(request: &DeleteRangeRequest) -> Work {
-    Work { ranges: u64::from(request.prev_kv), puts: 0, deletes: 1 }
+/// Metric counts for a deletion. With `prev_kv` it also counts as a range.
+pub(super) fn delete_counts(request: &DeleteRangeRequest) -> OpCounts {
+    OpCounts { ranges: u64::from(request.prev_kv), puts: 0, deletes: 1 }
 }
 
 fn reads_previous(request: &PutRequest) -> bool {
     builds_on_previous(request) || request.prev_kv
 }
 
-/// Whether a put keeps something of the key as it is.
+/// Whether a put keeps the existing key's value or lease.
 pub(super) fn builds_on_previous(request: &PutRequest) -> bool {
     request.ignore_value || request.ignore_lease
 }

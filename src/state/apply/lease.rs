@@ -1,14 +1,11 @@
-//! Leases: grant, revoke, checkpoint.
-
 use super::Apply;
 use crate::proto::etcdserverpb::{
     LeaseCheckpointRequest, LeaseGrantRequest, LeaseGrantResponse, LeaseRevokeRequest,
 };
 use crate::state::error::{ApplyError, Failure};
 use crate::state::lease::{Lease, LeaseEvent, MAX_TTL};
-use crate::state::metrics::Work;
+use crate::state::metrics::OpCounts;
 use crate::types::ids::LeaseId;
-use crate::types::range::KeyRange;
 
 impl Apply<'_> {
     pub(super) fn lease_grant(
@@ -16,7 +13,7 @@ impl Apply<'_> {
         request: LeaseGrantRequest,
     ) -> Result<LeaseGrantResponse, Failure> {
         let id = LeaseId(request.id);
-        // A server-chosen id is filled in before the request is proposed.
+        // The proposing member has already replaced lease ID 0 with a generated one.
         if id.0 == 0 {
             return Err(ApplyError::LeaseNotFound.into());
         }
@@ -26,8 +23,8 @@ impl Apply<'_> {
         if self.tables.leases.contains(id) {
             return Err(ApplyError::LeaseExists.into());
         }
-        // The proposing member has raised it to the minimum that its timers allow; one second is the minimum
-        // for all.
+        // The proposing member has raised the TTL to the minimum for its election timeout; one
+        // second is the absolute minimum.
         let ttl = request.ttl.max(1);
         self.tables.leases.store(Lease { id, ttl, remaining: 0 }, self.changes);
         self.tables.lease_events.push(LeaseEvent::Granted { id, ttl });
@@ -40,17 +37,14 @@ impl Apply<'_> {
         if !self.tables.leases.contains(id) {
             return Err(ApplyError::LeaseNotFound.into());
         }
-        let keys = self.tables.leases.keys(id);
-        self.tables.tally.add(Work { deletes: keys.len() as u64, ..Work::default() });
-        for key in keys {
-            self.tables.writer.delete(&KeyRange::Single(key));
-        }
-        self.tables.leases.remove(id, self.changes);
+        let keys = self.tables.leases.remove(id, self.changes);
+        self.tables.op_totals.add(OpCounts { deletes: keys.len() as u64, ..OpCounts::default() });
+        self.tables.writer.delete_keys(keys);
         self.tables.lease_events.push(LeaseEvent::Revoked { id });
         Ok(())
     }
 
-    /// Stores how long leases have left; unknown ones are skipped, they were revoked meanwhile.
+    /// Stores the remaining TTLs of leases. Skips leases that were revoked since the proposal.
     pub(super) fn lease_checkpoint(&mut self, request: &LeaseCheckpointRequest) {
         for one in &request.checkpoints {
             let id = LeaseId(one.id);

@@ -1,13 +1,14 @@
-//! The verbs of the log: the only place that sees keys, leases, alarms and members together.
+//! Applies requests from the Raft log to keys, leases, alarms, users and members.
 //!
-//! Each request either ends in a refusal that changed nothing or runs to its end; what could refuse
-//! it is looked at before the first change.
+//! A request is either rejected without any change or runs to completion, so all validation comes
+//! before the first write.
 
 mod alarm;
 mod auth;
 pub(super) mod check_permission;
 mod compact;
 mod compare;
+pub(super) mod deferred_reads;
 mod kv;
 mod lease;
 mod preconditions;
@@ -19,31 +20,32 @@ use tokio::sync::oneshot;
 
 use super::alarm::Alarms;
 use super::auth::Auth;
-use super::changes::Changes;
-use super::deferred_reads::{DeferredRead, Missing};
 use super::error::{ApplyError, Failure, StateError};
 use super::lease::{LeaseEvent, Leases};
 use super::membership::Members;
-use super::metrics::Tally;
-use super::mvcc::read::Meter;
+use super::metrics::OpTotals;
+use super::mvcc::read::ByteBudget;
 use super::mvcc::record::Records;
 use super::mvcc::write::Writer;
-use super::outcome::{Outcome, Response};
-use super::progress::{Compactions, V2Trim};
+use super::outcome::Outcome;
+use super::persistence::changes::Changes;
+use super::persistence::progress::{Compactions, V2Trim};
+use super::response::Response;
 use crate::proto::etcdserverpb::{DeleteRangeResponse, PutResponse, TxnResponse};
 use crate::proto::internal::Request;
 use crate::proto::internal::request::Op;
 
 pub(super) use auth::TokenEvent;
+use deferred_reads::{DeferredPart, DeferredRead};
 pub(super) use txn::{branch, read_only};
 
-/// A client that waits for a compaction to be carried out.
+/// A client waiting for a physical compaction to finish.
 pub(super) struct Waiter {
     pub(super) at: i64,
     pub(super) done: oneshot::Sender<()>,
 }
 
-/// All replicated state, and what a batch leaves behind for the machine.
+/// All replicated state, plus the side effects that the current batch has collected.
 pub(super) struct Tables {
     pub(super) writer: Writer,
     pub(super) records: Arc<Records>,
@@ -53,40 +55,37 @@ pub(super) struct Tables {
     pub(super) auth: Arc<Auth>,
     pub(super) compactions: Compactions,
     pub(super) v2_trim: V2Trim,
-    /// To be announced once the batch is committed.
+    /// Lease changes to broadcast once the batch is committed.
     pub(super) lease_events: Vec<LeaseEvent>,
     pub(super) token_events: Vec<TokenEvent>,
     pub(super) waiters: Vec<Waiter>,
-    /// To be counted then, too.
-    pub(super) tally: Tally,
-    /// In bytes.
+    /// Counts of KV operations, added to the metrics once the apply batch is committed.
+    pub(super) op_totals: OpTotals,
+    /// The space quota in bytes.
     pub(super) quota: u64,
 }
 
-/// One request being applied.
 struct Apply<'a> {
     tables: &'a mut Tables,
     changes: &'a mut Changes,
-    /// The entry's position in the log.
+    /// Raft index of the entry being applied.
     index: u64,
-    /// How much of the answers may be read right away.
-    early: &'a Meter,
+    /// Bytes of response data that may still be read during apply; the rest is deferred.
+    early: &'a ByteBudget,
     late: Vec<DeferredRead>,
-    /// The numbers of the operations that are being carried out, outermost transaction first.
-    place: Vec<usize>,
+    /// Path to the current operation: its index in each enclosing transaction, outermost first.
+    op_path: Vec<usize>,
 }
 
-/// Applies one request of the entry at `index`.
-///
-/// # Errors
-/// The store failed: the process must stop. A refusal is an outcome.
+/// Applies one request of the Raft entry at `index`. A rejected request is an `Outcome`; an `Err`
+/// is a storage failure and fatal.
 pub(super) fn apply(
     tables: &mut Tables,
     changes: &mut Changes,
     (index, request): (u64, &Request),
-    early: &Meter,
+    early: &ByteBudget,
 ) -> Result<Outcome, StateError> {
-    let mut apply = Apply { tables, changes, index, early, late: Vec::new(), place: Vec::new() };
+    let mut apply = Apply { tables, changes, index, early, late: Vec::new(), op_path: Vec::new() };
     let mut physical = None;
     let result = match apply.run(request, &mut physical) {
         Ok(response) => Ok(response),
@@ -99,10 +98,10 @@ pub(super) fn apply(
 }
 
 impl Apply<'_> {
-    /// Leaves a part of the answer to be read later.
-    fn leave(&mut self, what: Missing) {
+    /// Defers reading part of the response until after apply.
+    fn defer(&mut self, what: DeferredPart) {
         let compacted = self.tables.writer.compacted();
-        self.late.push(DeferredRead { place: self.place.clone(), what, compacted });
+        self.late.push(DeferredRead { path: self.op_path.clone(), what, compacted });
     }
 
     fn run(
@@ -114,7 +113,7 @@ impl Apply<'_> {
         preconditions::admit(self.tables, request, op)?;
         let has_room = preconditions::has_room(self.tables, op);
         let response = self.dispatch(op, physical)?;
-        // As etcd does: a request that crosses the quota is carried out and still refused.
+        // As in etcd, a request that crosses the quota is applied and still returns `NoSpace`.
         if has_room { Ok(response) } else { Err(ApplyError::NoSpace.into()) }
     }
 
@@ -125,16 +124,16 @@ impl Apply<'_> {
     ) -> Result<Response, Failure> {
         match op {
             Op::Put(put) => {
-                let answer = self.put(put)?;
-                Ok(Response::Put(PutResponse { header: None, ..answer }))
+                let response = self.put(put)?;
+                Ok(Response::Put(PutResponse { header: None, ..response }))
             }
             Op::DeleteRange(delete) => {
-                let answer = self.delete_range(delete)?;
-                Ok(Response::DeleteRange(DeleteRangeResponse { header: None, ..answer }))
+                let response = self.delete_range(delete)?;
+                Ok(Response::DeleteRange(DeleteRangeResponse { header: None, ..response }))
             }
             Op::Txn(txn) => {
-                let answer = self.txn(txn)?;
-                Ok(Response::Txn(TxnResponse { header: None, ..answer }))
+                let response = self.txn(txn)?;
+                Ok(Response::Txn(TxnResponse { header: None, ..response }))
             }
             Op::Compaction(compaction) => {
                 *physical = self.compact(*compaction)?;
@@ -160,7 +159,7 @@ impl Apply<'_> {
                 members.set_cluster_version(&version.version, self.changes);
                 Ok(Response::Done)
             }
-            Op::Authenticate(asked) => Ok(self.authenticate(asked)?),
+            Op::Authenticate(request) => Ok(self.authenticate(request)?),
             Op::AuthEnable(_)
             | Op::AuthDisable(_)
             | Op::UserAdd(_)

@@ -1,4 +1,5 @@
-//! What stands before every request: corruption, full disk, permission, quota; in this order.
+//! Checks before a request is applied, in this order: CORRUPT alarm, NOSPACE alarm, permissions,
+//! quota.
 
 use super::Tables;
 use super::check_permission::{Demand, authorize};
@@ -9,7 +10,6 @@ use crate::state::auth::Caller;
 use crate::state::error::ApplyError;
 use crate::state::quota;
 
-/// Lets a request pass, or says what stops it.
 pub(super) fn admit(tables: &Tables, request: &Request, op: &Op) -> Result<(), ApplyError> {
     if touches_data(op) && tables.alarms.any(AlarmType::Corrupt) {
         return Err(ApplyError::Corrupt);
@@ -23,7 +23,7 @@ pub(super) fn admit(tables: &Tables, request: &Request, op: &Op) -> Result<(), A
     authorize(&tables.auth, &tables.leases, &Caller::of(request), Demand::Op(op))
 }
 
-/// Whether the quota has room for a request; what costs nothing always finds room.
+/// Whether the request fits in the space quota. A request without cost always fits.
 pub(super) fn has_room(tables: &Tables, op: &Op) -> bool {
     match quota::cost(op) {
         0 => true,

@@ -1,34 +1,34 @@
-//! Transactions: choose the path, look at everything that could refuse it, then carry it out.
+//! Transactions: choose the branches, validate every operation in them, then execute.
 
 use std::collections::BTreeSet;
 
-use super::kv::{builds_on_previous, work_of_delete, work_of_put};
+use super::kv::{builds_on_previous, delete_counts, put_counts};
 use super::{Apply, compare};
-use crate::proto::etcdserverpb::request_op::Request as Inner;
-use crate::proto::etcdserverpb::response_op::Response as Answer;
+use crate::proto::etcdserverpb::request_op::Request as OpRequest;
+use crate::proto::etcdserverpb::response_op::Response as OpResponse;
 use crate::proto::etcdserverpb::{
     DeleteRangeRequest, PutRequest, RangeRequest, RangeResponse, RequestOp, ResponseHeader,
     ResponseOp, TxnRequest, TxnResponse,
 };
-use crate::state::deferred_reads::Missing;
+use crate::state::apply::deferred_reads::DeferredPart;
 use crate::state::error::{ApplyError, Failure, ReadError};
-use crate::state::metrics::Work;
-use crate::state::mvcc::read::{self, Meter, View};
+use crate::state::metrics::OpCounts;
+use crate::state::mvcc::read::{self, ByteBudget, View};
 use crate::state::mvcc::record::Fetch;
 use crate::types::range::KeyRange;
 
-/// Records that are looked at while others wait.
-const FEW: u64 = 4096;
+/// Index size, in records, above which counting keys at an old revision is too slow for the apply
+/// thread.
+const MAX_INLINE_SCAN: u64 = 4096;
 
-/// The branches that conditions chose, nested ones included.
+/// The branches that a transaction's comparisons selected, including nested transactions.
 struct Path<'a> {
     succeeded: bool,
-    /// Conditions that were looked at.
     compared: u64,
     steps: Vec<Step<'a>>,
 }
 
-/// The operations of a transaction whose turn it is.
+/// The branch of one transaction that its comparisons selected.
 pub(in crate::state) struct Branch<'a> {
     succeeded: bool,
     compared: u64,
@@ -36,8 +36,8 @@ pub(in crate::state) struct Branch<'a> {
 }
 
 impl Path<'_> {
-    /// Keys and ranges that are looked up before anything is carried out: by conditions, and by puts that keep
-    /// something of their key.
+    /// Counts the key lookups before a transaction executes: comparisons, and puts with
+    /// `ignore_value` or `ignore_lease`.
     fn lookups(&self) -> u64 {
         let lookups = self.steps.iter().map(|step| match step {
             Step::Put(put) => u64::from(builds_on_previous(put)),
@@ -47,15 +47,15 @@ impl Path<'_> {
         self.compared + lookups.sum::<u64>()
     }
 
-    /// What it takes to carry it out.
-    fn work(&self) -> Work {
+    /// Counts, for the metrics, the operations in a transaction's selected branches.
+    fn work(&self) -> OpCounts {
         let works = self.steps.iter().map(|step| match step {
-            Step::Range(_) => Work { ranges: 1, ..Work::default() },
-            Step::Put(put) => work_of_put(put),
-            Step::Delete(delete) => work_of_delete(delete),
+            Step::Range(_) => OpCounts { ranges: 1, ..OpCounts::default() },
+            Step::Put(put) => put_counts(put),
+            Step::Delete(delete) => delete_counts(delete),
             Step::Txn(inner) => inner.work(),
         });
-        works.fold(Work::default(), |all, one| Work {
+        works.fold(OpCounts::default(), |all, one| OpCounts {
             ranges: all.ranges + one.ranges,
             puts: all.puts + one.puts,
             deletes: all.deletes + one.deletes,
@@ -70,7 +70,7 @@ enum Step<'a> {
     Txn(Path<'a>),
 }
 
-/// Looks at the conditions of a transaction, up to the first that does not hold.
+/// Evaluates a transaction's comparisons, stopping at the first that fails.
 pub(in crate::state) fn branch<'a>(
     view: View<'_>,
     source: &impl Fetch,
@@ -86,7 +86,8 @@ pub(in crate::state) fn branch<'a>(
     Ok(Branch { succeeded: true, compared, operations: &txn.success })
 }
 
-/// Chooses the path of a transaction. All conditions, nested ones too, look at the same state.
+/// Selects the branches of a transaction. All comparisons, also nested ones, see the state before
+/// it.
 fn choose<'a>(
     view: View<'_>,
     source: &impl Fetch,
@@ -94,16 +95,16 @@ fn choose<'a>(
 ) -> Result<Path<'a>, Failure> {
     let Branch { succeeded, compared, operations } = branch(view, source, txn)?;
     let steps = operations.iter().map(|op| match &op.request {
-        Some(Inner::RequestRange(range)) => Ok(Step::Range(range)),
-        Some(Inner::RequestPut(put)) => Ok(Step::Put(put)),
-        Some(Inner::RequestDeleteRange(delete)) => Ok(Step::Delete(delete)),
-        Some(Inner::RequestTxn(txn)) => choose(view, source, txn).map(Step::Txn),
+        Some(OpRequest::RequestRange(range)) => Ok(Step::Range(range)),
+        Some(OpRequest::RequestPut(put)) => Ok(Step::Put(put)),
+        Some(OpRequest::RequestDeleteRange(delete)) => Ok(Step::Delete(delete)),
+        Some(OpRequest::RequestTxn(txn)) => choose(view, source, txn).map(Step::Txn),
         None => Err(ApplyError::KeyNotFound.into()),
     });
     Ok(Path { succeeded, compared, steps: steps.collect::<Result<_, Failure>>()? })
 }
 
-/// Refuses ranges that have no answer.
+/// Rejects ranges with an invalid sort option or an unreadable revision.
 fn check_ranges(view: View<'_>, path: &Path<'_>) -> Result<(), ReadError> {
     for step in &path.steps {
         match step {
@@ -115,156 +116,156 @@ fn check_ranges(view: View<'_>, path: &Path<'_>) -> Result<(), ReadError> {
     Ok(())
 }
 
-/// Answers a transaction that only ranges, and returns what that took.
-///
-/// # Errors
-/// Those of its ranges, or it holds another operation.
+/// Runs a transaction that contains only ranges. Also returns its metric counts.
 pub(in crate::state) fn read_only(
     view: View<'_>,
     source: &impl Fetch,
     request: &TxnRequest,
-    meter: &Meter,
-) -> Result<(TxnResponse, Work), ReadError> {
+    budget: &ByteBudget,
+) -> Result<(TxnResponse, OpCounts), ReadError> {
     let path = match choose(view, source, request) {
         Ok(path) => path,
         Err(Failure::Refused(_)) => return Err(ReadError::NotReadOnly),
         Err(Failure::Fatal(error)) => return Err(error.into()),
     };
     check_ranges(view, &path)?;
-    let answers = path.steps.iter().map(|step| match step {
+    let responses = path.steps.iter().map(|step| match step {
         Step::Range(request) => {
-            let answer = Answer::ResponseRange(read::range(view, source, request, meter)?);
-            Ok(ResponseOp { response: Some(answer) })
+            let response = OpResponse::ResponseRange(read::range(view, source, request, budget)?);
+            Ok(ResponseOp { response: Some(response) })
         }
         Step::Put(_) | Step::Delete(_) | Step::Txn(_) => Err(ReadError::NotReadOnly),
     });
     let response = TxnResponse {
         header: read::header(view.revision),
         succeeded: path.succeeded,
-        responses: answers.collect::<Result<_, ReadError>>()?,
+        responses: responses.collect::<Result<_, ReadError>>()?,
     };
     let mut work = path.work();
     work.ranges += path.lookups();
     Ok((response, work))
 }
 
-/// The live keys that puts of a path build on, as the steps before a put leave them. A deletion moves
-/// what it meets and a put brings its key back, so that no step looks at all those before it.
+/// Tracks, during validation, whether the keys of `ignore_value` and `ignore_lease` puts still
+/// exist. Deletions and puts move keys between the two sets, so no step has to rescan the earlier
+/// steps.
 #[derive(Default)]
-struct BuiltOn<'a> {
-    there: BTreeSet<&'a [u8]>,
-    gone: BTreeSet<&'a [u8]>,
+struct RequiredKeys<'a> {
+    present: BTreeSet<&'a [u8]>,
+    deleted: BTreeSet<&'a [u8]>,
 }
 
-impl<'a> BuiltOn<'a> {
+impl<'a> RequiredKeys<'a> {
     fn put(&mut self, key: &'a [u8]) {
-        if self.gone.remove(key) {
-            self.there.insert(key);
+        if self.deleted.remove(key) {
+            self.present.insert(key);
         }
     }
 
     fn delete(&mut self, request: &'a DeleteRangeRequest) {
         let range = KeyRange::new(request.key.clone(), request.range_end.clone());
         let from: &[u8] = &request.key;
-        while let Some(&key) = self.there.range(from..).next()
+        while let Some(&key) = self.present.range(from..).next()
             && range.contains(key)
         {
-            self.there.remove(key);
-            self.gone.insert(key);
+            self.present.remove(key);
+            self.deleted.insert(key);
         }
     }
 }
 
 impl Apply<'_> {
-    /// Applies a transaction as a whole, or refuses it as a whole.
+    /// Applies a transaction atomically.
     pub(super) fn txn(&mut self, request: &TxnRequest) -> Result<TxnResponse, Failure> {
         let writer = &self.tables.writer;
         let path = choose(writer.view(), writer, request)?;
-        self.tables.tally.add(Work { ranges: path.lookups(), ..Work::default() });
+        self.tables.op_totals.add(OpCounts { ranges: path.lookups(), ..OpCounts::default() });
         let writer = &self.tables.writer;
-        let mut built_on = BuiltOn::default();
-        self.find_built_on(&path, &mut built_on);
-        self.check_puts(&path, &mut built_on)?;
+        let mut required = RequiredKeys::default();
+        self.find_required_keys(&path, &mut required);
+        self.check_puts(&path, &mut required)?;
         check_ranges(writer.view(), &path)?;
-        self.tables.tally.add(path.work());
-        self.carry_out(&path)
+        self.tables.op_totals.add(path.work());
+        self.execute(&path)
     }
 
-    fn find_built_on<'a>(&self, path: &Path<'a>, built_on: &mut BuiltOn<'a>) {
+    fn find_required_keys<'a>(&self, path: &Path<'a>, required: &mut RequiredKeys<'a>) {
         for step in &path.steps {
             match step {
                 Step::Put(put) if builds_on_previous(put) && self.live(&put.key).is_some() => {
-                    built_on.there.insert(&put.key);
+                    required.present.insert(&put.key);
                 }
-                Step::Txn(inner) => self.find_built_on(inner, built_on),
+                Step::Txn(inner) => self.find_required_keys(inner, required),
                 Step::Put(_) | Step::Delete(_) | Step::Range(_) => {}
             }
         }
     }
 
-    /// Refuses what cannot be written. A put that keeps something of its key needs the key to live before
-    /// the transaction and to be still there when its turn comes.
+    /// Validates the writes of a transaction. A put with `ignore_value` or `ignore_lease` needs its
+    /// key to exist both before the transaction and at its own step.
     fn check_puts<'a>(
         &self,
         path: &Path<'a>,
-        built_on: &mut BuiltOn<'a>,
+        required: &mut RequiredKeys<'a>,
     ) -> Result<(), ApplyError> {
         for step in &path.steps {
             match step {
                 Step::Put(put) if put.key.is_empty() => return Err(ApplyError::EmptyKey),
                 Step::Delete(delete) if delete.key.is_empty() => return Err(ApplyError::EmptyKey),
                 Step::Put(put) => {
-                    if builds_on_previous(put) && !built_on.there.contains(put.key.as_ref()) {
+                    if builds_on_previous(put) && !required.present.contains(put.key.as_ref()) {
                         return Err(ApplyError::KeyNotFound);
                     }
                     self.check_lease(put)?;
-                    built_on.put(&put.key);
+                    required.put(&put.key);
                 }
-                Step::Delete(delete) => built_on.delete(delete),
-                Step::Txn(inner) => self.check_puts(inner, built_on)?,
+                Step::Delete(delete) => required.delete(delete),
+                Step::Txn(inner) => self.check_puts(inner, required)?,
                 Step::Range(_) => {}
             }
         }
         Ok(())
     }
 
-    fn carry_out(&mut self, path: &Path<'_>) -> Result<TxnResponse, Failure> {
+    fn execute(&mut self, path: &Path<'_>) -> Result<TxnResponse, Failure> {
         let mut responses = Vec::with_capacity(path.steps.len());
         for (number, step) in path.steps.iter().enumerate() {
-            self.place.push(number);
-            let answer = match step {
-                Step::Range(request) => Answer::ResponseRange(self.range(request)?),
-                Step::Put(request) => Answer::ResponsePut(self.write_put(request)?),
-                Step::Delete(request) => Answer::ResponseDeleteRange(self.write_delete(request)?),
-                Step::Txn(inner) => Answer::ResponseTxn(self.carry_out(inner)?),
+            self.op_path.push(number);
+            let response = match step {
+                Step::Range(request) => OpResponse::ResponseRange(self.range(request)?),
+                Step::Put(request) => OpResponse::ResponsePut(self.write_put(request)?),
+                Step::Delete(request) => {
+                    OpResponse::ResponseDeleteRange(self.write_delete(request)?)
+                }
+                Step::Txn(inner) => OpResponse::ResponseTxn(self.execute(inner)?),
             };
-            self.place.pop();
-            responses.push(ResponseOp { response: Some(answer) });
+            self.op_path.pop();
+            responses.push(ResponseOp { response: Some(response) });
         }
-        // A nested answer has a header without content; clients may count on its presence.
+        // A nested transaction's response has an empty header; clients may rely on its presence.
         let header = Some(ResponseHeader::default());
         Ok(TxnResponse { header, succeeded: path.succeeded, responses })
     }
 
-    /// The answer to a range, unless it must come late.
+    /// Reads a range inside a transaction, or defers it if it is too large or too slow.
     fn range(&mut self, request: &RangeRequest) -> Result<RangeResponse, ReadError> {
         let writer = &self.tables.writer;
-        if !walks_far(writer.view(), request) {
+        if !needs_long_scan(writer.view(), request) {
             match read::range(writer.view(), writer, request, self.early) {
                 Err(ReadError::TooLarge(_)) => {}
-                answer => return answer,
+                response => return response,
             }
         }
         let (root, revision) = (writer.root(), writer.visible());
-        self.leave(Missing::Range { request: request.clone(), root, revision });
+        self.defer(DeferredPart::Range { request: request.clone(), root, revision });
         Ok(RangeResponse::default())
     }
 }
 
-/// Whether many keys must be looked at to count them: of older revisions the index does not know how many
-/// there were.
-fn walks_far(view: View<'_>, request: &RangeRequest) -> bool {
+/// Whether counting the range needs a long index scan. The index keeps counts only for the current
+/// revision.
+fn needs_long_scan(view: View<'_>, request: &RangeRequest) -> bool {
     !request.range_end.is_empty()
         && (1..view.revision).contains(&request.revision)
-        && view.root.revisions() > FEW
+        && view.root.revisions() > MAX_INLINE_SCAN
 }

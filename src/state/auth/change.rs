@@ -1,4 +1,5 @@
-//! The rules by which users and roles change: etcd's, in etcd's order.
+//! Changes to users and roles, with etcd's validation rules in etcd's order
+//! (`server/auth/store.go`).
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -10,8 +11,8 @@ use crate::proto::etcdserverpb::{
     AuthRoleGrantPermissionRequest, AuthRoleRevokePermissionRequest, AuthUserAddRequest,
     AuthUserChangePasswordRequest, AuthUserGrantRoleRequest, AuthUserRevokeRoleRequest,
 };
-use crate::state::changes::Changes;
 use crate::state::error::ApplyError;
+use crate::state::persistence::changes::Changes;
 use crate::types::range::UNBOUNDED;
 
 type Changed = Result<(), ApplyError>;
@@ -35,13 +36,13 @@ impl Auth {
         let was = self.enabled;
         if was {
             self.set_enabled(false, changes);
-            self.count(changes);
+            self.bump_revision(changes);
         }
         was
     }
 
-    /// Whether a user that has shown its password may be given a token.
-    pub(in crate::state) fn admits(&self, name: &str) -> Changed {
+    /// Checks that a user whose password was verified may receive a token.
+    pub(in crate::state) fn check_login(&self, name: &str) -> Changed {
         if !self.enabled {
             return Err(ApplyError::AuthNotEnabled);
         }
@@ -68,7 +69,7 @@ impl Auth {
         let name = Bytes::from(request.name.clone());
         let user = User { name, password, roles: Vec::new(), options: Some(options) };
         self.put_user(user, changes)?;
-        self.count(changes);
+        self.bump_revision(changes);
         Ok(())
     }
 
@@ -79,7 +80,7 @@ impl Auth {
         if !self.remove_user(name, changes) {
             return Err(ApplyError::UserNotFound);
         }
-        self.count(changes);
+        self.bump_revision(changes);
         Ok(())
     }
 
@@ -93,7 +94,7 @@ impl Auth {
             if has_no_password(user) { Bytes::new() } else { password(&request.hashed_password)? };
         let user = User { password, ..user.clone() };
         self.put_user(user, changes)?;
-        self.count(changes);
+        self.bump_revision(changes);
         Ok(())
     }
 
@@ -103,15 +104,15 @@ impl Auth {
         changes: &mut Changes,
     ) -> Changed {
         let user = self.user(&request.user).ok_or(ApplyError::UserNotFound)?;
-        // The root role needs not be there to be granted.
+        // The root role can be granted even if it was never created.
         if request.role != ROOT && self.role(&request.role).is_none() {
             return Err(ApplyError::RoleNotFound);
         }
-        let Err(place) = user.roles.binary_search(&request.role) else { return Ok(()) };
+        let Err(position) = user.roles.binary_search(&request.role) else { return Ok(()) };
         let mut user = user.clone();
-        user.roles.insert(place, request.role.clone());
+        user.roles.insert(position, request.role.clone());
         self.put_user(user, changes)?;
-        self.count(changes);
+        self.bump_revision(changes);
         Ok(())
     }
 
@@ -124,12 +125,12 @@ impl Auth {
             return Err(ApplyError::InvalidAuthMgmt);
         }
         let user = self.user(&request.name).ok_or(ApplyError::UserNotFound)?;
-        let place = user.roles.binary_search(&request.role);
-        let place = place.map_err(|_| ApplyError::RoleNotGranted)?;
+        let position = user.roles.binary_search(&request.role);
+        let position = position.map_err(|_| ApplyError::RoleNotGranted)?;
         let mut user = user.clone();
-        user.roles.remove(place);
+        user.roles.remove(position);
         self.put_user(user, changes)?;
-        self.count(changes);
+        self.bump_revision(changes);
         Ok(())
     }
 
@@ -142,7 +143,7 @@ impl Auth {
         }
         let role = Role { name: Bytes::from(name.to_owned()), key_permission: Vec::new() };
         self.put_role(role, changes)?;
-        self.count(changes);
+        self.bump_revision(changes);
         Ok(())
     }
 
@@ -153,7 +154,7 @@ impl Auth {
         if !self.remove_role(name, changes) {
             return Err(ApplyError::RoleNotFound);
         }
-        self.count(changes);
+        self.bump_revision(changes);
         Ok(())
     }
 
@@ -170,12 +171,12 @@ impl Auth {
         match role.key_permission.iter_mut().find(|one| same_range(one, granted)) {
             Some(one) => one.perm_type = granted.perm_type,
             None => {
-                let place = role.key_permission.partition_point(|one| one.key <= granted.key);
-                role.key_permission.insert(place, granted.clone());
+                let position = role.key_permission.partition_point(|one| one.key <= granted.key);
+                role.key_permission.insert(position, granted.clone());
             }
         }
         self.put_role(role, changes)?;
-        self.count(changes);
+        self.bump_revision(changes);
         Ok(())
     }
 
@@ -192,17 +193,17 @@ impl Auth {
             return Err(ApplyError::PermissionNotGranted);
         }
         self.put_role(role, changes)?;
-        self.count(changes);
+        self.bump_revision(changes);
         Ok(())
     }
 }
 
-/// Whether this user has no password.
+/// Whether the user was created with the `no_password` option.
 pub fn has_no_password(user: &User) -> bool {
     user.options.is_some_and(|options: UserAddOptions| options.no_password)
 }
 
-/// The hash in a request, whose text form is base64.
+/// Decodes the base64 password hash of a request.
 fn password(hashed: &str) -> Result<Bytes, ApplyError> {
     STANDARD.decode(hashed).map(Bytes::from).map_err(|_| ApplyError::NoPasswordUser)
 }

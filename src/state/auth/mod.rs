@@ -1,9 +1,8 @@
-//! Users, roles and what they permit.
+//! Users, roles and their permissions.
 //!
-//! [`Auth`] is replicated state like any other: changed by entries, stored with them, in every image
-//! and in the hash over everything applied. Who is allowed what is decided by
-//! `state/apply/check_permission.rs` alone, which asks [`Auth`] what a caller holds. Tokens are
-//! not here: they say who a caller is, on one member, for a time.
+//! [`Auth`] is replicated state: log entries change it, and it is part of snapshots and of the
+//! rolling hash. `state/apply/check_permission.rs` makes all authorization decisions from it.
+//! Tokens are kept elsewhere, because they are per member and temporary.
 
 mod change;
 mod range_permissions;
@@ -13,43 +12,42 @@ use std::sync::Arc;
 
 pub use change::has_no_password;
 pub use store::Auth;
-pub(super) use store::Standing;
+pub(super) use store::KeyAccess;
 
 use crate::proto::internal::Request;
 
 /// The name of the user, and of the role, that may do everything.
 pub const ROOT: &str = "root";
 
-/// Who asks, as the member that was asked found out.
+/// The identity behind a request, as authenticated by the member that received it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Caller {
-    /// A member, on its own account: it may do everything.
+    /// A cluster member acting for itself, with all permissions.
     Member,
-    /// Not logged in: no token, and no certificate that counts.
+    /// Not logged in: no token and no usable client certificate.
     Nobody,
-    /// A user by this name, which need not exist.
+    /// A named user, which need not exist in the auth store.
     User {
-        /// The name.
         name: Arc<str>,
-        /// The auth revision at which it was known.
+        /// The auth revision at which the user was authenticated.
         revision: u64,
     },
 }
 
 impl Caller {
-    /// The caller of a request in the log.
+    /// Who made this request, as recorded in its Raft log entry.
     pub(super) fn of(request: &Request) -> Self {
         if request.internal {
             return Self::Member;
         }
-        // The first revision of all is 1.
+        // Auth revisions start at 1, so 0 means that no user was recorded.
         if request.user.is_empty() && request.auth_revision == 0 {
             return Self::Nobody;
         }
         Self::User { name: request.user.as_str().into(), revision: request.auth_revision }
     }
 
-    /// Writes it into a request for the log.
+    /// Records this identity in a request for the Raft log.
     pub fn sign(&self, request: &mut Request) {
         match self {
             Self::Member => request.internal = true,
@@ -61,7 +59,6 @@ impl Caller {
         }
     }
 
-    /// The user's name, if there is one.
     pub fn name(&self) -> Option<&Arc<str>> {
         match self {
             Self::User { name, .. } => Some(name),
@@ -69,7 +66,6 @@ impl Caller {
         }
     }
 
-    /// The auth revision at which a user was known.
     pub fn revision(&self) -> Option<u64> {
         match self {
             Self::User { revision, .. } => Some(*revision),

@@ -1,11 +1,11 @@
-//! Sets of keys as permissions grant them.
+//! Key ranges granted by permissions, merged for fast lookup.
 
 use bytes::Bytes;
 
 use crate::types::range::{UNBOUNDED, next_key};
 
-/// A set of keys: intervals in order that neither overlap nor touch. The end is not in an interval;
-/// without one it goes on for ever.
+/// A set of keys as sorted half-open intervals that neither overlap nor touch. An end of `None` is
+/// unbounded.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Intervals(Vec<(Bytes, Option<Bytes>)>);
 
@@ -21,11 +21,10 @@ impl Intervals {
             match merged.last_mut() {
                 Some((_, None)) => break,
                 Some((_, Some(last))) if start <= *last => {
-                    if end.as_ref().is_none_or(|end| end > last) {
-                        // Borrowed anew: the pattern holds only the old end.
-                        if let Some((_, slot)) = merged.last_mut() {
-                            *slot = end;
-                        }
+                    if end.as_ref().is_none_or(|end| end > last)
+                        && let Some((_, slot)) = merged.last_mut()
+                    {
+                        *slot = end;
                     }
                 }
                 _ => merged.push((start, end)),
@@ -34,8 +33,8 @@ impl Intervals {
         Self(merged)
     }
 
-    /// Whether every key of a range is in the set. Of a range without keys the first must be, so that
-    /// nonsense is refused to those who may not read there.
+    /// Whether the set contains every key of a range. For an empty range it must contain the start
+    /// key, so that users without access there are still denied.
     pub(super) fn cover(&self, key: &[u8], range_end: &[u8]) -> bool {
         let after = self.0.partition_point(|(start, _)| start.as_ref() <= key);
         let Some((_, until)) = after.checked_sub(1).and_then(|at| self.0.get(at)) else {
@@ -46,7 +45,8 @@ impl Intervals {
             return false;
         }
         match range_end {
-            // The next key after one that is below the end is at most the end.
+            // A single key (empty `range_end`) is permitted: it was already found to lie inside the
+            // permitted interval.
             [] => true,
             UNBOUNDED => false,
             range_end => range_end <= until.as_ref(),
@@ -54,7 +54,7 @@ impl Intervals {
     }
 }
 
-/// Where an interval ends.
+/// The exclusive end of the interval given by a key and range end; `None` if unbounded.
 fn end(key: &Bytes, range_end: &Bytes) -> Option<Bytes> {
     match range_end.as_ref() {
         [] => Some(next_key(key)),
@@ -65,7 +65,10 @@ fn end(key: &Bytes, range_end: &Bytes) -> Option<Bytes> {
 
 #[cfg(test)]
 mod tests {
+    use proptest::prelude::*;
+
     use super::*;
+    use crate::state::proptest_config;
 
     fn set(parts: &[(&'static str, &'static str)]) -> Intervals {
         let parts: Vec<(Bytes, Bytes)> =
@@ -74,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn what_overlaps_or_touches_becomes_one() {
+    fn overlapping_and_adjacent_permissions_are_merged() {
         assert_eq!(set(&[("c", "e"), ("a", "c"), ("d", "f")]), set(&[("a", "f")]));
         assert_eq!(set(&[("a", ""), ("a\0", "b")]), set(&[("a", "b")]));
         assert_eq!(set(&[("b", "\0"), ("a", "b"), ("x", "z")]), set(&[("a", "\0")]));
@@ -110,26 +113,15 @@ mod tests {
         assert!(!some.cover(b"f", b"a"));
     }
 
-    /// Small keys by the thousand, against looking at each.
+    /// Compares merged intervals with a check of every single permission.
     #[test]
     fn merged_sets_say_what_their_parts_say() {
         let keys: Vec<Bytes> = (0..64_u8)
             .map(|n| Bytes::from(if n % 2 == 0 { vec![n / 2] } else { vec![n / 2, 0] }))
             .collect();
-        let mut random = 7_u64;
-        let mut next = |below: usize| {
-            random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-            (random >> 33) as usize % below
-        };
-        for _ in 0..2_000 {
-            let parts: Vec<(Bytes, Bytes)> = (0..next(5))
-                .map(|_| {
-                    (
-                        keys[2 + next(62)].clone(),
-                        [Bytes::new(), keys[2 + next(62)].clone()][next(2)].clone(),
-                    )
-                })
-                .collect();
+        let key = || prop::sample::select(keys[2..].to_vec());
+        let parts = prop::collection::vec((key(), prop_oneof![Just(Bytes::new()), key()]), 0..5);
+        let check = |parts: Vec<(Bytes, Bytes)>, from: usize, to: usize| {
             let whole = Intervals::union(parts.iter().map(|(key, end)| (key, end)));
             let granted = |probe: &Bytes| {
                 parts.iter().any(|(key, end)| {
@@ -139,10 +131,12 @@ mod tests {
             for key in &keys[2..] {
                 assert_eq!(whole.cover(key, b""), granted(key), "{key:?} in {parts:?}");
             }
-            let (from, to) = (2 + next(61), 2 + next(62));
+
             if from < to && whole.cover(&keys[from], &keys[to]) {
                 assert!(keys[from..to].iter().all(granted), "{from} to {to} in {parts:?}");
             }
-        }
+        };
+        let inputs = (parts, 2..63_usize, 2..64_usize);
+        proptest!(proptest_config(2_000, 1), |((parts, from, to) in inputs)| check(parts, from, to));
     }
 }

@@ -1,4 +1,4 @@
-//! The users and roles there are, and what each user holds.
+//! The auth store: users, roles and each user's effective permissions.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
@@ -9,76 +9,72 @@ use super::range_permissions::Intervals;
 use super::{Caller, ROOT};
 use crate::proto::authpb::permission::Type;
 use crate::proto::authpb::{Permission, Role, User};
-use crate::state::changes::Changes;
 use crate::state::error::ApplyError;
+use crate::state::persistence::changes::Changes;
 use crate::storage::engine::Space;
 
-/// The revision of a store that never had users or roles.
+/// The auth revision of a store that never had users or roles.
 const FIRST_REVISION: u64 = 1;
-/// Bytes that users and roles may take together. They are all in memory, and a copy is made of what
-/// leads to them with every change.
-const MOST_BYTES: usize = 32 << 20;
+/// Limit on the total size of users and roles. They live in memory, and every change copies their
+/// maps.
+const MAX_BYTES: usize = 32 << 20;
 
-/// Bytes of a name, as many as etcd's store takes. It is part of a key, and the engine ends the process over
-/// keys of 64 KiB.
-const LONGEST_NAME: usize = 32 << 10;
+/// Maximum length of a user or role name, the same as in etcd's store. The name is part of a
+/// storage key, and fjall panics on keys of 64 KiB.
+const MAX_NAME_BYTES: usize = 32 << 10;
 
-/// Where is stored what is not a user or a role.
+/// Storage keys of the enabled flag and of the auth revision.
 const ENABLED_KEY: &[u8] = b"enabled";
 const REVISION_KEY: &[u8] = b"revision";
-/// What keys of users and of roles begin with.
+/// Storage key prefixes of users and roles.
 const USER: &str = "u/";
 const ROLE: &str = "r/";
 
-/// Users, roles and whether they matter; a copy is published to readers.
+/// Users, roles and whether authentication is enabled. Readers get an immutable copy.
 #[derive(Clone, Debug)]
 pub struct Auth {
     pub(super) enabled: bool,
     revision: u64,
-    users: BTreeMap<String, Arc<Held>>,
+    users: BTreeMap<String, Arc<UserEntry>>,
     roles: BTreeMap<String, Arc<Role>>,
-    /// Of all of them, encoded.
+    /// Total encoded size of all users and roles.
     bytes: usize,
 }
 
-/// A user, and what its roles grant together, which is found out when it is first asked for and again
-/// when the user or one of its roles has changed.
+/// A user and its merged permissions, computed on first use and reset when the user or one of its
+/// roles changes.
 #[derive(Debug)]
-struct Held {
+struct UserEntry {
     user: User,
-    rights: OnceLock<Rights>,
+    permissions: OnceLock<RangePermissions>,
 }
 
-/// What the roles of a user grant.
+/// The key ranges that a user may read and write, merged over all its roles.
 #[derive(Debug)]
-pub(in crate::state) struct Rights {
+pub(in crate::state) struct RangePermissions {
     read: Intervals,
     write: Intervals,
 }
 
-/// What a caller may do with keys.
+/// A caller's access to keys: unrestricted, or limited to what its roles grant.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::state) enum Standing<'a> {
-    /// Everything.
+pub(in crate::state) enum KeyAccess<'a> {
     All,
-    /// What its roles grant.
-    Some(&'a Rights),
+    Some(&'a RangePermissions),
 }
 
-impl Standing<'_> {
-    /// Whether all keys of a range may be read.
+impl KeyAccess<'_> {
     pub(in crate::state) fn may_read(self, key: &[u8], range_end: &[u8]) -> bool {
         match self {
             Self::All => true,
-            Self::Some(rights) => rights.read.cover(key, range_end),
+            Self::Some(permissions) => permissions.read.cover(key, range_end),
         }
     }
 
-    /// Whether all keys of a range may be written.
     pub(in crate::state) fn may_write(self, key: &[u8], range_end: &[u8]) -> bool {
         match self {
             Self::All => true,
-            Self::Some(rights) => rights.write.cover(key, range_end),
+            Self::Some(permissions) => permissions.write.cover(key, range_end),
         }
     }
 }
@@ -96,22 +92,19 @@ impl Default for Auth {
 }
 
 impl Auth {
-    /// Whether authentication is enabled.
     pub fn is_enabled(&self) -> bool {
         self.enabled
     }
 
-    /// Counts the changes.
+    /// The auth revision, which every change to users or roles increments.
     pub fn revision(&self) -> u64 {
         self.revision
     }
 
-    /// A user.
     pub fn user(&self, name: &str) -> Option<&User> {
-        self.users.get(name).map(|held| &held.user)
+        self.users.get(name).map(|entry| &entry.user)
     }
 
-    /// A role.
     pub fn role(&self, name: &str) -> Option<&Role> {
         self.roles.get(name).map(AsRef::as_ref)
     }
@@ -126,17 +119,13 @@ impl Auth {
         self.roles.keys().map(String::as_str)
     }
 
-    /// Whether a caller has a role.
     pub(in crate::state) fn has_role(&self, caller: &Caller, role: &str) -> bool {
         let user = caller.name().and_then(|name| self.user(name));
         user.is_some_and(|user| holds(user, role))
     }
 
-    /// Whether a caller may do what only root may.
-    ///
-    /// # Errors
-    /// Why not.
-    pub(in crate::state) fn administers(&self, caller: &Caller) -> Result<(), ApplyError> {
+    /// Checks that the caller is a member or has the root role.
+    pub(in crate::state) fn check_root(&self, caller: &Caller) -> Result<(), ApplyError> {
         let name = match caller {
             Caller::Member => return Ok(()),
             Caller::User { name, .. } if !name.is_empty() => name,
@@ -146,86 +135,83 @@ impl Auth {
         if holds(user, ROOT) { Ok(()) } else { Err(ApplyError::PermissionDenied) }
     }
 
-    /// What a caller may do with keys.
-    ///
-    /// # Errors
-    /// The caller has not logged in, or its login is older than the last change of users.
-    pub(in crate::state) fn standing(&self, caller: &Caller) -> Result<Standing<'_>, ApplyError> {
+    /// Resolves a caller's access to keys. Fails if it has not logged in, or did so before the last
+    /// change to users or roles.
+    pub(in crate::state) fn key_access(
+        &self,
+        caller: &Caller,
+    ) -> Result<KeyAccess<'_>, ApplyError> {
         let (name, revision) = match caller {
-            Caller::Member => return Ok(Standing::All),
+            Caller::Member => return Ok(KeyAccess::All),
             Caller::Nobody => return Err(ApplyError::UserEmpty),
             Caller::User { name, revision } => (name, *revision),
         };
         if revision < self.revision {
             return Err(ApplyError::AuthOldRevision);
         }
-        let held = self.users.get(name.as_ref()).ok_or(ApplyError::PermissionDenied)?;
-        if holds(&held.user, ROOT) {
-            return Ok(Standing::All);
+        let entry = self.users.get(name.as_ref()).ok_or(ApplyError::PermissionDenied)?;
+        if holds(&entry.user, ROOT) {
+            return Ok(KeyAccess::All);
         }
-        Ok(Standing::Some(held.rights.get_or_init(|| self.rights(&held.user))))
+        Ok(KeyAccess::Some(entry.permissions.get_or_init(|| self.permissions(&entry.user))))
     }
 
-    fn rights(&self, user: &User) -> Rights {
+    fn permissions(&self, user: &User) -> RangePermissions {
         let granted = |wanted: [Type; 2]| {
-            // Compared as numbers: one that is no type would be read as the first, which allows to read.
+            // Compare raw numbers: prost maps an unknown permission type to the first variant,
+            // which would grant read access.
             let wanted = wanted.map(i32::from);
             let roles = user.roles.iter().filter_map(|name| self.roles.get(name));
             let all = roles.flat_map(|role| &role.key_permission);
             let some = all.filter(|one: &&Permission| wanted.contains(&one.perm_type));
             Intervals::union(some.map(|one| (&one.key, &one.range_end)))
         };
-        Rights {
+        RangePermissions {
             read: granted([Type::Read, Type::Readwrite]),
             write: granted([Type::Write, Type::Readwrite]),
         }
     }
 
-    /// Enters or changes a user, here and in the batch.
-    ///
-    /// # Errors
-    /// There is no room for it.
+    /// Inserts or replaces a user and stages it for storage. Fails if a size limit is exceeded.
     pub(super) fn put_user(&mut self, user: User, changes: &mut Changes) -> Result<(), ApplyError> {
         let name = name(&user.name);
         let (key, value) = (format!("{USER}{name}"), user.encode_to_vec());
-        if name.len() > LONGEST_NAME {
+        if name.len() > MAX_NAME_BYTES {
             return Err(ApplyError::NameTooLong);
         }
-        let before = self.users.get(&name).map(|held| key.len() + held.user.encoded_len());
-        self.take(before, key.len() + value.len())?;
+        let before = self.users.get(&name).map(|entry| key.len() + entry.user.encoded_len());
+        self.reserve_bytes(before, key.len() + value.len())?;
         changes.put(Space::Auth, key.as_bytes(), &value);
-        self.users.insert(name, Arc::new(Held { user, rights: OnceLock::new() }));
+        self.users.insert(name, Arc::new(UserEntry { user, permissions: OnceLock::new() }));
         Ok(())
     }
 
-    /// Removes a user, here and in the batch; whether there was one.
+    /// Removes a user and stages the deletion. Returns whether the user existed.
     pub(super) fn remove_user(&mut self, name: &str, changes: &mut Changes) -> bool {
-        let Some(held) = self.users.remove(name) else { return false };
+        let Some(entry) = self.users.remove(name) else { return false };
         let key = format!("{USER}{name}");
-        self.bytes = self.bytes.saturating_sub(key.len() + held.user.encoded_len());
+        self.bytes = self.bytes.saturating_sub(key.len() + entry.user.encoded_len());
         changes.delete(Space::Auth, key.as_bytes());
         true
     }
 
-    /// Enters or changes a role, here and in the batch.
-    ///
-    /// # Errors
-    /// There is no room for it.
+    /// Inserts or replaces a role and stages it for storage. Fails if a size limit is exceeded.
     pub(super) fn put_role(&mut self, role: Role, changes: &mut Changes) -> Result<(), ApplyError> {
         let name = name(&role.name);
         let (key, value) = (format!("{ROLE}{name}"), role.encode_to_vec());
-        if name.len() > LONGEST_NAME {
+        if name.len() > MAX_NAME_BYTES {
             return Err(ApplyError::NameTooLong);
         }
         let before = self.roles.get(&name).map(|role| key.len() + role.encoded_len());
-        self.take(before, key.len() + value.len())?;
+        self.reserve_bytes(before, key.len() + value.len())?;
         changes.put(Space::Auth, key.as_bytes(), &value);
         self.roles.insert(name.clone(), Arc::new(role));
-        self.forget_rights(&name);
+        self.reset_permissions(&name);
         Ok(())
     }
 
-    /// Removes a role, here and in the batch, and from those who have it; whether there was one.
+    /// Removes a role, revokes it from all users and stages the changes. Returns whether the role
+    /// existed.
     pub(super) fn remove_role(&mut self, name: &str, changes: &mut Changes) -> bool {
         let Some(role) = self.roles.remove(name) else { return false };
         let key = format!("{ROLE}{name}");
@@ -234,41 +220,39 @@ impl Auth {
         let holders: Vec<User> = self
             .users
             .values()
-            .filter(|held| holds(&held.user, name))
-            .map(|held| held.user.clone())
+            .filter(|entry| holds(&entry.user, name))
+            .map(|entry| entry.user.clone())
             .collect();
         for mut user in holders {
             user.roles.retain(|role| role != name);
-            // It becomes smaller, so that there is room.
+            // Revoking a role only shrinks the user, so the auth store's size limit holds.
             let _ = self.put_user(user, changes);
         }
         true
     }
 
-    /// Has what the holders of a role may do be found out anew.
-    fn forget_rights(&mut self, role: &str) {
-        for held in self.users.values_mut().filter(|held| holds(&held.user, role)) {
-            *held = Arc::new(Held { user: held.user.clone(), rights: OnceLock::new() });
+    /// Drops the cached permissions of every user with this role.
+    fn reset_permissions(&mut self, role: &str) {
+        for entry in self.users.values_mut().filter(|entry| holds(&entry.user, role)) {
+            *entry = Arc::new(UserEntry { user: entry.user.clone(), permissions: OnceLock::new() });
         }
     }
 
-    /// Enables or disables authentication, here and in the batch.
+    /// Sets the enabled flag and stages it for storage.
     pub(super) fn set_enabled(&mut self, enabled: bool, changes: &mut Changes) {
         self.enabled = enabled;
         changes.put(Space::Auth, ENABLED_KEY, &[u8::from(enabled)]);
     }
 
-    /// Counts a change, here and in the batch.
-    pub(super) fn count(&mut self, changes: &mut Changes) {
+    /// Increments the auth revision and stages it for storage.
+    pub(super) fn bump_revision(&mut self, changes: &mut Changes) {
         self.revision += 1;
         changes.put(Space::Auth, REVISION_KEY, &self.revision.to_be_bytes());
     }
 
-    /// Takes the place of an empty one with what another store held, here and in the batch.
-    ///
-    /// # Errors
-    /// There is no room for it.
-    pub(in crate::state) fn take_over(
+    /// Fills an empty auth store with imported users and roles and stages them. Fails if a size
+    /// limit is exceeded.
+    pub(in crate::state) fn import(
         &mut self,
         (users, roles): (&[User], &[Role]),
         (enabled, revision): (bool, u64),
@@ -282,16 +266,16 @@ impl Auth {
         Ok(())
     }
 
-    fn take(&mut self, before: Option<usize>, now: usize) -> Result<(), ApplyError> {
+    fn reserve_bytes(&mut self, before: Option<usize>, now: usize) -> Result<(), ApplyError> {
         let bytes = self.bytes.saturating_sub(before.unwrap_or(0)).saturating_add(now);
-        if bytes > MOST_BYTES && now > before.unwrap_or(0) {
+        if bytes > MAX_BYTES && now > before.unwrap_or(0) {
             return Err(ApplyError::TooManyUsers);
         }
         self.bytes = bytes;
         Ok(())
     }
 
-    /// Adds a record read from storage; `false` if it is not one of ours.
+    /// Loads one stored auth record. Returns `false` if it is malformed.
     pub(in crate::state) fn restore(&mut self, key: &[u8], value: &[u8]) -> bool {
         match key {
             ENABLED_KEY => {
@@ -310,7 +294,10 @@ impl Auth {
         if let Some(name) = key.strip_prefix(USER) {
             let Ok(user) = User::decode(value) else { return false };
             let known = user.name == name.as_bytes();
-            self.users.insert(name.to_owned(), Arc::new(Held { user, rights: OnceLock::new() }));
+            self.users.insert(
+                name.to_owned(),
+                Arc::new(UserEntry { user, permissions: OnceLock::new() }),
+            );
             known
         } else if let Some(name) = key.strip_prefix(ROLE) {
             let Ok(role) = Role::decode(value) else { return false };
@@ -328,7 +315,7 @@ fn holds(user: &User, role: &str) -> bool {
     user.roles.binary_search_by(|one| one.as_str().cmp(role)).is_ok()
 }
 
-/// Names come as text in requests, and are bytes in etcd's records.
+/// Converts a name from etcd's records, which store bytes, to the string form of requests.
 fn name(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }

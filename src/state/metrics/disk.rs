@@ -1,13 +1,12 @@
-//! How much the store takes, and how long, under the names etcd has for its own.
+//! Metrics of the store's size and disk latencies, under etcd's names.
 
 use std::time::Duration;
 
 use crate::state::quota::reported_size;
 use crate::telemetry::metrics::{Histogram, IntCounter, IntGauge, Registry, buckets};
 
-/// What is told of the store.
 #[derive(Clone)]
-pub(in crate::state) struct Disk {
+pub(in crate::state) struct DiskMetrics {
     commit: Histogram,
     deletion: Histogram,
     deleted: IntCounter,
@@ -20,7 +19,7 @@ pub(in crate::state) struct Disk {
     received: Histogram,
 }
 
-impl Disk {
+impl DiskMetrics {
     pub(super) fn new(registry: &Registry) -> Self {
         let histogram = |name, help| registry.histogram(name, help, buckets::disk());
         let gauge = |name, help| {
@@ -72,44 +71,44 @@ impl Disk {
         }
     }
 
-    /// Counts one commit of applied entries.
     pub(in crate::state) fn committed(&self, took: Duration) {
         self.commit.observe(took.as_secs_f64());
     }
 
-    /// Counts records that a compaction deleted together.
+    /// Records the size and duration of one batch of a compaction's deletions.
     pub(in crate::state) fn deleted(&self, took: Duration, records: u64) {
         self.deletion.observe(took.as_secs_f64() * 1000.0);
         self.deleted.inc_by(records);
     }
 
-    /// Shows the bytes of live records.
+    /// Sets the gauge of bytes in live records.
     pub(super) fn in_use(&self, bytes: u64) {
         let bytes = reported_size(bytes);
         self.in_use.set(bytes);
-        // The disk is measured only now and then.
+        // The on-disk size is sampled only periodically, and must never be below the size in use.
         if self.allocated.get() < bytes {
             self.allocated.set(bytes);
         }
     }
 
-    /// Shows how much disk the state takes: what is not written there yet has its place assigned later.
+    /// Sets the gauge of on-disk size, to at least the size in use: data in memtables has no disk
+    /// space yet.
     pub(in crate::state) fn allocated(&self, bytes: u64) {
         self.allocated.set(reported_size(bytes).max(self.in_use.get()));
     }
 
-    /// Counts a snapshot of the state that was held for this long.
+    /// Records how long a snapshot of the state was held open.
     pub(in crate::state) fn held(&self, took: Duration) {
         self.image.observe(took.as_secs_f64());
     }
 
-    /// Counts a state that was received from another member: how long that took in all, and its sync.
+    /// Records the total time to receive a snapshot from another member, and the time of its final
+    /// sync.
     pub(in crate::state) fn received(&self, took: Duration, sync: Duration) {
         self.received.observe(took.as_secs_f64());
         self.received_sync.observe(sync.as_secs_f64());
     }
 
-    /// Counts one snapshot of the log: everything applied made durable.
     pub(in crate::state) fn snapshot(&self, took: Duration) {
         self.snapshot_sync.observe(took.as_secs_f64());
         self.snapshot_save.observe(took.as_secs_f64());

@@ -1,54 +1,53 @@
-//! How much the store is asked for, as etcd counts it: by the operations on its keys, of which one request may
-//! take several, and by its transactions, of which a request that compares before it writes takes two.
+//! Operation counters as etcd keeps them: by MVCC operations, of which one request may need
+//! several, and by MVCC transactions, of which a request that compares and then writes needs two.
 
 use crate::telemetry::metrics::{IntCounter, Registry};
 
-/// The operations of one transaction of the store.
+/// Operation counts of one MVCC transaction.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(in crate::state) struct Work {
-    /// Conditions, previous values and whatever else is looked up count like any other range.
+pub(in crate::state) struct OpCounts {
+    /// Number of range reads, including those for comparisons and previous values.
     pub(in crate::state) ranges: u64,
     pub(in crate::state) puts: u64,
-    /// Deletions, however many keys each of them met.
+    /// Delete operations, regardless of how many keys each removed.
     pub(in crate::state) deletes: u64,
 }
 
-/// What was done since it was last counted.
+/// Operation counts that have not been added to the metrics yet.
 #[derive(Debug, Default)]
-pub(in crate::state) struct Tally {
+pub(in crate::state) struct OpTotals {
     ranges: u64,
     deletes: u64,
     txns: u64,
 }
 
-impl Tally {
-    /// A transaction of the store ended. One with a single operation does not count as such.
-    pub(in crate::state) fn add(&mut self, work: Work) {
+impl OpTotals {
+    /// Adds one MVCC transaction. It counts as a `txn` only if it has several operations.
+    pub(in crate::state) fn add(&mut self, work: OpCounts) {
         self.ranges += work.ranges;
         self.deletes += work.deletes;
         self.txns += u64::from(work.ranges + work.puts + work.deletes > 1);
     }
 }
 
-/// Ranges read from this member, under their name and the older one.
+/// The range counter, under both its current and its deprecated metric name.
 #[derive(Clone, Debug)]
 pub struct Ranges([IntCounter; 2]);
 
 impl Ranges {
-    /// Registers both; registering again returns the same.
+    /// Registers the range counter under both names. Registering again returns the same counters.
     pub fn new(registry: &Registry) -> Self {
         let help = "Ranges read from this member, those that other requests need included.";
         let names = ["etcd_mvcc_range_total", "etcd_debugging_mvcc_range_total"];
         Self(names.map(|name| registry.counter(name, help)))
     }
 
-    /// Counts so many.
     pub fn add(&self, ranges: u64) {
         self.0.iter().for_each(|counter| counter.inc_by(ranges));
     }
 }
 
-/// The counters of all of it but puts, which are counted with their bytes.
+/// Counters of ranges, deletions and transactions. Puts are counted from events, with their bytes.
 pub(super) struct OperationCounters {
     ranges: Ranges,
     deletes: IntCounter,
@@ -70,15 +69,15 @@ impl OperationCounters {
         }
     }
 
-    pub(super) fn count(&self, tally: &Tally) {
-        if tally.ranges > 0 {
-            self.ranges.add(tally.ranges);
+    pub(super) fn count(&self, op_totals: &OpTotals) {
+        if op_totals.ranges > 0 {
+            self.ranges.add(op_totals.ranges);
         }
-        if tally.deletes > 0 {
-            self.deletes.inc_by(tally.deletes);
+        if op_totals.deletes > 0 {
+            self.deletes.inc_by(op_totals.deletes);
         }
-        if tally.txns > 0 {
-            self.txns.inc_by(tally.txns);
+        if op_totals.txns > 0 {
+            self.txns.inc_by(op_totals.txns);
         }
     }
 }

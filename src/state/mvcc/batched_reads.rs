@@ -1,10 +1,9 @@
-//! Many records at once: those that lie next to each other in the store are read by one scan.
+//! Reads or deletes many records at once, with one scan for each run of neighbouring revisions.
 //!
-//! A look-up searches the tables and checks a block for one record out of a dozen. Keys that were
-//! written one after another, as a directory often is, have neighbouring revisions, and a scan gives
-//! them for a fraction of that. What it reads is not put into the cache: a range over everything
-//! would drive out what is read again and again. A compaction deletes them the same way: the quota
-//! wants to know how many bytes each record took.
+//! A point lookup in fjall searches the tables and verifies a whole block for one record. Keys that
+//! were written one after another have neighbouring revisions, and a scan returns them far more
+//! cheaply. Scanned records bypass the value cache, so that a large range does not evict hot
+//! entries. Compaction scans too, because the quota needs the size of each deleted record.
 
 use std::ops::Bound;
 
@@ -15,32 +14,50 @@ use crate::state::error::{ReadError, StateError};
 use crate::storage::engine::{Batch, Space};
 use crate::types::revision::Revision;
 
-/// Records a scan may pass over to come to the next wanted one. A look-up costs about as much as
-/// eight steps.
-const GAP: i64 = 4;
-/// Neighbours from which on a scan, which costs a few look-ups to begin, is worth it.
-const WORTH_A_SCAN: usize = 8;
+/// Records that a scan may skip to reach the next wanted one. A point lookup costs about eight scan
+/// steps.
+const MAX_GAP: i64 = 4;
+/// Minimum run length for a scan, whose setup costs as much as a few point lookups.
+const MIN_SCAN_RUN: usize = 8;
 
-/// See [`Fetch::fetch_each`].
 pub(super) fn fetch_each<T>(
     records: &Records,
     at: &[Revision],
     accept: &Accept<'_, T>,
 ) -> Result<Vec<T>, ReadError> {
+    fetch_with(records, at, accept, |at| records.fetch(at))
+}
+
+/// Like [`Fetch::fetch_each`], for records that are read once: none is added to the value cache.
+pub(in crate::state) fn fetch_uncached<T>(
+    records: &Records,
+    at: &[Revision],
+    accept: &Accept<'_, T>,
+) -> Result<Vec<T>, ReadError> {
+    fetch_with(records, at, accept, |at| Ok(records.engine.get(Space::Records, &at.to_bytes())?))
+}
+
+/// Takes records from the value cache, from scans, and those that are far apart from `get`.
+fn fetch_with<T>(
+    records: &Records,
+    at: &[Revision],
+    accept: &Accept<'_, T>,
+    get: impl Fn(Revision) -> Result<Option<Bytes>, StateError>,
+) -> Result<Vec<T>, ReadError> {
     let mut found = Vec::with_capacity(at.len());
     let mut cold = Vec::new();
-    for (place, at) in at.iter().enumerate() {
+    for (position, at) in at.iter().enumerate() {
         match records.cache.get(*at) {
             Some(record) => found.push(accept(*at, record)?),
             None => {
-                cold.push((*at, place));
+                cold.push((*at, position));
                 found.push(None);
             }
         }
     }
     cold.sort_unstable();
-    let mut take = |(at, place): (Revision, usize), record: Bytes| -> Result<(), ReadError> {
-        if let Some(slot) = found.get_mut(place) {
+    let mut take = |(at, position): (Revision, usize), record: Bytes| -> Result<(), ReadError> {
+        if let Some(slot) = found.get_mut(position) {
             *slot = accept(at, record)?;
         }
         Ok(())
@@ -51,15 +68,15 @@ pub(super) fn fetch_each<T>(
             take(*wanted, record.ok_or(StateError::MissingRecord(wanted.0))?)
         })?;
         for wanted in run.iter().skip(scanned) {
-            let record = records.fetch(wanted.0)?;
+            let record = get(wanted.0)?;
             take(*wanted, record.ok_or(StateError::MissingRecord(wanted.0))?)?;
         }
     }
     Ok(found.into_iter().flatten().collect())
 }
 
-/// Deletes records, named in ascending order and with whether each is a tombstone, in the batch.
-/// Returns the bytes they took; one that is gone already took none.
+/// Stages the deletion of records, given in ascending order with their tombstone flags. Returns the
+/// bytes freed; records that are already gone count as zero.
 pub(in crate::state) fn delete_each(
     records: &Records,
     at: &[(Revision, bool)],
@@ -87,34 +104,34 @@ pub(in crate::state) fn delete_each(
 
 fn are_near(one: Revision, next: Revision) -> bool {
     let (main, sub) = (next.main - one.main, next.sub - one.sub);
-    if main == 0 { sub <= GAP } else { main <= GAP }
+    if main == 0 { sub <= MAX_GAP } else { main <= MAX_GAP }
 }
 
-/// Shows the records of a run of ascending keys, or that there is none, by one scan. Returns how many it
-/// showed, from the first on: none if they are few, and not all if more lies between them than their
-/// numbers say.
+/// Scans a run of ascending keys and passes each record, or `None` if it is missing, to `visit`.
+/// Returns how many keys it handled: none if the run is short, and only a prefix if too many other
+/// records lie between them.
 fn scan<W, E: From<StateError>>(
     records: &Records,
     run: &[W],
     key: impl Fn(&W) -> StoredKey,
-    mut show: impl FnMut(&W, Option<Bytes>) -> Result<(), E>,
+    mut visit: impl FnMut(&W, Option<Bytes>) -> Result<(), E>,
 ) -> Result<usize, E> {
     let (Some(first), Some(last)) = (run.first().map(&key), run.last().map(&key)) else {
         return Ok(0);
     };
-    if run.len() < WORTH_A_SCAN {
+    if run.len() < MIN_SCAN_RUN {
         return Ok(0);
     }
     let (from, to) = (Bound::Included(first.as_bytes()), Bound::Included(last.as_bytes()));
     let mut pairs = records.engine.scan(Space::Records, from, to);
     let mut next = || pairs.next().transpose().map_err(StateError::from);
     let mut pair = next()?;
-    let mut passes = run.len() * GAP as usize;
-    for (place, wanted) in run.iter().enumerate() {
+    let mut passes = run.len() * MAX_GAP as usize;
+    for (position, wanted) in run.iter().enumerate() {
         let key = key(wanted);
         while pair.as_ref().is_some_and(|(here, _)| here[..] < *key.as_bytes()) {
             if passes == 0 {
-                return Ok(place);
+                return Ok(position);
             }
             passes -= 1;
             pair = next()?;
@@ -123,7 +140,7 @@ fn scan<W, E: From<StateError>>(
         if found.is_some() {
             pair = next()?;
         }
-        show(wanted, found.map(|(_, record)| record))?;
+        visit(wanted, found.map(|(_, record)| record))?;
     }
     Ok(run.len())
 }
@@ -135,8 +152,8 @@ mod tests {
     use crate::state::mvcc::record::read_key;
     use crate::storage::engine::{Engine, Options};
 
-    /// Records of three hundred transactions of up to thirty changes, some of them deletions, with
-    /// holes as compaction leaves them; the values tell the revision.
+    /// Stores 300 transactions of up to 30 changes, with tombstones and with gaps as compaction
+    /// leaves them. Each value is its revision as text.
     fn records(dir: &tempfile::TempDir, cache: usize) -> (Records, Vec<Revision>) {
         let engine = Engine::open(dir.path(), &Options::default()).unwrap();
         let mut puts = Vec::new();
@@ -159,13 +176,13 @@ mod tests {
         (Records::new(engine, ValueCache::new(cache)), puts)
     }
 
-    fn told(records: &Records, at: &[Revision]) -> Result<Vec<String>, ReadError> {
+    fn fetch_text(records: &Records, at: &[Revision]) -> Result<Vec<String>, ReadError> {
         let text = |_, record: Bytes| Ok(Some(String::from_utf8(record.to_vec()).unwrap()));
         fetch_each(records, at, &text)
     }
 
     #[test]
-    fn gives_what_single_look_ups_give_in_the_order_asked_for() {
+    fn batched_reads_match_point_lookups_in_request_order() {
         let dir = tempfile::tempdir().unwrap();
         let (records, puts) = records(&dir, 1 << 20);
         let mut scattered = puts.clone();
@@ -174,12 +191,12 @@ mod tests {
         let few = puts[40..44].to_vec();
         for at in [puts, scattered, sparse, few, Vec::new()] {
             let expected: Vec<String> = at.iter().map(|at| format!("{at:?}")).collect();
-            assert_eq!(told(&records, &at).unwrap(), expected);
+            assert_eq!(fetch_text(&records, &at).unwrap(), expected);
         }
     }
 
     #[test]
-    fn what_is_left_out_leaves_no_hole() {
+    fn filtered_records_leave_no_gaps_in_the_result() {
         let dir = tempfile::tempdir().unwrap();
         let (records, puts) = records(&dir, 0);
         let even = |at: Revision, _| Ok((at.main % 2 == 0).then_some(at));
@@ -191,16 +208,16 @@ mod tests {
     fn an_absent_record_is_named_wherever_it_is() {
         let dir = tempfile::tempdir().unwrap();
         let (records, puts) = records(&dir, 0);
-        for place in [0, 100, puts.len() - 1] {
+        for position in [0, 100, puts.len() - 1] {
             let mut batch = records.engine.batch();
-            delete_each(&records, &[(puts[place], false)], &mut batch).unwrap();
+            delete_each(&records, &[(puts[position], false)], &mut batch).unwrap();
             batch.commit().unwrap();
-            let error = told(&records, &puts).unwrap_err();
-            let named = matches!(error, ReadError::State(StateError::MissingRecord(at)) if at == puts[place]);
+            let error = fetch_text(&records, &puts).unwrap_err();
+            let named = matches!(error, ReadError::State(StateError::MissingRecord(at)) if at == puts[position]);
             assert!(named, "{error:?}");
-            let record = format!("{:?}", puts[place]);
+            let record = format!("{:?}", puts[position]);
             let mut batch = records.engine.batch();
-            batch.put(Space::Records, &puts[place].to_bytes(), record.as_bytes());
+            batch.put(Space::Records, &puts[position].to_bytes(), record.as_bytes());
             batch.commit().unwrap();
         }
     }

@@ -1,11 +1,10 @@
-//! Small records of recent and often-read revisions, kept in memory.
+//! In-memory cache of small records that were recently written or read.
 //!
-//! A record never changes, so an entry is right for ever and readers need no agreement with the
-//! writer. Which entries stay is decided by a clock hand per shard: an entry that was read since the
-//! hand last passed gets another round.
+//! Records are immutable, so entries never go stale and readers need no coordination with the
+//! writer. Each shard evicts with the CLOCK (second chance) algorithm.
 //!
-//! The cache begins with a part of its budget and grows by what reads miss: a store that is only written to needs no
-//! memory for it.
+//! The cache starts with a fraction of its budget and grows on read misses, so a write-only
+//! workload uses little memory.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasherDefault, Hasher};
@@ -15,88 +14,92 @@ use parking_lot::Mutex;
 
 use crate::types::revision::Revision;
 
-/// More than enough for the threads of any machine to rarely meet; a power of two.
+/// Number of cache shards: a power of two, large enough to make lock contention rare.
 const SHARDS: usize = 64;
-/// Larger records cost so much to send that reading them from the store hardly shows.
-const LARGEST: usize = 4 << 10;
-/// What an entry costs besides its record: two slots, a place in the map, the buffer's header.
+/// Largest cached record. For larger ones, sending costs far more than reading from fjall.
+const MAX_RECORD_BYTES: usize = 4 << 10;
+/// Bytes per cache entry besides the record: CLOCK slots, map entry and buffer header.
 const OVERHEAD: usize = 128;
 
-/// The part of the budget that the cache begins with.
-const FIRST_PART: usize = 8;
+/// The record cache starts with its byte budget divided by this number.
+const INITIAL_DIVISOR: usize = 8;
 
-/// Records by revision, up to a budget of bytes.
+/// A cache of MVCC records by revision, limited to a budget of bytes.
 #[derive(Debug)]
 pub struct ValueCache {
     shards: Vec<Mutex<Shard>>,
 }
 
 impl ValueCache {
-    /// A cache of at most `budget` bytes, its own upkeep included; zero keeps nothing.
+    /// Creates a cache of at most `budget` bytes including overhead. Zero disables it.
     pub fn new(budget: usize) -> Self {
-        let most = budget / SHARDS;
-        let shard = || Mutex::new(Shard { budget: most / FIRST_PART, most, ..Shard::default() });
+        let max_budget = budget / SHARDS;
+        let shard = || {
+            Mutex::new(Shard {
+                budget: max_budget / INITIAL_DIVISOR,
+                max_budget,
+                ..Shard::default()
+            })
+        };
         Self { shards: std::iter::repeat_with(shard).take(SHARDS).collect() }
     }
 
-    /// Keeps the record of a revision, unless it is large; records that were not read lately are dropped for
-    /// it.
+    /// Caches a record unless it is large, evicting records that were not read recently.
     pub fn insert(&self, at: Revision, record: &Bytes) {
-        if record.len() <= LARGEST
+        if record.len() <= MAX_RECORD_BYTES
             && let Some(shard) = self.shard(at)
         {
             shard.lock().insert(at, record.clone());
         }
     }
 
-    /// As [`Self::insert`], of a record that a read has missed. It is copied, as it may hold on to a whole block of the
-    /// store.
+    /// Caches a record after a read miss and grows the budget. Copies the record, which may
+    /// otherwise pin a whole fjall block.
     pub fn insert_missed(&self, at: Revision, record: &[u8]) {
-        if record.len() <= LARGEST
+        if record.len() <= MAX_RECORD_BYTES
             && let Some(shard) = self.shard(at)
         {
             let record = Bytes::copy_from_slice(record);
             let mut shard = shard.lock();
-            shard.budget = shard.most.min(shard.budget + record.len() + OVERHEAD);
+            shard.budget = shard.max_budget.min(shard.budget + record.len() + OVERHEAD);
             shard.insert(at, record);
         }
     }
 
-    /// The record of a revision, if it is kept.
     pub fn get(&self, at: Revision) -> Option<Bytes> {
         self.shard(at)?.lock().get(at)
     }
 
-    /// Forgets a revision that is not the newest of its key any more.
+    /// Evicts a record that is no longer the newest of its key.
     pub fn remove(&self, at: Revision) {
         if let Some(shard) = self.shard(at) {
             shard.lock().remove(at);
         }
     }
 
-    /// Neighbouring revisions go to different shards.
+    /// The cache shard of a revision; neighbouring revisions go to different shards.
     fn shard(&self, at: Revision) -> Option<&Mutex<Shard>> {
-        let place = at.main.wrapping_add(at.sub).cast_unsigned() as usize;
-        self.shards.get(place % SHARDS)
+        let position = at.main.wrapping_add(at.sub).cast_unsigned() as usize;
+        self.shards.get(position % SHARDS)
     }
 }
 
 #[derive(Debug, Default)]
 struct Shard {
-    places: HashMap<Revision, usize, BuildHasherDefault<Mix>>,
+    positions: HashMap<Revision, usize, BuildHasherDefault<RevisionHasher>>,
     ring: Vec<Entry>,
     hand: usize,
     bytes: usize,
     budget: usize,
-    /// What the budget may grow to.
-    most: usize,
+    /// Upper limit in bytes to which the cache shard's budget may grow.
+    max_budget: usize,
 }
 
 #[derive(Debug)]
 struct Entry {
     at: Revision,
     record: Bytes,
-    /// Read since the hand last passed.
+    /// The CLOCK reference bit: set on each read, cleared when the hand passes.
     used: bool,
 }
 
@@ -108,21 +111,21 @@ impl Entry {
 
 impl Shard {
     fn get(&mut self, at: Revision) -> Option<Bytes> {
-        let entry = self.ring.get_mut(*self.places.get(&at)?)?;
+        let entry = self.ring.get_mut(*self.positions.get(&at)?)?;
         entry.used = true;
         Some(entry.record.clone())
     }
 
     fn insert(&mut self, at: Revision, record: Bytes) {
         let entry = Entry { at, record, used: false };
-        if entry.cost() > self.budget || self.places.contains_key(&at) {
+        if entry.cost() > self.budget || self.positions.contains_key(&at) {
             return;
         }
         while self.bytes + entry.cost() > self.budget {
             self.evict_one();
         }
         self.bytes += entry.cost();
-        self.places.insert(at, self.ring.len());
+        self.positions.insert(at, self.ring.len());
         self.ring.push(entry);
     }
 
@@ -135,7 +138,8 @@ impl Shard {
                 Some(entry) if entry.used => entry.used = false,
                 Some(entry) => {
                     let at = entry.at;
-                    // The newest entry takes this place, and has a whole round before it.
+                    // `swap_remove` moves the newest cache entry into this slot; skip it, so that
+                    // it survives a full round of the CLOCK hand.
                     self.hand += 1;
                     return self.remove(at);
                 }
@@ -146,21 +150,21 @@ impl Shard {
     }
 
     fn remove(&mut self, at: Revision) {
-        let Some(place) = self.places.remove(&at) else { return };
-        let entry = self.ring.swap_remove(place);
+        let Some(position) = self.positions.remove(&at) else { return };
+        let entry = self.ring.swap_remove(position);
         self.bytes -= entry.cost();
-        if let Some(moved) = self.ring.get(place) {
-            self.places.insert(moved.at, place);
+        if let Some(moved) = self.ring.get(position) {
+            self.positions.insert(moved.at, position);
         }
     }
 }
 
-/// Mixes the two numbers of a revision. Revisions are assigned here, so clients cannot make them collide on
-/// purpose and a keyed hash would be wasted.
+/// A fast hasher for revisions. The server assigns them, so clients cannot force collisions and a
+/// keyed hash is unnecessary.
 #[derive(Debug, Default)]
-struct Mix(u64);
+struct RevisionHasher(u64);
 
-impl Hasher for Mix {
+impl Hasher for RevisionHasher {
     fn write(&mut self, bytes: &[u8]) {
         for byte in bytes {
             self.write_i64(i64::from(*byte));
@@ -185,13 +189,12 @@ mod tests {
         vec![7; size].into()
     }
 
-    /// Revisions that share a shard.
     fn same_shard(count: i64) -> impl Iterator<Item = Revision> {
         (0..count).map(|n| Revision::new(n * SHARDS as i64, 0))
     }
 
     #[test]
-    fn keeps_what_it_is_given_until_it_is_told_to_forget() {
+    fn cached_records_stay_until_removed() {
         let cache = ValueCache::new(1 << 20);
         let (first, second) = (Revision::new(5, 0), Revision::new(5, 1));
         cache.insert(first, &record(3));
@@ -219,7 +222,7 @@ mod tests {
 
     #[test]
     fn writes_alone_fill_a_part_of_the_budget_with_the_newest_records() {
-        let cache = ValueCache::new(SHARDS * FIRST_PART * 10 * (100 + OVERHEAD));
+        let cache = ValueCache::new(SHARDS * INITIAL_DIVISOR * 10 * (100 + OVERHEAD));
         same_shard(200).for_each(|at| cache.insert(at, &record(100)));
         let kept =
             |first| same_shard(200).skip(first).filter(|at| cache.get(*at).is_some()).count();
@@ -229,7 +232,7 @@ mod tests {
     #[test]
     fn large_records_and_no_budget_keep_nothing() {
         let cache = ValueCache::new(1 << 20);
-        cache.insert(Revision::new(1, 0), &record(LARGEST + 1));
+        cache.insert(Revision::new(1, 0), &record(MAX_RECORD_BYTES + 1));
         assert_eq!(cache.get(Revision::new(1, 0)), None);
         let none = ValueCache::new(0);
         none.insert(Revision::new(1, 0), &record(1));

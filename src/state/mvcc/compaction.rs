@@ -1,49 +1,50 @@
-//! Carrying out compactions: sweep the index a few leaves at a time, delete what it dropped.
+//! Runs compactions in steps: sweeps the index a few leaves at a time, then deletes the records
+//! that it has dropped in the order of their revisions.
 //!
-//! The compacted revision is on disk before the first record goes, so reads below it already fail.
-//! After a restart the sweep of an unfinished compaction begins anew; deleting twice is harmless.
+//! The compacted revision is on disk before the first record is deleted, so reads below it already
+//! fail. After a restart an unfinished sweep starts over; deleting twice is harmless.
 
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use tokio::sync::oneshot;
 
-use super::index::Dropped;
+use super::index::{DeletionQueue, Dropped};
 use super::write::Writer;
 use crate::state::error::StateError;
-use crate::state::write_behind::{PendingDeletes, WriteBehind};
+use crate::state::persistence::write_behind::WriteBehind;
 use crate::types::range::{KeyRange, V2_PREFIX};
 
-/// Leaves of the index swept in one step.
-const LEAVES: usize = 8;
-/// Records deleted together: what is applied meanwhile is committed after them.
+/// Maximum leaves of the key index that one compaction step visits.
+const LEAVES: usize = 32;
+/// Maximum records per deletion batch. Entries applied meanwhile are committed after that batch.
+/// A step through the index ends once it has found as many.
 const RECORDS: usize = 512;
-/// How soon to look again whether they are deleted.
-const LOOK_AGAIN: Duration = Duration::from_millis(1);
-/// How soon to look again whether records may be deleted.
-const HELD_UP: Duration = Duration::from_millis(50);
+/// Polling interval while a deletion batch is in progress.
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
+/// Polling interval while defragmentation or a snapshot export blocks deletions.
+const BLOCKED_INTERVAL: Duration = Duration::from_millis(50);
 
-/// How fast compactions go: batches of records, a pause after each.
+/// Limits compaction speed: records are deleted in batches, with a pause after each.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CompactionThrottle {
-    /// Records deleted in one batch, at least one.
+    /// How many compacted MVCC records are deleted in one batch, at least one.
     pub batch: usize,
-    /// Pause after a batch; zero is none.
+    /// The pause after each batch of compaction deletions; zero for none.
     pub pause: Duration,
 }
 
 impl Default for CompactionThrottle {
-    /// No pause: apply does not wait for deletions. The size then matters little; it is etcd's.
     fn default() -> Self {
         Self { batch: 1000, pause: Duration::ZERO }
     }
 }
 
-/// The keys that a sweep compacts.
+/// Which keys a compaction covers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::state) enum Scope {
     All,
-    /// Those of API version 2, after a trim.
+    /// Only the keys of the v2 API, whose history is compacted separately.
     V2,
 }
 
@@ -56,47 +57,43 @@ impl Scope {
     }
 }
 
-/// A compaction being carried out.
 pub(in crate::state) struct Sweep {
-    /// The compacted revision.
     pub(in crate::state) at: i64,
     pub(in crate::state) scope: Scope,
     from: Option<Bytes>,
     swept: bool,
-    /// Dropped from the index but not yet from the records.
-    dropped: Dropped,
-    /// The next of them; taken from the end, lowest revision last, so that neighbours on disk go
-    /// together.
-    doomed: PendingDeletes,
+    /// The records dropped from the last leaf that are not queued yet.
+    found: Dropped,
+    /// MVCC records that compaction has removed from the key index but not yet from disk.
+    to_delete: DeletionQueue,
+    /// Number of records removed from the key index.
+    pub(in crate::state) dropped: u64,
     under_way: Option<Deletion>,
-    /// Records deleted so far.
     pub(in crate::state) deleted: u64,
     pub(in crate::state) begun: Instant,
     pace: CompactionThrottle,
-    /// Records this batch may still delete.
+    /// Records that may still be deleted before the next throttle pause.
     left: usize,
-    /// End of the pause after the last batch.
+    /// When the throttle pause after the last batch of compaction deletions ends.
     resumes: Option<Instant>,
 }
 
-/// Records that are being deleted.
+/// A deletion batch in progress on the write-behind thread.
 struct Deletion {
     records: u64,
     freed: oneshot::Receiver<u64>,
 }
 
-/// What one step came to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::state) enum Step {
-    /// A part of the index was gone through.
+    /// Part of the key index was searched for records to compact.
     Searched,
-    /// The deletion of some records was begun.
+    /// Deleting a batch of compacted records has started.
     Begun,
-    /// Records are gone.
+    /// Deleting a batch of compacted records has finished.
     Deleted,
-    /// There is nothing to do before this moment.
+    /// The compaction cannot continue before this instant.
     Waits(Instant),
-    /// Everything is done.
     Complete,
 }
 
@@ -113,8 +110,9 @@ impl Sweep {
             scope,
             from: None,
             swept: false,
-            dropped: Dropped::default(),
-            doomed: PendingDeletes::new(),
+            found: Dropped::default(),
+            to_delete: DeletionQueue::default(),
+            dropped: 0,
             under_way: None,
             deleted: 0,
             begun,
@@ -124,10 +122,7 @@ impl Sweep {
         }
     }
 
-    /// Does a bounded piece at `now`.
-    ///
-    /// # Errors
-    /// The store failed.
+    /// Does one bounded step of the compaction.
     pub(in crate::state) fn step(
         &mut self,
         now: Instant,
@@ -145,12 +140,7 @@ impl Sweep {
                 }
                 return Ok(Step::Deleted);
             }
-            // What is searched meanwhile need not be waited for afterwards.
-            return Ok(if self.search(writer) {
-                Step::Searched
-            } else {
-                Step::Waits(now + LOOK_AGAIN)
-            });
+            return Ok(Step::Waits(now + POLL_INTERVAL));
         }
         if let Some(resumes) = self.resumes.filter(|resumes| *resumes > now) {
             return Ok(Step::Waits(resumes));
@@ -158,39 +148,38 @@ impl Sweep {
         if self.search(writer) {
             return Ok(Step::Searched);
         }
-        if self.doomed.is_empty() {
+        if self.to_delete.is_empty() {
             return Ok(Step::Complete);
         }
-        let Some(right) = write_behind.may_delete() else { return Ok(Step::Waits(now + HELD_UP)) };
-        let keep = self.doomed.len().saturating_sub(self.left.min(RECORDS));
-        let mut due = self.doomed.split_off(keep);
-        due.reverse();
+        let Some(lock) = write_behind.may_delete() else {
+            return Ok(Step::Waits(now + BLOCKED_INTERVAL));
+        };
+        let due = self.to_delete.pop(self.left.min(RECORDS));
         self.left -= due.len();
         let records = due.len() as u64;
-        let freed = write_behind.delete(due, writer.freed(), right)?;
+        let freed = write_behind.delete(due, writer.freed(), lock)?;
         self.under_way = Some(Deletion { records, freed });
         Ok(Step::Begun)
     }
 
-    /// Finds more records to delete, unless there are some left, in a bounded part of the index.
-    /// Returns whether it looked.
+    /// Queues the records that a bounded part of the key index drops. Returns `false` if the whole
+    /// index has been searched before.
     fn search(&mut self, writer: &mut Writer) -> bool {
-        if !self.doomed.is_empty() {
-            return false;
-        }
-        let mut piece = self.dropped.next();
-        if piece.is_none() {
-            if self.swept {
-                return false;
+        let (mut leaves, mut queued) = (0, 0);
+        while queued < RECORDS {
+            if let Some(records) = self.found.next() {
+                queued += records.len();
+                self.to_delete.extend(records);
+            } else if self.swept || leaves == LEAVES {
+                break;
+            } else {
+                let step = writer.sweep(&self.scope.range(), self.at, self.from.take(), 1);
+                self.dropped += step.dropped.len() as u64;
+                (self.found, self.swept, self.from) =
+                    (step.dropped, step.next.is_none(), step.next);
+                leaves += 1;
             }
-            let step = writer.sweep(&self.scope.range(), self.at, self.from.take(), LEAVES);
-            self.dropped = step.dropped;
-            self.swept = step.next.is_none();
-            self.from = step.next;
-            piece = self.dropped.next();
         }
-        self.doomed = piece.unwrap_or_default();
-        self.doomed.sort_unstable_by_key(|(at, _)| std::cmp::Reverse(*at));
-        true
+        leaves + queued > 0
     }
 }

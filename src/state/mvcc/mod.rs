@@ -12,6 +12,7 @@ pub mod recent_events;
 pub(super) mod compaction;
 pub(super) mod read;
 pub(super) mod record;
+mod tombstones;
 pub(super) mod write;
 
 pub use index::checkpoint;

@@ -1,12 +1,16 @@
-//! Ranges: which keys, in which order, how many of them, and what of them is told.
+//! Range requests: key selection, filters, sorting, limits and counts.
+
+mod encoded_kvs;
+mod page_counts;
 
 use std::cell::Cell;
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
 
+use super::batched_reads::fetch_uncached;
 use super::index::{KeyMeta, Root};
-use super::record::{Fetch, decode};
+use super::record::{Fetch, Records, decode};
 use crate::proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use crate::proto::etcdserverpb::{RangeRequest, RangeResponse, ResponseHeader};
 use crate::proto::mvccpb::KeyValue;
@@ -14,7 +18,10 @@ use crate::state::error::ReadError;
 use crate::types::range::KeyRange;
 use crate::types::revision::Revision;
 
-/// The store at one moment.
+pub use encoded_kvs::EncodedKvs;
+pub(in crate::state) use page_counts::PageCounts;
+
+/// A consistent read view of the MVCC store.
 #[derive(Clone, Copy)]
 pub(in crate::state) struct View<'a> {
     pub(in crate::state) root: &'a Root,
@@ -23,163 +30,158 @@ pub(in crate::state) struct View<'a> {
 }
 
 impl View<'_> {
-    /// The revision a request means: zero and below are the current one.
-    ///
-    /// # Errors
-    /// It is not written yet, or compacted.
-    pub(in crate::state) fn resolve(&self, asked: i64) -> Result<i64, ReadError> {
-        if asked > self.revision {
+    /// Resolves a requested revision, where zero or less means the current one. Fails for a future
+    /// or compacted revision.
+    pub(in crate::state) fn resolve(&self, requested: i64) -> Result<i64, ReadError> {
+        if requested > self.revision {
             return Err(ReadError::FutureRevision);
         }
-        let rev = if asked <= 0 { self.revision } else { asked };
+        let rev = if requested <= 0 { self.revision } else { requested };
         if rev < self.compacted { Err(ReadError::Compacted) } else { Ok(rev) }
     }
 }
 
-/// Bytes a read may take in memory: what it finds in the index and what it fetches.
-pub(in crate::state) struct Meter {
+/// The memory budget of one read, covering index results and fetched records.
+pub(in crate::state) struct ByteBudget {
     limit: usize,
     left: Cell<usize>,
 }
 
-/// What a key found costs beside its own bytes and its value's: its places in the lists made of it.
+/// Overhead per matching key in the result vectors, besides the key and value bytes.
 const KEY_BYTES: usize = size_of::<Found>() + size_of::<KeyValue>();
 
-impl Meter {
+impl ByteBudget {
     pub(in crate::state) fn new(limit: usize) -> Self {
         Self { limit, left: Cell::new(limit) }
     }
 
-    /// Takes `bytes`.
-    ///
-    /// # Errors
-    /// When there are fewer left.
+    /// Charges `bytes` to the read's memory budget, or fails with [`ReadError::TooLarge`].
     pub(in crate::state) fn take(&self, bytes: usize) -> Result<(), ReadError> {
         let left = self.left.get().checked_sub(bytes);
         self.left.set(left.ok_or(ReadError::TooLarge(self.limit))?);
         Ok(())
     }
 
-    /// Takes what a fetched key holds.
+    /// Charges the size of a key and its value to the read's memory budget.
     pub(in crate::state) fn take_kv(&self, kv: KeyValue) -> Result<KeyValue, ReadError> {
         self.take(kv.key.len() + kv.value.len())?;
         Ok(kv)
     }
 }
 
-/// Records of older revisions read at once, of which filters may leave out any.
+/// Records fetched at a time for a range at an old revision, where filters may discard any of them.
 const PAGE: usize = 1024;
 
-/// A header that carries a revision; the rest is the answering member's business.
+/// Keys in a range above which its pages bypass the value cache. Such a list would evict the hot
+/// records, and its own before they are read again.
+const MAX_CACHED_KEYS: i64 = 1 << 15;
+/// A page of up to this many keys is cached anyway: it may be the head of a queue, read repeatedly.
+const MAX_CACHED_PAGE: usize = 64;
+
+/// A response header with only the revision set; the API layer fills in the rest.
 pub(in crate::state) fn header(revision: i64) -> Option<ResponseHeader> {
     Some(ResponseHeader { revision, ..ResponseHeader::default() })
 }
 
-/// The answer to a range request.
+/// A range response whose key-value pairs are in one of its three fields.
 #[derive(Debug, Default)]
-pub struct RangeAnswer {
-    /// The answer, without the keys in `records`.
+pub struct RangeResult {
     pub response: RangeResponse,
-    /// Keys that needed no decoding, as they are stored: each an encoded `mvccpb.KeyValue`, which is what
-    /// goes to the client. Empty when `response` has keys.
+    /// Keys as stored, each an encoded `mvccpb.KeyValue` that can be sent without decoding.
     pub records: Vec<Bytes>,
+    /// Keys without values, encoded from the index.
+    pub encoded: EncodedKvs,
 }
 
-/// As [`range`], but leaves the keys as they are stored where that is all the request needs.
-///
-/// # Errors
-/// As [`range`].
+/// Like [`range`], but builds no `KeyValue` if the request needs nothing from inside the records.
 pub(in crate::state) fn range_stored(
     view: View<'_>,
-    source: &impl Fetch,
+    records: &Records,
+    counts: Option<&PageCounts>,
     request: &RangeRequest,
-    meter: &Meter,
-) -> Result<RangeAnswer, ReadError> {
-    let plan = Plan::new(request, meter)?;
-    let looked_into = request.count_only || request.keys_only || plan.target == SortTarget::Value;
-    if looked_into || view.resolve(request.revision)? != view.revision {
-        let response = range(view, source, request, meter)?;
-        return Ok(RangeAnswer { response, records: Vec::new() });
+    budget: &ByteBudget,
+) -> Result<RangeResult, ReadError> {
+    let plan = Plan { counts, ..Plan::new(request, budget)? };
+    let rev = view.resolve(request.revision)?;
+    let (is_current, by_key) = (rev == view.revision, plan.target == SortTarget::Key);
+    let mut result = RangeResult::default();
+    let response = &mut result.response;
+    response.header = header(view.revision);
+    let mut at = Vec::new();
+    if request.count_only || plan.target == SortTarget::Value {
+        *response = plan.run(view, records)?;
+    } else if request.keys_only && is_current && by_key {
+        result.encoded = plan.encode_keys(view.root, response)?;
+    } else if !request.keys_only && is_current {
+        at = revisions(plan.choose(view.root, response)?);
+    } else if !request.keys_only && by_key && !has_filters(request) {
+        at = plan.locate(view.root, rev, response)?;
+        response.more = plan.cut(&mut at);
+        budget.take(at.len() * KEY_BYTES)?;
+    } else {
+        *response = plan.run(view, records)?;
     }
-    let mut response = RangeResponse { header: header(view.revision), ..Default::default() };
-    let at = revisions(plan.choose(view.root, &mut response)?);
-    let accept = |_, record: Bytes| meter.take(record.len()).map(|()| Some(record));
-    Ok(RangeAnswer { response, records: source.fetch_each(&at, &accept)? })
+    if let Some(counts) = counts.filter(|_| is_current && by_key && response.more) {
+        counts.note(&plan.range, rev, response.count.cast_unsigned());
+    }
+    let accept = |_, record: Bytes| budget.take(record.len()).map(|()| Some(record));
+    result.records = if response.count > MAX_CACHED_KEYS && at.len() > MAX_CACHED_PAGE {
+        fetch_uncached(records, &at, &accept)?
+    } else {
+        records.fetch_each(&at, &accept)?
+    };
+    Ok(result)
 }
 
-/// Answers a range request. The header carries the revision of the view, not the one asked for.
-///
-/// # Errors
-/// [`ReadError::TooLarge`] when `meter` runs out, whatever has been read by then; others as the
-/// request deserves.
+/// Runs a range request. The header carries the view's revision, not the requested one. Fails with
+/// [`ReadError::TooLarge`] if the budget runs out.
 pub(in crate::state) fn range(
     view: View<'_>,
     source: &impl Fetch,
     request: &RangeRequest,
-    meter: &Meter,
+    budget: &ByteBudget,
 ) -> Result<RangeResponse, ReadError> {
-    let plan = Plan::new(request, meter)?;
-    let rev = view.resolve(request.revision)?;
-    let mut answer = RangeResponse { header: header(view.revision), ..Default::default() };
-    if request.count_only {
-        answer.count = count(view, &plan.range, rev);
-        return Ok(answer);
-    }
-    if rev == view.revision {
-        plan.current(view.root, source, &mut answer)?;
-    } else {
-        plan.historic(view.root, rev, source, &mut answer)?;
-    }
-    if plan.limit.is_some_and(|limit| answer.kvs.len() > limit) {
-        answer.kvs.truncate(plan.limit.unwrap_or(usize::MAX));
-        answer.more = true;
-    }
-    Ok(answer)
+    Plan::new(request, budget)?.run(view, source)
 }
 
-/// How many keys of a range live at a revision of the view.
+/// How many keys of the range existed at revision `rev`.
 pub(in crate::state) fn count(view: View<'_>, range: &KeyRange, rev: i64) -> i64 {
-    let count = if rev == view.revision {
-        match range {
-            KeyRange::Single(key) => u64::from(view.root.get(key).is_some()),
-            range => view.root.count(range),
-        }
-    } else {
-        view.root.count_at(range, rev)
-    };
+    let count =
+        if rev == view.revision { view.root.count(range) } else { view.root.count_at(range, rev) };
     i64::try_from(count).unwrap_or(i64::MAX)
 }
 
-/// A key found, with what the index knows about it at the current revision.
+/// A key that matched a range at the current revision, with its index metadata.
 struct Found {
     meta: KeyMeta,
-    /// Only when the answer is made from the index alone.
+    /// The key's bytes; set only if the range response is built from the index alone.
     key: Bytes,
 }
 
-/// A request made precise.
+/// A validated range request with its sort order and limit resolved.
 struct Plan<'a> {
     request: &'a RangeRequest,
     range: KeyRange,
     target: SortTarget,
     descending: bool,
     limit: Option<usize>,
-    /// Keys after which looking for more is pointless: one above the limit, when the order the keys
-    /// are found in decides which of them the limit keeps.
+    /// Number of keys after which the scan can stop: the limit plus one, if scan order decides
+    /// which keys the limit keeps.
     enough: usize,
-    meter: &'a Meter,
+    budget: &'a ByteBudget,
+    counts: Option<&'a PageCounts>,
 }
 
 impl<'a> Plan<'a> {
-    fn new(request: &'a RangeRequest, meter: &'a Meter) -> Result<Self, ReadError> {
+    fn new(request: &'a RangeRequest, budget: &'a ByteBudget) -> Result<Self, ReadError> {
         let target = SortTarget::try_from(request.sort_target);
         let order = SortOrder::try_from(request.sort_order);
         let (Ok(target), Ok(order)) = (target, order) else {
             return Err(ReadError::InvalidSortOption);
         };
         let limit = usize::try_from(request.limit).ok().filter(|limit| *limit > 0);
-        // etcd cuts to the limit before it sorts when no order is given, even if the target is not
-        // the key: the answer is a sorted subset of the first keys.
+        // Without a sort order, etcd applies the limit before sorting by the target, so the
+        // response is the first keys, sorted.
         let by_key = target == SortTarget::Key;
         let cut_first = by_key || (order == SortOrder::None && !has_filters(request));
         let enough =
@@ -191,42 +193,89 @@ impl<'a> Plan<'a> {
             descending: order == SortOrder::Descend,
             limit,
             enough,
-            meter,
+            budget,
+            counts: None,
         })
     }
 
-    /// Reads the current revision: the index decides, the store only gives values.
+    fn run(&self, view: View<'_>, source: &impl Fetch) -> Result<RangeResponse, ReadError> {
+        let rev = view.resolve(self.request.revision)?;
+        let mut response = RangeResponse { header: header(view.revision), ..Default::default() };
+        if self.request.count_only {
+            response.count = count(view, &self.range, rev);
+            return Ok(response);
+        }
+        if rev == view.revision {
+            self.current(view.root, source, &mut response)?;
+        } else {
+            self.historic(view.root, rev, source, &mut response)?;
+        }
+        response.more |= self.cut(&mut response.kvs);
+        Ok(response)
+    }
+
+    /// Applies the limit, and returns whether that removed anything.
+    fn cut<T>(&self, items: &mut Vec<T>) -> bool {
+        let limit = self.limit.filter(|limit| items.len() > *limit);
+        limit.inspect(|limit| items.truncate(*limit)).is_some()
+    }
+
+    /// Encodes the keys at the current revision in key order, and sets `count` and `more`.
+    fn encode_keys(
+        &self,
+        root: &Root,
+        response: &mut RangeResponse,
+    ) -> Result<EncodedKvs, ReadError> {
+        let (mut encoded, mut left) = (EncodedKvs::default(), self.limit.unwrap_or(usize::MAX));
+        response.count = self.scan(root, |key, meta| {
+            if left == 0 {
+                response.more = true;
+                return Ok(());
+            }
+            left -= 1;
+            self.budget.take(encoded.push_key(key, meta))
+        })?;
+        Ok(encoded)
+    }
+
+    /// Reads a range at the current revision: the index selects the keys, and storage supplies only
+    /// the values.
     fn current(
         &self,
         root: &Root,
         source: &impl Fetch,
-        answer: &mut RangeResponse,
+        response: &mut RangeResponse,
     ) -> Result<(), ReadError> {
-        let found = self.choose(root, answer)?;
-        answer.kvs = if self.is_from_index() {
+        let found = self.choose(root, response)?;
+        response.kvs = if self.is_from_index() {
             found.into_iter().map(Found::into_kv).collect()
         } else {
             source.fetch_each(&revisions(found), &|at, record| {
-                self.meter.take_kv(decode(at, record)?).map(Some)
+                self.budget.take_kv(decode(at, record)?).map(Some)
             })?
         };
         if self.target == SortTarget::Value {
-            self.sort(&mut answer.kvs, |kv| kv.value.clone());
-            self.strip(&mut answer.kvs);
+            self.sort(&mut response.kvs, |kv| kv.value.clone());
+            self.strip(&mut response.kvs);
         }
         Ok(())
     }
 
-    /// Whether the answer is made without reading a record.
+    /// Whether the response can be built without reading any record.
     fn is_from_index(&self) -> bool {
         self.request.keys_only && self.target != SortTarget::Value
     }
 
-    /// The keys of the answer at the current revision in their order, which by value is still to be
-    /// made; says in `answer` how many there are, and whether more.
-    fn choose(&self, root: &Root, answer: &mut RangeResponse) -> Result<Vec<Found>, ReadError> {
-        let (mut found, count) = self.scan(root, self.is_from_index())?;
-        answer.count = count;
+    /// Selects and sorts the keys at the current revision and sets `count` and `more`. Sorting by
+    /// value is left to the caller.
+    fn choose(&self, root: &Root, response: &mut RangeResponse) -> Result<Vec<Found>, ReadError> {
+        let (mut found, with_keys) = (Vec::new(), self.is_from_index());
+        response.count = self.scan(root, |key, meta| {
+            let key = if with_keys { Bytes::copy_from_slice(key) } else { Bytes::new() };
+            self.budget.take(KEY_BYTES + key.len())?;
+            found.push(Found { meta, key });
+            Ok(())
+        })?;
         match self.target {
             SortTarget::Key => {}
             SortTarget::Value => return Ok(found),
@@ -234,118 +283,128 @@ impl<'a> Plan<'a> {
             SortTarget::Create => self.sort(&mut found, |one| one.meta.create),
             SortTarget::Mod => self.sort(&mut found, |one| one.meta.modified.main),
         }
-        if let Some(limit) = self.limit {
-            answer.more = found.len() > limit;
-            found.truncate(limit);
-        }
+        response.more = self.cut(&mut found);
         Ok(found)
     }
 
-    /// The keys that pass the filters, and how many there are without filters and limit.
-    fn scan(&self, root: &Root, with_keys: bool) -> Result<(Vec<Found>, i64), ReadError> {
-        let mut found = Vec::new();
-        let mut seen = 0;
+    /// Passes the keys that pass a range's revision filters to `take`, until there are enough.
+    /// Returns the count without filters and limit.
+    fn scan(
+        &self,
+        root: &Root,
+        mut take: impl FnMut(&[u8], KeyMeta) -> Result<(), ReadError>,
+    ) -> Result<i64, ReadError> {
+        let (mut seen, mut found) = (0, 0);
         let mut stopped = false;
         let mut fits = Ok(());
-        let mut visit = |key: &[u8], meta: KeyMeta| {
+        let visit = |key: &[u8], meta: KeyMeta| {
             seen += 1;
             if self.passes(meta.modified.main, meta.create) {
-                let key = if with_keys { Bytes::copy_from_slice(key) } else { Bytes::new() };
-                fits = self.meter.take(KEY_BYTES + key.len());
-                found.push(Found { meta, key });
+                if let Err(error) = take(key, meta) {
+                    fits = Err(error);
+                }
+                found += 1;
             }
-            stopped = found.len() >= self.enough;
+            stopped = found >= self.enough;
             if stopped || fits.is_err() {
                 ControlFlow::Break(())
             } else {
                 ControlFlow::Continue(())
             }
         };
-        match &self.range {
-            KeyRange::Single(key) => {
-                if let Some(meta) = root.get(key) {
-                    let _ = visit(key, meta);
-                }
-            }
-            range if self.descending && self.target == SortTarget::Key => {
-                root.for_each_rev(range, visit);
-            }
-            range => root.for_each(range, visit),
+        if self.descending && self.target == SortTarget::Key {
+            root.for_each_rev(&self.range, visit);
+        } else {
+            root.for_each(&self.range, visit);
         }
         fits?;
         let single = matches!(self.range, KeyRange::Single(_));
         if stopped && !single {
             seen = i64::try_from(root.count(&self.range)).unwrap_or(i64::MAX);
         }
-        Ok((found, seen))
+        Ok(seen)
     }
 
-    /// Reads an older revision: the index names the records, everything else is in them.
+    /// Finds the records of a range at an old revision, ordered by key, and sets `count`.
+    fn locate(
+        &self,
+        root: &Root,
+        rev: i64,
+        response: &mut RangeResponse,
+    ) -> Result<Vec<Revision>, ReadError> {
+        // The scan can stop at the limit unless a filter or the sort order may prefer later keys.
+        let first = !self.descending && !has_filters(self.request);
+        let max = if first { self.enough } else { usize::MAX };
+        let mut at = Vec::new();
+        let mut fits = Ok(());
+        root.for_each_at(&self.range, rev, |_, revision| {
+            at.push(revision);
+            fits = self.budget.take(size_of::<Revision>());
+            let more = fits.is_ok() && at.len() < max;
+            if more { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        });
+        fits?;
+        let count = match self.counts {
+            _ if at.len() < max => at.len() as u64,
+            Some(counts) => counts.count_at(root, &self.range, rev),
+            None => root.count_at(&self.range, rev),
+        };
+        response.count = i64::try_from(count).unwrap_or(i64::MAX);
+        if self.descending && self.target == SortTarget::Key {
+            at.reverse();
+        }
+        Ok(at)
+    }
+
+    /// Reads a range at an old revision: the index only locates the records, which filters and
+    /// sorting then need.
     fn historic(
         &self,
         root: &Root,
         rev: i64,
         source: &impl Fetch,
-        answer: &mut RangeResponse,
+        response: &mut RangeResponse,
     ) -> Result<(), ReadError> {
-        // Only the first keys are needed when neither a filter nor the order may prefer later ones.
-        let first = !self.descending && !has_filters(self.request);
-        let most = if first { self.enough } else { usize::MAX };
-        let mut at = Vec::new();
-        let mut fits = Ok(());
-        root.for_each_at(&self.range, rev, |_, revision| {
-            at.push(revision);
-            fits = self.meter.take(size_of::<Revision>());
-            let more = fits.is_ok() && at.len() < most;
-            if more { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
-        });
-        fits?;
-        let stopped = at.len() >= most;
-        let count = if stopped { root.count_at(&self.range, rev) } else { at.len() as u64 };
-        answer.count = i64::try_from(count).unwrap_or(i64::MAX);
-        if self.descending && self.target == SortTarget::Key {
-            at.reverse();
-        }
+        let at = self.locate(root, rev, response)?;
         for page in at.chunks(self.enough.clamp(1, PAGE)) {
-            answer
+            response
                 .kvs
                 .extend(source.fetch_each(page, &|at, record| self.keep(decode(at, record)?))?);
-            if answer.kvs.len() >= self.enough {
+            if response.kvs.len() >= self.enough {
                 break;
             }
         }
-        answer.kvs.truncate(self.enough);
+        response.kvs.truncate(self.enough);
         match self.target {
             SortTarget::Key => {}
-            SortTarget::Version => self.sort(&mut answer.kvs, |kv| kv.version),
-            SortTarget::Create => self.sort(&mut answer.kvs, |kv| kv.create_revision),
-            SortTarget::Mod => self.sort(&mut answer.kvs, mod_order),
-            SortTarget::Value => self.sort(&mut answer.kvs, |kv| kv.value.clone()),
+            SortTarget::Version => self.sort(&mut response.kvs, |kv| kv.version),
+            SortTarget::Create => self.sort(&mut response.kvs, |kv| kv.create_revision),
+            SortTarget::Mod => self.sort(&mut response.kvs, |kv| kv.mod_revision),
+            SortTarget::Value => self.sort(&mut response.kvs, |kv| kv.value.clone()),
         }
-        self.strip(&mut answer.kvs);
+        self.strip(&mut response.kvs);
         Ok(())
     }
 
-    /// The key if it passes the filters and there is room for it.
+    /// Returns the key if it passes the revision filters, charging it to the budget.
     fn keep(&self, kv: KeyValue) -> Result<Option<KeyValue>, ReadError> {
         if !self.passes(kv.mod_revision, kv.create_revision) {
             return Ok(None);
         }
-        self.meter.take(KEY_BYTES)?;
-        self.meter.take_kv(kv).map(Some)
+        self.budget.take(KEY_BYTES)?;
+        self.budget.take_kv(kv).map(Some)
     }
 
     fn passes(&self, modified: i64, created: i64) -> bool {
-        let ask = self.request;
+        let request = self.request;
         let within = |value: i64, min: i64, max: i64| {
             (min == 0 || value >= min) && (max == 0 || value <= max)
         };
-        within(modified, ask.min_mod_revision, ask.max_mod_revision)
-            && within(created, ask.min_create_revision, ask.max_create_revision)
+        within(modified, request.min_mod_revision, request.max_mod_revision)
+            && within(created, request.min_create_revision, request.max_create_revision)
     }
 
-    /// Sorts by what `of` picks. Equals stay in key order, or in its reverse when descending; etcd
-    /// promises nothing about them.
+    /// Sorts by the field that `of` returns. The sort is stable; etcd promises no order for ties.
     fn sort<T, K: Ord>(&self, items: &mut [T], of: impl Fn(&T) -> K) {
         if self.descending {
             items.sort_by_cached_key(|one| std::cmp::Reverse(of(one)));
@@ -378,11 +437,8 @@ fn revisions(found: Vec<Found>) -> Vec<Revision> {
     found.into_iter().map(|one| one.meta.modified).collect()
 }
 
-fn mod_order(kv: &KeyValue) -> i64 {
-    kv.mod_revision
-}
-
-fn has_filters(request: &RangeRequest) -> bool {
+/// Whether a range request bounds the mod or create revision of the keys it returns.
+pub fn has_filters(request: &RangeRequest) -> bool {
     [
         request.min_mod_revision,
         request.max_mod_revision,
@@ -404,18 +460,17 @@ pub(in crate::state) fn get_at(
     Ok(at.map(|at| source.fetch_kv(at)).transpose()?)
 }
 
-/// Refuses a range inside a transaction before anything of the transaction is carried out.
-/// Revisions are bounded as etcd bounds them there: zero is the current one, but a negative one is
-/// compared with the compacted revision like any other.
+/// Validates a range before its transaction executes. As in etcd, revision zero is the current one,
+/// but a negative revision is compared with the compacted revision like any other.
 pub(in crate::state) fn check_in_txn(
     view: View<'_>,
     request: &RangeRequest,
 ) -> Result<(), ReadError> {
-    Plan::new(request, &Meter::new(0))?;
+    Plan::new(request, &ByteBudget::new(0))?;
     match request.revision {
         0 => Ok(()),
-        asked if asked > view.revision => Err(ReadError::FutureRevision),
-        asked if asked < view.compacted => Err(ReadError::Compacted),
+        requested if requested > view.revision => Err(ReadError::FutureRevision),
+        requested if requested < view.compacted => Err(ReadError::Compacted),
         _ => Ok(()),
     }
 }

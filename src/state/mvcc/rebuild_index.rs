@@ -6,53 +6,69 @@ use std::path::Path;
 
 use bytes::Bytes;
 
-use super::checkpoint::{self, Stamp};
+use super::checkpoint::{self, Chain, Stamp};
 use super::index::{Index, KeyMeta};
 use super::record;
 use crate::state::error::StateError;
 use crate::state::lease::Leases;
-use crate::state::progress::{Compactions, Progress, V2Trim};
+use crate::state::persistence::progress::{Compactions, Progress, V2Trim, deleted_up_to};
 use crate::storage::engine::{Engine, Space};
 use crate::types::ids::LeaseId;
 use crate::types::revision::Revision;
 
-/// The rebuilt index.
 pub(in crate::state) struct Reopened {
     pub(in crate::state) index: Index,
-    /// What the checkpoint reflected, if one was used.
-    pub(in crate::state) stamp: Option<Stamp>,
-    /// Records read to bring it up to date.
-    pub(in crate::state) replayed: u64,
+    pub(in crate::state) origin: Origin,
 }
 
-/// Rebuilds the index as it was at the stored revision.
+/// What an index was rebuilt from.
+#[derive(Clone, Copy, Debug, Default)]
+pub(in crate::state) struct Origin {
+    /// The index checkpoint with its increments, if one was used.
+    pub(in crate::state) chain: Option<Chain>,
+    /// Number and size of the records replayed into the index.
+    pub(in crate::state) replayed: u64,
+    pub(in crate::state) replayed_bytes: u64,
+}
+
+/// Loads an index checkpoint with its increments; `None` if it is absent or damaged.
+pub(in crate::state) fn read_checkpoint(path: &Path) -> Option<(Index, Chain)> {
+    checkpoint::load_chain(path).unwrap_or_else(|error| {
+        tracing::warn!(%error, "index checkpoint is not used, reading all records instead");
+        None
+    })
+}
+
+/// Rebuilds the in-memory key index at startup, as of the last revision in storage.
 pub(in crate::state) fn reopen(
     engine: &Engine,
-    path: Option<&Path>,
+    checkpoint: Option<(Index, Chain)>,
     progress: &Progress,
     compactions: Compactions,
     v2_trim: V2Trim,
 ) -> Result<Reopened, StateError> {
-    let dense_from = compactions.scheduled.max(v2_trim.revision);
-    let loaded = path.and_then(|path| usable(path, progress, compactions, dense_from));
-    let (mut index, stamp) = match loaded {
-        Some((index, stamp)) => (index, Some(stamp)),
-        None => (Index::new(), None),
-    };
+    let complete_from = deleted_up_to(&engine.view(), compactions.scheduled)?.max(v2_trim.revision);
+    let loaded =
+        checkpoint.filter(|(_, chain)| fits(chain.stamp, progress, compactions, complete_from));
+    let (index, chain) = loaded.unzip();
+    let (mut index, stamp) = (index.unwrap_or_default(), chain.map(|chain| chain.stamp));
     let from = Revision::new(stamp.map_or(0, |stamp| stamp.revision + 1), 0).to_bytes();
-    let kept_from = stamp.map_or(1, |stamp| stamp.revision).max(dense_from);
-    let mut history = History { kept_from, newest: kept_from, end: progress.revision };
-    let mut replayed = 0;
+    let dense_from = compactions.scheduled.max(v2_trim.revision).max(1);
+    let kept_from = stamp.map_or(dense_from, |stamp| stamp.revision.max(dense_from));
+    let mut check = ContinuityCheck { kept_from, newest: kept_from, end: progress.revision };
+    let mut origin = Origin { chain, ..Origin::default() };
     for pair in engine.scan(Space::Records, Bound::Included(&from), Bound::Unbounded) {
         let (key, value) = pair?;
-        history.follow(replay(&mut index, &key, value)?)?;
-        replayed += 1;
+        origin.replayed += 1;
+        origin.replayed_bytes += record::weight(&key, &value);
+        check.follow(replay(&mut index, &key, value)?)?;
     }
-    history.finish()?;
-    Ok(Reopened { index, stamp, replayed })
+    check.finish()?;
+    Ok(Reopened { index, origin })
 }
 
-/// Reads all records as [`reopen`] does, and keeps none. Tells which leases have living keys and are not in `leases`.
+/// Verifies all records as [`reopen`] does, without building an index. Returns the leases that have
+/// live keys but are missing from `leases`.
 pub(in crate::state) fn lost_leases(
     engine: &Engine,
     leases: &Leases,
@@ -61,34 +77,34 @@ pub(in crate::state) fn lost_leases(
     v2_trim: V2Trim,
 ) -> Result<BTreeSet<LeaseId>, StateError> {
     let kept_from = compactions.scheduled.max(v2_trim.revision).max(1);
-    let mut history = History { kept_from, newest: kept_from, end: progress.revision };
-    // Those of a lease that has ended were deleted later on.
+    let mut check = ContinuityCheck { kept_from, newest: kept_from, end: progress.revision };
+    // Track only each key's latest lease: a revoked lease's keys are deleted by later records.
     let mut attached = BTreeMap::new();
     for pair in engine.scan(Space::Records, Bound::Unbounded, Bound::Unbounded) {
         let (key, value) = pair?;
         let (at, tombstone) = record::read_key(&key)?;
         let kv = record::decode(at, value)?;
-        history.follow(at.main)?;
+        check.follow(at.main)?;
         if tombstone || kv.lease == 0 || leases.contains(LeaseId(kv.lease)) {
             attached.remove(&*kv.key);
         } else {
             attached.insert(kv.key.to_vec(), LeaseId(kv.lease));
         }
     }
-    history.finish()?;
+    check.finish()?;
     Ok(attached.into_values().collect())
 }
 
-/// Checks that no revision is missing and none is ahead of the stored progress: records and
-/// progress are written together, so that anything else means that a part of them is lost.
-struct History {
-    /// Every revision above this one is in the records.
+/// Checks that no revision is missing and none is ahead of the stored progress. Both are written
+/// atomically, so a mismatch means lost data.
+struct ContinuityCheck {
+    /// Every revision above this one must have records in storage; a gap means lost data.
     kept_from: i64,
     newest: i64,
     end: i64,
 }
 
-impl History {
+impl ContinuityCheck {
     fn follow(&mut self, revision: i64) -> Result<(), StateError> {
         if revision > self.end {
             return Err(StateError::Incomplete(format!(
@@ -116,26 +132,14 @@ impl History {
     }
 }
 
-/// A checkpoint that the records can complete, if there is one. No record above `dense_from` was deleted.
-fn usable(
-    path: &Path,
-    progress: &Progress,
-    compactions: Compactions,
-    dense_from: i64,
-) -> Option<(Index, Stamp)> {
-    let loaded = match checkpoint::load(path) {
-        Ok(loaded) => loaded?,
-        Err(error) => {
-            tracing::warn!(%error, "index checkpoint is not used, reading all records instead");
-            return None;
-        }
-    };
-    let stamp = loaded.1;
-    // Newer than the records: after a power cut, for one. Older than a compaction: the records between them
-    // may be gone, and with them what happened to their keys. Swept further than the store: records would be
-    // left that the index does not know.
+/// Whether replaying records can bring an index checkpoint up to date. No record above revision
+/// `complete_from` has been deleted.
+fn fits(stamp: Stamp, progress: &Progress, compactions: Compactions, complete_from: i64) -> bool {
+    // Reject an index checkpoint that is newer than the records (after a power cut), older than a
+    // compaction that has begun to delete (the records to replay may be gone), or compacted further
+    // than the store (records would be orphaned).
     let fits = stamp.revision <= progress.revision
-        && stamp.revision >= dense_from
+        && stamp.revision >= complete_from
         && stamp.compacted <= compactions.finished;
     if !fits {
         tracing::info!(
@@ -146,10 +150,10 @@ fn usable(
             "index checkpoint does not fit the records, reading all of them instead"
         );
     }
-    fits.then_some(loaded)
+    fits
 }
 
-/// Enters a record into the index; returns its main revision.
+/// Replays a stored record into the index and returns its main revision.
 pub(in crate::state) fn replay(
     index: &mut Index,
     stored_key: &Bytes,

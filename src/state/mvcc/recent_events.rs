@@ -12,12 +12,11 @@ use tokio::sync::watch;
 use crate::proto::mvccpb::Event;
 use crate::types::revision::Revision;
 
-/// What one write transaction changed.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct RevisionEvents {
     /// The main revision of the transaction.
     pub revision: i64,
-    /// The changes in order; `prev_kv` is not filled.
+    /// The transaction's watch events in order, without `prev_kv`.
     pub events: Vec<Event>,
     /// For each event the record that held the key's value before this transaction, if it had one.
     /// It may have been compacted meanwhile.
@@ -39,26 +38,26 @@ fn event_weight(event: &Event) -> usize {
 #[derive(Debug)]
 struct Ring {
     batches: VecDeque<Arc<RevisionEvents>>,
-    /// Every revision from here on is in `batches`.
+    /// The buffer of recent events holds every revision from this one on.
     first: i64,
     bytes: usize,
 }
 
-/// A bounded memory of the newest revisions; clones share it.
+/// A bounded ring buffer of the newest revisions' events, for watchers. Clones share it.
 #[derive(Clone, Debug)]
-pub struct Recent {
+pub struct RecentEvents {
     ring: Arc<RwLock<Ring>>,
     budget: usize,
     published: Arc<watch::Sender<i64>>,
     compacted: Arc<watch::Sender<i64>>,
 }
 
-impl Recent {
-    /// Entries kept at most: a tenth of a second of the heaviest load. A hub that is further behind reads history.
-    const MOST: usize = 4 * 1024;
+impl RecentEvents {
+    /// Max revisions in the buffer of recent events: about 100 ms at peak load. Watchers that lag
+    /// further read stored history.
+    const MAX_REVISIONS: usize = 4 * 1024;
 
-    /// An empty memory of a store at `revision` that is compacted at `compacted`. `budget` bounds
-    /// the bytes it holds on to.
+    /// Creates an empty event buffer of at most `budget` bytes for a store at `revision`.
     pub(in crate::state) fn new(revision: i64, compacted: i64, budget: usize) -> Self {
         let ring = Ring { batches: VecDeque::new(), first: revision + 1, bytes: 0 };
         Self {
@@ -69,8 +68,13 @@ impl Recent {
         }
     }
 
-    /// Appends committed transactions, in order, and wakes the waiters.
-    pub(in crate::state) fn push(&self, batches: Vec<Arc<RevisionEvents>>) {
+    /// Appends the events of committed transactions, in order, and wakes the waiting watchers.
+    /// Revisions up to `incomplete` are evicted at once, so that watchers read them from history.
+    pub(in crate::state) fn push(
+        &self,
+        batches: Vec<Arc<RevisionEvents>>,
+        incomplete: Option<i64>,
+    ) {
         let Some(newest) = batches.last().map(|batch| batch.revision) else { return };
         let mut dropped = Vec::new();
         {
@@ -79,25 +83,28 @@ impl Recent {
                 ring.bytes += batch.weight();
                 ring.batches.push_back(batch);
             }
-            while ring.batches.len() > Self::MOST || ring.bytes > self.budget {
+            while ring.batches.len() > Self::MAX_REVISIONS
+                || ring.bytes > self.budget
+                || incomplete.is_some_and(|revision| ring.first <= revision)
+            {
                 let Some(oldest) = ring.batches.pop_front() else { break };
                 ring.bytes -= oldest.weight();
                 ring.first = oldest.revision + 1;
                 dropped.push(oldest);
             }
         }
-        // What is dropped may be large: freed here, after the lock.
+        // Free the evicted events, which may be large, after the lock is released.
         drop(dropped);
         self.published.send_replace(newest);
     }
 
-    /// Tells the waiters that revisions below `at` are gone.
+    /// Notifies subscribers that revisions below `at` are compacted.
     pub(in crate::state) fn compacted_to(&self, at: i64) {
         self.compacted.send_replace(at);
     }
 
-    /// Forgets everything, because the store has become another one at `revision` that is compacted at
-    /// `compacted`. Watchers that are behind read from history.
+    /// Empties the buffer of recent events after a snapshot has replaced the state. Watchers that
+    /// are behind then read stored history.
     pub(in crate::state) fn restart(&self, revision: i64, compacted: i64) {
         let dropped = {
             let mut ring = self.ring.write();
@@ -110,8 +117,8 @@ impl Recent {
         self.published.send_replace(revision);
     }
 
-    /// All transactions at or above main revision `rev`; `None` when some of them have been
-    /// dropped, in which case read them from history.
+    /// The buffered events of all transactions at or above main revision `rev`; `None` if some have
+    /// been evicted, in which case read them from stored history.
     pub fn since(&self, rev: i64) -> Option<Vec<Arc<RevisionEvents>>> {
         let ring = self.ring.read();
         if rev < ring.first {
@@ -121,13 +128,13 @@ impl Recent {
         Some(ring.batches.range(from..).cloned().collect())
     }
 
-    /// Wakes on every published revision; its value is the newest one. The events of that revision
-    /// can be read by then.
+    /// Subscribes to the newest published revision, whose events are readable by the time it is
+    /// announced.
     pub fn revisions(&self) -> watch::Receiver<i64> {
         self.published.subscribe()
     }
 
-    /// Wakes when a compaction is accepted; its value is the compacted revision, -1 for none.
+    /// Subscribes to the compacted revision, which is -1 before the first compaction.
     pub fn compactions(&self) -> watch::Receiver<i64> {
         self.compacted.subscribe()
     }
@@ -144,16 +151,16 @@ mod tests {
         Arc::new(RevisionEvents { revision, events, prev: vec![None] })
     }
 
-    fn revisions(recent: &Recent, since: i64) -> Option<Vec<i64>> {
+    fn revisions(recent: &RecentEvents, since: i64) -> Option<Vec<i64>> {
         Some(recent.since(since)?.iter().map(|batch| batch.revision).collect())
     }
 
     #[test]
-    fn gives_what_it_has_and_says_when_it_has_not() {
-        let recent = Recent::new(5, -1, 1 << 20);
+    fn the_ring_returns_none_for_revisions_it_lacks() {
+        let recent = RecentEvents::new(5, -1, 1 << 20);
         assert_eq!(revisions(&recent, 5), None);
         assert_eq!(revisions(&recent, 6), Some(vec![]));
-        recent.push(vec![batch(6, 1), batch(7, 1)]);
+        recent.push(vec![batch(6, 1), batch(7, 1)], None);
         assert_eq!(revisions(&recent, 6), Some(vec![6, 7]));
         assert_eq!(revisions(&recent, 7), Some(vec![7]));
         assert_eq!(revisions(&recent, 9), Some(vec![]));
@@ -162,33 +169,33 @@ mod tests {
 
     #[test]
     fn drops_the_oldest_above_its_budget() {
-        let recent = Recent::new(1, -1, 5000);
-        recent.push((2..10).map(|revision| batch(revision, 1000)).collect());
+        let recent = RecentEvents::new(1, -1, 5000);
+        recent.push((2..10).map(|revision| batch(revision, 1000)).collect(), None);
         let held = revisions(&recent, 9).unwrap();
         assert_eq!(held, [9]);
         assert_eq!(revisions(&recent, 2), None);
         let first = (2..10).find(|rev| recent.since(*rev).is_some()).unwrap();
         assert!(first > 4 && first < 9, "{first}");
-        recent.push(vec![batch(10, 10_000)]);
+        recent.push(vec![batch(10, 10_000)], None);
         assert_eq!(revisions(&recent, 10), None, "a batch above the budget is read from history");
         assert_eq!(revisions(&recent, 11), Some(vec![]));
     }
 
     #[test]
-    fn begun_anew_it_holds_nothing_from_before() {
-        let recent = Recent::new(1, -1, 1 << 20);
-        recent.push(vec![batch(2, 1), batch(3, 1)]);
+    fn a_restarted_ring_drops_earlier_events() {
+        let recent = RecentEvents::new(1, -1, 1 << 20);
+        recent.push(vec![batch(2, 1), batch(3, 1)], None);
         recent.restart(9, 4);
         assert_eq!((revisions(&recent, 3), revisions(&recent, 9)), (None, None));
         assert_eq!(revisions(&recent, 10), Some(vec![]));
         assert_eq!((*recent.revisions().borrow(), *recent.compactions().borrow()), (9, 4));
-        recent.push(vec![batch(10, 1)]);
+        recent.push(vec![batch(10, 1)], None);
         assert_eq!(revisions(&recent, 10), Some(vec![10]));
     }
 
     #[test]
     fn compactions_are_announced() {
-        let recent = Recent::new(9, 3, 100);
+        let recent = RecentEvents::new(9, 3, 100);
         let seen = recent.compactions();
         recent.compacted_to(7);
         assert_eq!(*seen.borrow(), 7);

@@ -1,4 +1,4 @@
-//! Stored records: their bytes, and where they are found.
+//! MVCC records: their encoding, storage keys and retrieval.
 
 use std::sync::Arc;
 
@@ -13,13 +13,13 @@ use crate::state::error::{ReadError, StateError};
 use crate::storage::engine::{Engine, Space};
 use crate::types::revision::Revision;
 
-/// The canonical bytes of a record: fields in number order, zero fields left out. Hashes over the
-/// store are only comparable with etcd's because of this form.
+/// Encodes a record as canonical protobuf: fields in number order, zero fields omitted. `HashKV`
+/// matches etcd's only with this form.
 pub(in crate::state) fn encode(kv: &KeyValue) -> Bytes {
     kv.encode_to_vec().into()
 }
 
-/// Reads a record; key and value share its memory.
+/// Decodes a record without copying its key and value.
 pub(in crate::state) fn decode(at: Revision, record: Bytes) -> Result<KeyValue, StateError> {
     KeyValue::decode(record).map_err(|error| StateError::Damaged {
         what: format!("record of revision {}.{}", at.main, at.sub),
@@ -27,7 +27,7 @@ pub(in crate::state) fn decode(at: Revision, record: Bytes) -> Result<KeyValue, 
     })
 }
 
-/// The key a record is stored under, as long as its kind needs.
+/// The storage key of a record: its revision, plus one marker byte for a tombstone.
 pub(in crate::state) struct StoredKey {
     bytes: [u8; crate::types::revision::TOMBSTONE_BYTES],
     len: usize,
@@ -44,7 +44,6 @@ impl StoredKey {
     }
 }
 
-/// Reads the key of a stored record.
 pub(in crate::state) fn read_key(key: &[u8]) -> Result<(Revision, bool), StateError> {
     Revision::from_bytes(key).ok_or_else(|| StateError::Damaged {
         what: "the key of a record".into(),
@@ -52,13 +51,13 @@ pub(in crate::state) fn read_key(key: &[u8]) -> Result<(Revision, bool), StateEr
     })
 }
 
-/// Makes of a record what an answer keeps of it, or leaves it out.
+/// Converts a fetched record for a response, or filters it out with `None`.
 pub(in crate::state) type Accept<'a, T> =
     dyn Fn(Revision, Bytes) -> Result<Option<T>, ReadError> + 'a;
 
-/// Something records of puts can be fetched from.
+/// Looks up the `KeyValue` records that puts stored, by revision.
 pub(in crate::state) trait Fetch {
-    /// The record of a put; `None` if there is none.
+    /// The encoded `KeyValue` that the put at revision `at` stored; `None` if there is none.
     fn fetch(&self, at: Revision) -> Result<Option<Bytes>, StateError>;
 
     /// As [`Self::fetch`], decoded; an absent record is an error.
@@ -66,8 +65,8 @@ pub(in crate::state) trait Fetch {
         decode(at, self.fetch(at)?.ok_or(StateError::MissingRecord(at))?)
     }
 
-    /// What `accept` makes of many records of puts, in the order of `at`. It sees each as it is read,
-    /// in any order; its error ends everything, and so does an absent record.
+    /// Fetches many put records and returns what `accept` makes of them, in the order of `at`.
+    /// `accept` may be called in any order. Stops at its first error or at a missing record.
     fn fetch_each<T>(&self, at: &[Revision], accept: &Accept<'_, T>) -> Result<Vec<T>, ReadError> {
         let record = |at: Revision| -> Result<Option<T>, ReadError> {
             accept(at, self.fetch(at)?.ok_or(StateError::MissingRecord(at))?)
@@ -76,17 +75,18 @@ pub(in crate::state) trait Fetch {
     }
 }
 
-/// Committed records: the engine behind the cache of values.
+/// Reads committed MVCC records from the value cache, or else from the fjall database.
 pub(in crate::state) struct Records {
     pub(in crate::state) engine: Engine,
     pub(in crate::state) cache: ValueCache,
-    /// Shared by those who read history in pieces: a compaction deletes nothing unless it has this alone.
-    pub(in crate::state) kept: Arc<RwLock<()>>,
+    /// Snapshot exports hold this lock for reading; compaction needs it for writing before it
+    /// deletes records.
+    pub(in crate::state) deletion_lock: Arc<RwLock<()>>,
 }
 
 impl Records {
     pub(in crate::state) fn new(engine: Engine, cache: ValueCache) -> Self {
-        Self { engine, cache, kept: Arc::default() }
+        Self { engine, cache, deletion_lock: Arc::default() }
     }
 }
 

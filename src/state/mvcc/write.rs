@@ -10,13 +10,22 @@ use super::index::{Index, KeyMeta, Root};
 use super::read::View;
 use super::recent_events::RevisionEvents;
 use super::record::{self, Fetch, Records, StoredKey};
+use super::tombstones::{self, DeletedKeys, Tombstones};
 use crate::proto::mvccpb::event::EventType;
 use crate::proto::mvccpb::{Event, KeyValue};
 use crate::state::error::StateError;
-use crate::state::rolling_hash::{Change, Rolling};
+use crate::state::hash::rolling::{Change, RollingHash};
 use crate::storage::engine::{Batch, Space};
 use crate::types::range::KeyRange;
 use crate::types::revision::{Revision, TOMBSTONE_BYTES};
+
+/// A deletion that would bring the staged records to this number is large: it produces its
+/// tombstones on demand and leaves its events to the history. Staging this many delays other writes
+/// by some 30 ms.
+const LARGE_DELETION: usize = 16 * 1024;
+/// A deletion of less than this fraction of [`LARGE_DELETION`] is staged in any case: every read of
+/// records passes over all large deletions that are not written yet.
+const SMALL_DIVISOR: usize = 64;
 
 struct Staged {
     at: Revision,
@@ -24,28 +33,37 @@ struct Staged {
     record: Bytes,
 }
 
-/// The single writer. A transaction is open from its first change until [`Writer::end`].
+/// The MVCC store's only writer. A transaction is open from its first change to [`Writer::end`].
 pub(in crate::state) struct Writer {
     index: Index,
     records: Arc<Records>,
-    /// The newest ended transaction.
+    /// Revision of the last completed transaction.
     revision: i64,
     compacted: i64,
-    /// Bytes of all records that were ever written, staged ones included, and of those deleted since.
+    /// Total bytes of records ever written, including staged ones, and of records deleted by
+    /// compactions.
     written: u64,
     freed: u64,
-    /// Ascending by revision; none of them is in the engine yet.
+    /// Records not yet handed to fjall, in ascending revision order.
     staged: Vec<Staged>,
-    /// How many of them are in the rolling hash.
+    /// Number of staged records already added to the rolling hash.
     folded: usize,
+    /// Large deletions not yet handed to fjall, ascending, and how many are in the rolling hash.
+    large: Vec<Arc<Tombstones>>,
+    large_folded: usize,
+    /// [`LARGE_DELETION`], unless a test has lowered it.
+    large_deletion: usize,
+    /// Number of keys that the open transaction has changed.
+    changes: i64,
+    /// The open transaction's events, except those of large deletions.
     open: RevisionEvents,
     ended: Vec<Arc<RevisionEvents>>,
-    /// Records this batch replaced; they leave the cache one batch later, when watchers that want
-    /// previous values had their chance.
+    /// Records that this batch superseded. They stay cached for one more batch, for watchers that
+    /// want previous values.
     replaced: Vec<Revision>,
 }
 
-/// Where a writer begins.
+/// The loaded state from which a [`Writer`] starts.
 pub(in crate::state) struct Start {
     pub(in crate::state) index: Index,
     pub(in crate::state) revision: i64,
@@ -65,21 +83,31 @@ impl Writer {
             freed: start.freed,
             staged: Vec::new(),
             folded: 0,
-            open: no_events(),
+            large: Vec::new(),
+            large_folded: 0,
+            large_deletion: LARGE_DELETION,
+            changes: 0,
+            open: RevisionEvents::default(),
             ended: Vec::new(),
             replaced: Vec::new(),
         }
     }
 
-    /// What a read inside the open transaction sees: its own changes under the revision it is going
-    /// to have, or the newest ended transaction if it changed nothing yet.
+    #[cfg(test)]
+    pub(in crate::state) fn set_large_deletion(&mut self, records: usize) {
+        self.large_deletion = records;
+    }
+
+    /// The read view inside the open transaction: it includes the transaction's changes, at the
+    /// revision they will get.
     pub(in crate::state) fn view(&self) -> View<'_> {
         View { root: self.index.view(), revision: self.visible(), compacted: self.compacted }
     }
 
-    /// The revision reads see now, and headers carry.
+    /// The revision that reads see and response headers carry, counting the open transaction if it
+    /// has changes.
     pub(in crate::state) fn visible(&self) -> i64 {
-        self.revision + i64::from(!self.open.events.is_empty())
+        self.revision + i64::from(self.changes > 0)
     }
 
     pub(in crate::state) fn compacted(&self) -> i64 {
@@ -123,60 +151,98 @@ impl Writer {
             lease,
         };
         let record = record::encode(&kv);
-        // Decoded again, so that the event, the cache and readers share the record's memory and do
-        // not hold on to the larger request.
+        // Decode the record again, so that the event shares its memory instead of pinning the
+        // larger request.
         let kv = record::decode(at, record.clone())?;
         self.stage(at, false, record);
         self.emit(EventType::Put, kv, previous);
         Ok(previous)
     }
 
-    /// Deletes the keys of a range. Returns them with their last states, ascending.
-    pub(in crate::state) fn delete(&mut self, range: &KeyRange) -> Vec<(Bytes, KeyMeta)> {
-        let doomed = self.live_keys(range);
-        for (key, meta) in &doomed {
-            let at = self.next();
-            self.index.tombstone(key, at);
-            let record = record::encode(&KeyValue { key: key.clone(), ..KeyValue::default() });
-            self.stage(at, true, record);
-            let kv = KeyValue { key: key.clone(), mod_revision: at.main, ..KeyValue::default() };
-            self.emit(EventType::Delete, kv, Some(*meta));
+    /// Deletes the keys of a range and returns their number. `visit` gets the last state of each.
+    pub(in crate::state) fn delete(
+        &mut self,
+        range: &KeyRange,
+        mut visit: impl FnMut(KeyMeta),
+    ) -> u64 {
+        let root = self.index.view();
+        if matches!(range, KeyRange::Single(_)) || !self.is_large(root.count(range) as usize) {
+            let mut keys = Vec::new();
+            root.for_each(range, |key, meta| {
+                visit(meta);
+                keys.push(Bytes::copy_from_slice(key));
+                ControlFlow::Continue(())
+            });
+            let count = keys.len() as u64;
+            keys.into_iter().for_each(|key| self.delete_key(key));
+            return count;
         }
-        doomed
-    }
-
-    fn live_keys(&self, range: &KeyRange) -> Vec<(Bytes, KeyMeta)> {
-        if let KeyRange::Single(key) = range {
-            // A copy of its own: the given key may be a slice of a large request.
-            let found = self.index.view().get(key);
-            return found.map(|meta| (Bytes::copy_from_slice(key), meta)).into_iter().collect();
-        }
-        let mut found = Vec::new();
-        self.index.view().for_each(range, |key, meta| {
-            found.push((Bytes::copy_from_slice(key), meta));
-            ControlFlow::Continue(())
+        let (before, first, mut bytes) = (self.index.root(), self.next(), 0);
+        before.for_each_length(range, |length, meta| {
+            visit(meta);
+            bytes += tombstones::weight(length);
         });
-        found
+        let count = self.index.delete_range(range, first);
+        self.stage_large(DeletedKeys::Range(before, range.clone()), count, bytes);
+        count
     }
 
-    /// Ends the open transaction; without changes there is none and nothing happens. Returns the
+    /// Deletes those of the keys that exist. They must be in ascending order.
+    pub(in crate::state) fn delete_keys(&mut self, mut keys: Vec<Bytes>) {
+        if !self.is_large(keys.len()) {
+            keys.into_iter().for_each(|key| self.delete_key(key));
+            return;
+        }
+        let (before, first) = (self.index.root(), self.next());
+        let count = self.index.delete_keys(&keys, first);
+        if count != keys.len() as u64 {
+            keys.retain(|key| before.get(key).is_some());
+        }
+        let bytes = keys.iter().map(|key| tombstones::weight(key.len())).sum();
+        self.stage_large(DeletedKeys::Listed(keys), count, bytes);
+    }
+
+    fn is_large(&self, keys: usize) -> bool {
+        keys > self.large_deletion / SMALL_DIVISOR
+            && self.staged.len() + keys >= self.large_deletion
+    }
+
+    fn delete_key(&mut self, key: Bytes) {
+        let at = self.next();
+        let Some(previous) = self.index.tombstone(&key, at) else { return };
+        let kv = KeyValue { key, ..KeyValue::default() };
+        self.stage(at, true, record::encode(&kv));
+        self.emit(EventType::Delete, KeyValue { mod_revision: at.main, ..kv }, Some(previous));
+    }
+
+    /// Stages the tombstones of `count` keys that the index has just deleted; they take `bytes`.
+    fn stage_large(&mut self, keys: DeletedKeys, count: u64, bytes: u64) {
+        if count > 0 {
+            let first = self.next();
+            self.large.push(Arc::new(Tombstones { first, count, keys }));
+            self.changes += count.cast_signed();
+            self.written += bytes;
+        }
+    }
+
+    /// Ends the open transaction, which gets a revision only if it changed something. Returns the
     /// store's revision.
     pub(in crate::state) fn end(&mut self) -> i64 {
-        if !self.open.events.is_empty() {
+        if std::mem::take(&mut self.changes) > 0 {
             self.revision += 1;
-            let mut ended = std::mem::replace(&mut self.open, no_events());
+            let mut ended = std::mem::take(&mut self.open);
             ended.revision = self.revision;
             self.ended.push(Arc::new(ended));
         }
         self.revision
     }
 
-    /// Accepts a compaction; reads below `at` fail from the next publication on.
+    /// Sets the compacted revision; reads below `at` fail once readers see this write batch.
     pub(in crate::state) fn set_compacted(&mut self, at: i64) {
         self.compacted = at;
     }
 
-    /// One step of a sweep; see [`Index::compact_range_step`].
+    /// One step of compacting the key index; see [`Index::compact_range_step`].
     pub(in crate::state) fn sweep(
         &mut self,
         range: &KeyRange,
@@ -192,26 +258,41 @@ impl Writer {
         self.freed += bytes;
     }
 
-    /// Enters what was staged since the last call into the rolling hash.
-    pub(in crate::state) fn fold(&mut self, rolling: &mut Rolling) {
+    /// Adds the records staged since the last call to the rolling hash.
+    pub(in crate::state) fn fold(&mut self, rolling: &mut RollingHash) {
+        let mut large = self.large.get(self.large_folded..).unwrap_or_default().iter().peekable();
         for one in self.staged.get(self.folded..).unwrap_or_default() {
+            while let Some(earlier) = large.next_if(|deletion| deletion.first < one.at) {
+                earlier.fold(rolling);
+            }
             let key = StoredKey::new(one.at, one.tombstone);
             rolling.add(Change::Put(Space::Records), key.as_bytes(), &one.record);
         }
-        self.folded = self.staged.len();
+        large.for_each(|deletion| deletion.fold(rolling));
+        (self.folded, self.large_folded) = (self.staged.len(), self.large.len());
     }
 
-    /// Writes everything staged into the engine's batch.
+    /// Adds all staged MVCC records to the fjall write batch.
     pub(in crate::state) fn flush(&self, batch: &mut Batch) {
-        // One allocation for all keys: they stay together until their table is written.
+        // One allocation holds the storage keys of all records, since they share a lifetime until
+        // fjall flushes its memtable.
         let mut keys = BytesMut::with_capacity(self.staged.len() * TOMBSTONE_BYTES);
         for one in &self.staged {
             keys.extend_from_slice(StoredKey::new(one.at, one.tombstone).as_bytes());
             batch.put_bytes(Space::Records, keys.split().freeze(), one.record.clone());
         }
+        for deletion in &self.large {
+            batch.put_run(Arc::<Tombstones>::clone(deletion));
+        }
     }
 
-    /// Forgets what was staged, because the batch is committed. Returns the ended transactions.
+    /// The newest staged revision whose events are incomplete, because it has a large deletion.
+    pub(in crate::state) fn incomplete_events(&self) -> Option<i64> {
+        self.large.last().map(|deletion| deletion.first.main)
+    }
+
+    /// Moves the staged records to the cache after their batch is committed. Returns the batch's
+    /// events.
     pub(in crate::state) fn committed(&mut self) -> Vec<Arc<RevisionEvents>> {
         let replaced = std::mem::take(&mut self.replaced);
         for batch in &self.ended {
@@ -220,7 +301,8 @@ impl Writer {
         for at in replaced {
             self.records.cache.remove(at);
         }
-        self.folded = 0;
+        (self.folded, self.large_folded) = (0, 0);
+        self.large.clear();
         for one in self.staged.drain(..) {
             if !one.tombstone {
                 self.records.cache.insert(one.at, &one.record);
@@ -230,22 +312,25 @@ impl Writer {
     }
 
     fn next(&self) -> Revision {
-        Revision::new(self.revision + 1, self.open.events.len() as i64)
+        Revision::new(self.revision + 1, self.changes)
     }
 
     fn stage(&mut self, at: Revision, tombstone: bool, record: Bytes) {
         self.written += record::weight(StoredKey::new(at, tombstone).as_bytes(), &record);
         self.staged.push(Staged { at, tombstone, record });
+        self.changes += 1;
     }
 
     fn emit(&mut self, kind: EventType, kv: KeyValue, previous: Option<KeyMeta>) {
         let before = self.revision;
         let prev = previous.map(|meta| meta.modified).and_then(|at| {
-            // Changed twice in one transaction: watchers are told what was there before it.
+            // If a key changes twice in one transaction, watchers get its value from before the
+            // transaction.
             if at.main > before { self.index.view().get_at(&kv.key, before) } else { Some(at) }
         });
         if self.open.events.is_empty() {
-            // Most transactions change one key, and their events are kept for a while: no room for three more.
+            // Reserve exactly one slot: most transactions change one key, and their events stay in
+            // memory for a while.
             self.open.events.reserve_exact(1);
             self.open.prev.reserve_exact(1);
         }
@@ -260,13 +345,9 @@ impl Fetch for Writer {
             let found = self.staged.binary_search_by_key(&at, |one| one.at);
             return Ok(found
                 .ok()
-                .and_then(|place| self.staged.get(place))
+                .and_then(|position| self.staged.get(position))
                 .map(|one| one.record.clone()));
         }
         self.records.fetch(at)
     }
-}
-
-fn no_events() -> RevisionEvents {
-    RevisionEvents { revision: 0, events: Vec::new(), prev: Vec::new() }
 }

@@ -7,49 +7,36 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::state::error::{ReadError, StateError};
+use crate::state::hash::reported::Hash;
 use crate::state::mvcc::index::{Index, Root};
 use crate::state::mvcc::{rebuild_index, record};
-use crate::state::published::Shared;
+use crate::state::shared::Shared;
 use crate::storage::engine::Space;
 use crate::types::range::{KeyRange, V2_PREFIX};
 use crate::types::revision::Revision;
 
-/// A hash with what it covers.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Hash {
-    /// CRC-32C over the records that count.
-    pub hash: u32,
-    /// The compacted revision that decided which records count, -1 for none.
-    pub compacted: i64,
-    /// The same for the records of API version 2, zero for none.
-    pub v2_trimmed: i64,
-    /// The revision up to which records were hashed.
-    pub revision: i64,
-    /// The store's revision when the hash was begun; for the header.
-    pub current: i64,
-}
-
-/// What etcd feeds to the hash before the records: the name of the bucket they lie in there.
+/// etcd hashes the name of its bbolt bucket before the records.
 const PREFIX: &[u8] = b"key";
 
-/// Hashes all records up to `asked`, zero for the current revision. Up to a negative one there are
-/// none, and etcd says so instead of calling it compacted.
-pub(in crate::state) fn hash_kv(shared: &Shared, asked: i64) -> Result<Hash, ReadError> {
+/// Hashes all records up to `requested`, zero for the current revision. As in etcd, a negative
+/// revision hashes no records and is not an error.
+pub(in crate::state) fn hash_kv(shared: &Shared, requested: i64) -> Result<Hash, ReadError> {
     loop {
         let before = shared.published.load_full();
         let (current, view) = (before.revision, before.records.engine.view());
-        // Loaded after the view was taken: whatever a compaction deleted before, it had announced.
+        // Load the published state after taking the fjall view, so that it reflects every
+        // compaction whose deletions the view shows.
         let state = shared.published.load_full();
         if !Arc::ptr_eq(&before.records, &state.records) {
-            // Another state took the place of this one in between.
+            // A snapshot replaced the state while the storage view was being taken; retry.
             continue;
         }
-        let revision = if asked == 0 { current } else { asked };
-        if asked > current {
+        let revision = if requested == 0 { current } else { requested };
+        if requested > current {
             return Err(ReadError::FutureRevision);
         }
-        if asked >= 0 && revision < state.compacted {
-            if asked == 0 {
+        if requested >= 0 && revision < state.compacted {
+            if requested == 0 {
                 continue;
             }
             return Err(ReadError::Compacted);
@@ -62,7 +49,9 @@ pub(in crate::state) fn hash_kv(shared: &Shared, asked: i64) -> Result<Hash, Rea
         let mut deleted = Vec::new();
         for pair in view.scan(Space::Records, Bound::Included(&from), Bound::Excluded(&end)) {
             let (key, value) = pair.map_err(StateError::from)?;
-            deleted.extend(deleted_key(&key, value)?);
+            // One revision may delete millions of keys; only those that it wrote again matter.
+            let key = deleted_key(&key, value)?;
+            deleted.extend(key.filter(|key| root.get_at(key, revision).is_some()));
         }
         let mut hasher = Hasher::new(root, compacted, v2_trimmed, revision, deleted);
         for pair in view.scan(Space::Records, Bound::Unbounded, Bound::Excluded(&end)) {
@@ -73,30 +62,27 @@ pub(in crate::state) fn hash_kv(shared: &Shared, asked: i64) -> Result<Hash, Rea
     }
 }
 
-/// Hashes records that no machine holds, as `HashKV` does with those of a member. `records` gives all of them
-/// in their order, and is called twice.
-///
-/// # Errors
-/// That of a record, or the revision has been compacted or is yet to come.
+/// Computes `HashKV` over records from outside the state machine, such as a snapshot file.
+/// `records` must yield them in revision order, and is called twice.
 pub fn hash_history<E: From<ReadError>, I: Iterator<Item = Result<(Bytes, Bytes), E>>>(
     records: impl Fn() -> Result<I, E>,
     compacted: i64,
-    asked: i64,
+    requested: i64,
 ) -> Result<Hash, E> {
     let failed = |error: StateError| E::from(ReadError::State(error));
     let (mut index, mut current, mut deleted) = (Index::new(), 1.max(compacted), Vec::new());
     for pair in records()? {
         let (key, value) = pair?;
         let main = rebuild_index::replay(&mut index, &key, value.clone()).map_err(failed)?;
-        if main > current && asked == 0 {
+        if main > current && requested == 0 {
             deleted.clear();
         }
         current = current.max(main);
-        if main == asked || asked == 0 {
+        if main == requested || requested == 0 {
             deleted.extend(deleted_key(&key, value).map_err(failed)?);
         }
     }
-    let revision = if asked == 0 { current } else { asked };
+    let revision = if requested == 0 { current } else { requested };
     if revision > current {
         return Err(ReadError::FutureRevision.into());
     }
@@ -115,7 +101,7 @@ pub fn hash_history<E: From<ReadError>, I: Iterator<Item = Result<(Bytes, Bytes)
     Ok(Hash { hash: hasher.hash, compacted, v2_trimmed: 0, revision, current })
 }
 
-/// The key that a record deletes, if it does.
+/// The key that a record deletes, if it is a tombstone.
 fn deleted_key(stored_key: &[u8], record: Bytes) -> Result<Option<Bytes>, StateError> {
     let (at, tombstone) = record::read_key(stored_key)?;
     if tombstone { Ok(Some(record::decode(at, record)?.key)) } else { Ok(None) }
@@ -124,16 +110,17 @@ fn deleted_key(stored_key: &[u8], record: Bytes) -> Result<Option<Bytes>, StateE
 struct Hasher<'a> {
     root: &'a Root,
     compacted: i64,
-    /// Of compacted records only those count that this revision would keep. When it would keep
-    /// none, those that the compaction itself kept: etcd has a hole there and skips nothing.
+    /// A record at or below the compacted revision is hashed only if it is its key's value at this
+    /// revision. That is the hashed revision, or the compacted one if etcd's set of keys to keep
+    /// would be empty: etcd then skips nothing.
     keep_at: i64,
-    /// Zero unless a trim goes beyond the compaction.
+    /// The v2 trim revision if it is above the compacted revision, otherwise zero.
     v2_trimmed: i64,
     hash: u32,
 }
 
 impl<'a> Hasher<'a> {
-    /// `deleted` are the keys that the transaction of `revision` deleted.
+    /// Starts a `HashKV` at `revision`; `deleted` are the keys that this revision deleted.
     fn new(
         root: &'a Root,
         compacted: i64,
@@ -142,14 +129,15 @@ impl<'a> Hasher<'a> {
         deleted: Vec<Bytes>,
     ) -> Self {
         let v2_trimmed = if v2_trimmed > compacted { v2_trimmed } else { 0 };
-        // Below a trim, what the index says of version 2 depends on how far the sweep has come.
+        // Below the v2 trim revision, the key index depends on how far the trim has progressed, so
+        // the hash must not depend on the index.
         let is_below_trim = v2_trimmed > 0 && revision < v2_trimmed;
         let keeps = is_below_trim || keeps_any(root, revision, deleted);
         let keep_at = if keeps { revision } else { compacted };
         Self { root, compacted, keep_at, v2_trimmed, hash: crc32c::crc32c(PREFIX) }
     }
 
-    /// Whether the trim drops a record at or below its revision, be it deleted yet or not.
+    /// Whether the v2 trim drops this record, regardless of whether it has been deleted yet.
     fn is_trimmed(&self, key: &[u8], at: Revision, tombstone: bool) -> bool {
         let stays = || match tombstone {
             true => at.main == self.v2_trimmed && self.root.get_at(key, at.main).is_none(),
@@ -180,8 +168,8 @@ impl<'a> Hasher<'a> {
     }
 }
 
-/// Whether etcd finds any key worth keeping at a revision. One that is deleted and written anew in the
-/// transaction of that very revision is none: etcd sees its deletion first.
+/// Whether etcd's set of keys to keep at `revision` is non-empty. A key deleted and rewritten in
+/// that very revision does not count, because etcd sees the deletion first.
 fn keeps_any(root: &Root, revision: i64, deleted: Vec<Bytes>) -> bool {
     let living = root.count_at(&KeyRange::From(Bytes::new()), revision);
     let overlooked = deleted.into_iter().filter(|key| root.get_at(key, revision).is_some());

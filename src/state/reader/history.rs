@@ -1,27 +1,37 @@
-//! Past changes, read back from the records.
+//! Past watch events, read back from the stored MVCC records.
 
-use std::ops::{Bound, RangeInclusive};
+use std::ops::Bound;
 use std::sync::Arc;
 
+use bytes::Bytes;
+use prost::encoding::{WireType, decode_key, decode_varint};
+
+use crate::proto::mvccpb::Event;
 use crate::proto::mvccpb::event::EventType;
-use crate::proto::mvccpb::{Event, KeyValue};
 use crate::state::error::{ReadError, StateError};
 use crate::state::mvcc::recent_events::RevisionEvents;
 use crate::state::mvcc::record;
-use crate::state::published::{Published, Shared};
+use crate::state::shared::Shared;
 use crate::storage::engine::Space;
 use crate::types::range::KeyRange;
 use crate::types::revision::Revision;
 
-/// Where a page of history ends at the latest; a revision is never cut, so one large revision may
-/// exceed them.
+/// Records below this size are copied, because a slice would keep their whole block in memory.
+const COPIED_BYTES: usize = 8 << 10;
+
+/// The protobuf tag of `KeyValue.key`.
+const KEY: u8 = 1 << 3 | 2;
+/// The number of the field `KeyValue.version`.
+const VERSION: u32 = 4;
+
+/// Limits on a page of history. A revision is never split, so one large revision may exceed them.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
-    /// Revisions with matching changes.
+    /// Max revisions with matching changes in a page of history.
     pub revisions: usize,
-    /// Bytes of keys and values of matching changes.
+    /// Max bytes of the records of matching changes in a page of history.
     pub bytes: usize,
-    /// Records looked at, matching or not; bounds the time one call takes.
+    /// Max records scanned for a page of history, matching or not; bounds the duration of one call.
     pub records: usize,
 }
 
@@ -31,98 +41,173 @@ impl Default for Limits {
     }
 }
 
-/// A piece of history.
+/// A page of events read from stored history.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Page {
-    /// Revisions with at least one matching change, ascending, each with the matching ones.
+    /// The revisions with matching changes, ascending, each with only those events.
     pub revisions: Vec<Arc<RevisionEvents>>,
-    /// The revision to go on from; everything below has been looked at.
+    /// The first revision that this page does not cover.
     pub next: i64,
 }
 
-/// Reads a page; see [`crate::state::Reader::history`].
-pub(in crate::state) fn page(
+/// A put or a deletion, as it is stored.
+#[derive(Clone, Debug)]
+pub struct Change {
+    pub at: Revision,
+    pub is_delete: bool,
+    /// An encoded `KeyValue`. That of a deletion has only the key.
+    pub record: Bytes,
+    /// The record that held the key's value before this revision, if it was requested and exists.
+    pub prev: Option<Revision>,
+}
+
+/// The changes that a scan of history has taken, oldest first.
+#[derive(Debug)]
+pub struct Changes {
+    pub changes: Vec<Change>,
+    /// The first revision that the scan has not covered completely.
+    pub next: i64,
+}
+
+/// What a scan of history shows of a change before it is taken.
+#[derive(Clone, Copy, Debug)]
+pub struct Candidate<'a> {
+    pub at: Revision,
+    pub is_delete: bool,
+    pub key: &'a [u8],
+    /// The size of its record.
+    pub bytes: usize,
+}
+
+/// What a scan of history does with a change.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Choice {
+    Skip,
+    /// Adds it to the result, with the position of the key's previous value if `prev_kv`.
+    Take {
+        prev_kv: bool,
+    },
+    /// Ends the scan before it.
+    Stop,
+}
+
+pub type Choose<'a> = dyn FnMut(Candidate<'_>) -> Choice + 'a;
+
+/// Chooses the changes to `range`, and stops between two revisions at `limits`.
+pub(super) fn within(range: &KeyRange, limits: Limits) -> impl FnMut(Candidate<'_>) -> Choice + '_ {
+    let (mut current, mut is_taken) = (None, false);
+    let mut used = Limits { revisions: 0, bytes: 0, records: 0 };
+    move |Candidate { at, key, bytes, .. }: Candidate<'_>| {
+        if current.replace(at.main) != Some(at.main) {
+            used.revisions += usize::from(std::mem::take(&mut is_taken));
+            if used.revisions >= limits.revisions.max(1)
+                || used.bytes >= limits.bytes.max(1)
+                || used.records >= limits.records.max(1)
+            {
+                return Choice::Stop;
+            }
+        }
+        used.records += 1;
+        if !range.contains(key) {
+            return Choice::Skip;
+        }
+        is_taken = true;
+        used.bytes += bytes;
+        Choice::Take { prev_kv: true }
+    }
+}
+
+/// See [`crate::state::Reader::scan_history`].
+pub(super) fn scan(
     shared: &Shared,
-    range: &KeyRange,
-    revisions: RangeInclusive<i64>,
-    limits: Limits,
-) -> Result<Page, ReadError> {
-    let (from, to) = revisions.into_inner();
+    from: Revision,
+    to: i64,
+    choose: &mut Choose<'_>,
+) -> Result<Changes, ReadError> {
     let state = shared.published.load_full();
-    if from < state.compacted {
+    if from.main < state.compacted {
         return Err(ReadError::Compacted);
     }
-    let to = to.min(state.revision);
-    let mut collector = Collector::new(&state, range);
-    let low = Revision::new(from, 0).to_bytes();
-    let high = Revision::new(to.saturating_add(1), 0).to_bytes();
+    let mut next = to.min(state.revision).saturating_add(1).max(from.main);
+    let (low, high) = (from.to_bytes(), Revision::new(next, 0).to_bytes());
     let records =
         state.records.engine.scan(Space::Records, Bound::Included(&low), Bound::Excluded(&high));
-    let mut next = to.saturating_add(1).max(from);
-    for (looked, pair) in records.enumerate() {
-        let (key, value) = pair.map_err(StateError::from)?;
-        let (at, tombstone) = record::read_key(&key)?;
-        if collector.is_full(at.main, looked, limits) {
-            next = at.main;
-            break;
-        }
-        collector.add(at, tombstone, record::decode(at, value)?);
+    let mut changes = Vec::new();
+    for pair in records {
+        let (stored_key, record) = pair.map_err(StateError::from)?;
+        let (at, is_delete) = record::read_key(&stored_key)?;
+        let decoded;
+        let (key, fields) = match split_key(&record) {
+            Some(split) => split,
+            None => {
+                decoded = record::decode(at, record.clone())?;
+                (&decoded.key[..], &record[..])
+            }
+        };
+        let prev_kv = match choose(Candidate { at, is_delete, key, bytes: record.len() }) {
+            Choice::Skip => continue,
+            Choice::Take { prev_kv } => prev_kv,
+            Choice::Stop => {
+                next = at.main;
+                break;
+            }
+        };
+        let has_prev = prev_kv && at.main > state.compacted && version(fields) != Some(1);
+        let prev = has_prev.then(|| state.root.get_at(key, at.main - 1)).flatten();
+        changes.push(Change { at, is_delete, record: detached(record), prev });
     }
-    collector.end_revision();
-    // Records may have gone while they were read: then the page has holes.
-    if from < shared.published.load().compacted {
+    // A concurrent compaction may have deleted records during the scan, leaving gaps in the page.
+    if from.main < shared.published.load().compacted {
         return Err(ReadError::Compacted);
     }
-    Ok(Page { revisions: collector.done, next })
+    Ok(Changes { changes, next })
 }
 
-struct Collector<'a> {
-    state: &'a Published,
-    range: &'a KeyRange,
-    open: RevisionEvents,
-    done: Vec<Arc<RevisionEvents>>,
-    bytes: usize,
+/// The key of a record and the fields after it, without decoding; `None` unless the key is first.
+fn split_key(record: &[u8]) -> Option<(&[u8], &[u8])> {
+    let mut rest = record.strip_prefix(&[KEY])?;
+    let length = decode_varint(&mut rest).ok()?;
+    rest.split_at_checked(usize::try_from(length).ok()?)
 }
 
-impl<'a> Collector<'a> {
-    fn new(state: &'a Published, range: &'a KeyRange) -> Self {
-        let open = RevisionEvents { revision: 0, events: Vec::new(), prev: Vec::new() };
-        Self { state, range, open, done: Vec::new(), bytes: 0 }
-    }
-
-    /// Whether the page should end before a record of this revision.
-    fn is_full(&mut self, revision: i64, looked: usize, limits: Limits) -> bool {
-        if revision == self.open.revision {
-            return false;
-        }
-        self.end_revision();
-        self.open.revision = revision;
-        self.done.len() >= limits.revisions.max(1)
-            || self.bytes >= limits.bytes.max(1)
-            || looked >= limits.records.max(1)
-    }
-
-    fn end_revision(&mut self) {
-        if !self.open.events.is_empty() {
-            let next = RevisionEvents { revision: 0, events: Vec::new(), prev: Vec::new() };
-            self.done.push(Arc::new(std::mem::replace(&mut self.open, next)));
+/// The version among the fields that follow the key of a record. A deletion has none.
+fn version(mut fields: &[u8]) -> Option<u64> {
+    while !fields.is_empty()
+        && let Ok((field, WireType::Varint)) = decode_key(&mut fields)
+    {
+        let value = decode_varint(&mut fields).ok()?;
+        if field == VERSION {
+            return Some(value);
         }
     }
+    None
+}
 
-    fn add(&mut self, at: Revision, tombstone: bool, mut kv: KeyValue) {
-        if !self.range.contains(&kv.key) {
-            return;
-        }
-        self.bytes += kv.key.len() + kv.value.len();
-        let created = !tombstone && kv.version == 1;
-        let before = at.main - 1;
-        let known = !created && before >= self.state.compacted;
-        let prev = known.then(|| self.state.root.get_at(&kv.key, before)).flatten();
-        let kind = if tombstone { EventType::Delete } else { EventType::Put };
-        if tombstone {
+/// Decodes changes into the events of their revisions.
+pub(super) fn decode(scanned: Changes) -> Result<Page, StateError> {
+    let mut revisions: Vec<RevisionEvents> = Vec::new();
+    for Change { at, is_delete, record, prev } in scanned.changes {
+        let mut kv = record::decode(at, record)?;
+        let kind = if is_delete { EventType::Delete } else { EventType::Put };
+        if is_delete {
             kv.mod_revision = at.main;
         }
-        self.open.events.push(Event { r#type: kind as i32, kv: Some(kv), prev_kv: None });
-        self.open.prev.push(prev);
+        let event = Event { r#type: kind as i32, kv: Some(kv), prev_kv: None };
+        match revisions.last_mut().filter(|open| open.revision == at.main) {
+            Some(open) => {
+                open.events.push(event);
+                open.prev.push(prev);
+            }
+            None => {
+                let (events, prev) = (vec![event], vec![prev]);
+                revisions.push(RevisionEvents { revision: at.main, events, prev });
+            }
+        }
     }
+    Ok(Page { revisions: revisions.into_iter().map(Arc::new).collect(), next: scanned.next })
+}
+
+/// A record that holds little more memory than its length.
+pub(super) fn detached(record: Bytes) -> Bytes {
+    if record.len() < COPIED_BYTES { Bytes::copy_from_slice(&record) } else { record }
 }

@@ -1,4 +1,4 @@
-//! A range answered in pieces that all belong to one revision.
+//! RangeStream: a range returned in chunks, all read at one revision.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -9,26 +9,26 @@ use crate::proto::etcdserverpb::{RangeRequest, RangeResponse};
 use crate::proto::mvccpb::KeyValue;
 use crate::state::error::{ReadError, StateError};
 use crate::state::mvcc::read::{self, View};
-use crate::state::mvcc::record::{self, Fetch, Records};
-use crate::state::published::Shared;
+use crate::state::mvcc::record::{Fetch, Records};
+use crate::state::shared::Shared;
 use crate::types::range::{KeyRange, next_key};
 use crate::types::revision::Revision;
 
-/// Keys in the first piece; later ones grow and shrink towards the wanted size.
+/// Keys in a RangeStream's first chunk. Later chunks adapt their key count to the target size.
 const FIRST_KEYS: usize = 10;
 
-/// The pieces of a range, in key order. Sort orders and filters of the request are not looked at: the caller
-/// refuses them.
+/// Yields the chunks of a range in key order. The caller must reject sort orders and filters.
 ///
-/// No state is held between two pieces: a compaction that passes the revision ends the stream.
+/// No snapshot is held between chunks, so a compaction past the stream's revision ends it with an
+/// error.
 pub struct RangeStream {
     shared: Arc<Shared>,
     request: RangeRequest,
-    /// The revision of every piece, and the one in the header.
+    /// The revision at which the keys are read. The response header reports `header` instead.
     rev: i64,
     header: i64,
     count: i64,
-    /// What is still to be read.
+    /// The part of the key range that is still to be read.
     rest: Option<KeyRange>,
     left: usize,
     keys: usize,
@@ -59,30 +59,28 @@ impl RangeStream {
         })
     }
 
-    /// The next piece; `None` after the last, which alone carries header, count and `more`.
-    ///
-    /// # Errors
-    /// The revision was compacted meanwhile, or the store failed.
-    pub fn next_piece(&mut self) -> Result<Option<RangeResponse>, ReadError> {
+    /// Reads the next chunk; `None` after the last. Only the last chunk has the header, `count` and
+    /// `more`.
+    pub fn next_chunk(&mut self) -> Result<Option<RangeResponse>, ReadError> {
         let Some(range) = self.rest.take() else { return Ok(None) };
-        let mut piece = RangeResponse::default();
+        let mut chunk = RangeResponse::default();
         let mut resume = None;
         if !self.request.count_only {
-            (piece.kvs, resume) = self.fetch(&range)?;
+            (chunk.kvs, resume) = self.fetch(&range)?;
         }
-        self.left = self.left.saturating_sub(piece.kvs.len());
+        self.left = self.left.saturating_sub(chunk.kvs.len());
         if let Some(key) = resume.clone().filter(|_| self.left > 0) {
             self.rest = Some(from_key(range, key));
-            self.adapt(&piece.kvs);
+            self.adapt(&chunk.kvs);
         } else {
-            piece.header = read::header(self.header);
-            piece.count = self.count;
-            piece.more = resume.is_some();
+            chunk.header = read::header(self.header);
+            chunk.count = self.count;
+            chunk.more = resume.is_some();
         }
-        Ok(Some(piece))
+        Ok(Some(chunk))
     }
 
-    /// Keys from the start of `range`, and the first key that did not fit.
+    /// Reads one chunk of keys from the start of `range`; also returns the first key left out.
     fn fetch(&self, range: &KeyRange) -> Result<(Vec<KeyValue>, Option<Bytes>), ReadError> {
         loop {
             let state = self.shared.published.load_full();
@@ -92,7 +90,8 @@ impl RangeStream {
                     if self.shared.published.load().has_deleted_since(&state) => {}
                 kvs => {
                     let kvs = kvs?;
-                    // Fewer than were found when they are larger than those before.
+                    // Loading values stops at the chunk's target size, so some keys found in the
+                    // index may be left for the next chunk.
                     let cut = kvs.last().filter(|_| kvs.len() < found.len());
                     let resume = cut.map(|last| next_key(&last.key)).or(resume);
                     return Ok((kvs, resume));
@@ -107,11 +106,11 @@ impl RangeStream {
         range: &KeyRange,
     ) -> Result<(Vec<Revision>, Option<Bytes>), ReadError> {
         view.resolve(self.rev)?;
-        let most = self.keys.min(self.left);
+        let max = self.keys.min(self.left);
         let mut found = Vec::new();
         let mut resume = None;
         view.root.for_each_at(range, self.rev, |key, at| {
-            if found.len() == most {
+            if found.len() == max {
                 resume = Some(Bytes::copy_from_slice(key));
                 return ControlFlow::Break(());
             }
@@ -128,8 +127,7 @@ impl RangeStream {
             if bytes >= self.wanted_bytes {
                 break;
             }
-            let record = records.fetch(*at)?.ok_or(StateError::MissingRecord(*at))?;
-            let mut kv = record::decode(*at, record)?;
+            let mut kv = records.fetch_kv(*at)?;
             bytes += kv.key.len() + if self.request.keys_only { 0 } else { kv.value.len() };
             if self.request.keys_only {
                 kv.value = Bytes::new();

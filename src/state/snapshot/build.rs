@@ -1,5 +1,5 @@
-//! Builds a state from what a store of the Go etcd holds. Its records are ours byte for byte; everything else is
-//! written by those who write it when an entry is applied.
+//! Builds a state from the contents of a Go etcd store. MVCC records have the same bytes in both;
+//! everything else is written by the code that apply uses.
 
 use std::cell::Cell;
 
@@ -9,70 +9,64 @@ use crate::proto::authpb::{Role, User};
 use crate::proto::etcdserverpb::AlarmType;
 use crate::state::alarm::Alarms;
 use crate::state::auth::Auth;
-use crate::state::changes::Changes;
 use crate::state::error::StateError;
+use crate::state::hash::rolling::RollingHash;
 use crate::state::lease::{Lease, Leases};
 use crate::state::membership::Members;
 use crate::state::mvcc::{rebuild_index, record};
-use crate::state::progress::{self, Compactions, Progress, V2Trim};
-use crate::state::rolling_hash::Rolling;
+use crate::state::persistence::changes::Changes;
+use crate::state::persistence::progress::{self, Compactions, Progress, V2Trim};
 use crate::storage::StorageError;
 use crate::storage::engine::{Batch, Engine, Space};
 use crate::types::ids::MemberId;
 use crate::types::revision::Revision;
 
-/// Seconds that a lease gets which is missing although a key belongs to it: the longest there is. The Go etcd keeps
-/// such a key for ever.
+/// TTL of a lease that is recreated because keys refer to it: the maximum, since the Go etcd keeps
+/// such keys for ever.
 pub(super) const LOST_LEASE_TTL: i64 = crate::state::lease::MAX_TTL;
 
-/// What belongs to a state beside its records.
+/// Everything in an imported state other than its MVCC records.
 #[derive(Clone, Debug, Default)]
 pub struct StateMetadata {
-    /// The id of the entry that the state is said to come from, as its owner encodes it.
+    /// Log ID to record as the last applied entry, as consensus encodes it.
     pub log_id: Bytes,
-    /// That entry's position in the log, from one.
+    /// The applied Raft index that the imported state starts with, at least 1.
     pub applied: u64,
-    /// The configuration of the cluster, as its owner encodes it.
+    /// The cluster membership, as consensus encodes it.
     pub membership: Bytes,
-    /// All members it names.
+    /// IDs of all members in `membership`.
     pub members: Vec<MemberId>,
-    /// Members that were removed before.
     pub removed: Vec<MemberId>,
-    /// The newest accepted compaction, -1 for none.
+    /// The revision of the newest accepted MVCC compaction, -1 for none.
     pub compacted: i64,
-    /// The newest compaction that was carried out, -1 for none.
+    /// The newest compaction whose records are all deleted; -1 for none.
     pub swept: i64,
     /// The revision up to which the history of API version 2 is trimmed, zero for none.
     pub v2_trimmed: i64,
-    /// Revisions to leave out after the newest one, zero for none: everything up to there counts as compacted.
+    /// How far to raise the revision, as with `--bump-revision`; zero for not at all. Everything up
+    /// to the new revision counts as compacted.
     pub bump: i64,
-    /// Leases.
     pub leases: Vec<Lease>,
-    /// Alarms: member and kind.
+    /// Raised alarms as member ID and alarm type.
     pub alarms: Vec<(u64, AlarmType)>,
     /// Users, with the hashes of their passwords.
     pub users: Vec<User>,
-    /// Roles.
     pub roles: Vec<Role>,
-    /// Whether authentication is enabled.
     pub auth_enabled: bool,
-    /// Counts the changes of users and roles.
+    /// The auth store revision that the imported state starts with.
     pub auth_revision: u64,
 }
 
-/// What a state was built from.
+/// Summary of an imported state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Built {
-    /// Its revision.
     pub revision: i64,
-    /// Records of its history.
+    /// Number of MVCC records imported.
     pub records: u64,
 }
 
-/// Fills an empty engine, durably. `records` come in the order of their revisions.
-///
-/// # Errors
-/// That of a record, or the engine failed, or what is there does not fit together.
+/// Fills an empty engine and syncs it. `records` must be in revision order. Fails if they are
+/// inconsistent with `metadata`.
 pub fn build<E: From<StateError> + From<StorageError>>(
     engine: &Engine,
     records: impl Iterator<Item = Result<(Bytes, Bytes), E>>,
@@ -86,7 +80,7 @@ pub fn build<E: From<StateError> + From<StorageError>>(
         written.set(written.get() + record::weight(&key, &value));
         Ok::<_, E>((key, value))
     });
-    // As etcd's tool does it, an empty record takes the last of the revisions that are left out.
+    // As with etcdutl's `--bump-revision`, an empty record marks the last skipped revision.
     let mut bump = Some(metadata.bump).filter(|bump| *bump > 0);
     let last = std::iter::from_fn(|| {
         revision.set(revision.get().saturating_add(bump.take()?));
@@ -109,19 +103,20 @@ fn finish(
     compactions: Compactions,
     metadata: &StateMetadata,
 ) -> Result<(), StateError> {
-    let mut changes = Changes::new(engine.batch(), Rolling::default());
+    let mut changes = Changes::new(engine.batch(), RollingHash::default());
     let leases = Leases::default();
     for lease in &metadata.leases {
         leases.store(*lease, &mut changes);
     }
     let v2_trim = V2Trim { revision: metadata.v2_trimmed, finished: 0 };
-    // Reading the whole history also verifies it.
+    // The search for missing leases reads all imported MVCC records, and so also verifies them.
     for id in rebuild_index::lost_leases(engine, &leases, progress, compactions, v2_trim)? {
         tracing::warn!(lease = %id, "a lease that has keys is missing; it is granted anew");
         leases.store(Lease { id, ttl: LOST_LEASE_TTL, remaining: 0 }, &mut changes);
     }
-    // The hash of what was applied begins with the next entry, on each member that begins with this state.
-    let mut batch = lay(metadata, changes)?;
+    // No rolling hash is stored, so every member that starts from this state begins hashing at the
+    // next entry.
+    let mut batch = stage_metadata(metadata, changes)?;
     progress.store(&mut batch);
     compactions.store(&mut batch);
     v2_trim.store(&mut batch);
@@ -130,8 +125,11 @@ fn finish(
     Ok(())
 }
 
-/// Adds what belongs to a state beside its records, its leases and its progress.
-pub(super) fn lay(metadata: &StateMetadata, mut changes: Changes) -> Result<Batch, StateError> {
+/// Stages the imported alarms, members, users and roles.
+pub(super) fn stage_metadata(
+    metadata: &StateMetadata,
+    mut changes: Changes,
+) -> Result<Batch, StateError> {
     let mut alarms = Alarms::default();
     for (member, kind) in &metadata.alarms {
         alarms.raise(*member, *kind, &mut changes);
@@ -141,7 +139,7 @@ pub(super) fn lay(metadata: &StateMetadata, mut changes: Changes) -> Result<Batc
     members.configure(&metadata.members, &mut changes);
     let (known, state) =
         ((&*metadata.users, &*metadata.roles), (metadata.auth_enabled, metadata.auth_revision));
-    let taken = Auth::default().take_over(known, state, &mut changes);
+    let taken = Auth::default().import(known, state, &mut changes);
     taken.map_err(|error| StateError::Damaged {
         what: "a user or a role".into(),
         why: error.to_string(),

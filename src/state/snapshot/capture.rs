@@ -1,73 +1,76 @@
-//! Images: the whole state at one moment, to be sent to another member.
+//! Point-in-time images of the whole state, sent to other members as Raft snapshots.
 
 use std::ops::Bound;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Instant;
 
 use bytes::Bytes;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, RwLock};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::chunk;
 use super::chunk::{Builder, Totals};
+use super::contents::CompactionGuard;
+use super::source::Source;
 use crate::state::error::StateError;
 use crate::state::machine::Machine;
-use crate::state::metrics::Disk;
-use crate::storage::engine::{Space, View};
-use crate::types::clock::Clock;
+use crate::state::metrics::DiskMetrics;
+use crate::state::mvcc::record::Records;
+use crate::storage::engine::{Engine, Space};
 
-/// The whole replicated state between two batches of apply. Clones share it.
+/// The whole replicated state between two apply batches. Clones share it.
 ///
-/// Nothing is copied when it is taken, and apply never waits for it. It is not free to keep: while it lives,
-/// the engine gives up nothing that was there then or came since. Tables that were merged or compacted away
-/// stay on disk, and every memory buffer written out meanwhile stays in memory, so that it costs about as
-/// much of both as is written while it is sent. Drop it when it is sent, and drop one that no receiver
-/// fetches from.
+/// Taking an image copies nothing and never blocks apply, but holding one is costly: fjall keeps
+/// every table and memtable that existed then or was written since, so disk and memory use grow
+/// with the writes during the transfer. [`Image::release_view`] ends that. Drop it once it is sent,
+/// or when no receiver fetches from it.
 #[derive(Clone)]
 pub struct Image {
     inner: Arc<Inner>,
 }
 
 struct Inner {
-    view: View,
-    /// Tells pieces of this image from those of others.
+    source: RwLock<Source>,
+    records: Weak<Records>,
+    free_disk_bytes: u64,
+    /// Distinguishes this snapshot's chunks from those of other snapshots.
     id: u64,
     applied: Option<Bytes>,
     membership: Option<Bytes>,
-    /// Where each piece begins, as far as that has been found out.
+    /// The start position of each chunk produced so far, for resuming a transfer.
     begins: Mutex<Vec<Cursor>>,
     taken: Instant,
-    disk: Disk,
+    disk: DiskMetrics,
 }
 
 impl Drop for Inner {
     fn drop(&mut self) {
-        self.disk.held(Clock.now() - self.taken);
+        // A compaction guard reports its own time.
+        if matches!(self.source.get_mut(), Source::View(_)) {
+            self.disk.held(Instant::now() - self.taken);
+        }
     }
 }
 
-/// The beginning of a piece.
+/// The position in a snapshot image at which a chunk starts.
 #[derive(Clone, Debug, Default)]
 struct Cursor {
-    /// Position of the space in [`Space::ALL`].
+    /// Index of the current keyspace in [`Space::ALL`].
     space: usize,
-    /// The last key of the space before it.
+    /// The last key of the current keyspace that earlier snapshot chunks contain.
     after: Option<Bytes>,
-    /// Pairs before it.
+    /// Number of key-value pairs in earlier snapshot chunks.
     pairs: u64,
-    /// The chained hash of the pieces before it.
+    /// The chained hash of all earlier snapshot chunks.
     sum: u64,
 }
 
 impl Machine {
-    /// The state as it is now, in constant time.
-    ///
-    /// # Errors
-    /// The store failed: the process must stop.
+    /// Takes a snapshot image of the current state in constant time.
     pub fn image(&self) -> Result<Image, StateError> {
         let view = self.engine.view();
-        // What is told about the whole changes with every batch, and so names the moment. Two members
-        // may yet come to the same name; the sum at the end tells their pieces apart.
+        // The `Meta` keyspace changes with every batch, so its hash is the snapshot's ID. If two
+        // members' snapshots share an ID, the final checksum detects a mix of their chunks.
         let mut id = 0;
         for pair in view.scan(Space::Meta, Bound::Unbounded, Bound::Unbounded) {
             let (key, value) = pair?;
@@ -75,41 +78,70 @@ impl Machine {
         }
         let (applied, membership) = (self.applied(), self.membership());
         let begins = Mutex::new(vec![Cursor::default()]);
-        let (taken, disk) = (Clock.now(), self.shared.metrics.disk.clone());
-        let inner = Inner { view, id, applied, membership, begins, taken, disk };
+        let (taken, disk) = (Instant::now(), self.shared.metrics.disk.clone());
+        let source = RwLock::new(Source::View(view));
+        let records = Arc::downgrade(&self.tables.records);
+        let free_disk_bytes = self.intake().map_or(0, |intake| intake.engine.space.free());
+        let inner = Inner {
+            source,
+            records,
+            free_disk_bytes,
+            id,
+            applied,
+            membership,
+            begins,
+            taken,
+            disk,
+        };
         Ok(Image { inner: Arc::new(inner) })
     }
 }
 
 impl Image {
-    /// The id of the newest entry in it, as it was given; `None` if nothing was ever applied.
+    /// Log ID of the newest Raft entry in the snapshot; `None` if nothing was ever applied.
     pub fn applied(&self) -> Option<Bytes> {
         self.inner.applied.clone()
     }
 
-    /// The newest membership in it, as it was given.
+    /// The newest membership in the snapshot, as consensus encoded it.
     pub fn membership(&self) -> Option<Bytes> {
         self.inner.membership.clone()
     }
 
-    /// Its pieces from number `from` on, of about 1 MiB each; one with a larger value is as large as
-    /// that. They are the same however often they are asked for. To begin where a transfer broke off
-    /// costs nothing; to begin beyond what was ever asked for reads what lies before. Each step reads
-    /// the disk: call it where blocking is allowed.
-    pub fn pieces(&self, from: u64) -> Pieces {
-        Pieces { image: self.clone(), next: Some(from) }
+    /// Free bytes on the member's fuller disk when the image was taken.
+    pub fn free_disk_bytes(&self) -> u64 {
+        self.inner.free_disk_bytes
     }
 
-    /// One piece; `None` after the last.
-    fn piece(&self, number: u64) -> Result<Option<Bytes>, StateError> {
+    /// Makes the image's memory independent of later writes, at the price that compactions delete
+    /// nothing until it is dropped. `guard` must be older than the image. Blocks on disk.
+    pub fn release_view(&self, guard: CompactionGuard) -> Result<(), StateError> {
+        let mut source = self.inner.source.write();
+        if let Source::View(view) = &*source
+            && guard.protects(&self.inner.records)
+        {
+            *source = Source::guarded(view, guard)?;
+        }
+        Ok(())
+    }
+
+    /// Iterates over the snapshot's chunks from number `from`. Chunks are deterministic and about 1
+    /// MiB, unless one value is larger. Resuming at a chunk produced before is free; starting
+    /// beyond that reads everything before it. Each step blocks on disk.
+    pub fn chunks(&self, from: u64) -> Chunks {
+        Chunks { image: self.clone(), next: Some(from) }
+    }
+
+    /// Produces snapshot chunk `number`; `None` past the last.
+    fn chunk(&self, number: u64) -> Result<Option<Bytes>, StateError> {
         let Some((mut at, mut cursor)) = self.inner.nearest(number) else { return Ok(None) };
         loop {
-            let (piece, next) = self.inner.cut(at, &cursor)?;
+            let (chunk, next) = self.inner.cut(at, &cursor)?;
             if let Some(next) = &next {
                 self.inner.remember(at + 1, next);
             }
             if at == number {
-                return Ok(Some(piece));
+                return Ok(Some(chunk));
             }
             let Some(next) = next else { return Ok(None) };
             (at, cursor) = (at + 1, next);
@@ -118,7 +150,7 @@ impl Image {
 }
 
 impl Inner {
-    /// The known beginning of the piece, or of the last before it that is known.
+    /// The start position of chunk `number`, or of the closest earlier chunk whose start is known.
     fn nearest(&self, number: u64) -> Option<(u64, Cursor)> {
         let begins = self.begins.lock();
         let newest = begins.len().checked_sub(1)?;
@@ -133,43 +165,47 @@ impl Inner {
         }
     }
 
-    /// The piece that begins at a cursor, and where the next one begins; there is none after the end.
+    /// Builds the chunk at `cursor`. Also returns the cursor of the next chunk, unless this is the
+    /// last.
     fn cut(&self, number: u64, cursor: &Cursor) -> Result<(Bytes, Option<Cursor>), StateError> {
-        let mut piece = Builder::new(self.id, number);
+        let mut chunk = Builder::new(self.id, number);
         let mut next = cursor.clone();
         while let Some(space) = Space::ALL.get(next.space).copied() {
-            if !self.fill(&mut piece, space, &mut next)? {
+            if !self.fill(&mut chunk, space, &mut next)? {
                 break;
             }
             next.space += 1;
             next.after = None;
         }
-        if piece.is_empty() {
-            let totals = Totals { pieces: number + 1, pairs: cursor.pairs, sum: cursor.sum };
+        if chunk.is_empty() {
+            let totals = Totals { chunks: number + 1, pairs: cursor.pairs, sum: cursor.sum };
             return Ok((chunk::end(self.id, number, totals), None));
         }
-        // A copy of its own: the engine's bytes may hold on to a whole block.
+        // Copy the key, because fjall's buffer may pin a whole block.
         next.after = next.after.map(|key| Bytes::copy_from_slice(&key));
-        next.sum = piece.chain(cursor.sum);
-        Ok((piece.finish(), Some(next)))
+        next.sum = chunk.chain(cursor.sum);
+        Ok((chunk.finish(), Some(next)))
     }
 
-    /// Adds the rest of a space; false when the piece was full before that. The scan ends with the
-    /// call, so that nothing but the view is held while a piece is on its way.
+    /// Appends the rest of a keyspace to a snapshot chunk; `false` if the chunk fills up first. No
+    /// iterator outlives this call, because the receiver may be slow.
     fn fill(
         &self,
-        piece: &mut Builder,
+        chunk: &mut Builder,
         space: Space,
         next: &mut Cursor,
     ) -> Result<bool, StateError> {
-        let after = next.after.clone();
-        let from = after.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
-        for pair in self.view.scan(space, from, Bound::Unbounded) {
+        let source = self.source.read();
+        let pairs = source.scan(space, next.after.as_deref());
+        for pair in pairs {
             let (key, value) = pair?;
-            if !piece.has_room(&key, &value) {
+            if Engine::is_undo_record(space, &key) {
+                continue;
+            }
+            if !chunk.has_room(&key, &value) {
                 return Ok(false);
             }
-            piece.push(space, &key, &value).ok_or_else(|| StateError::Damaged {
+            chunk.push(space, &key, &value).ok_or_else(|| StateError::Damaged {
                 what: format!("a pair stored under {key:02x?}"),
                 why: format!("{} bytes are too many", key.len() + value.len()),
             })?;
@@ -180,19 +216,19 @@ impl Inner {
     }
 }
 
-/// The pieces of an image in order; ends after the last one, or after an error.
-pub struct Pieces {
+/// The chunks of a snapshot in order. Ends after the last chunk or the first error.
+pub struct Chunks {
     image: Image,
     next: Option<u64>,
 }
 
-impl Iterator for Pieces {
+impl Iterator for Chunks {
     type Item = Result<Bytes, StateError>;
 
     fn next(&mut self) -> Option<Self::Item> {
         let number = self.next.take()?;
-        let piece = self.image.piece(number).transpose()?;
-        self.next = piece.is_ok().then_some(number + 1);
-        Some(piece)
+        let chunk = self.image.chunk(number).transpose()?;
+        self.next = chunk.is_ok().then_some(number + 1);
+        Some(chunk)
     }
 }

@@ -1,10 +1,11 @@
-//! The whole state at one moment, to be read by other parts of the program.
+//! Consistent read access to the whole state, for exporting snapshot files.
 //!
-//! Only the small part is held as a view of the store, which costs memory and disk while it lives. Records are read in
-//! pieces: none of them ever changes, and compactions delete none before the last reader has ended.
+//! Only the small tables are read from a fjall snapshot, which costs memory and disk while it is
+//! held. Records are immutable, so they are read in chunks while a guard keeps compactions from
+//! deleting any.
 
 use std::ops::Bound;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Instant;
 
 use bytes::Bytes;
@@ -13,83 +14,81 @@ use tokio::sync::OwnedRwLockReadGuard;
 use crate::state::alarm::Alarms;
 use crate::state::auth::Auth;
 use crate::state::error::StateError;
-use crate::state::load;
 use crate::state::membership::Members;
-use crate::state::metrics::Disk;
+use crate::state::metrics::DiskMetrics;
 use crate::state::mvcc::record::Records;
-use crate::state::progress::{self, Compactions, Progress, V2Trim};
+use crate::state::persistence::load;
+use crate::state::persistence::progress::{self, Compactions, Progress, V2Trim};
 use crate::state::reader::Reader;
-use crate::storage::engine::{Space, View};
-use crate::types::clock::Clock;
-use crate::types::revision::Revision;
+use crate::storage::engine::{Scan, Space, View};
+use crate::types::revision::{REVISION_BYTES, Revision};
 
-/// Bytes of records that are read at once.
-const PIECE: usize = 1 << 20;
+/// Bytes of MVCC records that a snapshot export reads at once.
+const CHUNK_BYTES: usize = 1 << 20;
 
-/// Keeps compactions from deleting records; reads go on to fail where they are compacted.
-pub struct Kept {
+/// Keeps compactions from deleting records. Ordinary reads of compacted revisions still fail.
+pub struct CompactionGuard {
     records: Arc<Records>,
-    _kept: OwnedRwLockReadGuard<()>,
-    disk: Disk,
+    _lock: OwnedRwLockReadGuard<()>,
+    disk: DiskMetrics,
     taken: Instant,
 }
 
-impl Drop for Kept {
+impl Drop for CompactionGuard {
     fn drop(&mut self) {
-        self.disk.held(Clock.now() - self.taken);
+        self.disk.held(Instant::now() - self.taken);
     }
 }
 
 impl Reader {
-    /// Has all records kept that there are. Waits while some are being deleted, which takes milliseconds.
-    pub async fn keep(&self) -> Kept {
+    /// Blocks the deletion of records until the guard is dropped. Waits, for milliseconds, for a
+    /// deletion batch in progress.
+    pub async fn keep(&self) -> CompactionGuard {
         let (records, disk) = self.records();
-        let kept = Arc::clone(&records.kept).read_owned().await;
-        Kept { records, _kept: kept, disk, taken: Clock.now() }
+        let deletion_lock = Arc::clone(&records.deletion_lock).read_owned().await;
+        CompactionGuard { records, _lock: deletion_lock, disk, taken: Instant::now() }
     }
 }
 
-/// The state at one moment, but for its records.
+/// A consistent view of everything in the state except MVCC records.
 pub struct Contents {
     /// Index of the newest applied entry.
     pub applied: u64,
-    /// The id of that entry, as it was given; `None` if nothing was ever applied.
+    /// Log ID of the newest applied entry; `None` if nothing was ever applied.
     pub log_id: Option<Bytes>,
-    /// The newest membership, as it was given.
+    /// The newest membership, as consensus encoded it.
     pub membership: Option<Bytes>,
-    /// The newest revision.
     pub revision: i64,
-    /// The revision below which reads fail, -1 for none.
+    /// Bytes of the keys and values of all stored MVCC records.
+    pub record_bytes: u64,
+    /// The compacted revision, below which reads fail; -1 for none.
     pub compacted: i64,
-    /// The newest compaction that has deleted all it was to delete, -1 for none.
+    /// The newest compaction whose records are all deleted; -1 for none.
     pub finished_compaction: i64,
     /// The revision up to which the history of API version 2 is trimmed, zero for none.
     pub v2_trimmed: i64,
-    /// What members published about themselves, who was removed, and the cluster version.
+    /// Member attributes, removed members and the cluster version.
     pub members: Members,
-    /// The active alarms.
     pub alarms: Alarms,
-    /// Users and roles.
     pub auth: Auth,
     view: View,
 }
 
-impl Kept {
-    /// Everything besides records, as it is now. Drop it when it is read. May wait for the disk.
-    ///
-    /// # Errors
-    /// The store failed or holds what it should not.
+impl CompactionGuard {
+    /// Reads everything except MVCC records, and may block on disk. The result holds a fjall
+    /// snapshot, so drop it soon.
     pub fn contents(&self) -> Result<Contents, StateError> {
         let view = self.records.engine.view();
         let stored = Progress::load(&view)?;
         let log_id = stored.as_ref().map(|progress| progress.log_id.clone());
-        let Progress { applied, revision, .. } = stored.unwrap_or_default();
+        let Progress { applied, revision, written, .. } = stored.unwrap_or_default();
         let compactions = Compactions::load(&view)?;
         Ok(Contents {
             applied,
             log_id,
             membership: progress::membership(&view)?,
             revision,
+            record_bytes: written.saturating_sub(progress::freed(&view)?),
             compacted: compactions.scheduled,
             finished_compaction: compactions.finished,
             v2_trimmed: V2Trim::load(&view)?.revision,
@@ -100,47 +99,65 @@ impl Kept {
         })
     }
 
-    /// All records up to a revision, ascending, as they are stored: a revision in bytes and a `KeyValue`. Those that a
-    /// compaction has still to delete are among them. Each step may wait for the disk.
+    /// Iterates over the stored records up to a revision, ascending, as revision key and encoded
+    /// `KeyValue`. Includes compacted records that are not deleted yet. Each step may block on
+    /// disk.
     pub fn history(&self, revision: i64) -> History<'_> {
+        History { guard: self, revision, next: Vec::new().into_iter(), last: None }
+    }
+
+    /// Scans the records from behind the storage key `after` up to `revision`. The result holds a
+    /// fjall snapshot, so drop it soon.
+    pub(super) fn scan(&self, after: Option<&[u8]>, revision: i64) -> Scan {
+        let from = after.map_or(Bound::Unbounded, Bound::Excluded);
         let end = Revision::new(revision.saturating_add(1), 0).to_bytes();
-        History { records: &self.records, end, next: Vec::new().into_iter(), last: None }
+        self.records.engine.scan(Space::Records, from, Bound::Excluded(&end))
+    }
+
+    /// Whether this guard is for `records`, and not for those that a snapshot has replaced.
+    pub(super) fn protects(&self, records: &Weak<Records>) -> bool {
+        std::ptr::eq(Arc::as_ptr(&self.records), records.as_ptr())
     }
 }
 
 impl Contents {
-    /// The leases, ascending by id, as they are stored: an id in bytes and a `Lease`.
+    /// An upper bound on the number of stored MVCC records.
+    pub fn max_records(&self) -> Result<u64, StateError> {
+        // fjall counts deleted records until it merges their tables, and they may be nearly all.
+        Ok(self.view.max_len(Space::Records)?.min(self.record_bytes / REVISION_BYTES as u64))
+    }
+
+    /// Iterates over the stored leases by ID, as encoded ID and encoded `Lease`.
     pub fn leases(&self) -> impl Iterator<Item = Result<(Bytes, Bytes), StateError>> + use<> {
         let leases = self.view.scan(Space::Leases, Bound::Unbounded, Bound::Unbounded);
         leases.map(|pair| Ok(pair?))
     }
 }
 
-/// Records in the order of their revisions.
+/// An iterator over the stored MVCC records in revision order.
 pub struct History<'a> {
-    records: &'a Records,
-    end: [u8; crate::types::revision::REVISION_BYTES],
+    guard: &'a CompactionGuard,
+    revision: i64,
     next: std::vec::IntoIter<(Bytes, Bytes)>,
-    /// The last key that was read.
+    /// Storage key of the last record read, after which the next scan resumes.
     last: Option<Bytes>,
 }
 
 impl History<'_> {
-    /// Reads a piece. No view of the store is kept after that: the receiver of the records may be slow.
+    /// Reads the next chunk of records. No fjall snapshot is held afterwards, because the consumer
+    /// may be slow.
     fn read(&mut self) -> Result<(), StateError> {
-        let from = self.last.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
-        let (mut piece, mut bytes) = (Vec::new(), 0);
-        let view = self.records.engine.view();
-        for pair in view.scan(Space::Records, from, Bound::Excluded(&self.end)) {
+        let (mut chunk, mut bytes) = (Vec::new(), 0);
+        for pair in self.guard.scan(self.last.as_deref(), self.revision) {
             let (key, value) = pair?;
             bytes += key.len() + value.len();
-            piece.push((key, value));
-            if bytes >= PIECE {
+            chunk.push((key, value));
+            if bytes >= CHUNK_BYTES {
                 break;
             }
         }
-        self.last = piece.last().map(|(key, _)| Bytes::copy_from_slice(key));
-        self.next = piece.into_iter();
+        self.last = chunk.last().map(|(key, _)| Bytes::copy_from_slice(key));
+        self.next = chunk.into_iter();
         Ok(())
     }
 }

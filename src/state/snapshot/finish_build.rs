@@ -1,23 +1,21 @@
-//! Ends the building of a state whose newest records came one by one.
+//! Completes an imported state whose newest records were applied one by one during a live
+//! migration.
 
 use std::collections::BTreeSet;
 
-use super::build::{LOST_LEASE_TTL, StateMetadata, lay};
-use crate::state::changes::Changes;
+use super::build::{LOST_LEASE_TTL, StateMetadata, stage_metadata};
 use crate::state::error::StateError;
+use crate::state::hash::rolling::RollingHash;
 use crate::state::lease::Lease;
 use crate::state::machine::Machine;
-use crate::state::rolling_hash::Rolling;
+use crate::state::persistence::changes::Changes;
 use crate::types::ids::LeaseId;
 
 impl Machine {
-    /// Puts what `metadata` says beside the keys and the compactions, and closes the state, durably. Until then it had
-    /// no users, members or alarms.
-    ///
-    /// # Errors
-    /// The store failed, or what is there does not fit together.
+    /// Stores the leases, users, members and alarms of `metadata`, then syncs and closes the state.
+    /// It must have had no users, members or alarms before.
     pub fn finalize(mut self, metadata: &StateMetadata) -> Result<(), StateError> {
-        let mut changes = Changes::new(self.engine.batch(), Rolling::default());
+        let mut changes = Changes::new(self.engine.batch(), RollingHash::default());
         let leases = &self.tables.leases;
         let wanted: BTreeSet<LeaseId> = metadata.leases.iter().map(|lease| lease.id).collect();
         for Lease { id, .. } in leases.list() {
@@ -33,13 +31,14 @@ impl Machine {
         for lease in &metadata.leases {
             leases.store(*lease, &mut changes);
         }
-        let mut batch = lay(metadata, changes)?;
-        let progress = &mut self.facts.progress;
+        let mut batch = stage_metadata(metadata, changes)?;
+        let progress = &mut self.log_state.progress;
         (progress.applied, progress.log_id) = (metadata.applied, metadata.log_id.clone());
         progress.store(&mut batch);
-        // Of what was applied on the way here the other members know nothing.
-        Rolling::after(progress).store(progress.applied, &mut batch);
-        self.write_behind.leave(batch)?;
+        // Restart the rolling hash, because the other members did not apply the entries of the
+        // migration.
+        RollingHash::after(progress).store(progress.applied, &mut batch);
+        self.write_behind.submit(batch)?;
         self.close()
     }
 }

@@ -1,4 +1,4 @@
-//! Taking over a state that was received from another member.
+//! Installs a snapshot received from another member.
 
 use std::sync::Arc;
 
@@ -7,21 +7,18 @@ use crate::failpoint::{self, Point};
 use crate::state::error::StateError;
 use crate::state::lease::LeaseEvent;
 use crate::state::machine::Machine;
-use crate::state::write_behind::WriteBehind;
+use crate::state::persistence::write_behind::WriteBehind;
 
 impl Machine {
-    /// Goes on from a state that was received from another member instead of the present one. The next
-    /// start finds either the one or the other; every reader sees the new one when this returns, or
-    /// a moment earlier. Watchers that have not been told of all that lies between read history.
+    /// Atomically replaces the state with a received snapshot: after a crash either the old or the
+    /// new state is found. Readers see the new one by the time this returns, and watchers catch up
+    /// from stored history.
     ///
-    /// A received state that is not ahead of the present one is dropped: what it holds is here.
-    ///
-    /// # Errors
-    /// The disk failed: the process must stop.
+    /// A snapshot that is not ahead of the current state is dropped.
     pub fn install_snapshot(&mut self, received: Received) -> Result<(), StateError> {
         self.shared.metrics.disk.received(received.took, received.sync);
-        let ours = self.facts.progress.applied;
-        let theirs = received.loaded.facts.progress.applied;
+        let ours = self.log_state.progress.applied;
+        let theirs = received.loaded.log_state.progress.applied;
         if theirs <= ours {
             tracing::info!(
                 applied_index = ours,
@@ -37,19 +34,20 @@ impl Machine {
         fresh.make_valid()?;
         failpoint::hit(Point::AdoptSwitched);
         let leases = Arc::clone(&self.tables.leases);
-        let (facts, mut tables) =
+        let (log_state, mut tables) =
             loaded.into_tables(&engine, leases, self.cache_bytes, self.tables.quota);
         tables.waiters = std::mem::take(&mut self.tables.waiters);
-        (self.facts, self.tables, self.sweep) = (facts, tables, None);
+        (self.log_state, self.tables, self.sweep) = (log_state, tables, None);
         let (records, disk) = (&self.tables.records, &self.shared.metrics.disk);
         self.write_behind = WriteBehind::new(records, disk, self.supervisor.as_ref());
-        self.retired.add(std::mem::replace(&mut self.engine, engine));
+        self.replaced_states.add(std::mem::replace(&mut self.engine, engine));
         self.checkpoints.move_to(checkpoint);
-        // Whose they are may have changed in what was not applied here. Clients ask for new ones.
+        // Invalidate all tokens, because users may have changed in the skipped entries. Clients log
+        // in again.
         self.shared.tokens.end_all();
-        self.show();
+        self.publish_installed();
         tracing::info!(
-            revision = self.facts.progress.revision,
+            revision = self.log_state.progress.revision,
             applied_index = theirs,
             applied_before = ours,
             "took over the state of another member"
@@ -57,16 +55,19 @@ impl Machine {
         Ok(())
     }
 
-    /// Publishes the replaced state to readers and watchers.
-    fn show(&mut self) {
-        let marks = self.tables.compactions;
-        self.shared.told.forget();
-        self.shared.recent_hashes.restart(self.facts.rolling.at(self.facts.progress.applied));
+    /// Publishes the installed state to readers and watchers.
+    fn publish_installed(&mut self) {
+        let compactions = self.tables.compactions;
+        self.shared.reported_hashes.forget();
+        self.shared
+            .recent_hashes
+            .restart(self.log_state.rolling.at(self.log_state.progress.applied));
         self.publish();
-        // After the state, as with every batch: a woken waiter finds what it waits for.
-        self.shared.recent.restart(self.facts.progress.revision, marks.scheduled);
-        // Fails only when there are no receivers.
+        // Notify watchers after publishing, as after every batch, so that a woken one finds the new
+        // state.
+        self.shared.recent.restart(self.log_state.progress.revision, compactions.scheduled);
+        // Sending a lease event fails only when there are no subscribers.
         let _ = self.shared.lease_events.send(LeaseEvent::Replaced);
-        self.release(marks.finished);
+        self.release(compactions.finished);
     }
 }

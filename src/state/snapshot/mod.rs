@@ -1,4 +1,5 @@
-//! Snapshots of the state, as one member sends them to another.
+//! Snapshots of the state: sending, receiving and installing them, and importing and exporting
+//! whole states.
 
 pub(crate) mod build;
 pub(crate) mod capture;
@@ -7,4 +8,6 @@ pub(crate) mod contents;
 mod finish_build;
 pub(crate) mod install;
 pub(crate) mod receive;
+mod received_index;
 pub(crate) mod replaced_states;
+mod source;

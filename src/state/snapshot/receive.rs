@@ -1,117 +1,82 @@
-//! Receiving the state of another member into an engine beside the running one.
+//! Receives a snapshot from another member into a second fjall database beside the running one.
 
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 
 use super::chunk;
-use super::chunk::{Body, Chunk, PieceFault, Totals};
+use super::chunk::{Body, Chunk, ChunkError, Totals};
+use super::received_index::ReceivedIndex;
+use crate::failpoint::{self, Point};
 use crate::state::error::StateError;
-use crate::state::load::Loaded;
-use crate::state::progress;
+use crate::state::persistence::load::Loaded;
+use crate::state::persistence::progress;
 use crate::storage::StorageError;
-use crate::storage::disk_space::{Room, Space as DiskSpace};
-use crate::storage::engine::{self, Engine};
+use crate::storage::bulk_load::BulkLoad;
+use crate::storage::disk_space::{FreeSpace, Space as DiskSpace};
+use crate::storage::engine::{self, Engine, Space};
 use crate::storage::generations::{Fresh, Generations};
-use crate::types::clock::Clock;
 
-/// Where states are received, and how the engines for them are opened. Clones share the place.
+/// The directories and fjall options for receiving snapshots. Clones share them.
 #[derive(Clone, Debug)]
-pub struct Intake {
-    /// Gives out folders, and makes one the valid one.
+pub struct SnapshotInbox {
+    /// Allocates state directories and switches the current one.
     pub generations: Generations,
-    /// As those of the running engine: the new one takes its place.
+    /// The running database's options, also used for the one that a snapshot is received into.
     pub engine: engine::Options,
 }
 
-/// Why a state is not received.
+/// Why receiving a snapshot failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ReceiveError {
-    /// A piece is not as it was sent, or makes no sense. It was not taken; it may be sent again.
-    #[error("piece {wanted} of the state was expected, what came is damaged: {fault}")]
-    Damaged {
-        /// The number of the piece that was expected.
-        wanted: u64,
-        /// What is wrong with what came.
-        fault: PieceFault,
-    },
-    /// A piece of another image came; it was not taken.
-    #[error("a piece of image {got:016x} came while image {expected:016x} is received")]
-    OtherImage {
-        /// The image that is being received.
-        expected: u64,
-        /// The image the piece belongs to.
-        got: u64,
-    },
-    /// A piece came too early; it was not taken.
-    #[error("piece {got} of the state came where piece {wanted} should follow")]
-    Gap {
-        /// The number of the piece that should have come.
-        wanted: u64,
-        /// The number of the piece that came.
-        got: u64,
-    },
-    /// Keys came out of order: what is sent is no image.
-    #[error("piece {number} of the state holds keys that are not in order")]
-    Disorder {
-        /// The number of the piece.
-        number: u64,
-    },
-    /// A piece came after the last one.
-    #[error("piece {got} of the state came, although the state has {pieces} pieces")]
-    PastEnd {
-        /// How many there are.
-        pieces: u64,
-        /// The number of the piece that came.
-        got: u64,
-    },
-    /// The last piece has not come yet.
-    #[error("the state is not complete: piece {wanted} has not come")]
-    Unfinished {
-        /// The number of the piece that should come next.
-        wanted: u64,
-    },
-    /// Every piece was right and the whole is not what was sent.
+    /// A chunk is corrupt or malformed. It was not stored and may be sent again.
+    #[error("chunk {wanted} of the state was expected, what came is damaged: {cause}")]
+    Damaged { wanted: u64, cause: ChunkError },
+    /// The chunk belongs to another snapshot and was not stored.
+    #[error("a chunk of image {got:016x} came while image {expected:016x} is received")]
+    OtherImage { expected: u64, got: u64 },
+    /// The snapshot chunk's number is higher than the next expected one, so it was not stored.
+    #[error("chunk {got} of the state came where chunk {wanted} should follow")]
+    Gap { wanted: u64, got: u64 },
+    #[error("chunk {number} of the state holds keys that are not in order")]
+    Unordered { number: u64 },
+    #[error("chunk {got} of the state came, although the state has {chunks} chunks")]
+    PastEnd { chunks: u64, got: u64 },
+    #[error("the state is not complete: chunk {wanted} has not come")]
+    Unfinished { wanted: u64 },
+    /// Every snapshot chunk was valid, but the totals differ from those in the final chunk.
     #[error("the state has {got} {what}, expected {expected}")]
-    Totals {
-        /// What was counted.
-        what: &'static str,
-        /// What the last piece says.
-        expected: u64,
-        /// What came.
-        got: u64,
-    },
-    /// The disk has no room for a second state beside the running one.
+    Totals { what: &'static str, expected: u64, got: u64 },
+    /// The disk has no room for the snapshot's database beside the running one.
     #[error("no space to receive a state: {free} bytes are free")]
-    NoSpace {
-        /// Bytes that are free.
-        free: u64,
-    },
-    /// The disk or the engine failed.
+    NoSpace { free: u64 },
     #[error(transparent)]
     Storage(#[from] StorageError),
-    /// What was received is no state that could be opened.
+    /// The received snapshot does not load as a consistent state machine.
     #[error("the state that was received cannot be used: {0}")]
     State(#[from] StateError),
 }
 
-/// What became of a piece.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Taken {
-    /// It was stored; more must follow.
+pub enum ChunkOutcome {
+    /// The snapshot chunk was stored, and more must follow.
     Stored,
-    /// It had come before and was ignored.
+    /// The snapshot chunk was a duplicate and was ignored.
     Known,
-    /// It was the last one: [`Receiver::finish`] may be called.
+    /// The snapshot chunk was the final one, so [`Receiver::finish`] may be called.
     Last,
 }
 
-/// Takes the pieces of one image. Dropped, or failed at the end, it leaves nothing behind. Everything
-/// here may wait for the disk.
+/// Receives the chunks of one snapshot. If it is dropped or fails, its files are removed. Every
+/// method may block on disk.
 pub struct Receiver {
-    // In this order: the engine is closed before its folder is removed.
-    engine: Engine,
+    // Fields drop in order: the database must close before `fresh` removes its directory.
+    records: BulkLoad,
     fresh: Fresh,
+    index: ReceivedIndex,
+    /// The pairs of all keyspaces but the records, by chunk. A member holds their contents in memory
+    /// anyway.
+    others: Vec<Vec<(Space, Bytes, Bytes)>>,
     image: Option<u64>,
     wanted: u64,
     pairs: u64,
@@ -123,17 +88,15 @@ pub struct Receiver {
 }
 
 impl Receiver {
-    /// Begins in an empty folder.
-    ///
-    /// # Errors
-    /// The disk or the engine failed.
-    pub fn create(intake: &Intake) -> Result<Self, ReceiveError> {
+    /// Opens a new engine in an empty state directory.
+    pub fn create(intake: &SnapshotInbox) -> Result<Self, ReceiveError> {
         let fresh = intake.generations.begin()?;
-        let engine = Engine::open(&fresh.path(), &intake.engine)?;
-        engine.set_expendable(true);
+        let records = BulkLoad::start(&fresh.path(), &intake.engine)?;
         Ok(Self {
-            engine,
+            records,
             fresh,
+            index: ReceivedIndex::new(),
+            others: Vec::new(),
             image: None,
             wanted: 0,
             pairs: 0,
@@ -141,45 +104,43 @@ impl Receiver {
             newest: None,
             end: None,
             space: intake.engine.space.clone(),
-            begun: Clock.now(),
+            begun: Instant::now(),
         })
     }
 
-    /// The number of the next piece, from zero: where a transfer that broke off goes on.
+    /// Number of the next expected chunk, from zero. An interrupted transfer resumes there.
     pub fn wanted(&self) -> u64 {
         self.wanted
     }
 
-    /// Takes the next piece; one that came before is ignored.
-    ///
-    /// # Errors
-    /// The piece is not the next one, not of this image or not as it was sent, or the engine failed.
-    /// Nothing of it was taken then; after anything but a damaged piece or a gap, begin anew.
-    pub fn take(&mut self, piece: Bytes) -> Result<Taken, ReceiveError> {
+    /// Stores the next chunk and ignores duplicates. After `Damaged` or `Gap` nothing of the chunk
+    /// is stored and the transfer can continue; it must restart after any other error.
+    pub fn take(&mut self, chunk: Bytes) -> Result<ChunkOutcome, ReceiveError> {
         let wanted = self.wanted;
-        let piece =
-            Chunk::decode(piece).map_err(|fault| ReceiveError::Damaged { wanted, fault })?;
-        let (image, number) = (piece.image, piece.number);
+        let chunk =
+            Chunk::decode(chunk).map_err(|cause| ReceiveError::Damaged { wanted, cause })?;
+        let (image, number) = (chunk.image, chunk.number);
         if let Some(expected) = self.image.filter(|expected| *expected != image) {
             return Err(ReceiveError::OtherImage { expected, got: image });
         }
         if number < wanted {
-            return Ok(Taken::Known);
+            return Ok(ChunkOutcome::Known);
         }
-        if let Some(Totals { pieces, .. }) = self.end {
-            return Err(ReceiveError::PastEnd { pieces, got: number });
+        if let Some(Totals { chunks, .. }) = self.end {
+            return Err(ReceiveError::PastEnd { chunks, got: number });
         }
         if number > wanted {
             return Err(ReceiveError::Gap { wanted, got: number });
         }
-        let taken = match piece.body {
+        let taken = match chunk.body {
             Body::Pairs(body) => {
                 self.store(number, body)?;
-                Taken::Stored
+                failpoint::hit(Point::ChunkStored);
+                ChunkOutcome::Stored
             }
             Body::End(totals) => {
                 self.end = Some(totals);
-                Taken::Last
+                ChunkOutcome::Last
             }
         };
         self.image = Some(image);
@@ -187,42 +148,49 @@ impl Receiver {
         Ok(taken)
     }
 
-    /// Writes the pairs of a piece in one batch.
+    /// Checks all key-value pairs of a snapshot chunk, and only then stores them.
     fn store(&mut self, number: u64, body: Bytes) -> Result<(), ReceiveError> {
-        // The running engine must not have to wait for space that is taken here.
-        if self.space.look() < Room::Ample {
+        // Refuse the snapshot when disk space is scarce, so that the running database can use it.
+        if self.space.refresh() < FreeSpace::Ample {
             return Err(ReceiveError::NoSpace { free: self.space.free() });
         }
         let sum = chunk::chain(self.sum, &body);
-        let (mut batch, mut newest) = (self.engine.batch(), self.newest.clone());
+        let (mut records, mut others, mut newest) = (Vec::new(), Vec::new(), self.newest.clone());
         for pair in chunk::pairs(body) {
             let (space, key, value) =
-                pair.map_err(|fault| ReceiveError::Damaged { wanted: number, fault })?;
-            let place = (space.slot(), key);
-            if newest.is_some_and(|newest| newest >= place) {
-                return Err(ReceiveError::Disorder { number });
+                pair.map_err(|cause| ReceiveError::Damaged { wanted: number, cause })?;
+            let position = (space.slot(), key);
+            if newest.is_some_and(|newest| newest >= position) {
+                return Err(ReceiveError::Unordered { number });
             }
-            batch.put_bytes(space, place.1.clone(), value);
-            newest = Some(place);
+            if space == Space::Records {
+                records.push((position.1.clone(), value));
+            } else {
+                others.push((space, position.1.clone(), value));
+            }
+            newest = Some(position);
         }
-        let pairs = batch.len() as u64;
-        batch.commit()?;
+        let pairs = (records.len() + others.len()) as u64;
+        for (key, value) in &records {
+            self.index.add(key, value.clone())?;
+        }
+        self.records.add(records)?;
+        if !others.is_empty() {
+            self.others.push(others);
+        }
         (self.pairs, self.sum) = (self.pairs + pairs, sum);
-        // A copy of its own: the key is a slice of the whole piece.
+        // Copy the key, because it is a slice that keeps the whole chunk alive.
         self.newest = newest.map(|(space, key)| (space, Bytes::copy_from_slice(&key)));
         Ok(())
     }
 
-    /// Checks the whole against its totals, makes it durable and opens it.
-    ///
-    /// # Errors
-    /// The last piece has not come, the whole is not what was sent, or the disk or the engine failed.
-    /// What was received is gone then.
+    /// Verifies the snapshot's counts and checksum, loads the state and syncs it. On error the
+    /// received data is discarded.
     pub fn finish(self) -> Result<Received, ReceiveError> {
         let wanted = self.wanted;
         let totals = self.end.ok_or(ReceiveError::Unfinished { wanted })?;
         for (what, expected, got) in [
-            ("pieces", totals.pieces, self.wanted),
+            ("chunks", totals.chunks, self.wanted),
             ("pairs", totals.pairs, self.pairs),
             ("as its checksum", totals.sum, self.sum),
         ] {
@@ -230,53 +198,62 @@ impl Receiver {
                 return Err(ReceiveError::Totals { what, expected, got });
             }
         }
-        let mut loaded = Loaded::load(&self.engine, None)?;
-        let log_id = loaded.facts.progress.log_id.clone();
-        let mut batch = self.engine.batch();
+        // On error this drops before `self.fresh`, so the database closes before it is removed.
+        let engine = self.records.finish()?;
+        for pairs in self.others {
+            let mut batch = engine.batch();
+            for (space, key, value) in pairs {
+                batch.put_bytes(space, key, value);
+            }
+            batch.commit()?;
+        }
+        let mut loaded = self.index.into_state(&engine)?;
+        let log_id = loaded.log_state.progress.log_id.clone();
+        let mut batch = engine.batch();
         progress::store_received(&log_id, &mut batch);
         batch.commit()?;
-        loaded.facts.received = Some(log_id);
-        let synced = Clock.now();
-        self.engine.persist()?;
-        let ended = Clock.now();
+        loaded.log_state.received = Some(log_id);
+        let synced = Instant::now();
+        engine.persist()?;
+        let ended = Instant::now();
         let (took, sync) = (ended - self.begun, ended - synced);
-        Ok(Received { loaded, engine: self.engine, fresh: self.fresh, took, sync })
+        Ok(Received { loaded, engine, fresh: self.fresh, took, sync })
     }
 }
 
-/// A whole state, durable and open, that [`Machine::install_snapshot`](crate::state::Machine::install_snapshot) makes the current
-/// one. Dropped before that it leaves nothing behind, which may wait for the disk: see [`Self::hold`].
+/// A complete, synced snapshot, ready for
+/// [`Machine::install_snapshot`](crate::state::Machine::install_snapshot). Dropping it removes its
+/// files, which may block; see [`Self::hold`].
 pub struct Received {
     pub(in crate::state) loaded: Loaded,
-    // In this order, as in the receiver.
+    // Fields drop in order: the database must close before `fresh` removes its directory.
     pub(crate) engine: Engine,
     pub(crate) fresh: Fresh,
-    /// From the first piece on, and the sync at the end alone.
+    /// Duration of the whole snapshot transfer; `sync` is that of the final disk sync alone.
     pub(crate) took: Duration,
     pub(crate) sync: Duration,
 }
 
 impl Received {
-    /// The id of the newest entry in it, as its sender gave it; `None` if nothing was ever applied.
+    /// Log ID of the newest entry in the snapshot; `None` if nothing was ever applied.
     pub fn applied(&self) -> Option<Bytes> {
-        let facts = &self.loaded.facts;
-        facts.started.then(|| facts.progress.log_id.clone())
+        let log_state = &self.loaded.log_state;
+        log_state.started.then(|| log_state.progress.log_id.clone())
     }
 
-    /// The newest membership in it.
+    /// The newest membership in the snapshot, as consensus encoded it.
     pub fn membership(&self) -> Option<Bytes> {
-        self.loaded.facts.membership.clone()
+        self.loaded.log_state.membership.clone()
     }
 
-    /// Holds on to its files: the drop of this handle waits until they are closed and removed, not the drop
-    /// of the state.
+    /// Returns a handle that keeps the snapshot's files, so that the blocking cleanup happens where
+    /// the handle is dropped.
     pub fn hold(&self) -> impl Send + use<> {
-        // In this order, as in the receiver.
+        // Tuples drop in order, so the database closes before its directory is removed.
         (self.engine.clone(), self.fresh.clone())
     }
 
-    /// Its revision.
     pub fn revision(&self) -> i64 {
-        self.loaded.facts.progress.revision
+        self.loaded.log_state.progress.revision
     }
 }

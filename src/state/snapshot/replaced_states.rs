@@ -1,22 +1,22 @@
-//! States that were replaced, until their last reader is gone.
+//! Cleanup of the databases that a snapshot has replaced.
 
 use std::time::Duration;
 
-use crate::state::background_thread::spawn_or_warn;
+use crate::state::persistence::background_thread::spawn_or_warn;
 use crate::storage::engine::Engine;
 use crate::tasks::Supervisor;
 
-/// How soon to look again whether a replaced state is still read from.
-const LOOK_AGAIN: Duration = Duration::from_secs(1);
+/// Interval for checking whether a replaced database still has readers.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Keeps replaced engines open for those who still read, and removes their folders afterwards. What is
-/// left at the end is removed at the next start.
-pub(crate) struct Retired {
+/// Keeps replaced engines open until their last reader is gone, then removes their directories.
+/// Leftovers are removed at the next start.
+pub(crate) struct ReplacedStates {
     engines: Vec<Engine>,
     supervisor: Option<Supervisor>,
 }
 
-impl Retired {
+impl ReplacedStates {
     pub(crate) fn new(supervisor: Option<Supervisor>) -> Self {
         Self { engines: Vec::new(), supervisor }
     }
@@ -29,15 +29,16 @@ impl Retired {
         self.engines.is_empty()
     }
 
-    /// Removes those that are unused. Says when to look again, if any are left.
+    /// Deletes replaced databases without readers. Returns when to check again, if any remain.
     pub(crate) fn tidy(&mut self) -> Option<Duration> {
         let (free, used) = self.engines.drain(..).partition(Engine::is_alone);
         self.engines = used;
         free.into_iter().for_each(|engine| self.remove(engine));
-        (!self.engines.is_empty()).then_some(LOOK_AGAIN)
+        (!self.engines.is_empty()).then_some(POLL_INTERVAL)
     }
 
-    /// On a thread of its own: closing waits for merges under way, and large files take their time.
+    /// Removes an engine on a background thread: closing waits for running fjall compactions, and
+    /// deleting large files is slow.
     fn remove(&self, engine: Engine) {
         let Some(supervisor) = &self.supervisor else { return engine.remove() };
         spawn_or_warn(supervisor, "replaced-state", || {

@@ -1,5 +1,5 @@
-//! Users and roles as state: what is stored, sent and hashed, and who is let through when entries are
-//! applied.
+//! Users and roles in the state machine: storage, snapshots, hashing, and permission checks during
+//! apply.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -39,7 +39,7 @@ fn authenticate(name: &str) -> Op {
     Op::Authenticate(Authenticate { name: name.into(), token: "letters".into() })
 }
 
-/// Root, and alice with a role for what begins with `a`.
+/// Requests that create root, and alice with read and write permission on the prefix `a`.
 fn users() -> Vec<Op> {
     vec![
         add_user("root"),
@@ -56,7 +56,7 @@ fn enable() -> Op {
 }
 
 /// A store with authentication enabled.
-fn asking() -> Store {
+fn store_with_auth() -> Store {
     let mut store = Store::new();
     for op in users().into_iter().chain([enable()]) {
         assert_eq!(store.run(op).result, Ok(Response::Done));
@@ -65,7 +65,7 @@ fn asking() -> Store {
 }
 
 impl Store {
-    fn ask(&mut self, caller: &Caller, op: Op) -> Result<Response, ApplyError> {
+    fn run_as(&mut self, caller: &Caller, op: Op) -> Result<Response, ApplyError> {
         self.index += 1;
         let mut request = Request { op: Some(op), ..Request::default() };
         caller.sign(&mut request);
@@ -80,8 +80,8 @@ fn user(store: &Store, name: &str) -> Caller {
     Caller::User { name: name.into(), revision: store.reader.auth().revision() }
 }
 
-/// Everything there is to see of users and roles.
-fn look(store: &Store) -> String {
+/// A text dump of all users and roles, for comparing two stores.
+fn dump(store: &Store) -> String {
     let auth = store.reader.auth();
     let users: Vec<_> = auth.users().map(|name| auth.user(name).unwrap().clone()).collect();
     let hashes: Vec<_> = users.iter().map(|user| user.password.clone()).collect();
@@ -96,20 +96,20 @@ fn users_survive_restarts_and_come_with_the_whole_state() {
     for op in users() {
         store.run(op).result.unwrap();
     }
-    let mut others = vec![look(&store)];
+    let mut others = vec![dump(&store)];
     store.run(enable()).result.unwrap();
-    others.push(look(&store));
+    others.push(dump(&store));
     assert_ne!(others[0], others[1]);
-    let seen = look(&store);
+    let seen = dump(&store);
     let store = store.reopen();
-    assert_eq!(look(&store), seen);
+    assert_eq!(dump(&store), seen);
     let store = store.restart();
-    assert_eq!(look(&store), seen);
+    assert_eq!(dump(&store), seen);
     let mut other = Store::member();
     other.options.tokens.issue("root", "old.1".into());
     let received = receive(&other, &store);
     other.machine.install_snapshot(received).unwrap();
-    assert_eq!(look(&other), seen);
+    assert_eq!(dump(&other), seen);
     assert_eq!(other.options.tokens.user_of("old.1"), None, "it may be nobody's any more");
 }
 
@@ -141,8 +141,8 @@ fn the_hash_over_everything_sees_each_change_and_not_how_they_were_batched() {
     }
     assert!(hashes.windows(2).all(|pair| pair[0] != pair[1]), "{hashes:?}");
     whole.machine.apply(entries).unwrap();
-    assert_eq!(look(&whole), look(&single));
-    // As in etcd they are no part of the hash over keys.
+    assert_eq!(dump(&whole), dump(&single));
+    // As in etcd, users and roles are not part of `HashKV`.
     let empty = Store::new().reader.hash_kv(0).unwrap().hash;
     assert_eq!(single.reader.hash_kv(0).unwrap().hash, empty);
 }
@@ -161,25 +161,25 @@ fn a_damaged_user_is_refused_at_the_start() {
 }
 
 #[test]
-fn entries_are_judged_when_they_are_applied() {
-    let mut store = asking();
+fn permissions_are_checked_at_apply() {
+    let mut store = store_with_auth();
     let alice = user(&store, "alice");
     let put_a = || Op::Put(put("a1", "v"));
     let put_b = || Op::Put(put("b1", "v"));
-    assert!(store.ask(&alice, put_a()).is_ok());
-    assert_eq!(store.ask(&alice, put_b()), Err(ApplyError::PermissionDenied));
-    assert_eq!(store.ask(&Caller::Nobody, put_a()), Err(ApplyError::UserEmpty));
+    assert!(store.run_as(&alice, put_a()).is_ok());
+    assert_eq!(store.run_as(&alice, put_b()), Err(ApplyError::PermissionDenied));
+    assert_eq!(store.run_as(&Caller::Nobody, put_a()), Err(ApplyError::UserEmpty));
     let unknown = user(&store, "nobody");
-    assert_eq!(store.ask(&unknown, put_a()), Err(ApplyError::PermissionDenied));
-    assert!(store.ask(&Caller::Member, put_b()).is_ok());
-    assert!(store.ask(&user(&store, "root"), put_b()).is_ok());
-    // What was asked before a change and is applied after it.
+    assert_eq!(store.run_as(&unknown, put_a()), Err(ApplyError::PermissionDenied));
+    assert!(store.run_as(&Caller::Member, put_b()).is_ok());
+    assert!(store.run_as(&user(&store, "root"), put_b()).is_ok());
+    // A request authenticated before a change to users and applied after it is rejected.
     let root = user(&store, "root");
-    store.ask(&root, add_user("bob")).unwrap();
-    assert_eq!(store.ask(&alice, put_a()), Err(ApplyError::AuthOldRevision));
-    assert_eq!(store.ask(&root, put_a()), Err(ApplyError::AuthOldRevision));
-    // A refusal changes nothing.
-    let before = (store.reader.revision(), look(&store));
+    store.run_as(&root, add_user("bob")).unwrap();
+    assert_eq!(store.run_as(&alice, put_a()), Err(ApplyError::AuthOldRevision));
+    assert_eq!(store.run_as(&root, put_a()), Err(ApplyError::AuthOldRevision));
+    // A rejected request changes nothing.
+    let before = (store.reader.revision(), dump(&store));
     let alice = user(&store, "alice");
     for op in [
         put_b(),
@@ -191,17 +191,17 @@ fn entries_are_judged_when_they_are_applied() {
         allow("a", Type::Readwrite, "b", "\0"),
         grant_role("alice", "root"),
     ] {
-        assert_eq!(store.ask(&alice, op), Err(ApplyError::PermissionDenied));
+        assert_eq!(store.run_as(&alice, op), Err(ApplyError::PermissionDenied));
     }
     let (revision, seen) = before;
     assert_eq!(store.reader.revision(), revision);
     let without_hash = |text: &str| text.split(" AppliedHash").next().unwrap().to_owned();
-    assert_eq!(without_hash(&look(&store)), without_hash(&seen));
+    assert_eq!(without_hash(&dump(&store)), without_hash(&seen));
 }
 
 #[test]
 fn rights_follow_users_and_roles() {
-    let mut store = asking();
+    let mut store = store_with_auth();
     let may = |store: &Store, key: &str, end: &str| {
         let caller = user(store, "alice");
         let demand = Demand::Read { key: key.as_bytes(), range_end: end.as_bytes() };
@@ -209,16 +209,16 @@ fn rights_follow_users_and_roles() {
     };
     assert!(may(&store, "a", "b") && !may(&store, "a", "c"));
     let root = user(&store, "root");
-    store.ask(&root, allow("a", Type::Read, "b", "c")).unwrap();
+    store.run_as(&root, allow("a", Type::Read, "b", "c")).unwrap();
     assert!(may(&store, "a", "c"), "a role that is held has more");
-    store.ask(&root, allow("a", Type::Write, "b", "c")).unwrap();
+    store.run_as(&root, allow("a", Type::Write, "b", "c")).unwrap();
     assert!(!may(&store, "a", "c"), "the grant became another");
-    store.ask(&root, Op::RoleAdd(AuthRoleAddRequest { name: "b".into() })).unwrap();
-    store.ask(&root, allow("b", Type::Read, "b", "\0")).unwrap();
+    store.run_as(&root, Op::RoleAdd(AuthRoleAddRequest { name: "b".into() })).unwrap();
+    store.run_as(&root, allow("b", Type::Read, "b", "\0")).unwrap();
     assert!(!may(&store, "z", ""));
-    store.ask(&root, grant_role("alice", "b")).unwrap();
+    store.run_as(&root, grant_role("alice", "b")).unwrap();
     assert!(may(&store, "a", "\0"), "two roles together");
-    store.ask(&root, Op::RoleDelete(AuthRoleDeleteRequest { role: "a".into() })).unwrap();
+    store.run_as(&root, Op::RoleDelete(AuthRoleDeleteRequest { role: "a".into() })).unwrap();
     assert!(!may(&store, "a", "") && may(&store, "b", ""));
     let store = store.reopen();
     assert!(!may(&store, "a", "") && may(&store, "b", ""));
@@ -226,42 +226,42 @@ fn rights_follow_users_and_roles() {
 
 #[test]
 fn a_grant_of_an_unknown_kind_is_kept_and_allows_nothing() {
-    let mut store = asking();
+    let mut store = store_with_auth();
     let unknown = Permission { perm_type: 3, key: "b".into(), range_end: "c".into() };
     let request = AuthRoleGrantPermissionRequest { name: "a".into(), perm: Some(unknown.clone()) };
-    store.ask(&user(&store, "root"), Op::RoleGrantPermission(request)).unwrap();
+    store.run_as(&user(&store, "root"), Op::RoleGrantPermission(request)).unwrap();
     assert!(store.reader.auth().role("a").unwrap().key_permission.contains(&unknown));
     let alice = user(&store, "alice");
     let read = Demand::Read { key: b"b", range_end: b"" };
     assert_eq!(store.reader.authorize(&alice, read), Err(ApplyError::PermissionDenied));
-    assert_eq!(store.ask(&alice, Op::Put(put("b", "v"))), Err(ApplyError::PermissionDenied));
+    assert_eq!(store.run_as(&alice, Op::Put(put("b", "v"))), Err(ApplyError::PermissionDenied));
 }
 
 #[test]
-fn leases_are_for_who_may_write_all_keys_on_them() {
-    let mut store = asking();
+fn a_lease_needs_write_permission_on_all_its_keys() {
+    let mut store = store_with_auth();
     store.grant(5);
     let root = user(&store, "root");
-    let hang = |key: &str| Op::Put(PutRequest { lease: 5, ..put(key, "v") });
-    store.ask(&root, hang("a1")).unwrap();
+    let put_on_lease = |key: &str| Op::Put(PutRequest { lease: 5, ..put(key, "v") });
+    store.run_as(&root, put_on_lease("a1")).unwrap();
     let alice = user(&store, "alice");
-    store.ask(&alice, hang("a2")).unwrap();
+    store.run_as(&alice, put_on_lease("a2")).unwrap();
     let may_see = |store: &Store, keys: &[Bytes]| {
         store.reader.authorize(&alice, Demand::LeaseKeys(keys)).is_ok()
     };
     let seen = store.reader.lease_keys(LeaseId(5));
-    store.ask(&root, hang("b1")).unwrap();
+    store.run_as(&root, put_on_lease("b1")).unwrap();
     assert!(may_see(&store, &seen), "what came later is not among them");
     assert!(!may_see(&store, &store.reader.lease_keys(LeaseId(5))));
-    assert_eq!(store.ask(&alice, hang("a3")), Err(ApplyError::PermissionDenied));
+    assert_eq!(store.run_as(&alice, put_on_lease("a3")), Err(ApplyError::PermissionDenied));
     let nested =
         Op::Txn(then(vec![op_txn(then(vec![op_put(PutRequest { lease: 5, ..put("a3", "v") })]))]));
-    assert_eq!(store.ask(&alice, nested), Err(ApplyError::PermissionDenied));
+    assert_eq!(store.run_as(&alice, nested), Err(ApplyError::PermissionDenied));
     let revoke = || Op::LeaseRevoke(LeaseRevokeRequest { id: 5 });
-    assert_eq!(store.ask(&alice, revoke()), Err(ApplyError::PermissionDenied));
-    assert_eq!(store.ask(&Caller::Nobody, revoke()), Err(ApplyError::UserEmpty));
-    // One that runs out is ended by a member.
-    assert!(store.ask(&Caller::Member, revoke()).is_ok());
+    assert_eq!(store.run_as(&alice, revoke()), Err(ApplyError::PermissionDenied));
+    assert_eq!(store.run_as(&Caller::Nobody, revoke()), Err(ApplyError::UserEmpty));
+    // A member may revoke any lease, as it does on expiry.
+    assert!(store.run_as(&Caller::Member, revoke()).is_ok());
     assert_eq!(
         store.reader.range(&RangeRequest { key: "b1".into(), ..Default::default() }).unwrap().count,
         0
@@ -270,47 +270,50 @@ fn leases_are_for_who_may_write_all_keys_on_them() {
 
 #[test]
 fn each_lease_of_a_transaction_is_judged_however_often_others_are_named() {
-    let mut store = asking();
+    let mut store = store_with_auth();
     let root = user(&store, "root");
-    let hang = |key: &str, lease| PutRequest { lease, ..put(key, "v") };
+    let put_on_lease = |key: &str, lease| PutRequest { lease, ..put(key, "v") };
     for (key, lease) in [("a0", 5), ("b0", 6)] {
         store.grant(lease);
-        store.ask(&root, Op::Put(hang(key, lease))).unwrap();
+        store.run_as(&root, Op::Put(put_on_lease(key, lease))).unwrap();
     }
     let alice = user(&store, "alice");
-    let mut hang_all = |leases: [i64; 3]| {
+    let mut put_on_leases = |leases: [i64; 3]| {
         let puts = ["a1", "a2", "a3"].into_iter().zip(leases);
-        let puts = puts.map(|(key, lease)| op_put(hang(key, lease))).collect();
-        store.ask(&alice, Op::Txn(then(puts)))
+        let puts = puts.map(|(key, lease)| op_put(put_on_lease(key, lease))).collect();
+        store.run_as(&alice, Op::Txn(then(puts)))
     };
-    assert!(hang_all([5, 5, 5]).is_ok());
-    assert_eq!(hang_all([5, 5, 6]), Err(ApplyError::PermissionDenied));
-    assert_eq!(hang_all([6, 5, 5]), Err(ApplyError::PermissionDenied));
+    assert!(put_on_leases([5, 5, 5]).is_ok());
+    assert_eq!(put_on_leases([5, 5, 6]), Err(ApplyError::PermissionDenied));
+    assert_eq!(put_on_leases([6, 5, 5]), Err(ApplyError::PermissionDenied));
 }
 
 #[test]
 fn tokens_begin_and_end_with_entries() {
-    let mut store = asking();
+    let mut store = store_with_auth();
     let tokens = std::sync::Arc::clone(&store.options.tokens);
-    let answer = store.ask(&Caller::Nobody, authenticate("alice")).unwrap();
-    let Response::Authenticate(issued) = answer else { panic!("{answer:?}") };
+    let response = store.run_as(&Caller::Nobody, authenticate("alice")).unwrap();
+    let Response::Authenticate(issued) = response else { panic!("{response:?}") };
     assert_eq!(issued.0, format!("letters.{}", store.index));
     assert!(!format!("{issued:?}").contains("letters"));
     assert_eq!(tokens.user_of(&issued.0).as_deref(), Some("alice"));
-    assert_eq!(store.ask(&Caller::Nobody, authenticate("eve")), Err(ApplyError::AuthFailed));
+    assert_eq!(store.run_as(&Caller::Nobody, authenticate("eve")), Err(ApplyError::AuthFailed));
     let root = user(&store, "root");
     let options = Some(UserAddOptions { no_password: true });
     let without = AuthUserAddRequest { name: "cn".into(), options, ..Default::default() };
-    store.ask(&root, Op::UserAdd(without)).unwrap();
-    assert_eq!(store.ask(&Caller::Nobody, authenticate("cn")), Err(ApplyError::AuthFailed));
+    store.run_as(&root, Op::UserAdd(without)).unwrap();
+    assert_eq!(store.run_as(&Caller::Nobody, authenticate("cn")), Err(ApplyError::AuthFailed));
     let gone = AuthUserDeleteRequest { name: "alice".into() };
-    store.ask(&root, Op::UserDelete(gone)).unwrap();
+    store.run_as(&root, Op::UserDelete(gone)).unwrap();
     assert_eq!(tokens.user_of(&issued.0), None);
-    let answer = store.ask(&Caller::Nobody, authenticate("root")).unwrap();
-    let Response::Authenticate(issued) = answer else { panic!("{answer:?}") };
-    store.ask(&root, Op::AuthDisable(AuthDisableRequest {})).unwrap();
+    let response = store.run_as(&Caller::Nobody, authenticate("root")).unwrap();
+    let Response::Authenticate(issued) = response else { panic!("{response:?}") };
+    store.run_as(&root, Op::AuthDisable(AuthDisableRequest {})).unwrap();
     assert_eq!(tokens.user_of(&issued.0), None);
-    assert_eq!(store.ask(&Caller::Nobody, authenticate("root")), Err(ApplyError::AuthNotEnabled));
+    assert_eq!(
+        store.run_as(&Caller::Nobody, authenticate("root")),
+        Err(ApplyError::AuthNotEnabled)
+    );
 }
 
 #[test]
@@ -329,7 +332,7 @@ fn users_cannot_take_all_memory() {
         }
     };
     assert_eq!(refused, ApplyError::TooManyUsers);
-    // The name is there three times: in the key, in the record and in what stands for a hash.
+    // A user's name is stored three times: in the key, the record and the fake password hash.
     assert!((300..400).contains(&added), "{added}");
     let gone = AuthUserDeleteRequest { name: name(0) };
     store.run(Op::UserDelete(gone)).result.unwrap();

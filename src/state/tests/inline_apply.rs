@@ -1,4 +1,4 @@
-//! What is said to be applied within microseconds.
+//! Tests of which requests are quick enough to be applied without a switch to the apply thread.
 
 use super::support::{Store, delete, get, op_delete, op_put, op_range, op_txn, put, then};
 use crate::proto::etcdserverpb::compare::{CompareTarget, TargetUnion};
@@ -13,7 +13,7 @@ fn batch(ops: Vec<Op>) -> ProposalBatch {
     ProposalBatch { origin: 1, id: 1, requests: requests.collect() }
 }
 
-/// Whether they are, once the work in the background is done.
+/// Finishes background work, then checks whether `ops` can be applied without a thread switch.
 fn is_quick(store: &mut Store, ops: Vec<Op>) -> bool {
     store.finish_maintenance();
     store.machine.is_quick(&batch(ops))

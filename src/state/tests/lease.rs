@@ -33,10 +33,10 @@ fn grants_are_checked_and_short_ones_raised() {
     ];
     for (request, expected) in cases {
         let outcome = store.run(Op::LeaseGrant(request));
-        let answer = expected.map(|ttl| {
+        let applied = expected.map(|ttl| {
             Response::LeaseGrant(LeaseGrantResponse { id: request.id, ttl, ..Default::default() })
         });
-        assert_eq!(outcome.result, answer, "{request:?}");
+        assert_eq!(outcome.result, applied, "{request:?}");
         assert_eq!(outcome.revision, 1);
     }
     let ids: Vec<i64> = store.reader.leases().iter().map(|lease| lease.id.0).collect();

@@ -1,4 +1,4 @@
-//! Members that come and go.
+//! Adding and removing members.
 
 use super::support::Store;
 use crate::proto::internal::MemberAttributes;
@@ -12,7 +12,7 @@ fn publish(store: &mut Store, id: u64) {
     store.run(Op::MemberAttributes(attributes)).result.unwrap();
 }
 
-/// The ids that published something, and those that were removed.
+/// IDs of the members that published attributes, and of those that were removed.
 fn members(store: &Store) -> (Vec<u64>, Vec<u64>) {
     let members = store.reader.members();
     let published = members.iter().map(|(id, _)| id.0).collect();
@@ -20,14 +20,14 @@ fn members(store: &Store) -> (Vec<u64>, Vec<u64>) {
 }
 
 #[test]
-fn who_is_removed_is_remembered_for_ever() {
+fn removed_member_ids_are_kept_permanently() {
     let mut store = Store::new();
     store.configure(&[1, 2, 3]);
     for id in [1, 2, 3] {
         publish(&mut store, id);
     }
     assert_eq!(members(&store), (vec![1, 2, 3], vec![]));
-    // As when members are exchanged: first both are there.
+    // Replacing a member passes through a configuration with both the old and the new one.
     store.configure(&[1, 2, 3, 4]);
     assert_eq!(members(&store), (vec![1, 2, 3], vec![]));
     store.configure(&[1, 4]);
@@ -42,7 +42,7 @@ fn who_is_removed_is_remembered_for_ever() {
 }
 
 #[test]
-fn what_a_removed_member_publishes_is_not_heard() {
+fn attributes_of_a_removed_member_are_ignored() {
     let mut store = Store::new();
     store.configure(&[1, 2]);
     store.configure(&[1]);

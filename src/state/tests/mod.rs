@@ -1,24 +1,38 @@
-//! The rules of the state machine, played against a real engine in a directory of its own.
+//! Tests of the state machine, each on a real fjall database in a temporary directory.
 
 mod auth;
-mod capture_snapshot;
-mod compaction;
-mod deferred_reads;
-mod hash;
-mod history;
-mod incomplete;
 mod inline_apply;
-mod install_snapshot;
-mod kv;
 mod lease;
 mod members;
-mod model;
 mod preconditions;
-mod range;
-mod reopen;
-mod rolling;
 mod support;
 mod transfer;
-mod txn;
-mod v2_history;
-mod write_behind;
+
+mod kv {
+    mod compaction;
+    mod deferred_reads;
+    mod history;
+    mod large_deletion;
+    mod model;
+    mod put_delete;
+    mod range;
+    mod txn;
+    mod v2_history;
+}
+
+mod hash {
+    mod hash_kv;
+    mod rolling;
+}
+
+mod snapshot {
+    mod install;
+    mod send;
+}
+
+mod persistence {
+    mod checkpoints;
+    mod incomplete;
+    mod reopen;
+    mod write_behind;
+}

@@ -1,4 +1,4 @@
-//! What stands before requests: alarms and the quota.
+//! Checks that precede applying a request: alarms and the quota.
 
 use super::support::{Store, delete, get, keys, op_put, op_txn, put, then};
 use crate::proto::etcdserverpb::alarm_request::AlarmAction;
@@ -14,8 +14,8 @@ use crate::types::ids::MemberId;
 fn alarm(store: &mut Store, action: AlarmAction, member: u64, kind: AlarmType) -> Vec<AlarmMember> {
     let request = AlarmRequest { action: action as i32, member_id: member, alarm: kind as i32 };
     match store.run(Op::Alarm(request)).result.unwrap() {
-        Response::Alarm(answer) => answer.alarms,
-        other => panic!("an alarm was answered with {other:?}"),
+        Response::Alarm(response) => response.alarms,
+        other => panic!("an alarm returned {other:?}"),
     }
 }
 
@@ -47,8 +47,8 @@ fn alarms_are_raised_listed_and_cleared() {
     assert_eq!(store.run(Op::Alarm(odd)).result, Ok(Response::Alarm(Default::default())));
 }
 
-/// What each kind of request comes to, in a store with key `k` and lease 1.
-fn answers(store: &mut Store) -> Vec<Option<ApplyError>> {
+/// Applies one request of each kind to a store with key `k` and lease 1, and returns their errors.
+fn errors(store: &mut Store) -> Vec<Option<ApplyError>> {
     let put_txn = || TxnRequest { failure: vec![op_put(put("f", ""))], ..Default::default() };
     let ops = vec![
         Op::Put(put("p", "")),
@@ -77,7 +77,7 @@ fn a_full_disk_refuses_what_needs_room() {
     let mut store = stocked(Options::default());
     alarm(&mut store, AlarmAction::Activate, 3, AlarmType::Nospace);
     let full = Some(ApplyError::NoSpace);
-    assert_eq!(answers(&mut store), [full, full, full, full, None, None, None, None, None, None]);
+    assert_eq!(errors(&mut store), [full, full, full, full, None, None, None, None, None, None]);
     alarm(&mut store, AlarmAction::Deactivate, 3, AlarmType::Nospace);
     assert!(store.try_put(put("p", "")).is_ok());
 }
@@ -90,13 +90,13 @@ fn corruption_refuses_what_touches_data_and_comes_first() {
     let corrupt = Some(ApplyError::Corrupt);
     let mut expected = vec![corrupt; 8];
     expected.extend([None, None]);
-    assert_eq!(answers(&mut store), expected);
+    assert_eq!(errors(&mut store), expected);
     assert!(store.get("k").is_some(), "reads go on");
 }
 
 #[test]
 fn a_put_over_the_quota_is_carried_out_and_refused() {
-    // The lease takes 256 bytes of it.
+    // The lease counts 256 bytes against the quota.
     let mut store = stocked(Options { quota: 856, ..Options::default() });
     let big = "v".repeat(200);
     assert!(store.try_put(put("a", &big)).is_ok());
@@ -117,7 +117,7 @@ fn live_bytes_count_records_and_survive_a_restart() {
     assert_eq!(store.reader.sizes().in_use, 0);
     store.put("key", "value");
     let one = store.reader.sizes().in_use;
-    // 17 bytes of revision, 2 + 3 of key, 2 each of three numbers, 2 + 5 of value.
+    // Record bytes: 17 of revision, 2 + 3 of key, 2 for each of three numbers, 2 + 5 of value.
     assert_eq!(one, 17 + 5 + 6 + 7);
     store.put("key", "value");
     store.delete("key", "");
@@ -159,4 +159,21 @@ fn leases_take_room_so_that_their_number_is_bounded() {
     assert!(store.reader.quota_used() > 9_000);
     (1..10).for_each(|id| drop(store.revoke(id)));
     store.grant(1_000);
+}
+
+#[test]
+fn the_alarm_gauge_follows_alarms_and_is_restored_at_a_restart() {
+    let gauge = |store: &Store, value: u8| {
+        let text = store.registry().render();
+        let labels = r#"{alarm_type="NOSPACE",server_id="ab"}"#;
+        let line = format!("etcd_debugging_server_alarms{labels} {value}");
+        assert!(text.contains(&line), "{text}");
+    };
+    let mut store = Store::member();
+    alarm(&mut store, AlarmAction::Activate, 0xab, AlarmType::Nospace);
+    gauge(&store, 1);
+    let mut store = store.restart();
+    gauge(&store, 1);
+    alarm(&mut store, AlarmAction::Deactivate, 0xab, AlarmType::Nospace);
+    gauge(&store, 0);
 }

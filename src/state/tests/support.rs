@@ -1,4 +1,4 @@
-//! A machine to play with, and short ways to say requests.
+//! A state machine in a temporary directory, and shorthands for building requests.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -7,8 +7,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use tempfile::TempDir;
 
-use crate::proto::etcdserverpb::request_op::Request as Inner;
-use crate::proto::etcdserverpb::response_op::Response as Answer;
+use crate::proto::etcdserverpb::request_op::Request as OpRequest;
+use crate::proto::etcdserverpb::response_op::Response as OpResponse;
 use crate::proto::etcdserverpb::{
     CompactionRequest, DeleteRangeRequest, DeleteRangeResponse, LeaseGrantRequest,
     LeaseRevokeRequest, PutRequest, PutResponse, RangeRequest, RequestOp, ResponseOp, TxnRequest,
@@ -18,10 +18,11 @@ use crate::proto::internal::request::Op;
 use crate::proto::internal::{ProposalBatch, Request};
 use crate::proto::mvccpb::KeyValue;
 use crate::state::{
-    ApplyError, Entry, Intake, Machine, Options, Outcome, Payload, Reader, Response, StateError,
-    Upkeep,
+    ApplyError, Entry, Machine, Maintenance, Options, Outcome, Payload, Reader, Response,
+    SnapshotInbox, StateError,
 };
 use crate::storage::datadir::DataDir;
+use crate::storage::engine::tests::copy_tree;
 use crate::storage::engine::{self, Engine};
 use crate::tasks::Supervisor;
 use crate::telemetry::metrics::Registry;
@@ -33,7 +34,7 @@ pub(super) struct Store {
     pub(super) options: Options,
     registry: Registry,
     pub(super) index: u64,
-    /// The whole data directory, for a member that can receive.
+    /// The data directory, for stores that can receive snapshots.
     data: Option<DataDir>,
     dir: TempDir,
 }
@@ -50,7 +51,7 @@ impl Store {
         Self { machine, reader, options, registry, index: 0, data: None, dir }
     }
 
-    /// One in a data directory of its own, which can receive the state of another.
+    /// Creates a store with a member's data directory layout, so that it can receive snapshots.
     pub(super) fn member() -> Self {
         Self::in_data_dir(tempfile::tempdir().unwrap(), 0)
     }
@@ -61,7 +62,7 @@ impl Store {
         let generations = data.generations();
         let options = Options {
             checkpoint: Some(generations.checkpoint()),
-            intake: Some(Intake { generations, engine: engine::Options::default() }),
+            intake: Some(SnapshotInbox { generations, engine: engine::Options::default() }),
             ..Options::default()
         };
         let registry = Registry::new();
@@ -69,12 +70,12 @@ impl Store {
         Self { machine, reader, options, registry, index, data: Some(data), dir }
     }
 
-    /// The folder of the valid state of a member.
-    pub(super) fn folder(&self) -> PathBuf {
+    /// The directory of the member's current state.
+    pub(super) fn state_dir(&self) -> PathBuf {
         self.data.as_ref().unwrap().state()
     }
 
-    /// As after a crash of the process: nothing is said goodbye to.
+    /// Reopens the store without closing it, as after a crash.
     pub(super) fn reopen(self) -> Self {
         let Self { machine, reader, options, registry, index, data, dir } = self;
         drop((machine, reader));
@@ -86,7 +87,7 @@ impl Store {
         Self { machine, reader, options, registry, index, data, dir }
     }
 
-    /// As [`Self::reopen`], once the threads of the process are gone.
+    /// Like [`Self::reopen`], but first waits for the background threads to end.
     pub(super) async fn crash(self, supervisor: &Supervisor) -> Self {
         let Self { machine, reader, options, registry, index, data, dir } = self;
         drop((machine, reader));
@@ -95,7 +96,18 @@ impl Store {
         Self { machine, reader, options, registry, index, data, dir }
     }
 
-    /// As after a crash, and after something else happened to what is stored.
+    /// Opens a copy of the files, as a process killed at this moment would leave them. fjall must
+    /// be idle.
+    pub(super) fn killed_copy(&self) -> Self {
+        let (dir, options) = (tempfile::tempdir().unwrap(), Options::default());
+        copy_tree(self.dir.path(), dir.path());
+        let registry = Registry::new();
+        let (machine, reader) = open(&dir.path().join("state"), &options, &registry);
+        let index = reader.applied_index();
+        Self { machine, reader, options, registry, index, data: None, dir }
+    }
+
+    /// Simulates a crash, lets `change` modify the stored data, and tries to open it.
     pub(super) fn changed(self, change: impl FnOnce(&Engine)) -> Result<(), StateError> {
         let Self { machine, reader, options, dir, .. } = self;
         drop((machine, reader));
@@ -104,7 +116,7 @@ impl Store {
         Machine::open(engine, &options, &Registry::new()).map(drop)
     }
 
-    /// As after an orderly stop.
+    /// Closes the store cleanly and reopens it.
     pub(super) fn restart(self) -> Self {
         let Self { machine, reader, options, registry, index, data, dir } = self;
         drop(reader);
@@ -123,14 +135,14 @@ impl Store {
         self.machine.apply(vec![entry]).unwrap().pop().unwrap().unwrap()
     }
 
-    /// Applies an entry that is no batch.
+    /// Applies a blank or membership entry.
     pub(super) fn entry(&mut self, payload: Payload) {
         self.index += 1;
         let entry = Entry { log_id: log_id(self.index), index: self.index, payload };
         self.machine.apply(vec![entry]).unwrap();
     }
 
-    /// Applies a configuration of these members.
+    /// Applies a Raft membership entry with these member IDs.
     pub(super) fn configure(&mut self, members: &[u64]) {
         let record = Bytes::from(format!("{members:?}"));
         let members = members.iter().map(|id| MemberId(*id)).collect();
@@ -144,12 +156,11 @@ impl Store {
     pub(super) fn try_put(&mut self, put: PutRequest) -> Result<(i64, PutResponse), ApplyError> {
         let outcome = self.run(Op::Put(put));
         match outcome.result? {
-            Response::Put(answer) => Ok((outcome.revision, answer)),
-            other => panic!("a put was answered with {other:?}"),
+            Response::Put(response) => Ok((outcome.revision, response)),
+            other => panic!("a put returned {other:?}"),
         }
     }
 
-    /// Puts and gives the revision.
     pub(super) fn put(&mut self, key: &str, value: &str) -> i64 {
         self.try_put(put(key, value)).unwrap().0
     }
@@ -157,16 +168,16 @@ impl Store {
     pub(super) fn delete(&mut self, key: &str, end: &str) -> (i64, DeleteRangeResponse) {
         let outcome = self.run(Op::DeleteRange(delete(key, end)));
         match outcome.result.unwrap() {
-            Response::DeleteRange(answer) => (outcome.revision, answer),
-            other => panic!("a deletion was answered with {other:?}"),
+            Response::DeleteRange(response) => (outcome.revision, response),
+            other => panic!("a deletion returned {other:?}"),
         }
     }
 
     pub(super) fn try_txn(&mut self, txn: TxnRequest) -> Result<(i64, TxnResponse), ApplyError> {
         let outcome = self.run(Op::Txn(txn));
         match outcome.result? {
-            Response::Txn(answer) => Ok((outcome.revision, answer)),
-            other => panic!("a transaction was answered with {other:?}"),
+            Response::Txn(response) => Ok((outcome.revision, response)),
+            other => panic!("a transaction returned {other:?}"),
         }
     }
 
@@ -184,7 +195,7 @@ impl Store {
         (outcome.revision, outcome.result)
     }
 
-    /// Accepts a compaction without carrying it out.
+    /// Schedules a compaction without deleting any records yet.
     pub(super) fn accept_compaction(&mut self, revision: i64) -> Result<Response, ApplyError> {
         self.run(Op::Compaction(CompactionRequest { revision, physical: false })).result
     }
@@ -198,21 +209,21 @@ impl Store {
         self.registry.counter("etcd_debugging_mvcc_db_compaction_keys_total", "").get()
     }
 
-    /// Compacts to the end.
+    /// Schedules a compaction and runs it to completion.
     pub(super) fn compact(&mut self, revision: i64) {
         self.accept_compaction(revision).unwrap();
         self.finish_maintenance();
     }
 
     pub(super) fn finish_maintenance(&mut self) {
-        while self.machine.maintain().unwrap() == Upkeep::More {}
+        while self.machine.maintain().unwrap() == Maintenance::More {}
     }
 
     pub(super) fn get(&self, key: &str) -> Option<KeyValue> {
         self.reader.range(&get(key)).unwrap().kvs.pop()
     }
 
-    /// Everything that can be seen of the newest revision.
+    /// All keys at the newest revision.
     pub(super) fn contents(&self) -> Vec<KeyValue> {
         self.reader.range(&all()).unwrap().kvs
     }
@@ -258,48 +269,46 @@ pub(super) fn all() -> RangeRequest {
 }
 
 pub(super) fn op_put(put: PutRequest) -> RequestOp {
-    RequestOp { request: Some(Inner::RequestPut(put)) }
+    RequestOp { request: Some(OpRequest::RequestPut(put)) }
 }
 
 pub(super) fn op_delete(delete: DeleteRangeRequest) -> RequestOp {
-    RequestOp { request: Some(Inner::RequestDeleteRange(delete)) }
+    RequestOp { request: Some(OpRequest::RequestDeleteRange(delete)) }
 }
 
 pub(super) fn op_range(range: RangeRequest) -> RequestOp {
-    RequestOp { request: Some(Inner::RequestRange(range)) }
+    RequestOp { request: Some(OpRequest::RequestRange(range)) }
 }
 
 pub(super) fn op_txn(txn: TxnRequest) -> RequestOp {
-    RequestOp { request: Some(Inner::RequestTxn(txn)) }
+    RequestOp { request: Some(OpRequest::RequestTxn(txn)) }
 }
 
 pub(super) fn then(ops: Vec<RequestOp>) -> TxnRequest {
     TxnRequest { success: ops, ..Default::default() }
 }
 
-/// The revision in the header of an inner answer, `None` without a header.
+/// The revision in the header of a transaction's inner response; `None` without a header.
 pub(super) fn inner_revision(op: &ResponseOp) -> Option<i64> {
     let header = match op.response.as_ref().unwrap() {
-        Answer::ResponseRange(answer) => answer.header,
-        Answer::ResponsePut(answer) => answer.header,
-        Answer::ResponseDeleteRange(answer) => answer.header,
-        Answer::ResponseTxn(answer) => answer.header,
+        OpResponse::ResponseRange(response) => response.header,
+        OpResponse::ResponsePut(response) => response.header,
+        OpResponse::ResponseDeleteRange(response) => response.header,
+        OpResponse::ResponseTxn(response) => response.header,
     };
     header.map(|header| header.revision)
 }
 
-/// Keys and values as text.
 pub(super) fn pairs(kvs: &[KeyValue]) -> Vec<(String, String)> {
     let text = |bytes: &Bytes| String::from_utf8(bytes.to_vec()).unwrap();
     kvs.iter().map(|kv| (text(&kv.key), text(&kv.value))).collect()
 }
 
-/// Keys as one text.
 pub(super) fn keys(kvs: &[KeyValue]) -> String {
     pairs(kvs).into_iter().map(|(key, _)| key).collect::<Vec<_>>().join(" ")
 }
 
-/// Puts of a round to so many keys.
+/// Builds one put request for each of `keys` keys, all with `round` as their value.
 pub(super) fn updates(keys: u32, round: u32) -> Vec<Op> {
     (0..keys).map(|n| Op::Put(put(&format!("k{n:04}"), &round.to_string()))).collect()
 }

@@ -1,6 +1,7 @@
-//! What the tests of images and of taking them over share.
+//! Helpers for the tests that send and install snapshots.
 
 use bytes::Bytes;
+use futures::FutureExt;
 
 use super::support::{Store, delete, op_delete, op_put, put, then};
 use crate::proto::etcdserverpb::alarm_request::AlarmAction;
@@ -9,10 +10,10 @@ use crate::proto::etcdserverpb::{
 };
 use crate::proto::internal::request::Op;
 use crate::proto::internal::{ClusterVersion, MemberAttributes};
-use crate::state::{Image, ReceiveError, Received, Receiver};
+use crate::state::{CompactionGuard, Image, ReceiveError, Received, Receiver};
 
-/// Everything that can differ between two states, line by line.
-pub(super) fn look(store: &Store) -> Vec<String> {
+/// A text dump of everything that can differ between two states.
+pub(super) fn dump(store: &Store) -> Vec<String> {
     let (reader, machine) = (&store.reader, &store.machine);
     let (revision, compacted) = (reader.revision(), reader.compacted());
     let mut seen = vec![
@@ -27,16 +28,16 @@ pub(super) fn look(store: &Store) -> Vec<String> {
     for at in (compacted.max(1)..=revision).rev().step_by(7) {
         seen.push(format!("{:?}", reader.hash_kv(at).unwrap().hash));
     }
-    // Values are in the hash; here they would only be long.
+    // Dump only the lengths of values; the hashes cover their contents.
     let keys = store.contents().into_iter().map(|kv| (kv.key, kv.mod_revision, kv.value.len()));
     seen.push(format!("{:?}", keys.collect::<Vec<_>>()));
     seen
 }
 
-/// Bytes of the largest value.
+/// Bytes of the largest value that the snapshot tests write.
 pub(super) const LARGE: usize = 2 << 20;
 
-/// Something of everything, enough for several pieces.
+/// Writes every kind of data, enough for several snapshot chunks.
 pub(super) fn fill(store: &mut Store) {
     store.configure(&[1, 2, 3]);
     for id in [1, 2, 3] {
@@ -67,29 +68,41 @@ pub(super) fn fill(store: &mut Store) {
     };
     store.run(Op::Alarm(alarm));
     store.compact(20);
-    // Accepted and not carried out.
+    // Leave a compaction scheduled but unfinished.
     store.accept_compaction(30).unwrap();
 }
 
-/// All pieces of an image.
-pub(super) fn pieces(image: &Image) -> Vec<Bytes> {
-    image.pieces(0).map(Result::unwrap).collect()
+pub(super) fn keep(store: &Store) -> CompactionGuard {
+    store.reader.keep().now_or_never().unwrap()
 }
 
-/// A receiver of a member.
+/// Compares the counters that bound the length of a snapshot file with the stored records.
+pub(super) fn check_counters(store: &Store) {
+    let guard = keep(store);
+    let contents = guard.contents().unwrap();
+    let records: Vec<_> = guard.history(contents.revision).map(Result::unwrap).collect();
+    let bytes: usize = records.iter().map(|(key, value)| key.len() + value.len()).sum();
+    assert_eq!(contents.record_bytes, bytes as u64);
+    assert!(contents.max_records().unwrap() >= records.len() as u64);
+}
+
+pub(super) fn chunks(image: &Image) -> Vec<Bytes> {
+    image.chunks(0).map(Result::unwrap).collect()
+}
+
 pub(super) fn receiver(store: &Store) -> Receiver {
     Receiver::create(&store.machine.intake().unwrap()).unwrap()
 }
 
-/// Receives what another member holds now.
+/// Transfers a snapshot of `from` to `store`, without installing it.
 pub(super) fn receive(store: &Store, from: &Store) -> Received {
-    try_receive(store, pieces(&from.machine.image().unwrap())).unwrap()
+    try_receive(store, chunks(&from.machine.image().unwrap())).unwrap()
 }
 
-pub(super) fn try_receive(store: &Store, pieces: Vec<Bytes>) -> Result<Received, ReceiveError> {
+pub(super) fn try_receive(store: &Store, chunks: Vec<Bytes>) -> Result<Received, ReceiveError> {
     let mut receiver = receiver(store);
-    for piece in pieces {
-        receiver.take(piece)?;
+    for chunk in chunks {
+        receiver.take(chunk)?;
     }
     receiver.finish()
 }

@@ -1,4 +1,4 @@
-//! bbolt's file format, in which etcd keeps its state and hands out snapshots.
+//! The file format of bbolt, the Go etcd's database, which is also the format of snapshot files.
 
 pub mod page;
 pub mod read;

@@ -1,4 +1,4 @@
-//! Pages: what each begins with, and what the first two say about the whole file.
+//! Encodings of bbolt's page headers, elements and meta pages (bbolt's `page.go`).
 //!
 //! ```text
 //! page     id u64 | kind u16 | elements u16 | overflow u32 | elements | keys and values
@@ -9,34 +9,31 @@
 //! bucket   root page u64 | sequence u64
 //! ```
 //!
-//! Numbers are little-endian. Positions count from the beginning of the element. A page whose content is longer than
-//! a page goes on in the `overflow` pages after it. A bucket whose root page is 0 is followed by a page of its own,
-//! inside the value.
+//! Numbers are little-endian. Positions are relative to the start of the element. Content longer
+//! than a page continues in the `overflow` following pages. A bucket with root page 0 is inline:
+//! its only page follows inside the value.
 
-/// Bytes of a page, as etcd has them on most machines. A file names its own.
+/// Page size of the files we write, on every architecture. Readers take the size from the meta
+/// page.
 pub const PAGE_BYTES: usize = 4096;
-/// Bytes before the elements of a page.
+/// Size of the page header, which precedes the elements.
 pub const HEADER_BYTES: usize = 16;
-/// Bytes of an element of a leaf, and of one of a branch.
+/// Size of a leaf element, and of a branch element.
 pub const ELEMENT_BYTES: usize = 16;
-/// The free list of a file that has none: bbolt finds the free pages when it opens the file.
+/// Freelist page ID that means "not stored": bbolt then finds the free pages when it opens the
+/// file.
 pub const NO_FREE_LIST: u64 = u64::MAX;
-/// The flag of a leaf's element whose value is a bucket.
+/// Flag of a leaf element whose value is a bucket.
 pub const NESTED_BUCKET: u32 = 1;
 
 const MAGIC: u32 = 0xED0C_DAED;
 const VERSION: u32 = 2;
 
-/// What a page holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// The first key of each page below it.
     Branch,
-    /// Pairs.
     Leaf,
-    /// [`Meta`].
     Meta,
-    /// Ids of pages that are free.
     FreeList,
 }
 
@@ -57,21 +54,17 @@ impl Kind {
     }
 }
 
-/// The beginning of a page.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Header {
-    /// Its number in the file; 0 within a value.
+    /// Page number in the file; 0 for the page of an inline bucket.
     pub id: u64,
-    /// What it holds.
     pub kind: Kind,
-    /// How many elements it has.
     pub elements: u16,
-    /// How many pages after it belong to it.
+    /// Number of following pages that continue this one.
     pub overflow: u32,
 }
 
 impl Header {
-    /// As it stands in the file.
     pub fn encode(&self) -> [u8; HEADER_BYTES] {
         let mut bytes = [0; HEADER_BYTES];
         let mut put = Put(&mut bytes);
@@ -82,7 +75,7 @@ impl Header {
         bytes
     }
 
-    /// Reads it; `None` if the kind is unknown.
+    /// Returns `None` if the page type is unknown.
     pub fn decode(bytes: &[u8; HEADER_BYTES]) -> Option<Self> {
         let mut take = Take(bytes);
         let (id, flag) = (u64::from_le_bytes(take.array()?), u16::from_le_bytes(take.array()?));
@@ -95,21 +88,17 @@ impl Header {
     }
 }
 
-/// An element of a leaf.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LeafElement {
-    /// Zero, or [`NESTED_BUCKET`].
+    /// Flags of a bbolt leaf element: zero, or [`NESTED_BUCKET`].
     pub flags: u32,
-    /// Where the key begins, counted from the element; the value follows the key.
+    /// Offset of the key from the start of this element; the value follows the key.
     pub position: u32,
-    /// Bytes of the key.
     pub key_bytes: u32,
-    /// Bytes of the value.
     pub value_bytes: u32,
 }
 
 impl LeafElement {
-    /// As it stands in the file.
     pub fn encode(&self) -> [u8; ELEMENT_BYTES] {
         let mut bytes = [0; ELEMENT_BYTES];
         let mut put = Put(&mut bytes);
@@ -119,26 +108,22 @@ impl LeafElement {
         bytes
     }
 
-    /// Reads it.
     pub fn decode(bytes: &[u8; ELEMENT_BYTES]) -> Self {
         let [flags, position, key_bytes, value_bytes] = words(bytes);
         Self { flags, position, key_bytes, value_bytes }
     }
 }
 
-/// An element of a branch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BranchElement {
-    /// Where the first key of the page below begins, counted from the element.
+    /// Offset of the child page's first key from the start of this element.
     pub position: u32,
-    /// Bytes of that key.
     pub key_bytes: u32,
-    /// The page below.
+    /// ID of the child page.
     pub page: u64,
 }
 
 impl BranchElement {
-    /// As it stands in the file.
     pub fn encode(&self) -> [u8; ELEMENT_BYTES] {
         let mut bytes = [0; ELEMENT_BYTES];
         let mut put = Put(&mut bytes);
@@ -148,7 +133,6 @@ impl BranchElement {
         bytes
     }
 
-    /// Reads it.
     pub fn decode(bytes: &[u8; ELEMENT_BYTES]) -> Self {
         let [position, key_bytes, low, high] = words(bytes);
         Self { position, key_bytes, page: u64::from(high) << 32 | u64::from(low) }
@@ -158,26 +142,24 @@ impl BranchElement {
 fn words(bytes: &[u8; 16]) -> [u32; 4] {
     let (words, _) = bytes.as_chunks::<4>();
     let mut all = [0; 4];
-    for (place, word) in all.iter_mut().zip(words) {
-        *place = u32::from_le_bytes(*word);
+    for (index, word) in all.iter_mut().zip(words) {
+        *index = u32::from_le_bytes(*word);
     }
     all
 }
 
-/// Where a bucket's pairs are: the value of the element that names it.
+/// bbolt's bucket header, stored as the value of the element that names the bucket.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Bucket {
-    /// The page from which all others are reached; 0 if that page follows inside the value.
+    /// ID of the bucket's root page; 0 for an inline bucket.
     pub root: u64,
-    /// A counter that etcd does not use.
+    /// bbolt's per-bucket counter, which etcd does not use.
     pub sequence: u64,
 }
 
 impl Bucket {
-    /// Bytes of one.
     pub const BYTES: usize = 16;
 
-    /// As it stands in the file.
     pub fn encode(&self) -> [u8; Self::BYTES] {
         let mut bytes = [0; Self::BYTES];
         let mut put = Put(&mut bytes);
@@ -186,65 +168,50 @@ impl Bucket {
         bytes
     }
 
-    /// Reads it from the beginning of a value; `None` if that is too short.
+    /// Decodes the header at the start of a value; `None` if the value is too short.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let mut take = Take(bytes);
         Some(Self { root: take.u64()?, sequence: take.u64()? })
     }
 }
 
-/// What the first two pages say about the file. Of two that are whole, that with the higher transaction counts.
+/// A meta page. Pages 0 and 1 each hold one; the valid one with the higher transaction ID is
+/// current.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Meta {
-    /// Bytes of a page.
     pub page_bytes: u32,
-    /// The bucket that holds all others.
+    /// The root bucket, which holds all named buckets.
     pub root: Bucket,
-    /// The page with the free ones, or [`NO_FREE_LIST`].
+    /// ID of the freelist page, or [`NO_FREE_LIST`].
     pub free_list: u64,
-    /// The first page that was never used.
+    /// ID of the first page that was never allocated.
     pub high_water: u64,
-    /// The transaction that wrote it.
     pub transaction: u64,
 }
 
-/// Why a meta page is none.
+/// Why a meta page is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum MetaFault {
-    /// It ends too early.
+pub enum MetaError {
     #[error("a meta page has {expected} bytes, got {got}", expected = Meta::BYTES)]
-    Short {
-        /// Bytes there are.
-        got: usize,
-    },
-    /// Another program's file.
+    Short { got: usize },
     #[error("a bbolt file begins with the number {MAGIC:08x}, got {got:08x}")]
-    Magic {
-        /// What is there instead.
-        got: u32,
-    },
-    /// Another format.
+    Magic { got: u32 },
     #[error("the format is {got}, expected {VERSION}")]
-    Version {
-        /// What it says.
-        got: u32,
-    },
-    /// It is not as it was written.
+    Version { got: u32 },
     #[error("the checksum of a meta page is {got:016x}, expected {expected:016x}")]
     Checksum {
-        /// The checksum that it carries.
+        /// The checksum stored in the meta page.
         expected: u64,
-        /// The checksum of its bytes.
+        /// The checksum computed from the meta page's contents.
         got: u64,
     },
 }
 
 impl Meta {
-    /// Bytes of one, without the header of its page.
     pub const BYTES: usize = 64;
     const SUMMED: usize = Self::BYTES - 8;
 
-    /// As it stands behind the header of its page.
+    /// Encodes the part of the meta page that follows the page header.
     pub fn encode(&self) -> [u8; Self::BYTES] {
         let mut bytes = [0; Self::BYTES];
         let mut put = Put(&mut bytes);
@@ -260,21 +227,18 @@ impl Meta {
         bytes
     }
 
-    /// Reads what is behind the header of a page.
-    ///
-    /// # Errors
-    /// Why it is no meta page.
-    pub fn decode(bytes: &[u8]) -> Result<Self, MetaFault> {
-        let short = MetaFault::Short { got: bytes.len() };
+    /// Decodes the part of a meta page that follows the page header.
+    pub fn decode(bytes: &[u8]) -> Result<Self, MetaError> {
+        let short = MetaError::Short { got: bytes.len() };
         let summed = bytes.get(..Self::SUMMED).ok_or(short)?;
         let mut take = Take(bytes);
         let magic = take.u32().ok_or(short)?;
         if magic != MAGIC {
-            return Err(MetaFault::Magic { got: magic });
+            return Err(MetaError::Magic { got: magic });
         }
         let version = take.u32().ok_or(short)?;
         if version != VERSION {
-            return Err(MetaFault::Version { got: version });
+            return Err(MetaError::Version { got: version });
         }
         let page_bytes = take.u32().ok_or(short)?;
         let _flags = take.u32().ok_or(short)?;
@@ -288,7 +252,7 @@ impl Meta {
         };
         let (expected, got) = (take.u64().ok_or(short)?, fnv1a(summed));
         if expected != got {
-            return Err(MetaFault::Checksum { expected, got });
+            return Err(MetaError::Checksum { expected, got });
         }
         Ok(meta)
     }
@@ -300,19 +264,19 @@ fn fnv1a(bytes: &[u8]) -> u64 {
     bytes.iter().fold(0xcbf2_9ce4_8422_2325, step)
 }
 
-/// Fills an array from its beginning.
+/// A write cursor over a byte array.
 struct Put<'a>(&'a mut [u8]);
 
 impl Put<'_> {
     fn bytes(&mut self, bytes: &[u8]) {
         let rest = std::mem::take(&mut self.0);
-        let (place, rest) = rest.split_at_mut(bytes.len());
-        place.copy_from_slice(bytes);
+        let (index, rest) = rest.split_at_mut(bytes.len());
+        index.copy_from_slice(bytes);
         self.0 = rest;
     }
 }
 
-/// Reads numbers from the beginning of bytes.
+/// A read cursor that decodes little-endian numbers.
 struct Take<'a>(&'a [u8]);
 
 impl Take<'_> {
@@ -335,7 +299,7 @@ impl Take<'_> {
 mod tests {
     use super::*;
 
-    /// What etcd 3.5.16 leaves at the beginning of its file after its first start.
+    /// The first meta page that etcd 3.5.16 wrote at its first start.
     const FIRST: [u8; HEADER_BYTES + Meta::BYTES] = *b"\0\0\0\0\0\0\0\0\x04\0\0\0\0\0\0\0\
         \xed\xda\x0c\xed\x02\0\0\0\0\x10\0\0\0\0\0\0\x04\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\
         \xff\xff\xff\xff\xff\xff\xff\xff\x05\0\0\0\0\0\0\0\x08\0\0\0\0\0\0\0\xca\x5a\x0a\xdf\x2b\x60\x42\x5f";
@@ -358,17 +322,17 @@ mod tests {
     #[test]
     fn a_damaged_meta_page_is_refused() {
         let body = &FIRST[HEADER_BYTES..];
-        let with = |place: usize| {
+        let with = |index: usize| {
             let mut bytes = body.to_vec();
-            bytes[place] ^= 1;
+            bytes[index] ^= 1;
             Meta::decode(&bytes)
         };
-        assert_eq!(with(0), Err(MetaFault::Magic { got: MAGIC ^ 1 }));
-        assert_eq!(with(4), Err(MetaFault::Version { got: 3 }));
-        for place in 8..Meta::BYTES {
-            assert!(matches!(with(place), Err(MetaFault::Checksum { .. })), "{place}");
+        assert_eq!(with(0), Err(MetaError::Magic { got: MAGIC ^ 1 }));
+        assert_eq!(with(4), Err(MetaError::Version { got: 3 }));
+        for index in 8..Meta::BYTES {
+            assert!(matches!(with(index), Err(MetaError::Checksum { .. })), "{index}");
         }
-        assert_eq!(Meta::decode(&body[..63]), Err(MetaFault::Short { got: 63 }));
+        assert_eq!(Meta::decode(&body[..63]), Err(MetaError::Short { got: 63 }));
     }
 
     #[test]

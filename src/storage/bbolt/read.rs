@@ -1,5 +1,5 @@
-//! Reads a bbolt file in the order of its keys, a page at a time. Whatever the bytes are, it ends, and holds no more
-//! memory than a few pages.
+//! Reads a bbolt file in key order, one page at a time. On any input, reading terminates and holds
+//! only a few pages in memory.
 
 use std::fs::File;
 use std::io;
@@ -10,52 +10,30 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::page::{
-    Bucket, ELEMENT_BYTES, HEADER_BYTES, Header, Kind, LeafElement, Meta, MetaFault, NESTED_BUCKET,
+    Bucket, ELEMENT_BYTES, HEADER_BYTES, Header, Kind, LeafElement, Meta, MetaError, NESTED_BUCKET,
 };
-use super::tree::{Page, PageFault, Tree};
+use super::tree::{Page, PageError, Tree};
 
-/// Page sizes that a file may have. Systems have pages of 4 to 64 KiB.
+/// Accepted page sizes. bbolt uses the page size of the machine that created the file: 4 to 64 KiB.
 const PAGES: std::ops::RangeInclusive<u32> = 512..=1 << 20;
 
-/// Why a file is not read.
 #[derive(Debug, thiserror::Error)]
 pub enum BoltError {
-    /// The system refused.
     #[error("cannot read {path}: {source}")]
-    Io {
-        /// The file.
-        path: PathBuf,
-        /// The system's reason.
-        source: io::Error,
-    },
-    /// No bbolt file, or one that is damaged at its very beginning.
+    Io { path: PathBuf, source: io::Error },
+    /// Not a bbolt file, or both meta pages are damaged.
     #[error("{path} is no database of etcd: {why}")]
-    Foreign {
-        /// The file.
-        path: PathBuf,
-        /// What its first page lacks.
-        why: MetaFault,
-    },
-    /// Less is there than was written.
+    Foreign { path: PathBuf, why: MetaError },
+    /// The file is shorter than its meta page says.
     #[error("{path} is cut off: its pages take {expected} bytes, it has {got}")]
     CutOff {
-        /// The file.
         path: PathBuf,
-        /// Bytes up to the high water mark.
+        /// The file size that the bbolt meta page implies: bytes up to its high water mark.
         expected: u64,
-        /// Bytes there are.
         got: u64,
     },
-    /// A page is not as it was written.
-    #[error("{path} is damaged: page {page}: {fault}")]
-    Damaged {
-        /// The file.
-        path: PathBuf,
-        /// The page's number.
-        page: u64,
-        /// What is wrong with it.
-        fault: PageFault,
-    },
+    #[error("{path} is damaged: page {page}: {error}")]
+    Damaged { path: PathBuf, page: u64, error: PageError },
 }
 
 /// An open bbolt file. Clones share it.
@@ -70,15 +48,12 @@ pub(super) struct Source {
     file: File,
     path: PathBuf,
     page_bytes: u64,
-    /// The first page that was never used.
+    /// ID of the first page that was never allocated.
     end: u64,
 }
 
 impl Bolt {
-    /// Opens the first `length` bytes of a file.
-    ///
-    /// # Errors
-    /// They are no whole bbolt file.
+    /// Opens the first `length` bytes of `file` as a bbolt database.
     pub fn open(file: File, length: u64, path: &Path) -> Result<Self, BoltError> {
         let meta = newest_meta(&file, path)?;
         let page_bytes = u64::from(meta.page_bytes);
@@ -91,12 +66,12 @@ impl Bolt {
         Ok(Self { source: Arc::new(source), meta })
     }
 
-    /// Bytes of the pages that were ever used.
+    /// Size of the database up to its high water mark, in bytes.
     pub fn bytes(&self) -> u64 {
         self.source.end * self.source.page_bytes
     }
 
-    /// The buckets, ascending by name.
+    /// The top-level buckets of the bbolt file, ascending by name.
     pub fn buckets(&self) -> impl Iterator<Item = Result<(Bytes, Pairs), BoltError>> + use<> {
         let source = Arc::clone(&self.source);
         let root = Tree::new(Arc::clone(&source), self.meta.root.root);
@@ -109,10 +84,7 @@ impl Bolt {
         })
     }
 
-    /// The pairs of a bucket in the order of their keys; none if there is no such bucket.
-    ///
-    /// # Errors
-    /// The pages that lead there are damaged.
+    /// The key-value pairs of a bucket in key order; empty if there is no such bucket.
     pub fn bucket(&self, name: &[u8]) -> Result<Pairs, BoltError> {
         for bucket in self.buckets() {
             let (found, pairs) = bucket?;
@@ -123,20 +95,19 @@ impl Bolt {
         Ok(Pairs { tree: Tree::empty(Arc::clone(&self.source)) })
     }
 
-    /// Every damaged page there is, as [`BoltError::Damaged`] or another error: looks at all pages that belong to a
-    /// bucket.
-    pub fn faults(&self) -> Vec<BoltError> {
-        super::tree::faults(&self.source, self.meta.root.root)
+    /// Checks every page that is reachable from the root bucket, and returns all errors found.
+    pub fn check_pages(&self) -> Vec<BoltError> {
+        super::tree::check_pages(&self.source, self.meta.root.root)
     }
 }
 
-/// The pairs of a bucket in the order of their keys; ends after an error.
+/// Iterates over the key-value pairs of a bucket in key order; ends after an error.
 pub struct Pairs {
     tree: Tree,
 }
 
 impl Pairs {
-    /// `value` is what the root says about the bucket; it is on `page`.
+    /// Starts iterating over the bbolt bucket whose header is `value`, found on page `page`.
     fn new(source: &Arc<Source>, value: &Bytes, page: u64) -> Self {
         let source = Arc::clone(source);
         let tree = match Bucket::decode(value) {
@@ -144,7 +115,7 @@ impl Pairs {
                 Tree::inline(source, page, value.slice(Bucket::BYTES..))
             }
             Some(bucket) => Tree::new(source, bucket.root),
-            None => Tree::failed(source, page, PageFault::Bucket),
+            None => Tree::failed(source, page, PageError::Bucket),
         };
         Self { tree }
     }
@@ -159,47 +130,47 @@ impl Iterator for Pairs {
 }
 
 impl Source {
-    /// How many pages there are.
     pub(super) fn pages(&self) -> u64 {
         self.end
     }
 
-    pub(super) fn damaged(&self, page: u64, fault: PageFault) -> BoltError {
-        BoltError::Damaged { path: self.path.clone(), page, fault }
+    pub(super) fn damaged(&self, page: u64, error: PageError) -> BoltError {
+        BoltError::Damaged { path: self.path.clone(), page, error }
     }
 
-    /// Reads a page with those that belong to it. What it says about its length must fit what is in it before memory
-    /// is taken for it.
+    /// Reads a page with its overflow pages. The overflow count is checked against the page's
+    /// elements before memory is allocated for it.
     pub(super) fn page(&self, id: u64) -> Result<Page, BoltError> {
-        let fault = |fault| self.damaged(id, fault);
-        // The first two are meta pages.
+        let error = |error| self.damaged(id, error);
+        // Pages 0 and 1 are meta pages.
         if id < 2 || id >= self.end {
-            return Err(fault(PageFault::OutOfBounds { pages: self.end }));
+            return Err(error(PageError::OutOfBounds { pages: self.end }));
         }
         let mut bytes = self.read(id, self.page_bytes)?;
         let header = bytes.first_chunk::<HEADER_BYTES>().and_then(Header::decode);
-        let header = header.ok_or_else(|| fault(PageFault::Kind))?;
+        let header = header.ok_or_else(|| error(PageError::Kind))?;
         if header.id != id {
-            return Err(fault(PageFault::Id { got: header.id }));
+            return Err(error(PageError::Id { got: header.id }));
         }
         let pages = u64::from(header.overflow) + 1;
         if pages > self.end - id {
-            return Err(fault(PageFault::Overflow { got: header.overflow }));
+            return Err(error(PageError::Overflow { got: header.overflow }));
         }
         if pages > 1 {
             let table = HEADER_BYTES + usize::from(header.elements) * ELEMENT_BYTES;
             let whole = pages * self.page_bytes;
             if table as u64 > whole {
-                return Err(fault(PageFault::Element { number: header.elements }));
+                return Err(error(PageError::Element { number: header.elements }));
             }
             let table = self.read(id, table as u64)?;
-            // Pages are taken for what is written into them: their number follows from it.
+            // bbolt allocates only as many pages as the content needs, so the content must end in
+            // the last one.
             if !(whole - self.page_bytes..=whole).contains(&content(header.kind, &table)) {
-                return Err(fault(PageFault::Overflow { got: header.overflow }));
+                return Err(error(PageError::Overflow { got: header.overflow }));
             }
             bytes = self.read(id, whole)?;
         }
-        Page::decode(header, bytes.into()).map_err(fault)
+        Page::decode(header, bytes.into()).map_err(error)
     }
 
     fn read(&self, page: u64, length: u64) -> Result<Vec<u8>, BoltError> {
@@ -207,13 +178,14 @@ impl Source {
     }
 }
 
-/// Where the last value or key ends that the elements name.
+/// The offset at which the last key or value of a page ends, according to its element table.
 fn content(kind: Kind, table: &[u8]) -> u64 {
     let (elements, _) = table.get(HEADER_BYTES..).unwrap_or_default().as_chunks::<ELEMENT_BYTES>();
-    let end = |(place, element): (usize, &[u8; ELEMENT_BYTES])| {
+    let end = |(index, element): (usize, &[u8; ELEMENT_BYTES])| {
         let LeafElement { flags, position, key_bytes, value_bytes } = LeafElement::decode(element);
-        let begin = (HEADER_BYTES + place * ELEMENT_BYTES) as u64;
-        // An element of a branch begins with its position.
+        let begin = (HEADER_BYTES + index * ELEMENT_BYTES) as u64;
+        // A bbolt branch element starts with position and key length. Decoded as a leaf element,
+        // these end up in `flags` and `position`.
         let rest = match kind {
             Kind::Branch => [flags, position, 0],
             _ => [position, key_bytes, value_bytes],
@@ -230,11 +202,11 @@ fn read_at(file: &File, path: &Path, offset: u64, length: u64) -> Result<Vec<u8>
     Ok(bytes)
 }
 
-/// The newer of the two meta pages, or the one that is whole.
+/// Returns the valid meta page with the higher transaction ID.
 fn newest_meta(file: &File, path: &Path) -> Result<Meta, BoltError> {
-    let at = |offset: u64| -> Result<Meta, MetaFault> {
+    let at = |offset: u64| -> Result<Meta, MetaError> {
         let mut bytes = [0; HEADER_BYTES + Meta::BYTES];
-        let short = MetaFault::Short { got: 0 };
+        let short = MetaError::Short { got: 0 };
         file.read_exact_at(&mut bytes, offset).map_err(|_| short)?;
         let meta = Meta::decode(bytes.get(HEADER_BYTES..).unwrap_or_default())?;
         let usable = PAGES.contains(&meta.page_bytes) && meta.page_bytes.is_power_of_two();
@@ -243,7 +215,8 @@ fn newest_meta(file: &File, path: &Path) -> Result<Meta, BoltError> {
     let first = at(0);
     let second = match &first {
         Ok(meta) => at(u64::from(meta.page_bytes)).ok(),
-        // How large pages are is written in the page that is looked for.
+        // With bbolt's first meta page damaged the page size is unknown, so look for the second
+        // meta page at every possible page size.
         Err(_) => (0..=11)
             .map(|power| 512_u64 << power)
             .find_map(|bytes| at(bytes).ok().filter(|meta| u64::from(meta.page_bytes) == bytes)),

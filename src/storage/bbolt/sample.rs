@@ -1,20 +1,20 @@
-//! A small bbolt file with all kinds of pages, for tests.
+//! A small bbolt file with every kind of page, for tests and fuzzing.
 
 use super::page::{
     BranchElement, Bucket, ELEMENT_BYTES, HEADER_BYTES, Header, Kind, LeafElement, Meta,
     NESTED_BUCKET, NO_FREE_LIST,
 };
 
-/// Bytes of its pages: the fewest there can be.
+/// Page size of the sample file: the smallest that the reader accepts.
 pub(crate) const PAGE: usize = 512;
 
-/// The pairs of its bucket `key`; the last value takes more than a page.
+/// The contents of the sample's bucket `key`; the last value needs an overflow page.
 pub(crate) fn pairs() -> Vec<(Vec<u8>, Vec<u8>)> {
     let pair = |number: u8| (vec![b'k', number], vec![number; usize::from(number) * 10]);
     (1..=8).map(pair).chain([(vec![b'z'], vec![7; 700])]).collect()
 }
 
-/// The whole file: the root names an inline bucket and `key`, which has a branch and two leaves.
+/// Builds a bbolt file: an inline bucket, and the bucket `key` with one branch and two leaf pages.
 pub(crate) fn file() -> Vec<u8> {
     let pairs = pairs();
     let (low, high) = pairs.split_at(5);
@@ -39,7 +39,7 @@ pub(crate) fn file() -> Vec<u8> {
     pages.into_iter().flat_map(filled).collect()
 }
 
-/// A page filled with zeros up to its end.
+/// Pads a page with zeros to a multiple of the page size.
 fn filled(mut page: Vec<u8>) -> Vec<u8> {
     page.resize(page.len().next_multiple_of(PAGE), 0);
     page
@@ -59,8 +59,8 @@ fn meta(id: u64) -> Vec<u8> {
 
 fn leaf(id: u64, pairs: &[(u32, Vec<u8>, Vec<u8>)]) -> Vec<u8> {
     let (mut table, mut data) = (Vec::new(), Vec::new());
-    for (place, (flags, key, value)) in pairs.iter().enumerate() {
-        let position = (pairs.len() - place) * ELEMENT_BYTES + data.len();
+    for (index, (flags, key, value)) in pairs.iter().enumerate() {
+        let position = (pairs.len() - index) * ELEMENT_BYTES + data.len();
         let element = LeafElement {
             flags: *flags,
             position: position as u32,
@@ -73,14 +73,13 @@ fn leaf(id: u64, pairs: &[(u32, Vec<u8>, Vec<u8>)]) -> Vec<u8> {
     page(id, Kind::Leaf, pairs.len(), &[table, data].concat())
 }
 
-/// Keys with values.
 type Pairs = [(Vec<u8>, Vec<u8>)];
 
 fn branch(id: u64, below: &[(&Pairs, u64)]) -> Vec<u8> {
     let (mut table, mut data) = (Vec::new(), Vec::new());
-    for (place, (pairs, page)) in below.iter().enumerate() {
+    for (index, (pairs, page)) in below.iter().enumerate() {
         let key = pairs.first().map(|(key, _)| key.clone()).unwrap_or_default();
-        let position = (below.len() - place) * ELEMENT_BYTES + data.len();
+        let position = (below.len() - index) * ELEMENT_BYTES + data.len();
         let element =
             BranchElement { position: position as u32, key_bytes: key.len() as u32, page: *page };
         table.extend(element.encode());

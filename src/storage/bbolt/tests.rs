@@ -1,4 +1,4 @@
-//! Reading files that are whole, and files that are not.
+//! Tests of the bbolt reader on intact and damaged files.
 
 use std::fs::{self, File};
 use std::path::Path;
@@ -8,7 +8,7 @@ use tempfile::NamedTempFile;
 use super::page::{HEADER_BYTES, Meta};
 use super::read::{Bolt, BoltError};
 use super::sample::{self, PAGE};
-use super::tree::PageFault;
+use super::tree::PageError;
 
 fn open(bytes: &[u8]) -> Result<Bolt, BoltError> {
     let file = NamedTempFile::new().unwrap();
@@ -40,7 +40,7 @@ fn every_pair_is_read_in_order() {
     assert_eq!(read(&bolt, "inline").unwrap(), [(b"a".to_vec(), b"b".to_vec())]);
     assert!(read(&bolt, "missing").unwrap().is_empty());
     assert_eq!(bolt.bytes(), 7 * PAGE as u64);
-    assert!(bolt.faults().is_empty(), "{:?}", bolt.faults());
+    assert!(bolt.check_pages().is_empty(), "{:?}", bolt.check_pages());
 }
 
 #[test]
@@ -58,35 +58,35 @@ fn one_damaged_meta_page_is_made_up_for_by_the_other() {
 
 #[test]
 fn damaged_pages_are_named() {
-    let element = |page: usize, place: usize| page * PAGE + HEADER_BYTES + 16 * place;
-    for (bytes, page, fault) in [
-        (with(|bytes| bytes[4 * PAGE..5 * PAGE].fill(0)), 4, PageFault::Kind),
-        (with(|bytes| bytes[5 * PAGE] = 9), 5, PageFault::Id { got: 9 }),
-        (with(|bytes| bytes[5 * PAGE + 12] = 200), 5, PageFault::Overflow { got: 200 }),
-        (with(|bytes| bytes[4 * PAGE + 12] = 1), 4, PageFault::Overflow { got: 1 }),
-        (with(|bytes| bytes[element(4, 2) + 9] = 200), 4, PageFault::Element { number: 2 }),
-        (with(|bytes| bytes[element(4, 1) + 4] += 1), 4, PageFault::Disorder),
-        (with(|bytes| bytes[element(3, 1) + 8] = 4), 4, PageFault::Twice),
-        (with(|bytes| bytes[element(3, 1) + 8] = 99), 99, PageFault::OutOfBounds { pages: 7 }),
+    let element = |page: usize, index: usize| page * PAGE + HEADER_BYTES + 16 * index;
+    for (bytes, page, expected) in [
+        (with(|bytes| bytes[4 * PAGE..5 * PAGE].fill(0)), 4, PageError::Kind),
+        (with(|bytes| bytes[5 * PAGE] = 9), 5, PageError::Id { got: 9 }),
+        (with(|bytes| bytes[5 * PAGE + 12] = 200), 5, PageError::Overflow { got: 200 }),
+        (with(|bytes| bytes[4 * PAGE + 12] = 1), 4, PageError::Overflow { got: 1 }),
+        (with(|bytes| bytes[element(4, 2) + 9] = 200), 4, PageError::Element { number: 2 }),
+        (with(|bytes| bytes[element(4, 1) + 4] += 1), 4, PageError::Disorder),
+        (with(|bytes| bytes[element(3, 1) + 8] = 4), 4, PageError::Twice),
+        (with(|bytes| bytes[element(3, 1) + 8] = 99), 99, PageError::OutOfBounds { pages: 7 }),
     ] {
         let bolt = open(&bytes).unwrap();
-        let found = bolt.faults();
-        let named = |error: &BoltError| matches!(error, BoltError::Damaged { page: at, fault: why, .. } if (*at, *why) == (page, fault));
-        assert!(found.iter().any(named), "{fault}: {found:?}");
-        assert!(read(&bolt, "key").is_err(), "{fault}");
+        let found = bolt.check_pages();
+        let named = |error: &BoltError| matches!(error, BoltError::Damaged { page: at, error: why, .. } if (*at, *why) == (page, expected));
+        assert!(found.iter().any(named), "{expected}: {found:?}");
+        assert!(read(&bolt, "key").is_err(), "{expected}");
     }
 }
 
 #[test]
 fn pages_that_lead_in_circles_come_to_an_end() {
     let bytes = with(|bytes| {
-        for place in 0..2 {
-            bytes[3 * PAGE + HEADER_BYTES + 16 * place + 8] = 3;
+        for index in 0..2 {
+            bytes[3 * PAGE + HEADER_BYTES + 16 * index + 8] = 3;
         }
     });
     let bolt = open(&bytes).unwrap();
     assert!(read(&bolt, "key").is_err());
-    assert_eq!(bolt.faults().len(), 2);
+    assert_eq!(bolt.check_pages().len(), 2);
 }
 
 #[test]

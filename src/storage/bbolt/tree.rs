@@ -1,4 +1,4 @@
-//! The pages of a bucket as the tree they form.
+//! Traversal and validation of a bucket's B+tree.
 
 use std::sync::Arc;
 
@@ -8,57 +8,39 @@ use super::page::{BranchElement, ELEMENT_BYTES, HEADER_BYTES, Header, Kind, Leaf
 use super::page::{Bucket, NESTED_BUCKET};
 use super::read::{BoltError, Source};
 
-/// Levels of a tree. A page has room for hundreds of keys, so that no disk holds a deeper one.
-const DEEPEST: usize = 32;
+/// Maximum tree depth. With hundreds of keys per page, no disk can hold a deeper tree.
+const MAX_DEPTH: usize = 32;
 
-/// What is wrong with a page.
+/// Why a bbolt page is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum PageFault {
-    /// There is no such page.
+pub enum PageError {
     #[error("out of bounds: {pages}")]
-    OutOfBounds {
-        /// How many there are.
-        pages: u64,
-    },
-    /// Neither of the kinds there are, or not one that can be where it is.
+    OutOfBounds { pages: u64 },
+    /// The page type is unknown, or not allowed at this position in the tree.
     #[error("invalid type")]
     Kind,
-    /// It was written for another place.
     #[error("it says that it is page {got}")]
-    Id {
-        /// The place.
-        got: u64,
-    },
-    /// It is said to be longer than the file or than what is in it.
+    Id { got: u64 },
+    /// The overflow count exceeds the file or the page's content.
     #[error("{got} more pages cannot belong to it")]
-    Overflow {
-        /// How many it claims.
-        got: u32,
-    },
-    /// An element lies outside the page.
+    Overflow { got: u32 },
     #[error("element {number} lies outside of it")]
-    Element {
-        /// Counted from zero.
-        number: u16,
-    },
-    /// It has no elements, and only an empty bucket has such a page.
+    Element { number: u16 },
+    /// The page has no elements, which only the root of an empty bucket may.
     #[error("it is empty")]
     Empty,
-    /// A key is not above that before it.
     #[error("its keys are not in order")]
     Disorder,
-    /// The value of a bucket is too short for one.
     #[error("it names a bucket without a root")]
     Bucket,
-    /// Two pages lead to it, or it leads to itself.
+    /// The page has two parents, or is part of a cycle.
     #[error("multiple references")]
     Twice,
-    /// It is below more pages than there can be.
     #[error("the tree is too deep")]
     Deep,
 }
 
-/// A page with elements, all of which lie inside.
+/// A branch or leaf page whose elements were checked to lie within it.
 #[derive(Clone, Debug)]
 pub(super) struct Page {
     is_leaf: bool,
@@ -66,39 +48,38 @@ pub(super) struct Page {
     bytes: Bytes,
 }
 
-/// An element of a leaf.
+/// A leaf element, with the ID of its page for error messages.
 #[derive(Clone, Debug)]
 pub(super) struct Element {
     pub(super) flags: u32,
     pub(super) key: Bytes,
     pub(super) value: Bytes,
-    /// Where it is.
     pub(super) page: u64,
 }
 
 impl Page {
-    /// Looks at every element.
-    pub(super) fn decode(header: Header, bytes: Bytes) -> Result<Self, PageFault> {
+    /// Checks that every element lies within the page.
+    pub(super) fn decode(header: Header, bytes: Bytes) -> Result<Self, PageError> {
         let is_leaf = match header.kind {
             Kind::Leaf => true,
             Kind::Branch => false,
-            Kind::Meta | Kind::FreeList => return Err(PageFault::Kind),
+            Kind::Meta | Kind::FreeList => return Err(PageError::Kind),
         };
         let page = Self { is_leaf, elements: usize::from(header.elements), bytes };
         for number in 0..header.elements {
-            let place = usize::from(number);
+            let index = usize::from(number);
             let whole =
-                if is_leaf { page.leaf(place).is_some() } else { page.branch(place).is_some() };
+                if is_leaf { page.leaf(index).is_some() } else { page.branch(index).is_some() };
             if !whole {
-                return Err(PageFault::Element { number });
+                return Err(PageError::Element { number });
             }
         }
         Ok(page)
     }
 
-    fn element(&self, place: usize) -> Option<(usize, &[u8; ELEMENT_BYTES])> {
-        let begin = HEADER_BYTES + place * ELEMENT_BYTES;
-        if place >= self.elements {
+    fn element(&self, index: usize) -> Option<(usize, &[u8; ELEMENT_BYTES])> {
+        let begin = HEADER_BYTES + index * ELEMENT_BYTES;
+        if index >= self.elements {
             return None;
         }
         Some((begin, self.bytes.get(begin..)?.first_chunk()?))
@@ -109,33 +90,33 @@ impl Page {
         (end <= self.bytes.len()).then(|| self.bytes.slice(from..end))
     }
 
-    /// Flags, key and value.
-    fn leaf(&self, place: usize) -> Option<(u32, Bytes, Bytes)> {
-        let (begin, element) = self.element(place)?;
+    /// Returns flags, key and value of a leaf element.
+    fn leaf(&self, index: usize) -> Option<(u32, Bytes, Bytes)> {
+        let (begin, element) = self.element(index)?;
         let LeafElement { flags, position, key_bytes, value_bytes } = LeafElement::decode(element);
         let from = begin + position as usize;
         let key = self.slice(from, key_bytes)?;
         Some((flags, key, self.slice(from + key_bytes as usize, value_bytes)?))
     }
 
-    /// The first key and the number of a page below.
-    fn branch(&self, place: usize) -> Option<(Bytes, u64)> {
-        let (begin, element) = self.element(place)?;
+    /// Returns the first key and the ID of a child page.
+    fn branch(&self, index: usize) -> Option<(Bytes, u64)> {
+        let (begin, element) = self.element(index)?;
         let BranchElement { position, key_bytes, page } = BranchElement::decode(element);
         Some((self.slice(begin + position as usize, key_bytes)?, page))
     }
 
-    fn key(&self, place: usize) -> Option<Bytes> {
+    fn key(&self, index: usize) -> Option<Bytes> {
         if self.is_leaf {
-            self.leaf(place).map(|(_, key, _)| key)
+            self.leaf(index).map(|(_, key, _)| key)
         } else {
-            self.branch(place).map(|(key, _)| key)
+            self.branch(index).map(|(key, _)| key)
         }
     }
 
-    /// Whether its keys ascend, from `first` on.
+    /// Whether the page's keys are strictly ascending and not below `first`.
     fn is_ordered(&self, first: &[u8]) -> bool {
-        let mut keys = (0..self.elements).filter_map(|place| self.key(place));
+        let mut keys = (0..self.elements).filter_map(|index| self.key(index));
         let Some(mut last) = keys.next() else { return true };
         last >= first
             && keys.all(|key| {
@@ -146,22 +127,24 @@ impl Page {
     }
 }
 
-/// A page on the way to the next element.
+/// A bbolt page on the path from the tree's root to the iterator's next element.
 struct Step {
     id: u64,
     page: Page,
     next: usize,
 }
 
-/// The elements of all leaves below a page, in the order of their keys; ends after an error. It comes to an end also if
-/// pages lead in circles, as every leaf has keys above those of the last one.
+/// Iterates over all leaf elements below a page in key order; ends after an error.
+///
+/// It terminates even if pages form a cycle, because each key must be greater than the previous
+/// one.
 pub(super) struct Tree {
     source: Arc<Source>,
-    /// The first page, until it is read.
+    /// The ID of the bbolt tree's root page; `None` once that page has been read.
     root: Option<u64>,
     steps: Vec<Step>,
     last: Option<Bytes>,
-    fault: Option<BoltError>,
+    error: Option<BoltError>,
 }
 
 impl Tree {
@@ -170,62 +153,62 @@ impl Tree {
     }
 
     pub(super) fn empty(source: Arc<Source>) -> Self {
-        Self { source, root: None, steps: Vec::new(), last: None, fault: None }
+        Self { source, root: None, steps: Vec::new(), last: None, error: None }
     }
 
-    pub(super) fn failed(source: Arc<Source>, page: u64, fault: PageFault) -> Self {
-        let fault = Some(source.damaged(page, fault));
-        Self { fault, ..Self::empty(source) }
+    pub(super) fn failed(source: Arc<Source>, page: u64, error: PageError) -> Self {
+        let error = Some(source.damaged(page, error));
+        Self { error, ..Self::empty(source) }
     }
 
-    /// A small bucket: its only page is inside a value on page `id`.
+    /// Iterates over an inline bucket, whose only page is stored in a value on page `id`.
     pub(super) fn inline(source: Arc<Source>, id: u64, bytes: Bytes) -> Self {
         match decode_inline(bytes) {
             Ok(page) => Self { steps: vec![Step { id, page, next: 0 }], ..Self::empty(source) },
-            Err(fault) => Self::failed(source, id, fault),
+            Err(error) => Self::failed(source, id, error),
         }
     }
 
-    /// Reads the page `id`, whose keys begin at `first` or above.
+    /// Descends into bbolt page `id`, whose keys must not be below `first`.
     fn descend(&mut self, id: u64, first: &[u8]) -> Result<(), BoltError> {
         let page = self.source.page(id)?;
-        let fault = if self.steps.len() >= DEEPEST {
-            Some(PageFault::Deep)
+        let error = if self.steps.len() >= MAX_DEPTH {
+            Some(PageError::Deep)
         } else if page.elements == 0 && !(self.steps.is_empty() && page.is_leaf) {
-            Some(PageFault::Empty)
+            Some(PageError::Empty)
         } else if !page.is_ordered(first) {
-            Some(PageFault::Disorder)
+            Some(PageError::Disorder)
         } else {
             None
         };
-        if let Some(fault) = fault {
-            return Err(self.source.damaged(id, fault));
+        if let Some(error) = error {
+            return Err(self.source.damaged(id, error));
         }
         self.steps.push(Step { id, page, next: 0 });
         Ok(())
     }
 
     fn element(&mut self) -> Result<Option<Element>, BoltError> {
-        if let Some(fault) = self.fault.take() {
-            return Err(fault);
+        if let Some(error) = self.error.take() {
+            return Err(error);
         }
         if let Some(root) = self.root.take() {
             self.descend(root, &[])?;
         }
         loop {
             let Some(step) = self.steps.last_mut() else { return Ok(None) };
-            let (place, id) = (step.next, step.id);
+            let (index, id) = (step.next, step.id);
             step.next += 1;
             if step.page.is_leaf
-                && let Some((flags, key, value)) = step.page.leaf(place)
+                && let Some((flags, key, value)) = step.page.leaf(index)
             {
                 if self.last.as_ref().is_some_and(|last| *last >= key) {
-                    return Err(self.source.damaged(id, PageFault::Disorder));
+                    return Err(self.source.damaged(id, PageError::Disorder));
                 }
                 self.last = Some(key.clone());
                 return Ok(Some(Element { flags, key, value, page: id }));
             }
-            match step.page.branch(place).filter(|_| !step.page.is_leaf) {
+            match step.page.branch(index).filter(|_| !step.page.is_leaf) {
                 Some((first, below)) => self.descend(below, &first)?,
                 None => drop(self.steps.pop()),
             }
@@ -245,46 +228,46 @@ impl Iterator for Tree {
     }
 }
 
-fn decode_inline(bytes: Bytes) -> Result<Page, PageFault> {
+fn decode_inline(bytes: Bytes) -> Result<Page, PageError> {
     let header = bytes.first_chunk::<HEADER_BYTES>().and_then(Header::decode);
-    let page = Page::decode(header.ok_or(PageFault::Kind)?, bytes)?;
-    if page.is_leaf { Ok(page) } else { Err(PageFault::Kind) }
+    let page = Page::decode(header.ok_or(PageError::Kind)?, bytes)?;
+    if page.is_leaf { Ok(page) } else { Err(PageError::Kind) }
 }
 
-/// A page that is yet to be looked at.
-struct Due {
+/// A page that the integrity check has yet to visit.
+struct Unchecked {
     id: u64,
-    /// Whether its leaves name buckets.
+    /// Whether the page belongs to the root bucket, whose leaves hold bucket headers.
     names_buckets: bool,
-    /// Its least key, and the first one that is above all of its keys.
+    /// Inclusive lower and exclusive upper bound of the page's keys.
     bounds: (Bytes, Option<Bytes>),
     depth: usize,
 }
 
-impl Due {
+impl Unchecked {
     fn root(id: u64, names_buckets: bool) -> Self {
         Self { id, names_buckets, bounds: (Bytes::new(), None), depth: 0 }
     }
 
-    fn look(&self, page: &Page) -> Option<PageFault> {
+    fn check(&self, page: &Page) -> Option<PageError> {
         let (first, end) = &self.bounds;
         let last = page.elements.checked_sub(1).and_then(|last| page.key(last));
         let passes_end = end.as_ref().is_some_and(|end| last.is_some_and(|last| last >= *end));
-        if self.depth >= DEEPEST {
-            Some(PageFault::Deep)
+        if self.depth >= MAX_DEPTH {
+            Some(PageError::Deep)
         } else if page.elements == 0 && !(self.depth == 0 && page.is_leaf) {
-            Some(PageFault::Empty)
+            Some(PageError::Empty)
         } else {
-            (passes_end || !page.is_ordered(first)).then_some(PageFault::Disorder)
+            (passes_end || !page.is_ordered(first)).then_some(PageError::Disorder)
         }
     }
 
-    /// The pages below it. Keys are copied: a slice would hold on to the page.
+    /// The page's children. Keys are copied, because a slice would keep the whole page in memory.
     fn below(&self, page: &Page) -> Vec<Self> {
         let copy = |key: Bytes| Bytes::copy_from_slice(&key);
-        let below = (0..page.elements).filter(|_| !page.is_leaf).filter_map(|place| {
-            let (first, id) = page.branch(place)?;
-            let end = page.key(place + 1).map(copy).or_else(|| self.bounds.1.clone());
+        let below = (0..page.elements).filter(|_| !page.is_leaf).filter_map(|index| {
+            let (first, id) = page.branch(index)?;
+            let end = page.key(index + 1).map(copy).or_else(|| self.bounds.1.clone());
             let bounds = (copy(first), end);
             Some(Self { id, names_buckets: self.names_buckets, bounds, depth: self.depth + 1 })
         });
@@ -292,55 +275,56 @@ impl Due {
     }
 }
 
-/// What is wrong with the pages below `root` and those of the buckets named there. Where there is nothing, everything
-/// can be read.
-pub(super) fn faults(source: &Source, root: u64) -> Vec<BoltError> {
+/// Validates all pages below `root`, including those of its buckets. If no error is returned, every
+/// bucket can be read to its end.
+pub(super) fn check_pages(source: &Source, root: u64) -> Vec<BoltError> {
     let pages = usize::try_from(source.pages()).unwrap_or(usize::MAX);
-    let mut seen = vec![0_u8; pages / 8 + 1];
+    let mut visited = vec![0_u8; pages / 8 + 1];
     let mut is_new = |id: u64| {
-        let place = usize::try_from(id / 8).ok().and_then(|place| seen.get_mut(place));
+        let index = usize::try_from(id / 8).ok().and_then(|index| visited.get_mut(index));
         let bit = 1 << (id % 8);
-        // What is not there is found out when it is read.
-        place.is_none_or(|byte| std::mem::replace(byte, *byte | bit) & bit == 0)
+        // A page ID beyond the file is reported when the page is read.
+        index.is_none_or(|byte| std::mem::replace(byte, *byte | bit) & bit == 0)
     };
-    let mut faults = Vec::new();
-    let mut due = vec![Due::root(root, true)];
-    while let Some(next) = due.pop() {
+    let mut check_pages = Vec::new();
+    let mut unchecked = vec![Unchecked::root(root, true)];
+    while let Some(next) = unchecked.pop() {
         let id = next.id;
         let page =
-            if is_new(id) { source.page(id) } else { Err(source.damaged(id, PageFault::Twice)) };
+            if is_new(id) { source.page(id) } else { Err(source.damaged(id, PageError::Twice)) };
         let page = match page {
             Ok(page) => page,
-            Err(fault) => {
-                faults.push(fault);
+            Err(error) => {
+                check_pages.push(error);
                 continue;
             }
         };
-        faults.extend(next.look(&page).map(|fault| source.damaged(id, fault)));
-        due.extend(next.below(&page));
+        check_pages.extend(next.check(&page).map(|error| source.damaged(id, error)));
+        unchecked.extend(next.below(&page));
         if next.names_buckets && page.is_leaf {
-            for place in 0..page.elements {
-                match bucket(&page, place) {
-                    Ok(Some(root)) => due.push(Due::root(root, false)),
+            for index in 0..page.elements {
+                match bucket(&page, index) {
+                    Ok(Some(root)) => unchecked.push(Unchecked::root(root, false)),
                     Ok(None) => {}
-                    Err(fault) => faults.push(source.damaged(id, fault)),
+                    Err(error) => check_pages.push(source.damaged(id, error)),
                 }
             }
         }
     }
-    faults
+    check_pages
 }
 
-/// The first page of the bucket that an element names, if it is one with pages of its own.
-fn bucket(page: &Page, place: usize) -> Result<Option<u64>, PageFault> {
-    let Some((flags, _, value)) = page.leaf(place) else { return Ok(None) };
+/// The root page of the bucket that a leaf element names; `None` for an inline bucket or a plain
+/// value.
+fn bucket(page: &Page, index: usize) -> Result<Option<u64>, PageError> {
+    let Some((flags, _, value)) = page.leaf(index) else { return Ok(None) };
     if flags & NESTED_BUCKET == 0 {
         return Ok(None);
     }
-    match Bucket::decode(&value).ok_or(PageFault::Bucket)? {
+    match Bucket::decode(&value).ok_or(PageError::Bucket)? {
         Bucket { root: 0, .. } => {
             let inline = decode_inline(value.slice(Bucket::BYTES..))?;
-            if inline.is_ordered(&[]) { Ok(None) } else { Err(PageFault::Disorder) }
+            if inline.is_ordered(&[]) { Ok(None) } else { Err(PageError::Disorder) }
         }
         bucket => Ok(Some(bucket.root)),
     }

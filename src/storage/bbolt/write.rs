@@ -1,8 +1,8 @@
-//! Writes a file from its first byte to its last, from pairs that come in the order of their keys.
+//! Writes a bbolt file sequentially from key-value pairs that arrive in key order.
 //!
-//! The first pages name the last one, which holds the names of the buckets, and the end of the file. So the number of
-//! pages must be known in advance: the same pairs, written to nowhere, tell it. Of each bucket no more is held than one
-//! page for each level of its tree. Pages are full; the file has no free ones.
+//! The meta pages at the start name the root page, which is written last, and the file's length. So
+//! the page count must be known in advance: from a dry run with the same pairs, or as a bound from
+//! [`max_pages`], in which case the pages left over are free. Memory use is one node per tree level.
 
 use bytes::Bytes;
 
@@ -11,35 +11,51 @@ use super::page::{
     NESTED_BUCKET, NO_FREE_LIST, PAGE_BYTES,
 };
 
-/// Pages with [`Meta`].
+/// Number of meta pages at the start of the file.
 const METAS: u64 = 2;
 const ZEROS: [u8; PAGE_BYTES] = [0; PAGE_BYTES];
+/// A leaf grows by overflow pages until at most one part in this many is unused. In leaves of one
+/// page, values of 2 KiB would leave half of the file empty.
+const UNUSED_SHARE: usize = 32;
 
-/// A key with its value.
 pub type Pair = (Bytes, Bytes);
 
-/// A file that is being written. `O` takes its bytes.
+/// An upper bound on the pages of a bucket with at most `pairs` pairs, whose keys and values have at
+/// most `bytes` in all. No key may be longer than `key_bytes`, which must be under 2,000.
+pub fn max_pages(pairs: u64, bytes: u64, key_bytes: usize) -> u64 {
+    let per_leaf_page = (PAGE_BYTES - PAGE_BYTES / UNUSED_SHARE - HEADER_BYTES) as u64;
+    let per_branch = ((PAGE_BYTES - HEADER_BYTES) / (ELEMENT_BYTES + key_bytes)).max(2) as u64;
+    // The last leaf may end in a page that is nearly empty.
+    let mut level = (bytes + pairs * ELEMENT_BYTES as u64).div_ceil(per_leaf_page) + 1;
+    let mut pages = level;
+    while level > 1 {
+        level = level.div_ceil(per_branch);
+        pages += level;
+    }
+    pages
+}
+
+/// A bbolt file being written; the callback `O` receives its bytes.
 pub struct Writer<O> {
     out: Pages<O>,
-    /// A leaf with their names.
+    /// The elements of the root bucket, one for each bucket written so far.
     buckets: Vec<Element>,
+    /// The ID that the meta pages give to the root page.
+    root: u64,
 }
 
 impl<O, E> Writer<O>
 where
     O: FnMut(&[u8]) -> Result<(), E>,
 {
-    /// Begins a file of so many pages; of any number to find out how many there are.
-    ///
-    /// # Errors
-    /// Those of `out`.
+    /// Starts a file of `pages` pages. For a dry run that counts the pages, pass zero.
     pub fn begin(pages: u64, out: O) -> Result<Self, E> {
         let mut out = Pages { out, next: 0 };
+        let root = pages.saturating_sub(1);
         for transaction in 0..METAS {
-            let root = Bucket { root: pages.saturating_sub(1), sequence: 0 };
             let meta = Meta {
                 page_bytes: PAGE_BYTES as u32,
-                root,
+                root: Bucket { root, sequence: 0 },
                 free_list: NO_FREE_LIST,
                 high_water: pages,
                 transaction,
@@ -49,13 +65,10 @@ where
             (out.out)(&meta.encode())?;
             out.end(HEADER_BYTES + Meta::BYTES)?;
         }
-        Ok(Self { out, buckets: Vec::new() })
+        Ok(Self { out, buckets: Vec::new(), root })
     }
 
-    /// Writes a bucket. Names may come in any order, keys must ascend.
-    ///
-    /// # Errors
-    /// Those of `out` and of `pairs`.
+    /// Writes a bucket. Buckets may come in any order; keys must ascend.
     pub fn bucket<F>(
         &mut self,
         name: &'static str,
@@ -69,19 +82,22 @@ where
             let (key, value) = pair?;
             tree.add(0, Element { key, content: Content::Value(value) }, &mut self.out)?;
         }
-        let place = tree.finish(&mut self.out)?.map_or_else(empty, |root| {
+        let index = tree.finish(&mut self.out)?.map_or_else(empty, |root| {
             Bytes::copy_from_slice(&Bucket { root, sequence: 0 }.encode())
         });
         let key = Bytes::from_static(name.as_bytes());
-        self.buckets.push(Element { key, content: Content::Bucket(place) });
+        self.buckets.push(Element { key, content: Content::Bucket(index) });
         Ok(())
     }
 
-    /// Writes the names of the buckets, and returns how many pages the file has.
-    ///
-    /// # Errors
-    /// Those of `out`.
+    /// Writes the root bucket, and returns the file's page count. The file is invalid if that is
+    /// more than was announced.
     pub fn finish(mut self) -> Result<u64, E> {
+        // In a file without a freelist, bbolt takes every page that nothing refers to as free.
+        while self.out.next < self.root {
+            (self.out.out)(&ZEROS)?;
+            self.out.next += 1;
+        }
         self.buckets.sort_by(|one, other| one.key.cmp(&other.key));
         let mut root = Node::new(Kind::Leaf);
         self.buckets.into_iter().for_each(|bucket| root.push(bucket));
@@ -90,13 +106,12 @@ where
     }
 }
 
-/// A bucket without pairs, which has no page but its own value.
+/// The value that stands for an empty bucket: a header followed by an empty inline page.
 fn empty() -> Bytes {
     let page = Header { id: 0, kind: Kind::Leaf, elements: 0, overflow: 0 };
     [Bucket::default().encode(), page.encode()].concat().into()
 }
 
-/// What a key leads to.
 enum Content {
     Value(Bytes),
     Bucket(Bytes),
@@ -109,7 +124,7 @@ struct Element {
 }
 
 impl Element {
-    /// Bytes behind the elements of its page.
+    /// Size of the element's key and value, which are stored after the page's element table.
     fn bytes(&self) -> usize {
         self.key.len()
             + match &self.content {
@@ -131,12 +146,12 @@ impl Element {
     }
 }
 
-/// Keys and values are far shorter: the store takes none of 4 GiB.
+/// Converts a length to bbolt's 32 bits. The store accepts no key or value near 4 GiB.
 fn word(length: usize) -> u32 {
     u32::try_from(length).unwrap_or(u32::MAX)
 }
 
-/// A page being filled.
+/// A bbolt leaf or branch page that is still being filled in memory.
 struct Node {
     kind: Kind,
     elements: Vec<Element>,
@@ -148,11 +163,15 @@ impl Node {
         Self { kind, elements: Vec::new(), bytes: HEADER_BYTES }
     }
 
-    /// Whether another element belongs into it. A value that is longer than a page has one that is longer, too. A
-    /// branch of a single page would lead nowhere.
+    /// Whether `element` goes into this node. Overflow pages are added for the second element of a
+    /// branch, and to a leaf that would otherwise leave too much unused.
     fn has_room(&self, element: &Element) -> bool {
-        let least = if self.kind == Kind::Branch { 2 } else { 1 };
-        self.elements.len() < least || self.bytes + ELEMENT_BYTES + element.bytes() <= PAGE_BYTES
+        let with_it = self.bytes + ELEMENT_BYTES + element.bytes();
+        if self.kind == Kind::Branch {
+            return self.elements.len() < 2 || with_it <= PAGE_BYTES;
+        }
+        let allocated = self.bytes.next_multiple_of(PAGE_BYTES);
+        with_it <= allocated || allocated - self.bytes > allocated / UNUSED_SHARE
     }
 
     fn push(&mut self, element: Element) {
@@ -161,14 +180,14 @@ impl Node {
     }
 }
 
-/// The pages of a bucket that are not full: a leaf, and a branch for each level above it.
+/// The unfinished pages of a bucket: one leaf, and one branch for each level above it.
 #[derive(Default)]
 struct Tree {
     levels: Vec<Node>,
 }
 
 impl Tree {
-    /// Adds an element to a level. A page that is full is written, and becomes an element of the level above.
+    /// Adds an element to a B+tree level. A full page is written out and added to the level above.
     fn add<O, E>(&mut self, level: usize, element: Element, out: &mut Pages<O>) -> Result<(), E>
     where
         O: FnMut(&[u8]) -> Result<(), E>,
@@ -190,7 +209,8 @@ impl Tree {
         Ok(())
     }
 
-    /// Writes what is left, from the leaf up; returns the root, if there are any pairs.
+    /// Writes the unfinished pages, leaf first. Returns the root page, or `None` for an empty
+    /// bucket.
     fn finish<O, E>(mut self, out: &mut Pages<O>) -> Result<Option<u64>, E>
     where
         O: FnMut(&[u8]) -> Result<(), E>,
@@ -210,7 +230,7 @@ impl Tree {
     }
 }
 
-/// Gives pages their numbers and writes them.
+/// Assigns page IDs and writes pages.
 struct Pages<O> {
     out: O,
     next: u64,
@@ -220,13 +240,14 @@ impl<O, E> Pages<O>
 where
     O: FnMut(&[u8]) -> Result<(), E>,
 {
-    /// Writes a page; returns it as the level above names it.
+    /// Writes a bbolt page, and returns the branch element that points to it.
     fn write(&mut self, node: &Node) -> Result<Element, E> {
         let (id, count) = (self.next, node.elements.len());
         let header = Header {
             id,
             kind: node.kind,
-            // Each takes more than 16 bytes of a page; of those in a longer page there is only one.
+            // The element count fits in a `u16`: each takes over 16 bytes, and a leaf of
+            // `UNUSED_SHARE` pages gets no further ones.
             elements: u16::try_from(count).unwrap_or(u16::MAX),
             overflow: word(node.bytes.div_ceil(PAGE_BYTES).saturating_sub(1)),
         };
@@ -243,12 +264,12 @@ where
             }
         }
         self.end(node.bytes)?;
-        // A copy of its own: the key may be a slice of something larger.
+        // Copy the key, because it may be a slice of a much larger buffer.
         let first = node.elements.first().map(|first| Bytes::copy_from_slice(&first.key));
         Ok(Element { key: first.unwrap_or_default(), content: Content::Page(id) })
     }
 
-    /// Fills the last page of something that was written.
+    /// Pads `bytes` of written content with zeros to the next page boundary.
     fn end(&mut self, bytes: usize) -> Result<(), E> {
         let pages = bytes.div_ceil(PAGE_BYTES);
         self.next += pages as u64;

@@ -1,4 +1,4 @@
-//! Removes what an interrupted first start left behind, and nothing that a member has worked with.
+//! Removes the remains of an interrupted first start, but never data that a member has used.
 
 use std::fs;
 use std::path::Path;
@@ -9,7 +9,7 @@ use super::{StorageError, claim_wal, clear_log, holds_files, is_ignored, list};
 use crate::storage::format::{self, Phase};
 use crate::storage::wal;
 
-/// Clears a locked directory in which [`headers::find`] has found no member.
+/// Deletes state and WAL from a locked data directory in which [`headers::find`] found no member.
 pub(super) fn clear(layout: &Layout) -> Result<(), StorageError> {
     check_is_unused(layout)?;
     clear_folder(&layout.states(), &layout.wal)?;
@@ -18,7 +18,8 @@ pub(super) fn clear(layout: &Layout) -> Result<(), StorageError> {
     clear_log(&layout.wal)
 }
 
-/// Removes all of a first start that will not be repeated. The data directory must be locked.
+/// Removes every trace of a first start that will not be retried. The data directory must be
+/// locked.
 pub(in crate::storage) fn discard(root: &Path, wal_dir: Option<&Path>) -> Result<(), StorageError> {
     let layout = Layout::new(root, wal_dir);
     let files = [layout.header(), layout.outer_header()];
@@ -26,21 +27,22 @@ pub(in crate::storage) fn discard(root: &Path, wal_dir: Option<&Path>) -> Result
     if !files.iter().any(|path| is_starting(path)) || headers::find(&layout)?.is_some() {
         return Ok(());
     }
-    // Another member may have its log there by now.
+    // Lock the WAL directory before clearing it: another member may be using it by now.
     let _lock = claim_wal(root, wal_dir)?;
     clear(&layout)?;
     for path in files.iter().filter(|path| path.exists()) {
         fs::remove_file(path).map_err(StorageError::io("remove", path))?;
     }
     for folder in [layout.states(), layout.indexes(), layout.default_wal(), layout.member] {
-        // It may be a link to another disk, and stays then.
+        // If the directory is a symlink to another disk, removing it fails and it stays.
         let _ = fs::remove_dir(folder);
     }
     Ok(())
 }
 
-/// A header that says `starting` proves nothing: a member may have been moved or copied next to it. But a first start
-/// makes the log before the state, and writes nothing to the log before it is complete.
+/// Refuses to clear a data directory that holds a real member. A format file that says `starting`
+/// proves nothing: a member may have been moved in beside it. But an unfinished first start creates
+/// the WAL before the state database, and appends nothing to the WAL.
 fn check_is_unused(layout: &Layout) -> Result<(), StorageError> {
     let mut has_state = false;
     for folder in list(&layout.states())? {
@@ -61,7 +63,8 @@ fn check_is_unused(layout: &Layout) -> Result<(), StorageError> {
     Ok(())
 }
 
-/// Empties a folder, but for the way to the log, whose folder is locked and may be a mount point.
+/// Empties a directory, except for the path to the WAL directory, which is locked and may be a
+/// mount point.
 fn clear_folder(folder: &Path, wal: &Path) -> Result<(), StorageError> {
     for path in list(folder)? {
         if is_ignored(&path) || is_within(wal, &path) {

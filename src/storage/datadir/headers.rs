@@ -1,7 +1,8 @@
-//! Which of the two headers says who the member is.
+//! Chooses between the two format headers of a data directory.
 //!
-//! `member/format` travels with the member, and wins. `format` beside `member/` is a copy for earlier releases,
-//! which know no other. They write no store ID, which tells their headers from copies.
+//! `member/format` moves with the member and takes precedence. The outer `format` is a copy for
+//! earlier releases, which read only that one. Headers written by those releases have no store ID,
+//! which distinguishes them from copies.
 
 use std::path::Path;
 
@@ -12,10 +13,8 @@ use super::{StorageError, holds_files, log_owner};
 use crate::storage::format::{self, Header, Phase};
 use crate::storage::go_etcd_data;
 
-/// The header of the member in a directory; `None` if no first start was completed there. Changes nothing.
-///
-/// # Errors
-/// The directory holds a member without a header, or one of the Go etcd; or a header cannot be read.
+/// Reads the member's header without changing anything; `None` if no first start was completed.
+/// Fails on a member without a header, and on a Go etcd's data.
 pub(in crate::storage) fn find(layout: &Layout) -> Result<Option<Header>, StorageError> {
     let inner = format::read(&layout.header())?;
     let outer = match format::read(&layout.outer_header()) {
@@ -33,7 +32,7 @@ pub(in crate::storage) fn find(layout: &Layout) -> Result<Option<Header>, Storag
             Ok(Some(earlier))
         }
         _ => {
-            // A first start that failed long ago may have a neighbour by now.
+            // A Go etcd may have used the directory since our first start failed.
             go_etcd_data::refuse(&layout.root, &layout.wal)?;
             if !has_begun && holds_files(&layout.member)? {
                 return Err(headless(layout));
@@ -43,10 +42,12 @@ pub(in crate::storage) fn find(layout: &Layout) -> Result<Option<Header>, Storag
     }
 }
 
-/// Until a member has served, its identity may be wrong: an earlier release may have begun it again as another
-/// member, or it was taken from the stale header of a directory into which `member/` was moved.
+/// Prefers an earlier release's top-level `format` until `member/format` is confirmed. That release
+/// may have restarted the member under another identity, or the identity in `member/format` may
+/// come from a stale top-level file after `member/` was moved.
 fn choose(inner: Header, earlier: Option<Header>) -> Header {
-    // Without a store ID it is a header of an earlier release, which an operator has put there.
+    // A `member/format` file without the store's random ID was written by an earlier release and
+    // copied into `member/` by an operator.
     let confirmed = inner.confirmed || inner.store.is_none();
     match earlier {
         Some(earlier) if !confirmed => Header { phase: earlier.phase, ..inner },
@@ -58,8 +59,8 @@ pub(super) fn headless(layout: &Layout) -> StorageError {
     StorageError::Headless { dir: layout.member.clone(), header: layout.header() }
 }
 
-/// Writes the header, the log's owner and the outer copy, where they differ. Each step is atomic, and [`find`] has the
-/// same result after each.
+/// Writes `member/format`, the WAL's `STORE` file and the top-level `format`, each only if it
+/// differs. Each step is atomic, and [`find`] returns the same result after any of them.
 pub(super) fn write(layout: &Layout, header: &Header) -> Result<(), StorageError> {
     if !holds(&layout.header(), header) {
         format::write(&layout.header(), header)?;

@@ -6,7 +6,7 @@ use std::path::{Component, Path, PathBuf, absolute};
 use super::{FORMAT, LOCK, MEMBER, StorageError};
 use crate::storage::generations::CURRENT;
 
-/// Where the parts of a member are, or would be.
+/// The paths of a member's files, which need not exist.
 #[derive(Clone, Debug)]
 pub(in crate::storage) struct Layout {
     pub(in crate::storage) root: PathBuf,
@@ -19,7 +19,7 @@ impl Layout {
         Self::with_member(root, root.join(MEMBER), wal_dir)
     }
 
-    /// For a copy of `member/`, which may have any name.
+    /// The paths of a data directory whose `member/` is at `member`, such as a renamed copy.
     pub(super) fn with_member(root: &Path, member: PathBuf, wal_dir: Option<&Path>) -> Self {
         let wal = wal_dir.map_or_else(|| member.join("wal"), Path::to_path_buf);
         Self { root: root.to_path_buf(), member, wal }
@@ -29,7 +29,7 @@ impl Layout {
         self.member.join(FORMAT)
     }
 
-    /// The only header that earlier releases know.
+    /// Path of the top-level `format` file, the only format header that earlier releases read.
     pub(in crate::storage) fn outer_header(&self) -> PathBuf {
         self.root.join(FORMAT)
     }
@@ -42,12 +42,12 @@ impl Layout {
         self.member.join("index")
     }
 
-    /// Where the log is without `--wal-dir`.
+    /// The WAL directory used when `--wal-dir` is not given.
     pub(super) fn default_wal(&self) -> PathBuf {
         self.member.join("wal")
     }
 
-    /// Refuses a `--wal-dir` that takes a name which the member needs for something else.
+    /// Refuses a `--wal-dir` at or below the lock, `format` or `CURRENT` file or a state database.
     pub(in crate::storage) fn check_wal_dir(&self) -> Result<(), StorageError> {
         let (wal, states) = (resolve(&self.wal), self.states());
         let in_states = wal.strip_prefix(resolve(&states)).ok().and_then(|path| path.iter().next());
@@ -68,12 +68,12 @@ pub(crate) fn is_within(path: &Path, folder: &Path) -> bool {
     resolve(path).starts_with(resolve(folder))
 }
 
-/// Whether two paths name the same place.
+/// Whether two paths resolve to the same location.
 pub(crate) fn is_same(one: &Path, other: &Path) -> bool {
     resolve(one) == resolve(other)
 }
 
-/// The absolute path without `..`, and without links as far as it exists.
+/// Makes a path absolute, removes `..`, and resolves symlinks in the part that exists.
 pub(in crate::storage) fn resolve(path: &Path) -> PathBuf {
     let mut resolved = PathBuf::new();
     for part in absolute(path).unwrap_or_else(|_| path.to_path_buf()).components() {

@@ -1,4 +1,5 @@
-//! Ties a log to its store. Member and cluster ID cannot: a restore with the same flags repeats them.
+//! Ties a WAL to its store by a random store ID. Member and cluster ID do not suffice, because a
+//! restore with the same flags repeats them.
 
 use std::fs;
 use std::io;
@@ -10,12 +11,12 @@ use crate::storage::format::{self, Header, Phase};
 use crate::storage::generations::{current_text, read_current};
 use crate::storage::wal::segments;
 
-/// The file beside the segments that holds the store ID.
+/// The file beside the WAL segments that holds the random ID of the store they belong to.
 pub(super) const STORE: &str = "STORE";
 pub(super) const STORE_UNFINISHED: &str = "STORE.tmp";
 
-/// Refuses a log that is not that of `store`, and returns the store ID if header or log have one. Earlier releases
-/// wrote it into neither.
+/// Refuses a WAL that belongs to another store. Returns the store's random ID from the format
+/// header or the WAL; earlier releases wrote it to neither.
 pub(super) fn check(layout: &Layout, store: Option<u64>) -> Result<Option<u64>, StorageError> {
     let default_wal = layout.default_wal();
     let has_second = !is_same(&layout.wal, &default_wal) && !segments(&default_wal)?.is_empty();
@@ -26,7 +27,8 @@ pub(super) fn check(layout: &Layout, store: Option<u64>) -> Result<Option<u64>, 
         return Ok(store);
     }
     let owner = read(&layout.wal)?;
-    // A restore without --wal-dir leaves a second log, and so does an operator who copies the log to move it.
+    // A second WAL is left by a restore without `--wal-dir`, or by an operator who copied the WAL
+    // to move it.
     let second_owner = if has_second { read(&default_wal)? } else { None };
     let is_foreign = match (owner, store) {
         (Some(owner), Some(store)) => owner != store,
@@ -40,10 +42,10 @@ pub(super) fn check(layout: &Layout, store: Option<u64>) -> Result<Option<u64>, 
     Ok(store.or(owner))
 }
 
-/// Names the owner of a log that [`check`] has accepted, or that is about to begin.
+/// Writes the `STORE` file of a WAL that [`check`] has accepted, or that is about to be created.
 pub(super) fn write(layout: &Layout, header: &Header) -> Result<(), StorageError> {
     let Some(store) = header.store else { return Ok(()) };
-    // A wrong --wal-dir leads to a folder without segments, which is not claimed.
+    // Write no `STORE` file to a directory without WAL segments: `--wal-dir` may be wrong.
     let has_log = header.phase == Phase::Starting || !segments(&layout.wal)?.is_empty();
     if !has_log || read(&layout.wal).is_ok_and(|owner| owner == Some(store)) {
         return Ok(());

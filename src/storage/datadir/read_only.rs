@@ -1,5 +1,5 @@
-//! Finds the files of a member for a tool that copies them. Nothing is created or changed, so the directory may be
-//! read-only or another user's.
+//! Locates a member's files for tools that only read them. Nothing is created or changed, so the
+//! directory may be read-only or belong to another user.
 
 use std::fs::File;
 use std::io;
@@ -14,19 +14,15 @@ use crate::storage::wal::segments;
 /// The files of a member that may be running.
 #[derive(Clone, Debug)]
 pub struct StoreFiles {
-    /// The folder of the valid state database.
     pub state: PathBuf,
-    /// The folder of the log.
     pub wal: PathBuf,
-    /// As [`super::DataDir::identity`].
+    /// The member's identity, as [`super::DataDir::identity`] returns it.
     pub identity: Vec<u8>,
 }
 
 impl StoreFiles {
-    /// Looks at a data directory without locking it.
-    ///
-    /// # Errors
-    /// It holds no member, or the log is that of another one.
+    /// Inspects a data directory without locking it. Fails if it holds no member, or the WAL
+    /// belongs to another store.
     pub fn read(root: &Path, wal_dir: Option<&Path>) -> Result<Self, StorageError> {
         let layout = Layout::new(root, wal_dir);
         let header = headers::find(&layout)?.ok_or_else(|| no_member(&layout))?;
@@ -36,7 +32,8 @@ impl StoreFiles {
     }
 }
 
-/// A member that does not run, and cannot start while this exists. It needs no header, as its identity is not asked for.
+/// A stopped member, locked so that it cannot start while this value exists. A missing format
+/// header is tolerated, because the identity is not needed.
 #[derive(Debug)]
 pub struct StoppedMember {
     layout: Layout,
@@ -45,8 +42,8 @@ pub struct StoppedMember {
 }
 
 impl StoppedMember {
-    /// The `member/` of ours that a path means: a data directory, that folder or a copy of it, or `snap/db` in it, where
-    /// the Go etcd has its database.
+    /// Finds our `member/` directory from a path to a data directory, to `member/` or a copy of it,
+    /// or to `member/snap/db`, where the Go etcd keeps its database.
     pub fn locate(path: &Path) -> Option<PathBuf> {
         let path = absolute(path).ok()?;
         let above_db =
@@ -56,10 +53,8 @@ impl StoppedMember {
         candidates.find(|member| member.join("state").join(CURRENT).is_file())
     }
 
-    /// Opens what [`Self::locate`] finds for `path`.
-    ///
-    /// # Errors
-    /// There is no member, it runs, or it has a format that this build does not know.
+    /// Locks the member that [`Self::locate`] finds. Fails if it is running or has an unknown
+    /// format version.
     pub fn open(path: &Path, wal_dir: Option<&Path>) -> Result<Self, StorageError> {
         let member = Self::locate(path).ok_or_else(|| no_member(&Layout::new(path, None)))?;
         let root = member.parent().unwrap_or(&member).to_path_buf();
@@ -79,18 +74,12 @@ impl StoppedMember {
         Ok(Self { layout, store, _lock: lock })
     }
 
-    /// The folder of the valid state database.
-    ///
-    /// # Errors
-    /// The file that names it is damaged.
+    /// The directory of the current state database.
     pub fn state(&self) -> Result<PathBuf, StorageError> {
         valid_state(&self.layout.states())
     }
 
-    /// The folder of the log.
-    ///
-    /// # Errors
-    /// It holds none, or that of another store.
+    /// The WAL directory. Fails if it holds no WAL, or the WAL of another store.
     pub fn wal(&self) -> Result<&Path, StorageError> {
         log_owner::check(&self.layout, self.store)?;
         let Layout { member, wal, .. } = &self.layout;

@@ -1,4 +1,4 @@
-//! The data directory as an operator meets it.
+//! Tests of opening, locking and refusing data directories.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -32,7 +32,7 @@ fn a_new_directory_is_private_and_remembers_its_member() {
 }
 
 #[test]
-fn one_process_at_a_time() {
+fn the_data_directory_is_locked_against_a_second_process() {
     let parent = tempfile::tempdir().unwrap();
     let (root, log) = (parent.path().join("a"), parent.path().join("log"));
     let first = DataDir::open(&root, Some(&log)).unwrap();

@@ -1,31 +1,35 @@
-//! One opening of fjall. An [`Engine`](super::Engine) outlives it when the disk runs full.
+//! An open fjall database. The [`Engine`](super::Engine) replaces it after the disk was full.
 
 use std::path::Path;
 
-use fjall::{AbstractTree, Keyspace};
+use fjall::{AbstractTree, CompressionType, Keyspace};
 
 use super::{Options, StorageError};
-use crate::storage::journal::Cut;
+use crate::storage::fjall_workarounds::journal::Cut;
 use crate::storage::keyspace::Space;
 use crate::telemetry::engine_errors::EngineErrors;
 
-/// The open database. Whoever reads or writes holds it, so that it is closed only when nobody does.
+/// The open fjall database. Every reader and writer holds an `Arc` of it, so it closes only when
+/// unused.
 pub(in crate::storage) struct Database {
     pub(in crate::storage) db: fjall::Database,
     pub(super) spaces: [Keyspace; 6],
-    /// What fjall had logged before it was opened.
+    /// fjall's error counters at the time this database was opened.
     pub(super) errors_before: EngineErrors,
 }
 
 impl Database {
-    /// Opens the database in `dir`, whose journals are checked and repaired.
+    /// Opens the database in `dir`. Its journals must have been checked and repaired.
     pub(super) fn open(dir: &Path, options: &Options) -> Result<Self, StorageError> {
         let errors_before = EngineErrors::now();
         let db = fjall::Database::builder(dir)
             .cache_size(options.cache_bytes)
             .worker_threads(options.worker_threads.max(1))
-            // What journals wait for is sealed here: fjall would do it at any time.
+            // Disables fjall's own memtable rotation for old journals; `writing.rs` does it at safe
+            // points.
             .max_journaling_size(u64::MAX)
+            // A journal lives for seconds. Compressed, it could hold gigabytes for a start to read.
+            .journal_compression(CompressionType::None)
             .open()
             .map_err(StorageError::engine("open", dir))?;
         let open = |space: Space| {
@@ -49,18 +53,19 @@ impl Database {
         }
     }
 
-    /// The number of the newest batch in a table.
+    /// The highest sequence number in any table.
     pub(super) fn newest_in_tables(&self) -> Option<u64> {
         self.spaces.iter().filter_map(|space| space.tree.get_highest_persisted_seqno()).max()
     }
 
-    /// The number of the newest batch in a table or a memtable.
+    /// The highest sequence number in any table or memtable.
     pub(super) fn newest(&self) -> Option<u64> {
         self.spaces.iter().filter_map(|space| space.tree.get_highest_seqno()).max()
     }
 }
 
-/// Refuses a cut that takes away batch `newest` or an older one: those are known to have been written whole.
+/// Refuses a journal truncation that removes the batch with sequence number `newest` or an older
+/// one, which are known to have been written completely.
 pub(super) fn check_cut(cut: &Cut, newest: Option<u64>) -> Result<(), StorageError> {
     match (cut.seqno, newest) {
         (Some(cut_from), Some(newest)) if newest >= cut_from => Err(StorageError::Damaged {

@@ -1,37 +1,38 @@
-//! Going on after a write of fjall found the disk full.
+//! Recovery after a fjall write has hit a full disk.
 //!
-//! fjall takes no write after a failed one, but it still reads, and its journal has every batch that it committed. So
-//! reads go on until there is space. Then the database is closed and opened again, which replays the journal and removes
-//! unfinished tables, and the failed write is repeated. Readers wait while it is closed.
+//! After a failed write fjall refuses further writes but still serves reads, and its journal has
+//! every committed batch. So reads continue until there is space. Then the database is reopened,
+//! which replays the journal and removes partial tables, and the write is retried. Readers block
+//! while it is closed.
 
 use std::sync::Arc;
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use parking_lot::RwLockWriteGuard;
 
 use super::database::{Database, check_cut};
 use super::{Engine, Inner, StorageError};
-use crate::storage::disk_space::Room;
+use crate::storage::disk_space::FreeSpace;
+use crate::storage::fjall_workarounds::{journal, write_stall};
 use crate::storage::keyspace::Space;
-use crate::storage::{journal, write_stall};
 use crate::telemetry::engine_errors::EngineErrors;
-use crate::types::clock::Clock;
 
-/// Between attempts, so that readers get their turn.
+/// Pause between attempts to reopen fjall after a full disk, during which readers proceed.
 const PAUSE: Duration = Duration::from_millis(100);
-/// Pauses after which a write that failed again is repeated although space is still low.
+/// Number of pauses after which a repeatedly failing write is retried even though disk space is
+/// still low.
 const PAUSES_WHILE_LOW: u32 = 100;
-/// A write that fails so soon after reopening shows that space has not returned.
+/// A write that fails this soon after reopening fjall shows that the disk is still full.
 const SAME_SHORTAGE: Duration = Duration::from_secs(5);
-/// New readers are held back for so many milliseconds, so that those under way can finish.
+/// How long new readers are blocked so that running ones can finish before the database is closed.
 const DRAIN_MILLIS: u32 = 20;
 
 type Slot<'a> = RwLockWriteGuard<'a, Option<Arc<Database>>>;
 
 impl Engine {
-    /// Runs `work`, and again on a reopened database for as long as it fails for lack of space. The caller makes sure
-    /// that no commit is under way.
+    /// Runs `work`, reopening the database and retrying for as long as it fails on a full disk. The
+    /// caller must exclude concurrent commits.
     pub(super) fn retry_while_full(
         &self,
         work: impl Fn(&Database) -> Result<(), StorageError>,
@@ -39,17 +40,19 @@ impl Engine {
         let mut is_retry = false;
         loop {
             let database = self.database()?;
-            // Otherwise writes would be accepted just before the same flush fails again.
+            // Flush the recovered memtables before a retry; otherwise writes would be accepted just
+            // before the same flush fails again.
             let flushed = if is_retry { flush_recovered(&database) } else { Ok(()) };
             match flushed.and_then(|()| work(&database)) {
                 Err(error) if self.can_reopen(&database, &error) => {
                     drop(database);
-                    // A flush may begin, and fail again, only after the repeated write has succeeded.
+                    // A background flush can start, and fail again, just after the retried write
+                    // has succeeded.
                     let reopened_at = *self.inner.reopened_at.lock();
                     let fails_again =
-                        reopened_at.is_some_and(|at| Clock.now() - at < SAME_SHORTAGE);
+                        reopened_at.is_some_and(|at| Instant::now() - at < SAME_SHORTAGE);
                     self.reopen(&error, is_retry || fails_again)?;
-                    *self.inner.reopened_at.lock() = Some(Clock.now());
+                    *self.inner.reopened_at.lock() = Some(Instant::now());
                     is_retry = true;
                 }
                 result => {
@@ -62,7 +65,7 @@ impl Engine {
         }
     }
 
-    /// The same for `work` that commits need not wait for, unless it has to be repeated.
+    /// Like [`Self::retry_while_full`], but commits are excluded only if `work` has to be retried.
     pub(super) fn retry_beside_commits(
         &self,
         work: impl Fn(&Database) -> Result<(), StorageError>,
@@ -71,14 +74,14 @@ impl Engine {
         match work(&database) {
             Err(error) if self.can_reopen(&database, &error) => {
                 drop(database);
-                self.inner.pending.alone(|| self.retry_while_full(work))
+                self.inner.pending.exclusively(|| self.retry_while_full(work))
             }
             result => result,
         }
     }
 
-    /// Whether lack of space is all that went wrong. A tool reports that instead of waiting, and a snapshot that is
-    /// being received is sent again.
+    /// Whether a full disk is the only error so far, and this database should wait for space. Tools
+    /// report the error instead, and a snapshot being received is sent again.
     pub(super) fn can_reopen(&self, database: &Database, error: &StorageError) -> bool {
         let (before, now) = (database.errors_before, EngineErrors::now());
         let is_poisoned =
@@ -89,15 +92,15 @@ impl Engine {
             && !self.is_expendable()
     }
 
-    /// Waits for space, then closes the database and opens it again. The caller does not hold it, and makes sure that
-    /// no commit is under way.
+    /// Waits for space, then closes and reopens fjall. The caller must hold no [`Database`], and
+    /// must exclude concurrent commits.
     pub(super) fn reopen(&self, cause: &StorageError, is_retry: bool) -> Result<(), StorageError> {
         let Inner { options, dir, .. } = &*self.inner;
         if is_retry {
             options.space.set_state_stalled(true);
             for _ in 0..PAUSES_WHILE_LOW {
                 thread::park_timeout(PAUSE);
-                if options.space.poll_disks() == Room::Ample {
+                if options.space.poll_disks() == FreeSpace::Ample {
                     break;
                 }
             }
@@ -108,26 +111,28 @@ impl Engine {
         let closing = slot.take().ok_or_else(|| self.closed())?;
         let (newest, before) = (closing.newest(), closing.errors_before);
         drop(closing);
-        // Closing syncs the journal.
+        // Closing syncs the journal, and a failed sync is fatal.
         if EngineErrors::now().other != before.other {
             return Err(self.closed());
         }
         if let Some(cut) = journal::failed_batch(dir)? {
             check_cut(&cut, newest)?;
-            cut.carry_out()?;
+            cut.truncate()?;
         }
         *slot = Some(Arc::new(Database::open(dir, options)?));
         tracing::warn!(dir = %dir.display(), "reopened the state database after the disk was full");
         Ok(())
     }
 
-    /// Waits until there is space and nobody else holds the database; nobody can while the guard lives.
+    /// Waits until there is disk space and no other thread holds the database, and returns the
+    /// write guard that keeps other threads out.
     fn lock_with_space(&self) -> Slot<'_> {
         let space = &self.inner.options.space;
         loop {
-            if space.poll_disks() > Room::Full && space.grants() {
+            if space.poll_disks() > FreeSpace::Full && space.grants() {
                 let slot = self.inner.database.write();
-                // Bounded, because a holder may need it a second time before it lets go.
+                // Wait only briefly for the database's other users: one may need this lock again
+                // before it releases the database.
                 for _ in 0..DRAIN_MILLIS {
                     if slot.as_ref().is_none_or(|database| Arc::strong_count(database) == 1) {
                         return slot;

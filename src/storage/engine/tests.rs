@@ -1,20 +1,21 @@
-//! What the layers above rely on in the state database.
+//! Tests of the state database's guarantees.
 
 use std::ops::Bound;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use fastrand::Rng;
 use fjall::AbstractTree;
 
-use super::{Engine, MOST_LEFT, Options, Space, StorageError, View};
-use crate::storage::journal;
-use crate::types::clock::Clock;
+use super::{Engine, MAX_STAGED_BYTES, Options, Space, StorageError, View};
+use crate::storage::fjall_workarounds::journal;
+use crate::storage::fjall_workarounds::pending_writes::MAX_GATHERED_BYTES;
 
 impl Engine {
-    /// Has it look from now on as if a merge went on.
+    /// Pretends from now on that a merge of the database's tables is running.
     pub(crate) fn seem_to_merge(&self) {
         self.inner.merges.store(true, Ordering::Release);
     }
@@ -74,7 +75,8 @@ fn what_was_flushed_is_not_replayed() {
     assert_eq!(keys(&engine, Bound::Unbounded, Bound::Unbounded), ["a", "b"]);
 }
 
-/// Of a keyspace whose newest change is a deletion nothing is left once its tables are merged.
+/// A keyspace whose last change is a deletion has no table after a compaction, which must not keep
+/// fjall from removing old journals.
 #[test]
 fn journals_go_though_a_keyspace_is_empty_and_idle() {
     let dir = tempfile::tempdir().unwrap();
@@ -87,8 +89,8 @@ fn journals_go_though_a_keyspace_is_empty_and_idle() {
         }
         batch.commit().unwrap();
     }
-    let mut dice = Dice(1);
-    let noise: Vec<u8> = (0..1 << 20).map(|_| dice.below(256).to_le_bytes()[0]).collect();
+    let mut rng = Rng::with_seed(1);
+    let noise: Vec<u8> = (0..1 << 20).map(|_| rng.u8(..)).collect();
     let fill = |megabytes: u64| {
         for number in 0..megabytes {
             let mut batch = engine.batch();
@@ -106,7 +108,7 @@ fn journals_go_though_a_keyspace_is_empty_and_idle() {
 }
 
 #[test]
-fn buffers_that_were_written_out_are_freed() {
+fn flushed_memtables_are_freed() {
     let dir = tempfile::tempdir().unwrap();
     let engine = open(dir.path());
     fill(&engine, &["a", "b"]);
@@ -116,9 +118,13 @@ fn buffers_that_were_written_out_are_freed() {
         engine.flush().unwrap();
         fill(&engine, &["a", "b"]);
     }
-    let begun = Clock.now();
+    let begun = Instant::now();
     while buffer.strong_count() > 0 {
-        assert!(Clock.now() - begun < Duration::from_secs(60), "{} owners", buffer.strong_count());
+        assert!(
+            Instant::now() - begun < Duration::from_secs(60),
+            "{} owners",
+            buffer.strong_count()
+        );
         std::thread::park_timeout(Duration::from_millis(1));
     }
 }
@@ -139,7 +145,7 @@ fn scans_respect_their_bounds() {
 }
 
 #[test]
-fn a_view_keeps_its_moment() {
+fn a_view_does_not_see_later_writes() {
     let dir = tempfile::tempdir().unwrap();
     let engine = open(dir.path());
     fill(&engine, &["a", "b"]);
@@ -187,7 +193,7 @@ fn a_bulk_load_is_there_at_once_and_after_reopening() {
     assert_eq!(engine.get(Space::Leases, &3_u32.to_be_bytes()).unwrap(), None);
 }
 
-/// fjall recovers buffers from its journal at open; the engine is to be writable at once.
+/// fjall recovers memtables from its journal when it opens; the engine must accept writes at once.
 #[test]
 fn a_killed_database_is_whole_and_writable() {
     let (dir, copy) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
@@ -201,7 +207,7 @@ fn a_killed_database_is_whole_and_writable() {
         }
         batch.commit().unwrap();
     }
-    // A copy is what a kill leaves only while no buffer is being written out.
+    // Copying the database's files simulates a crash only while no memtable is being flushed.
     assert_eq!(
         engine.database().unwrap().space(Space::Records).tree.active_memtable().len(),
         10_000
@@ -214,7 +220,7 @@ fn a_killed_database_is_whole_and_writable() {
     fill(&engine, &["more"]);
 }
 
-fn copy_tree(from: &Path, to: &Path) {
+pub(crate) fn copy_tree(from: &Path, to: &Path) {
     std::fs::create_dir_all(to).unwrap();
     for entry in std::fs::read_dir(from).unwrap() {
         let entry = entry.unwrap();
@@ -227,28 +233,18 @@ fn copy_tree(from: &Path, to: &Path) {
     }
 }
 
-/// Numbers that are the same in every run.
-struct Dice(u64);
-
-impl Dice {
-    fn below(&mut self, end: u64) -> u64 {
-        self.0 = self.0.wrapping_mul(0x5851_f42d_4c95_7f2d).wrapping_add(0x1405_7b7e_f767_814f);
-        (self.0 >> 33) % end
-    }
-
-    fn key(&mut self) -> [u8; 1] {
-        [b'a' + u8::try_from(self.below(20)).unwrap()]
-    }
+fn random_key(rng: &mut Rng) -> [u8; 1] {
+    [rng.u8(b'a'..b'u')]
 }
 
 #[test]
-fn what_is_left_reads_as_what_is_committed() {
+fn staged_changes_read_like_committed_ones() {
     type Model = std::collections::BTreeMap<Vec<u8>, Vec<u8>>;
     let dir = tempfile::tempdir().unwrap();
     let engine = open(dir.path());
-    let (mut dice, mut model, mut views) = (Dice(7), Model::new(), Vec::new());
-    let check = |view: &View, model: &Model, dice: &mut Dice| {
-        let (from, to) = (dice.key(), dice.key());
+    let (mut rng, mut model, mut views) = (Rng::with_seed(7), Model::new(), Vec::new());
+    let check = |view: &View, model: &Model, rng: &mut Rng| {
+        let (from, to) = (random_key(rng), random_key(rng));
         let range = (Bound::Excluded(&from[..]), Bound::Included(&to[..]));
         let found = view.scan(Space::Auth, range.0, range.1).map(Result::unwrap);
         let found: Vec<_> = found.map(|(key, value)| (key.to_vec(), value.to_vec())).collect();
@@ -264,9 +260,9 @@ fn what_is_left_reads_as_what_is_committed() {
     };
     for round in 0..4000_u64 {
         let mut batch = engine.batch();
-        for _ in 0..dice.below(4) {
-            let key = dice.key();
-            if dice.below(3) == 0 {
+        for _ in 0..rng.u64(..4) {
+            let key = random_key(&mut rng);
+            if rng.u64(..3) == 0 {
                 batch.delete(Space::Auth, &key);
                 model.remove(&key[..]);
             } else {
@@ -274,37 +270,37 @@ fn what_is_left_reads_as_what_is_committed() {
                 model.insert(key.to_vec(), round.to_be_bytes().to_vec());
             }
         }
-        batch.leave().unwrap();
-        match dice.below(10) {
+        batch.stage().unwrap();
+        match rng.u64(..10) {
             0 => engine.commit_pending().unwrap(),
             1 => views.push((engine.view(), model.clone())),
             2 => drop(views.pop()),
             _ => {}
         }
-        check(&engine.view(), &model, &mut dice);
-        let key = dice.key();
+        check(&engine.view(), &model, &mut rng);
+        let key = random_key(&mut rng);
         let value = engine.get(Space::Auth, &key).unwrap().map(|value| value.to_vec());
         assert_eq!(value.as_ref(), model.get(&key[..]));
         if let Some((view, then)) = views.first() {
-            check(view, then, &mut dice);
+            check(view, then, &mut rng);
         }
     }
 }
 
 #[test]
-fn what_is_left_is_lost_as_a_whole_or_not_at_all() {
+fn staged_changes_are_lost_as_whole_batches() {
     let dir = tempfile::tempdir().unwrap();
     let engine = open(dir.path());
-    let leave = |name: &[u8]| {
+    let stage = |name: &[u8]| {
         let mut batch = engine.batch();
         batch.put(Space::Records, name, name);
         batch.put(Space::Meta, b"newest", name);
-        batch.leave().unwrap();
+        batch.stage().unwrap();
     };
-    leave(b"a");
-    leave(b"b");
+    stage(b"a");
+    stage(b"b");
     engine.commit_pending().unwrap();
-    leave(b"c");
+    stage(b"c");
     assert_eq!(engine.get(Space::Meta, b"newest").unwrap().unwrap(), "c");
     drop(engine);
     let engine = open(dir.path());
@@ -318,8 +314,8 @@ fn a_write_that_a_merge_may_hold_up_is_not_taken_for_stuck() {
     let engine = open(dir.path());
     let mut batch = engine.batch();
     batch.put(Space::Meta, b"k", b"v");
-    batch.leave().unwrap();
-    // One that failed counts as under way.
+    batch.stage().unwrap();
+    // After a failed commit, the timer of how long the commit has been running does not stop.
     assert!(engine.inner.pending.commit_pending(|_| Err("the disk is gone")).is_err());
     assert!(engine.at_work() > Duration::ZERO);
     engine.seem_to_merge();
@@ -327,14 +323,38 @@ fn a_write_that_a_merge_may_hold_up_is_not_taken_for_stuck() {
 }
 
 #[test]
-fn too_much_that_is_left_is_committed_at_once() {
+fn too_many_staged_bytes_are_committed_at_once() {
+    let of_large_records = MAX_STAGED_BYTES + MAX_GATHERED_BYTES;
+    for (bytes, limit) in [(2000, MAX_STAGED_BYTES), (1 << 20, of_large_records)] {
+        let dir = tempfile::tempdir().unwrap();
+        let (engine, value) = (open(dir.path()), Bytes::from(vec![7; bytes]));
+        let committed = || engine.database().unwrap().space(Space::Records).approximate_len();
+        let mut records: usize = 0;
+        while committed() == 0 {
+            assert!(((records * bytes) as u64) < limit);
+            let mut batch = engine.batch();
+            batch.put_bytes(Space::Records, records.to_be_bytes().to_vec().into(), value.clone());
+            batch.stage().unwrap();
+            records += 1;
+        }
+        assert!((records * bytes) as u64 > limit / 10 * 9, "committed after {records} records");
+        assert_eq!(committed(), records);
+    }
+}
+
+#[test]
+fn a_merge_removes_the_tables_it_replaces_without_further_writes() {
     let dir = tempfile::tempdir().unwrap();
     let engine = open(dir.path());
-    for number in 0..MOST_LEFT >> 20 {
-        assert_eq!(engine.database().unwrap().db.write_buffer_size(), 0);
-        let mut batch = engine.batch();
-        batch.put(Space::Records, &number.to_be_bytes(), &vec![7; 1 << 20]);
-        batch.leave().unwrap();
+    for names in [["a", "c"], ["b", "d"]] {
+        fill(&engine, &names);
+        engine.flush().unwrap();
     }
-    assert!(engine.database().unwrap().db.write_buffer_size() > MOST_LEFT);
+    engine.merge(Space::Records).unwrap();
+    let tables = engine.database().unwrap().space(Space::Records).path().join("tables");
+    let start = Instant::now();
+    while std::fs::read_dir(&tables).unwrap().count() > 1 {
+        assert!(start.elapsed() < Duration::from_secs(30), "replaced tables are left");
+        std::thread::yield_now();
+    }
 }

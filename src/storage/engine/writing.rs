@@ -1,33 +1,41 @@
-//! Commits to the database, and when its memory buffers are written into tables.
+//! Commits batches to fjall, and decides when memtables are sealed.
 //!
-//! fjall writes a sealed buffer into a table as soon as one of its threads is free. That thread syncs the journal and
-//! then takes every buffer that is sealed by then. Of a buffer that was sealed in between, the journal on disk may lack
-//! the end: after a power cut a table would hold a part of a batch of which nothing else is left. So buffers are
-//! sealed here, right after a sync, while no commit is under way, and before they are so full that fjall would do it.
+//! fjall's flush thread syncs the journal and then flushes every memtable that is sealed by then.
+//! If a memtable is sealed between those two steps, its batches may not be durable in the journal,
+//! and after a power cut a table would hold part of an otherwise lost batch. So this module seals
+//! memtables itself: right after a sync, with no commit running, and before they reach fjall's own
+//! size limit.
 
 use fjall::{AbstractTree, PersistMode};
 
 use super::{Database, Engine, StorageError};
 use crate::failpoint::{self, Point};
-use crate::storage::disk_space::Room;
+use crate::storage::disk_space::FreeSpace;
+use crate::storage::fjall_workarounds::pending_writes::{Changes, size_of};
+use crate::storage::fjall_workarounds::write_stall;
 use crate::storage::keyspace::Space;
-use crate::storage::pending_writes::{Changes, size_of};
-use crate::storage::write_stall;
 
-/// Journals that may wait for keyspaces to be written into tables; with more, idle keyspaces are written too.
-const MOST_JOURNALS: usize = 3;
-/// No keyspace has such a key.
+/// With more journals than this, idle keyspaces are flushed too, so that fjall can remove old
+/// journals.
+const MAX_JOURNALS: usize = 3;
+/// Level-0 runs at which a small keyspace is merged inline, well before they would stall commits.
+const MAX_RUNS_BESIDE_MERGE: usize = 16;
+/// A key that no keyspace uses, so that writing a tombstone for it deletes nothing.
 const NO_KEY: &[u8] = b"\0";
 
 impl Engine {
-    /// Gives fjall changes as one batch. Only one thread may do so at a time.
+    /// Commits `changes` to fjall as one batch. Must not be called concurrently.
     pub(super) fn write(&self, changes: &Changes) -> Result<(), StorageError> {
         let buffered = self.database()?.db.write_buffer_size();
         self.inner.options.space.wait(buffered);
         self.retry_while_full(|database| self.commit(database, changes))
     }
 
-    fn commit(&self, database: &Database, changes: &Changes) -> Result<(), StorageError> {
+    pub(super) fn commit(
+        &self,
+        database: &Database,
+        changes: &Changes,
+    ) -> Result<(), StorageError> {
         self.make_room(database, changes)?;
         let mut batch = database.db.batch();
         for (space, keys) in changes.spaces() {
@@ -39,9 +47,10 @@ impl Engine {
                 }
             }
         }
-        // fjall seals a buffer that one batch alone makes too large. It cannot write that out before the sync.
+        // fjall seals a memtable that a single batch overfills. Hold its flush lock until the
+        // journal is synced.
         let too_large =
-            changes.spaces().filter(|(space, keys)| size_of(keys) > space.buffer_bytes());
+            changes.spaces().filter(|(space, keys)| size_of(keys) > space.max_memtable_bytes());
         let unwritten: Vec<_> =
             too_large.map(|(space, _)| database.space(space).tree.get_flush_lock()).collect();
         batch.commit().map_err(self.failed("commit"))?;
@@ -50,12 +59,13 @@ impl Engine {
         }
         drop(unwritten);
         for (space, _) in changes.spaces() {
-            self.inner.buffers.hold(space, database.space(space));
+            self.inner.memtables.retain(space, database.space(space));
         }
         Ok(())
     }
 
-    /// Seals the buffers that `changes` do not fit into, and waits until each keyspace can take them.
+    /// Seals the memtables that `changes` would overfill, and waits until no keyspace would stall
+    /// the commit.
     fn make_room(&self, database: &Database, changes: &Changes) -> Result<(), StorageError> {
         let is_full = |space: Space, bytes: u64| {
             let keyspace = database.space(space);
@@ -69,16 +79,23 @@ impl Engine {
         }
         for (space, _) in changes.spaces() {
             let keyspace = database.space(space);
+            // While the records are merged, fjall's compaction threads all wait for that.
+            if space != Space::Records
+                && self.is_merging()
+                && keyspace.tree.l0_run_count() >= MAX_RUNS_BESIDE_MERGE
+            {
+                keyspace.major_compact().map_err(self.failed("merge"))?;
+            }
             write_stall::wait_for_room(&database.db, space, keyspace, || self.is_merging())?;
         }
         Ok(())
     }
 
-    /// Has the buffers of these keyspaces written into tables, and of all others too where a journal waits for them.
-    /// The caller makes sure that no commit is under way.
-    fn seal(&self, database: &Database, spaces: &[Space]) -> Result<(), StorageError> {
+    /// Seals the memtables of `spaces`, or of all keyspaces if an old journal is waiting for them.
+    /// The caller must exclude concurrent commits.
+    pub(super) fn seal(&self, database: &Database, spaces: &[Space]) -> Result<(), StorageError> {
         let journals = database.db.journal_count();
-        if journals > MOST_JOURNALS {
+        if journals > MAX_JOURNALS {
             self.write_to_idle_keyspaces(database)?;
         }
         self.sync(database)?;
@@ -90,8 +107,9 @@ impl Engine {
         Ok(())
     }
 
-    /// A journal is removed once each keyspace has a table that reaches its newest change there. Where that was a
-    /// deletion and is merged away, no table does, until something newer is written.
+    /// Writes a tombstone to each idle keyspace. fjall removes a journal only when every keyspace
+    /// has a table as new as its last change in that journal; if that change was a deletion that
+    /// has been compacted away, no such table exists.
     fn write_to_idle_keyspaces(&self, database: &Database) -> Result<(), StorageError> {
         let mut batch = database.db.batch();
         for keyspace in &database.spaces {
@@ -112,21 +130,15 @@ impl Engine {
     }
 
     /// Makes everything committed before this call survive a power cut.
-    ///
-    /// # Errors
-    /// As [`Self::commit_pending`].
     pub fn persist(&self) -> Result<(), StorageError> {
         self.commit_pending()?;
         self.retry_beside_commits(|database| self.sync(database)).inspect_err(|_| self.give_up())
     }
 
-    /// Writes everything committed so far into tables, so that the next start has little to replay.
-    /// Does nothing on a disk without room for them.
-    ///
-    /// # Errors
-    /// The disk failed, or is too slow. What [`Self::persist`] made durable stays so.
+    /// Flushes all memtables, so that the next start has little journal to replay. Does nothing if
+    /// disk space is low. A failure does not affect what [`Self::persist`] made durable.
     pub fn flush(&self) -> Result<(), StorageError> {
-        if self.inner.options.space.look() != Room::Ample {
+        if self.inner.options.space.refresh() != FreeSpace::Ample {
             return Ok(());
         }
         self.write_out(&Space::ALL)
@@ -135,7 +147,7 @@ impl Engine {
     fn write_out(&self, spaces: &[Space]) -> Result<(), StorageError> {
         self.commit_pending()?;
         let seal = || self.retry_while_full(|database| self.seal(database, spaces));
-        self.inner.pending.alone(seal).inspect_err(|_| self.give_up())?;
+        self.inner.pending.exclusively(seal).inspect_err(|_| self.give_up())?;
         self.retry_beside_commits(|database| {
             let wait = |space: &Space| {
                 write_stall::written_out(&database.db, *space, database.space(*space))
@@ -144,12 +156,12 @@ impl Engine {
         })
     }
 
-    /// Merges all tables of a space, so that what was deleted takes no room any more. Until that is done both the old
-    /// ones and the new ones are there. Takes seconds for each gigabyte; reads and writes go on. The database merges
-    /// nothing else meanwhile: when gigabytes are written before it is done, writes wait for the end.
+    /// Runs a major compaction of a keyspace to reclaim the space of deleted keys.
     ///
-    /// # Errors
-    /// As [`Self::commit_pending`]; but the database goes on after [`StorageError::NoSpaceToMerge`].
+    /// Needs space for both old and new tables, and takes seconds per gigabyte. Reads and writes
+    /// continue, but fjall runs no other compaction meanwhile, so gigabytes of writes will stall
+    /// until the end. The database stays usable after [`StorageError::NoSpaceToMerge`]; other
+    /// errors are fatal.
     pub fn merge(&self, space: Space) -> Result<(), StorageError> {
         self.write_out(&[space])?;
         let database = self.database()?;
@@ -163,16 +175,30 @@ impl Engine {
                 return Err(error);
             }
             drop(database);
-            // Only reopening removes the unfinished tables.
+            // Reopen the database, because only then does fjall remove partly written tables.
             let reopen = || {
                 self.reopen(&error, false)?;
                 self.inner.options.space.set_state_stalled(false);
                 Ok(())
             };
-            self.inner.pending.alone(reopen).inspect_err(|_: &StorageError| self.give_up())?;
+            self.inner
+                .pending
+                .exclusively(reopen)
+                .inspect_err(|_: &StorageError| self.give_up())?;
             return Err(StorageError::NoSpaceToMerge);
         }
         failpoint::hit(Point::MergeAfter);
-        Ok(())
+        drop(database);
+        let release = || self.retry_while_full(|database| self.release_replaced_tables(database));
+        self.inner.pending.exclusively(release).inspect_err(|_| self.give_up())
+    }
+
+    /// Makes fjall delete the tables that a merge has replaced, unless a view needs them. It does so
+    /// only when it seals a memtable that was written later, which in a quiet store may be never.
+    fn release_replaced_tables(&self, database: &Database) -> Result<(), StorageError> {
+        let mut batch = database.db.batch();
+        batch.remove(database.space(Space::Meta), NO_KEY);
+        batch.commit().map_err(self.failed("commit"))?;
+        self.seal(database, &[Space::Meta])
     }
 }

@@ -1,4 +1,4 @@
-//! The seam between the log and the file system, so that tests can make any step fail.
+//! The WAL's interface to the file system, so that tests can inject a failure into any call.
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
@@ -11,42 +11,35 @@ use rustix::io::Errno;
 
 use crate::storage::gradual_removal::is_removed;
 
-/// What the log asks of a file system.
+/// The file system operations that the WAL needs.
 pub(crate) trait Disk: Send + Sync {
-    /// Creates an empty file for reading and writing, replacing what was there.
+    /// Creates or truncates a file, and opens it for reading and writing.
     fn create(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>>;
-    /// Opens an existing file for reading and writing.
     fn open(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>>;
-    /// The paths in a folder.
     fn list(&self, dir: &Path) -> io::Result<Vec<PathBuf>>;
-    /// Renames a file, replacing what was there.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
-    /// Removes a file.
     fn remove(&self, path: &Path) -> io::Result<()>;
     /// Makes created, renamed and removed names durable.
     fn sync_dir(&self, dir: &Path) -> io::Result<()>;
 }
 
-/// What the log asks of an open file. Positions are absolute; there is no cursor to share.
+/// The file operations that the WAL needs. Offsets are absolute, so threads share no cursor.
 pub(crate) trait DiskFile: Send + Sync {
-    /// Size in bytes.
     fn size(&self) -> io::Result<u64>;
     /// Fills the buffer from `offset` on; an error if the file ends before.
     fn read(&self, buffer: &mut [u8], offset: u64) -> io::Result<()>;
-    /// Writes everything at `offset`.
     fn write(&self, data: &[u8], offset: u64) -> io::Result<()>;
     /// Grows the file to `size` with space reserved; new bytes read as zero.
     fn allocate(&self, size: u64) -> io::Result<()>;
     /// Makes written data durable, and the size if it changed.
     fn sync(&self) -> io::Result<()>;
-    /// Gives the space of a removed file back, from `size` on, unless the file has another name. A disk that
-    /// does nothing here does it all at once when the file is closed.
+    /// Truncates an unlinked file to `size`, unless it has another hard link. With the default
+    /// no-op the space is freed on close.
     fn shrink(&self, _size: u64) -> io::Result<()> {
         Ok(())
     }
 }
 
-/// The file system of the machine.
 #[derive(Debug)]
 pub(crate) struct RealDisk;
 
@@ -93,7 +86,7 @@ impl DiskFile for File {
 
     fn allocate(&self, size: u64) -> io::Result<()> {
         match reserve(size, |from, bytes| fallocate(self, FallocateFlags::empty(), from, bytes)) {
-            // Some file systems cannot reserve; then space may run out at a write instead.
+            // Without `fallocate` support, a full disk shows at a later write instead.
             Err(Errno::OPNOTSUPP | Errno::NOSYS) => self.set_len(size),
             done => Ok(done?),
         }
@@ -108,12 +101,12 @@ impl DiskFile for File {
     }
 }
 
-/// Bytes that are always reserved before the next signal comes.
+/// Smallest allocation step; small enough to complete between two signals.
 const LEAST: u64 = 64 << 10;
 
-/// Reserves `size` bytes through `part`, which takes where to begin and how many. A signal may break that off, and
-/// tmpfs then gives up all of the part: each time the next one is smaller, so that a signal every few milliseconds, as
-/// while a CPU profile is taken, does not keep it from ever being done.
+/// Allocates `size` bytes through `part(offset, length)`. tmpfs undoes an `fallocate` that a signal
+/// interrupts, so the step is halved after each `EINTR`. Otherwise the frequent signals of CPU
+/// profiling could prevent completion.
 fn reserve(size: u64, mut part: impl FnMut(u64, u64) -> Result<(), Errno>) -> Result<(), Errno> {
     let (mut done, mut step) = (0, size);
     while done < size {

@@ -1,4 +1,4 @@
-//! The files of a log that is not open. Its folder may hold others, which are left alone.
+//! Operations on the files of a WAL that is not open. Other files in its directory are left alone.
 
 use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom};
@@ -10,17 +10,14 @@ use super::recover::{SPARE_UNDER_CONSTRUCTION, UNDER_CONSTRUCTION};
 use crate::storage::StorageError;
 use crate::storage::datadir::list;
 
-/// The segments in a folder; none if it does not exist.
-///
-/// # Errors
-/// The folder cannot be read.
+/// The segments in a directory; none if it does not exist.
 pub fn segments(folder: &Path) -> Result<Vec<PathBuf>, StorageError> {
     let mut paths = list(folder)?;
     paths.retain(|path| path.extension().is_some_and(|kind| kind == "wal") && path.is_file());
     Ok(paths)
 }
 
-/// Whether a vote or an entry was ever written to the log in a folder.
+/// Whether a vote or an entry was ever written to the log in a directory.
 pub(in crate::storage) fn is_used(folder: &Path) -> Result<bool, StorageError> {
     for path in segments(folder)? {
         if is_segment_used(&path).map_err(StorageError::io("read", &path))? {
@@ -30,7 +27,8 @@ pub(in crate::storage) fn is_used(folder: &Path) -> Result<bool, StorageError> {
     Ok(false)
 }
 
-/// Closing a log writes a marker, also if it is empty. What cannot be decoded counts as use.
+/// Whether a WAL segment holds anything but sync marker frames, which closing writes even to an
+/// empty WAL. Undecodable data also makes it true.
 fn is_segment_used(path: &Path) -> io::Result<bool> {
     let mut file = File::open(path)?;
     let mut read = |offset: u64, bytes: usize| {
@@ -51,7 +49,7 @@ fn is_segment_used(path: &Path) -> io::Result<bool> {
     }
 }
 
-/// Removes the log in a folder.
+/// Removes the log in a directory.
 pub(in crate::storage) fn remove(folder: &Path) -> Result<(), StorageError> {
     let unfinished = [UNDER_CONSTRUCTION, SPARE_UNDER_CONSTRUCTION].map(|name| folder.join(name));
     for path in segments(folder)?.iter().chain(unfinished.iter().filter(|path| path.exists())) {

@@ -1,4 +1,4 @@
-//! The byte form of one record in a segment.
+//! The encoding of one WAL record, called a frame.
 //!
 //! ```text
 //!  0 magic u32 | 4 kind u8 | 5 id length u8 | 6 blank parts u16 | 8 body length u32
@@ -6,37 +6,35 @@
 //! 48 body: id, then payload | at least one byte of padding up to a multiple of 8
 //! ```
 //!
-//! Integers are little-endian, CRCs are CRC-32C. `seq` counts frames without gaps through all
-//! segments; `durable` is the newest seq known to be on disk when the frame was written.
+//! Integers are little-endian, CRCs are CRC-32C. `seq` numbers frames consecutively across
+//! segments; `durable` is the highest seq that was synced when the frame was written.
 //!
-//! "Blank parts" is what tells a write cut short by a power failure from damage: disks write whole
-//! sectors, so the first leaves sectors of the zeroed file untouched, the second does not. The
-//! head says how many parts of the frame, as cut by sector borders, are zero by themselves; a
-//! frame that reads back with more of them was never written completely. Padding is not zero, so
-//! that the last part never looks blank.
+//! "Blank parts" distinguishes a torn write from damage. Disks write whole sectors, so a torn write
+//! leaves sectors of the zero-filled file untouched. The head counts the frame's sector-sized parts
+//! that are legitimately all zero; a frame that reads back with more was never written completely.
+//! Padding is nonzero, so the last part is never blank.
 
 use super::types::MAX_PAYLOAD;
 
-/// Bytes before the body.
+/// Size of a frame's head, which precedes its body.
 pub(crate) const HEAD: usize = 48;
-/// The unit in which disks write.
+/// The unit that disks are assumed to write atomically.
 pub(crate) const SECTOR: u64 = 512;
-/// Frames begin at multiples of this.
+/// WAL frames begin at file offsets that are multiples of this many bytes.
 pub(crate) const ALIGN: u64 = 8;
 const MAGIC: u32 = 0xE7CD_106F;
 const PAD: u8 = 0xEE;
 
-/// What a frame records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
     Entry = 1,
     Vote = 2,
     Committed = 3,
-    /// Entries from the index on are gone.
+    /// A WAL frame that removes the log entries from its index on.
     Truncate = 4,
-    /// Entries up to the index, whose id is given, are gone.
+    /// A WAL frame that removes the log entries through its index; its body is that entry's log ID.
     Purge = 5,
-    /// Nothing but the durable seq in its head.
+    /// An empty WAL frame, written only to record in its head which earlier frames are synced.
     Marker = 6,
 }
 
@@ -48,7 +46,7 @@ impl Kind {
     }
 }
 
-/// Where a frame stands in the order of writes.
+/// The fields of a frame's head that give its position in the write order.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Stamp {
     pub(crate) segment: u64,
@@ -56,7 +54,6 @@ pub(crate) struct Stamp {
     pub(crate) durable: u64,
 }
 
-/// What to record.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Content<'a> {
     pub(crate) kind: Kind,
@@ -66,7 +63,6 @@ pub(crate) struct Content<'a> {
 }
 
 impl Content<'_> {
-    /// Bytes of the whole frame.
     pub(crate) fn size(&self) -> u64 {
         size_of_body((self.id.len() + self.payload.len()) as u64)
     }
@@ -76,7 +72,7 @@ fn size_of_body(body: u64) -> u64 {
     (HEAD as u64 + body + 1).next_multiple_of(ALIGN)
 }
 
-/// The head of a frame whose own checksum is right.
+/// A frame head with a valid checksum.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Head {
     pub(crate) kind: Kind,
@@ -91,7 +87,7 @@ pub(crate) struct Head {
 }
 
 impl Head {
-    /// Reads a head; `None` if these bytes are not one.
+    /// Decodes a frame head; `None` if its magic, checksum or lengths are wrong.
     pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
         let head = bytes.get(..HEAD)?;
         if u32_at(head, 0)? != MAGIC || crc32c::crc32c(head.get(..44)?) != u32_at(head, 44)? {
@@ -114,17 +110,18 @@ impl Head {
         })
     }
 
-    /// Bytes of the whole frame.
+    /// Size of the whole frame, including head and padding.
     pub(crate) fn size(&self) -> u64 {
         size_of_body(self.body_len as u64)
     }
 
-    /// Whether the frame was written to the segment of this number.
+    /// Whether the frame was written to the segment with this ID.
     pub(crate) fn belongs_to(&self, segment: u64) -> bool {
         self.segment == low(segment)
     }
 
-    /// The id and payload inside the bytes of the whole frame, if they are intact.
+    /// Splits a whole frame's bytes into log ID and payload; `None` if checksum or padding is
+    /// wrong.
     pub(crate) fn body<'a>(&self, frame: &'a [u8]) -> Option<(&'a [u8], &'a [u8])> {
         let body = frame.get(HEAD..HEAD + self.body_len)?;
         let padding = frame.get(HEAD + self.body_len..usize::try_from(self.size()).ok()?)?;
@@ -134,8 +131,8 @@ impl Head {
     }
 }
 
-/// Makes the checksums of a frame right, so that a target of hostile bytes gets past them; returns its
-/// size. `None` if these bytes cannot be a frame.
+/// Recomputes a frame's checksums, so that fuzzed input gets past them. Returns the frame's size,
+/// or `None` if the bytes cannot be a frame.
 #[cfg(any(test, fuzzing))]
 pub(crate) fn seal(bytes: &mut [u8]) -> Option<u64> {
     let body = (u32_at(bytes, 0)? == MAGIC).then_some(u32_at(bytes, 8)?)?;
@@ -159,7 +156,7 @@ fn u64_at(bytes: &[u8], at: usize) -> Option<u64> {
     Some(u64::from_le_bytes(bytes.get(at..at + 8)?.try_into().ok()?))
 }
 
-/// Appends a frame to `out`; it will lie at `offset` of its segment.
+/// Appends an encoded frame to `out`. `offset` is the position it will have in its segment.
 pub(crate) fn encode(out: &mut Vec<u8>, offset: u64, stamp: Stamp, content: Content<'_>) {
     let Content { kind, index, id, payload } = content;
     let start = out.len();
@@ -194,8 +191,8 @@ fn put(target: &mut [u8], at: usize, bytes: &[u8]) {
     }
 }
 
-/// How many parts of a frame at `offset`, as cut by sector borders, are zero. Parts that hold bytes
-/// of the head do not count: the head is never zero.
+/// Splits a frame at `offset` along sector boundaries and counts the all-zero parts. Parts that
+/// overlap the head are not counted.
 pub(crate) fn blank_parts(frame: &[u8], offset: u64) -> usize {
     let to_border = usize::try_from(SECTOR - offset % SECTOR).unwrap_or_default();
     let (front, rest) = frame.split_at_checked(to_border).unwrap_or((frame, &[]));
@@ -208,8 +205,8 @@ pub(crate) fn blank_parts(frame: &[u8], offset: u64) -> usize {
     count
 }
 
-/// Whether all bytes are zero. Comparing slices is fast in every build; a loop over bytes is not,
-/// and a whole segment is looked at whenever a log is opened.
+/// Whether all bytes are zero. Compares slices, because a byte loop is slow in debug builds and
+/// opening a WAL scans a whole segment.
 pub(crate) fn is_zero(bytes: &[u8]) -> bool {
     const ZEROS: [u8; 4096] = [0; 4096];
     bytes.chunks(ZEROS.len()).all(|chunk| ZEROS.starts_with(chunk))

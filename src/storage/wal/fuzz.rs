@@ -1,4 +1,4 @@
-//! The log's decoders for hostile bytes.
+//! Fuzz targets for the WAL's decoders.
 
 use bytes::Bytes;
 
@@ -7,10 +7,10 @@ use super::frame::{self, Content, Head, Kind, Stamp};
 use super::header::{BLOCK, Header, Marks};
 use super::types::{Frame, MIN_SEGMENT};
 use super::{Wal, WalOptions, recover};
-use crate::types::fuzz::{Seed, in_folder};
+use crate::types::fuzz::{Seed, in_temp_dir};
 
-/// The first block of a segment, as it is and with its checksum made right: what reads as one is written
-/// so that it reads the same.
+/// Fuzzes the segment header, with and without a corrected checksum. Whatever decodes must survive
+/// a round trip.
 pub(crate) fn header(bytes: &[u8]) {
     let block = bytes.get(..BLOCK).unwrap_or(bytes);
     let unfinished = Header::is_unfinished(block);
@@ -24,7 +24,7 @@ pub(crate) fn header(bytes: &[u8]) {
     }
 }
 
-/// One frame, as it is and with its checksums made right.
+/// Fuzzes the frame decoder, with and without corrected checksums.
 pub(crate) fn frame(bytes: &[u8]) {
     let mut sealed = bytes.to_vec();
     frame::seal(&mut sealed);
@@ -35,7 +35,7 @@ pub(crate) fn frame(bytes: &[u8]) {
     }
 }
 
-/// A log of one segment that holds these bytes, as they are and with all checksums made right.
+/// Fuzzes recovery of a one-segment WAL, with and without corrected checksums.
 pub(crate) fn segment(bytes: &[u8]) {
     open(bytes);
     let mut sealed = bytes.to_vec();
@@ -50,9 +50,9 @@ pub(crate) fn segment(bytes: &[u8]) {
     open(&sealed);
 }
 
-/// It opens or says what is damaged; what it opened with can be read and added to.
+/// Opens the bytes as a WAL. If that succeeds, reading and appending must not panic.
 fn open(bytes: &[u8]) {
-    in_folder(|folder| {
+    in_temp_dir(|folder| {
         if std::fs::write(folder.join(recover::segment_name(1)), bytes).is_err() {
             return;
         }
@@ -71,7 +71,7 @@ fn open(bytes: &[u8]) {
     });
 }
 
-/// A header, a frame, and a segment of both.
+/// Seed inputs: a header, frames, and a segment made of both.
 pub(crate) fn seeds() -> Vec<Seed> {
     let extent = Extent::default();
     let vote = Some(Bytes::from_static(&[7; 17]));
@@ -79,10 +79,10 @@ pub(crate) fn seeds() -> Vec<Seed> {
     let size = MIN_SEGMENT;
     let header = Header { id: 1, size, unzeroed: false, first_seq: 1, marks }.encode();
     let mut frames = Vec::new();
-    for (place, kind) in
+    for (number, kind) in
         [Kind::Entry, Kind::Entry, Kind::Vote, Kind::Truncate].into_iter().enumerate()
     {
-        let seq = place as u64 + 1;
+        let seq = number as u64 + 1;
         let offset = (BLOCK + frames.len()) as u64;
         let content = Content { kind, index: seq, id: &[1; 16], payload: b"payload" };
         frame::encode(&mut frames, offset, Stamp { seq, durable: seq - 1, segment: 1 }, content);

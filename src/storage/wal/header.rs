@@ -1,10 +1,8 @@
-//! The first block of a segment: which segment it is, and all that earlier segments would tell.
+//! The header block of a WAL segment: its ID, and a summary of all earlier segments.
 //!
-//! Because vote, committed mark and extent are repeated here, older segments can be removed as
-//! soon as none of their entries is alive.
-//!
-//! The checksum covers the whole block, and no sector of it is zero: a zero sector proves that the
-//! block was never written completely, anything else that is wrong with it is damage.
+//! Vote, committed mark and index range are repeated here, so that an older segment can be removed
+//! once none of its entries is live. The checksum covers the whole block, and no sector of a valid
+//! block is zero. So a zero sector proves a torn write, and any other mismatch is damage.
 
 use bytes::{Buf, BufMut, Bytes, TryGetError};
 
@@ -12,12 +10,12 @@ use super::extent::Extent;
 use super::frame::{SECTOR, is_zero};
 use super::types::LogPos;
 
-/// Bytes before the first frame.
+/// Size of the header block, which precedes the first frame.
 pub(crate) const BLOCK: usize = 4096;
 const MAGIC: &[u8; 8] = b"etcd-wal";
-/// The format this build reads and writes.
+/// The WAL format version that this build reads and writes.
 const VERSION: u32 = 1;
-/// What the block is filled up with, up to the checksum.
+/// Nonzero padding between the header's fields and its checksum.
 const FILL: u8 = 0xEE;
 const CHECKED: usize = BLOCK - 4;
 
@@ -27,20 +25,19 @@ const COMMITTED: u32 = 4;
 const PURGED: u32 = 8;
 const BOUNDS: u32 = 16;
 
-/// The contents of a segment's first block.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Header {
     pub(crate) id: u64,
-    /// Size of the file, which never changes.
+    /// Size of the segment file in bytes, which never changes.
     pub(crate) size: u64,
-    /// The space was reserved, but not written with zeros: appends are slower.
+    /// The segment was allocated but not prefilled with zeros, which makes appends slower.
     pub(crate) unzeroed: bool,
-    /// Seq of the first frame.
+    /// Sequence number of the segment's first frame.
     pub(crate) first_seq: u64,
     pub(crate) marks: Marks,
 }
 
-/// What the log says besides its entries.
+/// The WAL's metadata: its index range, the Raft vote and the committed mark.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Marks {
     pub(crate) extent: Extent,
@@ -48,22 +45,21 @@ pub(crate) struct Marks {
     pub(crate) committed: Option<Bytes>,
 }
 
-/// Above every number that is ever reached. Counting on from a number below it cannot overflow.
+/// Upper bound for IDs and indexes in a header, so that incrementing them cannot overflow.
 const LIMIT: u64 = 1 << 63;
 
-/// Why a block is not a header.
+/// Why a segment's first block is not a valid header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum NoHeader {
-    /// All zero: a prepared segment that was never used.
+pub(crate) enum HeaderError {
+    /// The header block is all zero: a preallocated WAL segment that was never used.
     Blank,
-    /// Written by a different version of this format.
+    /// The segment header was written in a different WAL format version.
     Version(u32),
-    /// Neither.
+    /// The segment header is torn or damaged.
     Bad,
 }
 
 impl Header {
-    /// The block as written at the start of the segment.
     pub(crate) fn encode(&self) -> Vec<u8> {
         let Marks { extent, vote, committed } = &self.marks;
         let flags = [
@@ -94,25 +90,25 @@ impl Header {
         block
     }
 
-    /// Reads a block.
-    pub(crate) fn decode(block: &[u8]) -> Result<Self, NoHeader> {
+    pub(crate) fn decode(block: &[u8]) -> Result<Self, HeaderError> {
         if is_zero(block) {
-            return Err(NoHeader::Blank);
+            return Err(HeaderError::Blank);
         }
-        let (covered, mut sum) = block.split_at_checked(CHECKED).ok_or(NoHeader::Bad)?;
-        let mut body = covered.strip_prefix(MAGIC).ok_or(NoHeader::Bad)?;
-        // The version comes before the checksum: another one may check itself differently.
-        let version = body.try_get_u32_le().map_err(|_| NoHeader::Bad)?;
+        let (covered, mut sum) = block.split_at_checked(CHECKED).ok_or(HeaderError::Bad)?;
+        let mut body = covered.strip_prefix(MAGIC).ok_or(HeaderError::Bad)?;
+        // Check the version before the checksum, because another version may compute it
+        // differently.
+        let version = body.try_get_u32_le().map_err(|_| HeaderError::Bad)?;
         if version != VERSION {
-            return Err(NoHeader::Version(version));
+            return Err(HeaderError::Version(version));
         }
         if sum.try_get_u32_le().ok() != Some(crc32c::crc32c(covered)) {
-            return Err(NoHeader::Bad);
+            return Err(HeaderError::Bad);
         }
-        decode_body(body).ok().filter(Self::is_possible).ok_or(NoHeader::Bad)
+        decode_body(body).ok().filter(Self::is_possible).ok_or(HeaderError::Bad)
     }
 
-    /// Whether a log can be in such a state, whatever the checksum says.
+    /// Whether the segment header's IDs and indexes are in range, which a checksum does not prove.
     fn is_possible(&self) -> bool {
         let Extent { purged, bounds } = &self.marks.extent;
         let (first, next) = bounds.unwrap_or_default();
@@ -120,7 +116,7 @@ impl Header {
         first <= next && [self.id, self.first_seq, next, purged].iter().all(|n| *n < LIMIT)
     }
 
-    /// Makes the checksum of a block right, so that a target of hostile bytes gets past it.
+    /// Recomputes a header's checksum, so that fuzzed input gets past it.
     #[cfg(any(test, fuzzing))]
     pub(crate) fn seal(block: &mut [u8]) {
         if let Some((covered, [a, b, c, d])) = block.split_at_mut_checked(CHECKED) {
@@ -128,7 +124,7 @@ impl Header {
         }
     }
 
-    /// Whether a block that is no header is one that was written in part only.
+    /// Whether an invalid header block has a zero sector, which proves a torn write.
     pub(crate) fn is_unfinished(block: &[u8]) -> bool {
         block.chunks(SECTOR as usize).any(is_zero)
     }
@@ -165,7 +161,7 @@ fn take_bytes(body: &mut &[u8]) -> Result<Bytes, TryGetError> {
 mod tests {
     use super::*;
 
-    /// Its checksum is right; opening such a log would panic, or never end.
+    /// A segment header with absurd numbers but a valid checksum would make opening panic or hang.
     #[test]
     fn a_header_no_log_can_have_is_refused() {
         let bounds = |bounds| Marks {
@@ -181,7 +177,7 @@ mod tests {
             Header { id: u64::MAX, ..good.clone() },
             Header { first_seq: u64::MAX, ..good },
         ] {
-            assert_eq!(Header::decode(&bad.encode()), Err(NoHeader::Bad), "{bad:?}");
+            assert_eq!(Header::decode(&bad.encode()), Err(HeaderError::Bad), "{bad:?}");
         }
     }
 }

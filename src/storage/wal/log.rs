@@ -1,7 +1,7 @@
-//! The log as its callers see it: what they appended is there at once, written or not.
+//! The WAL as callers see it: appended entries are readable at once, before they are written.
 //!
-//! In memory are only the entries that are not written yet. A reader that needs the newest ones often keeps
-//! them decoded (`consensus/raft/log_store.rs`).
+//! Only unwritten entries are kept here. `consensus/raft/log_store.rs` caches recent entries in
+//! decoded form.
 
 use std::collections::VecDeque;
 use std::mem;
@@ -10,12 +10,12 @@ use std::ops::Range;
 use super::extent::Extent;
 use super::types::{Frame, LogPos, Positions};
 
-/// Extent of the log, and what of it is not on disk yet.
+/// The WAL's index range, and the entries that are not yet on disk.
 #[derive(Default)]
 pub(crate) struct Log {
     extent: Extent,
     last: Option<LogPos>,
-    /// The newest entries without gap, each with the number of the call that brought it.
+    /// The WAL entries not yet on disk, consecutive, each with the number of its append call.
     unwritten: Unwritten,
 }
 
@@ -26,8 +26,8 @@ impl Log {
         Self { extent, last, unwritten: VecDeque::new() }
     }
 
-    /// Adds entries brought by call number `call`; the error is the index expected instead. Then
-    /// nothing was added.
+    /// Adds the entries of WAL append number `call`. On a gap in the indexes it adds nothing and
+    /// returns the expected index.
     pub(crate) fn append(&mut self, call: u64, frames: &[Frame]) -> Result<(), u64> {
         let mut extent = self.extent.clone();
         for frame in frames {
@@ -41,7 +41,7 @@ impl Log {
         Ok(())
     }
 
-    /// Drops the entries from this index on; `last` is the place before it.
+    /// Drops the WAL entries from index `from` on; `last` is the entry before that index.
     pub(crate) fn truncate(&mut self, from: u64, last: Option<LogPos>) {
         self.extent.truncate(from);
         while self.unwritten.back().is_some_and(|(_, frame)| frame.index >= from) {
@@ -50,34 +50,34 @@ impl Log {
         self.last = last.or_else(|| self.extent.purged.clone());
     }
 
-    /// Drops the entries up to this one.
+    /// Drops the WAL entries up to and including `pos`.
     pub(crate) fn purge(&mut self, pos: &LogPos) {
         if !self.extent.purge(pos) {
             return;
         }
         if self.extent.live().is_empty() {
             self.last = Some(pos.clone());
-            // What comes next need not follow these.
+            // The purge emptied the log: drop unwritten entries, as the next index may leave a gap.
             self.unwritten.clear();
         }
     }
 
-    /// Takes out what the calls up to `newest` brought, which have been written. To free it takes a while, so
-    /// better not while others wait for the log.
+    /// Removes and returns the entries of WAL appends up to number `newest`, which are now on disk.
+    /// The caller should drop them after releasing the lock, because freeing them is slow.
     pub(crate) fn written(&mut self, newest: u64) -> Unwritten {
         let count = self.unwritten.partition_point(|(call, _)| *call <= newest);
         let left = self.unwritten.split_off(count);
         mem::replace(&mut self.unwritten, left)
     }
 
-    /// The entry at this index, if it is in memory.
+    /// The WAL entry at `index`, if it is still in memory waiting to be written.
     fn unwritten(&self, index: u64) -> Option<&Frame> {
         let (_, oldest) = self.unwritten.front()?;
         let at = usize::try_from(index.checked_sub(oldest.index)?).ok()?;
         self.unwritten.get(at).map(|(_, frame)| frame)
     }
 
-    /// Splits the existing part of a range into what must be read from disk and what is in memory.
+    /// Splits a range of WAL indexes, clamped to the log, into the part on disk and that in memory.
     pub(crate) fn range(&self, range: &Range<u64>) -> (Range<u64>, Vec<Frame>) {
         let live = self.extent.live();
         let (start, end) = (range.start.max(live.start), range.end.min(live.end));

@@ -1,21 +1,23 @@
-//! The Raft log: entries, votes and purge points, durable before they are acknowledged.
+//! The write-ahead log (WAL): Raft's entries, votes and purge points, durable before they are
+//! acknowledged.
 //!
-//! Segment files of a fixed size hold checksummed frames. One sync thread takes everything that
-//! is queued, writes it with one call, syncs once and calls back in order; a helper thread
-//! prepares segments ahead and removes purged ones. New entries are readable at once, from memory.
+//! Fixed-size segment files hold checksummed frames. The sync thread writes all queued calls at
+//! once, syncs once and runs their callbacks in order; a helper thread prepares segments ahead and
+//! removes purged ones. New entries are readable at once, from memory.
 //!
-//! | file | idea |
+//! | file | job |
 //! |---|---|
-//! | `frame.rs`, `header.rs` | bytes in a segment |
-//! | `extent.rs`, `map.rs`, `log.rs` | which entries there are, where they lie, which are in memory |
+//! | `frame.rs`, `header.rs` | the encoding of a segment |
+//! | `extent.rs`, `map.rs`, `log.rs` | the index range, entry locations, and unwritten entries |
 //! | `shared.rs`, `writer.rs` | the queue and the sync thread |
 //! | `segment_pool.rs` | the helper thread |
-//! | `read.rs` | reading entries while the log is in use |
-//! | `recover.rs`, `scan.rs`, `window.rs` | reading everything back, telling torn from damaged |
-//! | `disk.rs` | the seam to the file system |
+//! | `read.rs` | reading entries of an open WAL |
+//! | `recover.rs`, `scan.rs`, `window.rs` | recovery, which distinguishes torn writes from damage |
+//! | `inspect.rs` | read-only recovery for tools |
+//! | `disk.rs` | the interface to the file system |
 //!
-//! A write that finds no space waits for some. Any other I/O error, and any failed sync of the log, is final: every
-//! queued and later call gets it, nothing is tried again.
+//! A write on a full disk waits for space. Any other I/O error, and any failed fsync, is final:
+//! every queued and later call gets it, and nothing is retried.
 
 mod disk;
 mod error;
@@ -25,6 +27,7 @@ mod frame;
 #[cfg(any(test, fuzzing))]
 pub(crate) mod fuzz;
 mod header;
+mod inspect;
 mod log;
 mod map;
 mod read;
@@ -52,23 +55,25 @@ use disk::{Disk, RealDisk};
 pub use error::WalError;
 pub use folder::segments;
 pub(super) use folder::{is_used, remove};
+pub use inspect::Inspection;
 use log::Log;
 use recover::Opened;
-use segment_pool::Spares;
-use shared::{Call, Done, Fault, Shared, Task};
+use segment_pool::SegmentPool;
+use shared::{Call, Done, Failure, Shared, Task};
 pub use types::{
     Frame, LogPos, MAX_ID, MAX_MARK, MAX_PAYLOAD, MIN_SEGMENT, Observer, Positions, Recovered,
     Synced, Torn, WalOptions,
 };
 use writer::Writer;
 
-/// Segments are whole pages, and no larger than what places can address.
+/// WAL segment sizes are rounded up to a multiple of this many bytes. It is part of the format,
+/// independent of the machine's page size.
 const SEGMENT_ALIGN: u64 = 4096;
 const MAX_SEGMENT: u64 = 16 << 30;
-/// Who waits for a write so long would better have left it to the sync thread.
-const BRISK: Duration = Duration::from_millis(2);
+/// Below this fsync latency, writing on the caller's thread beats handing over to the sync thread.
+const FAST_SYNC: Duration = Duration::from_millis(2);
 
-/// Handle of the log; clones share it. It is closed when the last clone is gone.
+/// A handle to the WAL. Clones share it; it closes when the last clone is dropped.
 #[derive(Clone)]
 pub struct Wal {
     inner: Arc<Inner>,
@@ -76,16 +81,16 @@ pub struct Wal {
 
 struct Inner {
     shared: Arc<Shared>,
-    spares: Arc<Spares>,
-    /// Used by the sync thread, and by callers that write what they append. A stepped log has none.
+    spares: Arc<SegmentPool>,
+    /// Used by the sync thread and by [`Wal::append_here`]. Unset in a stepped WAL.
     writer: OnceLock<Arc<Mutex<Writer>>>,
-    /// The helper thread, then the sync thread.
+    /// Join handles of the helper thread and the sync thread, in that order.
     threads: Mutex<Vec<JoinHandle<()>>>,
 }
 
 impl Wal {
-    /// Opens the log in the folder `dir`, which must exist, and begins one if there is none. Only
-    /// one process may do so at a time; the lock of the data directory sees to that.
+    /// Opens the WAL in the existing directory `dir`, creating it if there is none. The caller must
+    /// hold the data directory's lock.
     pub fn open(dir: &Path, options: WalOptions) -> Result<(Self, Recovered), WalError> {
         Self::open_on(Arc::new(RealDisk), dir, options)
     }
@@ -95,13 +100,13 @@ impl Wal {
         dir: &Path,
         options: WalOptions,
     ) -> Result<(Self, Recovered), WalError> {
-        let patience = options.confirm_after;
+        let idle_timeout = options.confirm_after;
         let (wal, writer, recovered) = Self::assemble(disk, dir, options)?;
-        wal.start(dir, writer, patience)?;
+        wal.start(dir, writer, idle_timeout)?;
         Ok((wal, recovered))
     }
 
-    /// The log as it was left, and what will write to it.
+    /// Recovers the WAL and creates its writer, without starting threads.
     fn assemble(
         disk: Arc<dyn Disk>,
         dir: &Path,
@@ -120,7 +125,7 @@ impl Wal {
         let shared = Arc::new(Shared::new(log, map));
         let ready = std::mem::take(&mut opened.spares);
         let next_id = ready.last().map_or(opened.active.id, |spare| spare.id) + 1;
-        let spares = Spares::new(disk, dir, options.segment_bytes, ready, next_id);
+        let spares = SegmentPool::new(disk, dir, options.segment_bytes, ready, next_id);
         let spares = Arc::new(spares);
         let writer = Writer::new(Arc::clone(&shared), Arc::clone(&spares), &options, opened);
         let wal = Self {
@@ -138,7 +143,7 @@ impl Wal {
         &self,
         dir: &Path,
         writer: Writer,
-        patience: Option<Duration>,
+        idle_timeout: Option<Duration>,
     ) -> Result<(), WalError> {
         let failed = || WalError::io("start a thread for", dir);
         let mut threads = self.inner.threads.lock();
@@ -148,31 +153,33 @@ impl Wal {
         let sync = thread::Builder::new().name("wal-sync".to_owned());
         let writer = Arc::clone(self.inner.writer.get_or_init(|| Arc::new(Mutex::new(writer))));
         let shared = Arc::clone(&self.inner.shared);
-        threads.push(sync.spawn(move || writer::run(&writer, shared, patience)).map_err(failed())?);
+        threads.push(
+            sync.spawn(move || writer::run(&writer, shared, idle_timeout)).map_err(failed())?,
+        );
         Ok(())
     }
 
-    /// Appends entries, which must follow the last one without gap and are readable when this
-    /// returns; `done` is called when they are durable.
+    /// Appends entries, which must be consecutive with the last one. They are readable on return;
+    /// `done` is called once they are durable.
     pub fn append(&self, frames: Vec<Frame>, done: impl FnOnce(io::Result<()>) + Send + 'static) {
         self.append_by(frames, Box::new(done), |shared, call, done, note| {
             shared.submit(call, done, note);
         });
     }
 
-    /// As [`Self::append`], but the caller writes them itself if no write is under way. It waits for the disk
-    /// then, and two thread changes are saved.
+    /// Like [`Self::append`], but writes and syncs on the calling thread if no write is running,
+    /// which saves two thread switches.
     pub fn append_here(
         &self,
         frames: Vec<Frame>,
         done: impl FnOnce(io::Result<()>) + Send + 'static,
     ) {
-        // On a full disk the write may wait for long, and the caller has other work.
+        // On a full disk the write can block for long, so leave it to the sync thread.
         let writer = self.inner.writer.get().filter(|_| !self.low_space());
         let Some(writer) = writer else { return self.append(frames, done) };
         self.append_by(frames, Box::new(done), |shared, call, done, note| {
             if let Some(batch) = shared.submit_or_take(call, done, note) {
-                writer.lock().turn(Task::Write(batch));
+                writer.lock().run_task(Task::Write(batch));
             }
         });
     }
@@ -208,17 +215,17 @@ impl Wal {
         self.submit(Call::Vote(vote), Box::new(done), |_, _, _| Ok(()));
     }
 
-    /// Saves the committed mark, of at most [`MAX_MARK`] bytes, together with the next write. A
-    /// crash before that loses it, which does no harm.
+    /// Saves Raft's encoded commit position (at most [`MAX_MARK`] bytes) with the next WAL write.
+    /// Losing it in a crash is harmless.
     pub fn save_committed(&self, committed: Bytes) {
         if committed.len() <= MAX_MARK {
             self.inner.shared.save_committed(committed);
         }
     }
 
-    /// Removes all entries from this index on; `done` is called when that is durable.
+    /// Removes all WAL entries from `index` on; `done` is called when that is durable.
     pub fn truncate_from(&self, index: u64, done: impl FnOnce(io::Result<()>) + Send + 'static) {
-        let last = match index.checked_sub(1).map_or(Ok(None), |last| self.place(last)) {
+        let last = match index.checked_sub(1).map_or(Ok(None), |last| self.position(last)) {
             Ok(last) => last,
             Err(error) => return done(Err(io::Error::other(error))),
         };
@@ -228,8 +235,8 @@ impl Wal {
         });
     }
 
-    /// Removes all entries up to and including this one, present or not; `done` is called when
-    /// that is durable. The disk space is given back some time later.
+    /// Removes all entries up to and including `pos`, present or not; `done` is called once that is
+    /// durable. Disk space is freed later.
     pub fn purge_to(&self, pos: LogPos, done: impl FnOnce(io::Result<()>) + Send + 'static) {
         if pos.id.len() > MAX_ID {
             return done(invalid(format!("the log id of {} bytes is too long", pos.id.len())));
@@ -251,20 +258,16 @@ impl Wal {
         self.inner.shared.submit(call, done, note);
     }
 
-    /// The entries of `range` that the log holds, oldest first, durable or not. Older ones come
-    /// from disk.
+    /// The entries of `range` that the WAL holds, oldest first, durable or not. Those already
+    /// written are read from disk.
     pub fn read(&self, range: Range<u64>) -> Result<Vec<Frame>, WalError> {
         self.read_some(range, u64::MAX)
     }
 
-    /// As [`Self::read`], but no more of them than fit into `most` bytes; the first always does.
-    pub fn read_some(&self, range: Range<u64>, most: u64) -> Result<Vec<Frame>, WalError> {
-        let mut sum = 0;
-        let mut fits = |bytes: u64| {
-            let is_first = sum == 0;
-            sum += bytes;
-            is_first || sum <= most
-        };
+    /// Like [`Self::read`], but limited to `max_bytes`. The first entry is returned regardless of
+    /// its size.
+    pub fn read_some(&self, range: Range<u64>, max_bytes: u64) -> Result<Vec<Frame>, WalError> {
+        let mut fits = read::budget(max_bytes);
         let (runs, unwritten) = {
             let state = self.inner.shared.state.lock();
             let (written, unwritten) = state.log.range(&range);
@@ -279,46 +282,46 @@ impl Wal {
         Ok(frames)
     }
 
-    /// The place of an entry, if the log holds it.
-    fn place(&self, index: u64) -> Result<Option<LogPos>, WalError> {
+    /// The index and log ID of an entry, if the WAL holds it.
+    fn position(&self, index: u64) -> Result<Option<LogPos>, WalError> {
         let frame = self.read(index..index.saturating_add(1))?.pop();
         Ok(frame.map(|frame| LogPos { index: frame.index, id: frame.id }))
     }
 
-    /// Which entries the log holds, durable or not.
+    /// The range of entries that the WAL holds, durable or not.
     pub fn positions(&self) -> Positions {
         self.inner.shared.state.lock().log.positions()
     }
 
-    /// How long the slowest write with its sync since the last call took, or takes already.
+    /// The longest write-and-fsync since the previous call, including one still running.
     pub fn slowest_sync(&self) -> Duration {
         self.inner.shared.slowest_sync()
     }
 
-    /// Whether the disk was last as quick as a disk is that has nothing else to do.
+    /// Whether the last write-and-fsync was as fast as on an idle disk.
     pub fn is_brisk(&self) -> bool {
-        self.inner.shared.newest_sync() < BRISK
+        self.inner.shared.newest_sync() < FAST_SYNC
     }
 
-    /// How long the log's thread has been at its present piece of work: writing, syncing, going on to the
-    /// next segment. Zero while there is none.
+    /// How long the WAL's current task (write, fsync or segment change) has been running; zero when
+    /// idle.
     pub fn at_work(&self) -> Duration {
         self.inner.shared.at_work()
     }
 
-    /// The error that ended the log, if one has. The next call returns it as well; but a disk that fails
-    /// between calls must not go unnoticed.
+    /// The error that ended the WAL, if any. Polled so that a disk failure between writes is
+    /// noticed.
     pub fn fault(&self) -> Option<io::Error> {
-        let fault = self.inner.shared.state.lock().fault.as_ref().map(Fault::to_error);
+        let fault = self.inner.shared.state.lock().fault.as_ref().map(Failure::to_error);
         fault.or_else(|| self.inner.spares.fault().map(|fault| fault.to_error()))
     }
 
-    /// Whether log space could not be prepared ahead: the disk is nearly full.
+    /// Whether preparing a spare segment failed because the disk is nearly full.
     pub fn low_space(&self) -> bool {
         self.inner.spares.low_space()
     }
 
-    /// Whether a write waits for space, and everything queued behind it.
+    /// Whether a write, and all that is queued behind it, is waiting for disk space.
     pub fn is_stalled(&self) -> bool {
         self.inner.spares.is_stalled()
     }
@@ -335,10 +338,10 @@ impl Inner {
         let mut threads = self.threads.lock();
         self.shared.stop();
         self.spares.cancel_retries();
-        // The last handle may be dropped by a callback, which runs on the sync thread.
+        // Do not join the current thread: a callback on the sync thread may drop the last `Wal`.
         let elsewhere = |handle: &JoinHandle<()>| handle.thread().id() != thread::current().id();
         let sync = threads.pop().filter(elsewhere).map_or(Ok(()), JoinHandle::join);
-        // Only now: the sync thread may have left purged segments to remove.
+        // Stop the thread that removes purged segments last: the sync thread may hand it more.
         self.spares.stop();
         let helper = threads.pop().map_or(Ok(()), JoinHandle::join);
         if sync.and(helper).is_err() {
@@ -351,7 +354,7 @@ impl Inner {
 
 impl Drop for Inner {
     fn drop(&mut self) {
-        // An error has been logged and given to the callers already.
+        // Any error from closing the WAL has already been logged and passed to the callbacks.
         let _ = self.close();
     }
 }
@@ -360,7 +363,7 @@ fn invalid(what: String) -> io::Result<()> {
     Err(io::Error::new(io::ErrorKind::InvalidInput, what))
 }
 
-/// What the log holds, for consensus.
+/// Summarizes a recovered WAL for the consensus layer.
 fn describe(opened: &Opened) -> Result<Recovered, WalError> {
     let extent = &opened.marks.extent;
     let mut newest = Vec::new();

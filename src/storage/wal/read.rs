@@ -7,26 +7,36 @@ use bytes::Bytes;
 
 use super::error::WalError;
 use super::frame::{Head, Kind};
-use super::map::{Map, Segment, Spot};
+use super::map::{Location, Map, Segment};
 use super::types::Frame;
 
-/// One system call reads at most this much, except for a single larger entry.
+/// Size limit of one `pread`, unless a single entry is larger.
 const RUN_BYTES: u64 = 1 << 20;
 
-/// Neighbouring entries of one segment, read together.
+/// Adjacent entries of one segment that are read with one system call.
 pub(crate) struct Run {
     segment: Arc<Segment>,
     bytes: Range<u64>,
-    entries: Vec<(u64, Spot)>,
+    entries: Vec<(u64, Location)>,
 }
 
-/// Looks up where entries lie, to be read after the lock is released. The first whose size in bytes does not
-/// fit ends the plan.
+/// A predicate for [`plan`] that accepts the first entry, and more while all fit into `max_bytes`.
+pub(crate) fn budget(max_bytes: u64) -> impl FnMut(u64) -> bool {
+    let mut sum = 0;
+    move |bytes| {
+        let is_first = sum == 0;
+        sum += bytes;
+        is_first || sum <= max_bytes
+    }
+}
+
+/// Locates the entries of `range`, so that they can be read after the lock is released. Stops at
+/// the first entry whose size `fits` rejects.
 pub(crate) fn plan(map: &Map, range: Range<u64>, mut fits: impl FnMut(u64) -> bool) -> Vec<Run> {
     let mut runs: Vec<Run> = Vec::new();
     for index in range {
-        let Some((segment, spot)) = map.find(index) else { continue };
-        let bytes = spot.bytes();
+        let Some((segment, location)) = map.find(index) else { continue };
+        let bytes = location.bytes();
         if !fits(bytes.end - bytes.start) {
             break;
         }
@@ -35,17 +45,17 @@ pub(crate) fn plan(map: &Map, range: Range<u64>, mut fits: impl FnMut(u64) -> bo
             && bytes.end.saturating_sub(run.bytes.start) <= RUN_BYTES
         {
             run.bytes.end = bytes.end;
-            run.entries.push((index, spot));
+            run.entries.push((index, location));
         } else {
             let segment = Arc::clone(segment);
-            runs.push(Run { segment, bytes, entries: vec![(index, spot)] });
+            runs.push(Run { segment, bytes, entries: vec![(index, location)] });
         }
     }
     runs
 }
 
 impl Run {
-    /// Reads and checks the entries, and appends them to `out`.
+    /// Reads these adjacent WAL entries, verifies them, and appends them to `out`.
     pub(crate) fn read(&self, out: &mut Vec<Frame>) -> Result<(), WalError> {
         let path = &self.segment.path;
         let len = usize::try_from(self.bytes.end - self.bytes.start).unwrap_or_default();
@@ -53,19 +63,20 @@ impl Run {
         let read = self.segment.file.read(&mut buffer, self.bytes.start);
         read.map_err(WalError::io("read", path))?;
         let buffer = Bytes::from(buffer);
-        for (index, spot) in &self.entries {
-            let frame = self.frame(&buffer, *index, *spot).ok_or_else(|| WalError::Damaged {
-                segment: path.clone(),
-                offset: spot.bytes().start,
-                why: format!("entry {index} does not match its checksum"),
-            })?;
+        for (index, location) in &self.entries {
+            let frame =
+                self.frame(&buffer, *index, *location).ok_or_else(|| WalError::Damaged {
+                    segment: path.clone(),
+                    offset: location.bytes().start,
+                    why: format!("entry {index} does not match its checksum"),
+                })?;
             out.push(frame);
         }
         Ok(())
     }
 
-    fn frame(&self, buffer: &Bytes, index: u64, spot: Spot) -> Option<Frame> {
-        let bytes = spot.bytes();
+    fn frame(&self, buffer: &Bytes, index: u64, location: Location) -> Option<Frame> {
+        let bytes = location.bytes();
         let from = usize::try_from(bytes.start.checked_sub(self.bytes.start)?).ok()?;
         let to = usize::try_from(bytes.end.checked_sub(self.bytes.start)?).ok()?;
         let whole = buffer.get(from..to)?;

@@ -1,7 +1,7 @@
-//! Reading the whole log back when it is opened.
+//! Recovery: reads and validates the whole WAL when it is opened.
 //!
-//! The log is taken only if everything that was ever acknowledged is provably there; what cannot
-//! be explained by an unfinished last write is refused, with the file and the place.
+//! The WAL is accepted only if every acknowledged write is provably present. Anything that a torn
+//! last write cannot explain is refused, with file and offset.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -10,32 +10,34 @@ use bytes::Bytes;
 
 use super::disk::Disk;
 use super::error::WalError;
-use super::header::{BLOCK, Header, Marks, NoHeader};
+use super::header::{BLOCK, Header, HeaderError, Marks};
 use super::map::{Map, Segment};
-use super::scan::{End, Replay, judge_tail, newest_durable};
+use super::scan::{End, Replay, classify_tail, newest_durable};
 use super::segment_pool;
 use super::types::{Torn, WalOptions};
 use super::window::Window;
 use crate::failpoint::{self, Point};
 
-/// An opened log, ready to be written on.
+/// A recovered WAL, ready for appending.
 pub(crate) struct Opened {
     pub(crate) marks: Marks,
     pub(crate) map: Map,
     pub(crate) active: Arc<Segment>,
     pub(crate) unzeroed: bool,
-    /// Where the next frame goes in the active segment.
+    /// Offset of the next frame in the active segment.
     pub(crate) offset: u64,
-    /// Seq of the next frame.
+    /// Sequence number of the next WAL frame.
     pub(crate) seq: u64,
-    /// Newest seq known to be on disk.
+    /// Sequence number of the newest WAL frame known to be on disk.
     pub(crate) durable: u64,
-    /// Prepared segments, in the order of their numbers, which follow the active one's.
+    /// Preallocated, unused WAL segments, whose IDs follow the active segment's in ascending order.
     pub(crate) spares: Vec<Arc<Segment>>,
     pub(crate) torn: Option<Torn>,
+    /// A torn first write into the WAL segment that follows the active one, if any.
+    pub(crate) torn_header: Option<Torn>,
 }
 
-/// Begins a log in an empty folder.
+/// Creates the first segment in an empty directory.
 pub(crate) fn begin(disk: &dyn Disk, dir: &Path, options: &WalOptions) -> Result<Opened, WalError> {
     if options.must_exist {
         return Err(missing(dir, 1, "this member has been started before"));
@@ -59,25 +61,25 @@ pub(crate) fn begin(disk: &dyn Disk, dir: &Path, options: &WalOptions) -> Result
         durable: 0,
         spares: Vec::new(),
         torn: None,
+        torn_header: None,
     })
 }
 
-/// Name of a segment file.
 pub(crate) fn segment_name(id: u64) -> String {
     format!("{id:016x}.wal")
 }
 
-/// Name of a file under construction; removed when found at open.
+/// Name of a segment while the sync thread creates it; removed at open.
 pub(crate) const UNDER_CONSTRUCTION: &str = "new.tmp";
-/// The same for the thread that prepares segments ahead.
+/// Name of a segment while the helper thread prepares it; removed at open.
 pub(crate) const SPARE_UNDER_CONSTRUCTION: &str = "spare.tmp";
 
 struct Found {
     segment: Arc<Segment>,
-    header: Result<Header, NoHeader>,
+    header: Result<Header, HeaderError>,
 }
 
-/// Opens the log in `dir`; `None` if there is none.
+/// Recovers the WAL in `dir`, erasing a torn tail and leftover files; `None` if there is no WAL.
 pub(crate) fn recover(
     disk: &dyn Disk,
     dir: &Path,
@@ -98,7 +100,7 @@ pub(crate) fn recover(
     let torn_spare = first_spare(unused.first(), replay.seq)?;
     let durable = replay.durable.max(torn_spare.map_or(0, |spare| spare.durable));
     let mut window = Window::new(&newest);
-    let torn_end = judge_tail(&newest, &mut window, &end, replay.seq, durable)?;
+    let torn_end = classify_tail(&newest, &mut window, &end, replay.seq, durable)?;
     if let Some(index) = replay.map.first_absent(replay.marks.extent.live()) {
         let id = replay.map.oldest().map_or(1, |oldest| oldest.id.saturating_sub(1));
         return Err(missing(dir, id, &format!("it holds entry {index}")));
@@ -112,8 +114,11 @@ pub(crate) fn recover(
     failpoint::hit(Point::RecoveryRewritten);
     erase(&newest, end.offset, torn_end)?;
     failpoint::hit(Point::RecoveryErased);
+    let mut torn_header = None;
     if let (Some(spare), Some(found)) = (torn_spare, unused.first()) {
         erase(&found.segment, 0, Some(spare.end))?;
+        torn_header =
+            Some(Torn { segment: found.segment.path.clone(), offset: 0, bytes: spare.end });
     }
     let torn = torn_end.map(|to| Torn {
         segment: newest.path.clone(),
@@ -131,6 +136,7 @@ pub(crate) fn recover(
         durable: if options.fsync { replay.seq - 1 } else { replay.durable },
         spares: unused.into_iter().map(|found| found.segment).collect(),
         torn,
+        torn_header,
     }))
 }
 
@@ -142,7 +148,7 @@ fn remove(disk: &dyn Disk, path: &Path) -> Result<(), WalError> {
     disk.remove(path).map_err(WalError::io("remove", path))
 }
 
-/// All segments of the folder in the order of their numbers, with their first blocks.
+/// Opens all segments in `dir` and decodes their headers, in ID order.
 fn find(disk: &dyn Disk, dir: &Path) -> Result<Vec<Found>, WalError> {
     let mut found = Vec::new();
     for path in disk.list(dir).map_err(WalError::io("list", dir))? {
@@ -180,7 +186,7 @@ fn inspect(disk: &dyn Disk, path: PathBuf, id: u64) -> Result<Found, WalError> {
             let why = format!("it is {size} bytes long, it was created with {}", header.size);
             return damaged(size.min(header.size), why);
         }
-        Err(NoHeader::Version(version)) => {
+        Err(HeaderError::Version(version)) => {
             return damaged(0, format!("it has format version {version}, this build reads 1"));
         }
         _ => {}
@@ -193,22 +199,22 @@ fn no_header(found: &Found) -> WalError {
     WalError::Damaged { segment: found.segment.path.clone(), offset: 0, why }
 }
 
-/// Prepared segments follow the newest one without gap; a gap means that the newest is gone. Only
-/// the first of them can have been written to.
+/// Checks that the preallocated WAL segments follow the newest used one without a gap, which would
+/// mean a lost segment. Only the first of them may have been written to.
 fn check_unused(dir: &Path, newest: u64, unused: &[Found]) -> Result<(), WalError> {
     for (position, (found, id)) in unused.iter().zip(newest + 1..).enumerate() {
         if found.segment.id != id {
             return Err(missing(dir, id, "later ones exist"));
         }
-        if position > 0 && found.header != Err(NoHeader::Blank) {
+        if position > 0 && found.header != Err(HeaderError::Blank) {
             return Err(no_header(found));
         }
     }
     Ok(())
 }
 
-/// The newest segments with consecutive numbers. Older ones are what was left when the removal of
-/// purged segments was interrupted; if they are not, entries will turn out to be missing.
+/// The newest run of segments with consecutive IDs. Older segments should be leftovers of an
+/// interrupted purge; if they are not, a later check finds entries missing.
 fn without_leftovers(used: &[Found]) -> &[Found] {
     let pairs = used.windows(2).enumerate().rev();
     let gap = pairs.into_iter().find_map(|(at, pair)| match pair {
@@ -218,7 +224,8 @@ fn without_leftovers(used: &[Found]) -> &[Found] {
     used.get(gap.unwrap_or(0)..).unwrap_or_default()
 }
 
-/// Reads all frames; the end is the one of the newest segment.
+/// Reads the frames of all segments. Returns the resulting state, and where the newest segment's
+/// frames end.
 fn replay(dir: &Path, used: &[Found]) -> Result<(Replay, End), WalError> {
     let mut begun: Option<(Replay, End)> = None;
     for found in used {
@@ -239,7 +246,7 @@ fn replay(dir: &Path, used: &[Found]) -> Result<(Replay, End), WalError> {
     begun.ok_or_else(|| missing(dir, 1, "there is none"))
 }
 
-/// A segment with a successor was complete and on disk before the successor was begun.
+/// Checks that a segment holds all frames that its successor's header says were durable.
 fn check_closed(dir: &Path, replay: &Replay, end: &End, next: &Header) -> Result<(), WalError> {
     if replay.seq == next.first_seq {
         return Ok(());
@@ -260,7 +267,8 @@ struct TornSpare {
     durable: u64,
 }
 
-/// The segment after the newest one is blank, or its very first write was cut short.
+/// Checks that the first preallocated WAL segment is blank or holds only a torn first write, which
+/// it returns.
 fn first_spare(found: Option<&Found>, seq: u64) -> Result<Option<TornSpare>, WalError> {
     let Some(Found { segment, .. }) = found else { return Ok(None) };
     let mut window = Window::new(segment);
@@ -283,12 +291,12 @@ fn first_spare(found: Option<&Found>, seq: u64) -> Result<Option<TornSpare>, Wal
     }
 }
 
-/// Writes the frames again that may be in memory only. If an fsync failed before the last stop,
-/// the system counts their pages as clean, and an fsync alone would not write them.
+/// Rewrites and syncs frames that may exist only in the page cache. After a failed fsync Linux
+/// marks their pages clean, so another fsync alone would not write them.
 fn rewrite(segment: &Segment, from: u64, to: u64) -> Result<(), WalError> {
     const STEP: u64 = 1 << 20;
     let mut window = Window::new(segment);
-    // The first block goes out together with the first frame.
+    // A segment's header is written with its first frame, so it may be unsynced too.
     let mut offset = if from == BLOCK as u64 { 0 } else { from };
     while offset < to {
         let chunk = Bytes::copy_from_slice(window.bytes(offset, STEP.min(to - offset))?);
@@ -298,7 +306,7 @@ fn rewrite(segment: &Segment, from: u64, to: u64) -> Result<(), WalError> {
     segment.file.sync().map_err(WalError::io("fsync", &segment.path))
 }
 
-/// Overwrites an unfinished write with zeros, so that nothing of it is ever taken for a frame.
+/// Overwrites a torn write with zeros, so that none of it is later mistaken for a frame.
 fn erase(segment: &Segment, from: u64, to: Option<u64>) -> Result<(), WalError> {
     let Some(to) = to else { return Ok(()) };
     let zeros = vec![0; 1 << 20];

@@ -1,4 +1,4 @@
-//! Reading one segment back, and telling an unfinished write from damage.
+//! Scans the frames of one segment, and distinguishes a torn write from damage.
 
 use std::collections::VecDeque;
 
@@ -7,27 +7,27 @@ use bytes::Bytes;
 use super::error::WalError;
 use super::frame::{ALIGN, HEAD, Head, Kind, SECTOR, blank_parts, is_zero};
 use super::header::{BLOCK, Marks};
-use super::map::{Map, Segment, Spot};
+use super::map::{Location, Map, Segment};
 use super::types::LogPos;
 use super::window::Window;
 
-/// What has been read so far.
+/// The WAL's state as reconstructed from the frames read so far.
 pub(crate) struct Replay {
     pub(crate) marks: Marks,
     pub(crate) map: Map,
-    /// Seq of the next frame.
+    /// Sequence number of the next WAL frame.
     pub(crate) seq: u64,
-    /// Newest seq that some frame says is on disk.
+    /// The highest sequence number that any WAL frame reports as durable.
     pub(crate) durable: u64,
-    /// Seq and offset of the frames after that one, in the segment being read.
+    /// Sequence number and offset of this WAL segment's frames not known to be durable.
     doubtful: VecDeque<(u64, u64)>,
 }
 
-/// Where reading a segment ended.
+/// Where the valid frames of a segment end.
 pub(crate) struct End {
-    /// Offset after the last good frame.
+    /// Offset in the WAL segment just after its last valid frame.
     pub(crate) offset: u64,
-    /// What is wrong with the bytes there; `None` if they are zero or the segment is full.
+    /// Why the bytes after the last valid frame are invalid; `None` for zeros or a full segment.
     pub(crate) fault: Option<String>,
 }
 
@@ -41,7 +41,7 @@ impl Replay {
         Self { marks, map: Map::default(), seq, durable, doubtful: VecDeque::new() }
     }
 
-    /// Reads the frames of the newest segment in the map.
+    /// Reads the frames of a WAL segment, which must be the newest one in the segment map.
     pub(crate) fn frames(
         &mut self,
         segment: &Segment,
@@ -60,7 +60,7 @@ impl Replay {
         }
     }
 
-    /// Offset from which on no frame of the segment just read is known to be on disk.
+    /// Offset of the first frame in the last scanned segment that is not known to be durable.
     pub(crate) fn doubtful_from(&self) -> Option<u64> {
         self.doubtful.front().map(|(_, offset)| *offset)
     }
@@ -80,10 +80,10 @@ impl Replay {
                     let why = format!("entry {} where {expected} should follow", head.index);
                     damaged(segment, offset, why)
                 })?;
-                let spot = Spot::new(offset, head.size()).ok_or_else(|| {
+                let location = Location::new(offset, head.size()).ok_or_else(|| {
                     damaged(segment, offset, "the segment is larger than 32 GiB".to_owned())
                 })?;
-                self.map.record(head.index, spot);
+                self.map.record(head.index, location);
             }
             Kind::Vote => self.marks.vote = Some(payload),
             Kind::Committed => self.marks.committed = Some(payload),
@@ -93,7 +93,7 @@ impl Replay {
             }
             Kind::Purge => {
                 extent.purge(&LogPos { index: head.index, id });
-                self.map.purge_spots(extent.first());
+                self.map.purge_locations(extent.first());
             }
             Kind::Marker => {}
         }
@@ -109,7 +109,7 @@ impl Replay {
 
 type Checked = Result<(Head, Bytes, Bytes), Option<String>>;
 
-/// The frame at `offset`, if it is intact and the one expected.
+/// Reads the WAL frame at `offset`, and checks its checksums, segment and sequence number.
 fn check(
     segment: &Segment,
     window: &mut Window<'_>,
@@ -137,7 +137,7 @@ fn check(
     }
     let frame = window.bytes(offset, head.size())?;
     Ok(match head.body(frame) {
-        // Entries are only checked here; they are read again when asked for.
+        // Log entry payloads are only verified in this scan; they are read again on demand.
         Some(_) if head.kind == Kind::Entry => Ok((head, Bytes::new(), Bytes::new())),
         Some((id, payload)) => {
             Ok((head, Bytes::copy_from_slice(id), Bytes::copy_from_slice(payload)))
@@ -146,9 +146,10 @@ fn check(
     })
 }
 
-/// Decides about what follows the last good frame of the newest segment: nothing, an unfinished
-/// write (its end is returned), or damage. `durable` is the newest seq known to have been on disk.
-pub(crate) fn judge_tail(
+/// Classifies the bytes after the last valid frame of the newest segment: zeros (`None`), a torn
+/// write (its end offset), or damage (an error). `durable` is the highest seq known to have been
+/// synced.
+pub(crate) fn classify_tail(
     segment: &Segment,
     window: &mut Window<'_>,
     end: &End,
@@ -171,7 +172,8 @@ pub(crate) fn judge_tail(
     Ok(Some(used))
 }
 
-/// What the heads of later frames say about what was on disk.
+/// Searches `from..to` for later frame heads, and returns the highest seq that they report as
+/// durable.
 pub(crate) fn newest_durable(
     segment: &Segment,
     window: &mut Window<'_>,
@@ -190,7 +192,7 @@ pub(crate) fn newest_durable(
     Ok(newest)
 }
 
-/// Whether a bad frame lacks a sector, as a write does that was cut short.
+/// Whether an invalid frame has an unwritten sector, as a torn write leaves.
 fn is_unfinished(
     segment: &Segment,
     window: &mut Window<'_>,
@@ -202,7 +204,8 @@ fn is_unfinished(
     }
     let head = window.bytes(offset, HEAD as u64)?;
     let Some(head) = Head::decode(head) else {
-        // The head may reach into the next sector, where it ends with its checksum.
+        // A frame head may extend into the next sector; that part holds its checksum and is never
+        // all zero.
         let beyond = usize::try_from(border - offset).ok().and_then(|cut| head.get(cut..));
         return Ok(beyond.is_some_and(|part| !part.is_empty() && is_zero(part)));
     };

@@ -1,9 +1,9 @@
-//! The helper thread: prepares segments ahead and removes purged ones, so that the sync thread
-//! does neither.
+//! The WAL's helper thread: prepares segments ahead and removes purged ones, so that the sync
+//! thread does neither.
 //!
-//! A prepared segment is reserved, written with zeros once and synced under its final name. An
-//! fdatasync into such space costs no change of the file's metadata, which makes it 1.4 times as
-//! fast. The zeros go out in small steps with pauses, to leave the disk to the sync thread.
+//! A prepared segment is allocated, filled with zeros, synced and renamed. Writing into it changes
+//! no file metadata, which makes fdatasync 1.4 times as fast. The zeros are written in small steps
+//! with pauses, to leave disk time to the sync thread.
 
 use std::collections::VecDeque;
 use std::io;
@@ -18,23 +18,25 @@ use tracing::{error, info, warn};
 use super::disk::{Disk, DiskFile};
 use super::map::Segment;
 use super::recover::{SPARE_UNDER_CONSTRUCTION, UNDER_CONSTRUCTION, segment_name};
-use super::shared::Fault;
+use super::shared::Failure;
 use crate::failpoint::{self, Point};
 use crate::storage::disk_space::is_full;
 
-/// Zeros written and synced at a time.
+/// Bytes of zeros written to a new WAL segment between two syncs.
 const STEP: usize = 1 << 20;
-/// Zeros of one write. The page cache keeps a write in one piece, and each later sync of a few bytes walks all of it.
+/// Bytes per `write` of zeros. Linux caches a large write as one folio, and every later small
+/// fdatasync would walk all of it.
 const WRITE: usize = 32 << 10;
-/// Pause between steps: half the disk's time, roughly, stays free.
+/// Pause between the steps of zero-filling a segment; leaves the disk idle about half the time.
 const PAUSE: Duration = Duration::from_millis(8);
-/// Bytes of a removed segment given back at a time, for the reason [`removal`](crate::storage::gradual_removal) tells: two
-/// milliseconds of the disk.
+/// Bytes of a removed segment truncated per step, about 2 ms of disk time; see
+/// [`gradual_removal`](crate::storage::gradual_removal).
 const CUT: u64 = 2 << 20;
-/// Between attempts on a full disk: writes resume this soon after space returns.
+/// The interval between attempts to get space for the WAL on a full disk.
 const RETRY: Duration = Duration::from_millis(100);
 
-/// How many prepared segments there should be. A log that is hardly used needs none.
+/// How many prepared segments to keep, given how much of the active one is used. A nearly idle WAL
+/// needs none.
 pub(crate) fn wanted(unzeroed: bool, used: u64, size: u64) -> usize {
     if used < size / 256 {
         0
@@ -49,33 +51,33 @@ pub(crate) fn wanted(unzeroed: bool, used: u64, size: u64) -> usize {
 struct State {
     ready: VecDeque<Arc<Segment>>,
     next_id: u64,
-    /// A segment has its number, but not yet its name.
+    /// A prepared segment has been assigned an ID, and its rename is not yet durable.
     publishing: bool,
     wanted: usize,
     retired: VecDeque<Arc<Segment>>,
-    /// What the disk did that is no lack of space; nothing is prepared or removed after it.
-    fault: Option<Fault>,
-    /// The log is being closed: no write waits for space any more.
+    /// The first I/O error other than a full disk; no WAL segment is prepared or removed after it.
+    fault: Option<Failure>,
+    /// The WAL is being closed, so its writes no longer wait for disk space.
     closing: bool,
     stopping: bool,
 }
 
-/// What the sync thread and the helper thread share.
-pub(crate) struct Spares {
+/// The pool of prepared segments, shared by the sync thread and the helper thread.
+pub(crate) struct SegmentPool {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
     segment_bytes: u64,
     state: Mutex<State>,
     wake: Condvar,
     published: Condvar,
-    /// The active segment is nearly full: no pauses.
+    /// Set when the active segment is nearly full, so that zeros are written without pauses.
     hurry: AtomicBool,
     low_space: AtomicBool,
-    /// A write of the log waits for space.
+    /// Whether a WAL write is waiting for disk space.
     stalled: AtomicBool,
 }
 
-impl Spares {
+impl SegmentPool {
     pub(crate) fn new(
         disk: Arc<dyn Disk>,
         dir: &Path,
@@ -97,18 +99,18 @@ impl Spares {
         }
     }
 
-    /// Whether there was no space to prepare a segment that is still missing.
+    /// Whether a needed spare segment could not be prepared for lack of space.
     pub(crate) fn low_space(&self) -> bool {
         self.low_space.load(Ordering::Relaxed)
     }
 
-    /// Whether a write of the log waits for space.
+    /// Whether a WAL write is waiting for disk space.
     pub(crate) fn is_stalled(&self) -> bool {
         self.stalled.load(Ordering::Relaxed)
     }
 
-    /// Repeats `attempt` for as long as it fails for lack of space and the log is open. It must not sync what an
-    /// earlier attempt wrote.
+    /// Retries `attempt` while it fails on a full disk and the WAL is open. `attempt` must not sync
+    /// data that an earlier attempt wrote.
     pub(crate) fn retry_while_full<T>(
         &self,
         mut attempt: impl FnMut() -> io::Result<T>,
@@ -135,25 +137,25 @@ impl Spares {
         }
     }
 
-    /// Lets a write that waits for space fail, so that the log can be closed.
+    /// Makes a write that is waiting for disk space fail, so that the WAL can be closed.
     pub(crate) fn cancel_retries(&self) {
         self.state.lock().closing = true;
         self.published.notify_all();
     }
 
-    /// Whether a prepared segment is waiting.
+    /// Whether a preallocated WAL segment is ready for use.
     pub(crate) fn is_ready(&self) -> bool {
         !self.state.lock().ready.is_empty()
     }
 
-    /// Says how many prepared segments there should be, and whether it is urgent.
+    /// Sets how many prepared segments are needed, and whether urgently.
     pub(crate) fn want(&self, wanted: usize, hurry: bool) {
         self.hurry.store(hurry, Ordering::Relaxed);
         self.state.lock().wanted = wanted;
         self.wake.notify_one();
     }
 
-    /// Hands over segments to remove, oldest first.
+    /// Queues purged segments for removal, oldest first.
     pub(crate) fn retire(&self, segments: Vec<Arc<Segment>>) {
         let mut state = self.state.lock();
         if state.fault.is_none() {
@@ -162,14 +164,16 @@ impl Spares {
         }
     }
 
-    /// Ends the helper thread after it has removed what is to be removed.
+    /// Stops the helper thread once the queued segments are removed.
     pub(crate) fn stop(&self) {
         self.state.lock().stopping = true;
         self.wake.notify_one();
     }
 
-    /// The next segment, of at least `min` bytes, and whether it is written with zeros. Takes a
-    /// prepared one, or reserves one now rather than wait for zeros. On a full disk it waits for space.
+    /// Returns the next segment, of at least `min` bytes, and whether it is prefilled with zeros.
+    ///
+    /// Takes a prepared segment, or else allocates one without zeroing it. Blocks while the disk is
+    /// full.
     pub(crate) fn next(&self, min: u64) -> io::Result<(Arc<Segment>, bool)> {
         self.retry_while_full(|| self.try_next(min))
     }
@@ -184,19 +188,19 @@ impl Spares {
                 return Ok((spare, true));
             }
             if let Err(error) = spare.file.allocate(min) {
-                // It has its number: without it the log would have a gap.
+                // Return the WAL segment to the pool: skipping it would leave a gap in segment IDs.
                 state.ready.push_front(spare);
                 return Err(error);
             }
             let (path, file) = (spare.path.clone(), Arc::clone(&spare.file));
             return Ok((Arc::new(Segment { id: spare.id, path, size: min, file }), false));
         }
-        // Under the lock, so that names become durable in the order of their numbers.
+        // Create the WAL segment under the lock, so that segment names become durable in ID order.
         let id = state.next_id;
         let size = self.segment_bytes.max(min);
         let segment = create(self.disk.as_ref(), &self.dir, id, size, |_| Ok(()));
         if segment.as_ref().is_err_and(is_full) {
-            // Gives back what was reserved, and the next attempt begins with a new file.
+            // Free the partly allocated file; the next attempt creates a new one.
             let _ = self.disk.remove(&self.dir.join(UNDER_CONSTRUCTION));
         }
         let segment = segment.map_err(named("create a segment in", &self.dir))?;
@@ -204,7 +208,7 @@ impl Spares {
         Ok((segment, false))
     }
 
-    /// The body of the helper thread.
+    /// The main loop of the helper thread.
     pub(crate) fn run(&self) {
         let mut state = self.state.lock();
         loop {
@@ -224,14 +228,14 @@ impl Spares {
                     let _ = self.wake.wait_for(&mut state, RETRY);
                 }
             } else {
-                // The log may have moved on to a segment that was there, and want no other for now.
+                // No spare WAL segment is needed now, so clear an earlier lack of space for one.
                 self.low_space.store(false, Ordering::Relaxed);
                 self.wake.wait(&mut state);
             }
         }
     }
 
-    /// What the helper thread would do now, done here.
+    /// Does the helper thread's pending work on the calling thread.
     #[cfg(test)]
     pub(crate) fn catch_up(&self) {
         let mut state = self.state.lock();
@@ -252,8 +256,8 @@ impl Spares {
         }
     }
 
-    /// Removes one purged segment. They go strictly in order: a gap among them would look like a
-    /// missing segment.
+    /// Removes the oldest purged segment. Removal is strictly in order, because a gap would be
+    /// mistaken for a lost segment.
     fn remove_retired<'a>(&'a self, mut state: MutexGuard<'a, State>) -> MutexGuard<'a, State> {
         let Some(segment) = state.retired.pop_front() else { return state };
         drop(state);
@@ -265,13 +269,13 @@ impl Spares {
             error!(%error, segment = %segment.path.display(), "cannot remove a purged log segment");
             let mut state = self.state.lock();
             state.retired.clear();
-            state.fault = Some(Fault::new(&error));
+            state.fault = Some(Failure::new(&error));
             return state;
         }
         self.give_back(segment)
     }
 
-    /// Gives the space of a removed segment back bit by bit, unless a reader still has it open.
+    /// Frees an unlinked segment's space in steps, unless a reader still has it open.
     fn give_back(&self, segment: Arc<Segment>) -> MutexGuard<'_, State> {
         let held = Arc::into_inner(segment);
         let mut state = self.state.lock();
@@ -289,20 +293,20 @@ impl Spares {
         state
     }
 
-    /// A full disk is told early and tried again; any other failure is one of the disk, on which
-    /// nothing can be relied any more.
+    /// Handles a failure to prepare a segment. A full disk is reported and retried; any other error
+    /// ends the WAL.
     fn note_failure(&self, state: &mut State, error: &io::Error) {
         let dir = self.dir.display();
         if !is_full(error) {
             error!(%error, %dir, "cannot prepare a log segment");
-            state.fault = Some(Fault::new(error));
+            state.fault = Some(Failure::new(error));
         } else if !self.low_space.swap(true, Ordering::Relaxed) {
             warn!(%error, %dir, "no space to prepare a log segment");
         }
     }
 
-    /// What the disk did to this thread, if it failed.
-    pub(crate) fn fault(&self) -> Option<Fault> {
+    /// The I/O error that stopped the helper thread, if any.
+    pub(crate) fn fault(&self) -> Option<Failure> {
         self.state.lock().fault.clone()
     }
 
@@ -315,14 +319,14 @@ impl Spares {
             Ok(true) => self.publish(&tmp, file),
             Ok(false) => self.disk.remove(&tmp),
             Err(error) => {
-                // Gives the space back; the first error is the one to report.
+                // Remove the partial segment; ignore a failure, to report the original error.
                 let _ = self.disk.remove(&tmp);
                 Err(error)
             }
         }
     }
 
-    /// Writes zeros; false if the log was closed meanwhile.
+    /// Fills a new segment with zeros. Returns false if the WAL was closed meanwhile.
     fn zero(&self, tmp: &Path, file: &dyn DiskFile) -> io::Result<bool> {
         let zeros = vec![0; WRITE];
         let mut offset = 0;
@@ -374,17 +378,18 @@ impl Spares {
     }
 }
 
-/// The error with what was being done to which file; the kind stays.
+/// Returns a `map_err` adapter that adds operation and path to an I/O error, and keeps its kind.
 pub(crate) fn named(what: &'static str, path: &Path) -> impl Fn(io::Error) -> io::Error {
     move |error| io::Error::new(error.kind(), format!("cannot {what} {}: {error}", path.display()))
 }
 
-/// A failed sync is final whatever its cause, so the error never has the kind of a full disk.
+/// Syncs a directory. The error's kind is erased, so that a failed fsync is never retried as a full
+/// disk.
 fn sync_dir(disk: &dyn Disk, dir: &Path) -> io::Result<()> {
     disk.sync_dir(dir).map_err(io::Error::other).map_err(named("fsync", dir))
 }
 
-/// Reserves a segment, lets `fill` write to it, and gives it its name.
+/// Allocates a segment under a temporary name, lets `fill` write to it, and renames it durably.
 pub(crate) fn create(
     disk: &dyn Disk,
     dir: &Path,

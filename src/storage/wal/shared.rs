@@ -1,5 +1,5 @@
-//! What callers and the sync thread share: the log as seen by callers, the places of its entries,
-//! and the queue between them.
+//! The state shared by callers and the WAL's sync thread: the logical log, entry locations, and the
+//! queue of calls.
 
 use std::io;
 use std::mem;
@@ -11,12 +11,11 @@ use parking_lot::{Condvar, Mutex, MutexGuard};
 use super::log::Log;
 use super::map::Map;
 use super::types::{Frame, LogPos};
-use crate::types::clock::Clock;
 
-/// Called once, in the order of the calls, with the outcome of a call.
+/// Completion callback of a WAL operation. Callbacks run once, in submission order.
 pub(crate) type Done = Box<dyn FnOnce(io::Result<()>) + Send>;
 
-/// What is to be written.
+/// A queued WAL operation.
 pub(crate) enum Call {
     Append(Vec<Frame>),
     Vote(Bytes),
@@ -24,15 +23,15 @@ pub(crate) enum Call {
     Purge(LogPos),
 }
 
-/// The first I/O error. It is final: what is on disk after a failed write or fsync is unknown, and
-/// trying again may report success for data that is lost.
+/// The WAL's first I/O error, which is final: after a failed write or fsync the disk's contents are
+/// unknown, and a retry could report success for lost data.
 #[derive(Clone, Debug)]
-pub(crate) struct Fault {
+pub(crate) struct Failure {
     kind: io::ErrorKind,
     text: String,
 }
 
-impl Fault {
+impl Failure {
     pub(crate) fn new(error: &io::Error) -> Self {
         Self { kind: error.kind(), text: error.to_string() }
     }
@@ -48,19 +47,19 @@ pub(crate) struct State {
     pub(crate) map: Map,
     calls: Vec<(Call, Done)>,
     committed: Option<Bytes>,
-    /// A write is under way or about to start; no other may start before it is done.
+    /// A WAL write is under way or about to start; no other may start before it is done.
     busy: bool,
-    /// What was synced last is not confirmed by a later frame.
+    /// Whether the last synced frames are not yet confirmed by a later frame's `durable` field.
     unconfirmed: bool,
-    /// Number of the newest call.
+    /// Serial number of the most recently submitted WAL operation.
     pub(crate) newest: u64,
-    pub(crate) fault: Option<Fault>,
+    pub(crate) fault: Option<Failure>,
     stopping: bool,
     stopped: bool,
 }
 
 impl State {
-    /// Everything that is queued, if there is something and no write is under way.
+    /// Takes all queued calls, unless there are none or a write is running.
     fn take(&mut self) -> Option<Batch> {
         if self.busy || self.calls.is_empty() {
             return None;
@@ -74,40 +73,40 @@ impl State {
 pub(crate) struct Shared {
     pub(crate) state: Mutex<State>,
     wake: Condvar,
-    /// The same for a log without threads.
+    /// Signals queued operations instead of `wake` when a test drives the WAL without threads.
     #[cfg(test)]
     pub(super) queued: tokio::sync::Notify,
     latency: Mutex<SyncLatency>,
 }
 
-/// How long syncs take.
+/// Latency measurements of the WAL's writes.
 #[derive(Default)]
 struct SyncLatency {
-    /// When the one under way began.
+    /// When the running write-and-fsync began.
     began: Option<Instant>,
-    /// The longest one since the last call.
+    /// The longest write-and-fsync since [`Shared::slowest_sync`] was last called.
     longest: Duration,
     newest: Duration,
-    /// When the present write started.
-    took_up: Option<Instant>,
+    /// When the WAL's current task (write, fsync or segment change) began.
+    task_began: Option<Instant>,
 }
 
-/// What the sync thread has to do next.
+/// The next task of the sync thread.
 pub(crate) enum Task {
-    /// Write these, then call back.
+    /// Write this batch of WAL operations, then run their callbacks.
     Write(Batch),
-    /// Nothing came for a while.
+    /// The WAL has been idle; write a marker frame that confirms the last batch as durable.
     Idle,
-    /// The log is being closed; the committed mark is to be written before.
+    /// Write this encoded Raft commit position, if any, then close the WAL.
     Stop(Option<Bytes>),
 }
 
-/// Everything that was queued at one moment.
+/// The WAL operations that are written with one fsync.
 pub(crate) struct Batch {
     pub(crate) calls: Vec<Call>,
     pub(crate) done: Vec<Done>,
     pub(crate) committed: Option<Bytes>,
-    /// Number of the newest call in it.
+    /// Serial number of the newest WAL operation in the batch.
     pub(crate) upto: u64,
 }
 
@@ -123,7 +122,7 @@ impl Shared {
         }
     }
 
-    /// Queues a call, after `note` has entered it into the log as callers see it.
+    /// Calls `note` to update the in-memory log, then queues the operation for the WAL's writer.
     pub(crate) fn submit(
         &self,
         call: Call,
@@ -134,7 +133,8 @@ impl Shared {
         self.queue(state, call, done);
     }
 
-    /// As [`Self::submit`], but if no write is under way, the caller has to write.
+    /// Like [`Self::submit`], but if no write is running, returns the batch for the caller to
+    /// write.
     pub(crate) fn submit_or_take(
         &self,
         call: Call,
@@ -149,12 +149,12 @@ impl Shared {
         state.calls.push((call, done));
         let batch = state.take();
         drop(state);
-        self.latency.lock().took_up = Some(Clock.now());
+        self.latency.lock().task_began = Some(Instant::now());
         batch
     }
 
-    /// Enters a call into the log as callers see it. If that fails, the caller is told, and nothing is left
-    /// to do.
+    /// Applies an operation to the WAL's in-memory state. On failure it passes the error to `done`
+    /// and returns `None`.
     fn enter(
         &self,
         call: &Call,
@@ -164,7 +164,7 @@ impl Shared {
         let mut state = self.state.lock();
         let number = state.newest + 1;
         let noted = if state.stopped {
-            Err(state.fault.as_ref().map_or_else(closed, Fault::to_error))
+            Err(state.fault.as_ref().map_or_else(closed, Failure::to_error))
         } else {
             note(&mut state.log, number, call)
         };
@@ -185,10 +185,11 @@ impl Shared {
         self.queued.notify_one();
     }
 
-    /// Notes that a piece of work is done, and whether a frame is wanted that says so.
+    /// Records that a WAL write has ended. `unconfirmed` says whether, if the WAL goes idle, a
+    /// marker frame should confirm that write as durable.
     pub(crate) fn written(&self, unconfirmed: bool) {
-        // Before another thread starts a write.
-        self.latency.lock().took_up = None;
+        // Reset the WAL's task timer before another thread can start a write.
+        self.latency.lock().task_began = None;
         let mut state = self.state.lock();
         state.busy = false;
         let begins = unconfirmed && !state.unconfirmed;
@@ -200,56 +201,57 @@ impl Shared {
         }
     }
 
-    /// Notes that a write with its sync begins.
+    /// Starts timing a write-and-fsync.
     pub(crate) fn sync_begins(&self) {
-        self.latency.lock().began = Some(Clock.now());
+        self.latency.lock().began = Some(Instant::now());
     }
 
-    /// Notes that it ended well.
+    /// Records the duration of a successful write-and-fsync.
     pub(crate) fn sync_ended(&self) {
         let mut latency = self.latency.lock();
-        let took = latency.began.take().map(|began| Clock.now().duration_since(began));
+        let took = latency.began.take().map(|began| Instant::now().duration_since(began));
         latency.newest = took.unwrap_or_default();
         latency.longest = latency.longest.max(latency.newest);
     }
 
-    /// How long the newest write with its sync took.
+    /// Duration of the last write-and-fsync.
     pub(crate) fn newest_sync(&self) -> Duration {
         self.latency.lock().newest
     }
 
-    /// How long the slowest sync since the last call took, or takes already.
+    /// The longest write-and-fsync since the previous call, including one still running.
     pub(crate) fn slowest_sync(&self) -> Duration {
         let mut latency = self.latency.lock();
-        let waits = latency.began.map(|began| Clock.now().duration_since(began));
+        let waits = latency.began.map(|began| Instant::now().duration_since(began));
         mem::take(&mut latency.longest).max(waits.unwrap_or_default())
     }
 
-    /// How long the present write has taken; zero without one.
+    /// How long the WAL's current write, fsync or segment change has been running; zero when idle.
     pub(crate) fn at_work(&self) -> Duration {
-        let took_up = self.latency.lock().took_up;
-        took_up.map_or(Duration::ZERO, |since| Clock.now().duration_since(since))
+        let task_began = self.latency.lock().task_began;
+        task_began.map_or(Duration::ZERO, |since| Instant::now().duration_since(since))
     }
 
-    /// Leaves the committed mark for the next write.
+    /// Stores Raft's encoded commit position, to be written with the next WAL batch.
     pub(crate) fn save_committed(&self, committed: Bytes) {
         self.state.lock().committed = Some(committed);
     }
 
-    /// Asks the sync thread to write what is queued and to end.
+    /// Signals the sync thread to write the queue and exit.
     pub(crate) fn stop(&self) {
         self.state.lock().stopping = true;
         self.wake.notify_one();
     }
 
-    /// Waits for work. If none comes for as long as `patience` after a write, there is a frame to add.
-    pub(crate) fn next(&self, patience: Option<Duration>) -> Task {
-        let task = self.wait(patience);
-        self.latency.lock().took_up = Some(Clock.now());
+    /// Waits for the next task. Returns [`Task::Idle`] if no call follows a write within
+    /// `idle_timeout`.
+    pub(crate) fn next(&self, idle_timeout: Option<Duration>) -> Task {
+        let task = self.wait(idle_timeout);
+        self.latency.lock().task_began = Some(Instant::now());
         task
     }
 
-    fn wait(&self, patience: Option<Duration>) -> Task {
+    fn wait(&self, idle_timeout: Option<Duration>) -> Task {
         let mut state = self.state.lock();
         loop {
             if let Some(batch) = state.take() {
@@ -259,11 +261,11 @@ impl Shared {
                 state.stopped = true;
                 return Task::Stop(state.committed.take());
             }
-            match patience.filter(|_| state.unconfirmed) {
+            match idle_timeout.filter(|_| state.unconfirmed) {
                 None => self.wake.wait(&mut state),
-                Some(patience) => {
+                Some(idle_timeout) => {
                     let newest = state.newest;
-                    let waited = self.wake.wait_for(&mut state, patience);
+                    let waited = self.wake.wait_for(&mut state, idle_timeout);
                     let is_quiet = state.newest == newest && !state.stopping && !state.busy;
                     if waited.timed_out() && is_quiet {
                         state.busy = true;
@@ -274,20 +276,20 @@ impl Shared {
         }
     }
 
-    /// Takes everything that is queued, for the caller to write.
+    /// Takes all queued WAL operations, for the caller to write.
     #[cfg(test)]
     pub(super) fn take(&self) -> Option<Batch> {
         self.state.lock().take()
     }
 
-    /// Fails everything queued and to come; for a sync thread that ends unexpectedly.
+    /// Fails all queued and future calls, after the sync thread has died.
     pub(crate) fn abandon(&self, error: &io::Error) {
         let mut state = self.state.lock();
         if state.stopped {
             return;
         }
         state.stopped = true;
-        let fault = state.fault.get_or_insert_with(|| Fault::new(error)).clone();
+        let fault = state.fault.get_or_insert_with(|| Failure::new(error)).clone();
         let calls = mem::take(&mut state.calls);
         drop(state);
         for (_, done) in calls {

@@ -1,25 +1,25 @@
-//! The log without threads, for a simulation that decides when something is written: everything else
-//! is as always.
+//! A WAL without threads, for simulations that control when each write happens.
 
 use std::path::Path;
 use std::sync::Arc;
 
 pub(crate) use super::disk::{Disk, DiskFile};
-use super::segment_pool::Spares;
+use super::segment_pool::SegmentPool;
 use super::shared::{Batch, Shared, Task};
 use super::writer::Writer;
 use super::{Recovered, Wal, WalError, WalOptions};
 
-/// Writes when it is told to. The caller makes sure that nothing in the same thread waits for the log.
+/// Performs a stepped WAL's writes on demand. Nothing on the same thread may block on the WAL.
 pub(crate) struct Stepper {
     writer: Writer,
     shared: Arc<Shared>,
-    spares: Arc<Spares>,
+    spares: Arc<SegmentPool>,
     taken: Option<Batch>,
 }
 
 impl Wal {
-    /// As [`Self::open`], on a disk that is given, and written by the stepper alone.
+    /// Like [`Self::open`], but on the given disk, and written only through the returned
+    /// [`Stepper`].
     pub(crate) fn open_stepped(
         disk: Arc<dyn Disk>,
         dir: &Path,
@@ -30,14 +30,14 @@ impl Wal {
         Ok((wal, recovered, Stepper { writer, shared, spares, taken: None }))
     }
 
-    /// Waits until something may have been queued since the last wait.
+    /// Waits until a WAL operation may have been queued since the last wait.
     pub(crate) async fn queued(&self) {
         self.inner.shared.queued.notified().await;
     }
 }
 
 impl Stepper {
-    /// Begins to write everything that is queued now; returns whether there is anything.
+    /// Takes all queued WAL operations as the next batch. Returns whether there is a batch.
     pub(crate) fn begin(&mut self) -> bool {
         if self.taken.is_none() {
             self.taken = self.shared.take();
@@ -45,27 +45,28 @@ impl Stepper {
         self.taken.is_some()
     }
 
-    /// Whether something was begun.
+    /// Whether a batch of WAL operations was taken from the queue and is not yet written.
     pub(crate) fn is_writing(&self) -> bool {
         self.taken.is_some()
     }
 
-    /// Writes and syncs what was begun, and calls back.
+    /// Writes and syncs the batch taken from the WAL's queue, and runs its callbacks.
     pub(crate) fn complete(&mut self) {
         if let Some(batch) = self.taken.take() {
-            self.writer.turn(Task::Write(batch));
+            self.writer.run_task(Task::Write(batch));
             self.spares.catch_up();
         }
     }
 
-    /// Calls back before anything is written: a mistake, for a test that wants to see it found.
-    pub(crate) fn answer_early(&mut self) {
+    /// Acknowledges a WAL batch before it is written: a deliberate bug, which the simulation's
+    /// checks must detect.
+    pub(crate) fn acknowledge_early(&mut self) {
         let done = self.taken.as_mut().map(|batch| std::mem::take(&mut batch.done));
         done.into_iter().flatten().for_each(|done| done(Ok(())));
     }
 
-    /// Notes on the disk what is safely there, as it is done when nothing was queued for a while.
+    /// Writes the marker frame that an idle WAL writes.
     pub(crate) fn confirm(&mut self) {
-        self.writer.turn(Task::Idle);
+        self.writer.run_task(Task::Idle);
     }
 }

@@ -1,4 +1,4 @@
-//! The words of the log's interface.
+//! The types of the WAL's interface.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -6,10 +6,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-/// A place in the log: the index and the opaque, encoded log id that belongs to it.
+/// An entry's index with its encoded log ID, which is opaque to the WAL.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogPos {
-    /// Position in the log.
     pub index: u64,
     /// Encoded log id, at most [`MAX_ID`] bytes.
     pub id: Bytes,
@@ -18,11 +17,11 @@ pub struct LogPos {
 /// One log entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Frame {
-    /// Position in the log; entries are appended without gaps.
+    /// Entries are appended with consecutive indexes.
     pub index: u64,
     /// Encoded log id, at most [`MAX_ID`] bytes.
     pub id: Bytes,
-    /// Contents, at most [`MAX_PAYLOAD`] bytes.
+    /// The entry's contents, at most [`MAX_PAYLOAD`] bytes.
     pub payload: Bytes,
 }
 
@@ -33,41 +32,40 @@ pub const MAX_MARK: usize = 512;
 /// Longest payload of one entry, in bytes.
 pub const MAX_PAYLOAD: usize = 1 << 30;
 
-/// What one write and fdatasync did, for metrics.
+/// Measurements of one write and its fdatasync, for metrics.
 #[derive(Clone, Copy, Debug)]
 pub struct Synced {
-    /// How long the write took.
+    /// How long the WAL write took, without its fdatasync.
     pub wrote: Duration,
     /// How long the fdatasync took; zero when fsync is switched off.
     pub took: Duration,
-    /// Bytes written before it.
     pub bytes: u64,
 }
 
 /// Called on the sync thread after every fdatasync; must not block.
 pub type Observer = Arc<dyn Fn(Synced) + Send + Sync>;
 
-/// How to open the log.
 #[derive(Clone)]
 pub struct WalOptions {
-    /// Size of a segment file in bytes; at least [`MIN_SEGMENT`].
+    /// Size of a WAL segment file in bytes; at least [`MIN_SEGMENT`].
     pub segment_bytes: u64,
-    /// Whether to fdatasync. Without, a power cut loses or damages acknowledged entries.
+    /// Whether to fdatasync WAL writes. If not, a power cut loses or damages acknowledged entries.
     pub fsync: bool,
-    /// Refuse to create a log where there is none: the member has been started before.
+    /// Fail instead of creating a WAL, because the member has been started before.
     pub must_exist: bool,
-    /// After so long without work a small unsynced frame confirms what is on disk, which lets a
-    /// later open tell damage to the last batch from an unfinished write; `None` for never.
+    /// Idle time after which an unsynced marker frame confirms the last batch as durable, so that
+    /// recovery can distinguish damage in it from a torn write. `None` disables markers.
     pub confirm_after: Option<Duration>,
-    /// Receives the figures of each fdatasync.
+    /// Receives the measurements of each fdatasync.
     pub observer: Option<Observer>,
 }
 
-/// Smallest segment size, in bytes.
+/// The smallest allowed size of a WAL segment, in bytes.
 pub const MIN_SEGMENT: u64 = 8 << 10;
 
 impl Default for WalOptions {
-    /// Segments of 16 MiB: two are prepared ahead, and one that is partly purged stays whole.
+    /// Segments are 16 MiB, since two are prepared ahead and a partly purged one keeps its full
+    /// size.
     fn default() -> Self {
         Self {
             segment_bytes: 16 << 20,
@@ -79,20 +77,19 @@ impl Default for WalOptions {
     }
 }
 
-/// What a log held when it was opened.
+/// The state of a WAL when it was opened.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Recovered {
-    /// The newest vote.
     pub vote: Option<Bytes>,
-    /// A recent committed mark, not always the newest.
+    /// A recently saved Raft commit position, encoded; not always the newest.
     pub committed: Option<Bytes>,
-    /// The newest purged entry.
+    /// The newest entry that was purged from the WAL.
     pub purged: Option<LogPos>,
     /// Index of the oldest entry, or of the next one to append if there is none.
     pub first: u64,
-    /// The newest entry; the purged one if the log is empty.
+    /// The newest WAL entry; the last purged one if the WAL is empty.
     pub last: Option<LogPos>,
-    /// An unfinished write at the end that was never acknowledged and has been erased.
+    /// The torn, never acknowledged write at the end of the WAL, if there was one.
     pub torn: Option<Torn>,
 }
 
@@ -103,24 +100,23 @@ impl Recovered {
     }
 }
 
-/// Where an unfinished write was found.
+/// The location of a torn write.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Torn {
-    /// The segment file.
     pub segment: PathBuf,
-    /// Where the unfinished write begins, in bytes.
+    /// Offset at which the torn write begins.
     pub offset: u64,
-    /// How many bytes were erased.
+    /// Length of the torn write.
     pub bytes: u64,
 }
 
 /// Which entries the log holds, including those not yet on disk.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Positions {
-    /// The newest purged entry.
+    /// The newest entry that was purged from the WAL.
     pub purged: Option<LogPos>,
     /// Index of the oldest entry, or of the next one to append if there is none.
     pub first: u64,
-    /// The newest entry; the purged one if the log is empty.
+    /// The newest WAL entry; the last purged one if the WAL is empty.
     pub last: Option<LogPos>,
 }

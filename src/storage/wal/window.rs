@@ -1,10 +1,10 @@
-//! Sequential reading of a segment with little memory.
+//! Sequential reading of a WAL segment file with little memory.
 
 use super::disk::DiskFile;
 use super::error::WalError;
 use super::map::Segment;
 
-/// Large enough that system calls do not count, small enough for small machines.
+/// Bytes per read of a WAL segment: enough to amortize system calls, yet fine for small machines.
 const STEP: u64 = 1 << 20;
 
 /// A sliding view of a segment file.
@@ -36,7 +36,7 @@ impl<'a> Window<'a> {
         Ok(self.buffer.get(from..to).unwrap_or_default())
     }
 
-    /// End of the last byte that is not zero, looking no further back than `from`.
+    /// The offset just past the last nonzero byte at or after `from`; `from` if there is none.
     pub(crate) fn used_end(&mut self, from: u64) -> Result<u64, WalError> {
         let (mut offset, mut used) = (from, from);
         while offset < self.segment.size {

@@ -1,9 +1,9 @@
-//! The sync thread: takes everything queued, writes it with one call, syncs once, and only then
-//! calls back, in order.
+//! The WAL's sync thread: writes all queued calls with one `pwrite`, syncs once, and then runs the
+//! callbacks in order.
 
 use std::io;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -11,60 +11,67 @@ use tracing::error;
 
 use super::frame::{self, Content, Kind, Stamp};
 use super::header::{BLOCK, Header, Marks};
-use super::map::{Segment, Spot};
+use super::map::{Location, Segment};
 use super::recover::Opened;
-use super::segment_pool::{Spares, named, wanted};
-use super::shared::{Batch, Call, Fault, Shared, Task};
+use super::segment_pool::{SegmentPool, named, wanted};
+use super::shared::{Batch, Call, Failure, Shared, Task};
 use super::types::{Observer, Synced, WalOptions};
 use crate::failpoint::{self, Point};
-use crate::types::clock::Clock;
 
-/// A larger write buffer is given back after use.
+/// A write buffer with a larger capacity than this is freed after use, or, while writes are
+/// large, once the WAL is idle.
 const KEEP_BUFFER: usize = 4 << 20;
+/// From this mean size of a write on, no segments are prepared. Their zeros would double what the
+/// disk must write, which then costs more than the faster syncs save.
+const LARGE_WRITE: u64 = 32 << 10;
+/// The number of writes over which their mean size moves.
+const AVERAGED_WRITES: u64 = 256;
 
-/// A change to the places of entries, to be made known after the sync.
+/// An update of where Raft entries lie in the WAL's segments, shown to readers after the fsync.
 enum Change {
     Segment(Arc<Segment>),
-    Entry(u64, Spot),
+    Entry(u64, Location),
     Truncate(u64),
     Purge(u64),
 }
 
-/// What the sync thread owns.
+/// Appends frames to the active segment.
 pub(crate) struct Writer {
     shared: Arc<Shared>,
-    spares: Arc<Spares>,
+    spares: Arc<SegmentPool>,
     fsync: bool,
     observer: Option<Observer>,
-    /// What the log says, including what is in the buffer.
+    /// The WAL's state, including the frames still in `buffer`.
     marks: Marks,
     active: Arc<Segment>,
     unzeroed: bool,
-    /// Where the buffer goes in the active segment.
+    /// Offset in the active segment at which `buffer` will be written.
     offset: u64,
-    /// Seq of the next frame.
+    /// Sequence number of the next WAL frame.
     seq: u64,
-    /// Newest seq known to be on disk.
+    /// Sequence number of the newest WAL frame known to be on disk.
     durable: u64,
     buffer: Vec<u8>,
+    /// The moving mean size of a write, times [`AVERAGED_WRITES`].
+    recent_bytes: u64,
     changes: Vec<Change>,
-    /// What the helper thread was told last.
+    /// The last request to the thread that prepares spare WAL segments: how many, and if urgent.
     wanted: (usize, bool),
-    /// Frames were synced that no later frame confirms yet.
+    /// Whether WAL frames were synced that no later frame records as durable yet.
     unconfirmed: bool,
-    /// The last thing written to the active segment was not synced.
+    /// Whether the last write to the active WAL segment has not been fsynced yet.
     unsynced: bool,
-    /// After it nothing but calling back is left.
-    fault: Option<Fault>,
+    /// The WAL's first I/O error. Later operations are not written; their callbacks get it.
+    fault: Option<Failure>,
 }
 
-/// The body of the sync thread.
-pub(super) fn run(writer: &Mutex<Writer>, shared: Arc<Shared>, patience: Option<Duration>) {
+/// The main loop of the sync thread.
+pub(super) fn run(writer: &Mutex<Writer>, shared: Arc<Shared>, idle_timeout: Option<Duration>) {
     let guard = Guard(shared);
     loop {
-        let task = guard.0.next(patience);
+        let task = guard.0.next(idle_timeout);
         let stops = matches!(task, Task::Stop(_));
-        writer.lock().turn(task);
+        writer.lock().run_task(task);
         if stops {
             return;
         }
@@ -81,10 +88,9 @@ impl Drop for Guard {
 }
 
 impl Writer {
-    /// Continues an opened log.
     pub(crate) fn new(
         shared: Arc<Shared>,
-        spares: Arc<Spares>,
+        spares: Arc<SegmentPool>,
         options: &WalOptions,
         opened: Opened,
     ) -> Self {
@@ -100,6 +106,7 @@ impl Writer {
             seq: opened.seq,
             durable: opened.durable,
             buffer: Vec::new(),
+            recent_bytes: 0,
             changes: Vec::new(),
             wanted: (0, false),
             unconfirmed: false,
@@ -108,28 +115,31 @@ impl Writer {
         }
     }
 
-    /// Does one piece of work.
-    pub(super) fn turn(&mut self, task: Task) {
+    /// Performs one task of the WAL's sync thread, and records the first I/O error.
+    pub(super) fn run_task(&mut self, task: Task) {
         let outcome = match task {
             Task::Write(batch) => self.serve(batch),
             _ if self.fault.is_some() => Ok(()),
-            Task::Idle => self.confirm(),
+            Task::Idle => {
+                self.free_large_buffer();
+                self.confirm()
+            }
             Task::Stop(committed) => self.finish(committed),
         };
         if let (None, Err(error)) = (&self.fault, outcome) {
-            self.fault = Some(self.note_fault(&error));
+            self.fault = Some(self.record_failure(&error));
         }
         self.shared.written(self.unconfirmed && self.fault.is_none());
     }
 
-    fn note_fault(&self, error: &io::Error) -> Fault {
+    fn record_failure(&self, error: &io::Error) -> Failure {
         error!(%error, segment = %self.active.path.display(), "the Raft log failed");
-        let fault = Fault::new(error);
+        let fault = Failure::new(error);
         self.shared.state.lock().fault = Some(fault.clone());
         fault
     }
 
-    /// Writes and syncs a batch, makes the places known, and calls back.
+    /// Writes and syncs a batch, publishes the new entry locations, and runs the callbacks.
     fn serve(&mut self, batch: Batch) -> io::Result<()> {
         let Batch { calls, done, committed, upto } = batch;
         let outcome = match &self.fault {
@@ -137,7 +147,7 @@ impl Writer {
             None => self.write(&calls, committed),
         };
         let outcome = outcome.map(|()| self.publish_changes(upto));
-        let fault = outcome.as_ref().err().map(Fault::new);
+        let fault = outcome.as_ref().err().map(Failure::new);
         for done in done {
             done(fault.as_ref().map_or(Ok(()), |fault| Err(fault.to_error())));
         }
@@ -145,15 +155,26 @@ impl Writer {
         if !retired.is_empty() {
             self.spares.retire(retired);
         }
-        self.ask_for_spares();
-        if self.buffer.capacity() > KEEP_BUFFER {
-            self.buffer = Vec::new();
+        self.request_spares();
+        if !self.writes_are_large() {
+            self.free_large_buffer();
         }
         Ok(())
     }
 
+    fn writes_are_large(&self) -> bool {
+        self.recent_bytes >= AVERAGED_WRITES * LARGE_WRITE
+    }
+
+    fn free_large_buffer(&mut self) {
+        if self.buffer.capacity() > KEEP_BUFFER {
+            self.buffer = Vec::new();
+        }
+    }
+
     fn write(&mut self, calls: &[Call], committed: Option<Bytes>) -> io::Result<()> {
-        // A segment that was made in a hurry is slower; leave it as soon as a better one is there.
+        // Writes to a segment that was not prefilled are slower, so switch as soon as a prepared
+        // one exists.
         if self.unzeroed && self.spares.is_ready() {
             self.advance(0)?;
         }
@@ -163,13 +184,13 @@ impl Writer {
                     for entry in frames {
                         let (index, id, payload) = (entry.index, &entry.id[..], &entry.payload[..]);
                         let content = Content { kind: Kind::Entry, index, id, payload };
-                        let spot = self.put(content)?;
+                        let location = self.put(content)?;
                         self.marks.extent.append(index).map_err(|expected| {
                             io::Error::other(format!(
                                 "entry {index} queued where {expected} follows"
                             ))
                         })?;
-                        self.changes.push(Change::Entry(index, spot));
+                        self.changes.push(Change::Entry(index, location));
                     }
                 }
                 Call::Vote(vote) => self.mark(Kind::Vote, vote)?,
@@ -187,8 +208,8 @@ impl Writer {
                 }
             }
         }
-        // Behind the entries, because it may speak of them: a write that is cut short must not leave the
-        // mark alone.
+        // Write Raft's commit position after the entries it may refer to, so that a torn write
+        // cannot keep the position and lose them.
         if let Some(committed) = committed {
             self.mark(Kind::Committed, &committed)?;
         }
@@ -205,7 +226,7 @@ impl Writer {
     }
 
     /// Adds a frame to the buffer, moving to the next segment if it does not fit.
-    fn put(&mut self, content: Content<'_>) -> io::Result<Spot> {
+    fn put(&mut self, content: Content<'_>) -> io::Result<Location> {
         let size = content.size();
         if self.end() + size > self.active.size {
             self.advance(size)?;
@@ -214,14 +235,15 @@ impl Writer {
         let stamp = Stamp { segment: self.active.id, seq: self.seq, durable: self.durable };
         frame::encode(&mut self.buffer, offset, stamp, content);
         self.seq += 1;
-        Spot::new(offset, size).ok_or_else(|| io::Error::other("the segment is larger than 32 GiB"))
+        Location::new(offset, size)
+            .ok_or_else(|| io::Error::other("the segment is larger than 32 GiB"))
     }
 
     fn end(&self) -> u64 {
         self.offset + self.buffer.len() as u64
     }
 
-    /// Completes the active segment and begins the next one, with room for a frame of this size.
+    /// Completes the active segment and starts the next, with space for a frame of `size` bytes.
     fn advance(&mut self, size: u64) -> io::Result<()> {
         self.flush(self.fsync)?;
         self.sync_marker()?;
@@ -243,7 +265,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Writes the buffer with one call, and syncs if asked to.
+    /// Writes the buffer with one system call, and syncs if `sync` is set.
     fn flush(&mut self, sync: bool) -> io::Result<()> {
         if self.buffer.is_empty() {
             return Ok(());
@@ -255,20 +277,23 @@ impl Writer {
                 self.shared.sync_begins();
             }
             failpoint::hit(Point::WalUnwritten);
-            let begun = Clock.now();
+            let begun = Instant::now();
             self.active.file.write(&self.buffer, self.offset).map_err(named("write"))?;
             Ok(begun)
         })?;
-        let written = Clock.now();
+        let written = Instant::now();
         failpoint::hit(Point::WalWritten);
         let bytes = self.buffer.len() as u64;
         self.offset += bytes;
+        // The cap keeps a single huge write from counting for thousands of small ones.
+        let counted = bytes.min(16 * LARGE_WRITE);
+        self.recent_bytes = self.recent_bytes - self.recent_bytes / AVERAGED_WRITES + counted;
         self.unsynced = !sync;
         self.buffer.clear();
         let mut took = Duration::ZERO;
         if sync {
             self.active.file.sync().map_err(named("fsync"))?;
-            took = Clock.now().duration_since(written);
+            took = Instant::now().duration_since(written);
             failpoint::hit(Point::WalSynced);
             self.shared.sync_ended();
             self.durable = self.seq - 1;
@@ -280,8 +305,8 @@ impl Writer {
         Ok(())
     }
 
-    /// A marker need not be on disk soon, but with everything else in a segment that is complete: its
-    /// successor promises as much.
+    /// Fsyncs the WAL segment if it ends in an unsynced marker frame, because the next segment's
+    /// header declares all earlier frames durable.
     fn sync_marker(&mut self) -> io::Result<()> {
         if self.fsync && self.unsynced {
             self.active.file.sync().map_err(named("fsync", &self.active.path))?;
@@ -290,14 +315,15 @@ impl Writer {
         Ok(())
     }
 
-    /// Makes what was written known to readers; returns the segments that are of no use any more.
+    /// Publishes the locations of written entries to readers. Returns the segments that a purge has
+    /// made obsolete.
     fn publish_changes(&mut self, upto: u64) -> Vec<Arc<Segment>> {
         let mut retired = Vec::new();
         let mut state = self.shared.state.lock();
         for change in self.changes.drain(..) {
             match change {
                 Change::Segment(segment) => state.map.push(segment),
-                Change::Entry(index, spot) => state.map.record(index, spot),
+                Change::Entry(index, location) => state.map.record(index, location),
                 Change::Truncate(from) => state.map.truncate(from),
                 Change::Purge(first) => retired.extend(state.map.retire(first)),
             }
@@ -308,16 +334,17 @@ impl Writer {
         retired
     }
 
-    fn ask_for_spares(&mut self) {
+    fn request_spares(&mut self) {
         let (used, size) = (self.offset, self.active.size);
-        let wanted = (wanted(self.unzeroed, used, size), used >= size / 4 * 3);
+        let spares = if self.writes_are_large() { 0 } else { wanted(self.unzeroed, used, size) };
+        let wanted = (spares, used >= size / 4 * 3);
         if wanted != self.wanted {
             self.wanted = wanted;
             self.spares.want(wanted.0, wanted.1);
         }
     }
 
-    /// Appends a frame that says what is on disk; itself it need not get there soon.
+    /// Appends an unsynced marker frame whose `durable` field confirms the last batch.
     fn confirm(&mut self) -> io::Result<()> {
         self.unconfirmed = false;
         let marker = Content { kind: Kind::Marker, index: 0, id: &[], payload: &[] };

@@ -1,4 +1,4 @@
-//! Lets libraries that speak through `log` (the storage engine, TLS) into the same lines.
+//! Forwards the records of the `log` crate, which fjall and rustls use, to the server's log.
 
 use std::sync::Arc;
 
@@ -13,13 +13,13 @@ struct Bridge {
     emitter: Arc<Emitter>,
 }
 
-/// Makes `emitter` receive what libraries log, unless a logger is installed.
+/// Installs `emitter` as the logger of the `log` crate, unless there already is one.
 pub(super) fn install(emitter: Arc<Emitter>) {
-    // Another logger, of a test harness for instance, may stay.
+    // An existing logger, such as an embedding program's, is kept.
     let _ = log::set_boxed_logger(Box::new(Bridge { emitter }));
 }
 
-/// Tells libraries not to bother below what is wanted at this level.
+/// Sets the maximum level of the `log` crate, so that filtered records are not formatted.
 pub(super) fn set_level(level: Severity) {
     log::set_max_level(match level.for_libraries() {
         Severity::Debug => LevelFilter::Debug,
@@ -31,8 +31,8 @@ pub(super) fn set_level(level: Severity) {
 
 fn severity(metadata: &Metadata<'_>) -> Severity {
     match metadata.level() {
-        // What the TLS library dislikes of a client, at each of its connections. The
-        // listener logs the handshakes that fail.
+        // rustls warns about client mistakes on every connection; the listener already logs failed
+        // handshakes.
         Level::Warn if metadata.target().starts_with("rustls") => Severity::Debug,
         Level::Error => Severity::Error,
         Level::Warn => Severity::Warn,

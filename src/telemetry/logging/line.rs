@@ -1,4 +1,4 @@
-//! One log line: what it carries, and its text in etcd's two layouts.
+//! Renders a log event in the JSON or console layout of zap, etcd's logger.
 
 use std::borrow::Cow;
 use std::fmt::{self, Write};
@@ -11,47 +11,22 @@ use tracing::field::{Field, Visit};
 use super::Format;
 use super::severity::Severity;
 
-/// Bytes of one text in a line. Some are what a client has sent, which may be megabytes.
-const LONGEST_TEXT: usize = 8 << 10;
+/// The longest string in a log line. Some come from clients and may have megabytes.
+const MAX_FIELD_BYTES: usize = 8 << 10;
 
-/// A duration spelt as Go spells it (`1.5s`, `2m3.5s`, `310.2µs`), for the field `took` and the like.
-#[derive(Clone, Copy, Debug)]
-pub struct Took(pub Duration);
-
-impl fmt::Display for Took {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let seconds = self.0.as_secs();
-        if seconds < 60 {
-            // Below a minute Rust and Go agree, except that Go has no unit for nothing.
-            return if self.0.is_zero() { f.write_str("0s") } else { write!(f, "{:?}", self.0) };
-        }
-        let rest = Duration::new(seconds % 60, self.0.subsec_nanos());
-        let (hours, minutes) = (seconds / 3600, seconds / 60 % 60);
-        if hours > 0 {
-            write!(f, "{hours}h")?;
-        }
-        // Go writes all units down to the second, and that one as a fraction only.
-        let fraction = format!("{:09}", rest.subsec_nanos());
-        let fraction = fraction.trim_end_matches('0');
-        let dot = if fraction.is_empty() { "" } else { "." };
-        write!(f, "{minutes}m{}{dot}{fraction}s", rest.as_secs())
-    }
-}
-
-/// What a line says, apart from when and how badly.
+/// The message and fields of a log event.
 #[derive(Default)]
 pub(super) struct Content {
     pub(super) message: String,
     pub(super) logger: Option<String>,
     pub(super) severity: Option<Severity>,
-    /// The fields as JSON members, each preceded by a comma.
+    /// The log event's fields as JSON object members, each preceded by a comma.
     pub(super) fields: String,
     pub(super) stacktrace: Option<String>,
 }
 
 impl Content {
     fn field(&mut self, name: &str, json: impl fmt::Display) {
-        // Writing to a string cannot fail.
         let _ = write!(self.fields, ",{}:{json}", quoted(name));
     }
 
@@ -60,7 +35,8 @@ impl Content {
             "message" => self.message.push_str(&clipped(value)),
             "logger" => self.logger = Some(String::from(value)),
             "severity" => self.severity = Severity::parse(value),
-            // No client has a say in it, and half of one is of little use.
+            // A stack trace is not truncated: clients cannot influence it, and a partial one is of
+            // little use.
             "stacktrace" => self.stacktrace = Some(String::from(value)),
             _ => self.field(name, quoted(&clipped(value))),
         }
@@ -99,24 +75,24 @@ impl Visit for Content {
 
     fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
         let text = format!("{value:?}");
-        let listed = text.starts_with('[') && text.len() <= LONGEST_TEXT;
+        let listed = text.starts_with('[') && text.len() <= MAX_FIELD_BYTES;
         let list = listed.then(|| serde_json::from_str::<Vec<Value>>(&text));
         match list {
-            // Written from what was parsed, so that nothing but valid JSON gets into the line.
+            // Re-serialize the parsed list, so that only valid JSON reaches the log line.
             Some(Ok(list)) => self.field(field.name(), Value::Array(list)),
             _ => self.text(field.name(), &text),
         }
     }
 }
 
-/// Where a line comes from: the last two elements of the path, and the line number.
+/// The `caller` field: the last two components of the source path, and the line number.
 pub(super) fn caller(file: Option<&str>, line: Option<u32>) -> String {
     let file = file.unwrap_or("unknown");
     let start = file.rmatch_indices('/').nth(1).map_or(0, |(slash, _)| slash + 1);
     format!("{}:{}", file.get(start..).unwrap_or(file), line.unwrap_or(0))
 }
 
-/// The text of a line, with the line break.
+/// Renders a log line, including its newline.
 pub(super) fn render(
     format: Format,
     severity: Severity,
@@ -145,7 +121,7 @@ pub(super) fn render(
             if let Some(logger) = logger {
                 let _ = write!(out, "{logger}\t");
             }
-            // A line break in a message would look like a line of its own.
+            // A newline in the message could forge another log line.
             let _ = write!(out, "{caller}\t{}", message.replace(['\n', '\r'], " "));
             if let Some(fields) = fields.strip_prefix(',') {
                 let _ = write!(out, "\t{{{}}}", spaced(fields));
@@ -159,7 +135,7 @@ pub(super) fn render(
     out
 }
 
-/// JSON with a blank after each comma and colon, as etcd writes it for people.
+/// Adds a space after each comma and colon, as zap's console encoder does.
 fn spaced(json: &str) -> String {
     let mut out = String::with_capacity(json.len() + json.len() / 8);
     let (mut in_text, mut escaped) = (false, false);
@@ -175,7 +151,7 @@ fn spaced(json: &str) -> String {
     out
 }
 
-/// Microseconds and the offset of the local time zone, `Z` when there is none.
+/// A timestamp with microseconds and the local UTC offset, or `Z` for UTC.
 fn timestamp(now: Duration) -> String {
     let t = local(now);
     let (year, month, day) = (t.year(), u8::from(t.month()), t.day());
@@ -193,29 +169,27 @@ fn timestamp(now: Duration) -> String {
     text
 }
 
-/// The time since the epoch as a date in UTC.
 pub(super) fn utc(now: Duration) -> OffsetDateTime {
     let nanos = i128::try_from(now.as_nanos()).unwrap_or_default();
     OffsetDateTime::from_unix_timestamp_nanos(nanos).unwrap_or(OffsetDateTime::UNIX_EPOCH)
 }
 
-/// The same in the time zone of the process, or in UTC if that is not known.
+/// Converts Unix time to the local time zone, or to UTC if that is unknown.
 pub(super) fn local(now: Duration) -> OffsetDateTime {
     let utc = utc(now);
     utc.to_offset(UtcOffset::local_offset_at(utc).unwrap_or(UtcOffset::UTC))
 }
 
-/// A text as far as a line takes it; of one that is cut, also how long it was.
+/// Truncates a string to [`MAX_FIELD_BYTES`] and appends its original length.
 fn clipped(text: &str) -> Cow<'_, str> {
-    if text.len() <= LONGEST_TEXT {
+    if text.len() <= MAX_FIELD_BYTES {
         return Cow::Borrowed(text);
     }
-    // The last place that is not inside of a character.
-    let head = (0..=LONGEST_TEXT).rev().find_map(|end| text.get(..end)).unwrap_or_default();
+    // Cut at a UTF-8 character boundary.
+    let head = (0..=MAX_FIELD_BYTES).rev().find_map(|end| text.get(..end)).unwrap_or_default();
     Cow::Owned(format!("{head}… (cut, {} bytes in all)", text.len()))
 }
 
-/// `text` as a JSON string.
 fn quoted(text: &str) -> String {
     Value::from(text).to_string()
 }
@@ -223,21 +197,6 @@ fn quoted(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn durations_are_spelt_as_go_spells_them() {
-        let cases = [
-            (Duration::ZERO, "0s"),
-            (Duration::from_nanos(310_200), "310.2µs"),
-            (Duration::from_millis(1500), "1.5s"),
-            (Duration::from_secs(60), "1m0s"),
-            (Duration::from_millis(123_500), "2m3.5s"),
-            (Duration::from_secs(7_205), "2h0m5s"),
-        ];
-        for (duration, text) in cases {
-            assert_eq!(Took(duration).to_string(), text);
-        }
-    }
 
     #[test]
     fn json_for_people_has_blanks_between_its_parts_only() {

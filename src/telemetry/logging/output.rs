@@ -1,4 +1,4 @@
-//! Where lines go: the standard streams, files, the journal.
+//! Log outputs: the standard streams, files and the systemd journal.
 
 use std::borrow::Cow;
 use std::fs::{File, OpenOptions};
@@ -12,12 +12,11 @@ use rustix::fs::fstat;
 use super::LogError;
 use super::queue::Line;
 use super::rotate::{Rotating, Rotation};
-use crate::types::clock::Clock;
 
-/// Where the journal listens for its own protocol.
+/// The socket of the journal's native protocol.
 const JOURNAL: &str = "/run/systemd/journal/socket";
 
-/// One destination of the log. A line that cannot be written is lost: there is nowhere to say so.
+/// One destination of the log. Write errors are ignored, as there is nowhere to report them.
 pub(super) enum Output {
     Stderr { journal: bool },
     Stdout { journal: bool },
@@ -27,17 +26,13 @@ pub(super) enum Output {
 }
 
 impl Output {
-    /// Whether this name among the outputs means a file.
+    /// Whether a value of `--log-outputs` is a file path.
     pub(super) fn is_file(name: &str) -> bool {
         !matches!(name, "default" | "stderr" | "stdout" | "systemd/journal")
     }
 
-    /// Opens the output of that name; files are appended to.
-    pub(super) fn open(
-        name: &str,
-        rotation: Option<&Rotation>,
-        clock: Clock,
-    ) -> Result<Self, LogError> {
+    /// Opens one value of `--log-outputs`. Files are opened for appending.
+    pub(super) fn open(name: &str, rotation: Option<&Rotation>) -> Result<Self, LogError> {
         let failed = |path: &Path| {
             let path = path.to_path_buf();
             move |source| LogError::Open { path, source }
@@ -50,7 +45,7 @@ impl Output {
                 journal(Path::new(JOURNAL)).map_err(failed(JOURNAL.as_ref()))?
             }
             (_, Some(rotation)) => {
-                let file = Rotating::open(path, rotation, clock).map_err(failed(path))?;
+                let file = Rotating::open(path, rotation).map_err(failed(path))?;
                 Self::Rotating(file)
             }
             (_, None) => {
@@ -60,8 +55,7 @@ impl Output {
         })
     }
 
-    /// Writes one line.
-    pub(super) fn write(&mut self, line: &Line, clock: Clock) {
+    pub(super) fn write(&mut self, line: &Line) {
         let text = line.text.as_bytes();
         let _ = match self {
             Self::Stderr { journal } => io::stderr().lock().write_all(&for_stream(line, *journal)),
@@ -70,14 +64,14 @@ impl Output {
                 out.write_all(&for_stream(line, *journal)).and_then(|()| out.flush())
             }
             Self::File { file, .. } => file.write_all(text),
-            Self::Rotating(file) => file.write(text, clock),
+            Self::Rotating(file) => file.write(text),
             Self::Journal { socket, identifier } => {
                 socket.send(&journal_entry(line, identifier)).map(drop)
             }
         };
     }
 
-    /// Opens a file again under its name; if that fails the old one is kept.
+    /// Reopens a log file by its path. If that fails, the old file stays in use.
     pub(super) fn reopen(&mut self) {
         if let Self::File { path, file } = self
             && let Ok(new) = append(path)
@@ -89,14 +83,15 @@ impl Output {
     }
 }
 
-/// Whether a standard stream leads to the journal, which then says so by the device and inode of the
-/// stream in `JOURNAL_STREAM` (systemd.exec(5)).
+/// Whether a standard stream is connected to the journal: its device and inode match
+/// `JOURNAL_STREAM` (systemd.exec(5)).
 fn is_journal(stream: impl AsFd) -> bool {
     let named = std::env::var("JOURNAL_STREAM").unwrap_or_default();
     fstat(stream).is_ok_and(|found| named == format!("{}:{}", found.st_dev, found.st_ino))
 }
 
-/// What a standard stream is given: to the journal with the priority in front of each line (sd-daemon(3)).
+/// The bytes for a standard stream. For the journal, each line gets a priority prefix
+/// (sd-daemon(3)).
 fn for_stream(line: &Line, journal: bool) -> Cow<'_, [u8]> {
     if !journal {
         return Cow::Borrowed(line.text.as_bytes());
@@ -119,7 +114,8 @@ fn journal(path: &Path) -> io::Result<Output> {
     Ok(Output::Journal { socket, identifier: name.unwrap_or_else(|| String::from("etcd")) })
 }
 
-/// The journal's fields, one per line; the message may hold line breaks and so has a length.
+/// Encodes an entry in the journal's native protocol. The message is length-prefixed, as it may
+/// contain newlines.
 fn journal_entry(line: &Line, identifier: &str) -> Vec<u8> {
     let message = line.text.trim_end_matches('\n').as_bytes();
     let mut entry = Vec::with_capacity(message.len() + 128);
@@ -161,7 +157,7 @@ mod tests {
             package: String::from("server"),
             text: String::from("{\"level\":\"warn\"}\n"),
         };
-        output.write(&line, Clock);
+        output.write(&line);
         let mut buffer = [0; 256];
         let n = listener.recv(&mut buffer).unwrap();
         let start =

@@ -1,4 +1,4 @@
-//! The bounded queue between those who log and the one thread that writes.
+//! The bounded queue between logging threads and the thread that writes the log.
 
 use std::collections::VecDeque;
 use std::io;
@@ -11,24 +11,23 @@ use super::Format;
 use super::line::{Content, caller, render};
 use super::output::Output;
 use super::severity::Severity;
-use crate::types::clock::Clock;
+use crate::types::clock::unix_time;
 
-/// Lines that may wait. A thousand lines a second for four seconds; beyond that lines are dropped.
+/// Max queued log lines: four seconds at 1,000 lines per second. Further lines are dropped.
 const CAPACITY: usize = 4096;
-/// Bytes that those lines may have together. As many may be on their way to the outputs.
-const MOST_BYTES: usize = 16 << 20;
-/// How long a flush waits: an output that takes longer is stuck, and the process must end anyway.
+/// Max bytes of queued log lines. The thread that writes the log may hold as many again.
+const MAX_BYTES: usize = 16 << 20;
+/// The timeout of a flush, so that a stuck output cannot keep the process from exiting.
 const FLUSH_LIMIT: Duration = Duration::from_secs(1);
 
-/// A rendered line and what the journal wants to know beside it.
+/// A rendered log line, with the metadata that the journal needs.
 pub(super) struct Line {
     pub(super) severity: Severity,
-    /// The directory of the caller.
+    /// The source directory of the call site, for the journal's `PACKAGE` field.
     pub(super) package: String,
     pub(super) text: String,
 }
 
-/// Lines on their way to the writing thread.
 pub(super) struct Queue {
     state: Mutex<State>,
     filled: Condvar,
@@ -39,12 +38,12 @@ pub(super) struct Queue {
 #[derive(Default)]
 struct State {
     lines: VecDeque<Line>,
-    /// The bytes of their texts.
+    /// The total size of the queued log lines, in bytes.
     bytes: usize,
-    /// Lines taken in and lines written, ever; equal when nothing is on its way.
+    /// The total numbers of lines queued and written; equal when the queue is flushed.
     accepted: u64,
     written: u64,
-    /// Lines that found the queue full since the log last reported their number.
+    /// Log lines dropped on a full queue since the last warning about dropped lines.
     dropped: u64,
     reopen: bool,
 }
@@ -56,17 +55,12 @@ impl std::fmt::Debug for Queue {
 }
 
 impl Queue {
-    /// Starts the thread that writes to `outputs`; it lives as long as the process.
-    ///
-    /// It is not a supervised task: it must write the last words of the supervisor too.
-    pub(super) fn start(
-        outputs: Vec<Output>,
-        format: Format,
-        clock: Clock,
-    ) -> io::Result<Arc<Self>> {
+    /// Starts the writer thread, which lives as long as the process. It is not supervised, because
+    /// it must also write the supervisor's last lines.
+    pub(super) fn start(outputs: Vec<Output>, format: Format) -> io::Result<Arc<Self>> {
         let queue = Arc::new(Self::with_capacity(CAPACITY));
         let own = Arc::clone(&queue);
-        let write = move || own.run(outputs, format, clock);
+        let write = move || own.run(outputs, format);
         std::thread::Builder::new().name(String::from("log")).spawn(write)?;
         Ok(queue)
     }
@@ -76,11 +70,11 @@ impl Queue {
         Self { state, filled: Condvar::new(), written: Condvar::new(), capacity }
     }
 
-    /// Leaves a line to be written, or counts it as dropped if the queue is full.
+    /// Queues a line, or counts it as dropped if the queue is full.
     pub(super) fn push(&self, line: Line) {
         let mut state = self.state.lock();
         let bytes = state.bytes.saturating_add(line.text.len());
-        if state.lines.len() >= self.capacity || bytes > MOST_BYTES {
+        if state.lines.len() >= self.capacity || bytes > MAX_BYTES {
             state.dropped += 1;
             return;
         }
@@ -90,20 +84,21 @@ impl Queue {
         self.filled.notify_one();
     }
 
-    /// Has the files opened again before the next line is written.
+    /// Makes the writer thread reopen its files before the next line.
     pub(super) fn reopen(&self) {
         self.state.lock().reopen = true;
         self.filled.notify_one();
     }
 
-    /// Waits until what was accepted so far is written, within [`FLUSH_LIMIT`].
+    /// Waits up to [`FLUSH_LIMIT`] until all lines queued so far are written.
     pub(super) fn flush(&self) {
         let mut state = self.state.lock();
         let goal = state.accepted;
         self.written.wait_while_for(&mut state, |state| state.written < goal, FLUSH_LIMIT);
     }
 
-    /// Waits for work and takes all of it: lines, the count of dropped ones, whether to reopen.
+    /// Blocks until there is work. Returns the queued lines, the number of dropped lines, and
+    /// whether to reopen the files.
     fn take(&self) -> (VecDeque<Line>, u64, bool) {
         let mut state = self.state.lock();
         self.filled.wait_while(&mut state, |state| state.lines.is_empty() && !state.reopen);
@@ -112,18 +107,18 @@ impl Queue {
         (std::mem::take(&mut state.lines), dropped, reopen)
     }
 
-    fn run(&self, mut outputs: Vec<Output>, format: Format, clock: Clock) {
+    fn run(&self, mut outputs: Vec<Output>, format: Format) {
         loop {
             let (lines, dropped, reopen) = self.take();
             if reopen {
                 outputs.iter_mut().for_each(Output::reopen);
             }
             for line in &lines {
-                outputs.iter_mut().for_each(|output| output.write(line, clock));
+                outputs.iter_mut().for_each(|output| output.write(line));
             }
             if dropped > 0 {
-                let line = drop_notice(dropped, format, clock);
-                outputs.iter_mut().for_each(|output| output.write(&line, clock));
+                let line = drop_notice(dropped, format);
+                outputs.iter_mut().for_each(|output| output.write(&line));
             }
             let mut state = self.state.lock();
             state.written += u64::try_from(lines.len()).unwrap_or(u64::MAX);
@@ -132,7 +127,7 @@ impl Queue {
     }
 }
 
-fn drop_notice(dropped: u64, format: Format, clock: Clock) -> Line {
+fn drop_notice(dropped: u64, format: Format) -> Line {
     let content = Content {
         message: String::from("log lines were dropped because the outputs are too slow"),
         fields: format!(",\"dropped\":{dropped}"),
@@ -140,7 +135,7 @@ fn drop_notice(dropped: u64, format: Format, clock: Clock) -> Line {
     };
     let caller = caller(Some(file!()), Some(line!()));
     let severity = Severity::Warn;
-    let text = render(format, severity, clock.unix(), &caller, &content);
+    let text = render(format, severity, unix_time(), &caller, &content);
     Line { severity, package: String::from("logging"), text }
 }
 
@@ -164,14 +159,14 @@ mod tests {
         assert_eq!((dropped, reopen), (2, false));
         queue.push(line("e"));
         assert_eq!(queue.take().1, 0);
-        let notice = drop_notice(2, Format::Json, Clock).text;
+        let notice = drop_notice(2, Format::Json).text;
         assert!(notice.ends_with("too slow\",\"dropped\":2}\n"), "{notice}");
     }
 
     #[test]
     fn long_lines_fill_the_queue_before_there_are_many() {
         let queue = Queue::with_capacity(CAPACITY);
-        let long = "x".repeat(MOST_BYTES / 4);
+        let long = "x".repeat(MAX_BYTES / 4);
         for _ in 0..2 {
             for _ in 0..5 {
                 queue.push(line(&long));

@@ -1,4 +1,4 @@
-//! A log file that is set aside when it has grown.
+//! Size-based rotation of a log file (`--enable-log-rotation`).
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -8,32 +8,31 @@ use std::path::{Path, PathBuf};
 use serde::Deserialize;
 
 use super::LogError;
-use super::copies::{Caretaker, Copies};
+use super::backups::{Backups, CleanupThread};
 use super::output::append;
-use crate::types::clock::Clock;
+use crate::types::clock::unix_time;
 
 const MEGABYTE: u64 = 1024 * 1024;
-/// What a size of nothing means.
+/// The log file's size limit when the rotation setting `maxsize` is zero.
 const DEFAULT_MEGABYTES: u64 = 100;
 
-/// When a file is set aside and how long its copies stay, in the words of etcd's rotation settings.
+/// The settings of `--log-rotation-config-json`.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct Rotation {
-    /// Megabytes a file may grow to; nothing means 100.
+    /// The size limit of the log file in megabytes; zero means 100.
     maxsize: u64,
-    /// Days a copy is kept; nothing means forever.
+    /// How many days backups are kept; zero means forever.
     pub(super) maxage: u64,
-    /// Copies kept; nothing means all.
+    /// How many backups are kept; zero means all.
     pub(super) maxbackups: usize,
-    /// Whether copies are named after local time instead of UTC.
+    /// Whether backup names use local time instead of UTC.
     pub(super) localtime: bool,
-    /// Whether copies are compressed.
+    /// Whether backups are compressed with gzip.
     pub(super) compress: bool,
 }
 
 impl Rotation {
-    /// Reads the JSON of `--log-rotation-config-json`.
     pub(super) fn parse(json: &str) -> Result<Self, LogError> {
         serde_json::from_str(json).map_err(|error| LogError::Rotation {
             json: String::from(json),
@@ -47,68 +46,66 @@ impl Rotation {
     }
 }
 
-/// The file being written and the rules for its copies.
+/// A log file that is rotated when it reaches its size limit.
 pub(super) struct Rotating {
     path: PathBuf,
     file: File,
     size: u64,
     max_bytes: u64,
-    copies: Copies,
-    caretaker: Caretaker,
+    backups: Backups,
+    cleanup: CleanupThread,
 }
 
 impl Rotating {
-    /// Opens `path`, with the directories above it, and goes on where it ends.
-    pub(super) fn open(path: &Path, rotation: &Rotation, clock: Clock) -> io::Result<Self> {
+    pub(super) fn open(path: &Path, rotation: &Rotation) -> io::Result<Self> {
         let (file, size) = open(path)?;
-        let copies = Copies::of(path, rotation.clone());
-        let caretaker = Caretaker::start(copies.clone(), clock)?;
+        let backups = Backups::of(path, rotation.clone());
+        let cleanup = CleanupThread::start(backups.clone())?;
         let max_bytes = rotation.max_bytes();
-        Ok(Self { path: path.to_path_buf(), file, size, max_bytes, copies, caretaker })
+        Ok(Self { path: path.to_path_buf(), file, size, max_bytes, backups, cleanup })
     }
 
-    /// Writes a line, into a new file if it would make this one too large.
-    pub(super) fn write(&mut self, text: &[u8], clock: Clock) -> io::Result<()> {
+    /// Writes a line, rotating first if it would exceed the size limit.
+    pub(super) fn write(&mut self, text: &[u8]) -> io::Result<()> {
         let more = u64::try_from(text.len()).unwrap_or(u64::MAX);
         let full = self.size > 0 && self.size.saturating_add(more) > self.max_bytes;
-        // Better a file that is too large than a line that is lost.
-        let rotated = if full { self.rotate(clock) } else { Ok(()) };
+        // If rotation fails, the line is still written to the oversized file.
+        let rotated = if full { self.rotate() } else { Ok(()) };
         self.file.write_all(text)?;
         self.size += more;
         rotated
     }
 
-    /// Opens the file again under its name.
     pub(super) fn reopen(&mut self) {
         if let Ok((file, size)) = open(&self.path) {
             (self.file, self.size) = (file, size);
         }
     }
 
-    fn rotate(&mut self, clock: Clock) -> io::Result<()> {
-        match fs::rename(&self.path, self.copies.next(clock.unix())) {
-            // Moved away by another program.
+    fn rotate(&mut self) -> io::Result<()> {
+        match fs::rename(&self.path, self.backups.next(unix_time())) {
+            // Another program has already moved the log file.
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             renamed => renamed?,
         }
         let (file, size) = open(&self.path)?;
-        // Better a log that others cannot read than none.
-        let _ = resemble(&file, &self.file);
+        // Logging continues even if the owner or mode cannot be copied.
+        let _ = copy_ownership(&file, &self.file);
         (self.file, self.size) = (file, size);
-        self.caretaker.wake();
+        self.cleanup.wake();
         Ok(())
     }
 }
 
-/// Gives a new file the owner and the mode of the old one, so that its readers can go on.
-fn resemble(new: &File, old: &File) -> io::Result<()> {
+/// Copies owner and mode from the old log file, so that log collectors can read the new one.
+fn copy_ownership(new: &File, old: &File) -> io::Result<()> {
     let wanted = old.metadata()?;
-    // Only root may give files away.
+    // Changing the owner fails without root.
     let _ = fchown(new, Some(wanted.uid()), Some(wanted.gid()));
     new.set_permissions(wanted.permissions())
 }
 
-/// Opens a file for appending, with the directories above it; gives its size as well.
+/// Opens a file for appending, creating its directories, and returns its size too.
 fn open(path: &Path) -> io::Result<(File, u64)> {
     if let Some(dir) = path.parent() {
         fs::create_dir_all(dir)?;
@@ -130,10 +127,10 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("sub/log");
         let rotation = Rotation::parse(r#"{"maxsize":1}"#).unwrap();
-        let mut log = Rotating::open(&path, &rotation, Clock).unwrap();
+        let mut log = Rotating::open(&path, &rotation).unwrap();
         let half = vec![b'x'; usize::try_from(MEGABYTE / 2).unwrap()];
         for _ in 0..3 {
-            log.write(&half, Clock).unwrap();
+            log.write(&half).unwrap();
         }
         let sub = dir.path().join("sub");
         assert_eq!(fs::metadata(&path).unwrap().len(), MEGABYTE / 2);
@@ -144,14 +141,14 @@ mod tests {
     fn whoever_reads_the_log_may_read_on_after_a_rotation() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("log");
-        let mut log = Rotating::open(&path, &Rotation::default(), Clock).unwrap();
+        let mut log = Rotating::open(&path, &Rotation::default()).unwrap();
         fs::set_permissions(&path, Permissions::from_mode(0o640)).unwrap();
-        // Only root may do that.
+        // Changing the group may fail without root.
         let _ = chown(&path, None, Some(4));
         let before = fs::metadata(&path).unwrap();
         log.max_bytes = 1;
         for line in [b"a", b"b"] {
-            log.write(line, Clock).unwrap();
+            log.write(line).unwrap();
         }
         let after = fs::metadata(&path).unwrap();
         assert_ne!(after.ino(), before.ino());

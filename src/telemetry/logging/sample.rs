@@ -1,18 +1,18 @@
-//! Keeps one message that repeats from drowning the others.
+//! Samples repeated log messages, as zap does.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// Lines of one severity and message that pass in each second, and which of the later ones do.
+/// Per second, severity and message, the first `FIRST` lines are logged, and then one in
+/// `THEREAFTER`.
 const FIRST: u64 = 100;
 const THEREAFTER: u64 = 100;
-/// Messages share a counter when their hashes meet, which at worst thins both out.
+/// Log messages whose hashes collide share a sampling counter; at worst both are sampled earlier.
 const COUNTERS: usize = 1024;
 const COUNT_BITS: u32 = 32;
 
-/// Counts lines by message: in each second the first hundred pass, then every hundredth, as in etcd.
 pub(super) struct Sampler {
-    /// The second in the upper half, the lines seen in it in the lower.
+    /// Each counter holds the Unix second in its upper 32 bits and the line count in the lower.
     counters: Box<[AtomicU64]>,
 }
 
@@ -21,7 +21,7 @@ impl Sampler {
         Self { counters: (0..COUNTERS).map(|_| AtomicU64::new(0)).collect() }
     }
 
-    /// Whether a line with this message passes at time `now` since the epoch.
+    /// Whether a line with this message is logged at Unix time `now`.
     pub(super) fn passes(&self, severity: u8, message: &str, now: Duration) -> bool {
         let hash = message.bytes().fold(FNV_START ^ u64::from(severity), |hash, byte| {
             (hash ^ u64::from(byte)).wrapping_mul(FNV_PRIME)
@@ -31,7 +31,7 @@ impl Sampler {
         let second = now.as_secs() << COUNT_BITS;
         let old = counter.load(Ordering::Relaxed);
         let count = if old & !COUNT_MASK == second { (old & COUNT_MASK) + 1 } else { 1 };
-        // Two threads may count one line twice as one: a line more is no harm.
+        // Racing threads may lose an increment, which only lets one more log line past sampling.
         counter.store(second | (count & COUNT_MASK), Ordering::Relaxed);
         count <= FIRST || (count - FIRST).is_multiple_of(THEREAFTER)
     }

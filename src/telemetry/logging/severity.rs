@@ -2,23 +2,18 @@
 
 use tracing::Level;
 
-/// How bad it is, from what only a developer reads to what ends the process.
+/// zap's log levels, in ascending order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
 pub enum Severity {
-    /// For debugging.
     Debug,
-    /// What an operator may want to know.
     Info,
-    /// Something is wrong, and the node copes.
     Warn,
-    /// Something failed.
     Error,
-    /// A broken assumption; the node goes on.
+    /// The log level for a bug after which the member continues.
     Dpanic,
-    /// A broken assumption; the process ends.
+    /// The log level for a bug that ends the process.
     Panic,
-    /// The process ends.
     Fatal,
 }
 
@@ -26,12 +21,10 @@ impl Severity {
     const ALL: [Self; 7] =
         [Self::Debug, Self::Info, Self::Warn, Self::Error, Self::Dpanic, Self::Panic, Self::Fatal];
 
-    /// The severity of that name, if etcd has it.
     pub fn parse(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|severity| severity.name() == name)
     }
 
-    /// The name in a log line.
     pub fn name(self) -> &'static str {
         match self {
             Self::Debug => "debug",
@@ -44,7 +37,7 @@ impl Severity {
         }
     }
 
-    /// The priority of the journal, as syslog numbers it.
+    /// The syslog priority, for the journal.
     pub(super) fn priority(self) -> u8 {
         match self {
             Self::Debug => 7,
@@ -55,12 +48,12 @@ impl Severity {
         }
     }
 
-    /// The severity stored as a number; anything unknown counts as the worst.
+    /// The inverse of `as u8`; an unknown number gives `Fatal`.
     pub(super) fn from_u8(number: u8) -> Self {
         Self::ALL.get(usize::from(number)).copied().unwrap_or(Self::Fatal)
     }
 
-    /// What a macro of `tracing` means; `trace` counts as debug.
+    /// Maps a level of `tracing`; `TRACE` counts as debug.
     pub(super) fn of(level: Level) -> Self {
         match level {
             Level::ERROR => Self::Error,
@@ -70,9 +63,8 @@ impl Severity {
         }
     }
 
-    /// The least severity of the lines of libraries when this is the level of ours.
-    ///
-    /// Libraries speak of things an operator cannot act on, one line per frame or request at worst.
+    /// The log level for dependencies when this is the server's level. It is stricter, because
+    /// crates such as h2 log a line per frame that operators cannot act on.
     pub(super) fn for_libraries(self) -> Self {
         if self == Self::Debug { Self::Info } else { self.max(Self::Warn) }
     }

@@ -1,4 +1,4 @@
-//! Turns events of `tracing` into lines.
+//! The `tracing` subscriber that turns events into log lines.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
@@ -13,47 +13,39 @@ use super::line::{Content, caller, render};
 use super::queue::{Line, Queue};
 use super::sample::Sampler;
 use super::severity::Severity;
-use crate::types::clock::Clock;
+use crate::types::clock::unix_time;
 
-/// The first part of the target of our own lines.
+/// The root of the `tracing` targets of this crate.
 const OURS: &str = "etcd";
 
-/// Decides what is logged, renders it and queues it.
+/// Filters, renders and queues log events.
 pub(super) struct Emitter {
     level: Arc<AtomicU8>,
     format: Format,
     queue: Arc<Queue>,
     sampler: Sampler,
-    clock: Clock,
 }
 
 impl Emitter {
-    pub(super) fn new(
-        level: Arc<AtomicU8>,
-        format: Format,
-        queue: Arc<Queue>,
-        clock: Clock,
-    ) -> Self {
-        Self { level, format, queue, sampler: Sampler::new(), clock }
+    pub(super) fn new(level: Arc<AtomicU8>, format: Format, queue: Arc<Queue>) -> Self {
+        Self { level, format, queue, sampler: Sampler::new() }
     }
 
-    /// Whether a line of this severity from this part of the program is wanted.
     pub(super) fn wants(&self, severity: Severity, target: &str) -> bool {
         let level = Severity::from_u8(self.level.load(Ordering::Relaxed));
         let root = target.split("::").next();
         let ours = root == Some(OURS);
-        // What consensus finds odd is part of every start; what matters of it reaches us as errors.
-        // So does the end of its core, which each call under way logs as an error, also at an orderly stop.
+        // openraft warns during every normal start, and its `raft` module logs an error for each
+        // pending call at an orderly stop. Real failures also reach this crate as errors.
         let is_noise = severity < Severity::Error || target.split("::").nth(1) == Some("raft");
         if root == Some("openraft") && is_noise && level > Severity::Debug {
             return false;
         }
-        // Above errors the severity is in a field, so the call site only says "error or worse".
+        // Never filter `tracing` errors: higher severities are logged as errors with a field.
         let least = if ours { level } else { level.for_libraries() };
         severity >= least.min(Severity::Error)
     }
 
-    /// Queues a line.
     pub(super) fn emit(
         &self,
         severity: Severity,
@@ -65,7 +57,7 @@ impl Emitter {
         if severity < Severity::from_u8(self.level.load(Ordering::Relaxed)) {
             return;
         }
-        let now = self.clock.unix();
+        let now = unix_time();
         if !self.sampler.passes(severity as u8, &content.message, now) {
             return;
         }
@@ -76,14 +68,14 @@ impl Emitter {
     }
 }
 
-/// The receiver of all events; spans are not kept.
+/// Receives the events of `tracing` and ignores its spans.
 pub(super) struct Subscriber {
     pub(super) emitter: Arc<Emitter>,
 }
 
 impl tracing::Subscriber for Subscriber {
     fn register_callsite(&self, metadata: &'static Metadata<'static>) -> Interest {
-        // Asked once per call site and level, so that a disabled line costs one load.
+        // `tracing` caches the answer per call site, so a disabled log line costs one atomic load.
         if self.enabled(metadata) { Interest::always() } else { Interest::never() }
     }
 
@@ -94,7 +86,7 @@ impl tracing::Subscriber for Subscriber {
 
     fn max_level_hint(&self) -> Option<LevelFilter> {
         Some(match Severity::from_u8(self.emitter.level.load(Ordering::Relaxed)) {
-            // The trace lines of libraries are for their authors.
+            // `TRACE` events of dependencies are never logged.
             Severity::Debug => LevelFilter::DEBUG,
             Severity::Info => LevelFilter::INFO,
             Severity::Warn => LevelFilter::WARN,

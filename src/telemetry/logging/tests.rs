@@ -1,4 +1,4 @@
-//! Whole lines, from the macro to the file.
+//! Tests logging from the `tracing` macro to the output file.
 
 use std::fs;
 use std::path::Path;
@@ -9,12 +9,12 @@ use tracing::{debug, error, info, warn};
 
 use super::*;
 
-/// Logs through `f` into a file and gives back the handle and the lines.
+/// Runs `f` with a log that writes to a file, and returns the file's lines.
 fn logged(options: Options, f: impl FnOnce(&LogHandle, &Path)) -> Vec<String> {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("etcd.log");
     let outputs = vec![path.to_string_lossy().into_owned(); 2];
-    let (subscriber, handle) = build(&Options { outputs, ..options }, Clock).unwrap();
+    let (subscriber, handle) = build(&Options { outputs, ..options }).unwrap();
     tracing::subscriber::with_default(subscriber, || f(&handle, &path));
     handle.flush();
     fs::read_to_string(&path).unwrap().lines().map(String::from).collect()
@@ -28,7 +28,7 @@ fn a_json_line_is_laid_out_as_etcds() {
         info!(
             "local-member-id" = %format_args!("{id:x}"),
             "listen-client-urls" = ?urls,
-            took = %Took(Duration::from_millis(90_500)),
+            took = %crate::types::go_formats::duration(Duration::from_millis(90_500)),
             ready = true,
             "max-cpu-set" = 2,
             share = 0.5,
@@ -49,7 +49,7 @@ fn a_json_line_is_laid_out_as_etcds() {
 }
 
 #[test]
-fn named_fields_find_their_places() {
+fn special_fields_are_positioned_as_in_zap() {
     let lines = logged(Options::default(), |_, _| {
         error!(stacktrace = "a\nb", logger = "raft", severity = "fatal", error = "x", "gone");
     });
@@ -130,11 +130,11 @@ fn a_file_moved_away_is_opened_again() {
 
 #[test]
 fn what_cannot_be_opened_is_named() {
-    let fault = |options: Options| outputs(&options, Clock).err().unwrap().to_string();
+    let error_of = |options: Options| outputs(&options).err().unwrap().to_string();
     let outputs = vec![String::from("/nonexistent/etcd.log")];
-    let text = fault(Options { outputs, ..Options::default() });
+    let text = error_of(Options { outputs, ..Options::default() });
     assert!(text.starts_with("cannot open log output \"/nonexistent/etcd.log\": "), "{text}");
-    let text = fault(Options { enable_rotation: true, ..Options::default() });
+    let text = error_of(Options { enable_rotation: true, ..Options::default() });
     assert!(text.ends_with("found 0"), "{text}");
 }
 
@@ -143,13 +143,13 @@ fn a_panic_leaves_its_last_words() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("etcd.log");
     let outputs = vec![path.to_string_lossy().into_owned()];
-    let (subscriber, handle) = build(&Options { outputs, ..Options::default() }, Clock).unwrap();
+    let (subscriber, handle) = build(&Options { outputs, ..Options::default() }).unwrap();
     tracing::subscriber::with_default(subscriber, || {
         let before = std::panic::take_hook();
         std::panic::set_hook(Box::new(|_| ()));
-        crate::telemetry::panic::install(handle, crate::telemetry::panic::Then::Unwind);
-        // Tests that panic beside this one may have marked the line's call site as disabled; from the second
-        // time on it is enabled.
+        crate::telemetry::panic::install(handle, crate::telemetry::panic::OnPanic::Unwind);
+        // Panic twice: a parallel test that panics may have cached the panic hook's `tracing` call
+        // site as disabled, and the second round finds it enabled.
         for _ in 0..2 {
             std::panic::catch_unwind(|| panic!("index {} is off", 7)).unwrap_err();
             tracing::callsite::rebuild_interest_cache();

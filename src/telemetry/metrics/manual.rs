@@ -1,15 +1,15 @@
-//! The manual and the code name the same metrics.
+//! Tests that docs/monitoring.md and the code name the same metrics.
 
 use std::fs;
 use std::path::Path;
 
-/// How names of metrics begin that etcd has not.
+/// The prefix of the metrics that etcd does not have.
 const OWN: &str = "etcd_rs_";
 const PREFIXES: [&str; 5] = ["etcd_", "grpc_server_", "process_", "os_fd_", "promhttp_"];
 
-/// The text of all files with this ending in a folder.
-fn texts(folder: &Path, ending: &str) -> String {
-    let entries = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
+/// The concatenated contents of all files below `dir` with the extension `ending`.
+fn texts(dir: &Path, ending: &str) -> String {
+    let entries = fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
     let text = |path: std::path::PathBuf| match path.extension() {
         _ if path.is_dir() => texts(&path, ending),
         Some(found) if found == ending => fs::read_to_string(path).unwrap(),
@@ -18,7 +18,6 @@ fn texts(folder: &Path, ending: &str) -> String {
     entries.map(text).collect()
 }
 
-/// Names of metrics that stand between two such marks.
 fn names(text: &str, mark: char) -> Vec<&str> {
     let is_name = |word: &&str| {
         let letters = |letter: char| letter.is_ascii_lowercase() || letter == '_';

@@ -1,32 +1,26 @@
-//! What the operating system reports about this process.
+//! Process metrics from `/proc` and `getrlimit`.
 
 use std::fs;
 
+use crate::types::clock::unix_time;
 use prometheus::core::{Collector, Desc};
 use prometheus::proto::MetricFamily;
 use prometheus::{Counter, Gauge, Registry};
 use rustix::process::{Resource, getrlimit};
 use rustix::time::{ClockId, clock_gettime};
 
-use crate::types::clock::Clock;
-
-/// The name under which a registry remembers that these metrics are present.
+/// The registry key that records that the process metrics are registered.
 pub(super) const KEY: &str = "process";
 
-/// Sizes of this process at one moment; zero where the operating system does not tell.
+/// The memory and file descriptor usage of this process; zero where `/proc` is unreadable.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Process {
-    /// Memory in use, in bytes.
     pub resident_bytes: u64,
-    /// Address space in use, in bytes.
     pub virtual_bytes: u64,
-    /// Files it may have open.
     pub file_limit: u64,
-    /// Files it has open.
     pub files_open: u64,
 }
 
-/// Asks the operating system about this process.
 pub fn process() -> Process {
     let status = read("/proc/self/status");
     let bytes = |name: &str| {
@@ -39,7 +33,7 @@ pub fn process() -> Process {
         resident_bytes: bytes("VmRSS:"),
         virtual_bytes: bytes("VmSize:"),
         file_limit: limit(Resource::Nofile),
-        // Counting opens one itself.
+        // Listing `/proc/self/fd` opens one descriptor itself.
         files_open: u64::try_from(open.saturating_sub(1)).unwrap_or(u64::MAX),
     }
 }
@@ -48,28 +42,27 @@ fn read(path: &str) -> String {
     fs::read_to_string(path).unwrap_or_default()
 }
 
-/// The most it may have of something; without a limit the largest number, as other clients show it.
+/// A soft resource limit; `u64::MAX` if unlimited, as other Prometheus clients report it.
 fn limit(resource: Resource) -> u64 {
     getrlimit(resource).current.unwrap_or(u64::MAX)
 }
 
-/// Processor time of all threads so far, in seconds.
 fn processor_seconds() -> f64 {
     let used = clock_gettime(ClockId::ProcessCPUTime);
     used.tv_sec as f64 + used.tv_nsec as f64 / 1e9
 }
 
-/// When the process began, in seconds since the Unix epoch.
+/// The start time of the process in Unix seconds.
 fn begin() -> f64 {
-    // Not /proc/uptime: a service may not see that part of /proc.
+    // Not `/proc/uptime`, which `ProcSubset=pid` hides from a systemd service.
     let uptime = clock_gettime(ClockId::Boottime);
     let uptime = uptime.tv_sec as f64 + uptime.tv_nsec as f64 / 1e9;
     let age = uptime - ticks_at_start() / ticks_per_second();
-    Clock.unix().as_secs_f64() - age.max(0.0)
+    unix_time().as_secs_f64() - age.max(0.0)
 }
 
-/// Clock ticks from the machine's start to the process's: the twenty-second field, where the second is
-/// a name that may hold anything.
+/// `starttime`, field 22 of `/proc/self/stat`. Fields are counted from behind the command name,
+/// which may contain spaces.
 fn ticks_at_start() -> f64 {
     let stat = read("/proc/self/stat");
     let behind_name = stat.rsplit_once(") ").map_or("", |(_, rest)| rest);
@@ -81,7 +74,7 @@ fn ticks_per_second() -> f64 {
     rustix::param::clock_ticks_per_second().max(1) as f64
 }
 
-/// Bytes that came in and went out over IP, of everything in our network namespace.
+/// IP bytes received and sent in this process's network namespace.
 fn network_bytes() -> (f64, f64) {
     let table = read("/proc/self/net/netstat");
     let mut lines = table.lines().filter_map(|line| line.strip_prefix("IpExt: "));
@@ -94,7 +87,6 @@ fn network_bytes() -> (f64, f64) {
     (value("InOctets"), value("OutOctets"))
 }
 
-/// Adds the process metrics to `registry`.
 pub(super) fn register(registry: &Registry) {
     let registered = Kernel::new().and_then(|kernel| registry.register(Box::new(kernel)));
     if let Err(error) = registered {
@@ -102,8 +94,8 @@ pub(super) fn register(registry: &Registry) {
     }
 }
 
-/// Everything above under the names of the usual Prometheus clients, and etcd's own two, asked for at
-/// each scrape.
+/// Collects the process metrics at each scrape, under the standard `process_` names and etcd's two
+/// `os_fd_` names.
 struct Kernel {
     processor: Counter,
     begin: Gauge,
@@ -152,7 +144,7 @@ impl Kernel {
 
     fn metrics(&self) -> Vec<&dyn Collector> {
         let [open, used] = &self.files;
-        let [most, limit] = &self.file_limits;
+        let [max, limit] = &self.file_limits;
         vec![
             &self.processor,
             &self.begin,
@@ -161,7 +153,7 @@ impl Kernel {
             &self.address_space_limit,
             open,
             used,
-            most,
+            max,
             limit,
             &self.received,
             &self.sent,
@@ -184,12 +176,12 @@ impl Collector for Kernel {
         self.address_space.set(process.virtual_bytes as f64);
         self.address_space_limit.set(limit(Resource::As) as f64);
         self.files.iter().for_each(|files| files.set(process.files_open as f64));
-        self.file_limits.iter().for_each(|most| most.set(process.file_limit as f64));
+        self.file_limits.iter().for_each(|max| max.set(process.file_limit as f64));
         self.metrics().into_iter().flat_map(Collector::collect).collect()
     }
 }
 
-/// Brings a counter up to what the operating system counted.
+/// Raises a Prometheus counter to `to`, the running total that the kernel reports.
 fn advance(counter: &Counter, to: f64) {
     counter.inc_by((to - counter.get()).max(0.0));
 }
@@ -200,7 +192,7 @@ mod tests {
 
     #[test]
     fn the_process_began_a_moment_ago_and_has_worked_since() {
-        let age = Clock.unix().as_secs_f64() - begin();
+        let age = unix_time().as_secs_f64() - begin();
         assert!((0.0..3600.0).contains(&age), "{age}");
         assert!(processor_seconds() > 0.0);
     }

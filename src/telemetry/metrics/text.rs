@@ -1,13 +1,12 @@
-//! The Prometheus text format 0.0.4, with numbers spelt the way Go spells them.
+//! The Prometheus text format 0.0.4, with floats formatted as in Go.
 //!
-//! The `prometheus` crate has an encoder, but it prints `8388608` where the client library of etcd
-//! prints `8.388608e+06`; the bounds of buckets are labels, and dashboards compare labels as text.
+//! The `prometheus` crate's encoder prints `8388608` where Go's client prints `8.388608e+06`.
+//! Bucket bounds are labels, which dashboards compare as text.
 
 use std::fmt::Write;
 
 use prometheus::proto::{LabelPair, Metric, MetricFamily, MetricType};
 
-/// Renders families, which arrive sorted by name.
 pub(super) fn render(families: &[MetricFamily]) -> String {
     let mut out = String::new();
     for family in families {
@@ -16,11 +15,10 @@ pub(super) fn render(families: &[MetricFamily]) -> String {
             MetricType::COUNTER => "counter",
             MetricType::GAUGE => "gauge",
             MetricType::HISTOGRAM => "histogram",
-            // Nothing here makes the other kinds.
+            // The registry creates no other metric types.
             _ => continue,
         };
         let help = family.help().replace('\\', "\\\\").replace('\n', "\\n");
-        // Writing to a string cannot fail.
         let _ = write!(out, "# HELP {name} {help}\n# TYPE {name} {word}\n");
         for metric in family.get_metric() {
             let labels = metric.get_label();
@@ -68,8 +66,8 @@ fn line(out: &mut String, name: &str, labels: &[LabelPair], value: &str) {
     let _ = writeln!(out, " {value}");
 }
 
-/// The shortest exact spelling, with an exponent below 1e-4 and from [`GO_EXPONENT`] on: Go's `%g`
-/// without a precision.
+/// Formats like Go's `%g`: the shortest exact form, with an exponent below 1e-4 and from
+/// [`GO_EXPONENT`] on.
 fn go_float(value: f64) -> String {
     if value.is_nan() {
         return String::from("NaN");
@@ -87,7 +85,7 @@ fn go_float(value: f64) -> String {
     format!("{digits}e{sign}{:02}", exponent.abs())
 }
 
-/// From this power of ten on Go writes an exponent, however many digits follow.
+/// Go's Prometheus client writes an exponent from this power of ten on.
 const GO_EXPONENT: i32 = 6;
 
 #[cfg(test)]

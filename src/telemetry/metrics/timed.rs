@@ -1,4 +1,4 @@
-//! Durations by kind and by success.
+//! Latency histograms by request kind and success.
 
 use std::array;
 use std::sync::{Arc, OnceLock};
@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use prometheus::{Histogram, HistogramVec};
 
-/// A histogram for each of a few kinds and for success or failure. It appears when first used, as etcd's do, and
-/// is looked up by its labels only then: the others are on the way of every request. Clones share them.
+/// Caches the series of a labelled histogram, so that requests skip the label lookup. As in etcd, a
+/// series appears on first use. Clones share the cache.
 #[derive(Clone, Debug)]
 pub struct Timed<const KINDS: usize> {
     all: HistogramVec,
@@ -15,12 +15,13 @@ pub struct Timed<const KINDS: usize> {
 }
 
 impl<const KINDS: usize> Timed<KINDS> {
-    /// `all` has `success` as its last label.
+    /// Wraps the histogram `all`, whose last label must be `success`.
     pub fn new(all: HistogramVec) -> Self {
         Self { all, found: Arc::new(array::from_fn(|_| Default::default())) }
     }
 
-    /// Notes a duration; `labels` are those of the kind, which is a number below `KINDS`.
+    /// Records a duration. `kind` is an index below `KINDS`, and `labels` are that kind's label
+    /// values.
     pub fn observe(&self, kind: usize, labels: &[&str], success: bool, took: Duration) {
         let Some(found) = self.found.get(kind).and_then(|both| both.get(usize::from(success)))
         else {

@@ -6,7 +6,7 @@ use std::time::UNIX_EPOCH;
 use pprof::{Report, Symbol};
 use prost::Message;
 
-/// A whole profile; texts are places in `string_table`.
+/// pprof's `Profile` message. Strings are indexes into `string_table`.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct Profile {
     #[prost(message, repeated, tag = "1")]
@@ -29,7 +29,7 @@ pub(super) struct Profile {
     pub(super) period: i64,
 }
 
-/// What a number counts, and its unit.
+/// The name and unit of a sample value.
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(super) struct ValueType {
     #[prost(int64, tag = "1")]
@@ -38,7 +38,7 @@ pub(super) struct ValueType {
     unit: i64,
 }
 
-/// One stack and how often it was seen; the innermost place comes first.
+/// One stack and its sample counts, innermost frame first.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct Sample {
     #[prost(uint64, repeated, tag = "1")]
@@ -49,7 +49,6 @@ pub(super) struct Sample {
     label: Vec<Label>,
 }
 
-/// A text attached to a sample.
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(super) struct Label {
     #[prost(int64, tag = "1")]
@@ -58,7 +57,6 @@ pub(super) struct Label {
     str: i64,
 }
 
-/// A place in the program.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct Location {
     #[prost(uint64, tag = "1")]
@@ -67,7 +65,6 @@ pub(super) struct Location {
     line: Vec<Line>,
 }
 
-/// A line of a function.
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(super) struct Line {
     #[prost(uint64, tag = "1")]
@@ -76,7 +73,6 @@ pub(super) struct Line {
     line: i64,
 }
 
-/// A function.
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(super) struct Function {
     #[prost(uint64, tag = "1")]
@@ -89,10 +85,9 @@ pub(super) struct Function {
     filename: i64,
 }
 
-/// Turns the samples of the profiler into a profile.
 pub(super) fn encode(report: &Report) -> Profile {
     let mut builder = Builder::default();
-    // The format wants the empty text in the first place.
+    // pprof requires the empty string at index zero.
     builder.text("");
     let samples = ValueType { kind: builder.text("samples"), unit: builder.text("count") };
     let cpu = ValueType { kind: builder.text("cpu"), unit: builder.text("nanoseconds") };
@@ -125,7 +120,7 @@ pub(super) fn encode(report: &Report) -> Profile {
     }
 }
 
-/// The tables a profile refers to, each entry once.
+/// Builds the deduplicated string, function and location tables of a profile.
 #[derive(Default)]
 struct Builder {
     texts: Vec<String>,
@@ -138,13 +133,13 @@ struct Builder {
 
 impl Builder {
     fn text(&mut self, text: &str) -> i64 {
-        if let Some(place) = self.known_texts.get(text) {
-            return *place;
+        if let Some(index) = self.known_texts.get(text) {
+            return *index;
         }
-        let place = i64::try_from(self.texts.len()).unwrap_or_default();
+        let index = i64::try_from(self.texts.len()).unwrap_or_default();
         self.texts.push(String::from(text));
-        self.known_texts.insert(String::from(text), place);
-        place
+        self.known_texts.insert(String::from(text), index);
+        index
     }
 
     fn function(&mut self, symbol: &Symbol) -> u64 {
@@ -170,7 +165,7 @@ impl Builder {
     }
 }
 
-/// Ids begin at one: zero means nothing.
+/// pprof's IDs start at one; zero is reserved.
 fn next_id(taken: usize) -> u64 {
     u64::try_from(taken).unwrap_or(u64::MAX).saturating_add(1)
 }

@@ -1,4 +1,4 @@
-//! The keys of signed tokens: read, checked against the method and each other.
+//! Loads the JWT keys and checks them against the signing method and each other.
 
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
@@ -17,66 +17,36 @@ use crate::config::Jwt;
 use crate::files::loose_mode;
 use crate::types::{der, keys};
 
-/// Why keys cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum KeyError {
-    /// A file cannot be read.
     #[error("auth: invalid auth options: {what} {}: {error}", path.display())]
-    Read {
-        /// Which key.
-        what: &'static str,
-        /// Its file.
-        path: PathBuf,
-        /// What the system says.
-        error: std::io::Error,
-    },
-    /// A file holds something else.
+    Read { what: &'static str, path: PathBuf, error: std::io::Error },
     #[error("auth: invalid auth options: {what} {}: expected {expected}, got {got}", path.display())]
-    Content {
-        /// Which key.
-        what: &'static str,
-        /// Its file.
-        path: PathBuf,
-        /// What should be in it.
-        expected: String,
-        /// What is in it.
-        got: String,
-    },
-    /// Every user of the machine can read a private key, or write it.
+    Content { what: &'static str, path: PathBuf, expected: String, got: String },
+    /// All users of the machine can read or write the private key file.
     #[error(
         "auth: invalid auth options: private key {}: mode {mode:04o} lets every user of this machine \
          at it; expected 0600 or 0640: run `chmod 600 {}`, or set --allow-loose-modes=true where it cannot \
          be otherwise",
         path.display(), path.display()
     )]
-    Loose {
-        /// Its file.
-        path: PathBuf,
-        /// Its mode.
-        mode: u32,
-    },
-    /// The two keys are of different pairs.
+    Loose { path: PathBuf, mode: u32 },
     #[error(
         "auth: invalid auth options: public key {} and private key {} do not belong together",
         public.display(), private.display()
     )]
-    Mismatch {
-        /// The file of the one.
-        public: PathBuf,
-        /// The file of the other.
-        private: PathBuf,
-    },
+    Mismatch { public: PathBuf, private: PathBuf },
 }
 
-/// Keys that fit their method.
+/// JWT signing and verification keys that have been checked to suit the signing method.
 pub(super) struct Keys {
     pub(super) algorithm: Algorithm,
-    /// None if tokens are only verified.
+    /// The JWT signing key; `None` if this member only verifies tokens.
     pub(super) signer: Option<EncodingKey>,
     pub(super) verifier: DecodingKey,
 }
 
-/// What kind of key a method takes.
+/// The kind of key that a signing method needs.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Kind {
     Secret,
@@ -93,12 +63,8 @@ impl Kind {
             Algorithm::ES256 => Self::P256,
             Algorithm::ES384 => Self::P384,
             Algorithm::EdDSA => Self::Ed25519,
-            Algorithm::RS256
-            | Algorithm::RS384
-            | Algorithm::RS512
-            | Algorithm::PS256
-            | Algorithm::PS384
-            | Algorithm::PS512 => Self::Rsa,
+            // All other JWT signing methods use RSA keys: RS256 to RS512 and PS256 to PS512.
+            _ => Self::Rsa,
         }
     }
 
@@ -121,35 +87,31 @@ impl Kind {
         }
     }
 
-    /// A key to verify with, from the bits of the public key.
-    fn verifier(self, public: &[u8]) -> DecodingKey {
-        match self {
-            Self::Secret => DecodingKey::from_secret(public),
+    /// Builds a verification key from a `subjectPublicKey`, or from the HMAC secret.
+    fn verifier(self, public: &[u8]) -> Option<DecodingKey> {
+        Some(match self {
+            Self::Secret => DecodingKey::from_secret(public).ok()?,
             Self::Rsa => DecodingKey::from_rsa_der(public),
             Self::P256 | Self::P384 => DecodingKey::from_ec_der(public),
             Self::Ed25519 => DecodingKey::from_ed_der(public),
-        }
+        })
     }
 }
 
 impl Keys {
-    /// Reads the keys and tries them.
-    ///
-    /// # Errors
-    /// They cannot be used.
+    /// Reads the key files and checks that the private key can sign.
     pub(super) fn load(options: &Jwt, loose: bool) -> Result<Self, KeyError> {
-        // The configuration has looked at the name.
+        // The configuration has already validated the name of the JWT signing method.
         let algorithm = Algorithm::from_str(&options.method).unwrap_or(Algorithm::RS256);
         let kind = Kind::of(algorithm);
         let private = options.private_key.as_deref().map(|path| private(path, kind, loose));
         let private = private.transpose()?;
+        let path = options.private_key.as_deref().unwrap_or(Path::new(""));
+        let empty = || wrong_key("private key", path, kind, "nothing");
         if kind == Kind::Secret {
-            let secret = private.map(|private| private.secret).unwrap_or_default();
-            return Ok(Self {
-                algorithm,
-                signer: Some(EncodingKey::from_secret(&secret)),
-                verifier: DecodingKey::from_secret(&secret),
-            });
+            let private = private.ok_or_else(empty)?;
+            let verifier = kind.verifier(&private.secret).ok_or_else(empty)?;
+            return Ok(Self { algorithm, signer: private.signer(kind), verifier });
         }
         let public = options.public_key.as_deref().map(|path| public(path, kind));
         let public = public.transpose()?;
@@ -164,16 +126,19 @@ impl Keys {
             (None, Some(private)) => &private.public,
             (None, None) => &Vec::new(),
         };
-        let verifier = kind.verifier(bits);
-        let signer = private.map(|private| private.signer(kind));
+        let verifier = kind.verifier(bits).ok_or_else(empty)?;
+        let signer = private.and_then(|private| private.signer(kind));
         let keys = Self { algorithm, signer, verifier };
         match (&options.private_key, keys.works()) {
-            (Some(path), false) => Err(unfit("private key", path, kind, "one that does not sign")),
+            (Some(path), false) => {
+                Err(wrong_key("private key", path, kind, "one that does not sign"))
+            }
             _ => Ok(keys),
         }
     }
 
-    /// What a token says that was signed with these keys; its times are not looked at.
+    /// Verifies a token's signature and returns its claims. The caller checks `exp` and `nbf`;
+    /// `aud`, `iss` and `sub` are ignored, as in etcd.
     pub(super) fn claims(&self, token: &str) -> Option<Claims> {
         let mut rules = Validation::new(self.algorithm);
         rules.validate_exp = false;
@@ -182,17 +147,16 @@ impl Keys {
         Some(decode::<Claims>(token, &self.verifier, &rules).ok()?.claims)
     }
 
-    /// Keys of one secret.
     #[cfg(any(test, fuzzing))]
-    pub(super) fn secret(secret: &[u8]) -> Self {
-        Self {
+    pub(super) fn secret(secret: &[u8]) -> Option<Self> {
+        Some(Self {
             algorithm: Algorithm::HS256,
-            signer: Some(EncodingKey::from_secret(secret)),
-            verifier: DecodingKey::from_secret(secret),
-        }
+            signer: EncodingKey::from_secret(secret).ok(),
+            verifier: DecodingKey::from_secret(secret).ok()?,
+        })
     }
 
-    /// Whether what is signed is verified.
+    /// Whether a test token signed with these keys verifies.
     fn works(&self) -> bool {
         let Some(signer) = &self.signer else { return true };
         let claims = Claims {
@@ -207,24 +171,24 @@ impl Keys {
     }
 }
 
-/// A private key with the bits of its public one.
+/// A private key and its `subjectPublicKey`.
 struct Private {
-    /// The secret, or the key as PKCS#8.
+    /// The HMAC secret, or the key in PKCS#8.
     secret: Zeroizing<Vec<u8>>,
     public: Vec<u8>,
 }
 
 impl Private {
-    fn signer(&self, kind: Kind) -> EncodingKey {
-        match kind {
-            Kind::Secret => EncodingKey::from_secret(&self.secret),
-            // The form without the envelope.
+    fn signer(&self, kind: Kind) -> Option<EncodingKey> {
+        Some(match kind {
+            Kind::Secret => EncodingKey::from_secret(&self.secret).ok()?,
+            // jsonwebtoken wants RSA keys in PKCS#1, without the PKCS#8 wrapper.
             Kind::Rsa => {
                 EncodingKey::from_rsa_der(der::inner_key(&self.secret).unwrap_or_default())
             }
             Kind::P256 | Kind::P384 => EncodingKey::from_ec_der(&self.secret),
             Kind::Ed25519 => EncodingKey::from_ed_der(&self.secret),
-        }
+        })
     }
 }
 
@@ -242,21 +206,21 @@ fn private(path: &Path, kind: Kind, loose: bool) -> Result<Private, KeyError> {
     private_in(text, path, kind)
 }
 
-/// The private key that a file of this name holds.
+/// Parses the contents of a private key file; `path` is only for error messages.
 fn private_in(text: Zeroizing<Vec<u8>>, path: &Path, kind: Kind) -> Result<Private, KeyError> {
     const WHAT: &str = "private key";
     if kind == Kind::Secret {
         if text.is_empty() {
-            return Err(unfit(WHAT, path, kind, "an empty file"));
+            return Err(wrong_key(WHAT, path, kind, "an empty file"));
         }
         return Ok(Private { secret: text, public: Vec::new() });
     }
     let key = PrivateKeyDer::from_pem_slice(&text)
-        .map_err(|_| unfit(WHAT, path, kind, "no private key in PEM, or half of one"))?;
-    let secret = keys::whole(&key);
+        .map_err(|_| wrong_key(WHAT, path, kind, "no private key in PEM, or half of one"))?;
+    let secret = keys::to_pkcs8(&key);
     let pkcs8 = PrivatePkcs8KeyDer::from(secret.as_slice());
     let pair = KeyPair::from_pkcs8_der_and_sign_algo(&pkcs8, kind.family())
-        .map_err(|_| unfit(WHAT, path, kind, "another kind of key"))?;
+        .map_err(|_| wrong_key(WHAT, path, kind, "another kind of key"))?;
     let public = pair.der_bytes().to_vec();
     Ok(Private { secret, public })
 }
@@ -265,9 +229,10 @@ fn public(path: &Path, kind: Kind) -> Result<Vec<u8>, KeyError> {
     public_in(&read("public key", path)?, path, kind)
 }
 
-/// The bits of the public key that a file of this name holds, maybe inside a certificate.
+/// Extracts the `subjectPublicKey` from a PEM public key or certificate; `path` is only for error
+/// messages.
 fn public_in(text: &[u8], path: &Path, kind: Kind) -> Result<Vec<u8>, KeyError> {
-    let wrong = |got| unfit("public key", path, kind, got);
+    let wrong = |got| wrong_key("public key", path, kind, got);
     let other = "another kind of key";
     if let Ok(key) = SubjectPublicKeyInfoDer::from_pem_slice(text) {
         let (_, info) = SubjectPublicKeyInfo::from_der(&key).map_err(|_| wrong("a damaged key"))?;
@@ -281,7 +246,7 @@ fn public_in(text: &[u8], path: &Path, kind: Kind) -> Result<Vec<u8>, KeyError> 
     Err(wrong("no public key in PEM, or half of one"))
 }
 
-/// The bits of a public key of this kind.
+/// The `subjectPublicKey`, if the key is of this kind.
 fn bits(info: &SubjectPublicKeyInfo<'_>, kind: Kind) -> Option<Vec<u8>> {
     let of_curve = |curve: &str| {
         let named = info.algorithm.parameters.as_ref().and_then(|named| named.as_oid().ok());
@@ -296,7 +261,7 @@ fn bits(info: &SubjectPublicKeyInfo<'_>, kind: Kind) -> Option<Vec<u8>> {
     is_kind.then(|| info.subject_public_key.data.to_vec())
 }
 
-/// Bytes as a file of each kind of key.
+/// Parses fuzz input as a private and a public key file of each kind.
 #[cfg(any(test, fuzzing))]
 pub(super) fn fuzz(bytes: &[u8]) {
     for kind in [Kind::Rsa, Kind::P256, Kind::P384, Kind::Ed25519] {
@@ -311,7 +276,7 @@ fn read(what: &'static str, path: &Path) -> Result<Zeroizing<Vec<u8>>, KeyError>
     read.map_err(|error| KeyError::Read { what, path: path.to_owned(), error })
 }
 
-fn unfit(what: &'static str, path: &Path, kind: Kind, got: &str) -> KeyError {
+fn wrong_key(what: &'static str, path: &Path, kind: Kind, got: &str) -> KeyError {
     KeyError::Content {
         what,
         path: path.to_owned(),

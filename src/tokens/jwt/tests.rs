@@ -1,4 +1,4 @@
-//! Keys of every kind, and what happens to their files.
+//! JWT signing and verification with each kind of key, and reloading of the key files.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
@@ -9,16 +9,16 @@ use rcgen::{KeyPair, SignatureAlgorithm};
 use tempfile::TempDir;
 
 use super::*;
+use crate::types::clock::unix_time;
 
 fn write(path: &Path, content: impl AsRef<[u8]>) {
     fs::write(path, content).unwrap();
     fs::set_permissions(path, Permissions::from_mode(0o600)).unwrap();
 }
 
-fn pair(folder: &Path, name: &str, kind: &'static SignatureAlgorithm) -> Jwt {
+fn pair(dir: &Path, name: &str, kind: &'static SignatureAlgorithm) -> Jwt {
     let pair = KeyPair::generate_for(kind).unwrap();
-    let (private, public) =
-        (folder.join(format!("{name}.key")), folder.join(format!("{name}.pub")));
+    let (private, public) = (dir.join(format!("{name}.key")), dir.join(format!("{name}.pub")));
     write(&private, pair.serialize_pem());
     write(&public, pair.public_key_pem());
     Jwt {
@@ -29,27 +29,27 @@ fn pair(folder: &Path, name: &str, kind: &'static SignatureAlgorithm) -> Jwt {
     }
 }
 
-fn open(options: &Jwt) -> Result<Arc<Jwts>, KeyError> {
-    Jwts::open(options.clone(), false, &Registry::new())
+fn open(options: &Jwt) -> Result<Arc<JwtKeys>, KeyError> {
+    JwtKeys::open(options.clone(), false, &Registry::new())
 }
 
-/// Keys for every method that is offered and needs no RSA, which takes long to make.
-fn options(folder: &Path) -> Vec<Jwt> {
+/// Options with keys for every signing method except RSA, whose keys are slow to generate.
+fn options(dir: &Path) -> Vec<Jwt> {
     let with = |method: &str, jwt: Jwt| Jwt { method: method.into(), ..jwt };
-    let secret = folder.join("secret");
+    let secret = dir.join("secret");
     write(&secret, "some words\n");
     let secret = Jwt { private_key: Some(secret), ttl: Duration::from_secs(60), ..Jwt::default() };
     let mut all = vec![
-        with("ES256", pair(folder, "p256", &rcgen::PKCS_ECDSA_P256_SHA256)),
-        with("ES384", pair(folder, "p384", &rcgen::PKCS_ECDSA_P384_SHA384)),
-        with("EdDSA", pair(folder, "ed", &rcgen::PKCS_ED25519)),
+        with("ES256", pair(dir, "p256", &rcgen::PKCS_ECDSA_P256_SHA256)),
+        with("ES384", pair(dir, "p384", &rcgen::PKCS_ECDSA_P384_SHA384)),
+        with("EdDSA", pair(dir, "ed", &rcgen::PKCS_ED25519)),
     ];
     all.extend(["HS256", "HS384", "HS512"].map(|method| with(method, secret.clone())));
     all
 }
 
 #[test]
-fn what_is_signed_is_verified_by_who_has_the_public_key_and_by_no_other() {
+fn a_token_verifies_only_with_its_own_key_and_method() {
     let dir = TempDir::new().unwrap();
     let all = options(dir.path());
     for options in &all {
@@ -65,7 +65,7 @@ fn what_is_signed_is_verified_by_who_has_the_public_key_and_by_no_other() {
             let verifier = open(&Jwt { private_key: None, ..options.clone() }).unwrap();
             assert_eq!(verifier.verify(&token, 0), Some(("alice".into(), 7)));
             assert_eq!(verifier.sign("alice", 7, 0), Err(SignError::VerifyOnly));
-            // The public key follows from the private one.
+            // Without a public key file, the public key is derived from the private one.
             let signer = open(&Jwt { public_key: None, ..options.clone() }).unwrap();
             assert!(verifier.verify(&signer.sign("bob", 1, 0).unwrap(), 0).is_some());
         }
@@ -77,7 +77,7 @@ fn what_is_signed_is_verified_by_who_has_the_public_key_and_by_no_other() {
 }
 
 #[test]
-fn a_token_holds_for_its_time() {
+fn an_expired_token_is_refused() {
     let dir = TempDir::new().unwrap();
     let mut options = options(dir.path()).remove(0);
     options.ttl = Duration::ZERO;
@@ -86,10 +86,10 @@ fn a_token_holds_for_its_time() {
 }
 
 #[test]
-fn a_token_of_others_may_count_fractions_of_seconds_and_begin_later() {
+fn fractional_exp_and_nbf_are_honoured() {
     let dir = TempDir::new().unwrap();
     let keys = open(&options(dir.path()).remove(0)).unwrap();
-    let now = Clock.unix().as_secs_f64();
+    let now = unix_time().as_secs_f64();
     let holds = |nbf: f64, exp: f64| {
         let claims = serde_json::json!({
             "username": "alice", "revision": 7.0, "nbf": now + nbf, "exp": now + exp,
@@ -101,6 +101,21 @@ fn a_token_of_others_may_count_fractions_of_seconds_and_begin_later() {
     assert!(holds(0.0, 300.5) && holds(-300.5, 300.5));
     assert!(!holds(-300.5, -0.5), "it is over");
     assert!(!holds(60.5, 300.5), "it has not begun");
+}
+
+#[test]
+fn claims_and_header_fields_that_etcd_ignores_are_ignored() {
+    let dir = TempDir::new().unwrap();
+    let keys = open(&options(dir.path()).remove(0)).unwrap();
+    let live = keys.live.load();
+    let header = Header { kid: Some("key".into()), typ: None, ..Header::new(live.algorithm) };
+    for other in [serde_json::json!("other"), serde_json::json!(7)] {
+        let claims = serde_json::json!({
+            "username": "alice", "revision": 7, "aud": other, "iss": other, "sub": other,
+        });
+        let token = encode(&header, &claims, live.signer.as_ref().unwrap()).unwrap();
+        assert_eq!(keys.verify(&token, 0), Some(("alice".into(), 7)), "{other}");
+    }
 }
 
 #[test]
@@ -127,7 +142,7 @@ fn keys_that_do_not_fit_are_refused_with_file_expectation_and_finding() {
     let loose = all[1].private_key.clone().unwrap();
     fs::set_permissions(&loose, Permissions::from_mode(0o644)).unwrap();
     assert!(refused(&all[1]).contains("mode 0644 lets every user of this machine at it"));
-    assert!(Jwts::open(all[1].clone(), true, &Registry::new()).is_ok());
+    assert!(JwtKeys::open(all[1].clone(), true, &Registry::new()).is_ok());
     assert!(refused(&Jwt { method: "HS256".into(), ..all[1].clone() }).contains("mode 0644"));
 }
 
@@ -146,7 +161,7 @@ fn bad_files_never_replace_good_keys_and_good_ones_do() {
         keys.verify(&token, 0).is_some() && keys.sign("bob", 1, 0).is_ok(),
         "the old ones hold"
     );
-    // The new pair comes one file after the other.
+    // Replace the JWT private key first and the public key later, so that they briefly mismatch.
     let new = pair(dir.path(), "new", &rcgen::PKCS_ECDSA_P256_SHA256);
     fs::rename(new.private_key.unwrap(), key).unwrap();
     assert!(keys.reload().is_err());

@@ -1,16 +1,16 @@
-//! The reader of DNS answers for hostile bytes, and answers to begin with.
+//! Fuzz target and seeds for the parser of DNS responses.
 
-use super::message::{answer, question};
+use super::message::{question, response};
 use crate::types::fuzz::Seed;
 
 const NAME: &str = "_etcd-client._tcp.example.org";
 
-/// One answer to a question with number zero.
+/// Parses fuzz input as the DNS response to an SRV query with ID 0.
 pub(crate) fn dns(bytes: &[u8]) {
-    let _ = question(0, NAME).map(|question| answer(&question, bytes));
+    let _ = question(0, NAME).map(|question| response(&question, bytes));
 }
 
-/// An answer with a service whose name points back.
+/// A response with one SRV record whose target uses name compression.
 pub(crate) fn seeds() -> Vec<Seed> {
     let question = question(0, NAME).unwrap_or_default();
     let mut bytes = vec![0, 0, 0x81, 0x80, 0, 1, 0, 1, 0, 0, 0, 0];

@@ -1,4 +1,4 @@
-//! Look-ups against servers of the test's own.
+//! Tests of the resolver against DNS servers that run inside the test.
 
 use tokio::net::TcpListener;
 
@@ -6,7 +6,7 @@ use super::*;
 
 const NAME: &str = "_etcd-client._tcp.example.org";
 
-/// An answer to `question` with these flags and records, each behind a pointer to the name asked for.
+/// Encodes a response to `question`; each record's owner name is a pointer to the queried name.
 fn reply(question: &[u8], flags: u16, records: &[(u16, &[u8])]) -> Vec<u8> {
     let mut out = question[..2].to_vec();
     out.extend(flags.to_be_bytes());
@@ -24,8 +24,7 @@ fn reply(question: &[u8], flags: u16, records: &[(u16, &[u8])]) -> Vec<u8> {
     out
 }
 
-/// A record whose host is `label` and the domain asked for, which a pointer names: `_etcd-client` and
-/// `_tcp` are left out of it.
+/// SRV record data whose target is `label` followed by a pointer to `example.org`.
 fn record(priority: u8, port: u16, label: &str) -> Vec<u8> {
     let mut out = vec![0, priority, 0, 5];
     out.extend(port.to_be_bytes());
@@ -35,58 +34,58 @@ fn record(priority: u8, port: u16, label: &str) -> Vec<u8> {
     out
 }
 
-fn services(question: &[u8], bytes: &[u8]) -> Result<Vec<String>, Fault> {
-    match message::answer(question, bytes)? {
-        Answer::Services(services) => {
+fn services(question: &[u8], bytes: &[u8]) -> Result<Vec<String>, DnsError> {
+    match message::response(question, bytes)? {
+        Response::Services(services) => {
             let text = |one: &Service| format!("{} {}:{}", one.priority, one.host, one.port);
             Ok(services.iter().map(text).collect())
         }
-        Answer::TooLong => Ok(vec!["too long".to_owned()]),
+        Response::Truncated => Ok(vec!["too long".to_owned()]),
     }
 }
 
 #[test]
-fn answers_are_read_with_names_that_point_back() {
+fn responses_with_compressed_names_are_parsed() {
     let question = message::question(7, NAME).unwrap();
     let (one, two) = (record(2, 2379, "a"), record(1, 2380, "b"));
     let bytes = reply(&question, 0x8180, &[(5, b"\x01x\xc0\x0c"), (33, &one), (33, &two)]);
     let expected = ["2 a.example.org:2379", "1 b.example.org:2380"];
     assert_eq!(services(&question, &bytes).unwrap(), expected);
     for end in 0..bytes.len() {
-        let cut = message::answer(&question, &bytes[..end]);
-        assert!(matches!(cut, Err(Fault::Malformed | Fault::Stranger)), "{end}: {cut:?}");
+        let cut = message::response(&question, &bytes[..end]);
+        assert!(matches!(cut, Err(DnsError::Malformed | DnsError::Unrelated)), "{end}: {cut:?}");
     }
 }
 
 #[test]
-fn what_is_no_answer_is_told_apart() {
+fn failures_are_classified() {
     let question = message::question(7, NAME).unwrap();
     let none = [0, 1, 0, 5, 0, 80, 0];
     let endless = [0, 1, 0, 5, 0, 80, 0xc0, 12 + 31 + 4 + 12 + 6];
-    for (flags, records, fault) in [
-        (0x8183, &[][..], Fault::NoSuchHost),
-        (0x8180, &[], Fault::NoSuchHost),
-        (0x8180, &[(33, &none[..])], Fault::NoSuchHost),
-        (0x8500, &[], Fault::NoSuchHost),
-        (0x8100, &[], Fault::LameReferral),
-        (0x8182, &[], Fault::Refused),
-        (0x0180, &[], Fault::Stranger),
-        (0x8180, &[(33, &endless[..])], Fault::Malformed),
+    for (flags, records, error) in [
+        (0x8183, &[][..], DnsError::NoSuchHost),
+        (0x8180, &[], DnsError::NoSuchHost),
+        (0x8180, &[(33, &none[..])], DnsError::NoSuchHost),
+        (0x8500, &[], DnsError::NoSuchHost),
+        (0x8100, &[], DnsError::LameReferral),
+        (0x8182, &[], DnsError::Refused),
+        (0x0180, &[], DnsError::Unrelated),
+        (0x8180, &[(33, &endless[..])], DnsError::Malformed),
     ] {
         let bytes = reply(&question, flags, records);
-        assert_eq!(services(&question, &bytes).unwrap_err(), fault, "{flags:x} {records:?}");
+        assert_eq!(services(&question, &bytes).unwrap_err(), error, "{flags:x} {records:?}");
     }
     assert_eq!(services(&question, &reply(&question, 0x8380, &[])).unwrap(), ["too long"]);
     let other = message::question(8, NAME).unwrap();
     let strange = services(&question, &reply(&other, 0x8180, &[]));
-    assert_eq!(strange.unwrap_err(), Fault::Stranger);
+    assert_eq!(strange.unwrap_err(), DnsError::Unrelated);
     for name in ["", "a..b", &"x".repeat(64), &"abc.".repeat(80)] {
-        assert_eq!(message::question(1, name).unwrap_err(), Fault::Name, "{name}");
+        assert_eq!(message::question(1, name).unwrap_err(), DnsError::Name, "{name}");
     }
 }
 
 fn resolver(servers: &[SocketAddr]) -> Resolver {
-    // On a busy machine the servers that answer need some time as well.
+    // The query timeout is a full second, because on a busy machine even working servers are slow.
     Resolver {
         servers: servers.to_vec(),
         search: Vec::new(),
@@ -95,7 +94,7 @@ fn resolver(servers: &[SocketAddr]) -> Resolver {
     }
 }
 
-/// Both on one port. What is free for UDP may be taken for TCP.
+/// Binds UDP and TCP to the same port; retries because a free UDP port may be taken for TCP.
 async fn sockets() -> (UdpSocket, TcpListener) {
     loop {
         let udp = UdpSocket::bind("127.0.0.1:0").await.unwrap();
@@ -105,16 +104,16 @@ async fn sockets() -> (UdpSocket, TcpListener) {
     }
 }
 
-/// A server that answers each question by `answer`, first by UDP and then by TCP.
+/// Starts a DNS server on UDP and TCP. `response` gets the query, and whether it came over TCP.
 #[expect(clippy::disallowed_methods, reason = "the tasks of a test end with its runtime")]
-async fn server(answer: fn(&[u8], bool) -> Vec<u8>) -> SocketAddr {
+async fn server(response: fn(&[u8], bool) -> Vec<u8>) -> SocketAddr {
     let (udp, tcp) = sockets().await;
     let address = udp.local_addr().unwrap();
     tokio::spawn(async move {
         let mut bytes = [0; 512];
         loop {
             let (length, from) = udp.recv_from(&mut bytes).await.unwrap();
-            udp.send_to(&answer(&bytes[..length], false), from).await.unwrap();
+            udp.send_to(&response(&bytes[..length], false), from).await.unwrap();
         }
     });
     tokio::spawn(async move {
@@ -122,9 +121,9 @@ async fn server(answer: fn(&[u8], bool) -> Vec<u8>) -> SocketAddr {
             let (mut stream, _) = tcp.accept().await.unwrap();
             let mut bytes = vec![0; usize::from(stream.read_u16().await.unwrap())];
             stream.read_exact(&mut bytes).await.unwrap();
-            let answer = answer(&bytes, true);
-            stream.write_u16(u16::try_from(answer.len()).unwrap()).await.unwrap();
-            stream.write_all(&answer).await.unwrap();
+            let response = response(&bytes, true);
+            stream.write_u16(u16::try_from(response.len()).unwrap()).await.unwrap();
+            stream.write_all(&response).await.unwrap();
         }
     });
     address
@@ -140,7 +139,7 @@ fn long(question: &[u8], whole: bool) -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn servers_are_asked_in_turn_and_long_answers_come_by_tcp() {
+async fn servers_are_tried_in_turn_and_truncation_falls_back_to_tcp() {
     let silent = UdpSocket::bind("127.0.0.1:0").await.unwrap();
     let closed = {
         let gone = UdpSocket::bind("127.0.0.1:0").await.unwrap();
@@ -153,16 +152,16 @@ async fn servers_are_asked_in_turn_and_long_answers_come_by_tcp() {
     let hosts: Vec<&str> = found.iter().map(|service| service.host.as_str()).collect();
     assert_eq!(hosts, ["near.example.org", "far.example.org"]);
     let unknown = server(|question, _| reply(question, 0x8183, &[])).await;
-    let told = resolver(&[unknown, good]).services(NAME).await.unwrap_err();
-    assert_eq!(told, format!("lookup {NAME} on {unknown}: no such host"));
-    let told = resolver(&[servers[0]]).services(NAME).await.unwrap_err();
-    assert_eq!(told, format!("lookup {NAME} on {}: i/o timeout", servers[0]));
+    let error = resolver(&[unknown, good]).services(NAME).await.unwrap_err();
+    assert_eq!(error, format!("lookup {NAME} on {unknown}: no such host"));
+    let error = resolver(&[servers[0]]).services(NAME).await.unwrap_err();
+    assert_eq!(error, format!("lookup {NAME} on {}: i/o timeout", servers[0]));
 }
 
 #[test]
 fn servers_are_those_of_the_file() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("resolv.conf");
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("resolv.conf");
     let text =
         "# x\nsearch example.org\nnameserver 10.0.0.1\nnameserver ::1\nnameserver nonsense\n";
     std::fs::write(&path, text).unwrap();
@@ -171,7 +170,7 @@ fn servers_are_those_of_the_file() {
         servers.iter().map(ToString::to_string).collect::<Vec<_>>()
     };
     assert_eq!(texts(&path), ["10.0.0.1:53", "[::1]:53"]);
-    assert_eq!(texts(&folder.path().join("missing")), ["127.0.0.1:53", "[::1]:53"]);
+    assert_eq!(texts(&dir.path().join("missing")), ["127.0.0.1:53", "[::1]:53"]);
 }
 
 #[test]
@@ -195,7 +194,7 @@ fn names_are_completed_and_servers_reached_as_the_file_says() {
 async fn a_name_that_is_not_there_is_looked_for_in_the_domains_of_the_file() {
     let (udp, _tcp) = sockets().await;
     let address = udp.local_addr().unwrap();
-    let answering = async {
+    let responding = async {
         let mut question = vec![0; 512];
         for flags in [0x8183, 0x8180] {
             let (length, client) = udp.recv_from(&mut question).await.unwrap();
@@ -205,11 +204,11 @@ async fn a_name_that_is_not_there_is_looked_for_in_the_domains_of_the_file() {
         }
     };
     let resolver = Resolver { search: vec!["example.org".to_owned()], ..resolver(&[address]) };
-    let (found, ()) = tokio::join!(resolver.services("_etcd-client._tcp"), answering);
+    let (found, ()) = tokio::join!(resolver.services("_etcd-client._tcp"), responding);
     assert_eq!(found.unwrap()[0].host, "a.example.org");
 }
 
-/// A resolver with the settings of a file, and servers of the test.
+/// A resolver with `text` as its resolv.conf, but with the test's servers.
 fn configured(text: &str, servers: &[SocketAddr]) -> Resolver {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, text).unwrap();
@@ -236,18 +235,17 @@ async fn a_server_that_does_not_recurse_is_passed_over() {
 
 #[tokio::test]
 async fn a_search_domain_that_times_out_is_passed_over() {
-    // An empty datagram is no response.
+    // The resolver ignores the empty datagram, so that query times out.
     let address =
-        server(|asked, _| if is_about(asked, b"cluster") { vec![] } else { found(asked) }).await;
+        server(|sent, _| if is_about(sent, b"cluster") { vec![] } else { found(sent) }).await;
     let resolver = configured("search cluster.test\noptions ndots:5 timeout:1", &[address]);
     assert_eq!(resolver.services(NAME).await.unwrap()[0].host, "a.example.org");
 }
 
 #[tokio::test]
 async fn a_failure_is_not_hidden_by_an_absent_name_in_a_search_domain() {
-    let code = |asked: &[u8], _| {
-        reply(asked, if is_about(asked, b"cluster") { 0x8183 } else { 0x8182 }, &[])
-    };
+    let code =
+        |sent: &[u8], _| reply(sent, if is_about(sent, b"cluster") { 0x8183 } else { 0x8182 }, &[]);
     let address = server(code).await;
     for dots in [1, 5] {
         let resolver =
@@ -258,9 +256,9 @@ async fn a_failure_is_not_hidden_by_an_absent_name_in_a_search_domain() {
 }
 
 #[tokio::test]
-async fn options_ask_for_tcp_alone() {
+async fn the_use_vc_option_forces_tcp() {
     let address =
-        server(|asked, is_tcp| if is_tcp { found(asked) } else { reply(asked, 0x8183, &[]) }).await;
+        server(|sent, is_tcp| if is_tcp { found(sent) } else { reply(sent, 0x8183, &[]) }).await;
     assert!(configured("", &[address]).services(NAME).await.is_err());
     for option in ["use-vc", "usevc", "tcp"] {
         let resolver = configured(&format!("options edns0 {option}"), &[address]);
@@ -269,28 +267,28 @@ async fn options_ask_for_tcp_alone() {
 }
 
 #[tokio::test]
-async fn a_server_is_asked_as_often_as_the_options_say() {
+async fn the_attempts_option_sets_the_retries() {
     let (udp, _tcp) = sockets().await;
     let resolver = configured("options attempts:4 timeout:30", &[udp.local_addr().unwrap()]);
-    let answering = async {
+    let responding = async {
         let mut bytes = [0; 512];
         for attempt in 1..=4 {
             let (length, client) = udp.recv_from(&mut bytes).await.unwrap();
-            let asked = &bytes[..length];
-            let response = if attempt < 4 { reply(asked, 0x8182, &[]) } else { found(asked) };
+            let sent = &bytes[..length];
+            let response = if attempt < 4 { reply(sent, 0x8182, &[]) } else { found(sent) };
             udp.send_to(&response, client).await.unwrap();
         }
     };
     let name = format!("{NAME}.");
-    let asking = async { resolver.services(&name).await.unwrap() };
-    assert_eq!(tokio::join!(asking, answering).0[0].host, "a.example.org");
+    let lookup = async { resolver.services(&name).await.unwrap() };
+    assert_eq!(tokio::join!(lookup, responding).0[0].host, "a.example.org");
 }
 
 #[test]
 fn a_response_must_repeat_its_question_in_any_case() {
     let question = message::question(7, NAME).unwrap();
     let other = message::question(7, "_etcd-server._tcp.example.org").unwrap();
-    assert_eq!(services(&question, &found(&other)).unwrap_err(), Fault::Stranger);
+    assert_eq!(services(&question, &found(&other)).unwrap_err(), DnsError::Unrelated);
     let capitals = message::question(7, &NAME.to_uppercase()).unwrap();
     assert_eq!(services(&question, &found(&capitals)).unwrap(), ["1 a.EXAMPLE.ORG:2379"]);
 }

@@ -1,20 +1,18 @@
-//! Numbers, booleans and durations as Go's standard library reads and prints them, because every
-//! etcd configuration in the world is written in them.
+//! The one implementation of Go's syntax for integers, booleans and durations. The parent module
+//! adds the error messages of `strconv`.
 
 use std::fmt::Write as _;
 
 use super::quote;
 
-/// Why a text is not a number; the texts are those Go programs print.
+/// `strconv.ErrSyntax` and `strconv.ErrRange`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum NumberError {
-    /// Not a number at all.
     Syntax,
-    /// A number that does not fit.
     Range,
 }
 
-/// `1 t T TRUE true True` and their opposites.
+/// Parses a boolean as Go does: `1 t T TRUE true True` and their opposites.
 pub(crate) fn boolean(text: &str) -> Option<bool> {
     match text {
         "1" | "t" | "T" | "true" | "TRUE" | "True" => Some(true),
@@ -35,7 +33,7 @@ pub(crate) fn integer(text: &str) -> Result<i128, NumberError> {
     Ok(if negative { -value } else { value })
 }
 
-/// An integer without sign in the same syntax.
+/// Like [`integer`], without a sign.
 pub(crate) fn unsigned(text: &str) -> Result<u128, NumberError> {
     let lower = text.to_ascii_lowercase();
     let (radix, digits, prefixed) = if let Some(rest) = lower.strip_prefix("0x") {
@@ -50,7 +48,7 @@ pub(crate) fn unsigned(text: &str) -> Result<u128, NumberError> {
         (10, lower.as_str(), false)
     };
     let mut previous_is_digit = prefixed;
-    let mut seen = false;
+    let mut has_digit = false;
     let mut value: u128 = 0;
     let mut overflow = false;
     for byte in digits.chars() {
@@ -62,13 +60,13 @@ pub(crate) fn unsigned(text: &str) -> Result<u128, NumberError> {
             continue;
         }
         let digit = byte.to_digit(radix).ok_or(NumberError::Syntax)?;
-        (previous_is_digit, seen) = (true, true);
+        (previous_is_digit, has_digit) = (true, true);
         match value.checked_mul(radix.into()).and_then(|value| value.checked_add(digit.into())) {
             Some(next) => value = next,
             None => overflow = true,
         }
     }
-    match (seen && previous_is_digit, overflow) {
+    match (has_digit && previous_is_digit, overflow) {
         (false, _) => Err(NumberError::Syntax),
         (true, true) => Err(NumberError::Range),
         (true, false) => Ok(value),
@@ -86,7 +84,7 @@ const UNITS: [(&str, i128); 8] = [
     ("h", 3_600_000_000_000),
 ];
 
-/// A duration such as `1h30m`, `-1.5s` or `0`, in nanoseconds; the error is the sentence Go says.
+/// Parses a duration such as `1h30m`, `-1.5s` or `0` into nanoseconds, with Go's error messages.
 pub(crate) fn duration(text: &str) -> Result<i64, String> {
     let quoted = quote(text.as_bytes());
     let invalid = || format!("time: invalid duration {quoted}");
@@ -126,7 +124,7 @@ fn split_while(text: &str, keep: impl Fn(char) -> bool) -> (&str, &str) {
     text.split_at(text.find(|c| !keep(c)).unwrap_or(text.len()))
 }
 
-/// `whole.fraction` units in nanoseconds; digits finer than a nanosecond are dropped.
+/// Converts `whole.fraction` units of `scale` nanoseconds each to nanoseconds, rounding down.
 fn scaled(whole: &str, fraction: &str, scale: i128) -> Option<i128> {
     let mut total = if whole.is_empty() { 0 } else { whole.parse::<i128>().ok()? };
     total = total.checked_mul(scale)?;
@@ -206,7 +204,7 @@ mod tests {
 
     #[test]
     fn durations_are_read_and_printed_like_go() {
-        for (text, nanoseconds, shown) in [
+        for (text, nanoseconds, printed) in [
             ("0", 0, "0s"),
             ("100ms", 100_000_000, "100ms"),
             ("1m30s", 90_000_000_000, "1m30s"),
@@ -218,7 +216,7 @@ mod tests {
             ("7ns", 7, "7ns"),
         ] {
             assert_eq!(duration(text), Ok(nanoseconds), "{text}");
-            assert_eq!(show_duration(nanoseconds), shown, "{text}");
+            assert_eq!(show_duration(nanoseconds), printed, "{text}");
         }
     }
 

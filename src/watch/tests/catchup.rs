@@ -1,4 +1,4 @@
-//! Watchers that are behind, and what must not keep them there.
+//! Catch-up of unsynced watchers.
 
 use std::collections::HashSet;
 
@@ -24,7 +24,7 @@ async fn many_watchers_of_a_stream_that_nobody_reads_hold_up_no_other() {
 async fn what_is_being_published_when_the_first_stream_opens_is_not_missed() {
     let bench = bench(100);
     bench.store.put("a", "x");
-    let revision = bench.store.show(&[("a", Some("y"))]);
+    let revision = bench.store.commit_unpublished(&[("a", Some("y"))]);
     let mut stream = bench.stream();
     stream.create(&on("a", "", 2));
     assert!(next(&mut stream).await.created);
@@ -64,19 +64,19 @@ async fn large_previous_values_come_in_several_responses() {
 }
 
 #[tokio::test]
-async fn more_watchers_than_a_queue_has_room_for_are_all_told_their_progress() {
+async fn progress_notifications_reach_more_watchers_than_the_queue_holds() {
     const WATCHERS: usize = 1_100;
     let bench = bench(100);
     let mut stream = bench.stream();
     for _ in 0..WATCHERS {
         stream.create(&WatchCreateRequest { progress_notify: true, ..on("a", "", 0) });
     }
-    let mut told = HashSet::new();
+    let mut notified = HashSet::new();
     for _ in 0..10 * WATCHERS {
         let response = next(&mut stream).await;
-        if !response.created && told.insert(response.watch_id) && told.len() == WATCHERS {
+        if !response.created && notified.insert(response.watch_id) && notified.len() == WATCHERS {
             return;
         }
     }
-    panic!("only {} of {WATCHERS} were told", told.len());
+    panic!("only {} of {WATCHERS} were notified", notified.len());
 }

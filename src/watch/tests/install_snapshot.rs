@@ -1,4 +1,4 @@
-//! The hub over a real state machine that takes over the state of another member.
+//! The watch hub over a real state machine that installs snapshots.
 
 use bytes::Bytes;
 use tempfile::TempDir;
@@ -7,14 +7,16 @@ use super::{event, events, next, on, revision};
 use crate::proto::etcdserverpb::{CompactionRequest, PutRequest, WatchResponse};
 use crate::proto::internal::request::Op;
 use crate::proto::internal::{ProposalBatch, Request};
-use crate::state::{Entry, Intake, Machine, Options, Payload, Reader, Receiver, Upkeep};
+use crate::state::{
+    Entry, Machine, Maintenance, Options, Payload, Reader, Receiver, SnapshotInbox,
+};
 use crate::storage::datadir::DataDir;
 use crate::storage::engine::{self, Engine};
 use crate::tasks::Supervisor;
 use crate::telemetry::metrics::Registry;
 use crate::watch::{Hub, StreamOptions, WatchStream};
 
-/// A member without a log: its entries are given to it.
+/// A state machine and watch hub without Raft; the test applies entries directly.
 struct Member {
     machine: Machine,
     reader: Reader,
@@ -29,7 +31,8 @@ impl Member {
         let dir = tempfile::tempdir().unwrap();
         let mut data = DataDir::open(dir.path(), None).unwrap();
         data.mark_started(b"member").unwrap();
-        let intake = Intake { generations: data.generations(), engine: engine::Options::default() };
+        let intake =
+            SnapshotInbox { generations: data.generations(), engine: engine::Options::default() };
         let options = Options { recent_bytes, intake: Some(intake), ..Options::default() };
         let engine = Engine::open(&data.state(), &engine::Options::default()).unwrap();
         let registry = Registry::new();
@@ -47,7 +50,7 @@ impl Member {
         self.machine.apply(vec![Entry { log_id, index: self.index, payload }]).unwrap();
     }
 
-    /// Writes a key named after its revision, up to this revision.
+    /// Writes one key per revision, named after it, until the store reaches `revision`.
     fn write_to(&mut self, revision: i64) {
         for revision in self.reader.revision() + 1..=revision {
             let key = Bytes::from(format!("k{revision}"));
@@ -57,13 +60,13 @@ impl Member {
 
     fn compact(&mut self, revision: i64) {
         self.apply(Op::Compaction(CompactionRequest { revision, physical: false }));
-        while self.machine.maintain().unwrap() == Upkeep::More {}
+        while self.machine.maintain().unwrap() == Maintenance::More {}
     }
 
     fn install_snapshot(&mut self, other: &Self) {
         let mut receiver = Receiver::create(&self.machine.intake().unwrap()).unwrap();
-        for piece in other.machine.image().unwrap().pieces(0) {
-            receiver.take(piece.unwrap()).unwrap();
+        for chunk in other.machine.image().unwrap().chunks(0) {
+            receiver.take(chunk.unwrap()).unwrap();
         }
         self.machine.install_snapshot(receiver.finish().unwrap()).unwrap();
         self.index = other.index;
@@ -81,8 +84,8 @@ impl Member {
     }
 }
 
-/// Reads until the event of this revision has come, and checks that each comes once and in order.
-/// Returns the revision that must come next.
+/// Reads a watch stream up to the event of revision `to`, and checks that each event comes once and
+/// in order. Returns the revision that must come next.
 async fn follow(stream: &mut WatchStream, from: i64, to: i64) -> i64 {
     let mut expected = from;
     while expected <= to {
@@ -103,7 +106,7 @@ fn ended_at(response: &WatchResponse) -> i64 {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn watchers_lose_nothing_and_hear_nothing_twice_when_the_state_is_taken_over() {
-    // With memory for all events, and with none.
+    // Run once with all recent events kept in memory, and once with none.
     for recent_bytes in [1 << 20, 0] {
         let (mut member, mut other) = (Member::start(recent_bytes), Member::start(1 << 20));
         member.write_to(10);
@@ -121,7 +124,7 @@ async fn watchers_lose_nothing_and_hear_nothing_twice_when_the_state_is_taken_ov
         follow(&mut past, 11, 120).await;
         follow(&mut future, 60, 120).await;
         follow(&mut late, 101, 120).await;
-        // Once more, further than any of them, with writes right before and after.
+        // Install a second snapshot, newer than any watcher's revision, and write right after it.
         other.write_to(300);
         member.install_snapshot(&other);
         member.write_to(310);
@@ -133,7 +136,7 @@ async fn watchers_lose_nothing_and_hear_nothing_twice_when_the_state_is_taken_ov
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn watchers_whose_revisions_are_gone_are_told_so() {
+async fn a_snapshot_cancels_watchers_whose_revisions_it_compacted() {
     let (mut member, mut other) = (Member::start(1 << 20), Member::start(1 << 20));
     member.write_to(10);
     other.write_to(100);
@@ -149,7 +152,7 @@ async fn watchers_whose_revisions_are_gone_are_told_so() {
     assert_eq!((events(&response), revision(&response)), (vec![event("k101", 101)], 101));
 }
 
-/// Writes and states taken over while a slow reader is in the middle of catching up.
+/// Writes and snapshot installs happen while slow watchers are catching up.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn catching_up_goes_on_across_states() {
     let (mut member, mut other) = (Member::start(0), Member::start(0));

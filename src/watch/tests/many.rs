@@ -1,4 +1,4 @@
-//! Watchers by the hundred and the thousand.
+//! Catch-up with hundreds and thousands of watchers.
 
 use super::*;
 
@@ -30,8 +30,8 @@ async fn thousands_that_fall_behind_at_once_come_back_in_few_rounds() {
             stream.create(&WatchCreateRequest { key, ..WatchCreateRequest::default() });
         }
     };
-    // The places of a closed stream are given out again in another order than they were taken:
-    // rounds must not depend on watchers standing in the order of what they miss.
+    // A closed stream's watcher table slots are reused in reverse order. Catch-up must not depend
+    // on watchers being ordered by the revision they miss.
     let mut first = bench.stream();
     watch_each(&mut first);
     drop(first);
@@ -52,7 +52,67 @@ async fn thousands_that_fall_behind_at_once_come_back_in_few_rounds() {
             tokio::task::yield_now().await;
         }
     };
-    timeout(PATIENCE, all_live).await.expect("somebody stays behind");
-    let looks = bench.store.state.lock().looks;
-    assert!(looks < 100, "{looks} looks at the ring");
+    timeout(TIMEOUT, all_live).await.expect("somebody stays behind");
+    let ring_reads = bench.store.state.lock().ring_reads;
+    assert!(ring_reads < 100, "{ring_reads} reads of the ring");
+}
+
+#[tokio::test]
+async fn watchers_of_different_prefixes_that_begin_apart_meet_and_share_the_rest() {
+    const WATCHERS: i64 = 10;
+    const REVISIONS: i64 = 30_000;
+    let bench = bench(0);
+    for revision in 2..REVISIONS {
+        bench.store.put(&format!("{}/", revision % WATCHERS), "x");
+    }
+    let start = |id: i64| 2 + (WATCHERS - 1 - id) * 1_500;
+    let mut stream = bench.stream();
+    for id in 0..WATCHERS {
+        let (key, range_end) = (format!("{id}/").into(), format!("{id}0").into());
+        stream.create(&WatchCreateRequest { key, range_end, ..on("", "", start(id)) });
+    }
+    let expected = |id| (start(id)..REVISIONS).filter(move |revision| revision % WATCHERS == id);
+    let mut missing: Vec<_> = (0..WATCHERS).map(|id| expected(id).peekable()).collect();
+    while missing.iter_mut().any(|revisions| revisions.peek().is_some()) {
+        let response = next(&mut stream).await;
+        for (_, revision) in events(&response) {
+            assert_eq!(missing[response.watch_id as usize].next(), Some(revision));
+        }
+    }
+    let scanned = bench.store.state.lock().scanned;
+    assert!(scanned < 3 * REVISIONS as usize, "{scanned} changes were scanned");
+}
+
+#[tokio::test]
+async fn watchers_of_any_range_and_options_get_from_history_what_they_get_from_memory() {
+    const WATCHERS: usize = 40;
+    let mut results = Vec::new();
+    for ring in [1_000, 0] {
+        let (bench, mut rng) = (bench(ring), fastrand::Rng::with_seed(7));
+        let values = [None, Some("x".to_owned()), Some("y".repeat(300)), Some("z".repeat(90_000))];
+        for _ in 0..60 {
+            let keys = ["a", "b", "c", "d", "e"].into_iter();
+            let change =
+                |key| rng.bool().then(|| (key, values[rng.usize(..values.len())].as_deref()));
+            bench.store.commit(&keys.filter_map(change).chain([("z", None)]).collect::<Vec<_>>());
+        }
+        let last = bench.store.commit(&[("c", None), ("c", Some("x"))]);
+        let mut stream = bench.stream();
+        for _ in 0..WATCHERS {
+            let (key, end) = [("c", ""), ("a", "d"), ("b", "e"), ("c", "\0")][rng.usize(..4)];
+            let filters = [vec![], vec![0], vec![1]][rng.usize(..3)].clone();
+            let (prev_kv, fragment) = (rng.bool(), rng.bool());
+            let request = on(key, end, rng.i64(2..last));
+            stream.create(&WatchCreateRequest { filters, prev_kv, fragment, ..request });
+        }
+        let (mut seen, mut ended) = (vec![Vec::new(); WATCHERS], 0);
+        while ended < WATCHERS {
+            let response = next(&mut stream).await;
+            let is_last = events(&response).last().is_some_and(|(_, revision)| *revision == last);
+            ended += usize::from(is_last && !response.fragment);
+            seen[response.watch_id as usize].extend(response.events);
+        }
+        results.push(seen);
+    }
+    assert!(results[0] == results[1]);
 }

@@ -1,15 +1,15 @@
-//! Times without watchers.
+//! Tests of event dispatch during and after periods without watch streams.
 
 use super::*;
 
 #[tokio::test]
-async fn nobody_looks_at_what_is_written_while_nobody_watches() {
+async fn the_hub_reads_no_events_while_there_are_no_streams() {
     let bench = bench(10);
     for _ in 0..20 {
         bench.store.put("a", "x");
         tokio::task::yield_now().await;
     }
-    assert_eq!(bench.store.state.lock().looks, 0);
+    assert_eq!(bench.store.state.lock().ring_reads, 0);
     let mut stream = bench.stream();
     stream.create(&on("a", "", 0));
     assert!(next(&mut stream).await.created);
@@ -19,7 +19,7 @@ async fn nobody_looks_at_what_is_written_while_nobody_watches() {
 }
 
 #[tokio::test]
-async fn who_comes_after_such_a_time_is_told_what_it_asks_for() {
+async fn a_watcher_gets_past_events_from_a_period_without_streams() {
     let bench = bench(10);
     let mut stream = bench.stream();
     stream.create(&on("a", "", 0));

@@ -33,7 +33,7 @@ func playKeys(ctx context.Context, c *clientv3.Client, r *record) error {
 	remove("a", clientv3.WithPrevKV())
 	remove("e", clientv3.WithPrefix(), clientv3.WithPrevKV())
 	remove("\x00", clientv3.WithFromKey())
-	// Many at once: none may be lost, every one gets a revision.
+	// Concurrent puts: none may be lost, and each gets its own revision.
 	var all sync.WaitGroup
 	failures := make(chan error, 64)
 	for i := range 64 {

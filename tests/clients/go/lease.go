@@ -18,7 +18,7 @@ func playLeases(ctx context.Context, c *clientv3.Client, r *record) error {
 	for _, ttl := range []int64{0, -1, 9_000_000_001} {
 		answer, err := c.Grant(ctx, ttl)
 		if err == nil {
-			// Shorter than the server allows: what it made of it depends on its election time.
+			// The server raises a TTL below its minimum to a value that depends on its election timeout.
 			r.note("grant", ttl, "becomes", answer.TTL)
 			must(c.Revoke(ctx, answer.ID))
 			continue
@@ -32,7 +32,7 @@ func playLeases(ctx context.Context, c *clientv3.Client, r *record) error {
 	left := func(what string, id clientv3.LeaseID, options ...clientv3.LeaseOption) {
 		answer, err := c.TimeToLive(ctx, id, options...)
 		if err == nil {
-			// A second or two may pass before the question.
+			// The remaining TTL may have dropped by a second or two.
 			if answer.TTL > 0 && answer.TTL >= answer.GrantedTTL-5 {
 				answer.TTL = answer.GrantedTTL
 			}
@@ -64,7 +64,7 @@ func playLeases(ctx context.Context, c *clientv3.Client, r *record) error {
 	return playExpiry(ctx, c, r)
 }
 
-// The library renews in the background until the lease is gone, and then says so.
+// The client keeps a lease alive in the background, and closes the channel when the lease is gone.
 func playKeepAlive(ctx context.Context, c *clientv3.Client, r *record) error {
 	granted := must(c.Grant(ctx, 6))
 	r.lease(granted.ID, "RENEWED")
@@ -76,13 +76,13 @@ func playKeepAlive(ctx context.Context, c *clientv3.Client, r *record) error {
 	gone, err := c.Revoke(ctx, granted.ID)
 	r.keep("revoke the renewed", gone, err)
 	for range channel {
-		// The client may have been answered once more before the lease went.
+		// One more keep-alive response may arrive before the revocation.
 	}
 	r.note("keeping alive has ended")
 	return nil
 }
 
-// A lease nobody renews takes its keys along, in one revision.
+// An expired lease deletes all its keys in one revision.
 func playExpiry(ctx context.Context, c *clientv3.Client, r *record) error {
 	granted := must(c.Grant(ctx, 1))
 	r.lease(granted.ID, "SHORT")

@@ -1,4 +1,4 @@
-// Plays one conversation through the Go client of etcd and writes down every answer, so that two
+// Plays one conversation through the Go client of etcd and prints every response, so that two
 // servers can be compared by what a program sees of them.
 package main
 
@@ -15,7 +15,7 @@ import (
 	"go.uber.org/zap"
 )
 
-// A broken server must not hold the caller: the whole conversation takes a few seconds.
+// A timeout, so that a broken server cannot hang the test; the conversation takes a few seconds.
 const limit = 120 * time.Second
 
 func main() {
@@ -28,8 +28,8 @@ func main() {
 func run() error {
 	var files transport.TLSInfo
 	endpoint := flag.String("endpoint", "", "URL of the server")
-	flag.StringVar(&files.TrustedCAFile, "cacert", "", "authority to trust")
-	flag.StringVar(&files.CertFile, "cert", "", "certificate to show")
+	flag.StringVar(&files.TrustedCAFile, "cacert", "", "CA to trust")
+	flag.StringVar(&files.CertFile, "cert", "", "client certificate")
 	flag.StringVar(&files.KeyFile, "key", "", "its key")
 	flag.Parse()
 	ctx, cancel := context.WithTimeout(context.Background(), limit)

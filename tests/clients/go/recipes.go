@@ -12,7 +12,7 @@ import (
 	"go.etcd.io/etcd/client/v3/namespace"
 )
 
-// What programs build from keys, leases and watches with the library's own recipes.
+// The client's recipes: locks, elections, STM, leasing and mirroring.
 func playRecipes(ctx context.Context, c *clientv3.Client, r *record) error {
 	for _, play := range []func(context.Context, *clientv3.Client, *record) error{
 		playMutex, playElection, playMemory, playNamespace, playLeasing, playMirror,
@@ -95,7 +95,7 @@ func playElection(ctx context.Context, c *clientv3.Client, r *record) error {
 	return nil
 }
 
-// Transactions in memory that are repeated until nobody came between.
+// Software transactional memory retries a transaction until it has no conflict.
 func playMemory(ctx context.Context, c *clientv3.Client, r *record) error {
 	must(c.Put(ctx, "stm/a", "0"))
 	var all sync.WaitGroup
@@ -141,7 +141,7 @@ func playNamespace(ctx context.Context, c *clientv3.Client, r *record) error {
 	return nil
 }
 
-// A client that answers from its own memory while it owns a key.
+// The leasing client serves reads from its cache while it owns a key.
 func playLeasing(ctx context.Context, c *clientv3.Client, r *record) error {
 	first, closeFirst, err := leasing.NewKV(c, "leasing/")
 	if err != nil {
@@ -160,7 +160,7 @@ func playLeasing(ctx context.Context, c *clientv3.Client, r *record) error {
 	return nil
 }
 
-// A copy of a prefix: its state and then its changes.
+// The mirror recipe copies a prefix and then follows its changes.
 func playMirror(ctx context.Context, c *clientv3.Client, r *record) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

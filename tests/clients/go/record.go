@@ -11,10 +11,10 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// What two servers with the same behaviour may disagree about. Nothing stays nothing.
+// Fields that may differ between equivalent servers; they are masked unless they are empty.
 var masked = regexp.MustCompile(`(raft_term:|"raft_term":|RaftTerm:|RaftIndex:|RaftAppliedIndex:|DbSize:|DbSizeInUse:)[1-9]\d*`)
 
-// record prints what was asked and answered, one line each.
+// record prints each request and its response on one line.
 type record struct {
 	part  string
 	names []string
@@ -25,7 +25,6 @@ func (r *record) lease(id clientv3.LeaseID, name string) {
 	r.names = append(r.names, fmt.Sprintf("%d", id), name, fmt.Sprintf("%x", int64(id)), name)
 }
 
-// note prints a line.
 func (r *record) note(what string, values ...any) {
 	line := fmt.Sprint(what)
 	for _, value := range values {
@@ -47,7 +46,7 @@ func text(value any) string {
 	}
 }
 
-// keep prints an answer or the error a program would compare with the library's own.
+// keep prints a response, or the error as a program would see it.
 func (r *record) keep(what string, answer any, err error) {
 	var known rpctypes.EtcdError
 	switch {

@@ -7,7 +7,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// receive prints what a watcher is told until it has told so many events.
+// receive prints a watcher's responses until the given number of events has arrived.
 func receive(r *record, what string, channel clientv3.WatchChan, events int) {
 	for events > 0 {
 		response, open := <-channel
@@ -59,7 +59,7 @@ func playWatches(ctx context.Context, c *clientv3.Client, r *record) error {
 	return playCompacted(ctx, c, r, start)
 }
 
-// What is stored already arrives in order, from the revision asked for.
+// Past events arrive in order, starting at the requested revision.
 func playHistory(ctx context.Context, c *clientv3.Client, r *record) int64 {
 	start := must(c.Put(ctx, "w/a", "1")).Header.Revision
 	must(c.Put(ctx, "w/b", "1"))
@@ -80,7 +80,7 @@ func playHistory(ctx context.Context, c *clientv3.Client, r *record) int64 {
 	return start
 }
 
-// A watcher that is given up takes no other along.
+// Cancelling one watcher does not affect the others on its stream.
 func playCancellation(ctx context.Context, c *clientv3.Client, r *record) {
 	given, giveUp := context.WithCancel(ctx)
 	first := c.Watch(given, "w/cancel", clientv3.WithCreatedNotify())
@@ -97,7 +97,7 @@ func playCancellation(ctx context.Context, c *clientv3.Client, r *record) {
 	receive(r, "wrong range", wrong, 1)
 }
 
-// Progress asked for is told with the revision that is reached. A stream of its own: progress goes
+// A progress request returns the current revision. It uses a separate stream, because progress goes
 // to every watcher of a stream.
 func playProgress(ctx context.Context, c *clientv3.Client, r *record) {
 	own, cancel := context.WithCancel(clientv3.WithRequireLeader(ctx))

@@ -32,7 +32,7 @@ import java.util.concurrent.LinkedBlockingQueue;
 import java.util.concurrent.TimeUnit;
 
 /**
- * Plays one conversation through the Java client of etcd and writes down every answer, so that two
+ * Plays one conversation through the Java client of etcd and prints every response, so that two
  * servers can be compared by what a program sees of them.
  */
 public final class Main {
@@ -164,7 +164,7 @@ public final class Main {
         record.keep("keep alive once", leases.keepAliveOnce(id));
         LeaseOption withKeys = LeaseOption.builder().withAttachedKeys().build();
         LeaseTimeToLiveResponse left = leases.timeToLive(id, withKeys).get();
-        // A second or two may have passed.
+        // The remaining TTL may have dropped by a second or two.
         record.note("time to live", left.getTTL() > 100, left.getGrantedTTL(),
                 left.getKeys().stream().map(ByteSequence::toString).sorted().toList());
         record.keep("of nothing", leases.timeToLive(4711, withKeys));
@@ -179,7 +179,7 @@ public final class Main {
         record.keep("grant for too long", leases.grant(9_000_000_001L));
     }
 
-    // This library leaves locks and elections to the server.
+    // jetcd uses the server's Lock and Election services.
     private void playLocks() throws Exception {
         Lock locks = client.getLockClient();
         long first = lease("first lease");
@@ -231,7 +231,7 @@ public final class Main {
         record.keep("proclaim too late", elections.proclaim(won.getLeader(), bytes("late")));
     }
 
-    /** Waits until somebody waits. */
+    /** Waits until another client is queued. */
     private void untilTwo(String prefix) throws Exception {
         GetOption all = GetOption.builder().isPrefix(true).withCountOnly(true).build();
         for (int i = 0; keys.get(bytes(prefix), all).get(Record.PATIENCE, TimeUnit.SECONDS).getCount() < 2; i++) {

@@ -7,11 +7,11 @@ import java.util.concurrent.ExecutionException;
 import java.util.concurrent.TimeUnit;
 import java.util.regex.Pattern;
 
-/** Writes down what was asked and answered, one line each. */
+/** Prints each request and its response on one line. */
 final class Record {
-    /** Of one answer, in seconds: a server that gives none must not hold the caller. */
+    /** The timeout for one response, in seconds. */
     static final int PATIENCE = 20;
-    /** What two servers with the same behaviour may disagree about. Nothing stays nothing. */
+    /** Fields that may differ between equivalent servers; they are masked unless they are empty. */
     private static final Pattern MASKED = Pattern.compile("(raft_term: |raftIndex: |dbSize: )[1-9][0-9]*");
     private static final Pattern BLANKS = Pattern.compile("\\s+");
 
@@ -36,7 +36,7 @@ final class Record {
         System.out.println(text.trim());
     }
 
-    /** Prints the answer or the error a program would catch, and hands the answer back. */
+    /** Prints the response or the error that a program would catch, and returns the response. */
     <T> T keep(String what, CompletableFuture<T> asked) throws Exception {
         try {
             T answer = asked.get(PATIENCE, TimeUnit.SECONDS);
@@ -48,7 +48,7 @@ final class Record {
         }
     }
 
-    /** Kind, code and text; of a compaction the revision too. */
+    /** An error's class, code and message, and for a compaction its revision. */
     static String describe(Throwable error) {
         String text = error.getClass().getSimpleName();
         if (error instanceof EtcdException etcd) {

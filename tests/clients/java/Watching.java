@@ -10,7 +10,7 @@ import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.LinkedBlockingQueue;
 import java.util.concurrent.TimeUnit;
 
-/** What watchers are told: history, live events, filters, progress, ends. */
+/** Watch responses: history, live events, filters, progress and cancellation. */
 final class Watching {
     private static final ByteSequence PREFIX = Main.bytes("w/");
 
@@ -24,7 +24,7 @@ final class Watching {
         this.record = record;
     }
 
-    /** A watcher whose answers wait to be looked at. */
+    /** A watcher that queues its responses. */
     private final class Told implements AutoCloseable {
         private final String what;
         private final BlockingQueue<Object> answers = new LinkedBlockingQueue<>();

@@ -1,4 +1,4 @@
-// Plays one conversation through the Node client of etcd and writes down every answer, so that two
+// Plays one conversation through the Node client of etcd and prints every response, so that two
 // servers can be compared by what a program sees of them.
 "use strict";
 
@@ -7,16 +7,16 @@ const { readFileSync } = require("node:fs");
 const { parseArgs } = require("node:util");
 const { Etcd3 } = require("etcd3");
 
-// A server that does not answer must not hold the caller; the conversation takes a few seconds.
+// A timeout, so that a broken server cannot hang the test; the conversation takes a few seconds.
 const LIMIT_MS = 120_000;
 
-// Fields that two servers with the same behaviour may disagree about. Nothing stays nothing.
+// Fields that may differ between equivalent servers; they are masked unless they are empty.
 const MASKED = new Set(["raft_term", "raft_index", "raftTerm", "raftIndex", "raftAppliedIndex", "dbSize"]);
 const names = new Map();
 
 function text(value) {
   return JSON.stringify(value, (field, item) => {
-    // Buffers turn into this before a replacer sees them.
+    // JSON.stringify converts a Buffer to this form before calling the replacer.
     if (item?.type === "Buffer") return Buffer.from(item.data).toString("latin1");
     if (MASKED.has(field)) return Number(item) === 0 ? "0" : "_";
     return names.get(item) ?? item;
@@ -27,7 +27,7 @@ function note(what, ...values) {
   console.log([what, ...values.map(text)].join(" "));
 }
 
-// Prints what was answered, or the error a program would catch.
+// Prints the response, or the error a program would catch.
 async function keep(what, ask) {
   try {
     note(`${what} =>`, await ask);
@@ -110,7 +110,7 @@ async function playLeases(client) {
   await keep("keep alive", lease.keepaliveOnce());
   const left = await client.leaseClient.leaseTimeToLive({ ID: id, keys: true });
   left.keys = left.keys.map(String).sort();
-  // A second or two may have passed.
+  // The remaining TTL may have dropped by a second or two.
   left.TTL = Number(left.TTL) > 100;
   note("time to live", left);
   await keep("of nothing", client.leaseClient.leaseTimeToLive({ ID: 4711 }));
@@ -123,7 +123,7 @@ async function playLeases(client) {
   await playLock(client);
 }
 
-// A lease that is gone is noticed by the library, which renews it all the time.
+// The client's keep-alive loop reports a lease that was revoked.
 async function playLost(client) {
   const lease = client.lease(3);
   const lost = once(lease, "lost");
@@ -156,7 +156,7 @@ async function playLock(client) {
   await keep("leader", election.leader());
   const heir = client.election("election", 30).campaign("second");
   const won = once(heir, "elected");
-  // It has its place before the first gives up.
+  // The second candidate is queued before the first resigns.
   await heir.getCampaignKey();
   await following("the heir", () => campaign.resign());
   await won;
@@ -165,7 +165,7 @@ async function playLock(client) {
   await keep("leader", election.leader());
 }
 
-// What a watcher is told waits here to be looked at.
+// Queues a watcher's events for the test to read.
 class Watching {
   constructor(what, builder) {
     this.what = what;

@@ -1,4 +1,4 @@
-"""Plays one conversation through the Python client of etcd and writes down every answer, so that two
+"""Plays one conversation through the Python client of etcd and prints every response, so that two
 servers can be compared by what a program sees of them."""
 
 import argparse
@@ -12,16 +12,16 @@ import grpc
 from google.protobuf import text_format
 from google.protobuf.message import Message
 
-# What two servers with the same behaviour may disagree about. Nothing stays nothing.
+# Fields that may differ between equivalent servers; they are masked unless they are empty.
 MASKED = re.compile(r"(raft_term: )[1-9][0-9]*")
-# A server that does not answer must not hold the caller; the conversation takes a few seconds.
+# A timeout, so that a broken server cannot hang the test; the conversation takes a few seconds.
 LIMIT = 120
-# Of one answer.
+# The timeout for one response.
 PATIENCE = 20
 
 
 def text(value):
-    """One line for anything the library answers with."""
+    """Formats any result of the client as one line."""
     if isinstance(value, Message):
         return "{" + text_format.MessageToString(value, as_one_line=True) + "}"
     if isinstance(value, (list, tuple)):
@@ -40,7 +40,7 @@ def note(what, *values):
 
 
 def keep(what, ask, *arguments, **options):
-    """Prints what was answered, or the error a program would catch."""
+    """Prints the response, or the error a program would catch."""
     try:
         answer = ask(*arguments, **options)
         note(what + " =>", list(answer) if hasattr(answer, "__next__") else answer)
@@ -123,7 +123,7 @@ def play_leases(client):
     keep("attach", client.put, "l/b", "1", lease=lease)
     keep("keep alive", lease.refresh)
     info = client.get_lease_info(77)
-    # A second or two may have passed.
+    # The remaining TTL may have dropped by a second or two.
     note("time to live", info.TTL > 100, info.grantedTTL, sorted(info.keys))
     keep("of nothing", client.get_lease_info, 4711)
     keep("keep nothing alive", client.refresh_lease, 4711)
@@ -138,7 +138,7 @@ def play_leases(client):
 
 
 class Watching:
-    """A watcher whose answers wait to be looked at."""
+    """A watcher that queues its responses."""
 
     def __init__(self, client, what, key, **options):
         self.client, self.what, self.answers = client, what, queue.Queue()
@@ -162,7 +162,7 @@ def play_watches(client):
     history.next()
     before = Watching(client, "what was", "w/", range_end="w0", start_revision=start, prev_kv=True)
     before.next()
-    # The library cannot ask for filters: it assigns to a repeated field.
+    # This client cannot request filters: it assigns to a repeated field.
     live = Watching(client, "live", "w/", range_end="w0", prev_kv=True)
     for value in ["1", "2"]:
         client.put("w/live", value)

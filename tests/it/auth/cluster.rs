@@ -1,16 +1,16 @@
-//! Users and tokens where there are several members.
+//! Users and tokens in a cluster of several members.
 
 use etcd::client::Client;
 use etcd::proto::etcdserverpb::{AuthUserDeleteRequest, AuthUserListRequest, AuthenticateRequest};
 
-use super::lasting::{add_user, begin, grant_role, login, stranger};
-use crate::support::cluster::requests::{answer, get, put, refusal, try_get, try_put};
+use super::lifetimes::{add_user, begin, grant_role, login, stranger};
+use crate::support::cluster::requests::{get, put, refusal, rpc, try_get, try_put};
 use crate::support::cluster::{Cluster, Plan};
 use crate::support::session;
 use crate::support::wait::comes_true;
 
 async fn users(client: &Client) -> Vec<String> {
-    answer(client.auth().user_list(AuthUserListRequest {})).await.unwrap().users
+    rpc(client.auth().user_list(AuthUserListRequest {})).await.unwrap().users
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -18,11 +18,12 @@ async fn a_token_of_one_member_holds_on_all_and_a_change_through_one_counts_on_a
     let cluster = Cluster::start(Plan::of(3).flags(&["--bcrypt-cost=4"])).await;
     let urls: Vec<String> = cluster.members.iter().map(|member| member.client_url()).collect();
     let (leader, follower) = (cluster.leader().await, cluster.follower().await);
-    // Everything through a member that does not lead.
+    // Set up users and log in through a follower.
     begin(&stranger(&urls[follower])).await;
     let root = login(&urls[follower], "root", "rootpw").await;
     for url in &urls {
-        // At once, also where the entry that issued it has not been applied yet.
+        // The token works at once, even on a member that has not yet applied the entry that issued
+        // it.
         let there = stranger(url).with_token_of(&root);
         assert!(try_put(&there, session::put("b", url)).await.is_ok());
         assert_eq!(get(&there, "b").await.as_ref(), Some(url));
@@ -38,10 +39,10 @@ async fn a_token_of_one_member_holds_on_all_and_a_change_through_one_counts_on_a
         grant_role(&root, &name, "a").await.unwrap();
         assert_eq!(try_get(&elsewhere, "a").await.unwrap(), None);
         let gone = AuthUserDeleteRequest { name };
-        answer(root.auth().user_delete(gone)).await.unwrap();
+        rpc(root.auth().user_delete(gone)).await.unwrap();
         let words = refusal(try_put(&elsewhere, session::put("a", "1")).await).1;
         let known = ["etcdserver: invalid auth token", "etcdserver: permission denied"];
-        // The other member may be a moment behind; what it proposes is refused all the same.
+        // The other member may lag behind the deletion, but the write is rejected in any case.
         let known =
             known.contains(&words.as_str()) || words == "etcdserver: revision of auth store is old";
         assert!(known, "{words}");
@@ -76,7 +77,7 @@ async fn a_member_that_is_sent_the_whole_state_knows_the_users() {
     assert_eq!(users(&root).await, ["alice", "late", "root"]);
     assert_eq!(get(&root, "b").await.as_deref(), Some("399"));
     assert_eq!(refusal(try_get(&stranger(there), "b").await).1, "etcdserver: user name is empty");
-    let output = cluster.members[follower].output();
-    let sent = output.iter().any(|line| line.contains("took over the state of another member"));
-    assert!(sent, "the test is about a state that was sent\n{}", output.join("\n"));
+    let is_sent = |line: &String| line.contains("took over the state of another member");
+    let output = || cluster.members[follower].output();
+    comes_true("the line about the snapshot", async || output().into_iter().find(is_sent)).await;
 }

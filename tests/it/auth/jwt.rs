@@ -1,4 +1,4 @@
-//! Signed tokens: by ours and by etcd, with keys that change while the server runs.
+//! JWT tokens: compatibility with etcd, and reloading keys while the server runs.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -9,32 +9,32 @@ use etcd::proto::etcdserverpb::{AuthUserListRequest, AuthenticateRequest};
 use rcgen::{KeyPair, SignatureAlgorithm};
 use tempfile::TempDir;
 
-use super::lasting::{add_user, begin, login, stranger};
-use crate::support::cluster::requests::{answer, get, put, refusal, try_get};
+use super::lifetimes::{add_user, begin, login, stranger};
+use crate::support::cluster::requests::{get, put, refusal, rpc, try_get};
 use crate::support::process::Process;
 use crate::support::server::{ALONE, Kind, Server};
 use crate::support::wait::comes_true;
 use crate::support::{http, reference};
 
 fn write(path: &Path, content: impl AsRef<[u8]>) {
-    // Made beside and renamed, as whoever renews keys should do.
+    // Replace the file atomically by renaming, as key rotation tools should.
     let beside = path.with_extension("new");
     fs::write(&beside, content).unwrap();
     fs::set_permissions(&beside, fs::Permissions::from_mode(0o600)).unwrap();
     fs::rename(&beside, path).unwrap();
 }
 
-fn keys(folder: &Path, kind: &'static SignatureAlgorithm) {
+fn keys(dir: &Path, kind: &'static SignatureAlgorithm) {
     let pair = KeyPair::generate_for(kind).unwrap();
-    write(&folder.join("jwt.key"), pair.serialize_pem());
-    write(&folder.join("jwt.pub"), pair.public_key_pem());
+    write(&dir.join("jwt.key"), pair.serialize_pem());
+    write(&dir.join("jwt.pub"), pair.public_key_pem());
 }
 
-fn option(folder: &Path, method: &str, files: &[&str]) -> String {
+fn option(dir: &Path, method: &str, files: &[&str]) -> String {
     let file = |name: &str| {
         format!(
             ",{name}={}",
-            folder.join(if name == "pub-key" { "jwt.pub" } else { "jwt.key" }).display()
+            dir.join(if name == "pub-key" { "jwt.pub" } else { "jwt.key" }).display()
         )
     };
     let files: String = files.iter().map(|name| file(name)).collect();
@@ -43,9 +43,9 @@ fn option(folder: &Path, method: &str, files: &[&str]) -> String {
 
 const BOTH: &[&str] = &["pub-key", "priv-key"];
 
-/// A server with users whose tokens are signed by this method, with those of the folder's keys.
-async fn serving(folder: &Path, method: &str, files: &[&str]) -> Server {
-    let flag = option(folder, method, files);
+/// Starts a server with users that signs JWTs by `method`, using the key files in `dir`.
+async fn serving(dir: &Path, method: &str, files: &[&str]) -> Server {
+    let flag = option(dir, method, files);
     let server = Server::start_with(
         &Kind::Ours,
         "http",
@@ -56,23 +56,23 @@ async fn serving(folder: &Path, method: &str, files: &[&str]) -> Server {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn signed_tokens_tell_the_revision_and_grow_old() {
-    let folder = TempDir::new().unwrap();
-    keys(folder.path(), &rcgen::PKCS_ECDSA_P256_SHA256);
-    let mut server = serving(folder.path(), "ES256", BOTH).await;
+async fn jwt_tokens_are_outdated_by_a_change_of_users() {
+    let dir = TempDir::new().unwrap();
+    keys(dir.path(), &rcgen::PKCS_ECDSA_P256_SHA256);
+    let mut server = serving(dir.path(), "ES256", BOTH).await;
     let alice = login(&server.url(), "alice", "pw").await;
     put(&alice, "a", "1").await;
     assert_eq!(refusal(try_get(&alice, "b").await).1, "etcdserver: permission denied");
     let root = login(&server.url(), "root", "rootpw").await;
     add_user(&root, "bob", "pw").await.unwrap();
-    for answer in [try_get(&alice, "a").await, try_get(&root, "a").await] {
-        assert_eq!(refusal(answer).1, "etcdserver: revision of auth store is old");
+    for result in [try_get(&alice, "a").await, try_get(&root, "a").await] {
+        assert_eq!(refusal(result).1, "etcdserver: revision of auth store is old");
     }
-    // To look after users and roles it is good until its time is over, as in etcd.
+    // As in etcd, an outdated JWT still works for user management until it expires.
     add_user(&root, "carol", "pw").await.unwrap();
-    let users = answer(root.auth().user_list(AuthUserListRequest {})).await.unwrap().users;
+    let users = rpc(root.auth().user_list(AuthUserListRequest {})).await.unwrap().users;
     assert_eq!(users, ["alice", "bob", "carol", "root"]);
-    // It needs no memory of the server's: only time and changes end it.
+    // A JWT survives a restart, because the server keeps no state for it.
     let alice = login(&server.url(), "alice", "pw").await;
     server.restart();
     let there = stranger(&server.url()).with_token_of(&alice);
@@ -81,15 +81,15 @@ async fn signed_tokens_tell_the_revision_and_grow_old() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn who_has_only_the_public_key_verifies_and_does_not_sign() {
-    let folder = TempDir::new().unwrap();
-    keys(folder.path(), &rcgen::PKCS_ED25519);
-    let server = serving(folder.path(), "EdDSA", &["pub-key"]).await;
+    let dir = TempDir::new().unwrap();
+    keys(dir.path(), &rcgen::PKCS_ED25519);
+    let server = serving(dir.path(), "EdDSA", &["pub-key"]).await;
     let request = AuthenticateRequest { name: "alice".into(), password: "pw".into() };
-    let refused = refusal(answer(stranger(&server.url()).auth().authenticate(request)).await);
+    let refused = refusal(rpc(stranger(&server.url()).auth().authenticate(request)).await);
     let words = "auth: token signing attempted with verify-only key";
     assert_eq!(refused, (tonic::Code::Unknown, words.to_owned()));
     // Another server, with the private key and the same users, signs.
-    let signer = serving(folder.path(), "EdDSA", &["priv-key"]).await;
+    let signer = serving(dir.path(), "EdDSA", &["priv-key"]).await;
     let alice = login(&signer.url(), "alice", "pw").await;
     let there = stranger(&server.url()).with_token_of(&alice);
     assert!(put(&there, "a", "1").await > 1);
@@ -99,7 +99,7 @@ async fn who_has_only_the_public_key_verifies_and_does_not_sign() {
 #[ignore = "needs real etcd"]
 async fn etcd_takes_our_tokens_and_we_take_etcds() {
     let reference = reference::folder();
-    let folder = TempDir::new().unwrap();
+    let dir = TempDir::new().unwrap();
     for (method, kind) in [
         ("RS256", None),
         ("PS384", None),
@@ -108,12 +108,12 @@ async fn etcd_takes_our_tokens_and_we_take_etcds() {
         ("HS512", None),
     ] {
         match kind {
-            Some(kind) => keys(folder.path(), kind),
-            None if method == "HS512" => write(&folder.path().join("jwt.key"), "a secret\n"),
-            None => rsa(folder.path()),
+            Some(kind) => keys(dir.path(), kind),
+            None if method == "HS512" => write(&dir.path().join("jwt.key"), "a secret\n"),
+            None => rsa(dir.path()),
         }
         let files = if method == "HS512" { &["priv-key"] } else { BOTH };
-        let flag = option(folder.path(), method, files);
+        let flag = option(dir.path(), method, files);
         let flags = ["--bcrypt-cost=4", flag.as_str()];
         let etcd = Server::start_with(&Kind::Reference(reference.clone()), "http", &flags);
         let ours = Server::start_with(&Kind::Ours, "http", &flags);
@@ -129,9 +129,9 @@ async fn etcd_takes_our_tokens_and_we_take_etcds() {
     }
 }
 
-/// A pair as older tools write it.
-fn rsa(folder: &Path) {
-    let (key, public) = (folder.join("jwt.key"), folder.join("jwt.pub"));
+/// Generates an RSA key pair with openssl.
+fn rsa(dir: &Path) {
+    let (key, public) = (dir.join("jwt.key"), dir.join("jwt.pub"));
     let made = Command::new("openssl").args(["genrsa", "-out"]).arg(&key).arg("2048").output();
     assert!(made.unwrap().status.success(), "openssl makes a key");
     fs::set_permissions(&key, fs::Permissions::from_mode(0o600)).unwrap();
@@ -146,10 +146,10 @@ fn rsa(folder: &Path) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn keys_are_taken_up_live_and_bad_files_are_not() {
-    let folder = TempDir::new().unwrap();
-    let (key, public) = (folder.path().join("jwt.key"), folder.path().join("jwt.pub"));
-    keys(folder.path(), &rcgen::PKCS_ECDSA_P256_SHA256);
-    let mut server = serving(folder.path(), "ES256", BOTH).await;
+    let dir = TempDir::new().unwrap();
+    let (key, public) = (dir.path().join("jwt.key"), dir.path().join("jwt.pub"));
+    keys(dir.path(), &rcgen::PKCS_ECDSA_P256_SHA256);
+    let mut server = serving(dir.path(), "ES256", BOTH).await;
     let alice = login(&server.url(), "alice", "pw").await;
     put(&alice, "a", "1").await;
     let whole = fs::read(&key).unwrap();
@@ -166,7 +166,7 @@ async fn keys_are_taken_up_live_and_bad_files_are_not() {
         (&loose, "mode 0644 lets every user of this machine at it"),
     ];
     for (damage, reason) in damages {
-        // Noticed without being told.
+        // The server must notice the change without a SIGHUP.
         damage();
         server.process.wait_line(reason, |line| {
             (line.contains("those in use are kept") && line.contains(reason)).then_some(())
@@ -179,8 +179,8 @@ async fn keys_are_taken_up_live_and_bad_files_are_not() {
     }
     let counted = (reloads(&server, "failure"), reloads(&server, "success"));
     assert!(counted.0 >= 3 && counted.1 == 0, "{counted:?}");
-    // Whole again, and others: the tokens of before hold no more.
-    keys(folder.path(), &rcgen::PKCS_ECDSA_P256_SHA256);
+    // Install a valid new key pair, which invalidates the earlier tokens.
+    keys(dir.path(), &rcgen::PKCS_ECDSA_P256_SHA256);
     server.process.signal("HUP");
     comes_true("the new keys", async || {
         let refused = try_get(&alice, "a").await.err()?;
@@ -203,21 +203,21 @@ fn reloads(server: &Server, result: &str) -> u64 {
 
 #[test]
 fn what_cannot_be_signed_with_does_not_start() {
-    let folder = TempDir::new().unwrap();
-    keys(folder.path(), &rcgen::PKCS_ECDSA_P256_SHA256);
+    let dir = TempDir::new().unwrap();
+    keys(dir.path(), &rcgen::PKCS_ECDSA_P256_SHA256);
     let bogus = "--auth-token=bogus".to_owned();
     for (flag, words) in [
         (bogus, "expected simple, jwt or nothing, got \\\"bogus\\\""),
-        (option(folder.path(), "ES512", BOTH), "ES512 needs the curve P-521"),
-        (option(folder.path(), "RS256", BOTH), "jwt.key: expected an RSA key"),
-        (option(folder.path(), "RS256", &[]), "RS256 needs the file of a key"),
+        (option(dir.path(), "ES512", BOTH), "ES512 needs the curve P-521"),
+        (option(dir.path(), "RS256", BOTH), "jwt.key: expected an RSA key"),
+        (option(dir.path(), "RS256", &[]), "RS256 needs the file of a key"),
     ] {
         let home = TempDir::new().unwrap();
         let mut command = Kind::Ours.daemon(home.path(), "http", ALONE);
         let mut process = Process::start(command.arg("--logger=zap").arg(&flag));
         assert_eq!(process.wait_end().code(), Some(1), "{flag}");
         let output = process.output().join("\n");
-        let told = "auth: invalid auth options: ";
-        assert!(output.contains(told) && output.contains(words), "{flag}: {output}");
+        let prefix = "auth: invalid auth options: ";
+        assert!(output.contains(prefix) && output.contains(words), "{flag}: {output}");
     }
 }

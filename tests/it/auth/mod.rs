@@ -1,12 +1,13 @@
-//! Users, roles and tokens: the same questions to real etcd and to ours, and what only ours can be asked.
+//! Users, roles and tokens: comparisons with real etcd, and tests of behaviour that only ours has.
 
 mod access;
-mod ask;
+mod advisories;
+mod calls;
 mod certificate;
 mod cluster;
 mod jwt;
-pub(crate) mod lasting;
-mod rights;
+pub(crate) mod lifetimes;
+mod permissions;
 mod rules;
 mod stricter;
 mod waiting;

@@ -1,115 +1,115 @@
-//! Every method of the service: what it does, what it refuses, in which order it looks.
+//! Every method of the Auth service: its effect, its errors and the order of its checks.
 
 use etcd::proto::authpb::permission::Type;
 
-use super::ask::{Ask, Tokens, play};
+use super::calls::{Call, Tokens, play};
 use crate::compat::side_by_side;
 use crate::support::reference;
 use crate::support::session::{Session, put};
 
-side_by_side!(users_and_roles_before_anybody_is_asked, before, reference::patched);
-side_by_side!(users_and_roles_while_everybody_is_asked, while_enabled, reference::patched);
+side_by_side!(users_and_roles_with_auth_disabled, before, reference::patched);
+side_by_side!(users_and_roles_with_auth_enabled, while_enabled, reference::patched);
 side_by_side!(tokens_live_and_end, tokens, reference::patched);
 side_by_side!(the_revision_counts_changes_and_nothing_else, revisions, reference::patched);
 
 const NOBODY: &str = "nobody";
 
-fn said(who: &'static str, asks: Vec<Ask>) -> Vec<(&'static str, Ask)> {
-    asks.into_iter().map(|ask| (who, ask)).collect()
+fn calls_by(who: &'static str, calls: Vec<Call>) -> Vec<(&'static str, Call)> {
+    calls.into_iter().map(|call| (who, call)).collect()
 }
 
 async fn before(session: &mut Session) {
     let long: &'static str =
         "a password of more than seventy-two bytes, which is more than bcrypt takes in";
-    let asks = vec![
-        Ask::AuthStatus,
-        Ask::Disable,
-        Ask::Enable,
-        Ask::Login("root", "pw"),
-        Ask::UserAdd("", "pw"),
-        Ask::UserAdd("root", "rootpw"),
-        Ask::UserAdd("root", "again"),
-        Ask::UserAdd("empty", ""),
-        Ask::UserAdd("long", long),
-        Ask::UserAddWithout("cn"),
-        Ask::Enable,
-        Ask::UserGet("root"),
-        Ask::UserGet("missing"),
-        Ask::UserList,
-        Ask::UserDelete("missing"),
-        Ask::Password("missing", "pw"),
-        Ask::Password("cn", "pw"),
-        Ask::Password("root", "other"),
-        Ask::Password("root", ""),
-        Ask::Password("root", long),
+    let calls = vec![
+        Call::AuthStatus,
+        Call::Disable,
+        Call::Enable,
+        Call::Login("root", "pw"),
+        Call::UserAdd("", "pw"),
+        Call::UserAdd("root", "rootpw"),
+        Call::UserAdd("root", "again"),
+        Call::UserAdd("empty", ""),
+        Call::UserAdd("long", long),
+        Call::UserAddWithout("cn"),
+        Call::Enable,
+        Call::UserGet("root"),
+        Call::UserGet("missing"),
+        Call::UserList,
+        Call::UserDelete("missing"),
+        Call::Password("missing", "pw"),
+        Call::Password("cn", "pw"),
+        Call::Password("root", "other"),
+        Call::Password("root", ""),
+        Call::Password("root", long),
     ];
-    play(session, &mut Tokens::default(), &said(NOBODY, asks)).await;
-    play(session, &mut Tokens::default(), &said(NOBODY, roles())).await;
+    play(session, &mut Tokens::default(), &calls_by(NOBODY, calls)).await;
+    play(session, &mut Tokens::default(), &calls_by(NOBODY, roles())).await;
 }
 
-/// What comes after the users.
-fn roles() -> Vec<Ask> {
+/// Calls about roles, to be run after the users have been created.
+fn roles() -> Vec<Call> {
     vec![
-        Ask::RoleAdd(""),
-        Ask::RoleAdd("r1"),
-        Ask::RoleAdd("r1"),
-        Ask::RoleAdd("a-role"),
-        Ask::RoleGet("r1"),
-        Ask::RoleGet("root"),
-        Ask::RoleGet("missing"),
-        Ask::RoleList,
-        Ask::RoleDelete("missing"),
-        Ask::AllowNothing("r1"),
-        Ask::AllowNothing("missing"),
-        Ask::Allow("missing", Type::Read, "a", ""),
-        Ask::Allow("missing", Type::Read, "", ""),
-        Ask::Allow("r1", Type::Read, "", "\0"),
-        Ask::Allow("r1", Type::Read, "b", "a"),
-        Ask::Allow("r1", Type::Read, "b", "b"),
-        Ask::Allow("r1", Type::Read, "m", "n"),
-        Ask::Allow("r1", Type::Read, "a", ""),
-        Ask::Allow("r1", Type::Write, "a", ""),
-        Ask::Allow("r1", Type::Readwrite, "x", "\0"),
-        Ask::RoleGet("r1"),
-        Ask::Forbid("missing", "a", ""),
-        Ask::Forbid("r1", "a", "b"),
-        Ask::Forbid("r1", "m", "n"),
-        Ask::Forbid("r1", "m", "n"),
-        Ask::RoleGet("r1"),
-        Ask::Grant("missing", "r1"),
-        Ask::Grant("root", "missing"),
-        Ask::Grant("missing", "missing"),
-        Ask::Grant("root", "root"),
-        Ask::Grant("root", "r1"),
-        Ask::Grant("root", "r1"),
-        Ask::Grant("root", "a-role"),
-        Ask::UserGet("root"),
-        Ask::Revoke("missing", "r1"),
-        Ask::Revoke("root", "missing"),
-        Ask::Revoke("root", "r1"),
-        Ask::RoleDelete("a-role"),
-        Ask::UserGet("root"),
-        Ask::Revoke("root", "root"),
-        Ask::Enable,
-        Ask::UserDelete("cn"),
-        Ask::UserDelete("root"),
-        Ask::UserList,
-        Ask::AuthStatus,
+        Call::RoleAdd(""),
+        Call::RoleAdd("r1"),
+        Call::RoleAdd("r1"),
+        Call::RoleAdd("a-role"),
+        Call::RoleGet("r1"),
+        Call::RoleGet("root"),
+        Call::RoleGet("missing"),
+        Call::RoleList,
+        Call::RoleDelete("missing"),
+        Call::AllowNothing("r1"),
+        Call::AllowNothing("missing"),
+        Call::Allow("missing", Type::Read, "a", ""),
+        Call::Allow("missing", Type::Read, "", ""),
+        Call::Allow("r1", Type::Read, "", "\0"),
+        Call::Allow("r1", Type::Read, "b", "a"),
+        Call::Allow("r1", Type::Read, "b", "b"),
+        Call::Allow("r1", Type::Read, "m", "n"),
+        Call::Allow("r1", Type::Read, "a", ""),
+        Call::Allow("r1", Type::Write, "a", ""),
+        Call::Allow("r1", Type::Readwrite, "x", "\0"),
+        Call::RoleGet("r1"),
+        Call::Forbid("missing", "a", ""),
+        Call::Forbid("r1", "a", "b"),
+        Call::Forbid("r1", "m", "n"),
+        Call::Forbid("r1", "m", "n"),
+        Call::RoleGet("r1"),
+        Call::Grant("missing", "r1"),
+        Call::Grant("root", "missing"),
+        Call::Grant("missing", "missing"),
+        Call::Grant("root", "root"),
+        Call::Grant("root", "r1"),
+        Call::Grant("root", "r1"),
+        Call::Grant("root", "a-role"),
+        Call::UserGet("root"),
+        Call::Revoke("missing", "r1"),
+        Call::Revoke("root", "missing"),
+        Call::Revoke("root", "r1"),
+        Call::RoleDelete("a-role"),
+        Call::UserGet("root"),
+        Call::Revoke("root", "root"),
+        Call::Enable,
+        Call::UserDelete("cn"),
+        Call::UserDelete("root"),
+        Call::UserList,
+        Call::AuthStatus,
     ]
 }
 
-fn prepared() -> Vec<(&'static str, Ask)> {
-    said(
+fn prepared() -> Vec<(&'static str, Call)> {
+    calls_by(
         NOBODY,
         vec![
-            Ask::UserAdd("root", "rootpw"),
-            Ask::Grant("root", "root"),
-            Ask::UserAdd("alice", "pw"),
-            Ask::RoleAdd("r1"),
-            Ask::Allow("r1", Type::Readwrite, "k", "l"),
-            Ask::Grant("alice", "r1"),
-            Ask::UserAddWithout("cn"),
-            Ask::Enable,
+            Call::UserAdd("root", "rootpw"),
+            Call::Grant("root", "root"),
+            Call::UserAdd("alice", "pw"),
+            Call::RoleAdd("r1"),
+            Call::Allow("r1", Type::Readwrite, "k", "l"),
+            Call::Grant("alice", "r1"),
+            Call::UserAddWithout("cn"),
+            Call::Enable,
         ],
     )
 }
@@ -118,143 +118,145 @@ async fn while_enabled(session: &mut Session) {
     let mut tokens = Tokens::default();
     play(session, &mut tokens, &prepared()).await;
     let logins = vec![
-        Ask::Login("root", "wrong"),
-        Ask::Login("missing", "pw"),
-        Ask::Login("cn", ""),
-        Ask::Login("cn", "pw"),
-        Ask::Login("", ""),
-        Ask::Login("root", "rootpw"),
-        Ask::Login("alice", "pw"),
+        Call::Login("root", "wrong"),
+        Call::Login("missing", "pw"),
+        Call::Login("cn", ""),
+        Call::Login("cn", "pw"),
+        Call::Login("", ""),
+        Call::Login("root", "rootpw"),
+        Call::Login("alice", "pw"),
     ];
-    play(session, &mut tokens, &said(NOBODY, logins)).await;
-    let asks = [
-        Ask::Enable,
-        Ask::UserList,
-        Ask::RoleList,
-        Ask::UserGet("alice"),
-        Ask::UserGet("root"),
-        Ask::UserGet("missing"),
-        Ask::RoleGet("r1"),
-        Ask::RoleGet("root"),
-        Ask::RoleGet("missing"),
-        Ask::UserAdd("bob", "pw"),
-        Ask::UserAdd("", "pw"),
-        Ask::UserDelete("root"),
-        Ask::UserDelete("missing"),
-        Ask::Password("alice", "pw"),
-        Ask::Grant("alice", "missing"),
-        Ask::Revoke("root", "root"),
-        Ask::RoleAdd("r2"),
-        Ask::RoleAdd(""),
-        Ask::RoleDelete("root"),
-        Ask::RoleDelete("r2"),
-        Ask::AllowNothing("r1"),
-        Ask::Allow("r1", Type::Read, "z", ""),
-        Ask::Forbid("r1", "z", ""),
-        Ask::MemberAdd("http://127.0.0.1:1"),
-        Ask::MemberRemove,
-        Ask::MemberUpdate("http://127.0.0.1:1"),
-        Ask::MemberPromote,
-        Ask::MemberList,
-        Ask::Defragment,
-        Ask::HashKv,
-        Ask::Status,
-        Ask::Alarms,
-        Ask::Leases,
-        Ask::Disable,
+    play(session, &mut tokens, &calls_by(NOBODY, logins)).await;
+    let calls = [
+        Call::Enable,
+        Call::UserList,
+        Call::RoleList,
+        Call::UserGet("alice"),
+        Call::UserGet("root"),
+        Call::UserGet("missing"),
+        Call::RoleGet("r1"),
+        Call::RoleGet("root"),
+        Call::RoleGet("missing"),
+        Call::UserAdd("bob", "pw"),
+        Call::UserAdd("", "pw"),
+        Call::UserDelete("root"),
+        Call::UserDelete("missing"),
+        Call::Password("alice", "pw"),
+        Call::Grant("alice", "missing"),
+        Call::Revoke("root", "root"),
+        Call::RoleAdd("r2"),
+        Call::RoleAdd(""),
+        Call::RoleDelete("root"),
+        Call::RoleDelete("r2"),
+        Call::AllowNothing("r1"),
+        Call::Allow("r1", Type::Read, "z", ""),
+        Call::Forbid("r1", "z", ""),
+        Call::MemberAdd("http://127.0.0.1:1"),
+        Call::MemberRemove,
+        Call::MemberUpdate("http://127.0.0.1:1"),
+        Call::MemberPromote,
+        Call::MemberList,
+        Call::Defragment,
+        Call::HashKv,
+        Call::Status,
+        Call::Alarms,
+        Call::Leases,
+        Call::Disable,
     ];
-    // `alice` needs a new token each time her password is set, so that comes last.
+    // Root runs last, because setting alice's password invalidates her token.
     for who in [NOBODY, "no-token", "no.token", "alice"] {
-        play(session, &mut tokens, &said(who, asks.to_vec())).await;
+        play(session, &mut tokens, &calls_by(who, calls.to_vec())).await;
     }
-    let all_but_adding = asks
-        .iter()
-        .filter(|ask| !matches!(ask, Ask::MemberAdd(_) | Ask::HashKv | Ask::Disable | Ask::Leases));
-    play(session, &mut tokens, &said("root", all_but_adding.cloned().collect())).await;
-    play(session, &mut tokens, &said("root", vec![Ask::Disable, Ask::Disable])).await;
-    play(session, &mut tokens, &said("anything", vec![Ask::UserList, Ask::Get("k", "")])).await;
+    let all_but_adding = calls.iter().filter(|call| {
+        !matches!(call, Call::MemberAdd(_) | Call::HashKv | Call::Disable | Call::Leases)
+    });
+    play(session, &mut tokens, &calls_by("root", all_but_adding.cloned().collect())).await;
+    play(session, &mut tokens, &calls_by("root", vec![Call::Disable, Call::Disable])).await;
+    play(session, &mut tokens, &calls_by("anything", vec![Call::UserList, Call::Get("k", "")]))
+        .await;
 }
 
 async fn tokens(session: &mut Session) {
     let mut tokens = Tokens::default();
     play(session, &mut tokens, &prepared()).await;
     let steps = vec![
-        (NOBODY, Ask::Login("root", "rootpw")),
-        (NOBODY, Ask::Login("alice", "pw")),
-        ("alice", Ask::Put(put("k", "1"))),
-        ("alice", Ask::Get("k", "")),
-        ("alice", Ask::GetLocal("k", "")),
-        // Changes of others leave a simple token as it is.
-        ("root", Ask::UserAdd("bob", "pw")),
-        ("alice", Ask::Get("k", "")),
-        ("root", Ask::Password("alice", "new")),
-        ("alice", Ask::Get("k", "")),
-        ("alice", Ask::Put(put("k", "2"))),
-        (NOBODY, Ask::Login("alice", "pw")),
-        (NOBODY, Ask::Login("alice", "new")),
-        ("alice", Ask::Get("k", "")),
-        ("root", Ask::Revoke("alice", "r1")),
-        ("alice", Ask::Get("k", "")),
-        ("root", Ask::Grant("alice", "r1")),
-        ("alice", Ask::Get("k", "")),
-        ("root", Ask::RoleDelete("r1")),
-        ("alice", Ask::Get("k", "")),
-        ("root", Ask::Password("alice", "")),
-        (NOBODY, Ask::Login("alice", "")),
-        (NOBODY, Ask::Login("alice", "new")),
-        (NOBODY, Ask::Login("bob", "pw")),
-        ("root", Ask::UserDelete("bob")),
-        ("bob", Ask::Get("k", "")),
-        ("bob", Ask::UserGet("bob")),
-        ("root", Ask::UserAdd("bob", "pw")),
-        ("bob", Ask::Get("k", "")),
-        ("root", Ask::Disable),
-        (NOBODY, Ask::Enable),
-        ("root", Ask::UserList),
-        ("AAAAAAAAAAAAAAAA.1", Ask::UserList),
-        ("AAAAAAAAAAAAAAAA.x", Ask::UserList),
-        ("AAAAAAAAAAAAAAAA.-1", Ask::UserList),
+        (NOBODY, Call::Login("root", "rootpw")),
+        (NOBODY, Call::Login("alice", "pw")),
+        ("alice", Call::Put(put("k", "1"))),
+        ("alice", Call::Get("k", "")),
+        ("alice", Call::GetLocal("k", "")),
+        // Changes to other users do not invalidate a simple token.
+        ("root", Call::UserAdd("bob", "pw")),
+        ("alice", Call::Get("k", "")),
+        ("root", Call::Password("alice", "new")),
+        ("alice", Call::Get("k", "")),
+        ("alice", Call::Put(put("k", "2"))),
+        (NOBODY, Call::Login("alice", "pw")),
+        (NOBODY, Call::Login("alice", "new")),
+        ("alice", Call::Get("k", "")),
+        ("root", Call::Revoke("alice", "r1")),
+        ("alice", Call::Get("k", "")),
+        ("root", Call::Grant("alice", "r1")),
+        ("alice", Call::Get("k", "")),
+        ("root", Call::RoleDelete("r1")),
+        ("alice", Call::Get("k", "")),
+        ("root", Call::Password("alice", "")),
+        (NOBODY, Call::Login("alice", "")),
+        (NOBODY, Call::Login("alice", "new")),
+        (NOBODY, Call::Login("bob", "pw")),
+        ("root", Call::UserDelete("bob")),
+        ("bob", Call::Get("k", "")),
+        ("bob", Call::UserGet("bob")),
+        ("root", Call::UserAdd("bob", "pw")),
+        ("bob", Call::Get("k", "")),
+        ("root", Call::Disable),
+        (NOBODY, Call::Enable),
+        ("root", Call::UserList),
+        ("AAAAAAAAAAAAAAAA.1", Call::UserList),
+        ("AAAAAAAAAAAAAAAA.x", Call::UserList),
+        ("AAAAAAAAAAAAAAAA.-1", Call::UserList),
     ];
     play(session, &mut tokens, &steps).await;
 }
 
 async fn revisions(session: &mut Session) {
     let changes = vec![
-        Ask::UserAdd("root", "pw"),
-        Ask::UserAdd("root", "pw"),
-        Ask::RoleAdd("r"),
-        Ask::Grant("root", "root"),
-        Ask::Grant("root", "root"),
-        Ask::Grant("root", "r"),
-        Ask::Allow("r", Type::Read, "a", ""),
-        Ask::Allow("r", Type::Read, "a", ""),
-        Ask::Forbid("r", "a", ""),
-        Ask::Forbid("r", "a", ""),
-        Ask::Revoke("root", "r"),
-        Ask::Password("root", "other"),
-        Ask::Enable,
+        Call::UserAdd("root", "pw"),
+        Call::UserAdd("root", "pw"),
+        Call::RoleAdd("r"),
+        Call::Grant("root", "root"),
+        Call::Grant("root", "root"),
+        Call::Grant("root", "r"),
+        Call::Allow("r", Type::Read, "a", ""),
+        Call::Allow("r", Type::Read, "a", ""),
+        Call::Forbid("r", "a", ""),
+        Call::Forbid("r", "a", ""),
+        Call::Revoke("root", "r"),
+        Call::Password("root", "other"),
+        Call::Enable,
     ];
     let mut tokens = Tokens::default();
     for change in changes {
-        // From then on etcd 3.5 tells it to root alone; ours to everybody, as etcd 3.7.
-        let told = !matches!(change, Ask::Enable);
-        let steps = [change].into_iter().chain(told.then_some(Ask::AuthStatus));
-        play(session, &mut tokens, &said(NOBODY, steps.collect())).await;
+        // Once auth is enabled, etcd 3.5 restricts AuthStatus to root; ours allows everybody, like
+        // etcd 3.7.
+        let is_public = !matches!(change, Call::Enable);
+        let steps = [change].into_iter().chain(is_public.then_some(Call::AuthStatus));
+        play(session, &mut tokens, &calls_by(NOBODY, steps.collect())).await;
     }
     let last = vec![
-        Ask::Login("root", "other"),
-        Ask::AuthStatus,
-        Ask::RoleDelete("r"),
-        Ask::AuthStatus,
-        Ask::Enable,
-        Ask::AuthStatus,
-        Ask::Disable,
+        Call::Login("root", "other"),
+        Call::AuthStatus,
+        Call::RoleDelete("r"),
+        Call::AuthStatus,
+        Call::Enable,
+        Call::AuthStatus,
+        Call::Disable,
     ];
-    play(session, &mut tokens, &said("root", last)).await;
+    play(session, &mut tokens, &calls_by("root", last)).await;
     play(
         session,
         &mut tokens,
-        &said(NOBODY, vec![Ask::AuthStatus, Ask::UserDelete("root"), Ask::AuthStatus]),
+        &calls_by(NOBODY, vec![Call::AuthStatus, Call::UserDelete("root"), Call::AuthStatus]),
     )
     .await;
 }

@@ -1,5 +1,5 @@
-//! Where ours refuses what etcd 3.5 lets through by mistake: transactions inside of transactions, what puts
-//! in them do to leases and show of before, watches without an end.
+//! Permission checks that etcd 3.5.16 lacks: nested transactions, leases and `prev_kv` of puts in
+//! transactions, and open-ended watches.
 
 use etcd::proto::etcdserverpb::request_op::Request as Inner;
 use etcd::proto::etcdserverpb::watch_request::RequestUnion;
@@ -10,8 +10,8 @@ use etcd::proto::etcdserverpb::{
 use etcd::proto::members::ReplaceRequest;
 use tonic::Code;
 
-use super::lasting::{add_role, add_user, begin, grant_role, login, stranger};
-use crate::support::cluster::requests::{answer, put, refusal};
+use super::lifetimes::{add_role, add_user, begin, grant_role, login, stranger};
+use crate::support::cluster::requests::{put, refusal, rpc};
 use crate::support::server::{Kind, Server};
 use crate::support::session::{self, WatchSession};
 
@@ -36,9 +36,9 @@ async fn nothing_is_hidden_in_a_transaction() {
     let alice = login(&server.url(), "alice", "pw").await;
     put(&root, "b", "secret").await;
     let lease = LeaseGrantRequest { id: 5, ttl: 500 };
-    answer(root.lease().lease_grant(lease)).await.unwrap();
-    let hung = PutRequest { lease: 5, ..session::put("b", "secret") };
-    answer(root.kv().put(hung)).await.unwrap();
+    rpc(root.lease().lease_grant(lease)).await.unwrap();
+    let leased = PutRequest { lease: 5, ..session::put("b", "secret") };
+    rpc(root.kv().put(leased)).await.unwrap();
     let get = || op(Inner::RequestRange(RangeRequest { key: "b".into(), ..Default::default() }));
     let put_b = || op(Inner::RequestPut(session::put("b", "mine")));
     let lease_5 = || op(Inner::RequestPut(PutRequest { lease: 5, ..session::put("a2", "1") }));
@@ -47,15 +47,15 @@ async fn nothing_is_hidden_in_a_transaction() {
         for in_failure in [false, true] {
             for hidden in [get(), put_b(), lease_5()] {
                 let txn = inside(vec![fine(), hidden.clone()], depth, in_failure);
-                let refused = refusal(answer(alice.kv().txn(txn)).await);
+                let refused = refusal(rpc(alice.kv().txn(txn)).await);
                 assert_eq!(refused.0, Code::PermissionDenied, "{hidden:?} {depth} {in_failure}");
             }
             let txn =
                 inside(vec![op(Inner::RequestPut(session::put("a", "1")))], depth, in_failure);
-            assert!(answer(alice.kv().txn(txn)).await.is_ok(), "{depth}");
+            assert!(rpc(alice.kv().txn(txn)).await.is_ok(), "{depth}");
         }
     }
-    // Who may write but not read is not shown what was there before.
+    // A user with only write permission must not get the previous value.
     add_user(&root, "writer", "pw").await.unwrap();
     add_role(&root, "w").await;
     let mut auth = root.auth();
@@ -68,15 +68,15 @@ async fn nothing_is_hidden_in_a_transaction() {
         name: "w".into(),
         perm: Some(perm),
     };
-    answer(auth.role_grant_permission(request)).await.unwrap();
+    rpc(auth.role_grant_permission(request)).await.unwrap();
     grant_role(&root, "writer", "w").await.unwrap();
     let writer = login(&server.url(), "writer", "pw").await;
     let shown = PutRequest { prev_kv: true, ignore_lease: true, ..session::put("b", "x") };
     let txn = inside(vec![op(Inner::RequestPut(shown.clone()))], 0, false);
-    assert_eq!(refusal(answer(writer.kv().txn(txn)).await).0, Code::PermissionDenied);
+    assert_eq!(refusal(rpc(writer.kv().txn(txn)).await).0, Code::PermissionDenied);
     let unseen = PutRequest { prev_kv: false, ..shown };
     let txn = inside(vec![op(Inner::RequestPut(unseen))], 0, false);
-    assert!(answer(writer.kv().txn(txn)).await.is_ok());
+    assert!(rpc(writer.kv().txn(txn)).await.is_ok());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -99,11 +99,11 @@ async fn a_watch_without_an_end_is_for_who_may_read_to_the_end() {
         };
         let request_union = Some(RequestUnion::CreateRequest(create));
         watch.send(WatchRequest { request_union }).await;
-        let answer = watch.next().await;
-        assert!(answer.created && answer.canceled != allowed, "{key:?} {end:?}: {answer:?}");
+        let response = watch.next().await;
+        assert!(response.created && response.canceled != allowed, "{key:?} {end:?}: {response:?}");
         if !allowed {
             let reason = "rpc error: code = PermissionDenied desc = etcdserver: permission denied";
-            assert_eq!((answer.watch_id, answer.cancel_reason.as_str()), (-1, reason));
+            assert_eq!((response.watch_id, response.cancel_reason.as_str()), (-1, reason));
         }
     }
 }
@@ -121,7 +121,7 @@ async fn our_own_service_is_for_root() {
         (&alice, "etcdserver: permission denied"),
         (&root, "etcdserver: member not found"),
     ] {
-        let refused = refusal(answer(client.members().replace(request.clone())).await);
+        let refused = refusal(rpc(client.members().replace(request.clone())).await);
         assert_eq!(refused.1, words);
     }
 }

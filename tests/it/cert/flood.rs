@@ -1,4 +1,4 @@
-//! Too many of everything at the issuer: who guesses, who calls, who connects and says nothing.
+//! The issuer's limits on failed attempts, concurrent calls, handshakes and connections.
 
 use std::fs::File;
 use std::io::{Read, Write};
@@ -21,23 +21,23 @@ use tonic::Code;
 use tonic::transport::{Channel, Endpoint, Uri};
 use tower::service_fn;
 
-use crate::cert::Desk;
-use crate::cert::enrol::{Serving, join, serve, token};
+use crate::cert::CertDir;
+use crate::cert::enrol::{IssuerProcess, join, serve, token};
 use crate::support::wait::{LIMIT, within};
 
 const HERE: Ipv4Addr = Ipv4Addr::LOCALHOST;
 const ELSEWHERE: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 9);
 
-fn address(issuer: &Serving) -> SocketAddr {
+fn address(issuer: &IssuerProcess) -> SocketAddr {
     issuer.url.trim_start_matches("https://").parse().unwrap()
 }
 
-fn believing() -> Arc<ClientConfig> {
+fn unverified_config() -> Arc<ClientConfig> {
     let material = Material::load(&Tls::default(), &TlsLimits::default()).unwrap();
     Arc::new(material.client_config(true).unwrap())
 }
 
-/// An encrypted connection that goes out from this address.
+/// A TLS connection with `from` as its source address.
 async fn connect(
     issuer: SocketAddr,
     from: Ipv4Addr,
@@ -50,9 +50,9 @@ async fn connect(
     TlsConnector::from(config).connect(name, stream).await
 }
 
-/// A caller at this address, over a connection of its own.
+/// An issuer client with its own connection from the address `from`.
 async fn caller(issuer: SocketAddr, from: Ipv4Addr) -> IssuerClient<Channel> {
-    let config = believing();
+    let config = unverified_config();
     let connector = service_fn(move |_: Uri| {
         let config = Arc::clone(&config);
         async move { connect(issuer, from, config).await.map(TokioIo::new) }
@@ -63,15 +63,15 @@ async fn caller(issuer: SocketAddr, from: Ipv4Addr) -> IssuerClient<Channel> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_guesses_ten_times_waits_and_nobody_else_does() {
-    let desk = Desk::ready();
-    let issuer = serve(&desk, &[]);
+async fn ten_bad_tokens_rate_limit_only_their_address() {
+    let certs = CertDir::ready();
+    let issuer = serve(&certs, &[]);
     let mut guesser = caller(address(&issuer), ELSEWHERE).await;
-    let known = token(&desk, &issuer, "client", "app", &[]);
-    let listed = desk.run(&["token", "list", "--output=json"]).good().json();
+    let known = token(&certs, &issuer, "client", "app", &[]);
+    let listed = certs.run(&["token", "list", "--output=json"]).good().json();
     let id = listed["tokens"][0]["id"].as_str().unwrap().to_owned();
     for number in 0..10 {
-        // Who knows an id learns no more than who does not.
+        // A known token ID gets the same error as an unknown one.
         let id = if number % 2 == 0 { id.clone() } else { "00".to_owned() };
         let credential = Some(Credential { id, secret: vec![number; 32].into() });
         let guess = EnrolRequest { credential, ..EnrolRequest::default() };
@@ -82,15 +82,15 @@ async fn who_guesses_ten_times_waits_and_nobody_else_does() {
     let refused = guesser.follow(FollowRequest::default()).await.unwrap_err();
     assert_eq!(refused.code(), Code::ResourceExhausted);
     assert_eq!(refused.message(), "too many failed attempts; wait a minute");
-    join(&desk.folder.path().join("app"), &known, &[]).good();
+    join(&certs.dir.path().join("app"), &known, &[]).good();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn of_many_calls_thirty_two_are_worked_on_and_the_others_told_so() {
-    let desk = Desk::ready();
-    let issuer = serve(&desk, &[]);
-    // Every call needs this lock, so that none of them ends before it is given back.
-    let lock = File::open(desk.path("ca")).unwrap();
+async fn calls_beyond_thirty_two_are_refused_as_busy() {
+    let certs = CertDir::ready();
+    let issuer = serve(&certs, &[]);
+    // Every call needs the CA directory's lock, so holding it keeps all calls in flight.
+    let lock = File::open(certs.path("ca")).unwrap();
     lock.lock().unwrap();
     let mut calls = JoinSet::new();
     for _ in 0..5 {
@@ -116,20 +116,20 @@ async fn of_many_calls_thirty_two_are_worked_on_and_the_others_told_so() {
 
 #[test]
 fn handshakes_that_never_end_keep_nobody_out() {
-    let desk = Desk::ready();
-    let issuer = serve(&desk, &[]);
-    let text = token(&desk, &issuer, "client", "app", &[]);
-    // More than the 64 there is room for, so that the join waits behind some of them.
+    let certs = CertDir::ready();
+    let issuer = serve(&certs, &[]);
+    let text = token(&certs, &issuer, "client", "app", &[]);
+    // More than the limit of 64 handshakes, so that the join waits behind some of them.
     let mut flood: Vec<TcpStream> = Vec::new();
     for _ in 0..100 {
         let mut stream = TcpStream::connect(address(&issuer)).unwrap();
         stream.write_all(&[0x16, 3, 1, 2, 0, 1]).unwrap();
         flood.push(stream);
     }
-    join(&desk.folder.path().join("app"), &text, &[]).good();
+    join(&certs.dir.path().join("app"), &text, &[]).good();
     for mut stream in flood {
         stream.set_read_timeout(Some(LIMIT)).unwrap();
-        // An end or a reset, but no silence.
+        // The issuer must close or reset each stalled connection.
         if let Err(error) = stream.read_to_end(&mut Vec::new()) {
             assert_ne!(error.kind(), std::io::ErrorKind::WouldBlock, "still open");
         }
@@ -137,14 +137,14 @@ fn handshakes_that_never_end_keep_nobody_out() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn of_many_connections_a_thousand_stay_open_and_places_come_back() {
-    const MOST: usize = 1024;
-    let desk = Desk::ready();
-    let mut issuer = serve(&desk, &[]);
-    let text = token(&desk, &issuer, "client", "app", &[]);
-    let (at, config) = (address(&issuer), believing());
+async fn connections_beyond_the_limit_are_closed_until_others_end() {
+    const MAX_CONNECTIONS: usize = 1024;
+    let certs = CertDir::ready();
+    let mut issuer = serve(&certs, &[]);
+    let text = token(&certs, &issuer, "client", "app", &[]);
+    let (at, config) = (address(&issuer), unverified_config());
     let mut open = Vec::new();
-    while open.len() < MOST {
+    while open.len() < MAX_CONNECTIONS {
         let mut dialling = JoinSet::new();
         for _ in 0..32 {
             dialling.spawn(connect(at, HERE, Arc::clone(&config)));
@@ -158,10 +158,10 @@ async fn of_many_connections_a_thousand_stay_open_and_places_come_back() {
         line.contains("connection closed: too many are open").then_some(())
     });
     let mut first = open.swap_remove(0);
-    // The others are served: what a server of HTTP/2 says first is there.
+    // The connections within the limit are served: the server's SETTINGS frame arrives.
     within("the settings", first.read_u8()).await.unwrap();
     drop((first, open));
-    let home = desk.folder.path().join("app");
+    let home = certs.dir.path().join("app");
     crate::support::wait::eventually("a place", || {
         (join(&home, &text, &[]).code == Some(0)).then_some(())
     });

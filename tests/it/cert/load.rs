@@ -1,4 +1,4 @@
-//! Three members of one authority, and a client that puts and watches all the time.
+//! Fixtures: a three-member cluster with an issuer, and a load of continuous puts and a watch.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -10,8 +10,8 @@ use etcd::proto::etcdserverpb::{StatusRequest, WatchCreateRequest, WatchRequest,
 use tokio_stream::StreamExt;
 use tonic::Streaming;
 
-use crate::cert::enrol::{self, Place, Serving};
-use crate::cert::{Answer, Desk};
+use crate::cert::enrol::{self, Addresses, IssuerProcess};
+use crate::cert::{CertDir, CommandOutput};
 use crate::support::cluster::address;
 use crate::support::process::Process;
 use crate::support::puts::{self, Puts};
@@ -19,63 +19,64 @@ use crate::support::wait::{eventually, within};
 
 /// Three members, their issuer, and a client that joined.
 pub(super) struct Cluster {
-    pub(super) desk: Desk,
-    pub(super) places: Vec<Place>,
+    pub(super) certs: CertDir,
+    pub(super) addresses: Vec<Addresses>,
     pub(super) members: Vec<Process>,
-    pub(super) issuer: Serving,
+    pub(super) issuer: IssuerProcess,
     pub(super) app: PathBuf,
 }
 
 impl Cluster {
     pub(super) fn start() -> Self {
-        let desk = Desk::new();
-        let places: Vec<Place> = [(); 3].map(|()| (address::reserve(), address::reserve())).into();
-        let mut members = vec![enrol::found(&desk, places[0])];
-        let issuer = enrol::serve(&desk, &["--endpoints", &url(places[0].0)]);
-        point_at(&desk, &issuer);
+        let certs = CertDir::new();
+        let addresses: Vec<Addresses> =
+            [(); 3].map(|()| (address::reserve(), address::reserve())).into();
+        let mut members = vec![enrol::found(&certs, addresses[0])];
+        let issuer = enrol::serve(&certs, &["--endpoints", &url(addresses[0].0)]);
+        point_at(&certs, &issuer);
         eventually("a write", || {
-            let put = enrol::etcdctl(&desk, places[0].0, &["put", "k", "1"]);
+            let put = enrol::etcdctl(&certs, addresses[0].0, &["put", "k", "1"]);
             (put.code == Some(0)).then_some(())
         });
-        for (place, name) in places[1..].iter().zip(["m2", "m3"]) {
-            let home = desk.folder.path().join(name);
-            let token = enrol::token(&desk, &issuer, "member", name, &[]);
+        for (addr, name) in addresses[1..].iter().zip(["m2", "m3"]) {
+            let home = certs.dir.path().join(name);
+            let token = enrol::token(&certs, &issuer, "member", name, &[]);
             let urls = [
-                format!("--client-url={}", url(place.0)),
-                format!("--peer-url={}", url(place.1)),
+                format!("--client-url={}", url(addr.0)),
+                format!("--peer-url={}", url(addr.1)),
                 "--timeout=60s".to_owned(),
             ];
             enrol::join(&home, &token, &urls.each_ref().map(String::as_str)).good();
             members.push(enrol::start(&home));
         }
-        enrol::three_voters(&desk, &places);
-        let app = desk.folder.path().join("app");
-        let token = enrol::token(&desk, &issuer, "client", "app", &[]);
+        enrol::three_voters(&certs, &addresses);
+        let app = certs.dir.path().join("app");
+        let token = enrol::token(&certs, &issuer, "client", "app", &[]);
         enrol::join(&app, &token, &[]).good();
-        Self { desk, places, members, issuer, app: app.join("pki") }
+        Self { certs, addresses, members, issuer, app: app.join("pki") }
     }
 
     pub(super) fn endpoints(&self) -> Vec<String> {
-        self.places.iter().map(|place| url(place.0)).collect()
+        self.addresses.iter().map(|addr| url(addr.0)).collect()
     }
 
-    /// `etcd cert rotate-ca VERB`, which waits a minute for whoever is missing.
-    pub(super) fn rotate(&self, verb: &str) -> Answer {
+    /// Runs `etcd cert rotate-ca VERB` with a timeout of a minute.
+    pub(super) fn rotate(&self, verb: &str) -> CommandOutput {
         self.rotate_with(verb, &["--timeout=60s"])
     }
 
-    pub(super) fn rotate_with(&self, verb: &str, more: &[&str]) -> Answer {
+    pub(super) fn rotate_with(&self, verb: &str, more: &[&str]) -> CommandOutput {
         let endpoints = self.endpoints().join(",");
         let words = ["rotate-ca", verb, "--endpoints", &endpoints, "--output=json"];
-        self.desk.run(&[&words, more].concat())
+        self.certs.run(&[&words, more].concat())
     }
 
-    /// Everybody's endpoints, for whoever shows this pair and trusts this root.
+    /// Client options for all members, with the trusted `root` and the certificate `client`.
     pub(super) fn options(&self, root: &Path, client: &Path) -> Options {
         options(self.endpoints(), root, client)
     }
 
-    /// The client that joined.
+    /// Client options with the certificate of the client that joined.
     pub(super) fn app(&self) -> Options {
         self.options(&self.app.join("ca.crt"), &self.app.join("clients/app"))
     }
@@ -85,10 +86,10 @@ pub(super) fn url(at: SocketAddr) -> String {
     format!("https://{at}")
 }
 
-/// The first member asks at the issuer's port, which the system chose after its directory was made.
-pub(super) fn point_at(desk: &Desk, issuer: &Serving) {
-    let known = desk.read("issuer.json").replace("https://127.0.0.1:2382", &issuer.url);
-    std::fs::write(desk.path("issuer.json"), known).unwrap();
+/// Rewrites `issuer.json` with the issuer's actual port, which was not known when `init` ran.
+pub(super) fn point_at(certs: &CertDir, issuer: &IssuerProcess) {
+    let known = certs.read("issuer.json").replace("https://127.0.0.1:2382", &issuer.url);
+    std::fs::write(certs.path("issuer.json"), known).unwrap();
 }
 
 pub(super) fn options(endpoints: Vec<String>, root: &Path, client: &Path) -> Options {
@@ -101,13 +102,13 @@ pub(super) fn options(endpoints: Vec<String>, root: &Path, client: &Path) -> Opt
     Options { endpoints, tls: Some(tls), ..Options::default() }
 }
 
-/// The term, which only an election changes.
+/// The Raft term, which changes only with an election.
 pub(super) async fn term(options: &Options) -> u64 {
     let client = Client::connect(options).await.unwrap();
     client.maintenance().status(StatusRequest::default()).await.unwrap().into_inner().raft_term
 }
 
-/// Puts, one after the other, and a watch that was opened before the first.
+/// Sequential puts, and a watch that was opened before the first.
 pub(super) struct Load {
     events: Streaming<WatchResponse>,
     puts: Puts,
@@ -123,7 +124,7 @@ impl Load {
         Self { events, puts: Puts::start(options) }
     }
 
-    /// Ends the puts, of which the watch must have seen all.
+    /// Stops the puts, and waits until the watch has received an event for each.
     pub(super) async fn end(mut self) {
         let puts = self.puts.end().await;
         let mut seen = 0;

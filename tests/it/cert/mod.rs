@@ -1,43 +1,45 @@
-//! `etcd cert …` from outside: what the commands leave on disk, and who gets in with it.
+//! End-to-end tests of `etcd cert …`.
 
 mod access;
-mod answers;
 mod commands;
-mod doctor;
+mod diagnosis;
 mod enrol;
 mod flood;
-mod life;
 mod load;
 mod members;
 mod offline;
+mod openssl_and_java;
+mod output;
 mod renewal;
 mod revocation;
 mod rotation;
+mod running_server;
 mod users;
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
-use etcd::certs::{Authority, Facts, Key, Leaf, Purpose, Validity, write_certificate, write_key};
+use etcd::certs::{
+    Ca, CertificateInfo, Key, Leaf, Purpose, Validity, write_certificate, write_key,
+};
 use etcd::client::Options;
 use tempfile::TempDir;
 
 use crate::support::server::{Kind, Server};
 
-/// A directory for certificates, and the commands that work on it.
-struct Desk {
-    folder: TempDir,
+/// A temporary certificate directory in which `etcd cert` commands run.
+struct CertDir {
+    dir: TempDir,
 }
 
-/// What a command answered.
-struct Answer {
+struct CommandOutput {
     code: Option<i32>,
     stdout: String,
     stderr: String,
 }
 
-impl Answer {
+impl CommandOutput {
     fn of(output: &Output) -> Self {
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         Self {
@@ -47,7 +49,7 @@ impl Answer {
         }
     }
 
-    /// The answer of a command that did what it was asked.
+    /// Asserts that the command succeeded.
     fn good(self) -> Self {
         assert_eq!(self.code, Some(0), "{}{}", self.stdout, self.stderr);
         self
@@ -58,41 +60,40 @@ impl Answer {
     }
 }
 
-impl Desk {
-    /// An empty one.
+impl CertDir {
     fn new() -> Self {
-        Self { folder: tempfile::tempdir().unwrap() }
+        Self { dir: tempfile::tempdir().unwrap() }
     }
 
-    /// One after `etcd cert init`.
+    /// A directory in which `etcd cert init` has run.
     fn ready() -> Self {
-        let desk = Self::new();
-        desk.run(&["init"]).good();
-        desk
+        let certs = Self::new();
+        certs.run(&["init"]).good();
+        certs
     }
 
-    /// `etcd cert …` on this directory.
-    fn run(&self, words: &[&str]) -> Answer {
+    /// Runs `etcd cert …` on this directory.
+    fn run(&self, words: &[&str]) -> CommandOutput {
         let (name, rest) = words.split_first().unwrap();
         let output = Command::new(Kind::Ours.program("etcd"))
-            .current_dir(self.folder.path())
+            .current_dir(self.dir.path())
             .env_clear()
             .args(["cert", name, "--pki-dir", "pki"])
             .args(rest)
             .output()
             .unwrap();
-        Answer::of(&output)
+        CommandOutput::of(&output)
     }
 
-    /// A client of these endpoints that trusts the root and shows the pair of `name`.
+    /// Client options that trust the root and present the certificate of the client `name`.
     fn client(&self, endpoints: Vec<String>, name: &str) -> Options {
         let pair = self.path(&format!("clients/{name}"));
         load::options(endpoints, &self.path("ca.crt"), &pair)
     }
 
-    /// The path of a file below the directory.
+    /// The path of a file in the certificate directory.
     fn path(&self, name: &str) -> PathBuf {
-        self.folder.path().join("pki").join(name)
+        self.dir.path().join("pki").join(name)
     }
 
     fn read(&self, name: &str) -> String {
@@ -101,14 +102,14 @@ impl Desk {
 
     /// The common name of the first certificate in a file.
     fn name_of(&self, name: &str) -> String {
-        Facts::from_pem(name, &self.read(name)).unwrap().remove(0).common_name
+        CertificateInfo::from_pem(name, &self.read(name)).unwrap().remove(0).common_name
     }
 
     fn mode(&self, name: &str) -> u32 {
         std::fs::metadata(self.path(name)).unwrap().permissions().mode() & 0o777
     }
 
-    /// Every file with its contents, without temporary ones.
+    /// The path and contents of every file, sorted.
     fn contents(&self) -> Vec<(PathBuf, Vec<u8>)> {
         let mut found = Vec::new();
         collect(&self.path(""), &mut found);
@@ -116,26 +117,25 @@ impl Desk {
         found
     }
 
-    /// A server that uses the files, as `etcd cert init` says it should.
+    /// Starts a server with the TLS flags that `etcd cert init` prints.
     fn server(&self) -> Server {
         self.server_with(&[])
     }
 
-    /// The same with more flags.
     fn server_with(&self, more: &[&str]) -> Server {
         self.server_of(&Kind::Ours, more)
     }
 
-    /// The same, whoever serves.
+    /// Like `server_with`, for our server or the real one.
     fn server_of(&self, kind: &Kind, more: &[&str]) -> Server {
         self.server_in(kind, more, &[])
     }
 
-    /// The same with these variables.
+    /// Like `server_of`, with environment variables.
     fn server_in(&self, kind: &Kind, more: &[&str], environment: &[(&str, &str)]) -> Server {
-        let said = self.run(&["init", "--output=json"]).good().json();
-        let flags = said["flags"].as_array().unwrap().iter();
-        // The first ten name files; the others name ports, which the system chooses here.
+        let result = self.run(&["init", "--output=json"]).good().json();
+        let flags = result["flags"].as_array().unwrap().iter();
+        // The first ten flags name files. The others name ports, which the kernel chooses here.
         let flags: Vec<String> =
             flags.take(10).map(|flag| flag.as_str().unwrap().to_owned()).collect();
         let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
@@ -162,14 +162,14 @@ fn collect(dir: &Path, found: &mut Vec<(PathBuf, Vec<u8>)>) {
     }
 }
 
-/// Puts another server certificate in the place of the directory's own.
-fn replace_server(desk: &Desk, hosts: &[&str], purpose: Purpose, validity: Validity) {
-    let key = Key::from_pem("key", &desk.read("ca/client-ca.key")).unwrap();
-    let authority = Authority::load("authority", &desk.read("client-ca.crt"), key).unwrap();
+/// Replaces the server certificate by one with these SANs, purpose and dates.
+fn replace_server(certs: &CertDir, hosts: &[&str], purpose: Purpose, validity: Validity) {
+    let key = Key::from_pem("key", &certs.read("ca/client-ca.key")).unwrap();
+    let ca = Ca::load("authority", &certs.read("client-ca.crt"), key).unwrap();
     let hosts = hosts.iter().map(|host| (*host).to_owned()).collect();
     let leaf = Leaf { common_name: "replaced".to_owned(), hosts, purpose, validity };
-    let issued = authority.issue(&leaf).unwrap();
-    let chain = format!("{}{}", issued.certificate, authority.certificate());
-    write_certificate(&desk.path("server.crt"), &chain).unwrap();
-    write_key(&desk.path("server.key"), &issued.key).unwrap();
+    let issued = ca.issue(&leaf).unwrap();
+    let chain = format!("{}{}", issued.certificate, ca.certificate());
+    write_certificate(&certs.path("server.crt"), &chain).unwrap();
+    write_key(&certs.path("server.key"), &issued.key).unwrap();
 }

@@ -1,54 +1,54 @@
-//! Keys that never leave their machine, and what else goes from one machine to another.
+//! `etcd cert csr`, `sign` and `export-trust`, which work without an issuer.
 
-use crate::cert::Desk;
+use crate::cert::CertDir;
 
 #[test]
 fn a_request_is_signed_elsewhere_and_its_key_stays() {
-    let (authority, node) = (Desk::ready(), Desk::new());
+    let (signer, node) = (CertDir::ready(), CertDir::new());
     node.run(&["csr", "peer", "db2", "--san", "10.0.0.6"]).good();
     let key = node.read("peer.key");
     assert_eq!(node.mode("peer.key"), 0o600);
     assert!(!node.read("peer.csr").contains("PRIVATE"));
-    // The same again changes nothing; something else has to be forced, and never touches the key.
+    // Repeating the command changes nothing. Other SANs need `--force`, which still keeps the key.
     node.run(&["csr", "peer", "db2", "--san", "10.0.0.6"]).good();
     assert_eq!(node.run(&["csr", "peer", "db2", "--san", "10.0.0.7"]).code, Some(1));
     node.run(&["csr", "peer", "db2", "--san", "10.0.0.7", "--force"]).good();
     assert_eq!(node.read("peer.key"), key);
     let csr = node.path("peer.csr").display().to_string();
-    let signed = authority.run(&["sign", "peer", &csr, "--output=json"]).good().json();
+    let signed = signer.run(&["sign", "peer", &csr, "--output=json"]).good().json();
     assert!(signed["names"].as_array().unwrap().contains(&"10.0.0.7".into()), "{signed}");
-    // The same again changes nothing, and something else has to be forced.
+    // Signing again changes nothing. Other SANs or another purpose need `--force`.
     let text = node.read("peer.crt");
-    let again = authority.run(&["sign", "peer", &csr, "--output=json"]).good().json();
+    let again = signer.run(&["sign", "peer", &csr, "--output=json"]).good().json();
     assert_eq!((&again["changed"], &again["serial"]), (&false.into(), &signed["serial"]));
     for other in [&["sign", "peer", &csr, "--san", "10.0.0.8"][..], &["sign", "server", &csr]] {
-        assert_eq!(authority.run(other).code, Some(1), "replaced without --force: {other:?}");
+        assert_eq!(signer.run(other).code, Some(1), "replaced without --force: {other:?}");
     }
     assert_eq!(node.read("peer.crt"), text);
-    let ca = authority.path("ca.crt").display().to_string();
+    let ca = signer.path("ca.crt").display().to_string();
     let pair = ["verify", "--pair", "pki/peer.crt", "pki/peer.key", "--cacert", &ca];
-    let said = node.run(&pair);
-    assert_eq!(said.code, Some(0), "{}", said.stdout);
-    assert!(said.stdout.contains("a member's"), "{}", said.stdout);
-    // Signed twice for one key, there are two serial numbers, and both can be taken back.
-    let again = authority.run(&["sign", "peer", &csr, "--force", "--output=json"]).good().json();
+    let result = node.run(&pair);
+    assert_eq!(result.code, Some(0), "{}", result.stdout);
+    assert!(result.stdout.contains("a member's"), "{}", result.stdout);
+    // Signing twice for one key gives two serial numbers, and revoking the name revokes both.
+    let again = signer.run(&["sign", "peer", &csr, "--force", "--output=json"]).good().json();
     assert_ne!(again["serial"], signed["serial"]);
-    let revoked = authority.run(&["revoke", "db2", "--output=json"]).good().json();
+    let revoked = signer.run(&["revoke", "db2", "--output=json"]).good().json();
     assert_eq!(revoked["revoked"].as_array().unwrap().len(), 2, "{revoked}");
 }
 
 #[test]
 fn the_signer_says_what_a_certificate_is_good_for() {
-    let (authority, node) = (Desk::ready(), Desk::new());
+    let (signer, node) = (CertDir::ready(), CertDir::new());
     node.run(&["csr", "server", "x"]).good();
     let csr = node.path("server.csr").display().to_string();
-    authority.run(&["sign", "client", &csr, "--name", "app", "--san", "app.example"]).good();
+    signer.run(&["sign", "client", &csr, "--name", "app", "--san", "app.example"]).good();
     let row = node.run(&["status", "pki/server.crt"]).good().stdout;
     let row = row.lines().nth(1).unwrap();
     assert!(row.contains("  client  ") && row.contains("  app.example  "), "{row}");
     std::fs::write(node.path("bad.csr"), node.read("server.csr").replace("MI", "MJ")).unwrap();
     let bad = node.path("bad.csr").display().to_string();
-    let refused = authority.run(&["sign", "server", &bad]);
+    let refused = signer.run(&["sign", "server", &bad]);
     assert_eq!(refused.code, Some(1));
     assert!(refused.stderr.contains("bad.csr: not a usable certificate signing request"));
     assert_eq!(node.run(&["sign", "server", &csr]).code, Some(1), "signed without an authority");
@@ -56,20 +56,20 @@ fn the_signer_says_what_a_certificate_is_good_for() {
 
 #[test]
 fn trust_is_exported_with_its_fingerprints() {
-    let desk = Desk::ready();
-    let said = desk.run(&["export-trust"]).good();
-    assert_eq!(said.stdout, desk.read("ca.crt"));
-    let json = desk.run(&["export-trust", "--output=json"]).good().json();
+    let certs = CertDir::ready();
+    let result = certs.run(&["export-trust"]).good();
+    assert_eq!(result.stdout, certs.read("ca.crt"));
+    let json = certs.run(&["export-trust", "--output=json"]).good().json();
     for name in ["sha256", "spki_sha256"] {
         let print = json[name].as_str().unwrap();
         assert_eq!(print.split(':').count(), 32, "{print}");
-        assert!(said.stderr.contains(print), "{}", said.stderr);
+        assert!(result.stderr.contains(print), "{}", result.stderr);
     }
-    desk.run(&["export-trust", "--out", "trust.crt"]).good();
-    desk.run(&["export-trust", "--out", "trust.crt"]).good();
-    std::fs::write(desk.folder.path().join("trust.crt"), "another").unwrap();
-    assert_eq!(desk.run(&["export-trust", "--out", "trust.crt"]).code, Some(1));
-    desk.run(&["export-trust", "--out", "trust.crt", "--force"]).good();
-    let copy = std::fs::read_to_string(desk.folder.path().join("trust.crt")).unwrap();
-    assert_eq!(copy, desk.read("ca.crt"));
+    certs.run(&["export-trust", "--out", "trust.crt"]).good();
+    certs.run(&["export-trust", "--out", "trust.crt"]).good();
+    std::fs::write(certs.dir.path().join("trust.crt"), "another").unwrap();
+    assert_eq!(certs.run(&["export-trust", "--out", "trust.crt"]).code, Some(1));
+    certs.run(&["export-trust", "--out", "trust.crt", "--force"]).good();
+    let copy = std::fs::read_to_string(certs.dir.path().join("trust.crt")).unwrap();
+    assert_eq!(copy, certs.read("ca.crt"));
 }

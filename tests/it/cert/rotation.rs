@@ -1,16 +1,16 @@
-//! Other authorities for a cluster under load.
+//! CA rotation with `etcd cert rotate-ca`.
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use etcd::certs::{CertError, Facts, Layout, Leaf, Lifetimes, Pki, Purpose};
+use etcd::certs::{CertError, CertificateInfo, Layout, Leaf, Lifetimes, Pki, Purpose};
 use etcd::transport::verify_chain;
-use etcd::types::clock::Clock;
+use etcd::types::clock::unix_time;
 
 use crate::cert::enrol;
 use crate::cert::load::{Cluster, Load, point_at, term, url};
-use crate::cert::{Answer, Desk};
+use crate::cert::{CertDir, CommandOutput};
 use crate::support::allowed::skip;
 use crate::support::cluster::address;
 use crate::support::puts::put;
@@ -20,42 +20,43 @@ use crate::support::wait::{comes_true, eventually};
 
 fn subjects(path: &Path) -> Vec<String> {
     let text = std::fs::read_to_string(path).unwrap();
-    Facts::from_pem("", &text).unwrap().into_iter().map(|facts| facts.subject).collect()
+    CertificateInfo::from_pem("", &text).unwrap().into_iter().map(|facts| facts.subject).collect()
 }
 
-/// What somebody has who is told nothing of all this.
-fn keep(desk: &Desk) -> PathBuf {
-    let kept = desk.folder.path().join("kept");
+/// Copies the root and the admin certificate, as a client would hold them that ignores the
+/// rotation.
+fn keep(certs: &CertDir) -> PathBuf {
+    let kept = certs.dir.path().join("kept");
     std::fs::create_dir(&kept).unwrap();
     for (from, to) in [
         ("ca.crt", "ca.crt"),
         ("clients/admin.crt", "admin.crt"),
         ("clients/admin.key", "admin.key"),
     ] {
-        std::fs::copy(desk.path(from), kept.join(to)).unwrap();
+        std::fs::copy(certs.path(from), kept.join(to)).unwrap();
     }
     kept
 }
 
-/// The one command the client needs that joined.
+/// Runs `etcd cert renew` for a client that joined.
 fn renew(client: &Path) {
     let mut renew = Command::new(Kind::Ours.program("etcd"));
     renew.env_clear().args(["cert", "renew", "--pki-dir"]).arg(client);
-    Answer::of(&renew.output().unwrap()).good();
+    CommandOutput::of(&renew.output().unwrap()).good();
 }
 
-/// Whether every member goes by what its issuer trusts.
+/// Whether every member has loaded the issuer's current trust generation.
 fn all_ready(cluster: &Cluster) -> Option<()> {
-    let told = cluster.rotate("status").good().json();
-    let members = told["members"].as_array()?;
+    let printed = cluster.rotate("status").good().json();
+    let members = printed["members"].as_array()?;
     members.iter().all(|member| member["state"] == "ready").then_some(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn authorities_are_replaced_under_load_and_no_client_fails() {
+async fn cas_are_rotated_under_load_and_no_client_fails() {
     let cluster = Cluster::start();
-    let (desk, app) = (&cluster.desk, cluster.app());
-    let kept = keep(desk);
+    let (certs, app) = (&cluster.certs, cluster.app());
+    let kept = keep(certs);
     let old = subjects(&kept.join("ca.crt"));
     let before = term(&app).await;
     let load = Load::start(&app).await;
@@ -63,47 +64,48 @@ async fn authorities_are_replaced_under_load_and_no_client_fails() {
     let early = cluster.rotate("finish").good().json();
     assert_eq!((&early["phase"], &early["changed"]), (&"settled".into(), &false.into()));
     cluster.rotate("start").good();
-    assert_eq!(subjects(&desk.path("ca.crt")).len(), 2);
-    let told = cluster.rotate("status").good().json();
-    assert_eq!(told["phase"], "reissuing");
-    // The client that joined is left, and the one command it needs is known to it.
+    assert_eq!(subjects(&certs.path("ca.crt")).len(), 2);
+    let printed = cluster.rotate("status").good().json();
+    assert_eq!(printed["phase"], "reissuing");
+    // `finish` names the client that joined, which still has to renew.
     let late = cluster.rotate_with("finish", &["--timeout=0s"]);
     assert!(late.stderr.contains("of \"app\""), "{}", late.stderr);
     renew(&cluster.app);
-    let told = cluster.rotate("finish").good().json();
-    assert_eq!((&told["phase"], &told["changed"]), (&"settled".into(), &true.into()));
+    let printed = cluster.rotate("finish").good().json();
+    assert_eq!((&printed["phase"], &printed["changed"]), (&"settled".into(), &true.into()));
     let again = cluster.rotate("finish").good().json();
-    assert_eq!((&again["changed"], &again["generation"]), (&false.into(), &told["generation"]));
+    assert_eq!((&again["changed"], &again["generation"]), (&false.into(), &printed["generation"]));
 
     assert_eq!(term(&app).await, before, "a leader was lost");
-    let new = subjects(&desk.path("ca.crt"));
+    let new = subjects(&certs.path("ca.crt"));
     assert!(new.len() == 1 && new != old, "{new:?}");
-    comes_true("every member to go by the new authorities alone", async || all_ready(&cluster))
-        .await;
-    // What the daemons wrote, who make everything else for their own eyes only, is there for clients.
-    for home in ["m2/pki", "m3/pki"].map(|home| desk.folder.path().join(home)) {
+    comes_true("every member to go by the new CAs alone", async || all_ready(&cluster)).await;
+    // The daemons run under umask 077, yet the certificates that they wrote are readable by
+    // clients.
+    for home in ["m2/pki", "m3/pki"].map(|home| certs.dir.path().join(home)) {
         for (file, mode) in [("ca.crt", 0o644), ("server.crt", 0o644), ("server.key", 0o600)] {
             let found = std::fs::metadata(home.join(file)).unwrap().permissions().mode() & 0o777;
             assert_eq!(found, mode, "{file}: {found:o}");
         }
     }
     load.end().await;
-    // A new client certificate goes with the old root, since servers still show the way from it.
-    put(&cluster.options(&kept.join("ca.crt"), &desk.path("clients/admin")), 0).await.unwrap();
-    let refused = put(&cluster.options(&desk.path("ca.crt"), &kept.join("admin")), 0).await;
+    // A client that trusts only the old root still connects, because servers present the
+    // cross-signed CA.
+    put(&cluster.options(&kept.join("ca.crt"), &certs.path("clients/admin")), 0).await.unwrap();
+    let refused = put(&cluster.options(&certs.path("ca.crt"), &kept.join("admin")), 0).await;
     refused.unwrap_err();
-    assert!(!desk.path("ca/rotation").exists());
-    // Whoever joins now learns of the new ones only.
-    let home = desk.folder.path().join("late");
-    let token = enrol::token(desk, &cluster.issuer, "client", "late", &[]);
+    assert!(!certs.path("ca/rotation").exists());
+    // A machine that joins now gets only the new root.
+    let home = certs.dir.path().join("late");
+    let token = enrol::token(certs, &cluster.issuer, "client", "late", &[]);
     enrol::join(&home, &token, &[]).good();
     assert_eq!(subjects(&home.join("pki/ca.crt")), new);
 }
 
 #[test]
-fn a_member_that_is_down_holds_a_replacement_up_until_it_is_left_behind() {
+fn a_member_that_is_down_blocks_a_rotation_unless_it_is_forced() {
     let mut cluster = Cluster::start();
-    let old = subjects(&cluster.desk.path("ca.crt"));
+    let old = subjects(&cluster.certs.path("ca.crt"));
     cluster.members[2].kill();
     let waits = cluster.rotate_with("start", &["--timeout=0s"]);
     assert_eq!(waits.code, Some(1));
@@ -117,25 +119,25 @@ fn a_member_that_is_down_holds_a_replacement_up_until_it_is_left_behind() {
     assert!(forced.stderr.contains("going on without what is missing"), "{}", forced.stderr);
     assert_eq!(forced.json()["phase"], "reissuing");
     eventually("a write through those that are up", || {
-        let put = enrol::etcdctl(&cluster.desk, cluster.places[0].0, &["put", "k", "2"]);
+        let put = enrol::etcdctl(&cluster.certs, cluster.addresses[0].0, &["put", "k", "2"]);
         (put.code == Some(0)).then_some(())
     });
-    // The old authorities are trusted still, so that it comes back and does what it missed.
-    let home = cluster.desk.folder.path().join("m3");
+    // The old CAs are still trusted, so the member can come back and catch up with the rotation.
+    let home = cluster.certs.dir.path().join("m3");
     cluster.members[2] = enrol::start(&home);
-    enrol::three_voters(&cluster.desk, &cluster.places);
+    enrol::three_voters(&cluster.certs, &cluster.addresses);
     eventually("everybody to be done with the old ones", || all_ready(&cluster));
-    // One that is done with the old authorities may be down when they go.
+    // A member that has renewed its certificates may be down while the old CAs are dropped.
     cluster.members[2].kill();
     renew(&cluster.app);
     cluster.rotate("finish").good();
-    assert_ne!(subjects(&cluster.desk.path("ca.crt")), old);
+    assert_ne!(subjects(&cluster.certs.path("ca.crt")), old);
     cluster.members[2] = enrol::start(&home);
-    eventually("every member to go by the new authorities alone", || all_ready(&cluster));
-    enrol::three_voters(&cluster.desk, &cluster.places);
+    eventually("every member to go by the new CAs alone", || all_ready(&cluster));
+    enrol::three_voters(&cluster.certs, &cluster.addresses);
 }
 
-/// As Python and curl do. Unlike Go and webpki, OpenSSL tries only one path.
+/// Verifies a chain as Python and curl do. Unlike Go and webpki, OpenSSL tries only one path.
 fn verify_with_openssl(chain: &Path, root: &Path) {
     let mut command = Command::new("openssl");
     command
@@ -150,11 +152,11 @@ fn verify_with_openssl(chain: &Path, root: &Path) {
 }
 
 #[test]
-fn from_each_of_the_last_roots_a_way_leads_to_what_servers_show() {
+fn server_chains_verify_against_each_of_the_last_six_roots() {
     let dir = tempfile::tempdir().unwrap();
-    let (now, lives) = (Clock.unix(), Lifetimes::default());
+    let (now, lives) = (unix_time(), Lifetimes::default());
     let pki = Pki::create(Layout::of(&dir.path().join("pki")), None, now).unwrap();
-    pki.ensure_authorities(lives.authority, false).unwrap();
+    pki.ensure_cas(lives.ca, false).unwrap();
     let pairs = [(Purpose::Client, "app"), (Purpose::Server, "db1")].map(|(purpose, name)| {
         let files = pki.layout().pair(purpose, name);
         let (common_name, validity) = (name.to_owned(), pki.validity(lives.leaf));
@@ -164,7 +166,7 @@ fn from_each_of_the_last_roots_a_way_leads_to_what_servers_show() {
     });
     let mut roots = Vec::new();
     let mut replace = || {
-        pki.start_rotation(lives.authority)?;
+        pki.start_rotation(lives.ca)?;
         let kept = dir.path().join(format!("root{}", roots.len()));
         std::fs::copy(pki.layout().root(), &kept).unwrap();
         roots.push(kept);
@@ -175,9 +177,11 @@ fn from_each_of_the_last_roots_a_way_leads_to_what_servers_show() {
             }
             pki.publish()?;
             pairs.iter().try_for_each(|files| pki.renew(files, &[], None).map(|_| ()))?;
-            let shown = std::fs::read_to_string(&pairs[1].certificate).unwrap();
-            let shown: Vec<_> =
-                Facts::from_pem("", &shown)?.into_iter().map(|facts| facts.der).collect();
+            let presented = std::fs::read_to_string(&pairs[1].certificate).unwrap();
+            let presented: Vec<_> = CertificateInfo::from_pem("", &presented)?
+                .into_iter()
+                .map(|facts| facts.der)
+                .collect();
             let newest = dir.path().join("newest");
             let trusted = pki.roots()?;
             std::fs::write(
@@ -187,7 +191,7 @@ fn from_each_of_the_last_roots_a_way_leads_to_what_servers_show() {
             .unwrap();
             for root in roots.iter().chain([&newest]) {
                 verify_with_openssl(&pairs[1].certificate, root);
-                let found = verify_chain(&shown, root, false, now.as_secs().cast_signed());
+                let found = verify_chain(&presented, root, false, now.as_secs().cast_signed());
                 assert_eq!(found, Ok(()), "{} when {phase} signs", root.display());
             }
         }
@@ -207,47 +211,47 @@ fn printed(text: &str, start: &str) -> Vec<String> {
 
 #[test]
 fn a_client_with_the_first_root_gets_in_after_two_replacements_that_went_as_printed() {
-    let desk = Desk::new();
-    let place = (address::reserve(), address::reserve());
-    let _member = enrol::found(&desk, place);
-    let issuer = enrol::serve(&desk, &["--endpoints", &url(place.0)]);
-    point_at(&desk, &issuer);
-    let root = keep(&desk).join("ca.crt");
+    let certs = CertDir::new();
+    let addr = (address::reserve(), address::reserve());
+    let _member = enrol::found(&certs, addr);
+    let issuer = enrol::serve(&certs, &["--endpoints", &url(addr.0)]);
+    point_at(&certs, &issuer);
+    let root = keep(&certs).join("ca.crt");
     let put = |value: &str| {
-        let folder = reference::optional();
-        for kind in [Some(Kind::Ours), folder.map(Kind::Reference)].into_iter().flatten() {
+        let dir = reference::optional();
+        for kind in [Some(Kind::Ours), dir.map(Kind::Reference)].into_iter().flatten() {
             let mut command = Command::new(kind.program("etcdctl"));
-            command.env_clear().arg(format!("--endpoints={}", url(place.0)));
-            command.arg("--cacert").arg(&root).arg("--cert").arg(desk.path("clients/admin.crt"));
-            command.arg("--key").arg(desk.path("clients/admin.key")).args(["put", "k", value]);
-            Answer::of(&command.output().unwrap()).good();
+            command.env_clear().arg(format!("--endpoints={}", url(addr.0)));
+            command.arg("--cacert").arg(&root).arg("--cert").arg(certs.path("clients/admin.crt"));
+            command.arg("--key").arg(certs.path("clients/admin.key")).args(["put", "k", value]);
+            CommandOutput::of(&command.output().unwrap()).good();
         }
     };
     eventually("a write", || {
-        (enrol::etcdctl(&desk, place.0, &["put", "k", "1"]).code == Some(0)).then_some(())
+        (enrol::etcdctl(&certs, addr.0, &["put", "k", "1"]).code == Some(0)).then_some(())
     });
-    let rotate = |verb: &str, patience: &str| {
-        let timeout = format!("--timeout={patience}");
-        desk.run(&["rotate-ca", verb, &timeout, "--endpoints", &url(place.0)])
+    let rotate = |verb: &str, limit: &str| {
+        let timeout = format!("--timeout={limit}");
+        certs.run(&["rotate-ca", verb, &timeout, "--endpoints", &url(addr.0)])
     };
-    // As `init` says, the root's key is elsewhere; what is missing is told with its place.
-    let (key, safe) = (desk.path("ca/root.key"), desk.folder.path().join("safe"));
+    // With the root key moved away, as `init` advises, the error names the path where it is needed.
+    let (key, safe) = (certs.path("ca/root.key"), certs.dir.path().join("safe"));
     std::fs::rename(&key, &safe).unwrap();
     let refused = rotate("start", "60s");
     assert!(refused.stderr.contains(key.to_str().unwrap()), "{}", refused.stderr);
     std::fs::rename(&safe, &key).unwrap();
-    // Somebody whose certificate nobody will make anew.
-    let issued = desk.run(&["issue", "client", "gone", "--out=gone"]).good();
+    // A client whose certificate will never be renewed.
+    let issued = certs.run(&["issue", "client", "gone", "--out=gone"]).good();
     let used = printed(&issued.stdout, "etcdctl ");
     let mut command = Command::new(Kind::Ours.program("etcdctl"));
-    Answer::of(&command.env_clear().args(&used[1..]).output().unwrap()).good();
+    CommandOutput::of(&command.env_clear().args(&used[1..]).output().unwrap()).good();
     rotate("start", "60s").good();
     put("2");
     let waits = rotate("finish", "0s");
     let line = waits.stderr.lines().find(|line| line.contains("\"gone\"")).unwrap();
     let revoke = printed(line, "etcd cert revoke");
     let mut command = Command::new(Kind::Ours.program("etcd"));
-    Answer::of(&command.env_clear().args(&revoke[1..]).output().unwrap()).good();
+    CommandOutput::of(&command.env_clear().args(&revoke[1..]).output().unwrap()).good();
     let ended = rotate("finish", "60s").good();
     assert!(ended.stdout.contains(key.to_str().unwrap()), "{}", ended.stdout);
     put("3");
@@ -258,36 +262,37 @@ fn a_client_with_the_first_root_gets_in_after_two_replacements_that_went_as_prin
 }
 
 #[test]
-fn a_replacement_is_given_up_and_what_was_goes_on() {
-    let desk = Desk::new();
-    let place = (address::reserve(), address::reserve());
-    let _member = enrol::found(&desk, place);
-    let issuer = enrol::serve(&desk, &["--endpoints", &url(place.0)]);
-    let old = subjects(&desk.path("ca.crt"));
-    let rotate = |verb: &str, patience: &str| {
-        let timeout = format!("--timeout={patience}");
-        desk.run(&["rotate-ca", verb, &timeout, "--endpoints", &url(place.0)])
+fn an_aborted_rotation_restores_the_old_cas() {
+    let certs = CertDir::new();
+    let addr = (address::reserve(), address::reserve());
+    let _member = enrol::found(&certs, addr);
+    let issuer = enrol::serve(&certs, &["--endpoints", &url(addr.0)]);
+    let old = subjects(&certs.path("ca.crt"));
+    let rotate = |verb: &str, limit: &str| {
+        let timeout = format!("--timeout={limit}");
+        certs.run(&["rotate-ca", verb, &timeout, "--endpoints", &url(addr.0)])
     };
     eventually("a write", || {
-        (enrol::etcdctl(&desk, place.0, &["put", "k", "1"]).code == Some(0)).then_some(())
+        (enrol::etcdctl(&certs, addr.0, &["put", "k", "1"]).code == Some(0)).then_some(())
     });
-    // The member asks nobody who would answer, so it cannot be known to trust anybody new.
+    // The member's `issuer.json` has the wrong port, so it cannot report that it trusts the new
+    // CAs.
     let refused = rotate("start", "0s");
     assert_eq!(refused.code, Some(1));
     assert!(refused.stderr.contains("has not reported"), "{}", refused.stderr);
-    assert_eq!(subjects(&desk.path("ca.crt"))[0], old[0], "the old root signs still");
-    point_at(&desk, &issuer);
+    assert_eq!(subjects(&certs.path("ca.crt"))[0], old[0], "the old root signs still");
+    point_at(&certs, &issuer);
     rotate("start", "60s").good();
-    eventually("a certificate of the new authority", || {
-        let issuers = subjects(&desk.path("client-ca.crt"));
-        let text = desk.read("server.crt");
-        let facts = Facts::from_pem("", &text).unwrap().remove(0);
+    eventually("a certificate of the new CA", || {
+        let issuers = subjects(&certs.path("client-ca.crt"));
+        let text = certs.read("server.crt");
+        let facts = CertificateInfo::from_pem("", &text).unwrap().remove(0);
         (facts.issuer == issuers[0]).then_some(())
     });
-    enrol::etcdctl(&desk, place.0, &["put", "k", "2"]).good();
+    enrol::etcdctl(&certs, addr.0, &["put", "k", "2"]).good();
     rotate("abort", "60s").good();
-    assert_eq!(subjects(&desk.path("ca.crt")), old);
-    enrol::etcdctl(&desk, place.0, &["put", "k", "3"]).good();
+    assert_eq!(subjects(&certs.path("ca.crt")), old);
+    enrol::etcdctl(&certs, addr.0, &["put", "k", "3"]).good();
     let nothing = rotate("abort", "0s").good();
-    assert!(nothing.stdout.contains("No authority is being replaced"), "{}", nothing.stdout);
+    assert!(nothing.stdout.contains("No CA is being replaced"), "{}", nothing.stdout);
 }

@@ -5,9 +5,9 @@ use std::process::Command;
 use serde_json::Value;
 
 use crate::cert::access::{ctl, post};
-use crate::cert::enrol::{self, Place};
+use crate::cert::enrol::{self, Addresses};
 use crate::cert::load::{point_at, url};
-use crate::cert::{Answer, Desk, members};
+use crate::cert::{CertDir, CommandOutput, members};
 use crate::support::cluster::address;
 use crate::support::reference;
 use crate::support::server::Kind;
@@ -19,15 +19,15 @@ const QUICK_PASSWORDS: &str = "--bcrypt-cost=4";
 
 /// A server with users, as its administrator sees it.
 struct Users<'a> {
-    desk: &'a Desk,
+    certs: &'a CertDir,
     url: String,
 }
 
 impl<'a> Users<'a> {
     /// Puts `foo` and enables authentication. The client `root` is root; `admin` is no user.
-    fn enable(desk: &'a Desk, url: String) -> Self {
-        desk.run(&["issue", "client", "root"]).good();
-        let users = Self { desk, url };
+    fn enable(certs: &'a CertDir, url: String) -> Self {
+        certs.run(&["issue", "client", "root"]).good();
+        let users = Self { certs, url };
         eventually("a write", || (users.run("root", "put foo bar").code == Some(0)).then_some(()));
         users.as_root(&["user add root --no-password", "user grant-role root root", "auth enable"]);
         users
@@ -39,11 +39,11 @@ impl<'a> Users<'a> {
         self.as_root(&[&["user add app:pw", "role add app"][..], &grants].concat());
     }
 
-    fn run(&self, client: &str, line: &str) -> Answer {
-        let pair = self.desk.path(&format!("clients/{client}"));
+    fn run(&self, client: &str, line: &str) -> CommandOutput {
+        let pair = self.certs.path(&format!("clients/{client}"));
         let timeouts = ["--dial-timeout=30s", "--command-timeout=30s"];
         let words: Vec<&str> = timeouts.into_iter().chain(line.split_whitespace()).collect();
-        ctl(&self.url, &self.desk.path("ca.crt"), Some(&pair), &words)
+        ctl(&self.url, &self.certs.path("ca.crt"), Some(&pair), &words)
     }
 
     fn as_root(&self, lines: &[&str]) {
@@ -58,10 +58,10 @@ impl<'a> Users<'a> {
     }
 
     fn json(&self, client: &str, path: &str, headers: &str, body: &str) -> String {
-        post(self.desk, &self.url, client, path, headers, body)
+        post(self.certs, &self.url, client, path, headers, body)
     }
 
-    /// The header with a token of `app`.
+    /// Logs in as `app`, and returns the `Authorization` header with its token.
     fn log_in(&self, client: &str) -> String {
         let response =
             self.json(client, "auth/authenticate", "", r#"{"name":"app","password":"pw"}"#);
@@ -70,26 +70,26 @@ impl<'a> Users<'a> {
         format!("Authorization: {}\r\n", body["token"].as_str().unwrap())
     }
 
-    /// `etcd cert rotate-ca start` and `finish`, which must leave another root.
+    /// Runs `etcd cert rotate-ca start` and `finish`, and checks that the root has changed.
     fn rotate(&self, between: impl FnOnce()) {
-        let old = self.desk.read("ca.crt");
+        let old = self.certs.read("ca.crt");
         let run =
-            |verb| self.desk.run(&["rotate-ca", verb, "--endpoints", &self.url, "--timeout=2m"]);
+            |verb| self.certs.run(&["rotate-ca", verb, "--endpoints", &self.url, "--timeout=2m"]);
         run("start").good();
         between();
         run("finish").good();
-        assert!(!self.desk.read("ca.crt").contains(&old));
+        assert!(!self.certs.read("ca.crt").contains(&old));
     }
 }
 
 #[test]
 fn a_json_client_is_the_user_of_its_token_or_else_of_its_certificate() {
-    let desk = Desk::ready();
-    let server = desk.server_with(&[QUICK_PASSWORDS, "--cors=https://page.test:8443"]);
-    let users = Users::enable(&desk, server.url());
+    let certs = CertDir::ready();
+    let server = certs.server_with(&[QUICK_PASSWORDS, "--cors=https://page.test:8443"]);
+    let users = Users::enable(&certs, server.url());
     users.add_reader();
-    desk.run(&["issue", "client", "app"]).good();
-    desk.run(&["issue", "client", "nameless", "--no-common-name"]).good();
+    certs.run(&["issue", "client", "app"]).good();
+    certs.run(&["issue", "client", "nameless", "--no-common-name"]).good();
     let token = users.log_in("admin");
     let from_a_page = format!("{token}Origin: https://page.test:8443\r\n");
     for (client, path, headers, expected) in [
@@ -118,13 +118,13 @@ fn a_json_client_is_the_user_of_its_token_or_else_of_its_certificate() {
 #[test]
 #[ignore = "needs real etcd"]
 fn real_etcd_serves_json_only_to_a_certificate_without_a_common_name() {
-    let (desk, place) = (Desk::ready(), address::reserve());
-    desk.run(&["renew", "server", "--san", &place.ip().to_string()]).good();
-    desk.run(&["issue", "client", "nameless", "--no-common-name"]).good();
-    let urls = ["listen", "advertise"].map(|word| format!("--{word}-client-urls=https://{place}"));
+    let (certs, addr) = (CertDir::ready(), address::reserve());
+    certs.run(&["renew", "server", "--san", &addr.ip().to_string()]).good();
+    certs.run(&["issue", "client", "nameless", "--no-common-name"]).good();
+    let urls = ["listen", "advertise"].map(|word| format!("--{word}-client-urls=https://{addr}"));
     let kind = Kind::Reference(reference::folder());
-    let server = desk.server_of(&kind, &[&urls[0], &urls[1], QUICK_PASSWORDS]);
-    let users = Users::enable(&desk, server.url());
+    let server = certs.server_of(&kind, &[&urls[0], &urls[1], QUICK_PASSWORDS]);
+    let users = Users::enable(&certs, server.url());
     users.add_reader();
     let token = users.log_in("nameless");
     for (client, headers, expected) in
@@ -137,36 +137,35 @@ fn real_etcd_serves_json_only_to_a_certificate_without_a_common_name() {
 
 #[test]
 fn a_client_without_a_common_name_is_renewed_and_revoked_by_its_name() {
-    let desk = Desk::ready();
+    let certs = CertDir::ready();
     for name in ["app", "other"] {
-        desk.run(&["issue", "client", name, "--no-common-name"]).good();
+        certs.run(&["issue", "client", name, "--no-common-name"]).good();
     }
-    let renewed = desk.run(&["renew", "app", "--force"]).good().stdout;
+    let renewed = certs.run(&["renew", "app", "--force"]).good().stdout;
     assert!(renewed.contains("reload or restart the clients that use"), "{renewed}");
     assert!(!renewed.contains("nothing to do"), "{renewed}");
-    assert_eq!(desk.name_of("clients/app.crt"), "");
-    let of_server = desk.run(&["renew", "server", "--force"]).good().stdout;
+    assert_eq!(certs.name_of("clients/app.crt"), "");
+    let of_server = certs.run(&["renew", "server", "--force"]).good().stdout;
     assert!(of_server.contains("nothing to do"), "{of_server}");
-    let revoked = desk.run(&["revoke", "app", "--output=json"]).good().json();
+    let revoked = certs.run(&["revoke", "app", "--output=json"]).good().json();
     let names: Vec<_> =
         revoked["revoked"].as_array().unwrap().iter().map(|one| &one["name"]).collect();
     assert_eq!(names, ["app", "app"]);
-    assert_eq!(desk.run(&["issue", "server", "db2", "--no-common-name"]).code, Some(2));
+    assert_eq!(certs.run(&["issue", "server", "db2", "--no-common-name"]).code, Some(2));
 }
 
 #[test]
 fn members_join_after_the_printed_commands_and_the_cas_are_replaced() {
-    let desk = Desk::new();
-    let places: [Place; 3] = [(); 3].map(|()| (address::reserve(), address::reserve()));
-    let mut members = vec![enrol::found(&desk, places[0])];
-    let users = Users::enable(&desk, url(places[0].0));
-    let issuer = enrol::serve(&desk, &["--endpoints", &users.url]);
-    point_at(&desk, &issuer);
-    for (name, place) in ["m2", "m3"].into_iter().zip(&places[1..]) {
-        let home = desk.folder.path().join(name);
-        let token = enrol::token(&desk, &issuer, "member", name, &[]);
-        let urls =
-            [format!("--client-url={}", url(place.0)), format!("--peer-url={}", url(place.1))];
+    let certs = CertDir::new();
+    let addresses: [Addresses; 3] = [(); 3].map(|()| (address::reserve(), address::reserve()));
+    let mut members = vec![enrol::found(&certs, addresses[0])];
+    let users = Users::enable(&certs, url(addresses[0].0));
+    let issuer = enrol::serve(&certs, &["--endpoints", &users.url]);
+    point_at(&certs, &issuer);
+    for (name, addr) in ["m2", "m3"].into_iter().zip(&addresses[1..]) {
+        let home = certs.dir.path().join(name);
+        let token = enrol::token(&certs, &issuer, "member", name, &[]);
+        let urls = [format!("--client-url={}", url(addr.0)), format!("--peer-url={}", url(addr.1))];
         let join = || enrol::join(&home, &token, &[&urls[0], &urls[1], "--timeout=2m"]);
         if name == "m2" {
             let refused = join().stderr;
@@ -183,17 +182,17 @@ fn members_join_after_the_printed_commands_and_the_cas_are_replaced() {
         (listed.lines().filter(|line| line.ends_with("false")).count() == 3).then_some(())
     });
 
-    // A client on a member's machine, as for its backups.
-    let home = desk.folder.path().join("m2");
-    enrol::join(&home, &enrol::token(&desk, &issuer, "client", "backup", &[]), &[]).good();
+    // A client certificate on a member's machine, as used for backups.
+    let home = certs.dir.path().join("m2");
+    enrol::join(&home, &enrol::token(&certs, &issuer, "client", "backup", &[]), &[]).good();
     users.rotate(|| {
         let mut renew = Command::new(Kind::Ours.program("etcd"));
         renew.env_clear().current_dir(&home).args(["cert", "renew", "backup", "--pki-dir=pki"]);
-        let renewed = Answer::of(&renew.output().unwrap()).good().stdout;
+        let renewed = CommandOutput::of(&renew.output().unwrap()).good().stdout;
         assert!(renewed.contains("reload or restart the clients that use"), "{renewed}");
     });
-    for place in places {
-        let member = Users { desk: &desk, url: url(place.0) };
+    for addr in addresses {
+        let member = Users { certs: &certs, url: url(addr.0) };
         eventually("a read", || {
             (member.run("root", "get foo").stdout == "foo\nbar\n").then_some(())
         });
@@ -202,41 +201,42 @@ fn members_join_after_the_printed_commands_and_the_cas_are_replaced() {
 
 #[test]
 fn a_member_with_copied_certificates_follows_its_issuer_which_needs_no_user() {
-    let desk = Desk::ready();
-    let place = (address::reserve(), address::reserve());
-    let issuer = enrol::serve(&desk, &["--endpoints", &url(place.0)]);
+    let certs = CertDir::ready();
+    let addr = (address::reserve(), address::reserve());
+    let issuer = enrol::serve(&certs, &["--endpoints", &url(addr.0)]);
     let host = address::host().to_string();
     for purpose in ["server", "peer"] {
-        desk.run(&["issue", purpose, "db2", "--san", &host, "--issuer", &issuer.url]).good();
+        certs.run(&["issue", purpose, "db2", "--san", &host, "--issuer", &issuer.url]).good();
     }
     let home = tempfile::tempdir().unwrap();
-    for file in std::fs::read_dir(desk.path("nodes/db2")).unwrap().map(Result::unwrap) {
+    for file in std::fs::read_dir(certs.path("nodes/db2")).unwrap().map(Result::unwrap) {
         std::fs::copy(file.path(), home.path().join(file.file_name())).unwrap();
     }
-    let _member = members::member(home.path(), "db2", place, &format!("db2={}", url(place.1)));
-    let users = Users::enable(&desk, url(place.0));
-    // No server uses the pairs that `init` made.
-    users.rotate(|| drop(desk.run(&["renew", "server", "peer"]).good()));
+    let _member = members::member(home.path(), "db2", addr, &format!("db2={}", url(addr.1)));
+    let users = Users::enable(&certs, url(addr.0));
+    // No running server uses the certificates that `init` made, so they are renewed by hand.
+    users.rotate(|| drop(certs.run(&["renew", "server", "peer"]).good()));
     assert_eq!(users.run("root", "get foo").good().stdout, "foo\nbar\n");
-    let pin =
-        |path| serde_json::from_str::<Value>(&desk.read(path)).unwrap()["root_spki_sha256"].clone();
+    let pin = |path| {
+        serde_json::from_str::<Value>(&certs.read(path)).unwrap()["root_spki_sha256"].clone()
+    };
     assert_eq!(pin("nodes/db2/issuer.json"), pin("issuer.json"));
 }
 
 #[test]
 fn the_roles_for_backups_and_joins_grant_nothing_else() {
-    let desk = Desk::ready();
-    let server = desk.server();
-    let users = Users::enable(&desk, server.url());
+    let certs = CertDir::ready();
+    let server = certs.server();
+    let users = Users::enable(&certs, server.url());
     for (name, role) in [("backup", "etcd:snapshot"), ("joiner", "etcd:join")] {
-        desk.run(&["issue", "client", name]).good();
+        certs.run(&["issue", "client", name]).good();
         users.as_root(&[&format!("user add {name} --no-password"), &format!("role add {role}")]);
     }
     let refused = back_up(&users);
     assert!(refused.stderr.contains("permission denied"), "{}", refused.stderr);
     users.as_root(&["user grant-role backup etcd:snapshot", "user grant-role joiner etcd:join"]);
     back_up(&users).good();
-    assert_eq!(std::fs::read_dir(desk.path("backups")).unwrap().count(), 1);
+    assert_eq!(std::fs::read_dir(certs.path("backups")).unwrap().count(), 1);
 
     let add = format!("member add new --peer-urls={}", url(address::reserve()));
     for line in ["get foo", "defrag", "compact 1", "user list", "member remove 1", &add] {
@@ -245,11 +245,11 @@ fn the_roles_for_backups_and_joins_grant_nothing_else() {
     }
     users.assert_denied("backup", &format!("{add} --learner"));
     users.assert_denied("backup", "member promote 1");
-    users.assert_denied("joiner", &format!("snapshot save {}", desk.path("stolen.db").display()));
+    users.assert_denied("joiner", &format!("snapshot save {}", certs.path("stolen.db").display()));
 }
 
 /// The command of `etcd-backup.service`, with the variables that the manual gives it.
-fn back_up(users: &Users<'_>) -> Answer {
+fn back_up(users: &Users<'_>) -> CommandOutput {
     let unit = include_str!("../../../systemd/etcd-backup.service");
     let script = unit.lines().find_map(|line| line.strip_prefix("ExecStart=/bin/sh -euc '"));
     let script = script.unwrap().trim_end_matches('\'').replace("$$", "$").replace("%%", "%");
@@ -264,7 +264,7 @@ fn back_up(users: &Users<'_>) -> Answer {
         ("ETCDCTL_CERT", "clients/backup.crt"),
         ("ETCDCTL_KEY", "clients/backup.key"),
     ] {
-        command.env(name, users.desk.path(file));
+        command.env(name, users.certs.path(file));
     }
-    Answer::of(&command.output().unwrap())
+    CommandOutput::of(&command.output().unwrap())
 }

@@ -6,7 +6,7 @@ use etcd::client::Client;
 use etcd::proto::etcdserverpb::CompactionRequest;
 
 use super::corruption::{EVERYTHING, KEPT, alarmed, alarms, corrupt, does_not_start};
-use crate::support::cluster::requests::{answer, delete, put};
+use crate::support::cluster::requests::{delete, put, rpc};
 use crate::support::cluster::{Cluster, Plan};
 use crate::support::server::Kind;
 use crate::support::wait::comes_true;
@@ -16,7 +16,7 @@ const THIRD: usize = 2;
 const INITIAL: &str = "--feature-gates=InitialCorruptCheck=true";
 
 async fn compact(client: &Client, revision: i64) {
-    answer(client.kv().compact(CompactionRequest { revision, physical: false })).await.unwrap();
+    rpc(client.kv().compact(CompactionRequest { revision, physical: false })).await.unwrap();
 }
 
 /// A snapshot after one entry for each of `steps`: `KEY=VALUE` puts, `-KEY` deletes, a number compacts.
@@ -62,7 +62,7 @@ async fn restored(plan: Plan, right: &[&str], wrong: &[&str]) -> Cluster {
     cluster
 }
 
-/// Starts the third member, which the alarm must name, perhaps before it serves.
+/// Starts the third member and waits for a `CORRUPT` alarm that names it.
 async fn third_is_named(cluster: &mut Cluster) {
     let url = cluster.members[THIRD].peer_url();
     let id = cluster.list(0).await.iter().find(|member| member.peer_ur_ls[0] == url).unwrap().id;
@@ -70,7 +70,7 @@ async fn third_is_named(cluster: &mut Cluster) {
     alarmed(&cluster.client(0), &[corrupt(id)]).await;
 }
 
-/// Waits until a member has logged that the records of so many members are equal at `revision`.
+/// Waits until a member has logged that the records of `members` members are equal at `revision`.
 async fn records_compared(cluster: &Cluster, revision: i64, members: usize) {
     let (what, count) =
         (format!("all keys at revision {revision}\""), format!("\"compared\":{members}"));
@@ -100,7 +100,8 @@ async fn the_compact_hash_check_reaches_a_member_that_missed_the_compaction() {
     third_is_named(&mut cluster).await;
 }
 
-/// The value is still served at the compacted revision.
+/// The differing value is in no hash of the latest revision, but is still served at the compacted
+/// one.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn initial_and_periodic_checks_find_a_value_that_was_overwritten_after_the_compaction() {
     let (right, wrong) = (["a=1", "b=1", "3", "a=3"], ["a=2", "b=1", "3", "a=3"]);

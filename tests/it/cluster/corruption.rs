@@ -1,4 +1,5 @@
-//! Members that hold something else than the others: found, named, and kept from serving it.
+//! Corruption checks: a member with different data is detected, named by an alarm, and stops
+//! serving.
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
@@ -9,26 +10,26 @@ use etcd::storage::datadir::DataDir;
 use etcd::storage::engine::{Engine, Options, Space};
 use tonic::Code;
 
-use super::membership::remove_at_last;
+use super::membership::remove_with_retries;
 use crate::support::cluster::requests::{
-    answer, get, local, one, put, refusal, try_get, try_put, value,
+    get, local, one, put, refusal, rpc, try_get, try_put, value,
 };
 use crate::support::cluster::{Cluster, Plan, accepted, add};
 use crate::support::http;
 use crate::support::session::{self, WatchSession, opening};
 use crate::support::wait::comes_true;
 
-/// The words of a cluster, or a member, that may hold the wrong data.
+/// The error of requests while the `CORRUPT` alarm is raised.
 const CORRUPT: (Code, &str) = (Code::DataLoss, "etcdserver: corrupt cluster");
 pub(super) const KEPT: [&str; 2] =
     ["--feature-gates=CompactHashCheck=true", "--compact-hash-check-time=100ms"];
 pub(super) const EVERYTHING: [&str; 1] = ["--corrupt-check-time=100ms"];
 
-/// Asks for alarms, or changes them.
+/// Sends an alarm request: action 0 lists the alarms, 2 disarms `CORRUPT` for a member.
 pub(super) async fn alarms(client: &Client, action: i32, member_id: u64) -> Vec<AlarmMember> {
     let alarm = if action == 0 { AlarmType::None } else { AlarmType::Corrupt } as i32;
     let request = AlarmRequest { action, member_id, alarm };
-    answer(client.maintenance().alarm(request)).await.unwrap().alarms
+    rpc(client.maintenance().alarm(request)).await.unwrap().alarms
 }
 
 pub(super) fn corrupt(member_id: u64) -> AlarmMember {
@@ -45,17 +46,17 @@ pub(super) async fn alarmed(client: &Client, expected: &[AlarmMember]) {
     .await;
 }
 
-fn refused<T: std::fmt::Debug>(answer: Result<T, tonic::Status>) {
-    let (code, words) = refusal(answer);
+fn refused<T: std::fmt::Debug>(response: Result<T, tonic::Status>) {
+    let (code, words) = refusal(response);
     assert_eq!((code, words.as_str()), CORRUPT);
 }
 
-/// From its next start on, a member stores another value than `word` wherever that is written.
+/// Makes a member store a wrong value whenever `word` is written, from its next start on.
 fn errs(cluster: &mut Cluster, member: usize, word: &str) {
     cluster.members[member].by = vec!["/usr/bin/env".to_owned(), format!("FAIL_ALTER={word}")];
 }
 
-/// Changes a record of a stopped member behind its back.
+/// Alters a record directly in the state database of a stopped member.
 fn tamper(cluster: &Cluster, member: usize, from: &[u8], to: &[u8]) {
     let data = DataDir::open(&cluster.members[member].data(), None).unwrap();
     let engine = Engine::open(&data.state(), &Options::default()).unwrap();
@@ -72,7 +73,7 @@ fn tamper(cluster: &Cluster, member: usize, from: &[u8], to: &[u8]) {
     engine.persist().unwrap();
 }
 
-/// Has a member start, and it must refuse to, saying why.
+/// Starts a member with `flag`, and checks that it exits with all of `said` in its output.
 pub(super) fn does_not_start(cluster: &mut Cluster, member: usize, flag: &str, said: &[&str]) {
     cluster.launch_with(member, &[flag]);
     let member = &mut cluster.members[member];
@@ -84,10 +85,10 @@ pub(super) fn does_not_start(cluster: &mut Cluster, member: usize, flag: &str, s
     }
 }
 
-/// Everything of a member is deleted, and it joins under another id.
+/// Removes a member, deletes its data, and adds it again under a new ID.
 async fn replace(cluster: &mut Cluster, member: usize, through: usize, id: u64) {
     cluster.kill(member);
-    remove_at_last(cluster, through, id).await;
+    remove_with_retries(cluster, through, id).await;
     std::fs::remove_dir_all(cluster.members[member].data()).unwrap();
     cluster.members[member].by.clear();
     let (client, url) = (cluster.client(through), cluster.members[member].peer_url());
@@ -117,14 +118,14 @@ async fn a_member_that_goes_another_way_is_named_and_serves_no_more() {
     put(&right, "k", "good").await;
     alarmed(&victim, &[corrupt(id)]).await;
     alarmed(&right, &[corrupt(id)]).await;
-    // Nobody writes any more; what is right may still be read, what is wrong may not.
+    // All members refuse writes; the healthy ones still serve reads, the corrupt one does not.
     for client in [&right, &victim] {
         refused(try_put(client, session::put("k", "other")).await);
     }
     assert_eq!(get(&right, "k").await.as_deref(), Some("good"));
     refused(try_get(&victim, "k").await);
     let stale = one("k");
-    refused(answer(victim.kv().range(stale)).await);
+    refused(rpc(victim.kv().range(stale)).await);
     let ended = comes_true("the stream to end", async || watch.receive().await.err()).await;
     refused::<()>(Err(ended));
     for member in [leader, wrong] {
@@ -135,7 +136,7 @@ async fn a_member_that_goes_another_way_is_named_and_serves_no_more() {
         assert_eq!(errors, [format!("memberID:{id} alarm:CORRUPT ")]);
     }
 
-    // The alarm can be taken back, and comes back as long as the member is there.
+    // The alarm can be disarmed, but returns as long as the corrupt member runs.
     assert_eq!(alarms(&right, 2, id).await, [corrupt(id)]);
     alarmed(&right, &[corrupt(id)]).await;
     cluster.stop(wrong);
@@ -194,7 +195,7 @@ async fn without_a_quorum_that_agrees_nobody_is_named() {
     put(&right, "k", "good").await;
     alarmed(&right, &[corrupt(0)]).await;
     refused(try_put(&right, session::put("k", "other")).await);
-    // As in etcd both go on answering: either may be the one that is right.
+    // As in etcd, both members keep serving reads, since either may be the correct one.
     let held = [leader, wrong].map(|member| cluster.client(member));
     let mut values = BTreeSet::new();
     for client in &held {
@@ -220,7 +221,7 @@ async fn equal_members_are_compared_under_load_and_at_every_start_without_an_ala
                     revision: number,
                     physical: false,
                 };
-                answer(client.kv().compact(request)).await.unwrap();
+                rpc(client.kv().compact(request)).await.unwrap();
             }
         }
     };
@@ -239,7 +240,7 @@ async fn equal_members_are_compared_under_load_and_at_every_start_without_an_ala
         comes_true(what, async || (compared(&cluster, leader, what) > 2).then_some(())).await;
     }
     assert_eq!(alarms(&client, 0, 0).await, []);
-    // One after the other, and all at once.
+    // Restart the members with the initial check, first one at a time and then all at once.
     for members in [vec![0], vec![1], vec![2], vec![0, 1, 2]] {
         for member in &members {
             cluster.stop(*member);
@@ -249,8 +250,9 @@ async fn equal_members_are_compared_under_load_and_at_every_start_without_an_ala
         }
         for member in &members {
             cluster.wait_ready(*member).await;
-            let output = cluster.members[*member].output().join("\n");
-            assert!(output.contains("initial corruption checking passed"), "{output}");
+            let passed = |line: &String| line.contains("initial corruption checking passed");
+            let output = || cluster.members[*member].output();
+            comes_true("the initial check", async || output().into_iter().find(passed)).await;
         }
     }
     cluster.same_everywhere().await;

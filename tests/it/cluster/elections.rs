@@ -3,16 +3,16 @@
 use std::time::Duration;
 
 use etcd::proto::etcdserverpb::PutRequest;
+use fastrand::Rng;
 use tokio::time::sleep;
 
 use super::faults::others;
 use crate::support::cluster::requests::{put, try_get, try_put};
 use crate::support::cluster::{Cluster, Path, Plan};
-use crate::support::random::Random;
 use crate::support::session;
 use crate::support::wait::{LIMIT, comes_true, eventually_for};
 
-/// A round trip of 360 to 440 ms.
+/// A network path with a round trip of 360 to 440 ms.
 const FAR: Path = Path {
     cut: false,
     delay: Duration::from_millis(180),
@@ -20,10 +20,10 @@ const FAR: Path = Path {
     loss: 0,
     bandwidth: None,
 };
-/// Bytes per second.
+/// Bandwidth of the slow link, in bytes per second.
 const SLOW_LINK: u32 = 4 << 20;
 
-/// The term and its leader.
+/// The current term and its leader.
 async fn leadership(cluster: &Cluster) -> (u64, usize) {
     (cluster.term().await, cluster.leader().await)
 }
@@ -43,7 +43,7 @@ async fn members_400_ms_apart_keep_their_leader_and_can_elect_another() {
     cluster.network().shape(FAR);
     let before = settled(&cluster).await;
     for round in 0..9 {
-        // Idle in between: then only heartbeats tell the leader that it is heard.
+        // Stay idle between writes, so that only heartbeats confirm the leader.
         sleep(Duration::from_secs(1)).await;
         put(&cluster.members[round % 3].client, "far", &round.to_string()).await;
     }
@@ -66,11 +66,11 @@ async fn a_snapshot_over_a_slow_link_causes_no_election() {
     cluster.kill(away);
     cluster.network().shape(Path::default());
     let (mut writer, mut random) =
-        (cluster.impatient(cluster.leader().await).with_timeout(LIMIT), Random::new(1));
+        (cluster.retrying_client(cluster.leader().await).with_timeout(LIMIT), Rng::with_seed(1));
     // The small values push the large ones out of the log.
     for (number, bytes) in std::iter::repeat_n(1 << 20, megabytes).chain([8; 30]).enumerate() {
         let value: Vec<u8> =
-            (0..bytes / 8).flat_map(|_| random.below(u64::MAX).to_le_bytes()).collect();
+            (0..bytes / 8).flat_map(|_| random.u64(..u64::MAX).to_le_bytes()).collect();
         let request = PutRequest { value: value.into(), ..session::put(&number.to_string(), "") };
         let put = |client: etcd::client::Client| {
             let request = request.clone();

@@ -6,7 +6,7 @@ use crate::support::cluster::{Cluster, Plan};
 use crate::support::http;
 use crate::support::wait::comes_true;
 
-async fn probe(cluster: &Cluster, member: usize, path: &'static str) -> http::Answer {
+async fn probe(cluster: &Cluster, member: usize, path: &'static str) -> http::HttpResponse {
     let address = cluster.members[member].http_address();
     tokio::task::spawn_blocking(move || http::request(&address, "GET", path)).await.unwrap()
 }

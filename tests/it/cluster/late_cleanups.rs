@@ -1,4 +1,4 @@
-//! Holders other than those of the Lock and Election services: version 2 keys with a TTL, and `etcdctl lock`.
+//! Lock holders outside the Lock and Election services: v2 keys with a TTL, and `etcdctl lock`.
 
 use std::process::Command;
 use std::time::Duration;
@@ -6,7 +6,7 @@ use std::time::Duration;
 use etcd::proto::etcdserverpb::LeaseLeasesRequest;
 use tokio::task::{block_in_place, spawn_blocking};
 
-use crate::support::cluster::requests::{answer, prefix, range, time_to_live};
+use crate::support::cluster::requests::{prefix, range, rpc, time_to_live};
 use crate::support::cluster::{Cluster, Plan};
 use crate::support::http;
 use crate::support::process::Process;
@@ -28,13 +28,13 @@ async fn a_v2_key_whose_write_timed_out_lasts_as_long_as_its_ttl() {
     });
     let is_there = async || range(&client, prefix("/_etcd/v2")).await.count > 0;
     comes_true("the write", async || is_there().await.then_some(())).await;
-    // The write is committed, and A does not hear of it.
+    // The write is committed, but the member that proposed it never learns that.
     cluster.network().cut(leader, a);
     comes_true("the write to time out", async || (failed() > failed_before).then_some(())).await;
     cluster.network().heal();
     assert_eq!(write.await.unwrap(), 500);
 
-    let leases = answer(client.lease().lease_leases(LeaseLeasesRequest {})).await.unwrap().leases;
+    let leases = rpc(client.lease().lease_leases(LeaseLeasesRequest {})).await.unwrap().leases;
     assert!(leases.len() == 1 && is_there().await, "the key was deleted before its time");
 }
 

@@ -1,42 +1,50 @@
-//! Leases whose clients reach another leader than the one that was keeping their time.
+//! Expiry of leases: across a paused or partitioned leader, and of many together.
 
+use std::collections::HashSet;
 use std::time::Duration;
 
 use etcd::client::Client;
-use etcd::proto::etcdserverpb::LeaseKeepAliveRequest;
+use etcd::proto::etcdserverpb::{LeaseKeepAliveRequest, PutRequest, WatchCreateRequest};
+use etcd::proto::mvccpb::event::EventType;
+use futures::future::join_all;
 use tokio::task::JoinSet;
+use tonic::Code;
 
-use crate::support::cluster::requests::{answer_soon, grant, put, time_to_live};
+use crate::support::cluster::requests::{end, grant, put, rpc_briefly, time_to_live};
+use crate::support::cluster::retrying::RetryingClient;
 use crate::support::cluster::{Cluster, Plan};
-use crate::support::session;
-use crate::support::wait::comes_true;
+use crate::support::session::{self, WatchSession, opening};
+use crate::support::wait::{LIMIT, comes_true};
 
-/// Milliseconds. Leases of two seconds run out before a leader that is cut off gives up.
+/// Election timeout in milliseconds; two-second leases expire before a partitioned leader steps
+/// down.
 const ELECTION: u32 = 1_300;
 const GRANTED: i64 = 2;
 const LEASES: usize = 20;
-/// More writes than a leader has under way at once.
+/// More leases than one log entry revokes.
+const MANY: usize = 600;
+/// More writes than a leader has in flight at once.
 const STUCK: usize = 8;
 
-/// Renews a lease again and again.
+/// Renews a lease every 100 ms, for ever.
 async fn keep_alive(client: Client, id: i64) {
     loop {
         let once = tokio_stream::once(LeaseKeepAliveRequest { id });
-        // Without a leader there is no answer; the next attempt may find one.
-        if let Ok(mut answers) = answer_soon(client.lease().lease_keep_alive(once)).await {
-            let _ = answers.message().await;
+        // Without a leader the renewal times out; the next attempt may find one.
+        if let Ok(mut responses) = rpc_briefly(client.lease().lease_keep_alive(once)).await {
+            let _ = responses.message().await;
         }
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
 }
 
-/// Seconds. Longer than a lease that nobody renews, so that a clock alone would end it.
+/// Seconds for which the member is paused; longer than the leases' TTL.
 const PAUSE: u64 = 7;
 const SHORTER: i64 = 5;
 
-/// What was sent to it meanwhile waits to be read.
+/// The renewals that were sent during the pause are still waiting in the socket when it resumes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_that_stood_still_ends_no_lease_that_is_renewed() {
+async fn a_paused_member_expires_no_lease_that_is_renewed() {
     let mut cluster = Cluster::start(Plan::of(1)).await;
     let (mut leases, mut clients) = (Vec::new(), JoinSet::new());
     for _ in 0..LEASES {
@@ -57,8 +65,8 @@ async fn a_member_that_stood_still_ends_no_lease_that_is_renewed() {
     }
 }
 
-/// A leader that is cut off hears of no renewal and wants the leases to end, which has to wait behind
-/// writes that nobody commits. By the time it finds the next leader, the leases are its affair.
+/// A partitioned leader gets no renewals and queues revocations behind writes that cannot commit.
+/// It must not forward them to its successor, which has renewed the leases.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_that_was_cut_off_ends_no_lease_that_its_successor_renewed() {
     let cluster = Cluster::start(Plan::of(3).on_a_network().paced(100, ELECTION)).await;
@@ -90,10 +98,51 @@ async fn a_leader_that_was_cut_off_ends_no_lease_that_its_successor_renewed() {
     cluster.network().heal();
 
     cluster.same_everywhere().await;
-    // What the old leader had in its queue is in the log before this, if it gets there.
+    // Anything that the old leader still had queued would reach the log before this put.
     put(&cluster.members[before].client, "after", "v").await;
     for lease in leases {
         let left = time_to_live(&cluster.members[rest[0]].client, lease).await;
         assert!(left.ttl >= 0, "a lease that was renewed all the time has ended: {left:?}");
     }
+}
+
+/// Grants a short lease and attaches a key, unless the lease has expired by then.
+async fn abandon_with_key(mut client: RetryingClient) {
+    let lease = client.grant(GRANTED).await;
+    let request = &PutRequest { lease, ..session::put(&format!("held/{lease}"), "") };
+    let attach = |client: Client| async move { client.kv().put(request.clone()).await };
+    if let Err(status) = client.call(attach).await {
+        assert_eq!(status.code(), Code::NotFound, "{status}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_watcher_gets_a_revision_for_each_of_many_leases_that_expire_together() {
+    let cluster = Cluster::start(Plan::production()).await;
+    let follower = cluster.follower().await;
+    let mut watch = WatchSession::over(&cluster.client(follower));
+    let (key, range_end) = ("held/".into(), end("held/"));
+    watch.send(opening(WatchCreateRequest { key, range_end, ..Default::default() })).await;
+    assert!(watch.next().await.created);
+    let mut client = cluster.retrying_client(follower).with_timeout(LIMIT);
+    // Grant one lease first, so that all clones of the client share its login.
+    client.grant(GRANTED).await;
+    join_all((0..MANY).map(|_| abandon_with_key(client.clone()))).await;
+    let mark = |client: Client| async move { client.kv().put(session::put("held/", "")).await };
+    let marked = client.call(mark).await.unwrap().header.unwrap().revision;
+
+    let (mut held, mut revisions) = (HashSet::new(), Vec::new());
+    while revisions.last().is_none_or(|last| *last < marked) || !held.is_empty() {
+        for event in watch.next().await.events {
+            let (kind, kv) = (event.r#type(), event.kv.unwrap());
+            revisions.push(kv.mod_revision);
+            if kind == EventType::Delete {
+                assert!(held.remove(&kv.key), "{kv:?}");
+            } else if kv.lease != 0 {
+                held.insert(kv.key);
+            }
+        }
+    }
+    assert!(revisions.windows(2).all(|pair| pair[1] == pair[0] + 1), "{revisions:?}");
+    cluster.same_everywhere().await;
 }

@@ -1,16 +1,14 @@
-//! What members tell of each other in metrics and variables, as dashboards of etcd expect it.
+//! Peer metrics and `/debug/vars`, as etcd's dashboards expect them.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
-
-use etcd::types::clock::Clock;
+use std::time::{Duration, Instant};
 
 use crate::support::cluster::requests::{get, put};
 use crate::support::cluster::{Cluster, Plan};
 use crate::support::http;
 use crate::support::wait::{comes_true, eventually};
 
-/// Series with their values.
+/// Metric values by series name.
 type Series = BTreeMap<String, f64>;
 
 fn metrics(cluster: &Cluster, member: usize) -> Series {
@@ -20,7 +18,7 @@ fn metrics(cluster: &Cluster, member: usize) -> Series {
     pairs.map(|(name, value)| (name.to_owned(), value.parse().unwrap())).collect()
 }
 
-/// Waits until a series of a member has a value that is wanted.
+/// Waits until a member's series has a value that satisfies `wanted`.
 fn reaches(cluster: &Cluster, member: usize, name: &str, wanted: impl Fn(f64) -> bool) {
     eventually(name, || {
         let series = metrics(cluster, member);
@@ -29,7 +27,7 @@ fn reaches(cluster: &Cluster, member: usize, name: &str, wanted: impl Fn(f64) ->
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn members_count_what_goes_between_them() {
+async fn peer_traffic_is_counted() {
     let mut cluster = Cluster::start(Plan::of(3)).await;
     let leader = cluster.leader().await;
     let mut ids = Vec::new();
@@ -57,7 +55,7 @@ async fn members_count_what_goes_between_them() {
     let received = format!(r#"etcd_network_peer_received_bytes_total{{From="{}"}}"#, ids[leader]);
     reaches(&cluster, follower, &received, |value| value > 20_000.0);
 
-    // One that is gone shows as such, and comes back.
+    // A killed peer shows as inactive, and as active again after its restart.
     cluster.kill(follower);
     let pair = format!(r#"{{Local="{}",Remote="{}"}}"#, ids[leader], ids[follower]);
     reaches(&cluster, leader, &format!("etcd_network_active_peers{pair}"), |value| value == 0.0);
@@ -65,28 +63,29 @@ async fn members_count_what_goes_between_them() {
     reaches(&cluster, leader, &lost, |value| value >= 1.0);
     let failures = format!(r#"etcd_network_peer_sent_failures_total{{To="{}"}}"#, ids[follower]);
     reaches(&cluster, leader, &failures, |value| value >= 1.0);
-    // It is tried again and again, but not all the time.
-    let (begun, before) = (Clock.now(), metrics(&cluster, leader)[&failures]);
+    // The leader keeps retrying the dead peer, but with a backoff.
+    let (begun, before) = (Instant::now(), metrics(&cluster, leader)[&failures]);
     reaches(&cluster, leader, &failures, |value| value >= before + 10.0);
     let tries = metrics(&cluster, leader)[&failures] - before;
-    let seconds = (Clock.now() - begun).as_secs_f64();
+    let seconds = (Instant::now() - begun).as_secs_f64();
     assert!(tries < 50.0 + 150.0 * seconds, "{tries} tries in {seconds} s");
     cluster.restart(follower).await;
     reaches(&cluster, leader, &format!("etcd_network_active_peers{pair}"), |value| value == 1.0);
 
-    eventually("the log to tell of both in etcd's words", || {
+    eventually("the log to report both in etcd's words", || {
         let output = cluster.members[leader].output();
-        let told = |words: &str| {
+        let reported = |words: &str| {
             output.iter().rposition(|line| line.contains(words) && line.contains(&ids[follower]))
         };
-        let lost = told("peer became inactive (message send to peer failed)")?;
-        told("peer became active").filter(|found| *found > lost)
+        let lost = reported("peer became inactive (message send to peer failed)")?;
+        reported("peer became active").filter(|found| *found > lost)
     });
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_that_was_removed_is_known_no_more() {
-    // Else the members must have been connected for a while.
+    // Without this flag, the removal would have to wait until the members were connected for a
+    // while.
     let cluster = Cluster::start(Plan::of(3).flags(&["--strict-reconfig-check=false"])).await;
     let (leader, follower) = (cluster.leader().await, cluster.follower().await);
     let (own, gone) = (cluster.id(leader).await, cluster.id(follower).await);
@@ -95,7 +94,7 @@ async fn a_member_that_was_removed_is_known_no_more() {
     reaches(&cluster, leader, &known, |value| value == 0.0);
 }
 
-/// What a member says of consensus at `/debug/vars`.
+/// A member's `raft.status` from `/debug/vars`.
 fn status(cluster: &Cluster, member: usize) -> serde_json::Value {
     let address = cluster.members[member].client_address();
     let vars = http::request(&address, "GET", "/debug/vars").body;
@@ -104,7 +103,7 @@ fn status(cluster: &Cluster, member: usize) -> serde_json::Value {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_leader_tells_how_far_everybody_is() {
+async fn raft_status_shows_the_progress_of_every_member() {
     let cluster = Cluster::start(Plan::of(3)).await;
     let leader = cluster.leader().await;
     put(&cluster.members[leader].client, "k", "v").await;
@@ -113,12 +112,12 @@ async fn the_leader_tells_how_far_everybody_is() {
         ids.insert(format!("{:x}", cluster.id(member).await));
     }
     eventually("everybody to have everything", || {
-        let told = status(&cluster, leader);
-        let progress = told["progress"].as_object().unwrap();
-        assert_eq!(told["raftState"], "StateLeader");
+        let reported = status(&cluster, leader);
+        let progress = reported["progress"].as_object().unwrap();
+        assert_eq!(reported["raftState"], "StateLeader");
         assert_eq!(progress.keys().cloned().collect::<BTreeSet<_>>(), ids);
         let level = progress.values().all(|one| {
-            one["match"] == told["commit"]
+            one["match"] == reported["commit"]
                 && one["next"].as_u64() == one["match"].as_u64().map(|at| at + 1)
                 && one["state"] == "StateReplicate"
         });
@@ -130,7 +129,7 @@ async fn the_leader_tells_how_far_everybody_is() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_still_tells_whom_it_has_voted_for_when_nobody_leads() {
+async fn raft_status_shows_the_vote_without_a_leader() {
     let mut cluster = Cluster::start(Plan::of(3)).await;
     let left = cluster.leader().await;
     let id = format!("{:x}", cluster.id(left).await);
@@ -138,18 +137,18 @@ async fn a_member_still_tells_whom_it_has_voted_for_when_nobody_leads() {
         cluster.kill(other);
     }
     let alone = eventually("the leader to know that it leads nobody", || {
-        Some(status(&cluster, left)).filter(|told| told["lead"] == "0")
+        Some(status(&cluster, left)).filter(|reported| reported["lead"] == "0")
     });
     assert_eq!(alone["vote"], id);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_that_stood_still_has_counted_its_late_heartbeats() {
+async fn a_paused_leader_counts_late_heartbeats() {
     let mut cluster = Cluster::start(Plan::of(3).paced(50, 5000)).await;
     let leader = cluster.leader().await;
     comes_true("a late heartbeat to be counted", async || {
         cluster.pause(leader);
-        // The length of the fault, not a time to wait for something.
+        // This sleep is the duration of the fault, not a wait for a condition.
         tokio::time::sleep(Duration::from_millis(300)).await;
         cluster.resume(leader);
         let late = cluster.metric(leader, "etcd_server_heartbeat_send_failures_total");
@@ -173,7 +172,7 @@ async fn linearizable_reads_write_nothing_to_disk() {
             assert_eq!(get(&member.client, "k").await.as_deref(), Some("v"), "at {}", member.name);
         }
     }
-    // What was written just before is confirmed once on each member.
+    // Allow a few syncs, with which each member confirms the put before the reads.
     let written = syncs() - before;
     assert!(written < READS as f64 / 10.0, "{written} syncs for {READS} reads at each member");
     put(&cluster.members[0].client, "k", "w").await;
@@ -192,23 +191,24 @@ async fn exchanged(cluster: &Cluster, member: usize, others: &[usize]) -> f64 {
     sum
 }
 
-/// Bytes that the leader exchanges with `others` for each linearizable read of `asked`.
-async fn bytes_per_read(cluster: &Cluster, leader: usize, asked: usize, others: &[usize]) -> f64 {
+/// Bytes that the leader exchanges with `others` for each linearizable read through `reader`.
+async fn bytes_per_read(cluster: &Cluster, leader: usize, reader: usize, others: &[usize]) -> f64 {
     const READS: usize = 300;
     put(&cluster.members[leader].client, "k", "v").await;
-    assert_eq!(get(&cluster.members[asked].client, "k").await.as_deref(), Some("v"));
+    assert_eq!(get(&cluster.members[reader].client, "k").await.as_deref(), Some("v"));
     let before = exchanged(cluster, leader, others).await;
     for _ in 0..READS {
-        assert_eq!(get(&cluster.members[asked].client, "k").await.as_deref(), Some("v"));
+        assert_eq!(get(&cluster.members[reader].client, "k").await.as_deref(), Some("v"));
     }
     (exchanged(cluster, leader, others).await - before) / READS as f64
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn linearizable_reads_open_no_streams_between_members() {
-    // A question and its answer take 35, and both may be asked; with a stream of its own each takes three times that.
+    // A term request and its response take 35 bytes, for up to two followers. A new stream per read
+    // would take three times that.
     const BYTES: f64 = 100.0;
-    // Heartbeats that come by themselves are not to count.
+    // Use slow heartbeats, so that their bytes hardly count.
     let cluster = Cluster::start(Plan::of(3).paced(1000, 5000)).await;
     let leader = cluster.leader().await;
     let others: Vec<usize> = (0..3).filter(|member| *member != leader).collect();
@@ -216,7 +216,7 @@ async fn linearizable_reads_open_no_streams_between_members() {
     assert!(each > 30.0 && each < BYTES, "{each} bytes for a read");
 }
 
-/// Two of three members are a quorum: the one that asks and the one that leads.
+/// The follower and the leader are a quorum of three, so the third member is not polled.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_read_of_a_follower_bothers_nobody_but_the_leader() {
     let cluster = Cluster::start(Plan::of(3).paced(1000, 5000)).await;

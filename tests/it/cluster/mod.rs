@@ -1,23 +1,27 @@
-//! Clusters of several members: what they do together, how they change, what they survive.
+//! Clusters of several members: replication, membership changes and faults.
 
+mod abandoned_locks;
 mod behaviour;
 mod checkers;
-mod checkpoints;
 mod corrupt_records;
 mod corruption;
 mod elections;
+mod emulated_versions;
 mod faults;
+mod forwarding;
 mod health;
+mod large_deletion;
 mod late_cleanups;
+mod lease_checkpoints;
 mod leases;
 mod linearizability;
+mod local_address;
+mod lock_waiters;
 mod membership;
 mod metrics;
-mod one_holder;
 mod peer_port;
 mod peer_tls;
 mod production;
 pub(crate) mod renewals;
 mod tutorial;
 mod upgrade;
-mod waiting;

@@ -1,4 +1,4 @@
-//! The peer port: what it tells whoever asks, and whom it listens to.
+//! The peer port: its HTTP endpoints, and admission of Raft requests.
 
 use etcd::proto::etcdserverpb::DowngradeRequest;
 use etcd::proto::peer::raft_client::RaftClient;
@@ -12,36 +12,38 @@ use crate::support::cluster::{Cluster, Plan};
 use crate::support::http;
 use crate::support::wait::eventually;
 
-/// `host:port` of a member for other members.
+/// The `host:port` of a member's peer URL.
 fn address(cluster: &Cluster, member: usize) -> String {
     cluster.members[member].peer_url().split_once("://").unwrap().1.to_owned()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn it_tells_who_belongs_to_the_cluster_and_how_its_member_is() {
+async fn the_peer_port_serves_members_version_and_health() {
     let mut cluster = Cluster::start(Plan::of(3)).await;
     let leader = cluster.leader().await;
     let learner = cluster.add(leader, true).await;
     let listed = cluster.list(leader).await;
     let cluster_id = cluster.status(leader).await.header.unwrap().cluster_id;
-    let told = listed.iter().map(|member| {
-        let mut told = json!({"id": member.id, "peerURLs": member.peer_ur_ls});
+    let reported = listed.iter().map(|member| {
+        let mut reported = json!({"id": member.id, "peerURLs": member.peer_ur_ls});
         if member.id == learner.id {
-            told["isLearner"] = json!(true);
+            reported["isLearner"] = json!(true);
         } else {
-            told["name"] = json!(member.name);
-            told["clientURLs"] = json!(member.client_ur_ls);
+            reported["name"] = json!(member.name);
+            reported["clientURLs"] = json!(member.client_ur_ls);
         }
-        told
+        reported
     });
-    let told = Value::Array(told.collect());
+    let reported = Value::Array(reported.collect());
     for member in 0..3 {
+        // `/members` is served from the member's own state; a linearizable list brings it up to date.
+        assert_eq!(cluster.list(member).await, listed);
         let address = address(&cluster, member);
         let members = http::request(&address, "GET", "/members");
         assert_eq!(members.status, 200);
         let (name, id) = ("x-etcd-cluster-id".to_owned(), format!("{cluster_id:x}"));
         assert!(members.headers.contains(&(name, id)), "{:?}", members.headers);
-        assert_eq!(serde_json::from_str::<Value>(&members.body).unwrap(), told);
+        assert_eq!(serde_json::from_str::<Value>(&members.body).unwrap(), reported);
         let version = http::request(&address, "GET", "/version").body;
         let version: Value = serde_json::from_str(&version).unwrap();
         assert!(version["etcdserver"].is_string() && version["etcdcluster"].is_string());
@@ -53,19 +55,19 @@ async fn it_tells_who_belongs_to_the_cluster_and_how_its_member_is() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn it_tells_of_a_downgrade() {
+async fn the_peer_port_reports_a_downgrade() {
     let cluster = Cluster::start(Plan::of(3)).await;
     cluster.leader().await;
-    let mut asked = cluster.members[0].client.maintenance();
-    for (action, told) in [(CANCEL, "false"), (ENABLE, "true"), (CANCEL, "false")] {
-        let request = DowngradeRequest { action, version: "3.4".to_owned() };
-        asked.downgrade(request).await.unwrap();
+    let mut maintenance = cluster.members[0].client.maintenance();
+    for (action, reported) in [(CANCEL, "false"), (ENABLE, "true"), (CANCEL, "false")] {
+        let request = DowngradeRequest { action, version: "3.6".to_owned() };
+        maintenance.downgrade(request).await.unwrap();
         for member in 0..3 {
             let address = address(&cluster, member);
-            let what = format!("member {member} says {told}");
+            let what = format!("member {member} says {reported}");
             eventually(&what, || {
-                let answer = http::request(&address, "GET", "/downgrade/enabled");
-                (answer.body == told).then_some(())
+                let response = http::request(&address, "GET", "/downgrade/enabled");
+                (response.body == reported).then_some(())
             });
         }
     }
@@ -74,17 +76,17 @@ async fn it_tells_of_a_downgrade() {
 const ENABLE: i32 = 1;
 const CANCEL: i32 = 2;
 
-/// More than any member says to another at once.
+/// A message size above the peer protocol's limit.
 const ENDLESS: usize = 145 << 20;
-/// A term no cluster of a test comes to by itself.
+/// A term that no test cluster reaches by itself.
 const TERM: u64 = 1_000;
 
 async fn connected(address: &str) -> Channel {
     Channel::from_shared(format!("http://{address}")).unwrap().connect().await.unwrap()
 }
 
-/// Somebody on the peer port who wants to be elected, with these words about himself.
-async fn stands(address: &str, words: &[(&'static str, String)]) -> (Code, String) {
+/// Sends a vote request with the given identity headers, and returns the error.
+async fn request_vote(address: &str, words: &[(&'static str, String)]) -> (Code, String) {
     let mut client = RaftClient::new(connected(address).await);
     let vote = Some(VoteRecord { term: TERM, candidate: 1, committed: false });
     let mut request = Request::new(VoteRequest { vote, ..VoteRequest::default() });
@@ -96,7 +98,7 @@ async fn stands(address: &str, words: &[(&'static str, String)]) -> (Code, Strin
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn whoever_is_no_member_is_told_why_and_changes_nothing() {
+async fn raft_requests_of_non_members_are_refused_with_the_reason() {
     let cluster = Cluster::start(Plan::of(3)).await;
     let leader = cluster.leader().await;
     let header = cluster.status(leader).await.header.unwrap();
@@ -110,16 +112,16 @@ async fn whoever_is_no_member_is_told_why_and_changes_nothing() {
         ]
     };
     let address = address(&cluster, leader);
-    for (words, told) in [
+    for (words, reported) in [
         (words(7, to, "1"), "cluster ID mismatch: caller has 7"),
         (words(header.cluster_id, to, "2"), "incompatible version: caller speaks protocol 2"),
         (words(header.cluster_id, other, "1"), "to field mismatch"),
     ] {
-        let refused = stands(&address, &words).await;
+        let refused = request_vote(&address, &words).await;
         assert_eq!(refused.0, Code::FailedPrecondition);
-        assert!(refused.1.starts_with(told), "{refused:?}");
+        assert!(refused.1.starts_with(reported), "{refused:?}");
     }
-    let silent = stands(&address, &[]).await;
+    let silent = request_vote(&address, &[]).await;
     assert_eq!(silent.1, "incompatible version: not a member's call");
     let mut client = RaftClient::new(connected(&address).await);
     let endless = ProposeRequest { record: vec![0; ENDLESS].into() };

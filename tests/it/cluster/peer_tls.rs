@@ -1,4 +1,4 @@
-//! Certificates between members: those they make themselves, and who stays outside for want of a good one.
+//! TLS between members: self-signed certificates, and members whose certificate is refused.
 
 use std::path::Path;
 
@@ -22,28 +22,28 @@ async fn members_with_certificates_they_made_themselves_are_a_cluster() {
     let (leader, follower) = (cluster.leader().await, cluster.follower().await);
     put(&cluster.members[follower].client, "through", "a follower").await;
     let pair = |member: usize| {
-        let folder = cluster.members[member].data().join("fixtures/peer");
-        ["cert.pem", "key.pem"].map(|name| std::fs::read(folder.join(name)).unwrap())
+        let dir = cluster.members[member].data().join("fixtures/peer");
+        ["cert.pem", "key.pem"].map(|name| std::fs::read(dir.join(name)).unwrap())
     };
     let before = pair(leader);
     cluster.stop(leader);
     cluster.leader().await;
     cluster.restart(leader).await;
-    let folder = cluster.members[leader].data().join("fixtures/peer");
-    let after = ["cert.pem", "key.pem"].map(|name| std::fs::read(folder.join(name)).unwrap());
+    let dir = cluster.members[leader].data().join("fixtures/peer");
+    let after = ["cert.pem", "key.pem"].map(|name| std::fs::read(dir.join(name)).unwrap());
     assert!(before == after, "the pair is kept");
     let kept = get(&cluster.members[leader].client, "through").await;
     assert_eq!(kept.as_deref(), Some("a follower"));
     cluster.same_everywhere().await;
 }
 
-/// Flags of a member that shows this pair to the others.
+/// The flags that make a member present this certificate and key to its peers.
 fn pair(certificate: &Path, key: &Path) -> [String; 2] {
     [("cert", certificate), ("key", key)]
         .map(|(name, file)| format!("--peer-{name}-file={}", file.display()))
 }
 
-/// The newest entry in the log of a member that does not run.
+/// The index of the last entry in the WAL of a stopped member.
 fn newest_entry(member: &Member) -> Option<u64> {
     let data = DataDir::open(&member.data(), None).unwrap();
     let (wal, recovered) = Wal::open(&data.wal(), WalOptions::default()).unwrap();
@@ -51,8 +51,8 @@ fn newest_entry(member: &Member) -> Option<u64> {
     recovered.last.map(|last| last.index)
 }
 
-/// A follower that comes back with another pair of files is not listened to and is sent nothing, and the others say why.
-/// With its own pair it is a member again.
+/// Restarts a follower with another certificate, and checks that it gets no entries and that the
+/// others log `why`. With its own certificate it rejoins.
 async fn stays_outside(cluster: &mut Cluster, certificate: &Path, key: &Path, why: &str) {
     let (leader, outside) = (cluster.leader().await, cluster.follower().await);
     let term = cluster.status(leader).await.raft_term;
@@ -61,14 +61,14 @@ async fn stays_outside(cluster: &mut Cluster, certificate: &Path, key: &Path, wh
     cluster.launch_with(outside, &pair(certificate, key).each_ref().map(String::as_str));
     let rest = others(cluster, outside);
     eventually(&format!("somebody to say: {why}"), || {
-        let says = |place: &usize| {
-            let output = cluster.members[*place].output();
+        let says = |node: &usize| {
+            let output = cluster.members[*node].output();
             output.iter().any(|line| line.contains(why))
         };
         rest.iter().any(says).then_some(())
     });
-    for place in rest {
-        put(&cluster.members[place].client, "inside", "1").await;
+    for node in rest {
+        put(&cluster.members[node].client, "inside", "1").await;
     }
     let refused = try_put(&cluster.members[outside].client, session::put("outside", "1"));
     let refused = tokio::time::timeout(cluster.election_timeout() * 4, refused).await;
@@ -104,19 +104,19 @@ async fn members_with_certificates_of_a_stranger_stay_outside() {
     stays_outside(&mut cluster, &certificate, &key, "rejected connection").await;
 }
 
-/// Everybody can reach the member, whose certificate names its host; but it calls from another address. As with etcd
-/// its own connections are rejected, and it takes part through those that the others make to it.
+/// The member's certificate names its listen address but not the source address of its connections.
+/// As in etcd those are rejected, and it takes part through the tunnels that the others open to it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_is_rejected_where_it_calls_from_another_address_and_takes_part_when_it_is_called()
 {
     let rejected = |cluster: &Cluster, outside| {
         let rest = others(cluster, outside);
         let says = |line: &String| line.contains("does not match any of DNSNames");
-        rest.iter().any(|place| cluster.members[*place].output().iter().any(says))
+        rest.iter().any(|node| cluster.members[*node].output().iter().any(says))
     };
     for (flags, is_rejected) in [
         (&[][..], true),
-        // As etcd 3.5 spells it.
+        // The flag's name in etcd 3.5.
         (&["--experimental-peer-skip-client-san-verification"][..], false),
     ] {
         let mut cluster = Cluster::start(Plan::of(3).with_mutual_tls().flags(flags)).await;
@@ -138,8 +138,8 @@ async fn a_member_is_rejected_where_it_calls_from_another_address_and_takes_part
     }
 }
 
-/// The list is one member's; the others have it passed on. Whoever writes through them notices nothing, and
-/// with a new pair of files, which is taken up as it runs, the member belongs to them again.
+/// Only one member is given the CRL; the others fetch it from that one. Their clients notice
+/// nothing, and the revoked member rejoins without a restart once its certificate is replaced.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_whose_certificate_is_revoked_under_load_is_shut_out_until_it_has_another() {
     let mut cluster = Cluster::start(Plan::of(3).with_mutual_tls()).await;
@@ -153,7 +153,7 @@ async fn a_member_whose_certificate_is_revoked_under_load_is_shut_out_until_it_h
     cluster.wait_ready(outside).await;
 
     let list = cluster.pki().revoke("expired");
-    let keeper = others(&cluster, outside).into_iter().find(|place| *place != leader).unwrap();
+    let keeper = others(&cluster, outside).into_iter().find(|node| *node != leader).unwrap();
     cluster.kill(keeper);
     cluster.launch_with(keeper, &[&format!("--peer-crl-file={}", list.display())]);
     cluster.wait_ready(keeper).await;

@@ -1,10 +1,9 @@
-//! The production profile is what it claims to be, so that tests in it prove something.
+//! Checks that the production test profile really has TLS, authentication and a shaped network.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use etcd::client::Client;
 use etcd::proto::etcdserverpb::AuthUserListRequest;
-use etcd::types::clock::Clock;
 
 use super::faults::others;
 use crate::support::cluster::requests::{get, put};
@@ -13,7 +12,7 @@ use crate::support::wait::comes_true;
 use crate::support::{http, session};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_impatient_client_is_a_user_and_outlasts_members_and_tokens() {
+async fn a_retrying_client_is_a_user_and_outlasts_members_and_tokens() {
     let mut cluster = Cluster::start(Plan::production()).await;
     assert!(cluster.etcdctl(0, &["auth", "status"]).contains("Authentication Status: true"));
     comes_true("good health", async || {
@@ -22,7 +21,7 @@ async fn an_impatient_client_is_a_user_and_outlasts_members_and_tokens() {
         ["/health", "/readyz"].iter().all(is_good).then_some(())
     })
     .await;
-    let mut client = cluster.impatient(0).with_timeout(Duration::from_secs(1));
+    let mut client = cluster.retrying_client(0).with_timeout(Duration::from_secs(1));
     let users =
         |client: Client| async move { client.auth().user_list(AuthUserListRequest {}).await };
     assert_eq!(client.call(users).await.unwrap_err().message(), "etcdserver: permission denied");
@@ -38,7 +37,7 @@ async fn an_impatient_client_is_a_user_and_outlasts_members_and_tokens() {
     comes_true("the office", async || client.try_campaign("office", lease, "a").await.ok()).await;
     cluster.restart(0).await;
     let added = cluster.add(0, true).await;
-    cluster.restart(added.place).await;
+    cluster.restart(added.node).await;
     cluster.same_everywhere().await;
 }
 
@@ -49,12 +48,12 @@ async fn the_network_limits_bandwidth_and_refuses_a_member() {
     for other in others(&cluster, leader) {
         cluster.network().limit(leader, other, 200_000);
     }
-    let began = Clock.now();
+    let began = Instant::now();
     put(&cluster.client(leader), "large", &"v".repeat(200_000)).await;
     assert!(began.elapsed() >= Duration::from_secs(1), "{:?}", began.elapsed());
     cluster.network().heal();
 
-    let (began, outage) = (Clock.now(), Duration::from_secs(1));
+    let (began, outage) = (Instant::now(), Duration::from_secs(1));
     let read = async {
         let client = cluster.client(follower);
         tokio::time::sleep(outage / 10).await;

@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::{Code, Response, Streaming};
 
-use crate::support::cluster::requests::{answer, grant, put, put_held, time_to_live};
+use crate::support::cluster::requests::{grant, put, put_held, rpc, time_to_live};
 use crate::support::cluster::{Cluster, Path, Plan};
 use crate::support::http::Lines;
 use crate::support::wait::{comes_true, within};
@@ -22,9 +22,9 @@ use crate::support::websocket::Socket;
 
 pub(crate) const TTL: i64 = 10;
 const LIFETIME: Duration = Duration::from_secs(TTL.unsigned_abs());
-/// As the Go client renews.
+/// The interval at which the Go client renews: a third of the TTL.
 const INTERVAL: Duration = Duration::from_millis(TTL.unsigned_abs() * 1_000 / 3);
-/// With a round trip for each, these would take ten times their TTL.
+/// The number of leases; with one round trip each, renewing them would take ten times their TTL.
 pub(crate) const LEASES: usize = 1_000;
 
 /// Starts a cluster with 50 ms each way between members.
@@ -47,7 +47,7 @@ impl KeepAlive {
     pub(crate) async fn open(client: &Client) -> Self {
         let (requests, receiver) = unbounded_channel();
         let stream = UnboundedReceiverStream::new(receiver);
-        Self { requests, responses: answer(client.lease().lease_keep_alive(stream)).await.unwrap() }
+        Self { requests, responses: rpc(client.lease().lease_keep_alive(stream)).await.unwrap() }
     }
 
     fn send(&self, ids: &[i64]) {
@@ -59,7 +59,7 @@ impl KeepAlive {
         (response.id, response.ttl)
     }
 
-    /// Renews all leases at once. Each must be acknowledged in its turn, and before the client takes it for expired.
+    /// Renews all leases at once. Each must be acknowledged in order, and within its TTL.
     pub(crate) async fn renew(&mut self, ids: &[i64]) {
         self.send(ids);
         let responses = async {
@@ -73,11 +73,12 @@ impl KeepAlive {
 
 /// A client of one member with the token of a user that is not root.
 async fn application(cluster: &Cluster, member: usize) -> Client {
-    let mut impatient = cluster.impatient(member).with_timeout(LIFETIME);
-    impatient.call(|client| async { Ok(Response::new(client)) }).await.unwrap()
+    let mut client = cluster.retrying_client(member).with_timeout(LIFETIME);
+    client.call(|client| async { Ok(Response::new(client)) }).await.unwrap()
 }
 
-/// With `ETCD_RENEWED_LEASES` it has that many leases, and stays in each stage for longer than they live.
+/// `ETCD_RENEWED_LEASES` sets the number of leases, and makes each stage last longer than their
+/// TTL.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_stream_keeps_many_leases_alive_at_any_member_and_across_a_leader_change() {
     let size = std::env::var("ETCD_RENEWED_LEASES").ok().map(|text| text.parse().unwrap());
@@ -117,7 +118,7 @@ async fn one_stream_keeps_many_leases_alive_at_any_member_and_across_a_leader_ch
     for stream in &mut streams {
         stage("after the leader change", stream).await;
     }
-    let listed = answer(cluster.client(rest[0]).lease().lease_leases(LeaseLeasesRequest {})).await;
+    let listed = rpc(cluster.client(rest[0]).lease().lease_leases(LeaseLeasesRequest {})).await;
     assert_eq!(listed.unwrap().leases.len(), ids.len());
 }
 
@@ -138,7 +139,7 @@ async fn renewals_in_json_and_over_a_websocket_are_confirmed_together() {
     let mut lines = Lines::post(&address, PATH, &requests.concat());
     all_renewed(&mut || lines.next());
     let mut socket = Socket::open(&address, PATH, &[]).unwrap();
-    requests.iter().for_each(|request| socket.say(request.as_str()));
+    requests.iter().for_each(|request| socket.send(request.as_str()));
     all_renewed(&mut || socket.next());
 }
 
@@ -150,7 +151,7 @@ async fn a_batch_is_renewed_up_to_the_first_lease_that_its_user_may_not_renew() 
     let (name, password) = ("guest".to_owned(), "guest-password".to_owned());
     let guest =
         AuthUserAddRequest { name: name.clone(), password: password.clone(), ..Default::default() };
-    answer(root.auth().user_add(guest)).await.unwrap();
+    rpc(root.auth().user_add(guest)).await.unwrap();
     let (empty, foreign, unknown) = (grant(&root, 600).await, grant(&root, 500).await, 7);
     put_held(&root, "foreign", foreign).await;
     let endpoints = vec![cluster.members[follower].client_url()];
@@ -172,7 +173,7 @@ async fn expired_leases_are_revoked_together() {
     grant_many(&client, 3).await;
     let before = cluster.status(leader).await.raft_index;
     comes_true("all leases to expire", async || {
-        let listed = answer(client.lease().lease_leases(LeaseLeasesRequest {})).await.unwrap();
+        let listed = rpc(client.lease().lease_leases(LeaseLeasesRequest {})).await.unwrap();
         listed.leases.is_empty().then_some(())
     })
     .await;
@@ -188,7 +189,7 @@ async fn grant_anew(client: Client, id: i64, delay: Duration) {
         sleep(Duration::from_millis(100)).await;
         comes_true("a new grant", async || {
             let granted = client.lease().lease_grant(LeaseGrantRequest { id, ttl: 600 }).await;
-            // One that timed out may have been applied.
+            // A grant that timed out may still have been applied.
             (granted.is_ok() || time_to_live(&client, id).await.granted_ttl == 600).then_some(())
         })
         .await;

@@ -6,7 +6,7 @@ use crate::support::own_network;
 use crate::support::reference;
 use crate::support::server::Kind;
 
-/// The tutorial's file, with the token left open.
+/// The tutorial's Procfile, with a placeholder for the token.
 const PROCFILE: &str = r#"etcd1: etcd --name infra1 --listen-client-urls http://127.0.0.1:12379 --advertise-client-urls http://127.0.0.1:12379 --listen-peer-urls http://127.0.0.1:12380 --initial-advertise-peer-urls http://127.0.0.1:12380 --initial-cluster-token TOKEN --initial-cluster "infra1=http://127.0.0.1:12380,infra2=http://127.0.0.1:22380,infra3=http://127.0.0.1:32380" --initial-cluster-state new --enable-pprof --logger=zap --log-outputs=stderr
 etcd2: etcd --name infra2 --listen-client-urls http://127.0.0.1:22379 --advertise-client-urls http://127.0.0.1:22379 --listen-peer-urls http://127.0.0.1:22380 --initial-advertise-peer-urls http://127.0.0.1:22380 --initial-cluster-token TOKEN --initial-cluster "infra1=http://127.0.0.1:12380,infra2=http://127.0.0.1:22380,infra3=http://127.0.0.1:32380" --initial-cluster-state new --enable-pprof --logger=zap --log-outputs=stderr
 etcd3: etcd --name infra3 --listen-client-urls http://127.0.0.1:32379 --advertise-client-urls http://127.0.0.1:32379 --listen-peer-urls http://127.0.0.1:32380 --initial-advertise-peer-urls http://127.0.0.1:32380 --initial-cluster-token TOKEN --initial-cluster "infra1=http://127.0.0.1:12380,infra2=http://127.0.0.1:22380,infra3=http://127.0.0.1:32380" --initial-cluster-state new --enable-pprof --logger=zap --log-outputs=stderr
@@ -19,13 +19,13 @@ const MEMBERS: &str = "\
 91bc3c398fb3c146, started, infra2, http://127.0.0.1:22380, http://127.0.0.1:22379, false
 fd422379fda50e48, started, infra3, http://127.0.0.1:32380, http://127.0.0.1:32379, false
 ";
-/// `ef37ad9dc622a7c4`, as this form of output has it.
+/// The cluster ID `ef37ad9dc622a7c4` in decimal, as `-w fields` prints it.
 const CLUSTER: &str = "\"ClusterID\" : 17237436991929493444\n";
-/// The same for the other token.
+/// The member IDs and the cluster ID for [`OTHER_TOKEN`].
 const OTHER_IDS: [&str; 3] = ["5ec8cb0a9ed15bf1", "89ed0fe07b5b0b2d", "d8cd29a233343924"];
 const OTHER_CLUSTER: &str = "\"ClusterID\" : 10354991878028702157\n";
 
-/// What the scripts have in common. `by_shell` runs a Procfile's lines as goreman would.
+/// Shell functions for all scripts. `by_shell` runs a Procfile's lines as goreman would.
 const SETTING: &str = r#"
 PATH=$PWD:$PATH
 by_shell() { sed 's/^[^:]*: //' "$1" | while read -r line; do sh -c "exec $line" & done; }
@@ -58,9 +58,9 @@ by_shell two > cluster.log 2>&1 &
 ready cluster.log 2
 etcdctl --endpoints=http://localhost:22379 member list
 etcdctl --endpoints=http://localhost:12379 put foo bar
-told() { grep -qi 'cluster ID mismatch' stranger.log cluster.log; }
-for _ in $(seq 600); do told && break || sleep 0.1; done
-told
+refused() { grep -qi 'cluster ID mismatch' stranger.log cluster.log; }
+for _ in $(seq 600); do refused && break || sleep 0.1; done
+refused
 ! grep -q 'ready to serve client requests' stranger.log
 ! etcdctl --endpoints=http://localhost:32379 --command-timeout=1s get foo 2>/dev/null
 etcdctl --endpoints=http://localhost:22379 get foo
@@ -124,8 +124,8 @@ fn another_token_makes_another_cluster() {
 fn a_member_with_another_token_stays_outside() {
     let programs = real_etcdctl();
     let Some(printed) = own_network::run(&script("by_shell", MIXED), &programs) else { return };
-    // Its place in the first cluster stays empty: there it has a name from the list, but never told
-    // where clients find it.
+    // The third member is listed with its name from `--initial-cluster`, but never published client
+    // URLs.
     let members = MEMBERS.replace("http://127.0.0.1:32379, false", ", false");
     assert_eq!(printed, format!("{members}OK\nfoo\nbar\n"));
 }

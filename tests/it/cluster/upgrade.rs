@@ -1,16 +1,21 @@
 //! A cluster of an earlier release is upgraded one member at a time under load, and taken back.
 
 use super::linearizability::Workload;
-use crate::support::cluster::requests::move_leader;
+use crate::support::cluster::requests::{move_leader, put};
 use crate::support::cluster::{Cluster, Plan};
 use crate::support::wait::comes_true;
+
+/// The wrapper command that runs the daemon of `ETCD_EARLIER_DIR` instead of this build's.
+fn earlier_release() -> Vec<String> {
+    let earlier = std::env::var("ETCD_EARLIER_DIR").unwrap() + "/etcd";
+    // The shell gets the path of this build's daemon as `$1`, and drops it.
+    ["sh", "-c", "shift; exec \"$0\" \"$@\"", &earlier].map(String::from).to_vec()
+}
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs the programs of an earlier release in ETCD_EARLIER_DIR"]
 async fn a_cluster_of_an_earlier_release_is_upgraded_and_downgraded_under_load() {
-    let earlier = std::env::var("ETCD_EARLIER_DIR").unwrap() + "/etcd";
-    // The shell gets the path of this build's daemon as `$1`, and drops it.
-    let earlier = ["sh", "-c", "shift; exec \"$0\" \"$@\"", &earlier].map(String::from).to_vec();
+    let earlier = earlier_release();
     let mut cluster = Cluster::found(Plan::production());
     for member in 0..3 {
         cluster.members[member].by = earlier.clone();
@@ -26,7 +31,7 @@ async fn a_cluster_of_an_earlier_release_is_upgraded_and_downgraded_under_load()
             cluster.stop(member);
             cluster.members[member].by = program.clone();
             cluster.restart(member).await;
-            // Each release leads the other.
+            // Make every member the leader once, so that each release leads the other.
             for next in 0..3 {
                 let target = cluster.id(next).await;
                 comes_true("leadership to move", async || {
@@ -38,4 +43,46 @@ async fn a_cluster_of_an_earlier_release_is_upgraded_and_downgraded_under_load()
         }
     }
     workload.finish(&cluster).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the programs of an earlier release in ETCD_EARLIER_DIR"]
+async fn a_member_of_an_earlier_release_joins_a_cluster_of_this_one() {
+    let mut cluster = Cluster::start(Plan::of(1).with_mutual_tls()).await;
+    put(&cluster.client(0), "before", "1").await;
+    let joiner = cluster.add(0, false).await.node;
+    cluster.members[joiner].by = earlier_release();
+    cluster.restart(joiner).await;
+    put(&cluster.client(joiner), "after", "1").await;
+    cluster.same_everywhere().await;
+}
+
+/// Each member gets its state from the one before it, which runs the other release.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the programs of an earlier release in ETCD_EARLIER_DIR"]
+async fn snapshots_go_to_an_earlier_release_and_back() {
+    let flags = ["--snapshot-count=5", "--snapshot-catchup-entries=1"];
+    let plan = Plan::of(1).with_mutual_tls().variable("STORAGE_SCALE", "256").flags(&flags);
+    let mut cluster = Cluster::start(plan).await;
+    let mut sender = 0;
+    for program in [earlier_release(), Vec::new()] {
+        let client = cluster.client(sender);
+        for number in 0..60 {
+            put(&client, &format!("{sender}/{}", number % 20), &"v".repeat(50_000)).await;
+        }
+        let added = cluster.add(sender, false).await;
+        cluster.members[added.node].by = program;
+        cluster.restart(added.node).await;
+        let has_one = |line: &String| line.contains("took over the state of another member");
+        let is_installed = || cluster.members[added.node].output().iter().any(has_one);
+        comes_true("a snapshot", async || is_installed().then_some(())).await;
+        cluster.kill(added.node);
+        cluster.restart(added.node).await;
+        cluster.same_everywhere().await;
+        comes_true("leadership to move", async || {
+            move_leader(&cluster.client(cluster.leader().await), added.id).await.ok()
+        })
+        .await;
+        sender = added.node;
+    }
 }

@@ -1,18 +1,22 @@
-//! Programs that use other people's client libraries must not notice which server answers them.
+//! Programs on third-party client libraries must behave the same against real etcd and against
+//! ours.
 
 use std::process::Command;
 use std::time::Duration;
 
+use etcd::certs::Purpose;
+
 use crate::compat::assert_same;
-use crate::support::pki::Pki;
+use crate::support::cluster::{Cluster, Plan};
+use crate::support::pki::{Pki, valid};
 use crate::support::process::Process;
 use crate::support::reference;
 use crate::support::server::{Kind, Server};
 
-/// How long a program may talk to a server; each watches its own time and ends before.
+/// How long a client program may run; each has a shorter timeout of its own.
 const LIMIT: Duration = Duration::from_secs(150);
 
-/// Fewer lines than this are no conversation.
+/// A shorter transcript means that the program did not really run.
 const LEAST: usize = 50;
 
 #[test]
@@ -25,6 +29,36 @@ fn the_go_client_3_5_notices_nothing() {
 #[ignore = "needs real etcd and this client"]
 fn the_go_client_3_6_notices_nothing() {
     notices_nothing("go-3.6");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs this client"]
+async fn the_go_client_3_7_connects_with_reject_old_cluster_and_only_the_hybrid_group() {
+    let cluster = Cluster::start(Plan::production().flags(&["--emulated-version=3.7"])).await;
+    let urls: Vec<_> = cluster.members.iter().map(|member| member.client_url()).collect();
+    // The cluster's network runs on this runtime.
+    tokio::task::block_in_place(|| run_strict_client(&urls.join(","), &cluster.client_flags()));
+}
+
+/// The SNI workaround must restore the transcript of a ClientHello with a large key share.
+#[test]
+#[ignore = "needs this client"]
+fn the_go_client_3_7_gets_the_hybrid_group_with_a_host_name_that_rustls_rejects() {
+    let pki = Pki::new();
+    pki.issue("server", Purpose::Server, &["etcd-.x", "localhost", "127.0.0.1"], valid());
+    let flags = pki.server_flags();
+    let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
+    let flags = [&flags[..], &["--emulated-version=3.7"]].concat();
+    let server = Server::start_with(&Kind::Ours, "https", &flags);
+    let flags = [pki.client_flags("client"), vec!["--server-name=etcd-.x".to_owned()]].concat();
+    run_strict_client(&server.url(), &flags);
+}
+
+fn run_strict_client(endpoints: &str, flags: &[String]) {
+    let mut command = Command::new(reference::client("go-3.7-strict"));
+    let mut process = Process::start(command.args(["--endpoint", endpoints]).args(flags));
+    let status = process.wait_end_for(LIMIT);
+    assert_eq!(process.printed(), ["key=value", "X25519MLKEM768"], "{status}");
 }
 
 #[test]
@@ -45,8 +79,8 @@ fn the_java_client_notices_nothing() {
     notices_nothing("java");
 }
 
-/// The program's record of its conversation with real etcd and with ours, in plaintext and with
-/// certificates on both sides, is the same.
+/// Asserts that a client program prints the same transcript for real etcd and for ours, in
+/// plaintext and with mutual TLS.
 fn notices_nothing(name: &str) {
     let folder = reference::folder();
     let program = reference::client(name);

@@ -1,19 +1,21 @@
-//! The JSON gateway: the same bodies sent to etcd and to ours. The gateways of etcd 3.5.33 and of 3.6, which the
-//! reference 3.5.16 has too, differ in the form of errors and in a few liberties; ours serves clients of both.
+//! Sends the same JSON requests to etcd's gateway and to ours. The gateway of etcd 3.5.33 and that
+//! of 3.6 (which Debian's 3.5.16 has too) differ in their error format and in what they accept;
+//! ours serves clients of both.
 
-use std::path::PathBuf;
+use std::path::Path;
 
 use serde_json::{Value, json};
 
 use crate::compat::assert_same;
+use crate::compat::differences::assert_same_as;
 use crate::support::cluster::address;
-use crate::support::http::{Answer, Lines, post, request};
+use crate::support::http::{HttpResponse, Lines, post};
 use crate::support::reference;
 use crate::support::server::{Kind, Server};
 use crate::support::wait::eventually;
 
 /// Paths below `/v3/` and bodies.
-const ASKED: &[(&str, &str)] = &[
+const REQUESTS: &[(&str, &str)] = &[
     ("kv/put", r#"{"key":"Zm9v","value":"YmFy"}"#),
     ("kv/put", r#"{"key":"Zm9v","value":"YmF6","prev_kv":true}"#),
     ("kv/range", r#"{"key":"Zm9v"}"#),
@@ -64,7 +66,8 @@ const ASKED: &[(&str, &str)] = &[
     ("kv/lease/revoke", r#"{"ID":"901"}"#),
     ("lease/revoke", r#"{"ID":"901"}"#),
     ("kv/deleterange", r#"{"key":"Zm9v","prev_kv":true}"#),
-    ("kv/compaction", r#"{"revision":"3"}"#),
+    // Without live keys, etcd's hash covers whatever a compaction has not removed yet.
+    ("kv/compaction", r#"{"revision":"3","physical":true}"#),
     ("kv/compaction", r#"{"revision":"100"}"#),
     ("kv/range", r#"{"key":"Zm9v","revision":"2"}"#),
     ("cluster/member/list", ""),
@@ -94,10 +97,10 @@ const ASKED: &[(&str, &str)] = &[
     ("auth/authenticate", r#"{"name":"root","password":"wrong"}"#),
 ];
 
-/// What is another number or text on every server.
+/// Fields whose values differ on every server.
 const OWN: &[&str] = &["cluster_id", "member_id", "raft_term", "clientURLs", "peerURLs"];
 
-/// Without what differs between two servers or between two gateways of etcd.
+/// Masks what differs between two servers, or between etcd's two gateways.
 pub(super) fn tidy(value: &mut Value) {
     match value {
         Value::Array(list) => list.iter_mut().for_each(tidy),
@@ -121,11 +124,11 @@ pub(super) fn tidy(value: &mut Value) {
     }
 }
 
-fn write_down(path: &str, body: &str, answer: &Answer) -> String {
-    let values = serde_json::Deserializer::from_str(&answer.body).into_iter::<Value>();
+fn describe(path: &str, body: &str, response: &HttpResponse) -> String {
+    let values = serde_json::Deserializer::from_str(&response.body).into_iter::<Value>();
     let values: Vec<_> = values
         .map(|value| {
-            let mut value = value.unwrap_or_else(|_| json!(answer.body.trim()));
+            let mut value = value.unwrap_or_else(|_| json!(response.body.trim()));
             // The oldest gateway refuses some requests in plain text.
             if value == "Not Found" {
                 value = json!({ "code": 5, "message": "Not Found" });
@@ -134,73 +137,71 @@ fn write_down(path: &str, body: &str, answer: &Answer) -> String {
             value.to_string()
         })
         .collect();
-    format!("{path} {body} => {} {}", answer.status, values.join("\n"))
+    format!("{path} {body} => {} {}", response.status, values.join("\n"))
 }
 
-/// The gateway of a real etcd calls the address it was told, so that the system cannot choose the port.
+/// Starts a server on a reserved port: real etcd's gateway dials its configured address, so port 0
+/// does not work.
 pub(super) fn server(kind: &Kind, more: &[&str]) -> Server {
-    let place = address::reserve();
-    let urls = ["listen", "advertise"].map(|word| format!("--{word}-client-urls=http://{place}"));
+    let reserved = address::reserve();
+    let urls =
+        ["listen", "advertise"].map(|word| format!("--{word}-client-urls=http://{reserved}"));
     let flags = [&[&*urls[0], &urls[1], "--bcrypt-cost=4"], more].concat();
-    let server = Server::start_with(kind, "http", &flags);
-    // What it knows of itself as a member is published a moment after it is ready.
+    let server = Server::start_with(kind, "http", &flags).with_versions();
+    // etcd publishes its name shortly after it is ready.
     eventually("the member's name", || {
         let members = post(server.address(), "/v3/cluster/member/list", &[], "").body;
-        (members.contains("default") && !decided(&server).contains("not_decided")).then_some(())
+        members.contains("default").then_some(())
     });
     server
-}
-
-fn decided(server: &Server) -> String {
-    request(server.address(), "GET", "/version").body
 }
 
 fn play(kind: &Kind) -> Vec<String> {
     let server = server(kind, &[]);
     let address = server.address();
-    let ask = |path: &str, headers: &[(&str, &str)], body: &str| {
-        let answer = post(address, &format!("/v3/{path}"), headers, body);
-        let kind = answer.headers.iter().find(|(name, _)| name == "grpc-metadata-content-type");
-        format!("{} {kind:?}", write_down(path, body, &answer))
+    let send = |path: &str, headers: &[(&str, &str)], body: &str| {
+        let response = post(address, &format!("/v3/{path}"), headers, body);
+        let kind = response.headers.iter().find(|(name, _)| name == "grpc-metadata-content-type");
+        format!("{} {kind:?}", describe(path, body, &response))
     };
-    let mut record: Vec<_> = ASKED.iter().map(|(path, body)| ask(path, &[], body)).collect();
-    // With auth enabled, a token says who asks.
+    let mut record: Vec<_> = REQUESTS.iter().map(|(path, body)| send(path, &[], body)).collect();
+    // With auth enabled, the token identifies the user.
     let login = r#"{"name":"root","password":"toor"}"#;
-    let answer = post(address, "/v3beta/auth/authenticate", &[], login).body;
-    let answer: Value = serde_json::from_str(&answer).unwrap();
-    let token = answer["token"].as_str().unwrap();
+    let response = post(address, "/v3beta/auth/authenticate", &[], login).body;
+    let response: Value = serde_json::from_str(&response).unwrap();
+    let token = response["token"].as_str().unwrap();
     for headers in [
         ("Authorization", token),
         ("Grpc-Metadata-Token", token),
         ("Authorization", "nobodys.1"),
         ("Grpc-Timeout", "soon"),
     ] {
-        let answer = ask("kv/range", &[headers], r#"{"key":"Zm9v"}"#);
-        record.push(format!("{} {answer}", headers.0));
+        let response = send("kv/range", &[headers], r#"{"key":"Zm9v"}"#);
+        record.push(format!("{} {response}", headers.0));
     }
-    record.push(ask("auth/disable", &[("Authorization", token)], ""));
+    record.push(send("auth/disable", &[("Authorization", token)], ""));
     record
 }
 
-fn compare(folder: PathBuf) {
-    assert_same(&play(&Kind::Reference(folder)), &play(&Kind::Ours));
+fn compare(folder: &Path) {
+    assert_same_as(folder, &play(&Kind::Reference(folder.to_owned())), &play(&Kind::Ours));
 }
 
 #[test]
 #[ignore = "needs real etcd"]
-fn requests_are_answered_as_by_the_gateway_of_etcd_3_5() {
-    compare(reference::patched());
+fn responses_match_the_gateway_of_etcd_3_5() {
+    compare(&reference::patched());
 }
 
 #[test]
 #[ignore = "needs real etcd"]
-fn requests_are_answered_as_by_the_gateway_of_etcd_3_6() {
-    compare(reference::folder());
+fn responses_match_the_gateway_of_etcd_3_6() {
+    compare(&reference::folder());
 }
 
 #[test]
 #[ignore = "needs real etcd"]
-fn a_watch_tells_each_event_in_a_line() {
+fn a_watch_sends_one_line_per_event() {
     let folder = reference::folder();
     let play = |kind: &Kind| -> Vec<String> {
         let server = server(kind, &[]);

@@ -1,10 +1,11 @@
-//! The HTTP side of the client port, and what of it the metrics and HTTP-only listeners serve.
+//! Compares the HTTP endpoints of the client port with etcd's.
+
+use etcd::types::version::Level;
 
 use crate::compat::assert_same;
-use crate::support::http::{Answer, request, request_with};
+use crate::support::http::{HttpResponse, request, request_with};
 use crate::support::reference;
 use crate::support::server::{Kind, Server};
-use crate::support::wait::eventually;
 
 const PATHS: &[(&str, &str)] = &[
     ("GET", "/version"),
@@ -37,45 +38,42 @@ const HEADERS: &[&str] = &[
     "access-control-allow-headers",
 ];
 
-fn write_down(method: &str, path: &str, answer: &Answer) -> String {
-    let kept: Vec<String> = answer
+fn describe(method: &str, path: &str, response: &HttpResponse) -> String {
+    let kept: Vec<String> = response
         .headers
         .iter()
         .filter(|(name, _)| HEADERS.contains(&name.as_str()))
         .map(|(name, value)| format!("{name}: {value}"))
         .collect();
-    let body =
-        answer.body.replace("3.5.16", "VERSION").replace(etcd::types::version::ETCD_API, "VERSION");
-    // As of 3.6.
-    let body = body.replace(r#","storage":"3.5.0""#, "");
-    format!("{method} {path} => {} {kept:?} {body:?}", answer.status)
+    let body = match reference::level() {
+        // The reference is an older patch release, and `storage` is a field of later releases.
+        Level::V3_5 => response
+            .body
+            .replace("3.5.16", Level::V3_5.release())
+            .replace(r#","storage":"3.5.0""#, ""),
+        Level::V3_7 => response.body.clone(),
+    };
+    format!("{method} {path} => {} {kept:?} {body:?}", response.status)
 }
 
 #[test]
 #[ignore = "needs real etcd"]
-fn the_client_port_answers_http_like_etcd() {
+fn http_endpoints_match_etcds() {
     let folder = reference::folder();
     let play = |kind: &Kind| -> Vec<String> {
         let server = Server::start(kind);
-        // etcd agrees on it through its log, a moment after it is ready.
-        eventually("the cluster version to be decided", || {
-            let version = request(server.address(), "GET", "/version").body;
-            (!version.contains("not_decided")).then_some(())
-        });
         PATHS
             .iter()
-            .map(|(method, path)| {
-                write_down(method, path, &request(server.address(), method, path))
-            })
+            .map(|(method, path)| describe(method, path, &request(server.address(), method, path)))
             .collect()
     };
     assert_same(&play(&Kind::Reference(folder)), &play(&Kind::Ours));
 }
 
 /// Method, path and headers, in which `{address}` stands for the server's.
-type Ask = (&'static str, &'static str, &'static [(&'static str, &'static str)]);
+type HttpRequest = (&'static str, &'static str, &'static [(&'static str, &'static str)]);
 
-const BROWSERS: &[Ask] = &[
+const BROWSERS: &[HttpRequest] = &[
     ("GET", "/version", &[("Host", "{address}"), ("Origin", "http://good.example:80")]),
     ("GET", "/version", &[("Host", "{address}"), ("Origin", "http://bad.example")]),
     ("OPTIONS", "/version", &[("Host", "{address}"), ("Origin", "http://good.example:80")]),
@@ -90,32 +88,28 @@ const BROWSERS: &[Ask] = &[
 
 #[test]
 #[ignore = "needs real etcd"]
-fn browsers_are_let_in_and_kept_out_like_by_etcd() {
+fn cors_and_host_whitelist_match_etcds() {
     let folder = reference::folder();
     let play = |kind: &Kind| -> Vec<String> {
         let flags = ["--cors=http://good.example:80", "--host-whitelist=known.example,127.0.0.1"];
-        let server = Server::start_with(kind, "http", &flags);
-        eventually("the cluster version to be decided", || {
-            let version = request(server.address(), "GET", "/version").body;
-            (!version.contains("not_decided")).then_some(())
-        });
-        let ask = |(method, path, headers): &Ask| {
+        let server = Server::start_with(kind, "http", &flags).with_versions();
+        let send = |(method, path, headers): &HttpRequest| {
             let headers: Vec<_> = headers
                 .iter()
                 .map(|(name, value)| (*name, value.replace("{address}", server.address())))
                 .collect();
             let headers: Vec<_> =
                 headers.iter().map(|(name, value)| (*name, value.as_str())).collect();
-            let mut answer = request_with(server.address(), method, path, &headers);
-            if answer.status == 421 {
-                // What to do about it is told in other words.
-                let first = answer.body.trim_start().lines().next().unwrap_or_default();
-                answer.body = first.to_owned();
+            let mut response = request_with(server.address(), method, path, &headers);
+            if response.status == 421 {
+                // Only the first line is etcd's; the advice after it is worded differently.
+                let first = response.body.trim_start().lines().next().unwrap_or_default();
+                response.body = first.to_owned();
             }
-            let shown = write_down(method, path, &answer).replace(server.address(), "ADDRESS");
+            let shown = describe(method, path, &response).replace(server.address(), "ADDRESS");
             format!("{:?} {shown}", headers.last().map(|(name, _)| name))
         };
-        BROWSERS.iter().map(ask).collect()
+        BROWSERS.iter().map(send).collect()
     };
     assert_same(&play(&Kind::Reference(folder)), &play(&Kind::Ours));
 }
@@ -129,9 +123,9 @@ fn metrics_are_compressed_for_those_who_take_it_and_variables_have_etcds_names()
         let address = server.address();
         let encoding = |accepted: &str| {
             let headers = [("Host", address), ("Accept-Encoding", accepted)];
-            let answer = request_with(address, "GET", "/metrics", &headers);
-            let encoding = answer.headers.iter().find(|(name, _)| name == "content-encoding");
-            format!("{accepted}: {} {encoding:?}", answer.status)
+            let response = request_with(address, "GET", "/metrics", &headers);
+            let encoding = response.headers.iter().find(|(name, _)| name == "content-encoding");
+            format!("{accepted}: {} {encoding:?}", response.status)
         };
         let mut record: Vec<String> =
             ["gzip", "gzip;q=0.5, deflate", "deflate", "identity"].map(encoding).into();

@@ -1,5 +1,5 @@
-//! What programs send that speak JSON to etcd, in the form and over the connections they use: Patroni, APISIX by way of
-//! lua-resty-etcd, and scripts with `curl`.
+//! Replays the JSON requests of real programs, over the connections that they use: Patroni, APISIX
+//! (lua-resty-etcd), and scripts with `curl`.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::gateway::{server, tidy};
 use crate::compat::assert_same;
-use crate::support::http::Kept;
+use crate::support::http::KeepAlive;
 use crate::support::reference;
 use crate::support::server::Kind;
 use crate::support::wait::eventually;
@@ -16,37 +16,37 @@ fn coded(text: &str) -> String {
     STANDARD.encode(text)
 }
 
-/// A conversation over one connection that stays, with what was answered.
-struct Talk {
-    connection: Kept,
+/// A keep-alive connection that records its responses.
+struct JsonClient {
+    connection: KeepAlive,
     headers: Vec<(&'static str, String)>,
     record: Vec<String>,
 }
 
-impl Talk {
+impl JsonClient {
     fn begin(address: &str, headers: &[(&'static str, &str)]) -> Self {
         let headers = headers.iter().map(|(name, value)| (*name, (*value).to_owned())).collect();
-        Self { connection: Kept::open(address), headers, record: Vec::new() }
+        Self { connection: KeepAlive::open(address), headers, record: Vec::new() }
     }
 
-    fn ask(&mut self, path: &str, body: &Value) -> Value {
+    fn post(&mut self, path: &str, body: &Value) -> Value {
         let body = if body.is_null() { String::new() } else { body.to_string() };
         let headers: Vec<_> = self.headers.iter().map(|(name, value)| (*name, &**value)).collect();
-        let (status, answer) = self.connection.post(path, &headers, &body);
-        let answer: Value = serde_json::from_str(&answer).unwrap();
-        let mut tidied = answer.clone();
+        let (status, response) = self.connection.post(path, &headers, &body);
+        let response: Value = serde_json::from_str(&response).unwrap();
+        let mut tidied = response.clone();
         tidy(&mut tidied);
         self.record.push(format!("{path} {body} => {status} {tidied}"));
-        answer
+        response
     }
 }
 
-/// A watch on a connection of its own, each message of which has to be one piece.
-struct Watch(Kept);
+/// A watch on its own connection. Each message must be exactly one HTTP chunk.
+struct Watch(KeepAlive);
 
 impl Watch {
     fn begin(address: &str, create: &Value) -> Self {
-        let mut connection = Kept::open(address);
+        let mut connection = KeepAlive::open(address);
         let body = json!({ "create_request": create }).to_string();
         assert_eq!(connection.begin("/v3/watch", &[], &body), 200);
         assert_eq!(connection.head(), None);
@@ -56,36 +56,37 @@ impl Watch {
     }
 
     fn next(&mut self) -> Value {
-        serde_json::from_str(&self.0.piece().unwrap()).unwrap()
+        serde_json::from_str(&self.0.next_chunk().unwrap()).unwrap()
     }
 
-    /// Waits for so many events. How many come together is a matter of time.
+    /// Waits for `count` events, however they are grouped into responses.
     fn events(&mut self, count: usize) -> Vec<String> {
         let mut events: Vec<String> = Vec::new();
         while events.len() < count {
-            let told = self.next();
-            let told = told["result"]["events"].as_array().unwrap();
-            events.extend(told.iter().map(Value::to_string));
+            let received = self.next();
+            let received = received["result"]["events"].as_array().unwrap();
+            events.extend(received.iter().map(Value::to_string));
         }
         events
     }
 }
 
-/// The life of a cluster that Patroni keeps: members, a leader, its renewal, its end.
+/// The life cycle of a Patroni cluster: members register, and a leader key is taken, renewed and
+/// released.
 fn patroni(kind: &Kind) -> Vec<String> {
     let server = server(kind, &[]);
     let headers = [("user-agent", "Patroni/4.0"), ("Content-Type", "application/json")];
-    let mut talk = Talk::begin(server.address(), &headers);
+    let mut client = JsonClient::begin(server.address(), &headers);
     let [all, end, leader, member, config] =
         ["", "\0", "leader", "members/a", "config"].map(|name| match name {
             "\0" => coded("/service/batman0"),
             name => coded(&format!("/service/batman/{name}")),
         });
-    talk.ask("/v3/cluster/member/list", &json!({}));
-    talk.ask("/v3/lease/grant", &json!({ "TTL": 30, "ID": "901" }));
+    client.post("/v3/cluster/member/list", &json!({}));
+    client.post("/v3/lease/grant", &json!({ "TTL": 30, "ID": "901" }));
     let lease = "901";
     let known =
-        talk.ask("/v3/kv/range", &json!({ "key": all, "range_end": end, "serializable": true }));
+        client.post("/v3/kv/range", &json!({ "key": all, "range_end": end, "serializable": true }));
     let revision = &known["header"]["revision"];
     let mut watch = Watch::begin(
         server.address(),
@@ -93,18 +94,18 @@ fn patroni(kind: &Kind) -> Vec<String> {
     );
 
     let put = json!({ "key": member, "value": coded("{\"role\":\"master\"}"), "lease": lease });
-    talk.ask("/v3/kv/put", &put);
+    client.post("/v3/kv/put", &put);
     let put = json!({ "key": leader, "value": coded("a"), "lease": lease });
     let absent = json!({ "target": "CREATE", "create_revision": "0", "key": leader });
     let take = json!({ "compare": [absent], "success": [{ "request_put": put }] });
-    let taken = talk.ask("/v3/kv/txn", &take);
-    talk.ask("/v3/kv/txn", &take);
+    let taken = client.post("/v3/kv/txn", &take);
+    client.post("/v3/kv/txn", &take);
     let own = json!({ "key": leader, "target": "VALUE", "value": coded("a") });
     let other = json!({ "key": leader, "target": "VALUE", "value": coded("b") });
     let again = json!({ "request_txn": take });
     for compare in [&own, &other] {
-        talk.ask("/v3/lease/keepalive", &json!({ "ID": lease }));
-        talk.ask(
+        client.post("/v3/lease/keepalive", &json!({ "ID": lease }));
+        client.post(
             "/v3/kv/txn",
             &json!({ "compare": [compare], "success": [{ "request_put": put }], "failure": [again] }),
         );
@@ -112,112 +113,113 @@ fn patroni(kind: &Kind) -> Vec<String> {
     let changed =
         json!({ "target": "MOD", "mod_revision": taken["header"]["revision"], "key": config });
     let put = json!({ "key": config, "value": coded("{}") });
-    talk.ask("/v3/kv/txn", &json!({ "compare": [changed], "success": [{ "request_put": put }] }));
+    client
+        .post("/v3/kv/txn", &json!({ "compare": [changed], "success": [{ "request_put": put }] }));
     let delete = json!({ "request_delete_range": { "key": leader } });
-    talk.ask("/v3/kv/txn", &json!({ "compare": [own], "success": [delete] }));
-    let told = watch.events(4);
+    client.post("/v3/kv/txn", &json!({ "compare": [own], "success": [delete] }));
+    let received = watch.events(4);
 
-    // By these words it finds out that it has to begin anew.
-    talk.ask("/v3/kv/put", &json!({ "key": member, "value": "", "lease": "77" }));
-    talk.ask("/v3/auth/authenticate", &json!({ "name": "a", "password": "b" }));
-    talk.ask("/v3/lease/keepalive", &json!({ "ID": "77" }));
-    talk.ask("/v3/kv/deleterange", &json!({ "key": all, "range_end": end }));
-    talk.record.extend(told);
-    talk.record
+    // Patroni matches these error texts to decide that it must start over.
+    client.post("/v3/kv/put", &json!({ "key": member, "value": "", "lease": "77" }));
+    client.post("/v3/auth/authenticate", &json!({ "name": "a", "password": "b" }));
+    client.post("/v3/lease/keepalive", &json!({ "ID": "77" }));
+    client.post("/v3/kv/deleterange", &json!({ "key": all, "range_end": end }));
+    client.record.extend(received);
+    client.record
 }
 
-/// A gateway that keeps its routes in etcd: tables in camelCase, numbers as they are, no Content-Type.
+/// APISIX storing its routes: camelCase names, unquoted numbers, no `Content-Type`.
 fn apisix(kind: &Kind) -> Vec<String> {
     let server = server(kind, &[]);
-    let mut talk = Talk::begin(server.address(), &[("User-Agent", "lua-resty-http/0.17")]);
+    let mut client = JsonClient::begin(server.address(), &[("User-Agent", "lua-resty-http/0.17")]);
     let (routes, end, route) =
         (coded("/apisix/routes"), coded("/apisix/routet"), coded("/apisix/routes/1"));
     let value = coded(r#"{"uri":"/get","upstream":{"nodes":{"127.0.0.1:1980":1}}}"#);
-    talk.ask("/v3/kv/put", &json!({ "key": routes, "value": coded("\"init_dir\"") }));
+    client.post("/v3/kv/put", &json!({ "key": routes, "value": coded("\"init_dir\"") }));
     let absent = json!({ "target": "CREATE", "key": route, "createRevision": 0 });
     let put = json!({ "requestPut": { "key": route, "value": value } });
-    talk.ask("/v3/kv/txn", &json!({ "compare": [absent], "success": [put] }));
-    talk.ask("/v3/kv/txn", &json!({ "compare": [absent], "failure": [put] }));
+    client.post("/v3/kv/txn", &json!({ "compare": [absent], "success": [put] }));
+    client.post("/v3/kv/txn", &json!({ "compare": [absent], "failure": [put] }));
     let range =
         json!({ "key": routes, "range_end": end, "limit": 10, "sort_order": 1, "sort_target": 2 });
-    let known = talk.ask("/v3/kv/range", &range);
-    talk.ask("/v3/kv/range", &json!({ "key": routes, "range_end": end, "count_only": true }));
+    let known = client.post("/v3/kv/range", &range);
+    client.post("/v3/kv/range", &json!({ "key": routes, "range_end": end, "count_only": true }));
 
-    // What has happened comes at once, and still message by message.
+    // Past events are sent at once, but still as one chunk per message.
     let mut watch = Watch::begin(
         server.address(),
         &json!({ "key": routes, "range_end": end, "start_revision": 2, "prev_kv": true }),
     );
     assert_eq!(known["header"]["revision"], "4");
-    let mut told = watch.events(3);
-    talk.ask("/v3/kv/deleterange", &json!({ "key": route, "prev_kv": true }));
-    told.extend(watch.events(1));
+    let mut received = watch.events(3);
+    client.post("/v3/kv/deleterange", &json!({ "key": route, "prev_kv": true }));
+    received.extend(watch.events(1));
 
-    talk.ask("/v3/lease/grant", &json!({ "TTL": 60, "ID": 901 }));
-    talk.ask("/v3/kv/put", &json!({ "key": route, "value": value, "lease": "901" }));
-    talk.ask("/v3/lease/keepalive", &json!({ "ID": "901" }));
-    talk.ask("/v3/kv/lease/timetolive", &json!({ "ID": "901", "keys": true }));
-    talk.ask("/v3/lease/leases", &Value::Null);
-    talk.ask("/v3/kv/lease/revoke", &json!({ "ID": "901" }));
-    told.extend(watch.events(2));
-    talk.record.extend(told);
-    talk.record
+    client.post("/v3/lease/grant", &json!({ "TTL": 60, "ID": 901 }));
+    client.post("/v3/kv/put", &json!({ "key": route, "value": value, "lease": "901" }));
+    client.post("/v3/lease/keepalive", &json!({ "ID": "901" }));
+    client.post("/v3/kv/lease/timetolive", &json!({ "ID": "901", "keys": true }));
+    client.post("/v3/lease/leases", &Value::Null);
+    client.post("/v3/kv/lease/revoke", &json!({ "ID": "901" }));
+    received.extend(watch.events(2));
+    client.record.extend(received);
+    client.record
 }
 
-/// A script that waits for a lock, works, and goes: `curl -d` calls everything a form.
+/// A script that uses a lock and an election. `curl -d` labels every body as a form.
 fn scripts(kind: &Kind) -> Vec<String> {
     let server = server(kind, &[]);
     let form = [("Content-Type", "application/x-www-form-urlencoded"), ("Accept", "*/*")];
-    let mut talk = Talk::begin(server.address(), &form);
-    talk.ask("/v3/lease/grant", &json!({ "TTL": 600, "ID": "11" }));
-    talk.ask("/v3/lease/grant", &json!({ "TTL": 600, "ID": "12" }));
+    let mut client = JsonClient::begin(server.address(), &form);
+    client.post("/v3/lease/grant", &json!({ "TTL": 600, "ID": "11" }));
+    client.post("/v3/lease/grant", &json!({ "TTL": 600, "ID": "12" }));
     let lock = |lease: &str| json!({ "name": coded("job"), "lease": lease });
-    let held = talk.ask("/v3/lock/lock", &lock("11"));
-    talk.ask("/v3/lock/lock", &lock("77"));
-    let mut waiting = Kept::open(server.address());
+    let held = client.post("/v3/lock/lock", &lock("11"));
+    client.post("/v3/lock/lock", &lock("77"));
+    let mut waiting = KeepAlive::open(server.address());
     let waiter = std::thread::spawn(move || {
-        let (status, answer) = waiting.post("/v3/lock/lock", &[], &lock("12").to_string());
-        let mut answer = serde_json::from_str(&answer).unwrap();
-        tidy(&mut answer);
-        format!("the waiter => {status} {answer}")
+        let (status, response) = waiting.post("/v3/lock/lock", &[], &lock("12").to_string());
+        let mut response = serde_json::from_str(&response).unwrap();
+        tidy(&mut response);
+        format!("the waiter => {status} {response}")
     });
     eventually("the waiter's key", || {
         let range = json!({ "key": coded("job/c"), "count_only": true });
-        let (_, answer) =
-            Kept::open(server.address()).post("/v3/kv/range", &[], &range.to_string());
-        answer.contains("count").then_some(())
+        let (_, response) =
+            KeepAlive::open(server.address()).post("/v3/kv/range", &[], &range.to_string());
+        response.contains("count").then_some(())
     });
-    talk.ask("/v3/lock/unlock", &json!({ "key": held["key"] }));
-    talk.record.push(waiter.join().unwrap());
+    client.post("/v3/lock/unlock", &json!({ "key": held["key"] }));
+    client.record.push(waiter.join().unwrap());
 
     let name = coded("election");
-    talk.ask("/v3/election/leader", &json!({ "name": name }));
-    let won = talk.ask(
+    client.post("/v3/election/leader", &json!({ "name": name }));
+    let won = client.post(
         "/v3/election/campaign",
         &json!({ "name": name, "lease": "11", "value": coded("first") }),
     );
-    let mut observer = Kept::open(server.address());
+    let mut observer = KeepAlive::open(server.address());
     assert_eq!(
         observer.begin("/v3/election/observe", &[], &json!({ "name": name }).to_string()),
         200
     );
     observer.head();
-    let mut told = vec![observer.piece().unwrap()];
-    talk.ask(
+    let mut received = vec![observer.next_chunk().unwrap()];
+    client.post(
         "/v3/election/proclaim",
         &json!({ "leader": won["leader"], "value": coded("second") }),
     );
-    told.push(observer.piece().unwrap());
-    talk.ask("/v3/election/leader", &json!({ "name": name }));
-    talk.ask("/v3/election/resign", &json!({ "leader": won["leader"] }));
-    talk.ask("/v3/election/resign", &json!({ "leader": won["leader"] }));
-    talk.ask("/v3/election/proclaim", &json!({ "leader": won["leader"], "value": "" }));
-    for text in told {
+    received.push(observer.next_chunk().unwrap());
+    client.post("/v3/election/leader", &json!({ "name": name }));
+    client.post("/v3/election/resign", &json!({ "leader": won["leader"] }));
+    client.post("/v3/election/resign", &json!({ "leader": won["leader"] }));
+    client.post("/v3/election/proclaim", &json!({ "leader": won["leader"], "value": "" }));
+    for text in received {
         let mut leader = serde_json::from_str(&text).unwrap();
         tidy(&mut leader);
-        talk.record.push(leader.to_string());
+        client.record.push(leader.to_string());
     }
-    talk.record
+    client.record
 }
 
 fn compare(play: fn(&Kind) -> Vec<String>) {
@@ -227,18 +229,18 @@ fn compare(play: fn(&Kind) -> Vec<String>) {
 
 #[test]
 #[ignore = "needs real etcd"]
-fn patroni_is_told_the_same() {
+fn patroni_gets_the_same_responses() {
     compare(patroni);
 }
 
 #[test]
 #[ignore = "needs real etcd"]
-fn apisix_is_told_the_same() {
+fn apisix_gets_the_same_responses() {
     compare(apisix);
 }
 
 #[test]
 #[ignore = "needs real etcd"]
-fn scripts_with_locks_and_elections_are_told_the_same() {
+fn lock_and_election_scripts_get_the_same_responses() {
     compare(scripts);
 }

@@ -1,4 +1,5 @@
-//! Range, Put, DeleteRange, Compact: every option, and every wrong one etcd survives.
+//! Compares Range, Put, DeleteRange and Compact with etcd, for every option and every invalid value
+//! that does not crash etcd.
 
 use etcd::proto::etcdserverpb::request_op::Request;
 use etcd::proto::etcdserverpb::{
@@ -21,9 +22,9 @@ fn range(key: &'static str, end: &'static str) -> RangeRequest {
     RangeRequest { key: key.into(), range_end: end.into(), ..RangeRequest::default() }
 }
 
-async fn ask(session: &mut Session, request: RangeRequest) {
-    let answer = session.kv.range(request.clone()).await;
-    session.keep(request, answer);
+async fn record_range(session: &mut Session, request: RangeRequest) {
+    let result = session.kv.range(request.clone()).await;
+    session.keep(request, result);
 }
 
 /// Twelve keys of differing version, creation order and value, one deleted and one re-created.
@@ -44,21 +45,21 @@ async fn fill(session: &mut Session) {
         ("c", "50"),
     ] {
         let request = put(key, value);
-        let answer = session.kv.put(request.clone()).await;
-        session.keep(request, answer);
+        let result = session.kv.put(request.clone()).await;
+        session.keep(request, result);
     }
     for key in ["d", "e"] {
         let request = DeleteRangeRequest { key: key.into(), ..DeleteRangeRequest::default() };
-        let answer = session.kv.delete_range(request.clone()).await;
-        session.keep(request, answer);
+        let result = session.kv.delete_range(request.clone()).await;
+        session.keep(request, result);
     }
     let request = put("e", "back");
-    let answer = session.kv.put(request.clone()).await;
-    session.keep(request, answer);
+    let result = session.kv.put(request.clone()).await;
+    session.keep(request, result);
 }
 
 async fn play_range(session: &mut Session) {
-    ask(session, range("a", "\0")).await;
+    record_range(session, range("a", "\0")).await;
     fill(session).await;
     let intervals = [
         ("a", ""),
@@ -72,34 +73,36 @@ async fn play_range(session: &mut Session) {
         ("", "z"),
     ];
     for (key, end) in intervals {
-        ask(session, range(key, end)).await;
+        record_range(session, range(key, end)).await;
         for revision in [-1, 1, 2, 5, 9, 14, 15, 16, 17, 18, 99] {
-            ask(session, RangeRequest { revision, ..range(key, end) }).await;
+            record_range(session, RangeRequest { revision, ..range(key, end) }).await;
         }
         for limit in [-1, 1, 3, 100] {
-            ask(session, RangeRequest { limit, ..range(key, end) }).await;
-            ask(session, RangeRequest { limit, keys_only: true, ..range(key, end) }).await;
-            ask(session, RangeRequest { limit, count_only: true, ..range(key, end) }).await;
-            ask(session, RangeRequest { limit, serializable: true, ..range(key, end) }).await;
+            record_range(session, RangeRequest { limit, ..range(key, end) }).await;
+            record_range(session, RangeRequest { limit, keys_only: true, ..range(key, end) }).await;
+            record_range(session, RangeRequest { limit, count_only: true, ..range(key, end) })
+                .await;
+            record_range(session, RangeRequest { limit, serializable: true, ..range(key, end) })
+                .await;
         }
     }
     sorted_ranges(session).await;
     filtered_ranges(session).await;
 }
 
-/// Ties are in no promised order, so values and versions compared here are distinct where sorted.
+/// The order of ties is unspecified, so the sorted values and versions here are distinct.
 async fn sorted_ranges(session: &mut Session) {
     for sort_order in 0..=2 {
         for sort_target in [0, 2, 3, 4] {
             for (limit, revision) in [(0, 0), (1, 0), (3, 0), (3, 12), (0, 12), (50, 0)] {
                 let request =
                     RangeRequest { sort_order, sort_target, limit, revision, ..range("a", "\0") };
-                ask(session, request.clone()).await;
-                ask(session, RangeRequest { keys_only: true, ..request }).await;
+                record_range(session, request.clone()).await;
+                record_range(session, RangeRequest { keys_only: true, ..request }).await;
             }
         }
         // Version: one pair without ties.
-        ask(session, RangeRequest { sort_order, sort_target: 1, ..range("a", "c") }).await;
+        record_range(session, RangeRequest { sort_order, sort_target: 1, ..range("a", "c") }).await;
     }
 }
 
@@ -107,13 +110,13 @@ async fn filtered_ranges(session: &mut Session) {
     for bound in [-1, 0, 1, 4, 8, 15, 40] {
         for limit in [0, 2] {
             let all = RangeRequest { limit, ..range("\0", "\0") };
-            ask(session, RangeRequest { min_mod_revision: bound, ..all.clone() }).await;
-            ask(session, RangeRequest { max_mod_revision: bound, ..all.clone() }).await;
-            ask(session, RangeRequest { min_create_revision: bound, ..all.clone() }).await;
-            ask(session, RangeRequest { max_create_revision: bound, ..all.clone() }).await;
+            record_range(session, RangeRequest { min_mod_revision: bound, ..all.clone() }).await;
+            record_range(session, RangeRequest { max_mod_revision: bound, ..all.clone() }).await;
+            record_range(session, RangeRequest { min_create_revision: bound, ..all.clone() }).await;
+            record_range(session, RangeRequest { max_create_revision: bound, ..all.clone() }).await;
             let both = RangeRequest { min_mod_revision: 3, max_mod_revision: bound, ..all };
-            ask(session, both.clone()).await;
-            ask(session, RangeRequest { count_only: true, ..both }).await;
+            record_range(session, both.clone()).await;
+            record_range(session, RangeRequest { count_only: true, ..both }).await;
         }
     }
 }
@@ -141,16 +144,16 @@ async fn play_put(session: &mut Session) {
     ];
     requests.push(put("big", &"x".repeat(1 << 20)));
     for request in requests {
-        let answer = session.kv.put(request.clone()).await;
-        let asked =
+        let result = session.kv.put(request.clone()).await;
+        let shortened =
             PutRequest { value: request.value.slice(..request.value.len().min(8)), ..request };
-        session.keep(asked, answer);
+        session.keep(shortened, result);
     }
     for size in [1_572_800, 1_572_900, 2_000_000, 2_097_000, 2_200_000] {
-        let answer = session.kv.put(put("huge", &"x".repeat(size))).await;
-        session.keep(format!("put of {size} bytes"), answer);
+        let result = session.kv.put(put("huge", &"x".repeat(size))).await;
+        session.keep(format!("put of {size} bytes"), result);
     }
-    ask(session, RangeRequest { keys_only: true, ..range("\0", "\0") }).await;
+    record_range(session, RangeRequest { keys_only: true, ..range("\0", "\0") }).await;
 }
 
 async fn play_delete(session: &mut Session) {
@@ -167,30 +170,26 @@ async fn play_delete(session: &mut Session) {
         ("\0", "\0", true),
     ] {
         let request = DeleteRangeRequest { key: key.into(), range_end: end.into(), prev_kv };
-        let answer = session.kv.delete_range(request.clone()).await;
-        session.keep(request, answer);
+        let result = session.kv.delete_range(request.clone()).await;
+        session.keep(request, result);
     }
-    ask(session, range("\0", "\0")).await;
-    ask(session, RangeRequest { revision: 15, ..range("\0", "\0") }).await;
+    record_range(session, range("\0", "\0")).await;
+    record_range(session, RangeRequest { revision: 15, ..range("\0", "\0") }).await;
 }
 
 async fn hash(session: &mut Session, revision: i64) {
     let request = HashKvRequest { revision };
-    let mut answer = session.maintenance.hash_kv(request).await;
-    if let Ok(response) = &mut answer {
-        // Newer than the reference; only ours fills it.
-        response.get_mut().hash_revision = 0;
-    }
-    session.keep(request, answer);
+    let result = session.maintenance.hash_kv(request).await;
+    session.keep(request, result);
 }
 
-/// Apart from the others: real etcd files the hash of such a compaction under revision 0 and from
-/// then on gives it to everybody who asks for the newest.
+/// A separate test, because real etcd caches the hash of such a compaction under revision 0 and
+/// then returns it for every request for the current hash.
 async fn play_empty_compaction(session: &mut Session) {
     for revision in [0, -1, 0, 2, 1] {
         let request = CompactionRequest { revision, physical: false };
-        let answer = session.kv.compact(request).await;
-        session.keep(request, answer);
+        let result = session.kv.compact(request).await;
+        session.keep(request, result);
     }
 }
 
@@ -201,11 +200,15 @@ async fn play_compaction(session: &mut Session) {
     }
     for revision in [5, 5, 3, 0, -7, 99, 14, 15, 17] {
         let request = CompactionRequest { revision, physical: true };
-        let answer = session.kv.compact(request).await;
-        session.keep(request, answer);
+        let result = session.kv.compact(request).await;
+        session.keep(request, result);
         for at in [0, 1, 4, 5, 6, 13, 14, 15, 16, 17, 18] {
-            ask(session, RangeRequest { revision: at, ..range("\0", "\0") }).await;
-            ask(session, RangeRequest { revision: at, count_only: true, ..range("a", "c") }).await;
+            record_range(session, RangeRequest { revision: at, ..range("\0", "\0") }).await;
+            record_range(
+                session,
+                RangeRequest { revision: at, count_only: true, ..range("a", "c") },
+            )
+            .await;
         }
         for at in [0, -1, -17] {
             hash(session, at).await;
@@ -217,23 +220,23 @@ async fn play_compaction(session: &mut Session) {
 
 async fn play_hashed_compaction(session: &mut Session) {
     for value in ["1", "2", "3"] {
-        let answer = session.kv.put(put("a", value)).await;
-        session.keep("put", answer);
+        let result = session.kv.put(put("a", value)).await;
+        session.keep("put", result);
     }
     let request = DeleteRangeRequest { key: "a".into(), ..DeleteRangeRequest::default() };
-    let answer = session.kv.delete_range(request).await;
-    session.keep("deletion", answer);
+    let result = session.kv.delete_range(request).await;
+    session.keep("deletion", result);
     hash(session, 5).await;
-    let answer = session.kv.compact(CompactionRequest { revision: 5, physical: true }).await;
-    session.keep("compaction", answer);
+    let result = session.kv.compact(CompactionRequest { revision: 5, physical: true }).await;
+    session.keep("compaction", result);
     hash(session, 5).await;
     hash(session, 0).await;
 }
 
 /// One transaction deletes everything and writes one key anew; a later write changes what is kept.
 async fn play_rebirth(session: &mut Session) {
-    let answer = session.kv.put(put("c", "1")).await;
-    session.keep("put", answer);
+    let result = session.kv.put(put("c", "1")).await;
+    session.keep("put", result);
     let everything = DeleteRangeRequest {
         key: "\0".into(),
         range_end: "\0".into(),
@@ -245,15 +248,15 @@ async fn play_rebirth(session: &mut Session) {
         Request::RequestPut(put("c", "2")),
     ];
     let success = ops.into_iter().map(|op| RequestOp { request: Some(op) }).collect();
-    let answer = session.kv.txn(TxnRequest { success, ..TxnRequest::default() }).await;
-    session.keep("txn", answer);
-    let answer = session.kv.compact(CompactionRequest { revision: 2, physical: true }).await;
-    session.keep("compaction", answer);
+    let result = session.kv.txn(TxnRequest { success, ..TxnRequest::default() }).await;
+    session.keep("txn", result);
+    let result = session.kv.compact(CompactionRequest { revision: 2, physical: true }).await;
+    session.keep("compaction", result);
     for revision in [0, 3] {
         hash(session, revision).await;
     }
-    let answer = session.kv.put(put("d", "1")).await;
-    session.keep("put", answer);
+    let result = session.kv.put(put("d", "1")).await;
+    session.keep("put", result);
     for revision in [0, 3, 4] {
         hash(session, revision).await;
     }

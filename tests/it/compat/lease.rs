@@ -1,4 +1,4 @@
-//! Leases: granting, attaching, renewing, revoking, running out.
+//! Compares lease grants, attachments, renewals, revocations and expiry with etcd.
 
 use etcd::proto::etcdserverpb::{
     LeaseGrantRequest, LeaseKeepAliveRequest, LeaseLeasesRequest, LeaseRevokeRequest,
@@ -15,22 +15,23 @@ side_by_side!(lease_expiry, play_expiry);
 
 async fn grant(session: &mut Session, id: i64, ttl: i64) {
     let request = LeaseGrantRequest { id, ttl };
-    let answer = session.lease.lease_grant(request).await;
-    session.keep(request, answer);
+    let result = session.lease.lease_grant(request).await;
+    session.keep(request, result);
 }
 
 async fn revoke(session: &mut Session, id: i64) {
     let request = LeaseRevokeRequest { id };
-    let answer = session.lease.lease_revoke(request).await;
-    session.keep(request, answer);
+    let result = session.lease.lease_revoke(request).await;
+    session.keep(request, result);
 }
 
 async fn time_to_live(session: &mut Session, id: i64) {
     let request = LeaseTimeToLiveRequest { id, keys: true };
-    let mut answer = session.lease.lease_time_to_live(request).await;
-    if let Ok(response) = &mut answer {
+    let mut result = session.lease.lease_time_to_live(request).await;
+    if let Ok(response) = &mut result {
         let response = response.get_mut();
-        // A second may pass between grant and question; keys come in no promised order.
+        // A second may pass between the grant and this request, and the order of keys is
+        // unspecified.
         response.ttl = if response.ttl >= response.granted_ttl - 2 && response.ttl > 0 {
             1
         } else {
@@ -38,20 +39,20 @@ async fn time_to_live(session: &mut Session, id: i64) {
         };
         response.keys.sort();
     }
-    session.keep(request, answer);
+    session.keep(request, result);
 }
 
 async fn attach(session: &mut Session, key: &str, lease: i64) {
     let request = PutRequest { lease, ..put(key, "v") };
-    let answer = session.kv.put(request.clone()).await;
-    session.keep(request, answer);
+    let result = session.kv.put(request.clone()).await;
+    session.keep(request, result);
 }
 
 async fn everything(session: &mut Session) {
     let request =
         RangeRequest { key: "\0".into(), range_end: "\0".into(), ..RangeRequest::default() };
-    let answer = session.kv.range(request.clone()).await;
-    session.keep(request, answer);
+    let result = session.kv.range(request.clone()).await;
+    session.keep(request, result);
 }
 
 async fn play_life(session: &mut Session) {
@@ -60,8 +61,8 @@ async fn play_life(session: &mut Session) {
     {
         grant(session, id, ttl).await;
     }
-    let answer = session.lease.lease_grant(LeaseGrantRequest { id: 0, ttl: 500 }).await;
-    let chosen = answer.unwrap().into_inner();
+    let result = session.lease.lease_grant(LeaseGrantRequest { id: 0, ttl: 500 }).await;
+    let chosen = result.unwrap().into_inner();
     session.note(format!("chosen id positive: {}, ttl {}", chosen.id > 0, chosen.ttl));
     for (key, lease) in [("b", 7), ("a", 7), ("c", -3), ("a", -3), ("d", 7), ("d", 0), ("e", 404)] {
         attach(session, key, lease).await;
@@ -74,10 +75,10 @@ async fn play_life(session: &mut Session) {
         requests.send(LeaseKeepAliveRequest { id }).await.unwrap();
     }
     let stream = tokio_stream::wrappers::ReceiverStream::new(receiver);
-    let mut answers = session.lease.lease_keep_alive(stream).await.unwrap().into_inner();
+    let mut responses = session.lease.lease_keep_alive(stream).await.unwrap().into_inner();
     for _ in 0..4 {
-        let answer = within("a keep-alive answer", answers.message()).await.unwrap().unwrap();
-        session.keep("keep alive", Ok(tonic::Response::new(answer)));
+        let result = within("a keep-alive response", responses.message()).await.unwrap().unwrap();
+        session.keep("keep alive", Ok(tonic::Response::new(result)));
     }
     revoke(session, 404).await;
     revoke(session, -3).await;
@@ -85,8 +86,8 @@ async fn play_life(session: &mut Session) {
     revoke(session, 8).await;
     revoke(session, 7).await;
     everything(session).await;
-    let answer = session.lease.lease_leases(LeaseLeasesRequest {}).await;
-    let mut left: Vec<i64> = answer.unwrap().into_inner().leases.iter().map(|l| l.id).collect();
+    let result = session.lease.lease_leases(LeaseLeasesRequest {}).await;
+    let mut left: Vec<i64> = result.unwrap().into_inner().leases.iter().map(|l| l.id).collect();
     left.retain(|id| *id != chosen.id);
     session.note(format!("leases left: {left:?}"));
 }

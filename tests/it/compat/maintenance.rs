@@ -1,4 +1,4 @@
-//! Members, status, alarms and health: what dashboards and operators ask.
+//! Compares member lists, status, alarms and health with etcd.
 
 use etcd::proto::etcdserverpb::cluster_client::ClusterClient;
 use etcd::proto::etcdserverpb::request_op::Request;
@@ -30,8 +30,8 @@ async fn play_members(session: &mut Session) {
     let mut cluster = ClusterClient::new(session.channel());
     for linearizable in [false, true] {
         let request = MemberListRequest { linearizable };
-        let answer = cluster.member_list(request).await;
-        session.keep(request, answer);
+        let result = cluster.member_list(request).await;
+        session.keep(request, result);
     }
     session.kv.put(put("k", "v")).await.unwrap();
     let status = session.maintenance.status(StatusRequest {}).await.unwrap().into_inner();
@@ -53,24 +53,24 @@ async fn play_health(session: &mut Session) {
     let mut health = HealthClient::new(session.channel());
     for service in ["", "etcdserverpb.KV", "nonsense"] {
         let request = HealthCheckRequest { service: service.to_owned() };
-        let answer = health.check(request.clone()).await;
-        session.keep(request, answer);
+        let result = health.check(request.clone()).await;
+        session.keep(request, result);
     }
 }
 
 async fn alarm(session: &mut Session, action: i32, member_id: u64, alarm: i32) {
     let request = AlarmRequest { action, member_id, alarm };
-    let mut answer = session.maintenance.alarm(request).await;
-    if let Ok(response) = &mut answer {
-        // They come in the order of a map, which in etcd is no order.
+    let mut result = session.maintenance.alarm(request).await;
+    if let Ok(response) = &mut result {
+        // etcd returns alarms in Go's random map order.
         response.get_mut().alarms.sort_by_key(|alarm| (alarm.member_id, alarm.alarm));
     }
-    session.keep(request, answer);
+    session.keep(request, result);
 }
 
 async fn errors(session: &mut Session) {
-    let answer = session.maintenance.status(StatusRequest {}).await;
-    session.note(format!("{:?}", answer.map(|status| status.into_inner().errors).ok()));
+    let result = session.maintenance.status(StatusRequest {}).await;
+    session.note(format!("{:?}", result.map(|status| status.into_inner().errors).ok()));
 }
 
 async fn play_alarms(session: &mut Session) {
@@ -88,7 +88,7 @@ async fn play_alarms(session: &mut Session) {
     errors(session).await;
 }
 
-/// Under the alarm about space only what frees some is admitted.
+/// Under a NOSPACE alarm, only reads and requests that free space are served.
 async fn play_without_space(session: &mut Session) {
     session.kv.put(put("a", "1")).await.unwrap();
     session.kv.put(put("b", "1")).await.unwrap();
@@ -96,63 +96,63 @@ async fn play_without_space(session: &mut Session) {
     alarm(session, ACTIVATE, 7, NOSPACE).await;
     errors(session).await;
     for (key, value) in [("a", "2"), ("", "2")] {
-        let answer = session.kv.put(put(key, value)).await;
-        session.keep(key, answer);
+        let result = session.kv.put(put(key, value)).await;
+        session.keep(key, result);
     }
-    let answer = session.lease.lease_grant(LeaseGrantRequest { id: 6, ttl: 600 }).await;
-    session.keep("grant", answer);
-    let answer = session.lease.lease_revoke(LeaseRevokeRequest { id: 5 }).await;
-    session.keep("revoke", answer);
+    let result = session.lease.lease_grant(LeaseGrantRequest { id: 6, ttl: 600 }).await;
+    session.keep("grant", result);
+    let result = session.lease.lease_revoke(LeaseRevokeRequest { id: 5 }).await;
+    session.keep("revoke", result);
     let range = RangeRequest { key: "a".into(), ..RangeRequest::default() };
-    let answer = session.kv.range(range).await;
-    session.keep("range", answer);
+    let result = session.kv.range(range).await;
+    session.keep("range", result);
     let delete = DeleteRangeRequest { key: "b".into(), ..DeleteRangeRequest::default() };
-    let answer = session.kv.delete_range(delete).await;
-    session.keep("delete", answer);
-    let answer = session.kv.compact(CompactionRequest { revision: 3, physical: true }).await;
-    session.keep("compact", answer);
-    let answer = session.maintenance.defragment(DefragmentRequest {}).await;
-    session.keep("defragment", answer);
+    let result = session.kv.delete_range(delete).await;
+    session.keep("delete", result);
+    let result = session.kv.compact(CompactionRequest { revision: 3, physical: true }).await;
+    session.keep("compact", result);
+    let result = session.maintenance.defragment(DefragmentRequest {}).await;
+    session.keep("defragment", result);
     alarm(session, DEACTIVATE, 7, NOSPACE).await;
-    let answer = session.kv.put(put("a", "3")).await;
-    session.keep("put", answer);
+    let result = session.kv.put(put("a", "3")).await;
+    session.keep("put", result);
 }
 
-/// Under the alarm about differing members nothing is written; what is there can be read and looked at.
+/// Under a CORRUPT alarm, writes are rejected and reads are served.
 async fn play_corrupt(session: &mut Session) {
     session.kv.put(put("a", "1")).await.unwrap();
     session.lease.lease_grant(LeaseGrantRequest { id: 5, ttl: 600 }).await.unwrap();
     for member in [0, 7] {
         alarm(session, ACTIVATE, member, CORRUPT).await;
         errors(session).await;
-        let answer = session.kv.put(put("a", "2")).await;
-        session.keep("put", answer);
+        let result = session.kv.put(put("a", "2")).await;
+        session.keep("put", result);
         let delete = DeleteRangeRequest { key: "a".into(), ..DeleteRangeRequest::default() };
-        let answer = session.kv.delete_range(delete).await;
-        session.keep("delete", answer);
+        let result = session.kv.delete_range(delete).await;
+        session.keep("delete", result);
         let read = TxnRequest { success: vec![reading("a")], ..TxnRequest::default() };
-        let answer = session.kv.txn(read.clone()).await;
-        session.keep("reading txn", answer);
+        let result = session.kv.txn(read.clone()).await;
+        session.keep("reading txn", result);
         let write = RequestOp { request: Some(Request::RequestPut(put("a", "3"))) };
-        let answer = session.kv.txn(TxnRequest { success: vec![write], ..read }).await;
-        session.keep("writing txn", answer);
-        let answer = session.kv.compact(CompactionRequest { revision: 1, physical: false }).await;
-        session.keep("compact", answer);
-        let answer = session.lease.lease_grant(LeaseGrantRequest { id: 6, ttl: 600 }).await;
-        session.keep("grant", answer);
-        let answer = session.lease.lease_revoke(LeaseRevokeRequest { id: 5 }).await;
-        session.keep("revoke", answer);
+        let result = session.kv.txn(TxnRequest { success: vec![write], ..read }).await;
+        session.keep("writing txn", result);
+        let result = session.kv.compact(CompactionRequest { revision: 1, physical: false }).await;
+        session.keep("compact", result);
+        let result = session.lease.lease_grant(LeaseGrantRequest { id: 6, ttl: 600 }).await;
+        session.keep("grant", result);
+        let result = session.lease.lease_revoke(LeaseRevokeRequest { id: 5 }).await;
+        session.keep("revoke", result);
         for serializable in [false, true] {
             let range = RangeRequest { key: "a".into(), serializable, ..RangeRequest::default() };
-            let answer = session.kv.range(range).await;
-            session.keep("range", answer);
+            let result = session.kv.range(range).await;
+            session.keep("range", result);
         }
-        let answer = session.maintenance.hash_kv(HashKvRequest { revision: 0 }).await;
-        session.keep("hash", answer);
+        let result = session.maintenance.hash_kv(HashKvRequest { revision: 0 }).await;
+        session.keep("hash", result);
         alarm(session, DEACTIVATE, member, CORRUPT).await;
     }
-    let answer = session.kv.put(put("a", "4")).await;
-    session.keep("put", answer);
+    let result = session.kv.put(put("a", "4")).await;
+    session.keep("put", result);
 }
 
 fn reading(key: &str) -> RequestOp {

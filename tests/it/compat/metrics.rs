@@ -1,7 +1,9 @@
-//! `/metrics` after the same work: every metric of etcd is there, with its type, its labels and, where
-//! it counts what clients do, its value; or it is in a list that says why not.
+//! Compares `/metrics` with etcd's after the same workload. Every metric of etcd must exist with
+//! the same type and labels, and with the same value where it counts client requests, unless it is
+//! listed with a reason.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Instant;
 
 use etcd::proto::etcdserverpb::compare::{CompareTarget, TargetUnion};
 use etcd::proto::etcdserverpb::{
@@ -9,14 +11,15 @@ use etcd::proto::etcdserverpb::{
     LeaseGrantRequest, LeaseKeepAliveRequest, LeaseRevokeRequest, PutRequest, RangeRequest,
     RequestOp, TxnRequest, WatchCreateRequest, WatchRequest, request_op, watch_request,
 };
+use etcd::types::version::Level;
 
 use crate::support::http::request;
 use crate::support::reference;
 use crate::support::server::{Kind, Server};
-use crate::support::session::{Session, put};
-use crate::support::wait::{eventually, within};
+use crate::support::session::{Session, WatchSession, put};
+use crate::support::wait::{LIMIT, eventually, within};
 
-/// What etcd has and we have not: beginnings of names, and why.
+/// The name prefixes of etcd's metrics that ours lacks, each with its reason.
 const ABSENT: &[(&str, &str)] = &[
     ("etcd_debugging_disk_backend_commit_", "phases of a commit in etcd's database file"),
     ("etcd_debugging_snap_save_marshalling_", "a snapshot of the log is a mark, not a document"),
@@ -24,13 +27,13 @@ const ABSENT: &[(&str, &str)] = &[
     ("etcd_grpc_proxy_", "of the gRPC proxy, not of a member"),
     ("etcd_mvcc_db_open_read_transactions", "a read opens no transaction in the store"),
     ("etcd_server_go_version", "there is no Go in it"),
-    ("go_", "about Go's runtime; no stock dashboard or alert of etcd asks for them"),
+    ("go_", "about Go's runtime; no stock dashboard or alert of etcd uses them"),
 ];
 
-/// Explains what the release compared with has not.
+/// Every metric that the reference lacks must be documented here.
 const MANUAL: &str = include_str!("../../../docs/monitoring.md");
 
-/// What must have etcd's values, series by series.
+/// The name prefixes of the series whose values must equal etcd's.
 const EQUAL: &[&str] = &[
     "etcd_cluster_version",
     "etcd_debugging_lease_",
@@ -68,20 +71,32 @@ const EQUAL: &[&str] = &[
     "promhttp_",
 ];
 
-/// Series whose value is a matter of time or of another program's ways.
+/// Whether a series' value depends on timing or on etcd's internals.
 fn is_exempt(series: &str) -> bool {
-    // Attributes and version of the cluster travel another way there.
+    // etcd publishes member attributes and the cluster version as v2 requests.
     series.contains("version=\"v2\"")
-        // Called off by a client that has gone, sooner or later.
+        // A stream is counted as cancelled some time after its client has gone.
         || series.contains("grpc_server_handled_total") && series.contains("stream")
+        || reference::level() == Level::V3_7 && is_exempt_at_3_7(series)
+}
+
+fn is_exempt_at_3_7(series: &str) -> bool {
+    // `Health/List` comes with etcd 3.7's grpc-go. It is no part of etcd's API, and ours lacks it.
+    series.contains("grpc_method=\"List\"")
+        // 3.7's interceptor also counts a stream's end and an error as messages. Ours counts only
+        // messages, as 3.5 does.
+        || series.starts_with("grpc_server_msg_")
+            && ["LeaseKeepAlive", "Watch", "LeaseRevoke", "Range"]
+                .iter()
+                .any(|method| series.contains(&format!("grpc_method=\"{method}\"")))
 }
 
 fn range(key: &str, revision: i64) -> RangeRequest {
     RangeRequest { key: key.to_owned().into(), revision, ..RangeRequest::default() }
 }
 
-/// The same work for everybody; returns while a watch is still open.
-async fn work(session: &mut Session) -> impl Sized {
+/// Runs the workload, and returns a watch that must stay open during the scrape.
+async fn work(session: &mut Session) -> WatchSession {
     for value in ["1", "2", "3"] {
         session.kv.put(put("k", value)).await.unwrap();
     }
@@ -117,7 +132,7 @@ async fn work(session: &mut Session) -> impl Sized {
     watch
 }
 
-/// What Kubernetes keeps, and one of its objects.
+/// The key range of Kubernetes, and one of its objects.
 const REGISTRY: (&str, &str) = ("/registry/", "/registry0");
 const POD: &str = "/registry/pods/a";
 
@@ -142,8 +157,8 @@ fn unchanged_since(revision: i64) -> Compare {
     }
 }
 
-/// What Kubernetes does all day: it writes if nothing has changed, reads what is there if something has, lists and
-/// counts, and asks events for the values before. Each of these is a range in the store.
+/// kube-apiserver's typical requests: conditional writes that read on conflict, lists, counts, and
+/// watches with `prev_kv`. etcd counts a range for each.
 async fn work_of_an_api_server(session: &mut Session) {
     let mut watch = session.watch();
     let create = WatchCreateRequest {
@@ -158,16 +173,16 @@ async fn work_of_an_api_server(session: &mut Session) {
     let delete = DeleteRangeRequest { key: POD.into(), ..DeleteRangeRequest::default() };
     let delete = operation(request_op::Request::RequestDeleteRange(delete));
     let mut revision = 0;
-    // The third has not seen the newest revision.
+    // The third transaction expects a stale revision.
     for (seen, operation) in [(0, write()), (1, write()), (0, write()), (1, delete)] {
         let txn = TxnRequest {
             compare: vec![unchanged_since(revision * seen)],
             success: vec![operation],
             failure: vec![get()],
         };
-        let answer = session.kv.txn(txn).await.unwrap().into_inner();
-        if answer.succeeded {
-            revision = answer.header.unwrap().revision;
+        let result = session.kv.txn(txn).await.unwrap().into_inner();
+        if result.succeeded {
+            revision = result.header.unwrap().revision;
             assert_eq!(watch.next().await.events.len(), 1);
         }
     }
@@ -176,7 +191,7 @@ async fn work_of_an_api_server(session: &mut Session) {
     session.kv.range(RangeRequest { count_only: true, ..list }).await.unwrap();
 }
 
-/// Whatever else reads before it writes, and transactions in transactions.
+/// The other requests that read before they write, and nested transactions.
 async fn more_lookups(session: &mut Session) {
     session.kv.put(PutRequest { prev_kv: true, ..put("k", "4") }).await.unwrap();
     session.kv.put(PutRequest { ignore_value: true, ..put("k", "") }).await.unwrap();
@@ -196,37 +211,33 @@ async fn more_lookups(session: &mut Session) {
     session.kv.delete_range(everything).await.unwrap();
 }
 
-/// The text of `/metrics` after the work.
-async fn scraped(kind: &Kind) -> String {
-    let server = Server::start(kind);
-    // etcd agrees on it through its log, a moment after it is ready.
-    eventually("the cluster version to be decided", || {
-        let version = request(server.address(), "GET", "/version").body;
-        (!version.contains("not_decided")).then_some(())
-    });
+/// Runs the work and the health checks, and returns what must stay open during the scrape.
+async fn exercise(server: &Server) -> (Session, WatchSession) {
     let mut session = Session::connect(&server.url()).await;
     let open = work(&mut session).await;
     for path in ["/health", "/health", "/readyz", "/livez"] {
         assert_eq!(request(server.address(), "GET", path).status, 200, "{path}");
     }
-    let text = request(server.address(), "GET", "/metrics").body;
-    drop(open);
-    text
+    (session, open)
 }
 
-/// Names with their types.
+fn scrape(server: &Server) -> String {
+    request(server.address(), "GET", "/metrics").body
+}
+
+/// The type of each metric, by name.
 fn types(text: &str) -> BTreeMap<&str, &str> {
     let lines = text.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split_once(' '));
     lines.collect()
 }
 
-/// Series, which are names with labels, and their values.
+/// The value of each series, by name and labels.
 fn series(text: &str) -> BTreeMap<&str, &str> {
     let lines = text.lines().filter(|line| !line.starts_with('#'));
     lines.filter_map(|line| line.rsplit_once(' ')).collect()
 }
 
-/// For each name the labels its series have.
+/// The label names of each metric.
 fn labels(text: &str) -> BTreeMap<&str, BTreeSet<Vec<&str>>> {
     let mut found: BTreeMap<&str, BTreeSet<Vec<&str>>> = BTreeMap::new();
     for series in series(text).into_keys() {
@@ -240,50 +251,64 @@ fn labels(text: &str) -> BTreeMap<&str, BTreeSet<Vec<&str>>> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs real etcd"]
 async fn metrics_are_etcds_in_name_type_labels_and_what_they_count() {
-    let folder = reference::folder();
-    let theirs = scraped(&Kind::Reference(folder)).await;
-    let ours = scraped(&Kind::Ours).await;
-    let mut faults = Vec::new();
-    let (known, got) = (types(&theirs), types(&ours));
+    let real = Server::start(&Kind::Reference(reference::folder()));
+    let ours = Server::start(&Kind::Ours);
+    let _open = [exercise(&real).await, exercise(&ours).await];
+    // Some metrics, such as those of a closed watch, change after the client has moved on. Scrapes
+    // are counted too, so both servers get the same number of them.
+    let start = Instant::now();
+    let errors = eventually("the metrics to settle", || {
+        let errors = differences(&scrape(&real), &scrape(&ours));
+        (errors.is_empty() || start.elapsed() > LIMIT / 2).then_some(errors)
+    });
+    assert!(errors.is_empty(), "{}", errors.join("\n"));
+}
+
+/// Describes each unintended difference between two texts of `/metrics`.
+fn differences(theirs: &str, ours: &str) -> Vec<String> {
+    let mut errors = Vec::new();
+    let (known, got) = (types(theirs), types(ours));
     for (name, kind) in &known {
         let absent = ABSENT.iter().any(|(beginning, _)| name.starts_with(beginning));
         match got.get(name) {
             None if absent => {}
-            None => faults.push(format!("{name} is missing")),
-            Some(_) if absent => faults.push(format!("{name} is there: no need to excuse it")),
-            Some(ours) if ours != kind => faults.push(format!("{name} is a {ours}, not a {kind}")),
+            None => errors.push(format!("{name} is missing")),
+            Some(_) if absent => errors.push(format!("{name} is there: no need to excuse it")),
+            Some(ours) if ours != kind => errors.push(format!("{name} is a {ours}, not a {kind}")),
             Some(_) => {}
         }
     }
     for (beginning, _) in ABSENT {
         if !known.keys().any(|name| name.starts_with(beginning)) {
-            faults.push(format!("{beginning} is excused and nobody asks for it"));
+            errors.push(format!("{beginning} is listed as absent, but the reference lacks it too"));
         }
     }
     for name in got.keys().filter(|name| !known.contains_key(*name)) {
         if !MANUAL.contains(&format!("`{name}`")) {
-            faults.push(format!("{name} is not in etcd 3.5, and not in docs/monitoring.md"));
+            errors.push(format!("{name} is not in the reference, and not in docs/monitoring.md"));
         }
     }
-    let (known, got) = (labels(&theirs), labels(&ours));
+    let (known, got) = (labels(theirs), labels(ours));
     for (name, labels) in got.iter().filter(|(name, _)| known.contains_key(*name)) {
         if known[name] != *labels {
-            faults.push(format!("{name} has labels {labels:?}, not {:?}", known[name]));
+            errors.push(format!("{name} has labels {labels:?}, not {:?}", known[name]));
         }
     }
-    let got = series(&ours);
-    for (series, value) in series(&theirs) {
+    let got = series(ours);
+    for (series, value) in series(theirs) {
         let compared = EQUAL.iter().any(|beginning| series.starts_with(beginning));
         if compared && !is_exempt(series) && got.get(series) != Some(&value) {
-            faults.push(format!("{series} is {:?}, not {value}", got.get(series)));
+            errors.push(format!("{series} is {:?}, not {value}", got.get(series)));
         }
     }
-    assert!(faults.is_empty(), "{}", faults.join("\n"));
+    errors
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn metrics_of_later_releases_are_there() {
-    let ours = scraped(&Kind::Ours).await;
+    let server = Server::start(&Kind::Ours);
+    let _open = exercise(&server).await;
+    let ours = scrape(&server);
     for name in [
         "etcd_server_range_duration_seconds_count",
         "etcd_server_request_duration_seconds_count",

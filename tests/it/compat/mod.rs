@@ -1,12 +1,9 @@
-//! The same conversation with real etcd and with ours must read the same.
+//! Runs the same requests against real etcd and ours, and compares the responses.
 
 mod clients;
+mod concurrency;
 mod ctl;
-mod ctl_keys;
-mod ctl_leases;
-mod ctl_mirror;
-mod ctl_terminal;
-mod ctl_watches;
+pub(crate) mod differences;
 mod gateway;
 mod http;
 mod json_clients;
@@ -14,10 +11,11 @@ mod kv;
 mod lease;
 mod maintenance;
 mod metrics;
-mod recipes;
+
 mod snapshots;
 mod txn;
 mod utl;
+mod versions;
 mod watch;
 mod websocket;
 
@@ -42,37 +40,36 @@ macro_rules! side_by_side {
                 $scenario(&mut session).await;
                 let record = session.into_record();
                 tries += 1;
-                // What happens three times is no accident.
-                if tries == 3 || !$crate::compat::lacks_an_answer(&record) {
+                // Three timeouts in a row are not caused by load.
+                if tries == 3 || !$crate::compat::has_timeout(&record) {
                     break record;
                 }
             };
             let server = $crate::compat::Server::start(&$crate::compat::Kind::Ours);
             let mut session = $crate::compat::Session::connect(&server.url()).await;
             $scenario(&mut session).await;
-            $crate::compat::assert_same(&expected, &session.into_record());
+            $crate::compat::differences::assert_same_as(&folder, &expected, &session.into_record());
         }
     };
 }
 pub(crate) use side_by_side;
 
-/// Whether a request had no answer when its time was over. Of the reference that tells nothing: it is asked anew.
-pub(crate) fn lacks_an_answer(record: &[String]) -> bool {
+/// Whether a request timed out. Such a record of the reference is useless, so the scenario is
+/// repeated.
+pub(crate) fn has_timeout(record: &[String]) -> bool {
     let silent = record.iter().find(|line| line.contains("Timeout expired"));
-    silent
-        .inspect(|request| eprintln!("the reference has left this without an answer: {request}"))
-        .is_some()
+    silent.inspect(|request| eprintln!("the reference timed out on: {request}")).is_some()
 }
 
-/// Fails with the first places where the records part.
+/// Fails with the first lines in which the records differ.
 pub(crate) fn assert_same(expected: &[String], got: &[String]) {
-    let parted: Vec<String> = expected
+    let differences: Vec<String> = expected
         .iter()
         .zip(got)
         .filter(|(expected, got)| expected != got)
         .take(8)
         .map(|(expected, got)| format!("\n etcd: {expected}\n ours: {got}"))
         .collect();
-    assert!(parted.is_empty(), "answers differ from etcd's:{}", parted.concat());
-    assert_eq!(expected.len(), got.len(), "one of the conversations is longer");
+    assert!(differences.is_empty(), "responses differ from etcd's:{}", differences.concat());
+    assert_eq!(expected.len(), got.len(), "one of the records is longer");
 }

@@ -1,4 +1,4 @@
-//! Snapshots of our daemon: what the stream says, and that real etcd serves what the files hold.
+//! Tests the snapshot stream, and that real etcd and ours restore each other's snapshots.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::os::unix::process::ExitStatusExt;
@@ -12,6 +12,7 @@ use etcd::proto::etcdserverpb::{
     CompactionRequest, HashKvRequest, LeaseLeasesRequest, LeaseTimeToLiveRequest, PutRequest,
     RangeRequest, RequestOp, SnapshotRequest, SnapshotResponse, TxnRequest, request_op,
 };
+use etcd::storage::engine::{self, Engine, Space};
 use etcd::transport::sha256;
 use prost::Message;
 use tonic::{Code, Streaming};
@@ -32,13 +33,13 @@ fn etcdctl(kind: &Kind, server: &Server, words: &str) -> Output {
     command.args(words.split(' ')).output().unwrap()
 }
 
-fn tell(server: &Server, words: &str) -> String {
+fn run_etcdctl(server: &Server, words: &str) -> String {
     let output = etcdctl(&Kind::Ours, server, words);
     assert!(output.status.success(), "{words}: {output:?}");
     String::from_utf8(output.stdout).unwrap()
 }
 
-/// A server of this release, serving what a snapshot holds.
+/// Restores a snapshot with `kind`'s `etcdutl` and starts its server on the result.
 fn restored(kind: &Kind, snapshot: &Path) -> Server {
     let home = tempfile::tempdir().unwrap();
     let etcdutl = |words: &str| {
@@ -47,7 +48,7 @@ fn restored(kind: &Kind, snapshot: &Path) -> Server {
         let output = command.arg(snapshot).output().unwrap();
         assert!(output.status.success(), "{words}: {output:?}");
     };
-    // Looks at every page.
+    // `snapshot status` checks every bbolt page.
     etcdutl("snapshot status");
     etcdutl(
         "snapshot restore --data-dir=data --name=default --initial-cluster=default=http://127.0.0.1:0 \
@@ -56,7 +57,7 @@ fn restored(kind: &Kind, snapshot: &Path) -> Server {
     Server::start_on(kind, home, &[])
 }
 
-/// What clients can find out about keys with their history, leases, users and roles.
+/// Describes everything that clients can read: keys with their history, leases, users and roles.
 async fn facts(server: &Server) -> Vec<String> {
     let mut session = Session::connect(&server.url()).await;
     let hashed = session.maintenance.hash_kv(HashKvRequest { revision: 0 }).await.unwrap();
@@ -80,8 +81,8 @@ async fn facts(server: &Server) -> Vec<String> {
     let mut ids: Vec<_> = leases.leases.iter().map(|lease| lease.id).collect();
     ids.sort_unstable();
     for id in ids {
-        let asked = LeaseTimeToLiveRequest { id, keys: true };
-        let mut lease = session.lease.lease_time_to_live(asked).await.unwrap().into_inner();
+        let request = LeaseTimeToLiveRequest { id, keys: true };
+        let mut lease = session.lease.lease_time_to_live(request).await.unwrap().into_inner();
         lease.keys.sort();
         facts.push(format!("lease {id} of {} s: {:?}", lease.granted_ttl, lease.keys));
     }
@@ -97,10 +98,10 @@ async fn facts(server: &Server) -> Vec<String> {
     facts
 }
 
-/// Real etcd serves what our daemon does.
+/// Checks that real etcd, restored from a snapshot of `server`, serves the same data.
 async fn compare(server: &Server) {
     let expected = facts(server).await;
-    tell(server, "snapshot save s.db");
+    run_etcdctl(server, "snapshot save s.db");
     for kind in [reference::folder(), reference::patched()].map(Kind::Reference) {
         let other = tokio::task::block_in_place(|| restored(&kind, &server.home().join("s.db")));
         assert_eq!(facts(&other).await, expected, "{kind:?}");
@@ -126,7 +127,7 @@ async fn any_history_of_real_etcd_is_served_here_and_there_again() {
         let source = Server::start(&Kind::Reference(real));
         go_on(&source, seed, 1000).await;
         let expected = facts(&source).await;
-        tell(&source, "snapshot save s.db");
+        run_etcdctl(&source, "snapshot save s.db");
         let saved = source.home().join("s.db");
         let ours = tokio::task::block_in_place(|| restored(&Kind::Ours, &saved));
         assert_eq!(facts(&ours).await, expected, "seed {seed}");
@@ -134,7 +135,7 @@ async fn any_history_of_real_etcd_is_served_here_and_there_again() {
     }
 }
 
-/// Begins to follow a server into `data` in a folder of its own.
+/// Starts `etcdctl follow` from `source` into `home/data`.
 fn follow(source: &Server, home: &Path) -> Process {
     let mut command = Command::new(Kind::Ours.program("etcdctl"));
     command.env_clear().current_dir(home).args([
@@ -164,11 +165,11 @@ async fn a_server_that_is_written_to_is_taken_over_to_the_last_write() {
             follower.wait_line("the same history", |line| line.contains("hands over").then_some(()))
         });
         go_on(&source, seed + 200, 600).await;
-        tell(&source, "put newest x");
+        run_etcdctl(&source, "put newest x");
         let newest = facts(&source).await[0].clone();
-        tell(&source, &format!("compaction {}", newest[9..].split(',').next().unwrap()));
+        run_etcdctl(&source, &format!("compaction {}", newest[9..].split(',').next().unwrap()));
         go_on(&source, seed + 300, 100).await;
-        tell(&source, "freeze");
+        run_etcdctl(&source, "freeze");
         let refused = etcdctl(&Kind::Ours, &source, "put a b");
         assert!(!refused.status.success(), "{refused:?}");
         let ended = tokio::task::block_in_place(|| follower.wait_end());
@@ -176,8 +177,8 @@ async fn a_server_that_is_written_to_is_taken_over_to_the_last_write() {
         let ours = tokio::task::block_in_place(|| Server::start_on(&Kind::Ours, home, &[]));
         assert_eq!(facts(&ours).await, facts(&source).await, "seed {seed}");
         for server in [&source, &ours] {
-            tell(server, "alarm disarm");
-            tell(server, "put a b");
+            run_etcdctl(server, "alarm disarm");
+            run_etcdctl(server, "put a b");
         }
         assert_eq!(facts(&ours).await, facts(&source).await, "seed {seed}");
     }
@@ -189,7 +190,7 @@ fn a_server_that_is_compacted_at_its_newest_revision_is_followed() {
     for kind in real.map(Kind::Reference).chain([Kind::Ours]) {
         let source = Server::start(&kind);
         for line in ["put a 1", "put a 2", "compaction 3 --physical"] {
-            tell(&source, line);
+            run_etcdctl(&source, line);
         }
         let home = tempfile::tempdir().unwrap();
         let mut follower = follow(&source, home.path());
@@ -216,7 +217,7 @@ async fn real_etcd_serves_an_empty_store_and_then_large_and_many_keys() {
         session.kv.txn(TxnRequest { success, ..TxnRequest::default() }).await.unwrap();
     }
     session.kv.compact(CompactionRequest { revision: 22, physical: true }).await.unwrap();
-    tell(&server, "lease grant 600");
+    run_etcdctl(&server, "lease grant 600");
     compare(&server).await;
 }
 
@@ -234,10 +235,10 @@ async fn users_log_in_at_real_etcd_as_before() {
         "role grant-permission --prefix reader read a/",
         "user grant-role ann reader",
     ] {
-        tell(&server, words);
+        run_etcdctl(&server, words);
     }
     compare(&server).await;
-    tell(&server, "auth enable");
+    run_etcdctl(&server, "auth enable");
     for who in ["", "--user=ann:other "] {
         let refused = etcdctl(&Kind::Ours, &server, &format!("{who}snapshot save no.db"));
         assert_eq!(refused.status.code(), Some(5), "{refused:?}");
@@ -245,25 +246,76 @@ async fn users_log_in_at_real_etcd_as_before() {
             !server.home().join("no.db").exists() && !server.home().join("no.db.part").exists()
         );
     }
-    tell(&server, "--user=root:secret snapshot save auth.db");
+    run_etcdctl(&server, "--user=root:secret snapshot save auth.db");
     let Some(folder) = reference::optional() else { return };
     let theirs = restored(&Kind::Reference(folder), &server.home().join("auth.db"));
-    let mut answers = Vec::new();
+    let mut outputs = Vec::new();
     for server in [&server, &theirs] {
-        let asked = [
+        let request = [
             "get a/1",
             "--user=ann:other get a/1",
             "--user=ann:other get b/1",
             "--user=ann:no get a/1",
         ];
-        let answers_of = |words: &str| {
+        let output_of = |words: &str| {
             let output = etcdctl(&Kind::Ours, server, words);
             (output.status.code(), String::from_utf8(output.stdout).unwrap())
         };
-        answers.push(asked.map(answers_of));
+        outputs.push(request.map(output_of));
     }
-    assert_eq!(answers[0], answers[1]);
-    assert_eq!(answers[0][1], (Some(0), "a/1\none\n".into()));
+    assert_eq!(outputs[0], outputs[1]);
+    assert_eq!(outputs[0][1], (Some(0), "a/1\none\n".into()));
+}
+
+/// Starts a server with 10 MiB of values of 2 KiB, enough for the length of its snapshots to be
+/// estimated. Returns it with the bytes of these values.
+async fn large_server() -> (Server, u64) {
+    let server = Server::start(&Kind::Ours);
+    let mut session = Session::connect(&server.url()).await;
+    for round in 0..40 {
+        let value = format!("{round:02}").repeat(1024);
+        let one = |key| request_op::Request::RequestPut(put(&format!("k{key}"), &value));
+        let success = (0..128).map(|key| RequestOp { request: Some(one(key)) }).collect();
+        session.kv.txn(TxnRequest { success, ..TxnRequest::default() }).await.unwrap();
+    }
+    (server, 40 * 128 * 2048)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs real etcd"]
+async fn a_snapshot_of_estimated_length_is_dense_and_can_be_written_to() {
+    let (server, bytes) = large_server().await;
+    run_etcdctl(&server, "snapshot save s.db");
+    let file = server.home().join("s.db");
+    assert!(file.metadata().unwrap().len() < bytes + bytes / 8);
+    let write_to = async |server: &Server| {
+        let mut session = Session::connect(&server.url()).await;
+        let hashed = session.maintenance.hash_kv(HashKvRequest { revision: 0 }).await.unwrap();
+        session.kv.put(put("k7", &"v".repeat(100_000))).await.unwrap();
+        session.kv.compact(CompactionRequest { revision: 40, physical: true }).await.unwrap();
+        (hashed.into_inner().hash, facts(server).await)
+    };
+    let expected = write_to(&server).await;
+    for kind in [Kind::Reference(reference::patched()), Kind::Ours] {
+        let other = tokio::task::block_in_place(|| restored(&kind, &file));
+        assert_eq!(write_to(&other).await, expected, "{kind:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn wrong_counters_fail_one_snapshot_and_the_next_is_measured() {
+    let (mut server, bytes) = large_server().await;
+    server.process.signal("TERM");
+    tokio::task::block_in_place(|| server.process.wait_end());
+    let state = server.home().join("data/member/state/1");
+    let mut batch = Engine::open(&state, &engine::Options::default()).unwrap().batch();
+    batch.put(Space::Meta, b"freed", &(bytes / 8).to_be_bytes());
+    batch.commit().unwrap();
+    server.restart();
+    let failed = etcdctl(&Kind::Ours, &server, "snapshot save s.db");
+    assert!(String::from_utf8_lossy(&failed.stderr).contains("pages, expected"), "{failed:?}");
+    assert!(!server.home().join("s.db").exists());
+    run_etcdctl(&server, "snapshot save s.db");
 }
 
 async fn begin(session: &mut Session) -> Streaming<SnapshotResponse> {
@@ -271,7 +323,7 @@ async fn begin(session: &mut Session) -> Streaming<SnapshotResponse> {
     begun.unwrap().into_inner()
 }
 
-/// Reads a stream to its end; every message must be as etcd's are.
+/// Reads a snapshot stream to its end, checking that its messages have etcd's form.
 async fn read(mut stream: Streaming<SnapshotResponse>, first: Option<SnapshotResponse>) -> Vec<u8> {
     let mut messages: Vec<_> = first.into_iter().collect();
     while let Some(message) = within("a blob", stream.message()).await.unwrap() {
@@ -284,7 +336,7 @@ async fn read(mut stream: Streaming<SnapshotResponse>, first: Option<SnapshotRes
         file.extend_from_slice(&message.blob);
         assert_eq!(message.remaining_bytes as usize, total - file.len());
         assert!(message.blob.len() == BLOB || file.len() == total, "{}", message.blob.len());
-        assert!(message.header.is_none() && message.version.is_empty());
+        assert!(message.header.is_none() && message.version == reference::level().cluster());
     }
     assert_eq!((last.remaining_bytes, &last.blob[..]), (0, &sha256(&file)[..]));
     assert_eq!(file.len() % PAGE, 0);
@@ -348,6 +400,6 @@ async fn a_server_stops_while_it_sends_a_snapshot() {
     within("a blob", stream.message()).await.unwrap();
     server.process.signal("TERM");
     let ended = tokio::task::block_in_place(|| server.process.wait_end());
-    // As etcd ends by the signal that it was sent; a panic would be another one.
+    // Like etcd, the server exits by the signal that it received; a panic would abort with another.
     assert_eq!(ended.signal(), Some(15), "{ended}: {:?}", server.process.output().last());
 }

@@ -1,4 +1,4 @@
-//! Txn: comparisons, branches, nesting, and everything that is refused.
+//! Compares transactions with etcd: comparisons, branches, nesting and invalid requests.
 
 use etcd::proto::etcdserverpb::compare::TargetUnion;
 use etcd::proto::etcdserverpb::request_op::Request;
@@ -45,14 +45,14 @@ fn compare(key: &'static str, end: &'static str, result: i32, target: i32) -> Co
 }
 
 async fn play(session: &mut Session, request: TxnRequest) {
-    let answer = session.kv.txn(request.clone()).await;
-    session.keep(request, answer);
+    let result = session.kv.txn(request.clone()).await;
+    session.keep(request, result);
 }
 
 async fn seed(session: &mut Session) {
     for (key, value) in [("a", "1"), ("b", "2"), ("b", "3"), ("c", "1"), ("gone", "1")] {
-        let answer = session.kv.put(put(key, value)).await;
-        session.keep(key, answer);
+        let result = session.kv.put(put(key, value)).await;
+        session.keep(key, result);
     }
     play(session, always(vec![op_delete("gone", "")])).await;
 }
@@ -126,7 +126,7 @@ async fn play_branches(session: &mut Session) {
             success: vec![op_put(put("never", "1"))],
             failure: vec![op_put(put("failed", "1")), op_delete("a", "")],
         },
-        // A nested comparison looks at the state before the outer writes.
+        // A nested comparison sees the state before the outer transaction's writes.
         always(vec![
             op_put(put("fresh", "1")),
             op_txn(TxnRequest {

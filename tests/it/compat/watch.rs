@@ -1,4 +1,5 @@
-//! Watch: creation, filters, history, progress, fragments, cancellation, compaction.
+//! Compares watches with etcd: creation, filters, history, progress, fragments, cancellation and
+//! compaction.
 
 use std::time::Duration;
 
@@ -7,6 +8,7 @@ use etcd::proto::etcdserverpb::{
     CompactionRequest, DeleteRangeRequest, WatchCancelRequest, WatchCreateRequest,
     WatchProgressRequest, WatchRequest,
 };
+use etcd::types::version::Level;
 use tonic::Response;
 
 use crate::compat::{Kind, Server, side_by_side};
@@ -19,6 +21,7 @@ side_by_side!(history_and_filters, play_history);
 side_by_side!(watch_ids_and_cancellation, play_ids);
 side_by_side!(compacted_watchers, play_compacted);
 side_by_side!(fragments, play_fragments);
+side_by_side!(large_revision_from_history, play_large_revision);
 side_by_side!(progress_on_request, play_progress);
 
 pub(crate) fn create(key: &'static str, end: &'static str) -> WatchCreateRequest {
@@ -41,14 +44,14 @@ async fn next(session: &mut Session, watch: &mut WatchSession) {
 }
 
 async fn write(session: &mut Session, key: &str, value: &str) {
-    let answer = session.kv.put(put(key, value)).await;
-    session.keep(key, answer);
+    let result = session.kv.put(put(key, value)).await;
+    session.keep(key, result);
 }
 
 async fn delete(session: &mut Session, key: &'static str, end: &'static str) {
     let request = DeleteRangeRequest { key: key.into(), range_end: end.into(), prev_kv: false };
-    let answer = session.kv.delete_range(request.clone()).await;
-    session.keep(request, answer);
+    let result = session.kv.delete_range(request.clone()).await;
+    session.keep(request, result);
 }
 
 async fn play_live(session: &mut Session) {
@@ -146,7 +149,7 @@ async fn play_ids(session: &mut Session) {
     watch.send(opening(WatchCreateRequest { watch_id: 7, ..create("x", "") })).await;
     next(session, &mut watch).await;
     write(session, "x", "1").await;
-    // Two watchers see it, in either order.
+    // Two watchers get the event, in either order.
     let mut ids = [watch.next().await.watch_id, watch.next().await.watch_id];
     ids.sort_unstable();
     session.note(format!("event to {ids:?}"));
@@ -157,8 +160,8 @@ async fn play_compacted(session: &mut Session) {
         write(session, "a", &value.to_string()).await;
     }
     let request = CompactionRequest { revision: 5, physical: true };
-    let answer = session.kv.compact(request).await;
-    session.keep(request, answer);
+    let result = session.kv.compact(request).await;
+    session.keep(request, result);
     for start_revision in [1, 4, 5] {
         let mut watch = session.watch();
         let request = WatchCreateRequest { start_revision, prev_kv: true, ..create("a", "") };
@@ -177,8 +180,8 @@ async fn play_fragments(session: &mut Session) {
     whole.send(opening(WatchCreateRequest { prev_kv: true, ..keys.clone() })).await;
     next(session, &mut whole).await;
     for key in ["a", "b", "c", "d", "e"] {
-        let answer = session.kv.put(put(key, &value)).await;
-        session.note(format!("{:?}", answer.is_ok()));
+        let result = session.kv.put(put(key, &value)).await;
+        session.note(format!("{:?}", result.is_ok()));
         session.note(format!("{} event", whole.next().await.events.len()));
     }
     cut.send(opening(WatchCreateRequest { prev_kv: true, fragment: true, ..keys })).await;
@@ -199,6 +202,36 @@ async fn play_fragments(session: &mut Session) {
     }
 }
 
+/// The previous values of the deletion are too large to be read at once.
+async fn play_large_revision(session: &mut Session) {
+    let value = "v".repeat(1 << 20);
+    for key in ["a", "b", "c", "d"] {
+        session.kv.put(put(key, &value)).await.unwrap();
+    }
+    delete(session, "a", "z").await;
+    // These push the deletion out of the 16 MiB of events that are kept in memory.
+    for _ in 0..16 {
+        session.kv.put(put("z", &value)).await.unwrap();
+    }
+    for fragment in [false, true] {
+        let mut watch = session.watch();
+        let keys = create("a", "z");
+        let request = WatchCreateRequest { prev_kv: true, fragment, start_revision: 6, ..keys };
+        watch.send(opening(request)).await;
+        next(session, &mut watch).await;
+        let mut is_fragment = true;
+        while is_fragment {
+            let response = watch.next().await;
+            is_fragment = response.fragment;
+            let events = response.events.iter().map(prost::Message::encode_to_vec);
+            let sums: Vec<u32> = events.map(|event| crc32c::crc32c(&event)).collect();
+            session.note(format!("{sums:?}, fragment {is_fragment}"));
+        }
+        watch.send(cancel(0)).await;
+        next(session, &mut watch).await;
+    }
+}
+
 async fn play_progress(session: &mut Session) {
     write(session, "a", "1").await;
     let mut watch = session.watch();
@@ -214,10 +247,13 @@ async fn play_progress(session: &mut Session) {
     next(session, &mut watch).await;
 }
 
-/// Nobody asks and nothing happens; a watcher that does not want to know is left in peace.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn idle_watchers_are_told_progress_if_they_want_it() {
-    let flags = ["--experimental-watch-progress-notify-interval=150ms"];
+async fn only_watchers_with_progress_notify_get_progress() {
+    // etcd 3.5 has only the experimental name of the flag, and 3.7 only the other.
+    let flags = match reference::level() {
+        Level::V3_5 => ["--experimental-watch-progress-notify-interval=150ms"],
+        Level::V3_7 => ["--watch-progress-notify-interval=150ms"],
+    };
     for kind in [Some(Kind::Ours), reference::optional().map(Kind::Reference)].into_iter().flatten()
     {
         let server = Server::start_with(&kind, "http", &flags);
@@ -228,14 +264,14 @@ async fn idle_watchers_are_told_progress_if_they_want_it() {
         let wants = WatchCreateRequest { progress_notify: true, ..create("a", "") };
         watch.send(opening(wants)).await;
         let curious = watch.next().await.watch_id;
-        let mut told = async |revision| {
+        let mut has_progress = async |revision| {
             let response = watch.next().await;
             let seen = response.header.as_ref().map(|header| header.revision);
             assert_eq!((response.watch_id, response.events.len()), (curious, 0), "{kind:?}");
             seen == Some(revision)
         };
-        assert!(told(1).await && told(1).await, "{kind:?}");
+        assert!(has_progress(1).await && has_progress(1).await, "{kind:?}");
         session.kv.put(put("b", "elsewhere")).await.unwrap();
-        within("progress up to the write", async { while !told(2).await {} }).await;
+        within("progress up to the write", async { while !has_progress(2).await {} }).await;
     }
 }

@@ -1,4 +1,4 @@
-//! Several members: who is asked when one does not serve, and what a watch outlives.
+//! `etcdctl` against several members: failover between endpoints, and watches that survive it.
 
 use std::io::Write;
 
@@ -8,19 +8,18 @@ use crate::support::cluster::{Cluster, Plan};
 use crate::support::http;
 use crate::support::process::Process;
 
-/// All members, as the flag takes them.
-fn everybody(cluster: &Cluster) -> String {
+fn all_endpoints(cluster: &Cluster) -> String {
     let addresses: Vec<String> = cluster.members.iter().map(|one| one.client_address()).collect();
     addresses.join(",")
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_a_learner_refuses_is_asked_of_another_member() {
+async fn requests_that_a_learner_refuses_are_retried_on_another_member() {
     let mut cluster = Cluster::start(Plan::of(1)).await;
-    let learner = cluster.add(0, true).await.place;
+    let learner = cluster.add(0, true).await.node;
     cluster.restart(learner).await;
-    let endpoints = everybody(&cluster);
-    // Wherever it begins.
+    let endpoints = all_endpoints(&cluster);
+    // Repeat, because the first endpoint is chosen at random.
     for _ in 0..8 {
         for words in
             [&["put", "k", "v"][..], &["get", "k"], &["member", "list"], &["lease", "list"]]
@@ -33,7 +32,7 @@ async fn what_a_learner_refuses_is_asked_of_another_member() {
     let alone = run(alone.args(["--command-timeout=1h", "get", "k"]));
     let words = "Error: etcdserver: rpc not supported for learner\n";
     assert!(alone.code == Some(1) && alone.err.ends_with(words), "{alone:?}");
-    // Without a vote it is not ready for whoever looks for one, and says why.
+    // A learner fails `/readyz`, and the response names the check.
     let ready = http::request(&cluster.members[learner].client_address(), "GET", "/readyz");
     assert_eq!(ready.status, 503);
     assert!(
@@ -43,18 +42,18 @@ async fn what_a_learner_refuses_is_asked_of_another_member() {
     );
     let voter = http::request(&cluster.members[0].client_address(), "GET", "/readyz/non_learner");
     assert_eq!((voter.status, voter.body.as_str()), (200, "ok\n"));
-    // Nor does another learner help.
+    // Retrying on another learner fails in the same way.
     let mut alone = etcdctl(&format!("{0},{0}", cluster.members[learner].client_address()));
     let alone = run(alone.args(["get", "k"]));
     assert!(alone.code == Some(1) && alone.err.ends_with(words), "{alone:?}");
 }
 
-/// The settings it prints are good for a start all the same.
+/// The printed settings must start the new member despite the duplicate name.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_name_that_is_taken_is_told_when_a_member_is_added() {
+async fn member_add_warns_about_a_duplicate_name() {
     let mut cluster = Cluster::start(Plan::of(1)).await;
-    let (place, endpoint) = (cluster.prepare(), cluster.members[0].client_address());
-    let urls = format!("--peer-urls={}", cluster.members[place].peer_url());
+    let (index, endpoint) = (cluster.prepare(), cluster.members[0].client_address());
+    let urls = format!("--peer-urls={}", cluster.members[index].peer_url());
     let name = cluster.members[0].name.clone();
     let added = run(etcdctl(&endpoint).args(["member", "add", &name, &urls, "--learner"]));
     assert_eq!(added.code, Some(0), "{added:?}");
@@ -65,26 +64,26 @@ async fn a_name_that_is_taken_is_told_when_a_member_is_added() {
         let line = added.out.lines().find_map(|line| line.strip_prefix(name));
         line.unwrap().trim_matches(['=', '"']).to_owned()
     };
-    let everybody = setting("ETCD_INITIAL_CLUSTER=");
-    // Whoever writes the list by hand is told, too.
-    let [old, new] = [0, place].map(|place| cluster.members[place].peer_url());
+    let initial_cluster = setting("ETCD_INITIAL_CLUSTER=");
+    // A hand-written `--initial-cluster` with the duplicate name gets a clear error too.
+    let [old, new] = [0, index].map(|index| cluster.members[index].peer_url());
     let both = format!("{name}={old},{name}={new}");
     let own = format!("--name={}", setting("ETCD_NAME="));
     let joining = "--initial-cluster-state=existing";
-    cluster.launch_with(place, &[&own, &format!("--initial-cluster={both}"), joining]);
-    assert_eq!(cluster.members[place].wait_end().code(), Some(1));
-    let output = cluster.members[place].output().join("\n");
+    cluster.launch_with(index, &[&own, &format!("--initial-cluster={both}"), joining]);
+    assert_eq!(cluster.members[index].wait_end().code(), Some(1));
+    let output = cluster.members[index].output().join("\n");
     assert!(output.contains("give this one a name of its own"), "{output}");
 
-    cluster.launch_with(place, &[&own, &format!("--initial-cluster={everybody}"), joining]);
-    cluster.wait_ready(place).await;
+    cluster.launch_with(index, &[&own, &format!("--initial-cluster={initial_cluster}"), joining]);
+    cluster.wait_ready(index).await;
     assert_eq!(cluster.list(0).await.len(), 2);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn reads_go_through_while_leadership_moves() {
     let cluster = Cluster::start(Plan::of(3)).await;
-    let endpoints = everybody(&cluster);
+    let endpoints = all_endpoints(&cluster);
     for _ in 0..5 {
         let (leader, follower) = (cluster.leader().await, cluster.follower().await);
         let next = cluster.id(follower).await;
@@ -106,7 +105,8 @@ async fn a_watch_outlives_a_leader_and_not_the_quorum() {
     let mut cluster = Cluster::start(Plan::of(3)).await;
     let leader = cluster.leader().await;
     put(&cluster.client(leader), "k", "first").await;
-    let mut watch = Process::start(etcdctl(&everybody(&cluster)).args(["watch", "k", "--rev=1"]));
+    let mut watch =
+        Process::start(etcdctl(&all_endpoints(&cluster)).args(["watch", "k", "--rev=1"]));
     watch.wait_line("the first event", |line| (line == "first").then_some(()));
     cluster.kill(leader);
     let next = cluster.leader().await;
@@ -120,7 +120,7 @@ async fn a_watch_outlives_a_leader_and_not_the_quorum() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_watch_that_was_told_of_progress_outlives_a_compaction_up_to_there() {
+async fn a_watch_resumes_after_its_last_progress_notification() {
     let mut cluster = Cluster::start(Plan::of(1)).await;
     let client = cluster.client(0);
     put(&client, "k", "first").await;
@@ -133,8 +133,8 @@ async fn a_watch_that_was_told_of_progress_outlives_a_compaction_up_to_there() {
         put(&client, "other", "x").await;
     }
     writeln!(typing, "progress").unwrap();
-    let told = |line: &str| line.strip_prefix("progress notify: ").map(str::to_owned);
-    let revision = watch.wait_line("the progress", told);
+    let output = |line: &str| line.strip_prefix("progress notify: ").map(str::to_owned);
+    let revision = watch.wait_line("the progress", output);
     cluster.etcdctl(0, &["compaction", &revision]);
     cluster.kill(0);
     cluster.restart(0).await;

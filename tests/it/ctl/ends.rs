@@ -1,4 +1,4 @@
-//! What ends commands that would go on by themselves, and what does not. The original does the same.
+//! How long-running commands react to a closed pipe and to SIGHUP, in both `etcdctl` programs.
 
 use std::io::{BufRead, BufReader};
 use std::os::unix::process::ExitStatusExt;
@@ -8,7 +8,7 @@ use super::{ended, programs};
 use crate::support::process::Process;
 use crate::support::server::{Kind, Server};
 
-/// Another program that runs `etcdctl`.
+/// A command that runs `etcdctl` under a wrapper such as `nohup`.
 fn by(other: &[&str], program: &Kind, server: &Server, words: &[&str]) -> Command {
     let mut command = Command::new(other[0]);
     command.env_clear().env("PATH", "/usr/bin:/bin").args(&other[1..]);
@@ -17,10 +17,10 @@ fn by(other: &[&str], program: &Kind, server: &Server, words: &[&str]) -> Comman
     command
 }
 
-/// Reads one line of what a command prints and leaves. Tells how the command ended once it had more to print
-/// after `change`, and what it said about that.
+/// Reads one line of a command's output, closes the pipe and runs `change`, which makes the command
+/// print again. Returns its exit code and standard error.
 fn unread(program: &Kind, server: &Server, words: &[&str], change: &[&str]) -> (i32, String) {
-    // One that goes on all the same is not left behind: it is ended, and that has a code of its own.
+    // `timeout` ends a command that wrongly keeps running, with a distinct exit code.
     let mut command = by(&["timeout", "60"], program, server, words);
     let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     let mut line = String::new();
@@ -42,7 +42,7 @@ fn commands_end_when_nobody_reads_them_any_more() {
         let granted = ended(&server, &["lease", "grant", "6"]).out;
         let lease = granted.split(' ').nth(1).unwrap();
         for (words, change) in [
-            // Each renewal is told, whatever changes.
+            // `keep-alive` prints every renewal, so the change does not matter.
             (&["lease", "keep-alive", lease][..], ["put", "other", "1"]),
             (&["watch", "k", "--rev=1"], ["put", "k", "2"]),
             (&["elect", "-l", "e"], ["put", "e/1", "two"]),
@@ -54,7 +54,7 @@ fn commands_end_when_nobody_reads_them_any_more() {
 }
 
 #[test]
-fn what_nohup_started_outlives_its_terminal() {
+fn lock_and_elect_ignore_sighup_under_nohup() {
     let server = Server::start(&Kind::Ours);
     for program in programs() {
         for words in [&["lock", "l"][..], &["elect", "l", "me"]] {

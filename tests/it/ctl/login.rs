@@ -1,4 +1,4 @@
-//! Commands of users: what is told when they cannot log in, and what outlives their tokens.
+//! `etcdctl` with authentication: failed logins, and expired tokens.
 
 use std::process::Command;
 
@@ -8,11 +8,11 @@ use crate::support::process::Process;
 use crate::support::server::{Kind, Server};
 use crate::support::wait::eventually;
 
-/// Longer than any test waits.
-const PATIENT: [&str; 2] = ["--dial-timeout=1h", "--command-timeout=1h"];
+/// Timeouts longer than any test.
+const NO_TIMEOUTS: [&str; 2] = ["--dial-timeout=1h", "--command-timeout=1h"];
 
 #[test]
-fn each_server_is_told_of_also_when_nobody_can_log_in() {
+fn endpoint_health_reports_a_failed_login_per_endpoint() {
     let server = Server::start_with(&Kind::Ours, "http", &["--bcrypt-cost=4"]);
     for words in [&["user", "add", "root:pw"][..], &["auth", "enable"]] {
         assert_eq!(ended(&server, words).code, Some(0));
@@ -28,16 +28,21 @@ fn each_server_is_told_of_also_when_nobody_can_log_in() {
                 command.env_clear().args(["--user=root:wrong", limit, "--endpoints", endpoint]);
                 run(command.args(["endpoint", "health", "-w", format]))
             };
-            let told = health("json");
+            let output = health("json");
             let expected = format!(
                 "[{{\"endpoint\":\"{endpoint}\",\"health\":false,\"took\":\"\",\"error\":\"{why}\"}}]\n"
             );
-            assert_eq!((told.code, told.out), (Some(1), expected), "{program:?}: {}", told.err);
-            let told = health("simple").err;
+            assert_eq!(
+                (output.code, output.out),
+                (Some(1), expected),
+                "{program:?}: {}",
+                output.err
+            );
+            let output = health("simple").err;
             let last = format!(
                 "{endpoint} is unhealthy: failed to commit proposal: {why}\nError: unhealthy cluster\n"
             );
-            assert!(told.ends_with(&last), "{program:?}: {told}");
+            assert!(output.ends_with(&last), "{program:?}: {output}");
         }
     }
 }
@@ -51,13 +56,13 @@ async fn commands_log_in_again_when_their_token_is_gone() {
     let address = cluster.members[0].client_address();
     let as_root = |words: &[&str]| {
         let mut command = etcdctl(&address);
-        command.arg("--user=root:pw").args(PATIENT).args(words);
+        command.arg("--user=root:pw").args(NO_TIMEOUTS).args(words);
         command
     };
     let value = |key: &str| run(&mut as_root(&["get", key, "--print-value-only"])).out;
     let source = Server::start(&Kind::Ours);
     let mirror = ["make-mirror", "--dest-user=root:pw", &address];
-    let mut mirror = Process::start(etcdctl(source.address()).args(PATIENT).args(mirror));
+    let mut mirror = Process::start(etcdctl(source.address()).args(NO_TIMEOUTS).args(mirror));
     assert_eq!(ended(&source, &["put", "m", "1"]).code, Some(0));
     eventually("the first copy", || (value("m") == "1\n").then_some(()));
     let mut holding = Process::start(&mut as_root(&["lock", "l"]));
@@ -67,7 +72,7 @@ async fn commands_log_in_again_when_their_token_is_gone() {
 
     cluster.kill(0);
     cluster.launch(0);
-    // Whoever asks waits until it serves.
+    // This read blocks until the restarted member serves.
     assert_eq!(value("m"), "1\n");
     assert_eq!(ended(&source, &["put", "m", "2"]).code, Some(0));
     eventually("the second copy", || (value("m") == "2\n").then_some(()));

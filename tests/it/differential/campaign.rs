@@ -1,36 +1,35 @@
-//! Many sequences, some at a time; what differs is made short, saved and told.
+//! Runs many random sequences in parallel, and shrinks, saves and reports those that differ.
 
 use std::path::PathBuf;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use etcd::types::clock::Clock;
 use tokio::sync::Mutex;
 
-use super::compare::{Counts, Parting, Verdict, side_by_side};
+use super::compare::{Counts, Difference, Verdict, side_by_side};
 use super::generate;
 use super::shrink::shrink;
 use super::step::Sequence;
 use crate::support::server::Kind;
 
-/// Findings after which a campaign stops.
+/// Number of differences after which a campaign stops.
 const ENOUGH: usize = 5;
-/// Sequences that may be void because the machine was too slow, of a hundred.
-const MOST_VOID: usize = 20;
+/// Percentage of sequences that may be void because the machine was too slow.
+const MAX_VOID_PERCENT: usize = 20;
 
-/// What a campaign is to do.
+/// Settings of a campaign, from the `ETCD_DIFFERENTIAL_*` variables.
 #[derive(Clone, Copy, Debug)]
-struct Orders {
+struct Settings {
     /// The first seed; the next sequences take the next numbers.
     seed: u64,
-    /// Operations in all.
+    /// Total number of operations to run.
     operations: usize,
-    /// Operations on one pair of servers.
+    /// Operations per sequence, each of which runs on a fresh pair of servers.
     length: usize,
-    /// Goes on for so long, if that is longer.
+    /// Minimum duration of the campaign.
     duration: Duration,
-    /// Pairs of servers at a time.
+    /// Number of server pairs that run at once.
     lanes: usize,
-    /// Replays spent on making one finding short.
+    /// Maximum replays spent on shrinking one failing sequence.
     replays: usize,
 }
 
@@ -40,7 +39,7 @@ fn setting(name: &str, default: u64) -> u64 {
     text.parse().unwrap_or_else(|_| panic!("{name}={text}: expected a whole number"))
 }
 
-impl Orders {
+impl Settings {
     fn from_environment() -> Self {
         let size = |name: &str, default: u64| usize::try_from(setting(name, default)).unwrap();
         Self {
@@ -64,29 +63,27 @@ struct Progress {
     findings: Vec<String>,
 }
 
-/// Plays sequences as the environment orders.
-///
-/// # Panics
-/// When something differed; the message tells the shortest sequence found and where it is saved.
+/// Runs a campaign. On a difference it panics with the shortest sequence found and the path where
+/// that is saved.
 pub(super) async fn run(kinds: &(Kind, Kind)) {
-    let orders = Orders::from_environment();
-    let begun = Clock.now();
+    let settings = Settings::from_environment();
+    let begun = Instant::now();
     let progress = Mutex::new(Progress::default());
     let lane = async || {
-        while let Some(seed) = next_seed(&orders, &progress, Clock.now() - begun).await {
-            let sequence = generate::sequence(seed, orders.length);
+        while let Some(seed) = next_seed(&settings, &progress, Instant::now() - begun).await {
+            let sequence = generate::sequence(seed, settings.length);
             let verdict = side_by_side(&kinds.0, &kinds.1, &sequence).await;
-            file(kinds, &orders, &progress, sequence, verdict).await;
+            file(kinds, &settings, &progress, sequence, verdict).await;
         }
     };
-    futures::future::join_all((0..orders.lanes).map(|_| lane())).await;
+    futures::future::join_all((0..settings.lanes).map(|_| lane())).await;
     let progress = progress.lock().await;
-    let seconds = (Clock.now() - begun).as_secs();
+    let seconds = (Instant::now() - begun).as_secs();
     eprintln!(
         "{} sequences from seed {} on: {} operations, {} lines compared, {} of them events, {} left \
          out, {} sequences void {:?}, {} findings, {seconds} s",
         progress.ended,
-        orders.seed,
+        settings.seed,
         progress.operations,
         progress.counts.lines,
         progress.counts.events,
@@ -96,38 +93,42 @@ pub(super) async fn run(kinds: &(Kind, Kind)) {
         progress.findings.len(),
     );
     assert!(progress.findings.is_empty(), "\n{}", progress.findings.join("\n"));
-    let most = most_void(progress.ended);
-    assert!(progress.void.len() <= most, "the machine is too slow to compare leases that run out");
+    let max = max_void(progress.ended);
+    assert!(progress.void.len() <= max, "the machine is too slow to compare leases that run out");
 }
 
-fn most_void(sequences: usize) -> usize {
-    sequences * MOST_VOID / 100 + 2
+fn max_void(sequences: usize) -> usize {
+    sequences * MAX_VOID_PERCENT / 100 + 2
 }
 
-/// The seed of the next sequence, unless enough was played or found.
-async fn next_seed(orders: &Orders, progress: &Mutex<Progress>, elapsed: Duration) -> Option<u64> {
+/// The seed of the next sequence; `None` once enough has been run or found.
+async fn next_seed(
+    settings: &Settings,
+    progress: &Mutex<Progress>,
+    elapsed: Duration,
+) -> Option<u64> {
     let mut progress = progress.lock().await;
     let started = usize::try_from(progress.started).unwrap();
-    let planned = (started - progress.void.len()) * orders.length;
+    let planned = (started - progress.void.len()) * settings.length;
     if progress.findings.len() >= ENOUGH
-        || progress.void.len() > most_void(started)
-        || (planned >= orders.operations && elapsed >= orders.duration)
+        || progress.void.len() > max_void(started)
+        || (planned >= settings.operations && elapsed >= settings.duration)
     {
         return None;
     }
     progress.started += 1;
-    Some(orders.seed + progress.started - 1)
+    Some(settings.seed + progress.started - 1)
 }
 
 async fn file(
     kinds: &(Kind, Kind),
-    orders: &Orders,
+    settings: &Settings,
     progress: &Mutex<Progress>,
     sequence: Sequence,
     verdict: Verdict,
 ) {
     let finding = match verdict {
-        Verdict::Parted(parting) => Some(report(kinds, orders, &sequence, parting).await),
+        Verdict::Differs(found) => Some(report(kinds, settings, &sequence, found).await),
         Verdict::Same(counts) => {
             let mut progress = progress.lock().await;
             progress.counts.lines += counts.lines;
@@ -152,15 +153,15 @@ async fn file(
     }
 }
 
-/// Makes a sequence that fails short, saves it, and tells the difference and how to see it again.
+/// Shrinks and saves a failing sequence, and describes the difference and how to replay it.
 async fn report(
     kinds: &(Kind, Kind),
-    orders: &Orders,
+    settings: &Settings,
     sequence: &Sequence,
-    parting: Parting,
+    found: Difference,
 ) -> String {
     let first = save(sequence, "whole");
-    let (shortest, difference) = shortened(kinds, orders.replays, sequence, parting).await;
+    let (shortest, difference) = shortened(kinds, settings.replays, sequence, found).await;
     let short = save(&shortest, "short");
     format!(
         "{}{} steps; again with\n  ETCD_DIFFERENTIAL_REPLAY={}\nor, all {} of them,\n  {}\n",
@@ -172,20 +173,20 @@ async fn report(
     )
 }
 
-/// The shortest sequence found in so many replays that still differs, and how.
+/// Shrinks a failing sequence within `replays` runs. Returns it with its difference.
 pub(super) async fn shortened(
     (reference, subject): &(Kind, Kind),
     replays: usize,
     sequence: &Sequence,
-    parting: Parting,
-) -> (Sequence, Parting) {
-    let steps: Vec<_> = sequence.steps.iter().take(parting.step + 1).cloned().collect();
-    let (mut shortest, mut difference) = (sequence.clone(), parting);
+    found: Difference,
+) -> (Sequence, Difference) {
+    let steps: Vec<_> = sequence.steps.iter().take(found.step + 1).cloned().collect();
+    let (mut shortest, mut difference) = (sequence.clone(), found);
     shrink(steps, replays, async |steps| {
         let candidate = Sequence { seed: sequence.seed, steps: steps.to_vec() };
         match side_by_side(reference, subject, &candidate).await {
-            Verdict::Parted(parting) => {
-                (shortest, difference) = (candidate, parting);
+            Verdict::Differs(found) => {
+                (shortest, difference) = (candidate, found);
                 true
             }
             _ => false,
@@ -196,9 +197,9 @@ pub(super) async fn shortened(
 }
 
 fn save(sequence: &Sequence, name: &str) -> PathBuf {
-    let folder = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join("differential");
-    std::fs::create_dir_all(&folder).unwrap();
-    let path = folder.join(format!("{}-{name}.steps", sequence.seed));
+    let dir = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join("differential");
+    std::fs::create_dir_all(&dir).unwrap();
+    let path = dir.join(format!("{}-{name}.steps", sequence.seed));
     std::fs::write(&path, sequence.to_text()).unwrap();
     path
 }

@@ -1,4 +1,4 @@
-//! Plays one sequence on both servers and finds where they part.
+//! Runs one sequence on both servers and finds the first difference.
 
 use tokio::task::JoinSet;
 
@@ -6,50 +6,48 @@ use super::player::{Halt, Line, Played, play};
 use super::step::{Sequence, show};
 use crate::support::server::Kind;
 
-/// How playing a sequence on two servers ended.
+/// The result of running a sequence on two servers.
 pub(super) enum Verdict {
-    /// Nothing differs.
     Same(Counts),
     /// The machine was too slow for the steps that depend on time.
     Void(String),
-    /// The first difference.
-    Parted(Parting),
+    Differs(Difference),
 }
 
 /// How much was compared.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Counts {
-    /// Lines of the record: answers and events.
+    /// Transcript lines: responses and events.
     pub(super) lines: usize,
-    /// Events of watchers among them.
+    /// Transcript lines that are watch events.
     pub(super) events: usize,
     /// Steps left out on purpose.
     pub(super) left_out: usize,
 }
 
-/// Where two records part.
+/// The first point at which two transcripts differ.
 #[derive(Debug)]
-pub(super) struct Parting {
+pub(super) struct Difference {
     pub(super) step: usize,
     pub(super) expected: String,
     pub(super) got: String,
 }
 
-/// Plays on fresh servers of both kinds at once.
+/// Runs a sequence concurrently on fresh servers of both kinds.
 pub(super) async fn side_by_side(expected: &Kind, subject: &Kind, sequence: &Sequence) -> Verdict {
     let mut players = JoinSet::new();
-    for (place, kind) in [expected, subject].into_iter().cloned().enumerate() {
+    for (index, kind) in [expected, subject].into_iter().cloned().enumerate() {
         let sequence = sequence.clone();
-        players.spawn(async move { (place, play(&kind, &sequence).await) });
+        players.spawn(async move { (index, play(&kind, &sequence).await) });
     }
     let mut played = [None, None];
     while let Some(ended) = players.join_next().await {
         match ended {
-            Ok((place, record)) => played[place] = Some(record),
+            Ok((index, record)) => played[index] = Some(record),
             Err(error) => {
                 let broken = format!("one server, or the test itself, broke: {error}");
                 let (step, got) = (sequence.steps.len(), String::new());
-                return Verdict::Parted(Parting { step, expected: broken, got });
+                return Verdict::Differs(Difference { step, expected: broken, got });
             }
         }
     }
@@ -63,38 +61,38 @@ fn judge(expected: &Played, subject: &Played) -> Verdict {
             return Verdict::Void(why.clone());
         }
     }
-    if let Some(parting) = first_difference(&expected.lines, &subject.lines) {
-        return Verdict::Parted(parting);
+    if let Some(difference) = first_difference(&expected.lines, &subject.lines) {
+        return Verdict::Differs(difference);
     }
     let step = subject.lines.last().map_or(0, |line| line.step);
-    if let Some(fault) = subject.faults.first() {
+    if let Some(violation) = subject.violations.first() {
         let expected = "a watch stream that keeps its promises".to_owned();
-        return Verdict::Parted(Parting { step, expected, got: fault.clone() });
+        return Verdict::Differs(Difference { step, expected, got: violation.clone() });
     }
     if let Some(Halt::Stuck(why)) = &subject.halt {
         let expected = "that not both servers, or the test, get stuck".to_owned();
-        return Verdict::Parted(Parting { step, expected, got: why.clone() });
+        return Verdict::Differs(Difference { step, expected, got: why.clone() });
     }
     let (lines, events, left_out) = (subject.lines.len(), subject.events, subject.left_out);
     Verdict::Same(Counts { lines, events, left_out })
 }
 
-/// The first place where two records differ, the end of one among them.
-pub(super) fn first_difference(expected: &[Line], got: &[Line]) -> Option<Parting> {
+/// Finds the first line at which two transcripts differ or one of them ends.
+pub(super) fn first_difference(expected: &[Line], got: &[Line]) -> Option<Difference> {
     let common = expected.iter().zip(got).take_while(|(a, b)| a == b).count();
     let (expected, got) = (expected.get(common), got.get(common));
     let step = [expected, got].into_iter().flatten().map(|line| line.step).min()?;
     let text = |line: Option<&Line>| {
         line.map_or("nothing more".to_owned(), |line| format!("(step {}) {}", line.step, line.text))
     };
-    Some(Parting { step, expected: text(expected), got: text(got) })
+    Some(Difference { step, expected: text(expected), got: text(got) })
 }
 
-impl Parting {
-    /// The difference for people, after the steps of the sequence that led to it.
+impl Difference {
+    /// Describes the difference, with the steps that led to it.
     pub(super) fn describe(&self, sequence: &Sequence) -> String {
         let mut text = format!("seed {}\n", sequence.seed);
-        let from = self.step.saturating_sub(LED);
+        let from = self.step.saturating_sub(CONTEXT_STEPS);
         for (number, step) in
             sequence.steps.iter().enumerate().skip(from).take(self.step - from + 1)
         {
@@ -105,5 +103,5 @@ impl Parting {
     }
 }
 
-/// Steps shown before the one where the records part.
-const LED: usize = 12;
+/// Number of steps shown before the one that differs.
+const CONTEXT_STEPS: usize = 12;

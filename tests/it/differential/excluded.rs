@@ -1,5 +1,5 @@
-//! Where etcd 3.5.16 is known to be wrong, or promises nothing, and how narrowly that is left out.
-//! What is found here is never compared; everything else is.
+//! Narrow exclusions from the comparison, where etcd is known to be wrong, promises nothing, or
+//! differs on purpose. Everything else is compared.
 
 use std::collections::VecDeque;
 
@@ -11,7 +11,10 @@ use etcd::proto::etcdserverpb::{
 };
 use etcd::proto::mvccpb::KeyValue;
 use etcd::types::range::KeyRange;
+use etcd::types::version::Level;
 use tonic::{Code, Status};
+
+use crate::support::reference;
 
 /// Up to so many elements Go sorts by insertion, which keeps ties in the order of keys.
 const STABLE: i64 = 12;
@@ -20,10 +23,9 @@ const CREATE: i32 = 2;
 const MOD: i32 = 3;
 const VALUE: i32 = 4;
 
-/// etcd checks that a put with `ignore_value` or `ignore_lease` finds its key before the transaction
-/// begins. When an operation of the same transaction deletes the key first, which its check for
-/// duplicates lets pass in some forms, the put fails half way and the process ends on purpose. Such
-/// puts become plain ones.
+/// Turns `ignore_value` and `ignore_lease` puts into plain ones if their transaction also deletes
+/// the key. etcd validates such a put before the transaction starts, and panics when the key is
+/// gone by its turn.
 pub(super) fn spare_the_reference(txn: &mut TxnRequest) {
     let deleted = deletions(txn);
     visit(txn, &mut |op| {
@@ -35,9 +37,8 @@ pub(super) fn spare_the_reference(txn: &mut TxnRequest) {
     });
 }
 
-/// Whether a transaction may delete a key and write it anew. A compaction at the revision of one that
-/// did takes the new record away as well: etcd looks only as far as the deletion. The next look at the
-/// key ends the process.
+/// Whether a transaction may delete a key and write it again. If etcd compacts at such a revision
+/// it also deletes the new record, and panics on the next read of the key.
 pub(super) fn may_recreate(txn: &mut TxnRequest) -> bool {
     let deleted = deletions(txn);
     let mut found = false;
@@ -59,22 +60,22 @@ fn deletions(txn: &mut TxnRequest) -> Vec<KeyRange> {
     deleted
 }
 
-fn visit(txn: &mut TxnRequest, look: &mut impl FnMut(&mut RequestOp)) {
+fn visit(txn: &mut TxnRequest, visitor: &mut impl FnMut(&mut RequestOp)) {
     for op in txn.success.iter_mut().chain(&mut txn.failure) {
-        look(op);
+        visitor(op);
         if let Some(Request::RequestTxn(inner)) = &mut op.request {
-            visit(inner, look);
+            visit(inner, visitor);
         }
     }
 }
 
-/// Revisions whose hash etcd does not compute when asked but takes from its last ten compactions:
-/// that hash leaves out what only the compaction before it decides.
+/// The revisions of etcd's last ten compactions. For these it returns a cached hash, which depends
+/// on the previous compaction and is not comparable.
 #[derive(Debug, Default)]
 pub(super) struct CachedHashes(VecDeque<i64>);
 
 impl CachedHashes {
-    /// Takes note of a compaction.
+    /// Records a successful compaction.
     pub(super) fn compacted(&mut self, revision: i64) {
         self.0.push_back(revision);
         if self.0.len() > 10 {
@@ -88,45 +89,85 @@ impl CachedHashes {
     }
 }
 
-/// The first compaction of etcd may be at revision zero, and it then takes the hash of that one for
-/// the hash of the newest revision ever after.
+/// Whether this is a first compaction at revision zero. etcd would return its cached hash for every
+/// later `HashKV` of the newest revision.
 pub(super) fn spoils_hashes(request: &CompactionRequest, compacted: i64) -> bool {
     compacted < 0 && request.revision == 0
 }
 
-/// A watcher from revision -1 counts as not compacted before the first compaction, but etcd then reads
-/// no history for it, and misses what is written until it is done with that.
-pub(super) fn loses_events(request: &WatchCreateRequest, compacted: i64) -> bool {
-    request.start_revision == -1 && compacted == -1
+/// Whether a watch is left out because of its negative start revision. From -1, before the first
+/// compaction, ours sends the whole history, while etcd 3.5 accepts the watcher but loses events.
+/// etcd 3.7 rejects every negative start in the create response; ours keeps accepting what 3.5 did.
+pub(super) fn has_negative_start(request: &WatchCreateRequest, compacted: i64) -> bool {
+    match reference::level() {
+        Level::V3_5 => request.start_revision == -1 && compacted == -1,
+        Level::V3_7 => request.start_revision < 0,
+    }
 }
 
-/// Whether etcd might do after a crash what it refused. When it plays its log again nobody waits for
-/// answers, so it takes the ranges out of transactions; one that was refused because of the revision of
-/// a range is then carried out.
+/// Removes from a range response what is not compared: the order of ties, and against etcd 3.7 the
+/// leases in a keys-only range. 3.7 serves that from an index without leases; ours returns them, as
+/// 3.5 does, because clients may read them.
+pub(super) fn normalize_range(request: &RangeRequest, response: &mut RangeResponse) {
+    order_ties(request, response);
+    if reference::level() == Level::V3_7 && request.keys_only && request.sort_target != VALUE {
+        response.kvs.iter_mut().for_each(|kv| kv.lease = 0);
+    }
+}
+
+/// Whether etcd might apply this rejected transaction after a crash. On WAL replay it strips ranges
+/// from transactions, so one rejected for a range's revision then succeeds.
 pub(super) fn may_succeed_after_a_crash(refusal: &Status) -> bool {
     refusal.code() == Code::OutOfRange
 }
 
-/// Elements that are equal where they are sorted come in no promised order from a sort that is not
-/// stable, and a limit may keep any of the last of them. They are put in the order of their keys, and
-/// of those a limit may have chosen from only the number is kept.
-pub(super) fn order_ties(request: &RangeRequest, answer: &mut RangeResponse) {
-    if request.sort_target == 0 || answer.count <= STABLE {
+/// Whether etcd 3.7 and ours may reject this transaction with different errors. 3.7 validates the
+/// operations in order, and a put's lease before its key. Ours keeps the order of 3.5 at every level,
+/// because applying must not depend on a member's settings: all puts first, key before lease.
+pub(super) fn has_ambiguous_error(txn: &mut TxnRequest, status: &Status) -> bool {
+    let (mut needs_key, mut needs_lease, mut needs_revision) = (false, false, false);
+    visit(txn, &mut |op| match &op.request {
+        Some(Request::RequestPut(put)) => {
+            needs_key |= put.ignore_value || put.ignore_lease;
+            needs_lease |= put.lease != 0;
+        }
+        Some(Request::RequestRange(range)) => needs_revision |= range.revision != 0,
+        _ => {}
+    });
+    let kinds = u8::from(needs_key) + u8::from(needs_lease) + u8::from(needs_revision);
+    let is_from_validation = matches!(status.code(), Code::NotFound | Code::OutOfRange)
+        || status.message() == "etcdserver: key not found";
+    reference::level() == Level::V3_7 && kinds > 1 && is_from_validation
+}
+
+/// The revision that the store must reach before a watcher from `start` gets progress responses.
+/// etcd 3.5 and ours respond once `start` is the next revision; 3.7 waits until it is written.
+pub(super) fn first_progress_revision(start: i64) -> i64 {
+    match reference::level() {
+        Level::V3_5 => start.saturating_sub(1),
+        Level::V3_7 => start,
+    }
+}
+
+/// Normalizes ties in a sorted range, since Go's sort is not stable. Ties are put in key order, and
+/// of those that a limit may have cut only the sort field is kept.
+pub(super) fn order_ties(request: &RangeRequest, result: &mut RangeResponse) {
+    if request.sort_target == 0 || result.count <= STABLE {
         return;
     }
     let equal = |a: &KeyValue, b: &KeyValue| match request.sort_target {
         VERSION => a.version == b.version,
         CREATE => a.create_revision == b.create_revision,
         MOD => a.mod_revision == b.mod_revision,
-        // Without values nobody can tell which of them were equal.
+        // Without values, ties cannot be recognized, so all keys count as tied.
         VALUE => request.keys_only || a.value == b.value,
         _ => false,
     };
-    for run in answer.kvs.chunk_by_mut(equal) {
+    for run in result.kvs.chunk_by_mut(equal) {
         run.sort_by(|a, b| a.key.cmp(&b.key));
     }
-    if answer.more
-        && let Some(last) = answer.kvs.chunk_by_mut(equal).last()
+    if result.more
+        && let Some(last) = result.kvs.chunk_by_mut(equal).last()
     {
         for kv in last {
             let sorted_by = kv.clone();
@@ -141,16 +182,16 @@ pub(super) fn order_ties(request: &RangeRequest, answer: &mut RangeResponse) {
     }
 }
 
-/// [`order_ties`] for every range of a transaction.
-pub(super) fn order_ties_within(request: &TxnRequest, answer: &mut TxnResponse) {
-    let branch = if answer.succeeded { &request.success } else { &request.failure };
-    for (op, response) in branch.iter().zip(&mut answer.responses) {
+/// [`normalize_range`] for every range of a transaction.
+pub(super) fn normalize_txn(request: &TxnRequest, result: &mut TxnResponse) {
+    let branch = if result.succeeded { &request.success } else { &request.failure };
+    for (op, response) in branch.iter().zip(&mut result.responses) {
         match (&op.request, &mut response.response) {
-            (Some(Request::RequestRange(range)), Some(Response::ResponseRange(answer))) => {
-                order_ties(range, answer);
+            (Some(Request::RequestRange(range)), Some(Response::ResponseRange(result))) => {
+                normalize_range(range, result);
             }
-            (Some(Request::RequestTxn(txn)), Some(Response::ResponseTxn(answer))) => {
-                order_ties_within(txn, answer);
+            (Some(Request::RequestTxn(txn)), Some(Response::ResponseTxn(result))) => {
+                normalize_txn(txn, result);
             }
             _ => {}
         }

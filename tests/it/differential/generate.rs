@@ -1,24 +1,25 @@
-//! From a seed to a sequence of steps.
+//! Generates a random sequence of steps from a seed.
 
 use bytes::Bytes;
 use etcd::proto::etcdserverpb::{
     CompactionRequest, DeleteRangeRequest, HashKvRequest, LeaseGrantRequest, LeaseRevokeRequest,
     LeaseTimeToLiveRequest, PutRequest, WatchCreateRequest,
 };
+use fastrand::Rng;
 
 use super::requests::{self, LEASES};
 use super::revisions::{COMPACTED, NEWEST};
-use super::step::{Action, Ids, Lapse, Restart, Sequence, Step, Watch, Watcher};
-use crate::support::random::Random;
+use super::step::{Action, Expiry, Ids, Restart, Sequence, Step, Watch, Watcher};
+use crate::support::random::RngExt;
 
-/// The stream for watchers whose revision never comes. etcd 3.5.16 answers a progress request with a
-/// revision below the one such a watcher waits for, which later etcd and ours hold back: so progress is
-/// not asked for where one of them is.
+/// The stream for watchers whose start revision is never reached. Progress is never requested on
+/// it: etcd 3.5.16 would report a revision below that start, which later versions and ours hold
+/// back.
 pub(super) const DISTANT: u32 = 3;
 /// Leases that are revoked right after they were granted.
 const BRIEF: [i64; 3] = [801, 802, 0];
-/// Leases that run out.
-const LAPSING: [i64; 2] = [901, 902];
+/// IDs of the leases that are left to expire.
+const EXPIRING: [i64; 2] = [901, 902];
 
 #[derive(Clone, Copy)]
 enum Kind {
@@ -34,7 +35,7 @@ enum Kind {
     KeepAlive,
     TimeToLive,
     Leases,
-    Lapse,
+    Expiry,
     Watch,
     Cancel,
     IdleProgress,
@@ -60,7 +61,7 @@ const WEIGHTS: [(u64, Kind); 22] = [
     (30, Kind::KeepAlive),
     (30, Kind::TimeToLive),
     (10, Kind::Leases),
-    (8, Kind::Lapse),
+    (8, Kind::Expiry),
     (200, Kind::Watch),
     (40, Kind::Cancel),
     (6, Kind::IdleProgress),
@@ -74,7 +75,7 @@ const WEIGHTS: [(u64, Kind); 22] = [
 
 /// The sequence of a seed: the same seed and length always give the same steps.
 pub(super) fn sequence(seed: u64, length: usize) -> Sequence {
-    let mut random = Random::new(seed);
+    let mut random = Rng::with_seed(seed);
     let mut steps = beginning();
     while steps.len() < length {
         match random.weighted(&WEIGHTS) {
@@ -86,13 +87,13 @@ pub(super) fn sequence(seed: u64, length: usize) -> Sequence {
     Sequence { seed, steps }
 }
 
-/// Something to work with: most of the leases.
+/// Initial steps that grant four of the leases, so that puts can use them.
 fn beginning() -> Vec<Step> {
     let grant = |id: &i64| Step::new(Action::Grant(LeaseGrantRequest { ttl: 600, id: *id }));
     LEASES.iter().take(4).map(grant).collect()
 }
 
-fn action(random: &mut Random, kind: Kind) -> Action {
+fn action(random: &mut Rng, kind: Kind) -> Action {
     match kind {
         Kind::Range => Action::Range(requests::range(random)),
         Kind::Put | Kind::Bulk => Action::Put(requests::put(random)),
@@ -113,7 +114,7 @@ fn action(random: &mut Random, kind: Kind) -> Action {
         }
         Kind::Revoke => Action::Revoke(LeaseRevokeRequest { id: lease(random) }),
         Kind::KeepAlive => {
-            let ids = (0..=random.below(4)).map(|_| lease(random)).collect();
+            let ids = (0..=random.u64(..4)).map(|_| lease(random)).collect();
             Action::KeepAlive(Ids { ids })
         }
         Kind::TimeToLive => Action::TimeToLive(LeaseTimeToLiveRequest {
@@ -121,7 +122,7 @@ fn action(random: &mut Random, kind: Kind) -> Action {
             keys: random.chance(600),
         }),
         Kind::Leases => Action::Leases(()),
-        Kind::Lapse => Action::Lapse(lapse(random)),
+        Kind::Expiry => Action::Expiry(expiry(random)),
         Kind::Watch => Action::Watch(watch(random)),
         Kind::Cancel => {
             let id = random.pick(&[0, 1, 2, 3, 4, 5, 6, 7, 42, -5, 4711]);
@@ -136,56 +137,56 @@ fn action(random: &mut Random, kind: Kind) -> Action {
     }
 }
 
-fn compaction(random: &mut Random) -> i64 {
-    match random.below(100) {
-        0..60 => NEWEST - 5 - random.up_to(60),
-        60..80 => NEWEST - random.up_to(5),
-        80..90 => COMPACTED + random.up_to(4) - 1,
-        90..94 => NEWEST + 1 + random.up_to(2),
+fn compaction(random: &mut Rng) -> i64 {
+    match random.u64(..100) {
+        0..60 => NEWEST - 5 - random.i64(0..60),
+        60..80 => NEWEST - random.i64(0..5),
+        80..90 => COMPACTED + random.i64(0..4) - 1,
+        90..94 => NEWEST + 1 + random.i64(0..2),
         _ => random.pick(&[0, -1, 1, i64::MIN, i64::MAX]),
     }
 }
 
-fn hashed(random: &mut Random) -> i64 {
-    match random.below(100) {
+fn hashed(random: &mut Rng) -> i64 {
+    match random.u64(..100) {
         0..50 => 0,
-        50..80 => NEWEST - random.up_to(60),
-        80..90 => COMPACTED + random.up_to(5) - 1,
+        50..80 => NEWEST - random.i64(0..60),
+        80..90 => COMPACTED + random.i64(0..5) - 1,
         90..94 => NEWEST + 1,
         _ => random.pick(&[-1, 1, i64::MIN, i64::MAX]),
     }
 }
 
-fn lease(random: &mut Random) -> i64 {
+fn lease(random: &mut Rng) -> i64 {
     if random.chance(100) { random.pick(&[0, 404, -1, i64::MIN]) } else { random.pick(&LEASES) }
 }
 
-fn lapse(random: &mut Random) -> Lapse {
-    let id = random.pick(&LAPSING);
-    let puts = (0..random.below(5)).map(|_| PutRequest { lease: id, ..requests::put(random) });
+fn expiry(random: &mut Rng) -> Expiry {
+    let id = random.pick(&EXPIRING);
+    let puts = (0..random.u64(..5)).map(|_| PutRequest { lease: id, ..requests::put(random) });
     let puts = puts.filter(|put| put.value.len() < 1_000).collect();
     let restart = random.chance(250).then(|| Restart { kill: random.chance(500) });
     let grant = Some(LeaseGrantRequest { ttl: random.pick(&[0, 1, 2]), id });
-    Lapse { grant, puts, renew: random.chance(500), restart }
+    Expiry { grant, puts, renew: random.chance(500), restart }
 }
 
-fn stream(random: &mut Random) -> u32 {
+fn stream(random: &mut Rng) -> u32 {
     random.weighted(&[(4, 0), (3, 1), (3, 2), (1, DISTANT)])
 }
 
 /// A watcher from the past, the present or the future, with any of its options.
-fn watch(random: &mut Random) -> Watch {
+fn watch(random: &mut Rng) -> Watch {
     let everything = || (Bytes::from_static(b"\0"), Bytes::from_static(b"\0"));
     let wide = random.chance(250);
     let (key, range_end) = if wide { everything() } else { requests::interval(random) };
     let stream = stream(random);
-    let start_revision = match random.below(1_000) {
+    let start_revision = match random.u64(..1_000) {
         _ if stream == DISTANT => random.pick(&[NEWEST + 1_000_000, i64::MAX, 1 << 40]),
         0..420 => 0,
-        420..660 => NEWEST - random.up_to(60),
-        660..780 => random.up_to(8),
-        780..860 => COMPACTED + random.up_to(4) - 2,
-        860..970 => NEWEST + 1 + random.up_to(6),
+        420..660 => NEWEST - random.i64(0..60),
+        660..780 => random.i64(0..8),
+        780..860 => COMPACTED + random.i64(0..4) - 2,
+        860..970 => NEWEST + 1 + random.i64(0..6),
         _ => random.pick(&[-1, -2, i64::MIN]),
     };
     let filters = [vec![], vec![0], vec![1], vec![0, 1], vec![1, 1], vec![7]];
@@ -196,16 +197,16 @@ fn watch(random: &mut Random) -> Watch {
         progress_notify: random.chance(250),
         filters: if random.chance(300) { random.pick(&filters) } else { Vec::new() },
         prev_kv: random.chance(400),
-        // Not -1, under which also what concerns all watchers of a stream is told.
+        // Never -1, which addresses all watchers of a stream.
         watch_id: if random.chance(150) { random.pick(&[1, 5, 42, -5]) } else { 0 },
         fragment: random.chance(300),
     };
     Watch { stream, create: Some(create) }
 }
 
-/// Large values, of which four are deleted in one revision: responses reach the size at which they are
-/// cut, and a stream nobody reads meanwhile the size at which its watchers fall behind.
-fn bulk(random: &mut Random) -> Vec<Step> {
+/// Steps that write four large values and delete them in one revision, so that responses are
+/// fragmented and the watchers of a paused stream become unsynced.
+fn bulk(random: &mut Rng) -> Vec<Step> {
     let keys = ["g/1", "g/2", "g/3", "g/4"].map(Bytes::from);
     let put = |key: &Bytes| {
         let value = Bytes::from(vec![b'g'; 800_000]);

@@ -1,13 +1,13 @@
-//! Random sequences of operations, played on real etcd and on ours side by side: the answers, the
-//! event streams and the hash over the history must be equal. `docs/testing.md` tells how to run it
-//! for hours and how to replay what it finds.
+//! Random sequences of operations, run on real etcd and on ours side by side: responses, event
+//! streams and the hash over the history must be equal. `docs/testing.md` explains long runs and
+//! replaying a finding.
 
-mod answers;
 mod campaign;
 mod compare;
 mod excluded;
 mod generate;
 mod leases;
+mod normalize;
 mod player;
 mod requests;
 mod revisions;
@@ -31,23 +31,23 @@ use crate::support::session::Session;
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 #[ignore = "needs real etcd"]
 async fn random_sequences_read_the_same() {
-    let folder = reference::folder();
-    let kinds = (Kind::Reference(folder), Kind::Ours);
+    let dir = reference::folder();
+    let kinds = (Kind::Reference(dir), Kind::Ours);
     match std::env::var_os("ETCD_DIFFERENTIAL_REPLAY") {
         Some(path) => replay(&kinds, Path::new(&path)).await,
         None => campaign::run(&kinds).await,
     }
 }
 
-/// A server of ours with the history that a seed makes.
+/// Starts our server and runs the sequence of `seed` on it.
 pub(crate) async fn server_with_history(seed: u64, operations: usize) -> Server {
     let (server, played) =
         player::play_on(&Kind::Ours, &generate::sequence(seed, operations)).await;
-    assert!(played.halt.is_none() && played.faults.is_empty(), "{played:?}");
+    assert!(played.halt.is_none() && played.violations.is_empty(), "{played:?}");
     server
 }
 
-/// Writes on any server what a seed makes; what is refused is left out.
+/// Sends the writes of a seed's sequence to a running server, ignoring errors.
 pub(crate) async fn go_on(server: &Server, seed: u64, operations: usize) {
     let mut session = Session::connect(&server.url()).await;
     let mut revisions = Revisions { newest: 1, compacted: -1 };
@@ -63,15 +63,15 @@ pub(crate) async fn go_on(server: &Server, seed: u64, operations: usize) {
             }
             Some(Action::Compact(mut request)) => {
                 request.revision = revisions.resolve(request.revision);
-                // Real etcd takes a first one at zero, and forgets what it hashes.
+                // Skip a compaction at zero, which breaks `HashKV` in real etcd.
                 if request.revision < 1 {
                     continue;
                 }
-                let answer = session.kv.compact(request).await;
-                if answer.is_ok() {
+                let response = session.kv.compact(request).await;
+                if response.is_ok() {
                     revisions.compacted = request.revision;
                 }
-                answer.map(|it| it.into_inner().header)
+                response.map(|it| it.into_inner().header)
             }
             Some(Action::Grant(grant)) => {
                 session.lease.lease_grant(grant).await.map(|it| it.into_inner().header)
@@ -87,7 +87,7 @@ pub(crate) async fn go_on(server: &Server, seed: u64, operations: usize) {
     }
 }
 
-/// Plays a sequence that was saved.
+/// Replays a saved sequence on both servers.
 async fn replay((reference, subject): &(Kind, Kind), path: &Path) {
     let text = std::fs::read_to_string(path)
         .unwrap_or_else(|error| panic!("cannot read {}: {error}", path.display()));
@@ -96,6 +96,6 @@ async fn replay((reference, subject): &(Kind, Kind), path: &Path) {
     match compare::side_by_side(reference, subject, &sequence).await {
         Verdict::Same(counts) => eprintln!("no difference: {counts:?}"),
         Verdict::Void(why) => panic!("nothing can be said, the machine is too slow: {why}"),
-        Verdict::Parted(parting) => panic!("{}", parting.describe(&sequence)),
+        Verdict::Differs(difference) => panic!("{}", difference.describe(&sequence)),
     }
 }

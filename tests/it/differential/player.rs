@@ -1,4 +1,4 @@
-//! Plays the steps of a sequence on one server and writes down what it answers.
+//! Runs the steps of a sequence on one server and records a transcript of the responses.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -6,42 +6,43 @@ use std::time::Duration;
 use etcd::proto::etcdserverpb::{
     CompactionRequest, DefragmentRequest, HashKvRequest, PutRequest, RangeRequest, TxnRequest,
 };
-use etcd::types::clock::Clock;
+use etcd::types::version::Level;
 use tonic::{Response, Status};
 
-use super::answers::{self, Answer};
 use super::excluded::{self, CachedHashes};
+use super::normalize::{self, Normalize};
 use super::revisions::Revisions;
 use super::step::{Action, Restart, Sequence, Step};
 use super::stream::Stream;
+use crate::support::reference;
 use crate::support::server::{Kind, Server};
 use crate::support::session::Session;
 
 /// How long anything may take before the server counts as stuck.
-pub(super) const PATIENCE: Duration = Duration::from_secs(30);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Why a player stopped before the end.
 #[derive(Debug)]
 pub(super) enum Halt {
-    /// The machine was too slow for a step that depends on time: nothing can be said.
+    /// The machine was too slow for a time-dependent step, so the run proves nothing.
     Void(String),
-    /// Something did not come, or the connection is gone.
+    /// An expected response did not arrive, or the connection broke.
     Stuck(String),
 }
 
-/// A line of the record, with the step it belongs to.
+/// A transcript line, with the number of the step that produced it.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Line {
     pub(super) step: usize,
     pub(super) text: String,
 }
 
-/// What came of playing a sequence.
+/// The transcript and counters of one run.
 #[derive(Debug, Default)]
 pub(super) struct Played {
     pub(super) lines: Vec<Line>,
-    /// What no server may do.
-    pub(super) faults: Vec<String>,
+    /// Violations of watch guarantees, which are errors whatever the other server does.
+    pub(super) violations: Vec<String>,
     /// Lines that are events of watchers.
     pub(super) events: usize,
     /// Comparisons left out on purpose.
@@ -52,26 +53,29 @@ pub(super) struct Played {
 /// A server and one client of it.
 pub(super) struct Player {
     server: Server,
+    is_reference: bool,
     pub(super) session: Session,
     pub(super) revisions: Revisions,
-    pub(super) clock: Clock,
     pub(super) streams: BTreeMap<u32, Stream>,
     hashes: CachedHashes,
     /// Revisions of transactions that may have deleted a key and written it anew.
     recreating: BTreeSet<i64>,
-    /// What was refused might be done when the log is played again.
-    doubtful: bool,
+    /// Whether etcd might apply a rejected transaction on WAL replay.
+    replay_is_unsafe: bool,
     step: usize,
     pub(super) played: Played,
 }
 
-/// Flags that differ from seed to seed: how often state is persisted, whether the disk is waited for.
+/// Server flags for a seed, which varies the snapshot count and whether fsync is used.
 fn flags(seed: u64) -> Vec<&'static str> {
     let mut flags = vec![
-        // Leases may then live for one second instead of two.
+        // Short timers lower the minimum lease TTL from two seconds to one.
         "--heartbeat-interval=20",
         "--election-timeout=200",
-        "--experimental-watch-progress-notify-interval=150ms",
+        match reference::level() {
+            Level::V3_5 => "--experimental-watch-progress-notify-interval=150ms",
+            Level::V3_7 => "--watch-progress-notify-interval=150ms",
+        },
     ];
     flags.push(
         ["--snapshot-count=100000", "--snapshot-count=20"][usize::from(seed.is_multiple_of(2))],
@@ -94,13 +98,13 @@ pub(super) async fn play_on(kind: &Kind, sequence: &Sequence) -> (Server, Played
     let session = Session::connect(&server.url()).await;
     let mut player = Player {
         server,
+        is_reference: *kind != Kind::Ours,
         session,
         revisions: Revisions { newest: 1, compacted: -1 },
-        clock: Clock,
         streams: BTreeMap::new(),
         hashes: CachedHashes::default(),
         recreating: BTreeSet::new(),
-        doubtful: false,
+        replay_is_unsafe: false,
         step: 0,
         played: Played::default(),
     };
@@ -131,8 +135,8 @@ impl Player {
             Action::Range(request) => self.range(request).await,
             Action::Put(request) => self.put(request).await,
             Action::Delete(request) => {
-                let answer = self.session.kv.delete_range(request).await;
-                self.keep(answer);
+                let response = self.session.kv.delete_range(request).await;
+                self.keep(response);
             }
             Action::Txn(request) => self.txn(request).await,
             Action::Compact(request) => self.compact(request).await?,
@@ -145,7 +149,7 @@ impl Player {
             | Action::KeepAlive(_)
             | Action::TimeToLive(_)
             | Action::Leases(())
-            | Action::Lapse(_) => self.act_on_lease(action).await?,
+            | Action::Expiry(_) => self.act_on_lease(action).await?,
             Action::Watch(_)
             | Action::Cancel(_)
             | Action::IdleProgress(_)
@@ -156,24 +160,26 @@ impl Player {
         Ok(())
     }
 
-    /// Writes a line.
     pub(super) fn note(&mut self, text: impl Into<String>) {
         self.played.lines.push(Line { step: self.step, text: text.into() });
     }
 
-    /// Writes an answer down and learns the newest revision from it.
-    pub(super) fn keep<T: Answer>(&mut self, answer: Result<Response<T>, Status>) -> Option<T> {
-        match answer {
-            Ok(answer) => {
-                let mut answer = answer.into_inner();
-                let revision = answer.header().map_or(0, |header| header.revision);
+    /// Records a response in the transcript and tracks its revision.
+    pub(super) fn keep<T: Normalize>(
+        &mut self,
+        response: Result<Response<T>, Status>,
+    ) -> Option<T> {
+        match response {
+            Ok(response) => {
+                let mut response = response.into_inner();
+                let revision = response.header().map_or(0, |header| header.revision);
                 self.revisions.newest = self.revisions.newest.max(revision);
-                let text = answers::text(&mut answer);
+                let text = normalize::text(&mut response);
                 self.note(text);
-                Some(answer)
+                Some(response)
             }
             Err(status) => {
-                self.note(answers::refusal(&status));
+                self.note(normalize::refusal(&status));
                 None
             }
         }
@@ -187,30 +193,34 @@ impl Player {
 
     async fn range(&mut self, mut request: RangeRequest) {
         self.revisions.range(&mut request);
-        let mut answer = self.session.kv.range(request.clone()).await;
-        if let Ok(answer) = &mut answer {
-            excluded::order_ties(&request, answer.get_mut());
+        let mut response = self.session.kv.range(request.clone()).await;
+        if let Ok(response) = &mut response {
+            excluded::normalize_range(&request, response.get_mut());
         }
-        self.keep(answer);
+        self.keep(response);
     }
 
     async fn txn(&mut self, mut request: TxnRequest) {
         self.revisions.txn(&mut request);
-        let mut answer = self.session.kv.txn(request.clone()).await;
-        match &mut answer {
-            Ok(answer) => {
-                let answer = answer.get_mut();
-                excluded::order_ties_within(&request, answer);
+        let mut response = self.session.kv.txn(request.clone()).await;
+        match &mut response {
+            Ok(response) => {
+                let response = response.get_mut();
+                excluded::normalize_txn(&request, response);
                 if excluded::may_recreate(&mut request) {
-                    self.recreating.extend(answer.header.as_ref().map(|header| header.revision));
+                    self.recreating.extend(response.header.as_ref().map(|header| header.revision));
                 }
             }
-            Err(status) => self.doubtful |= excluded::may_succeed_after_a_crash(status),
+            Err(status) if excluded::has_ambiguous_error(&mut request, status) => {
+                self.replay_is_unsafe = true;
+                return self.leave_out("which of its errors a rejected transaction reports");
+            }
+            Err(status) => self.replay_is_unsafe |= excluded::may_succeed_after_a_crash(status),
         }
-        self.keep(answer);
+        self.keep(response);
     }
 
-    /// Everything there is.
+    /// Reads all keys into the transcript.
     pub(super) async fn everything(&mut self) {
         let everything = b"\0".as_slice();
         self.range(RangeRequest {
@@ -222,12 +232,12 @@ impl Player {
     }
 
     pub(super) async fn put(&mut self, request: PutRequest) {
-        let answer = self.session.kv.put(request).await;
-        self.keep(answer);
+        let response = self.session.kv.put(request).await;
+        self.keep(response);
     }
 
-    /// Compacts when all watchers are up to date: whether one that is behind survives, and whether a
-    /// previous value is still found, would depend on who is faster.
+    /// Compacts once all watchers are synced. Otherwise timing would decide whether a slow watcher
+    /// is cancelled and whether it gets previous values.
     async fn compact(&mut self, mut request: CompactionRequest) -> Result<(), Halt> {
         request.revision = self.revisions.resolve(request.revision);
         if excluded::spoils_hashes(&request, self.revisions.compacted) {
@@ -239,8 +249,8 @@ impl Player {
             return Ok(());
         }
         self.settle().await?;
-        let answer = self.session.kv.compact(request).await;
-        if self.keep(answer).is_some() {
+        let response = self.session.kv.compact(request).await;
+        if self.keep(response).is_some() {
             self.revisions.compacted = request.revision;
             self.hashes.compacted(request.revision);
         }
@@ -252,32 +262,46 @@ impl Player {
         if self.hashes.holds(request.revision) {
             return self.leave_out("a hash etcd remembers from a compaction");
         }
-        let mut answer = self.session.maintenance.hash_kv(request).await;
-        if let Ok(answer) = &mut answer {
-            // Newer than 3.5: only ours fills it.
-            answer.get_mut().hash_revision = 0;
+        self.await_compactions().await;
+        let mut response = self.session.maintenance.hash_kv(request).await;
+        if reference::level() == Level::V3_5
+            && let Ok(response) = &mut response
+        {
+            // etcd 3.5 has no `hash_revision`; ours fills it at every level.
+            response.get_mut().hash_revision = 0;
         }
-        self.keep(answer);
+        self.keep(response);
     }
 
-    /// Sees to it that the log is not played again from before here: a write takes along how far the log
-    /// was applied, and defragmenting stores it. Needed only after what
-    /// [`excluded::may_succeed_after_a_crash`] tells of.
-    pub(super) async fn make_sure(&mut self) {
-        if std::mem::take(&mut self.doubtful) {
+    /// Waits until etcd has finished its compactions. Until then it may return a cached hash that
+    /// it is about to evict, and at a revision without live keys it hashes compacted records too.
+    async fn await_compactions(&mut self) {
+        let revision = self.revisions.compacted;
+        if self.is_reference && revision > 0 {
+            // etcd rejects a repeated physical compaction only after the earlier ones have ended.
+            let request = CompactionRequest { revision, physical: true };
+            let _rejected = self.session.kv.compact(request).await;
+        }
+    }
+
+    /// Keeps etcd from replaying its WAL from before this point: a put advances its consistent
+    /// index, and defragmenting commits it. Needed only after
+    /// [`excluded::may_succeed_after_a_crash`].
+    pub(super) async fn prevent_wal_replay(&mut self) {
+        if std::mem::take(&mut self.replay_is_unsafe) {
             self.put(PutRequest { key: "onward".into(), ..PutRequest::default() }).await;
             self.defragment().await;
         }
     }
 
     async fn defragment(&mut self) {
-        let answer = self.session.maintenance.defragment(DefragmentRequest {}).await;
-        self.keep(answer);
+        let response = self.session.maintenance.defragment(DefragmentRequest {}).await;
+        self.keep(response);
     }
 
-    /// Starts the server again on its data; watchers are up to date before and gone afterwards.
+    /// Restarts the server on its data, after syncing all watchers and closing their streams.
     pub(super) async fn restart(&mut self, how: &Restart) -> Result<(), Halt> {
-        self.make_sure().await;
+        self.prevent_wal_replay().await;
         self.settle().await?;
         self.drop_streams();
         let server = &mut self.server;
@@ -292,7 +316,7 @@ impl Player {
         Ok(())
     }
 
-    /// The end of every sequence: all events, all that is stored now, and the hash over its history.
+    /// Ends every sequence by recording the remaining events, all keys and the hash of the history.
     async fn finish(&mut self) -> Result<(), Halt> {
         self.settle().await?;
         self.cancel_distant().await?;

@@ -1,4 +1,4 @@
-//! Random requests: small key space, every option, the edges of each.
+//! Random requests over a small key space, with every option and its edge cases.
 
 use bytes::Bytes;
 use etcd::proto::etcdserverpb::compare::TargetUnion;
@@ -7,12 +7,13 @@ use etcd::proto::etcdserverpb::{
     Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest,
 };
 use etcd::types::range::{UNBOUNDED, prefix_end};
+use fastrand::Rng;
 
 use super::revisions::{COMPACTED, NEWEST};
-use crate::support::random::Random;
+use crate::support::random::RngExt;
 
-/// Few enough keys that requests meet, with prefixes, neighbours and bytes that are no text. More
-/// than twelve, so that sorts leave the size at which Go's sort is stable.
+/// Few enough keys that requests collide, with prefixes, neighbours and non-UTF-8 bytes. More than
+/// twelve, the size up to which Go's sort is stable.
 const KEYS: [&[u8]; 24] = [
     b"a",
     b"a/",
@@ -41,14 +42,14 @@ const KEYS: [&[u8]; 24] = [
 ];
 /// Leases that live as long as the test, as ids; granted and revoked at random.
 pub(super) const LEASES: [i64; 6] = [1, 2, 3, -3, 7_000_000_000, i64::MAX];
-/// Operations etcd allows in one transaction.
-const MOST_OPS: usize = 128;
+/// etcd's default limit on operations per transaction.
+const MAX_OPS: usize = 128;
 /// How deep generated transactions nest.
 const DEPTH: u32 = 3;
 
-/// A key; now and then none at all, which is refused.
-pub(super) fn key(random: &mut Random) -> Bytes {
-    match random.below(1_000) {
+/// A random key; occasionally the empty key, which is rejected.
+pub(super) fn key(random: &mut Rng) -> Bytes {
+    match random.u64(..1_000) {
         0..3 => Bytes::new(),
         3..30 => Bytes::from_static(b"missing"),
         30..36 => Bytes::from(vec![b'k'; 600]),
@@ -57,9 +58,9 @@ pub(super) fn key(random: &mut Random) -> Bytes {
 }
 
 /// A key and a range end: single keys, prefixes, intervals forward and backward, open ends.
-pub(super) fn interval(random: &mut Random) -> (Bytes, Bytes) {
+pub(super) fn interval(random: &mut Rng) -> (Bytes, Bytes) {
     let start = key(random);
-    match random.below(1_000) {
+    match random.u64(..1_000) {
         0..400 => (start, Bytes::new()),
         400..600 => {
             let end = prefix_end(&start).unwrap_or(Bytes::from_static(UNBOUNDED));
@@ -80,48 +81,48 @@ pub(super) fn interval(random: &mut Random) -> (Bytes, Bytes) {
     }
 }
 
-/// Mostly digits, which comparisons and sorts can meet; sometimes none, text, bytes, kilobytes.
-pub(super) fn value(random: &mut Random) -> Bytes {
-    match random.below(1_000) {
+/// A random value: usually a small number, so that comparisons and sorts have ties; sometimes
+/// empty, binary or large.
+pub(super) fn value(random: &mut Rng) -> Bytes {
+    match random.u64(..1_000) {
         0..80 => Bytes::new(),
-        80..700 => Bytes::from(random.below(12).to_string()),
+        80..700 => Bytes::from(random.u64(..12).to_string()),
         700..900 => {
-            let fill = b'a' + u8::try_from(random.below(26)).unwrap();
-            Bytes::from(vec![fill; usize::try_from(random.below(400)).unwrap()])
+            let fill = b'a' + random.u8(..26);
+            Bytes::from(vec![fill; random.usize(..400)])
         }
-        900..970 => Bytes::from(random.next().to_be_bytes().to_vec()),
-        970..997 => Bytes::from(vec![b'v'; 10_000 + usize::try_from(random.below(9)).unwrap()]),
+        900..970 => Bytes::from(random.u64(..).to_be_bytes().to_vec()),
+        970..997 => Bytes::from(vec![b'v'; 10_000 + random.usize(..9)]),
         997..999 => Bytes::from(vec![b'w'; 300_000]),
-        // Around the limit of a request.
-        _ => Bytes::from(vec![b'x'; 1_572_700 + usize::try_from(random.below(300)).unwrap()]),
+        // A value close to the request size limit.
+        _ => Bytes::from(vec![b'x'; 1_572_700 + random.usize(..300)]),
     }
 }
 
 /// A revision to read at: mostly the newest, often a recent one, sometimes one that is not there.
-fn read_revision(random: &mut Random) -> i64 {
-    match random.below(1_000) {
+fn read_revision(random: &mut Rng) -> i64 {
+    match random.u64(..1_000) {
         0..600 => 0,
-        600..880 => NEWEST - random.up_to(40),
-        880..940 => COMPACTED + random.up_to(4) - 1,
-        940..965 => NEWEST + 1 + random.up_to(3),
-        965..985 => random.up_to(6),
-        985..992 => -1 - random.up_to(2),
+        600..880 => NEWEST - random.i64(0..40),
+        880..940 => COMPACTED + random.i64(0..4) - 1,
+        940..965 => NEWEST + 1 + random.i64(0..3),
+        965..985 => random.i64(0..6),
+        985..992 => -1 - random.i64(0..2),
         _ => random.pick(&[i64::MIN, i64::MAX, 1 << 40]),
     }
 }
 
-fn bound(random: &mut Random) -> i64 {
-    match random.below(100) {
-        0..80 => NEWEST - random.up_to(60),
-        80..90 => random.up_to(8),
-        90..96 => NEWEST + random.up_to(3),
+fn bound(random: &mut Rng) -> i64 {
+    match random.u64(..100) {
+        0..80 => NEWEST - random.i64(0..60),
+        80..90 => random.i64(0..8),
+        90..96 => NEWEST + random.i64(0..3),
         _ => random.pick(&[-1, i64::MIN, i64::MAX]),
     }
 }
 
-/// A range with any of its options. Values outside of the two sort enumerations are left out: they
-/// end the process of etcd 3.5 (3.6 refuses them, and so do we).
-pub(super) fn range(random: &mut Random) -> RangeRequest {
+/// A range with random options. Invalid sort options are left out, because they crash etcd 3.5.
+pub(super) fn range(random: &mut Rng) -> RangeRequest {
     let (key, range_end) = interval(random);
     let limits = [1, 1, 2, 3, 5, 12, 13, 100, -1, i64::MIN, i64::MAX];
     let mut request = RangeRequest {
@@ -151,13 +152,13 @@ pub(super) fn range(random: &mut Random) -> RangeRequest {
     request
 }
 
-/// A lease to attach: one that may exist, one that never does.
-fn lease(random: &mut Random) -> i64 {
+/// A lease ID for a put: usually one that may exist, sometimes one that never does.
+fn lease(random: &mut Rng) -> i64 {
     if random.chance(60) { 404 } else { random.pick(&LEASES) }
 }
 
 /// A put with any of its options, contradictions among them.
-pub(super) fn put(random: &mut Random) -> PutRequest {
+pub(super) fn put(random: &mut Rng) -> PutRequest {
     let ignore_value = random.chance(70);
     let ignore_lease = random.chance(70);
     PutRequest {
@@ -170,8 +171,8 @@ pub(super) fn put(random: &mut Random) -> PutRequest {
     }
 }
 
-/// A deletion, more often of one key than of many, so that something is left to look at.
-pub(super) fn delete(random: &mut Random) -> DeleteRangeRequest {
+/// A random deletion, usually of a single key so that the store does not stay empty.
+pub(super) fn delete(random: &mut Rng) -> DeleteRangeRequest {
     let (key, mut range_end) = interval(random);
     if random.chance(600) {
         range_end = Bytes::new();
@@ -179,7 +180,7 @@ pub(super) fn delete(random: &mut Random) -> DeleteRangeRequest {
     DeleteRangeRequest { key, range_end, prev_kv: random.chance(500) }
 }
 
-fn compare(random: &mut Random) -> Compare {
+fn compare(random: &mut Rng) -> Compare {
     let (key, mut range_end) = interval(random);
     if random.chance(500) {
         range_end = Bytes::new();
@@ -190,7 +191,7 @@ fn compare(random: &mut Random) -> Compare {
         operand = random.pick(&[0, 1, 2, 3, 4, 9]);
     }
     let target_union = match operand {
-        0 => Some(TargetUnion::Version(random.up_to(5) - 1)),
+        0 => Some(TargetUnion::Version(random.i64(0..5) - 1)),
         1 => Some(TargetUnion::CreateRevision(bound(random))),
         2 => Some(TargetUnion::ModRevision(bound(random))),
         3 => {
@@ -206,10 +207,10 @@ fn compare(random: &mut Random) -> Compare {
 }
 
 /// A transaction with comparisons, branches and nested transactions.
-pub(super) fn txn(random: &mut Random) -> TxnRequest {
+pub(super) fn txn(random: &mut Rng) -> TxnRequest {
     let mut txn = nested(random, DEPTH);
     if random.chance(8) {
-        let many = MOST_OPS + usize::try_from(random.below(2)).unwrap();
+        let many = MAX_OPS + random.usize(..2);
         let range = RangeRequest { key: key(random), ..RangeRequest::default() };
         let op = RequestOp { request: Some(Request::RequestRange(range)) };
         txn.success = vec![op; many];
@@ -218,15 +219,15 @@ pub(super) fn txn(random: &mut Random) -> TxnRequest {
     txn
 }
 
-fn nested(random: &mut Random, depth: u32) -> TxnRequest {
-    let most = if depth == DEPTH { 5 } else { 3 };
-    let compare = (0..random.below(3)).map(|_| compare(random)).collect();
-    let mut branch = || (0..random.below(most)).map(|_| op(random, depth)).collect();
+fn nested(random: &mut Rng, depth: u32) -> TxnRequest {
+    let max = if depth == DEPTH { 5 } else { 3 };
+    let compare = (0..random.u64(..3)).map(|_| compare(random)).collect();
+    let mut branch = || (0..random.u64(..max)).map(|_| op(random, depth)).collect();
     TxnRequest { compare, success: branch(), failure: branch() }
 }
 
-fn op(random: &mut Random, depth: u32) -> RequestOp {
-    let request = match random.below(1_000) {
+fn op(random: &mut Rng, depth: u32) -> RequestOp {
+    let request = match random.u64(..1_000) {
         0..330 => Request::RequestRange(range(random)),
         330..700 => Request::RequestPut(put(random)),
         700..870 => Request::RequestDeleteRange(delete(random)),

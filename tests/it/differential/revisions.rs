@@ -1,7 +1,7 @@
-//! Revisions that mean the same place in history after steps before them were left out.
+//! Relative revisions, which keep their meaning when shrinking removes earlier steps.
 //!
-//! A number near [`NEWEST`] or [`COMPACTED`] stands for the newest or the compacted revision the
-//! player knows of, plus the difference. Every other number stands for itself.
+//! A number near [`NEWEST`] or [`COMPACTED`] stands for the newest or the compacted revision that
+//! the player knows, plus the difference. Any other number is absolute.
 
 use etcd::proto::etcdserverpb::compare::TargetUnion;
 use etcd::proto::etcdserverpb::request_op::Request;
@@ -14,10 +14,10 @@ pub(super) const COMPACTED: i64 = 1 << 61;
 /// How far a relative revision may lie from its base.
 const REACH: u64 = 1 << 40;
 
-/// What a player has learned from the answers so far.
+/// The revisions that a player has learned from responses so far.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Revisions {
-    /// The newest revision seen in an answer.
+    /// The newest revision seen in a response.
     pub(super) newest: i64,
     /// The revision of the last successful compaction, -1 before the first.
     pub(super) compacted: i64,

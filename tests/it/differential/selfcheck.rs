@@ -1,4 +1,4 @@
-//! The machinery itself: a comparison that cannot fail, or cannot be repeated, is worth nothing.
+//! Tests of the differential harness itself: it must detect differences and reproduce them.
 
 use std::os::unix::fs::PermissionsExt;
 
@@ -28,8 +28,8 @@ fn a_seed_always_gives_the_same_steps_and_a_file_gives_them_back() {
     assert_eq!(first, sequence(7, 300));
     assert_ne!(first.steps, sequence(8, 300).steps);
     assert_eq!(Sequence::from_text(&first.to_text()).unwrap(), first);
-    for (text, place) in [("", "line 1"), ("seed x", "line 1"), ("seed 1\n0a01", "line 2")] {
-        assert!(Sequence::from_text(text).unwrap_err().starts_with(place), "{text}");
+    for (text, line_number) in [("", "line 1"), ("seed x", "line 1"), ("seed 1\n0a01", "line 2")] {
+        assert!(Sequence::from_text(text).unwrap_err().starts_with(line_number), "{text}");
     }
 }
 
@@ -37,7 +37,7 @@ fn a_seed_always_gives_the_same_steps_and_a_file_gives_them_back() {
 fn every_kind_of_step_comes_up() {
     let mut seen = [false; 21];
     for step in sequence(1, 10_000).steps {
-        // The first byte of a step is the tag of its kind, or of which there are two.
+        // The protobuf field number of an encoded step identifies its kind.
         let bytes = prost::Message::encode_to_vec(&step);
         let (tag, _) = prost::encoding::decode_key(&mut bytes.as_slice()).unwrap();
         seen[usize::try_from(tag).unwrap() - 1] = true;
@@ -81,7 +81,7 @@ async fn shrinking_leaves_only_the_steps_and_parts_that_matter() {
 fn ties_count_as_equal_and_nothing_else_does() {
     let request =
         |limit| RangeRequest { sort_order: 1, sort_target: 1, limit, ..Default::default() };
-    let answer = |keys: [&str; 3], versions: [i64; 3], more| {
+    let response = |keys: [&str; 3], versions: [i64; 3], more| {
         let kv = |(key, version): (&str, i64)| KeyValue {
             key: key.to_owned().into(),
             version,
@@ -95,13 +95,13 @@ fn ties_count_as_equal_and_nothing_else_does() {
         order_ties(&request(limit), &mut b);
         a == b
     };
-    let first = answer(["a", "b", "c"], [1, 2, 2], false);
-    assert!(same(0, first.clone(), answer(["a", "c", "b"], [1, 2, 2], false)));
-    assert!(!same(0, first.clone(), answer(["b", "a", "c"], [1, 2, 2], false)));
-    assert!(!same(0, first, answer(["a", "b", "d"], [1, 2, 2], false)));
-    let cut = answer(["a", "b", "c"], [1, 2, 2], true);
-    assert!(same(3, cut.clone(), answer(["a", "d", "b"], [1, 2, 2], true)));
-    assert!(!same(3, cut, answer(["d", "b", "c"], [1, 2, 2], true)));
+    let first = response(["a", "b", "c"], [1, 2, 2], false);
+    assert!(same(0, first.clone(), response(["a", "c", "b"], [1, 2, 2], false)));
+    assert!(!same(0, first.clone(), response(["b", "a", "c"], [1, 2, 2], false)));
+    assert!(!same(0, first, response(["a", "b", "d"], [1, 2, 2], false)));
+    let cut = response(["a", "b", "c"], [1, 2, 2], true);
+    assert!(same(3, cut.clone(), response(["a", "d", "b"], [1, 2, 2], true)));
+    assert!(!same(3, cut, response(["d", "b", "c"], [1, 2, 2], true)));
 }
 
 #[test]
@@ -119,12 +119,13 @@ fn only_puts_that_would_end_the_reference_are_made_plain() {
     assert_eq!(txn.success[2], op(Request::RequestPut(put("x"))));
 }
 
-/// Two of ours: without a difference they read the same, and one write less on one side is seen.
+/// Two of our servers give equal transcripts for one sequence, and different ones if a write is
+/// omitted.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_server_that_missed_one_write_is_told_from_one_that_did_not() {
+async fn a_missing_write_is_detected() {
     let whole = sequence(1, 120);
     let (first, again) = tokio::join!(play(&Kind::Ours, &whole), play(&Kind::Ours, &whole));
-    assert!(first.halt.is_none() && first.faults.is_empty(), "{:?}", first.halt);
+    assert!(first.halt.is_none() && first.violations.is_empty(), "{:?}", first.halt);
     assert!(first_difference(&first.lines, &again.lines).is_none());
     let written = first.lines.iter().rfind(|line| line.text.starts_with("PutResponse"));
     let gone = written.unwrap().step;
@@ -137,24 +138,24 @@ async fn a_server_that_missed_one_write_is_told_from_one_that_did_not() {
     assert_ne!(tails[0], tails[1], "the hashes at the end are equal");
 }
 
-/// A server that stores one value wrongly is found, made short, kept as text, and found again from that.
+/// A server that corrupts one value is detected, and the shrunk, saved sequence detects it again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_server_that_errs_is_found_with_few_steps_that_find_it_again() {
-    let folder = tempfile::tempdir().unwrap();
+async fn a_corrupted_value_is_detected_and_shrunk_to_a_few_steps() {
+    let dir = tempfile::tempdir().unwrap();
     let program = Kind::Ours.program("etcd");
     let script = format!("#!/bin/sh\nFAIL_ALTER=10 exec '{}' \"$@\"\n", program.display());
-    let errs = folder.path().join("etcd");
+    let errs = dir.path().join("etcd");
     std::fs::write(&errs, script).unwrap();
     std::fs::set_permissions(&errs, std::fs::Permissions::from_mode(0o755)).unwrap();
-    let kinds = (Kind::Ours, Kind::Reference(folder.path().to_path_buf()));
+    let kinds = (Kind::Ours, Kind::Reference(dir.path().to_path_buf()));
     let whole = sequence(3, 150);
-    let Verdict::Parted(parting) = side_by_side(&kinds.0, &kinds.1, &whole).await else {
+    let Verdict::Differs(difference) = side_by_side(&kinds.0, &kinds.1, &whole).await else {
         panic!("a value that was stored with its bytes reversed was not seen");
     };
-    let (short, parting) = shortened(&kinds, 60, &whole, parting).await;
-    assert!(short.steps.len() <= 3, "{}", parting.describe(&short));
+    let (short, difference) = shortened(&kinds, 60, &whole, difference).await;
+    assert!(short.steps.len() <= 3, "{}", difference.describe(&short));
     let again = Sequence::from_text(&short.to_text()).unwrap();
     assert_eq!(again, short);
     let verdict = side_by_side(&kinds.0, &kinds.1, &again).await;
-    assert!(matches!(verdict, Verdict::Parted(_)), "the short sequence does not find it again");
+    assert!(matches!(verdict, Verdict::Differs(_)), "the short sequence does not find it again");
 }

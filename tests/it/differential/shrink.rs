@@ -1,82 +1,71 @@
-//! From a long sequence that fails to a short one, by leaving steps out, and parts of transactions
-//! (delta debugging).
+//! Shrinks a failing sequence with proptest, by removing steps and parts of transactions.
+
+use std::fmt::Debug;
+
+use etcd::proto::etcdserverpb::TxnRequest;
+use proptest::prelude::*;
+use proptest::strategy::ValueTree;
+use proptest::test_runner::TestRunner;
 
 use super::step::{Action, Step};
 
-/// Makes a sequence shorter as long as `fails` says the rest still fails. It asks at most `most` times.
+/// Returns the smallest sequence for which `fails` holds that is found in `max_replays` calls.
+/// The value tree is driven here because proptest's own runner cannot await a test.
 pub(super) async fn shrink(
-    steps: Vec<Step>,
-    most: usize,
+    mut steps: Vec<Step>,
+    max_replays: usize,
     mut fails: impl AsyncFnMut(&[Step]) -> bool,
 ) -> Vec<Step> {
-    let mut left = most;
-    let mut fails = async |steps: &[Step]| {
-        left = left.saturating_sub(1);
-        // Whoever may not ask any more keeps what there is.
-        left > 0 && fails(steps).await
+    let mut replays = 0;
+    loop {
+        let before = steps.clone();
+        let strategies: Vec<_> = steps.iter().map(parts).collect();
+        let mut tree = subsequence(&strategies).new_tree(&mut TestRunner::deterministic()).unwrap();
+        while replays < max_replays && tree.simplify() {
+            let candidate = tree.current();
+            if candidate == steps {
+                continue;
+            }
+            replays += 1;
+            if fails(&candidate).await {
+                steps = candidate;
+            } else {
+                tree.complicate();
+            }
+        }
+        if steps == before {
+            return steps;
+        }
+    }
+}
+
+/// Starts as all of `items`, and shrinks by removing halves, then quarters, down to single items.
+/// proptest's `vec` removes one item at a time, which would take a replay for each step.
+fn subsequence<T: Clone + Debug + 'static>(items: &[BoxedStrategy<T>]) -> BoxedStrategy<Vec<T>> {
+    let content = match items {
+        [] => return Just(Vec::new()).boxed(),
+        [item] => item.clone().prop_map(|item| vec![item]).boxed(),
+        _ => {
+            let (left, right) = items.split_at(items.len() / 2);
+            (subsequence(left), subsequence(right))
+                .prop_map(|(left, right)| [left, right].concat())
+                .boxed()
+        }
     };
-    let steps = fewer_steps(steps, &mut fails).await;
-    fewer_parts(steps, &mut fails).await
+    (prop::bool::weighted(1.0), content)
+        .prop_map(|(keep, content)| if keep { content } else { Vec::new() })
+        .boxed()
 }
 
-/// Leaves out pieces that get smaller, down to single steps none of which can be missed.
-async fn fewer_steps(
-    mut steps: Vec<Step>,
-    fails: &mut impl AsyncFnMut(&[Step]) -> bool,
-) -> Vec<Step> {
-    let mut piece = steps.len().div_ceil(2);
-    while piece > 0 {
-        let before = steps.len();
-        let mut from = 0;
-        while from < steps.len() {
-            let to = (from + piece).min(steps.len());
-            let rest = [&steps[..from], &steps[to..]].concat();
-            if fails(&rest).await {
-                steps = rest;
-            } else {
-                from = to;
-            }
-        }
-        if piece > 1 || steps.len() == before {
-            piece /= 2;
-        }
+/// Starts as `step`. A transaction shrinks by losing comparisons and operations.
+fn parts(step: &Step) -> BoxedStrategy<Step> {
+    fn some_of<T: Clone + Debug + 'static>(items: &[T]) -> BoxedStrategy<Vec<T>> {
+        subsequence(&items.iter().map(|item| Just(item.clone()).boxed()).collect::<Vec<_>>())
     }
-    steps
-}
-
-/// Leaves comparisons and operations out of transactions.
-async fn fewer_parts(
-    mut steps: Vec<Step>,
-    fails: &mut impl AsyncFnMut(&[Step]) -> bool,
-) -> Vec<Step> {
-    for place in 0..steps.len() {
-        let mut part = 0;
-        while let Some(smaller) = without_part(&steps[place], part) {
-            let mut rest = steps.clone();
-            rest[place] = smaller;
-            if fails(&rest).await {
-                steps = rest;
-            } else {
-                part += 1;
-            }
-        }
-    }
-    steps
-}
-
-/// A transaction without one of its comparisons or operations; `None` when there is none of this number.
-fn without_part(step: &Step, part: usize) -> Option<Step> {
-    let Some(Action::Txn(txn)) = &step.action else { return None };
-    let mut txn = txn.clone();
-    let (compares, successes) = (txn.compare.len(), txn.success.len());
-    if part < compares {
-        txn.compare.remove(part);
-    } else if part < compares + successes {
-        txn.success.remove(part - compares);
-    } else if part < compares + successes + txn.failure.len() {
-        txn.failure.remove(part - compares - successes);
-    } else {
-        return None;
-    }
-    Some(Step::new(Action::Txn(txn)))
+    let Some(Action::Txn(txn)) = &step.action else { return Just(step.clone()).boxed() };
+    (some_of(&txn.compare), some_of(&txn.success), some_of(&txn.failure))
+        .prop_map(|(compare, success, failure)| {
+            Step::new(Action::Txn(TxnRequest { compare, success, failure }))
+        })
+        .boxed()
 }

@@ -1,4 +1,4 @@
-//! What a sequence is made of, and how one is kept in a file.
+//! The steps of a sequence, and the file format in which sequences are saved.
 
 use etcd::proto::etcdserverpb::{
     CompactionRequest, DeleteRangeRequest, HashKvRequest, LeaseGrantRequest, LeaseRevokeRequest,
@@ -55,24 +55,24 @@ pub(super) enum Action {
     #[prost(message, tag = "12")]
     Leases(()),
     #[prost(message, tag = "13")]
-    Lapse(Lapse),
+    Expiry(Expiry),
     #[prost(message, tag = "14")]
     Watch(Watch),
     #[prost(message, tag = "15")]
     Cancel(Watcher),
-    /// Asks a stream without watchers for progress, which is never answered.
+    /// Requests progress on a stream without watchers, which gets no response.
     #[prost(uint32, tag = "16")]
     IdleProgress(u32),
     #[prost(uint32, tag = "17")]
     Close(u32),
-    /// Waits until every watcher has had all there is.
+    /// Waits until every watcher has received all its events.
     #[prost(message, tag = "18")]
     Settle(()),
     #[prost(message, tag = "19")]
     Restart(Restart),
     #[prost(message, tag = "20")]
     Defragment(()),
-    /// Takes nothing from a stream until something is asked of it, so that its watchers fall behind.
+    /// Stops reading a stream until its next request, so that its watchers become unsynced.
     #[prost(uint32, tag = "21")]
     Pause(u32),
 }
@@ -84,9 +84,9 @@ pub(super) struct Ids {
     pub(super) ids: Vec<i64>,
 }
 
-/// A lease that is granted, gets keys, and runs out while nothing else is written.
+/// A lease that is granted, gets keys and expires while nothing else is written.
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct Lapse {
+pub(super) struct Expiry {
     #[prost(message, optional, tag = "1")]
     pub(super) grant: Option<LeaseGrantRequest>,
     #[prost(message, repeated, tag = "2")]
@@ -119,7 +119,7 @@ pub(super) struct Watcher {
 /// How the server goes down before it starts again on its data.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct Restart {
-    /// By SIGKILL; otherwise by SIGTERM.
+    /// Stop the server with SIGKILL rather than SIGTERM.
     #[prost(bool, tag = "1")]
     pub(super) kill: bool,
 }
@@ -130,13 +130,14 @@ impl Step {
     }
 }
 
-/// Longest piece of a step shown to the reader of a file or a report.
+/// Maximum characters of a step that are shown in a saved file or a report.
 const SHOWN: usize = 400;
 
 /// A step for people to read.
 pub(super) fn show(step: &Step) -> String {
     let text = step.action.as_ref().map_or_else(String::new, |action| format!("{action:?}"));
     text.split_inclusive(|c: char| !c.is_ascii_digit())
+        .take(SHOWN)
         .map(show_number)
         .collect::<String>()
         .chars()
@@ -144,7 +145,7 @@ pub(super) fn show(step: &Step) -> String {
         .collect()
 }
 
-/// A number with what follows it, as words if it is a relative revision.
+/// Formats a number and the text after it, spelling out a relative revision.
 fn show_number(text: &str) -> String {
     let digits = text.trim_end_matches(|c: char| !c.is_ascii_digit());
     let words = digits.parse().ok().and_then(revisions::words);
@@ -157,7 +158,8 @@ impl Sequence {
         let mut text = format!("seed {}\n", self.seed);
         for step in &self.steps {
             let bytes = step.encode_to_vec();
-            text.extend(bytes.iter().map(|byte| format!("{byte:02x}")));
+            let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 0xf]);
+            text.extend(digits.filter_map(|digit| char::from_digit(digit.into(), 16)));
             text.push_str(&format!(" # {}\n", show(step).replace('\n', " ")));
         }
         text
@@ -170,10 +172,10 @@ impl Sequence {
         let seed = seed.ok_or("line 1: expected `seed NUMBER`")?;
         let steps = lines
             .enumerate()
-            .map(|(place, line)| {
+            .map(|(index, line)| {
                 let hex = line.split(" #").next().unwrap_or_default().trim();
                 let step = unhex(hex).and_then(|bytes| Step::decode(bytes.as_slice()).ok());
-                step.ok_or(format!("line {}: expected a step in hexadecimal", place + 2))
+                step.ok_or(format!("line {}: expected a step in hexadecimal", index + 2))
             })
             .collect::<Result<_, _>>()?;
         Ok(Self { seed, steps })

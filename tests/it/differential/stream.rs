@@ -1,4 +1,5 @@
-//! One watch stream of a player: events are collected per watcher, answers to requests are waited for.
+//! One watch stream of a player. It collects events per watcher and waits for the responses to
+//! requests.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,10 +15,10 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 use tonic::transport::Channel;
 
-use super::player::{Halt, PATIENCE};
+use super::player::{Halt, TIMEOUT};
 use super::watcher::Collected;
 
-/// Pause before progress is asked for again: a server does not answer while a watcher catches up.
+/// Delay before repeating a progress request, which a server ignores while a watcher catches up.
 const AGAIN: Duration = Duration::from_millis(15);
 
 /// A watch stream and its watchers.
@@ -27,16 +28,15 @@ pub(super) struct Stream {
     _reader: JoinSet<()>,
     /// Whether responses are taken from the connection.
     reading: watch::Sender<bool>,
-    /// What each watcher got, by its id.
+    /// The events that each watcher has received, by watch ID.
     pub(super) watchers: BTreeMap<i64, Collected>,
-    /// Progress requests that may still be answered.
-    asked: u32,
-    /// What no server may do, whatever the other does.
-    pub(super) faults: Vec<String>,
+    /// Progress requests that may still get a response.
+    pending_progress: u32,
+    /// Violations of watch guarantees, which are errors whatever the other server does.
+    pub(super) violations: Vec<String>,
 }
 
 impl Stream {
-    /// Opens a stream.
     pub(super) fn open(mut client: WatchClient<Channel>) -> Self {
         let (requests, receiver) = mpsc::channel(16);
         let (sender, responses) = mpsc::unbounded_channel();
@@ -44,7 +44,7 @@ impl Stream {
         let mut reader = JoinSet::new();
         reader.spawn(async move {
             let mut stream = match client.watch(ReceiverStream::new(receiver)).await {
-                Ok(answer) => answer.into_inner(),
+                Ok(response) => response.into_inner(),
                 Err(status) => return drop(sender.send(Err(status))),
             };
             while gate.wait_for(|open| *open).await.is_ok() {
@@ -59,8 +59,16 @@ impl Stream {
                 }
             }
         });
-        let (watchers, faults) = (BTreeMap::new(), Vec::new());
-        Self { requests, responses, _reader: reader, reading, watchers, asked: 0, faults }
+        let (watchers, violations) = (BTreeMap::new(), Vec::new());
+        Self {
+            requests,
+            responses,
+            _reader: reader,
+            reading,
+            watchers,
+            pending_progress: 0,
+            violations,
+        }
     }
 
     /// Takes no more responses until one is waited for.
@@ -74,36 +82,38 @@ impl Stream {
         sent.map_err(|_| Halt::Stuck("a watch stream takes no more requests".to_owned()))
     }
 
-    /// Creates a watcher and tells the answer.
+    /// Creates a watcher and returns the server's response.
     pub(super) async fn create(
         &mut self,
         request: WatchCreateRequest,
     ) -> Result<WatchResponse, Halt> {
         self.send(RequestUnion::CreateRequest(request.clone())).await?;
-        let answer = self.answer("the answer to a create request", |it| it.created).await?;
-        if !answer.canceled {
-            self.watchers.insert(answer.watch_id, Collected::new(request));
+        let response =
+            self.wait_for_response("the response to a create request", |it| it.created).await?;
+        if !response.canceled {
+            self.watchers.insert(response.watch_id, Collected::new(request));
         }
-        Ok(answer)
+        Ok(response)
     }
 
-    /// Cancels a watcher and tells the answer; nobody answers when there is none with this id.
+    /// Cancels a watcher and returns the response; `None` for an unknown ID, which gets no
+    /// response.
     pub(super) async fn cancel(&mut self, id: i64) -> Result<Option<WatchResponse>, Halt> {
         self.send(RequestUnion::CancelRequest(WatchCancelRequest { watch_id: id })).await?;
         if !self.watchers.contains_key(&id) {
             return Ok(None);
         }
-        let answer = self.canceled(id).await?;
+        let response = self.canceled(id).await?;
         self.watchers.remove(&id);
-        Ok(Some(answer))
+        Ok(Some(response))
     }
 
-    /// Waits for the word that a watcher is canceled.
+    /// Waits for the response that cancels the given watcher.
     pub(super) async fn canceled(&mut self, id: i64) -> Result<WatchResponse, Halt> {
-        self.answer("a cancellation", |it| it.canceled && it.watch_id == id).await
+        self.wait_for_response("a cancellation", |it| it.canceled && it.watch_id == id).await
     }
 
-    /// Asks for progress without waiting for it.
+    /// Sends a progress request without waiting for a response.
     pub(super) async fn idle_progress(&mut self) -> Result<(), Halt> {
         self.send(RequestUnion::ProgressRequest(WatchProgressRequest {})).await
     }
@@ -116,11 +126,11 @@ impl Stream {
         let what = format!("progress up to revision {revision}");
         let settled = async {
             loop {
-                self.asked += 1;
+                self.pending_progress += 1;
                 self.idle_progress().await?;
-                let answered = self.progress(revision);
-                if let Ok(answered) = tokio::time::timeout(AGAIN, answered).await {
-                    return answered;
+                let progress = self.progress(revision);
+                if let Ok(progress) = tokio::time::timeout(AGAIN, progress).await {
+                    return progress;
                 }
             }
         };
@@ -136,7 +146,7 @@ impl Stream {
         }
     }
 
-    async fn answer(
+    async fn wait_for_response(
         &mut self,
         what: &str,
         wanted: impl Fn(&WatchResponse) -> bool,
@@ -162,29 +172,29 @@ impl Stream {
         }
     }
 
-    /// Files a response that answers no request; returns how far it says the whole stream is.
+    /// Handles an event or progress response. Returns the stream's progress revision, or zero.
     fn absorb(&mut self, response: WatchResponse) -> Result<i64, Halt> {
         if response.created || response.canceled {
-            return Err(Halt::Stuck(format!("nobody asked for {response:?}")));
+            return Err(Halt::Stuck(format!("unexpected {response:?}")));
         }
         let revision = response.header.as_ref().map_or(0, |header| header.revision);
         if response.watch_id == -1 && response.events.is_empty() {
-            if self.asked == 0 {
-                self.faults.push(format!("progress that was not asked for: {response:?}"));
+            if self.pending_progress == 0 {
+                self.violations.push(format!("progress that was not requested: {response:?}"));
             }
-            self.asked = self.asked.saturating_sub(1);
+            self.pending_progress = self.pending_progress.saturating_sub(1);
             self.watchers.values_mut().for_each(|watcher| watcher.promised(revision));
             return Ok(revision);
         }
         match self.watchers.get_mut(&response.watch_id) {
-            Some(watcher) => watcher.take(response, &mut self.faults),
-            None => self.faults.push(format!("a response for no watcher: {response:?}")),
+            Some(watcher) => watcher.take(response, &mut self.violations),
+            None => self.violations.push(format!("a response for no watcher: {response:?}")),
         }
         Ok(0)
     }
 }
 
 async fn within<T>(what: &str, wait: impl Future<Output = Result<T, Halt>>) -> Result<T, Halt> {
-    let limited = tokio::time::timeout(PATIENCE, wait).await;
-    limited.unwrap_or_else(|_| Err(Halt::Stuck(format!("waited {PATIENCE:?} in vain for {what}"))))
+    let limited = tokio::time::timeout(TIMEOUT, wait).await;
+    limited.unwrap_or_else(|_| Err(Halt::Stuck(format!("waited {TIMEOUT:?} in vain for {what}"))))
 }

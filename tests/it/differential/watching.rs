@@ -1,10 +1,10 @@
-//! The steps of a player that are about watchers.
+//! Runs the steps about watchers.
 
 use etcd::proto::etcdserverpb::PutRequest;
 
-use super::answers;
 use super::excluded;
 use super::generate::DISTANT;
+use super::normalize;
 use super::player::{Halt, Player};
 use super::step::{Action, Watch, Watcher};
 use super::stream::Stream;
@@ -38,8 +38,8 @@ impl Player {
         let Some(mut create) = request.create else { return Ok(()) };
         create.start_revision = self.revisions.resolve(create.start_revision);
         let (start, compacted) = (create.start_revision, self.revisions.compacted);
-        if excluded::loses_events(&create, compacted) {
-            self.leave_out("a watcher from revision -1");
+        if excluded::has_negative_start(&create, compacted) {
+            self.leave_out("a watcher from a negative revision");
             return Ok(());
         }
         let client = &self.session;
@@ -47,11 +47,11 @@ impl Player {
             .streams
             .entry(request.stream)
             .or_insert_with(|| Stream::open(client.watch_client()));
-        let mut answer = stream.create(create).await?;
-        let id = answer.watch_id;
-        let mut texts = vec![answers::text(&mut answer)];
-        if !answer.canceled && start != 0 && start < compacted {
-            texts.push(answers::text(&mut stream.canceled(id).await?));
+        let mut response = stream.create(create).await?;
+        let id = response.watch_id;
+        let mut texts = vec![normalize::text(&mut response)];
+        if !response.canceled && start != 0 && start < compacted {
+            texts.push(normalize::text(&mut stream.canceled(id).await?));
             if let Some(watcher) = stream.watchers.get_mut(&id) {
                 watcher.ended = true;
             }
@@ -68,16 +68,16 @@ impl Player {
 
     async fn cancel_now(&mut self, number: u32, id: i64) -> Result<(), Halt> {
         let Some(stream) = self.streams.get_mut(&number) else { return Ok(()) };
-        let answer = stream.cancel(id).await?;
-        if let Some(mut answer) = answer {
-            self.note(answers::text(&mut answer));
+        let response = stream.cancel(id).await?;
+        if let Some(mut response) = response {
+            self.note(normalize::text(&mut response));
         }
         Ok(())
     }
 
-    /// Brings every watcher up to date and writes down its events. Watchers that a compaction ended are
-    /// canceled first, because etcd answers no progress request while their client has not done so; and
-    /// revisions are written until no watcher waits for a future one, see [`DISTANT`].
+    /// Syncs every watcher and records its events. First cancels compacted watchers, which block
+    /// etcd's progress responses, and writes until no watcher waits for a future revision; see
+    /// [`DISTANT`].
     pub(super) async fn settle(&mut self) -> Result<(), Halt> {
         let ended: Vec<(u32, i64)> = self
             .streams
@@ -92,7 +92,7 @@ impl Player {
         let near = self.streams.iter().filter(|(number, _)| **number != DISTANT);
         let starts = near.flat_map(|(_, stream)| stream.watchers.values());
         let awaited = starts.map(|it| it.request.start_revision).max().unwrap_or(0);
-        while self.revisions.newest + 1 < awaited {
+        while self.revisions.newest < excluded::first_progress_revision(awaited) {
             let before = self.revisions.newest;
             self.put(PutRequest { key: "onward".into(), ..PutRequest::default() }).await;
             if self.revisions.newest == before {
@@ -121,7 +121,8 @@ impl Player {
         texts.into_iter().for_each(|text| self.note(text));
     }
 
-    /// Cancels the watchers whose revision never came: they have had no event.
+    /// Cancels the watchers whose start revision was never reached, and records any events they
+    /// got.
     pub(super) async fn cancel_distant(&mut self) -> Result<(), Halt> {
         let distant = self.streams.get(&DISTANT).map(|stream| stream.watchers.keys());
         let distant: Vec<i64> = distant.into_iter().flatten().copied().collect();
@@ -132,7 +133,6 @@ impl Player {
         Ok(())
     }
 
-    /// Closes all streams.
     pub(super) fn drop_streams(&mut self) {
         let numbers: Vec<u32> = self.streams.keys().copied().collect();
         numbers.into_iter().for_each(|number| self.drop_stream(number));
@@ -140,7 +140,7 @@ impl Player {
 
     fn drop_stream(&mut self, number: u32) {
         if let Some(mut stream) = self.streams.remove(&number) {
-            self.played.faults.append(&mut stream.faults);
+            self.played.violations.append(&mut stream.violations);
         }
     }
 }

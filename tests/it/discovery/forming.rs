@@ -1,4 +1,4 @@
-//! How long a cluster takes that is formed by discovery: from the start of its last member until all of them serve.
+//! Measures cluster formation by discovery, from the start of the last member until all serve.
 
 use std::time::Instant;
 
@@ -8,8 +8,7 @@ use crate::support::process::Process;
 use crate::support::reference;
 use crate::support::server::{Kind, Server};
 
-/// Two members wait for the third.
-#[expect(clippy::disallowed_methods, reason = "the time is what is measured")]
+/// Forms a cluster of three by discovery; returns the milliseconds from the last member's start.
 fn form(members: &Kind) -> u128 {
     let service = Server::start_with(&Kind::Ours, "http", &["--enable-v2"]);
     let url = send_form(service.address(), "GET", "/new?size=3", "").body;
@@ -30,7 +29,8 @@ fn form(members: &Kind) -> u128 {
     took
 }
 
-/// `ETCD_FORMING_LIMIT` is the most milliseconds the median may have; a machine with other work has none.
+/// `ETCD_FORMING_LIMIT` sets a limit on the median in milliseconds; leave it unset on a busy
+/// machine.
 #[test]
 fn a_cluster_is_there_soon_after_its_last_member() {
     let limit =
@@ -45,7 +45,7 @@ fn a_cluster_is_there_soon_after_its_last_member() {
     let ours = median(&Kind::Ours);
     let Some(limit) = limit else { return };
     assert!(ours <= limit, "{ours} ms, more than {limit}");
-    if let Some(folder) = reference::optional() {
-        median(&Kind::Reference(folder));
+    if let Some(dir) = reference::optional() {
+        median(&Kind::Reference(dir));
     }
 }

@@ -1,15 +1,15 @@
-//! The keys of API version 2, beside those of real etcd.
+//! The v2 keys API, compared with real etcd.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
 
-use crate::gateway::watchers;
-use crate::support::http::{Answer, send_form};
+use crate::json_gateway::watchers;
+use crate::support::http::{HttpResponse, send_form};
 use crate::support::reference;
 use crate::support::server::{Kind, Server};
 use crate::support::wait::{LIMIT, eventually};
 
-/// Method, path with its query, form.
+/// The requests to compare: method, path with query, and form body.
 const REQUESTS: [(&str, &str, &str); 50] = [
     ("GET", "/v2/keys", ""),
     ("GET", "/v2/keys/none/at/all", ""),
@@ -63,53 +63,54 @@ const REQUESTS: [(&str, &str, &str); 50] = [
     ("PATCH", "/v2/keys/x", ""),
 ];
 
-fn index(answer: &Answer) -> i64 {
-    let index = answer.headers.iter().find(|(name, _)| name == "x-etcd-index");
+fn index(response: &HttpResponse) -> i64 {
+    let index = response.headers.iter().find(|(name, _)| name == "x-etcd-index");
     index.map_or(0, |(_, index)| index.parse().unwrap())
 }
 
-/// A text with every index counted from the first one of its server, and without times.
+/// Normalizes a v2 response: makes indexes relative to `first` and masks expiration times.
 fn relative(text: &str, first: i64) -> String {
-    let mut told = String::new();
+    let mut reported = String::new();
     let mut rest = text;
     while let Some(start) = rest.find(|letter: char| letter.is_ascii_digit()) {
         let digits = rest[start..].len()
             - rest[start..].trim_start_matches(|letter: char| letter.is_ascii_digit()).len();
         let (before, number) = (&rest[..start], &rest[start..start + digits]);
-        told.push_str(before);
+        reported.push_str(before);
         let is_index = before.ends_with("ndex\":") || before == " != " || digits == 20;
         match number.parse::<i64>() {
             Ok(number) if is_index && number >= first => {
-                told.push_str(&format!("<{}>", number - first))
+                reported.push_str(&format!("<{}>", number - first))
             }
-            _ => told.push_str(number),
+            _ => reported.push_str(number),
         }
         rest = &rest[start + digits..];
     }
-    told.push_str(rest);
-    let mut parts = told.split("\"expiration\":\"");
+    reported.push_str(rest);
+    let mut parts = reported.split("\"expiration\":\"");
     let first = parts.next().unwrap().to_owned();
-    parts.fold(first, |told, part| told + "<time>" + part.split_once('"').unwrap().1)
+    parts.fold(first, |reported, part| reported + "<time>" + part.split_once('"').unwrap().1)
 }
 
 fn play(kind: &Kind) -> Vec<String> {
     let server = Server::start_with(kind, "http", &["--enable-v2"]);
     let first = index(&send_form(server.address(), "GET", "/v2/keys", ""));
-    let answers = REQUESTS.iter().map(|(method, path, form)| {
-        let answer = send_form(server.address(), method, path, form);
-        let told = if answer.status == 405 { String::new() } else { relative(&answer.body, first) };
-        // A refused request tells no index, or the one of the state.
-        let index = if answer.status < 300 { index(&answer) - first } else { 0 };
-        format!("{method} {path} {form}\n      => {} <{index}> {told}", answer.status)
+    let responses = REQUESTS.iter().map(|(method, path, form)| {
+        let response = send_form(server.address(), method, path, form);
+        let reported =
+            if response.status == 405 { String::new() } else { relative(&response.body, first) };
+        // Ignore the index header of a refused request, which may be missing or current.
+        let index = if response.status < 300 { index(&response) - first } else { 0 };
+        format!("{method} {path} {form}\n      => {} <{index}> {reported}", response.status)
     });
-    answers.collect()
+    responses.collect()
 }
 
 #[test]
 #[ignore = "needs real etcd"]
 fn keys_are_changed_as_in_etcd() {
-    let folder = reference::folder();
-    crate::compat::assert_same(&play(&Kind::Reference(folder)), &play(&Kind::Ours));
+    let dir = reference::folder();
+    crate::compat::assert_same(&play(&Kind::Reference(dir)), &play(&Kind::Ours));
 }
 
 fn event(lines: &mut impl Iterator<Item = String>) -> String {
@@ -117,7 +118,7 @@ fn event(lines: &mut impl Iterator<Item = String>) -> String {
 }
 
 #[test]
-fn a_poll_is_told_of_the_next_change_and_of_earlier_ones() {
+fn a_v2_watch_returns_past_and_future_changes() {
     let server = Server::start_with(&Kind::Ours, "http", &["--enable-v2"]);
     let put = |path: &str, form| index(&send_form(server.address(), "PUT", path, form));
     let first = put("/v2/keys/t/a", "value=1");
@@ -139,7 +140,7 @@ fn a_poll_is_told_of_the_next_change_and_of_earlier_ones() {
     put("/v2/keys/t-other", "value=1");
     put("/v2/keys/t/b", "value=1&ttl=1");
     assert!(event(&mut next).contains("/t/b"));
-    // It ends by itself.
+    // The key expires, which the watch reports too.
     let ended = event(&mut next);
     assert!(ended.contains("\"action\":\"expire\",\"node\":{\"key\":\"/t/b\""), "{ended}");
 }
@@ -156,11 +157,11 @@ fn a_poll_ends_when_its_client_leaves() {
 }
 
 #[test]
-fn without_its_flag_the_answer_names_it() {
+fn without_enable_v2_the_response_names_the_flag() {
     let server = Server::start(&Kind::Ours);
     for path in ["/v2/keys/a", "/v2/keys", "/v2/members", "/v2/machines", "/v2/stats/self"] {
-        let answer = send_form(server.address(), "GET", path, "");
-        assert_eq!(answer.status, 404);
-        assert!(answer.body.contains("--enable-v2"), "{path}: {}", answer.body);
+        let response = send_form(server.address(), "GET", path, "");
+        assert_eq!(response.status, 404);
+        assert!(response.body.contains("--enable-v2"), "{path}: {}", response.body);
     }
 }

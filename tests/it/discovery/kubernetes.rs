@@ -1,4 +1,4 @@
-//! The manifest for members that find each other, played with hosts for pods.
+//! Runs the Kubernetes discovery manifest, with network namespaces as pods.
 
 use std::fmt::Write as _;
 
@@ -7,7 +7,7 @@ use crate::support::server::Kind;
 
 const MANIFEST: &str = include_str!("../../../packaging/kubernetes/any-size.yaml");
 
-/// The part of a kind and name.
+/// The YAML document of the manifest with this kind and name.
 fn part(kind: &str, name: &str) -> &'static str {
     let mut parts = MANIFEST.split("\n---\n");
     let is = |part: &&str| {
@@ -16,7 +16,7 @@ fn part(kind: &str, name: &str) -> &'static str {
     parts.find(is).unwrap()
 }
 
-/// What a container finds in its environment, as words for `env`.
+/// A container's `ETCD_*` variables as shell assignments.
 fn environment(part: &str, pod: &str) -> String {
     let lines = part.lines().filter_map(|line| line.trim().strip_prefix("- {name: ETCD_"));
     let variables = lines.map(|line| {

@@ -1,4 +1,4 @@
-//! Members that find each other.
+//! Members that form a cluster by v2 or v3 discovery.
 
 use std::process::Command;
 
@@ -14,7 +14,7 @@ use crate::support::server::{Kind, Server};
 use crate::support::session::{Session, put};
 use crate::support::wait::within;
 
-/// A member that is told where to look for the others.
+/// A member that is configured with discovery flags and can be started.
 pub(super) struct Starting {
     home: TempDir,
     pub(super) client: String,
@@ -56,8 +56,8 @@ pub(super) async fn members(url: &str) -> Vec<Member> {
     within("the members", cluster.member_list(list)).await.unwrap().into_inner().members
 }
 
-/// The place for three members, as people make it by hand, or as the public service made it.
-fn place(service: &Server, by_hand: bool) -> String {
+/// Creates a discovery URL for three members, by writing the size key or through `/new`.
+fn discovery_url(service: &Server, by_hand: bool) -> String {
     if !by_hand {
         let url = send_form(service.address(), "GET", "/new?size=3", "").body;
         assert!(url.starts_with(&service.url()), "{url}");
@@ -68,10 +68,10 @@ fn place(service: &Server, by_hand: bool) -> String {
     format!("{}{}", service.url(), size.trim_end_matches("/_config/size"))
 }
 
-/// Three of one program meet at a directory of another, and a fourth is told that it is too many.
+/// Forms a cluster of three through a v2 discovery service, and checks that a fourth is refused.
 async fn meet(service: &Kind, member: &Kind, by_hand: bool) {
     let service = Server::start_with(service, "http", &["--enable-v2"]);
-    let url = place(&service, by_hand);
+    let url = discovery_url(&service, by_hand);
     let flags = ["--discovery".to_owned(), url, "--discovery-fallback=exit".to_owned()];
     let mut all: Vec<Starting> = ["etcd1", "etcd2", "etcd3"]
         .iter()
@@ -90,7 +90,7 @@ async fn meet(service: &Kind, member: &Kind, by_hand: bool) {
     let mut process = late.start();
     assert_eq!(process.wait_end().code(), Some(1));
     assert!(process.output().join("\n").contains("discovery: cluster is full"));
-    // Once it is there, the cluster needs the service no more.
+    // Once the cluster exists, members restart without the discovery service.
     drop(service);
     running.remove(2).kill();
     running.push(all[2].start());
@@ -108,19 +108,19 @@ async fn members_meet_at_an_etcd_with_version_2() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs real etcd"]
 async fn members_of_either_program_meet_at_the_other() {
-    let folder = reference::folder();
-    meet(&Kind::Reference(folder.clone()), &Kind::Ours, true).await;
-    meet(&Kind::Ours, &Kind::Reference(folder), true).await;
+    let dir = reference::folder();
+    meet(&Kind::Reference(dir.clone()), &Kind::Ours, true).await;
+    meet(&Kind::Ours, &Kind::Reference(dir), true).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn members_meet_at_keys_of_version_3() {
-    let place = Server::start(&Kind::Ours);
-    let mut session = Session::connect(&place.url()).await;
+    let registry = Server::start(&Kind::Ours);
+    let mut session = Session::connect(&registry.url()).await;
     let size = put("/_etcd/registry/t/_config/size", "2");
     within("a put", session.kv.put(size)).await.unwrap();
     let flags =
-        ["--discovery-token=t".to_owned(), format!("--discovery-endpoints={}", place.url())];
+        ["--discovery-token=t".to_owned(), format!("--discovery-endpoints={}", registry.url())];
     let mut all = ["a", "b"].map(|name| Starting::new(&Kind::Ours, name, &flags));
     let mut running = all.each_mut().map(Starting::start);
     running.iter_mut().for_each(serving);
@@ -128,21 +128,21 @@ async fn members_meet_at_keys_of_version_3() {
 }
 
 #[test]
-fn what_is_wrong_with_a_place_is_told() {
-    let place = Server::start_with(&Kind::Ours, "http", &["--enable-v2"]);
-    let put = |path: &str, form| send_form(place.address(), "PUT", path, form);
+fn a_bad_discovery_url_is_explained() {
+    let registry = Server::start_with(&Kind::Ours, "http", &["--enable-v2"]);
+    let put = |path: &str, form| send_form(registry.address(), "PUT", path, form);
     put("/v2/keys/zero/_config/size", "value=0");
-    for (path, told) in [
+    for (path, reported) in [
         ("/v2/keys/none", "size key not found"),
         ("/v2/keys/zero", "size key is bad"),
         ("/version", "bad discovery endpoint"),
         ("", "names no token"),
     ] {
-        let flags = [format!("--discovery={}{path}", place.url())];
+        let flags = [format!("--discovery={}{path}", registry.url())];
         let mut starting = Starting::new(&Kind::Ours, "a", &flags);
         let mut member = starting.start();
         assert_eq!(member.wait_end().code(), Some(1), "{path}");
         let output = member.output().join("\n");
-        assert!(output.contains(told), "{path}: {output}");
+        assert!(output.contains(reported), "{path}: {output}");
     }
 }

@@ -1,4 +1,4 @@
-//! Members that do not know each other yet, and API version 2, where they meet.
+//! Discovery of the initial members, and the v2 API that it uses.
 
 mod forming;
 mod keys;

@@ -3,8 +3,8 @@
 use std::collections::HashSet;
 use std::net::{Ipv4Addr, UdpSocket};
 
-/// Starts it in the shell of such a test and waits until it answers. It reads its records from the file `zone`:
-/// `NAME SRV PORT TARGET`, `NAME A ADDRESS`, `NAME PTR HOST`, and `LATE` if the first question of each kind is to be lost.
+/// Shell commands that start the DNS server and wait for it. It reads the file `zone`, with lines
+/// `NAME SRV PORT TARGET`, `NAME A ADDRESS`, `NAME PTR HOST`, and `LATE` to drop each first query.
 pub(crate) fn start() -> String {
     let tests = std::env::current_exe().unwrap().display().to_string();
     format!(
@@ -14,13 +14,13 @@ until grep -q 'serving records' dns.log 2>/dev/null; do kill -0 $! || {{ cat dns
     )
 }
 
-/// Types of records.
+/// DNS record types A, PTR and SRV.
 const ADDRESS: u16 = 1;
 const POINTER: u16 = 12;
 const SERVICE: u16 = 33;
 
-/// The name a question is about.
-fn asked(question: &[u8]) -> String {
+/// The name in the question section of a DNS query.
+fn queried_name(question: &[u8]) -> String {
     let mut labels = Vec::new();
     let mut rest = &question[12..];
     while rest[0] != 0 {
@@ -38,7 +38,7 @@ fn encoded(name: &str) -> Vec<u8> {
     labels.chain([0]).collect()
 }
 
-/// What a line says of this name and type.
+/// The record data of a zone line, if it matches this name and type.
 fn record(line: &str, name: &str, kind: u16) -> Option<Vec<u8>> {
     match line.split_whitespace().collect::<Vec<_>>()[..] {
         [known, "A", address] if (known, kind) == (name, ADDRESS) => {
@@ -54,7 +54,7 @@ fn record(line: &str, name: &str, kind: u16) -> Option<Vec<u8>> {
 }
 
 #[test]
-#[ignore = "answers questions until it is killed"]
+#[ignore = "serves DNS until it is killed"]
 fn serves_records() {
     let zone = std::fs::read_to_string("zone").unwrap();
     let is_late = zone.lines().any(|line| line == "LATE");
@@ -64,7 +64,7 @@ fn serves_records() {
     loop {
         let mut question = [0; 512];
         let (length, from) = socket.recv_from(&mut question).unwrap();
-        let name = asked(&question[..length]);
+        let name = queried_name(&question[..length]);
         let end = 12 + name.len() + 2 + 4;
         let kind = u16::from_be_bytes([question[end - 4], question[end - 3]]);
         if is_late && heard.insert((from.ip(), name.clone(), kind)) {
@@ -72,16 +72,16 @@ fn serves_records() {
         }
         let is_known = zone.lines().any(|line| line.split(' ').next() == Some(&name));
         let found: Vec<_> = zone.lines().filter_map(|line| record(line, &name, kind)).collect();
-        let mut answer = question[..2].to_vec();
+        let mut response = question[..2].to_vec();
         let code = if is_known { 0x80 } else { 0x83 };
-        answer.extend([0x81, code, 0, 1, 0, u8::try_from(found.len()).unwrap(), 0, 0, 0, 0]);
-        answer.extend(&question[12..end]);
+        response.extend([0x81, code, 0, 1, 0, u8::try_from(found.len()).unwrap(), 0, 0, 0, 0]);
+        response.extend(&question[12..end]);
         for data in found {
-            answer.extend([0xc0, 12]);
-            answer.extend(kind.to_be_bytes());
-            answer.extend([0, 1, 0, 0, 0, 60, 0, u8::try_from(data.len()).unwrap()]);
-            answer.extend(data);
+            response.extend([0xc0, 12]);
+            response.extend(kind.to_be_bytes());
+            response.extend([0, 1, 0, 0, 0, 60, 0, u8::try_from(data.len()).unwrap()]);
+            response.extend(data);
         }
-        socket.send_to(&answer, from).unwrap();
+        socket.send_to(&response, from).unwrap();
     }
 }

@@ -1,4 +1,4 @@
-//! Servers beyond the size of a cluster: proxies that clients of version 3 work through, also after a restart.
+//! Servers beyond the discovered cluster size become proxies for v3 clients, also after a restart.
 
 use etcd::proto::etcdserverpb::RangeRequest;
 use serde_json::json;
@@ -12,7 +12,7 @@ use crate::support::server::{Kind, Server};
 use crate::support::session::{Session, put};
 use crate::support::wait::within;
 
-/// What a server says a key holds.
+/// Reads a key through the server at `url`.
 async fn value(url: &str, key: &str) -> String {
     let mut session = Session::connect(url).await;
     let request = RangeRequest { key: key.as_bytes().to_vec().into(), ..RangeRequest::default() };
@@ -25,7 +25,7 @@ fn host_of(server: &Starting) -> &str {
     server.client.strip_prefix("http://").unwrap()
 }
 
-/// Two members of a program that discovered each other, and a third server that comes too late.
+/// Forms a cluster of two by discovery, and checks that a third server becomes its proxy.
 async fn beyond(kind: &Kind) {
     let service = Server::start_with(&Kind::Ours, "http", &["--enable-v2"]);
     let url = send_form(service.address(), "GET", "/new?size=2", "").body;
@@ -37,7 +37,7 @@ async fn beyond(kind: &Kind) {
     let mut proxy = late.start();
     serving(&mut proxy);
     assert!(proxy.output().join("\n").contains("falling back to proxy"));
-    // It needs the service no more.
+    // The proxy restarts without the discovery service.
     drop(service);
     for round in ["first", "second"] {
         let mut session = Session::connect(&late.client).await;
@@ -48,14 +48,14 @@ async fn beyond(kind: &Kind) {
         serving(&mut proxy);
     }
     assert_eq!(members(&late.client).await.len(), 2);
-    let asked = json!({ "key": "cm91bmQ=" }).to_string();
-    let found = post(host_of(&late), "/v3/kv/range", &[], &asked);
+    let query = json!({ "key": "cm91bmQ=" }).to_string();
+    let found = post(host_of(&late), "/v3/kv/range", &[], &query);
     assert!(found.status == 200 && found.body.contains("c2Vjb25k"), "{}", found.body);
     let version = |server: &Starting| request(host_of(server), "GET", "/version").body;
     assert_eq!(version(&late), version(&all[0]));
     let known = request(host_of(&late), "GET", "/v2/config/local/proxy").body;
     assert!(all.iter().all(|member| known.contains(&member.client)), "{known}");
-    // The other member answers.
+    // With one member killed, the proxy uses the other.
     running[0].kill();
     assert_eq!(request(host_of(&late), "GET", "/version").status, 200);
 }
@@ -68,11 +68,11 @@ async fn one_beyond_the_size_serves_clients_as_a_proxy() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs real etcd"]
 async fn one_beyond_the_size_of_a_real_cluster_serves_clients_as_a_proxy() {
-    let folder = reference::folder();
-    beyond(&Kind::Reference(folder)).await;
+    let dir = reference::folder();
+    beyond(&Kind::Reference(dir)).await;
 }
 
-/// A proxy of the member at a peer URL.
+/// Starts a proxy for the member at a peer URL.
 fn start(mode: &str, peer: &str) -> (Starting, Process) {
     let flags = [
         format!("--proxy={mode}"),
@@ -86,7 +86,7 @@ fn start(mode: &str, peer: &str) -> (Starting, Process) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_proxy_is_asked_for_by_a_flag_and_may_be_for_reading_only() {
+async fn the_proxy_flag_starts_a_read_write_or_read_only_proxy() {
     let mut member = Starting::new(&Kind::Ours, "a", &["--enable-v2".to_owned()]);
     let mut running = member.start();
     serving(&mut running);
@@ -114,7 +114,7 @@ fn what_only_reads_passes_a_proxy_for_reading_as_json_too() {
     assert_eq!(post(host_of(&member), "/v3/kv/put", &[], &put.to_string()).status, 200);
     let get = json!({ "key": "YQ==" });
     let txn = |operation| json!({ "success": [operation] });
-    for (path, asked, status, told) in [
+    for (path, query, status, reported) in [
         ("kv/range", get.clone(), 200, "Yg=="),
         ("kv/txn", txn(json!({ "request_range": get })), 200, "Yg=="),
         ("kv/txn", txn(json!({ "request_put": put })), 403, "--proxy=readonly"),
@@ -124,9 +124,9 @@ fn what_only_reads_passes_a_proxy_for_reading_as_json_too() {
         ("kv/put", put, 403, "--proxy=readonly"),
         ("lease/keepalive", json!({ "ID": 1 }), 403, "--proxy=readonly"),
     ] {
-        let answer = post(host_of(&proxy), &format!("/v3/{path}"), &[], &asked.to_string());
-        let as_told = answer.status == status && answer.body.contains(told);
-        assert!(as_told, "{path} {asked}: {} {}", answer.status, answer.body);
+        let response = post(host_of(&proxy), &format!("/v3/{path}"), &[], &query.to_string());
+        let as_expected = response.status == status && response.body.contains(reported);
+        assert!(as_expected, "{path} {query}: {} {}", response.status, response.body);
     }
     let watch = json!({ "create_request": { "key": "YQ==", "start_revision": 1 } });
     let mut lines = Lines::post(host_of(&proxy), "/v3/watch", &watch.to_string());

@@ -1,4 +1,4 @@
-//! `--discovery-proxy`: what members ask the service goes through an HTTP proxy.
+//! `--discovery-proxy`: discovery requests go through an HTTP proxy.
 
 use std::io::{BufRead, BufReader, Write, copy};
 use std::net::{Shutdown, TcpListener, TcpStream};
@@ -11,7 +11,7 @@ use crate::support::pki::Pki;
 use crate::support::reference;
 use crate::support::server::{Kind, Server};
 
-/// A proxy that remembers the heads of the requests it was sent.
+/// An HTTP proxy that records the heads of the requests it receives.
 struct Proxy {
     address: String,
     heads: Arc<Mutex<Vec<String>>>,
@@ -56,16 +56,16 @@ fn pass(mut client: TcpStream, seen: &Mutex<Vec<String>>) {
         let path = target.replacen(&format!("http://{authority}"), "", 1);
         server.write_all(head.replacen(&target, &path, 1).as_bytes()).unwrap();
     }
-    let mut answers = server.try_clone().unwrap();
+    let mut responses = server.try_clone().unwrap();
     thread::spawn(move || {
-        let _ended = copy(&mut answers, &mut client);
+        let _ended = copy(&mut responses, &mut client);
         let _closed = client.shutdown(Shutdown::Both);
     });
     let _ended = copy(&mut reader, &mut server);
     let _closed = server.shutdown(Shutdown::Both);
 }
 
-/// Starts a member alone that is told of a service and the way there.
+/// Starts a single member that uses a discovery URL through a proxy, and waits until it serves.
 fn start(member: &Kind, pki: &Pki, url: &str, proxy: &str) {
     let flags = [format!("--discovery={url}"), format!("--discovery-proxy={proxy}")];
     let mut starting = Starting::new(member, "a", &flags);

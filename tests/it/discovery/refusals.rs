@@ -1,4 +1,4 @@
-//! What is refused says what to do next, and leaves nothing behind that stops the next start.
+//! A refused member prints the remedy, and leaves nothing behind that blocks its next start.
 
 use std::process::Command;
 
@@ -15,17 +15,17 @@ fn token(service: &Server, size: usize) -> String {
     send_form(service.address(), "GET", &format!("/new?size={size}"), "").body
 }
 
-/// What a member says that ends at once.
+/// Starts a member that must exit with code 1, and returns its output.
 fn refused(starting: &mut Starting) -> String {
     let mut member = starting.start();
     assert_eq!(member.wait_end().code(), Some(1));
     member.output().join("\n")
 }
 
-/// The command behind these words.
-fn command(told: &str, before: &str) -> String {
+/// Extracts the command that follows `before` in a member's output.
+fn command(reported: &str, before: &str) -> String {
     let (_, rest) =
-        told.split_once(before).unwrap_or_else(|| panic!("{before:?} is not in {told}"));
+        reported.split_once(before).unwrap_or_else(|| panic!("{before:?} is not in {reported}"));
     rest.split(['"', ';', ')']).next().unwrap().to_owned()
 }
 
@@ -39,7 +39,7 @@ fn waiting(process: &mut Process) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_wrong_with_a_member_is_told_before_it_registers() {
+async fn a_duplicate_member_is_refused_before_it_registers() {
     let service = service();
     let url = token(&service, 2);
     let flags = [format!("--discovery={url}"), "--discovery-fallback=exit".into()];
@@ -47,24 +47,27 @@ async fn what_is_wrong_with_a_member_is_told_before_it_registers() {
     let mut running = first.start();
     waiting(&mut running);
     let mut second = Starting::new(&Kind::Ours, "etcd1", &flags);
-    let told = refused(&mut second);
-    assert!(told.contains("found duplicate name") && told.contains("--name"), "{told}");
-    // The token is as good as before, and so is the directory.
+    let reported = refused(&mut second);
+    assert!(reported.contains("found duplicate name") && reported.contains("--name"), "{reported}");
+    // The refusal has spoiled neither the token nor the data directory.
     second.command.arg("--name=etcd2");
     let mut joined = second.start();
     serving(&mut joined);
     serving(&mut running);
     assert_eq!(members(&first.client).await.len(), 2);
-    // A token that is used up, and the same directory with a new one.
+    // A full cluster refuses a third member, whose data directory then works with a new token.
     let mut third = Starting::new(&Kind::Ours, "etcd3", &flags);
-    let told = refused(&mut third);
-    assert!(told.contains("cluster is full") && told.contains("etcdctl member add"), "{told}");
+    let reported = refused(&mut third);
+    assert!(
+        reported.contains("cluster is full") && reported.contains("etcdctl member add"),
+        "{reported}"
+    );
     third.command.arg(format!("--discovery={}", token(&service, 1)));
     serving(&mut third.start());
 }
 
 #[test]
-fn an_entry_in_the_way_is_removed_by_the_command_that_is_told() {
+fn a_conflicting_registration_is_removed_by_the_printed_command() {
     let service = service();
     let url = token(&service, 2);
     let flags = [format!("--discovery={url}")];
@@ -78,14 +81,14 @@ fn an_entry_in_the_way_is_removed_by_the_command_that_is_told() {
 }
 
 #[test]
-fn a_size_that_is_missing_or_bad_is_set_by_the_command_that_is_told() {
+fn a_missing_or_bad_size_is_fixed_by_the_printed_command() {
     let service = service();
     for (value, before) in [("", "there will be: "), ("value=0", "set it: ")] {
-        let place = format!("/v2/keys/discovery/t{}", value.len());
+        let directory = format!("/v2/keys/discovery/t{}", value.len());
         if !value.is_empty() {
-            send_form(service.address(), "PUT", &format!("{place}/_config/size"), value);
+            send_form(service.address(), "PUT", &format!("{directory}/_config/size"), value);
         }
-        let flags = [format!("--discovery={}{place}", service.url())];
+        let flags = [format!("--discovery={}{directory}", service.url())];
         let mut member = Starting::new(&Kind::Ours, "a", &flags);
         run(&command(&refused(&mut member), before));
         waiting(&mut member.start());
@@ -109,12 +112,12 @@ fn the_service_takes_no_more_than_clusters_need() {
     assert_eq!(entries.last(), Some(&403));
     assert_eq!(request(address, "GET", "/size/3/a/_config/size").status, 200);
     assert_eq!(request(address, "GET", "/size/0/a/_config/size").status, 400);
-    // The keys of the store are nobody's business.
+    // The discovery service does not expose its key space.
     for hidden in ["/v2/keys", "/v3/kv/range", "/debug/vars"] {
         assert_eq!(request(address, "GET", hidden).status, 404, "{hidden}");
     }
     assert!(request(address, "GET", "/").body.contains("/new?size=3"));
     assert_eq!(request(address, "GET", "/health").status, 200);
-    let answers: Vec<u16> = (0..20).map(|_| request(address, "GET", "/new").status).collect();
-    assert_eq!((answers[0], answers[19]), (200, 429), "{answers:?}");
+    let responses: Vec<u16> = (0..20).map(|_| request(address, "GET", "/new").status).collect();
+    assert_eq!((responses[0], responses[19]), (200, 429), "{responses:?}");
 }

@@ -1,4 +1,4 @@
-//! What API version 2 says of the members and of its requests.
+//! The v2 API's member list and statistics.
 
 use serde_json::Value;
 
@@ -15,17 +15,17 @@ fn get(address: &str, path: &str) -> Value {
 #[test]
 #[ignore = "needs real etcd"]
 fn members_and_statistics_have_the_fields_of_etcd() {
-    let folder = reference::folder();
+    let dir = reference::folder();
     let record = |kind: &Kind| {
         let server = Server::start_with(kind, "http", &["--enable-v2"]);
         let address = server.address();
         let fields = ["self", "leader", "store"].map(|name| {
-            let answer = get(address, &format!("/v2/stats/{name}"));
-            answer.as_object().unwrap().keys().cloned().collect::<Vec<_>>()
+            let response = get(address, &format!("/v2/stats/{name}"));
+            response.as_object().unwrap().keys().cloned().collect::<Vec<_>>()
         });
         (fields, get(address, "/v2/members"), request(address, "GET", "/v2/machines").body)
     };
-    assert_eq!(record(&Kind::Reference(folder)), record(&Kind::Ours));
+    assert_eq!(record(&Kind::Reference(dir)), record(&Kind::Ours));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -7,8 +7,7 @@ use crate::support::own_network;
 use crate::support::reference;
 use crate::support::server::Kind;
 
-/// Hosts of the tutorial, and how its commands are run on them. The page leaves the token of the first way to the
-/// service, which `URL` stands for.
+/// Creates the tutorial's hosts, and defines shell functions that run its commands on them.
 const HOSTS: &str = r#"
 host meeting 10.0.10.10
 in_host meeting 'ip addr add 10.0.10.11/24 dev eth0'
@@ -28,7 +27,7 @@ etcd --name $name --initial-advertise-peer-urls $scheme://$address:2380 --listen
   --advertise-client-urls http://$address:2379 $*
 BLOCK
 }
-look() {
+show() {
   for number in 1 2 3; do echo started | on etcd$number; done
   on etcd1 <<'BLOCK'
 etcdctl member list
@@ -37,13 +36,13 @@ BLOCK
 }
 "#;
 
-/// A service under the name of the public one, which is gone.
+/// Discovery through a service that has the name of the former public one.
 const PUBLIC_SERVICE: &str = r#"
 echo "start 'ready to serve client requests' service discovery serve --listen-client-urls http://10.0.10.11:80; started" |
   on meeting
 url=$(echo 'curl -s http://discovery.etcd.io/new?size=3' | on etcd1)
 for number in 1 2 3; do member $number --discovery "$url"; done
-look
+show
 "#;
 
 const OWN_ETCD: &str = r#"
@@ -56,10 +55,10 @@ grep -q '"key":"/discovery/6c007a14875d53d9bf0ef5a6fc0257c817f0fb83/_config/size
 for number in 1 2 3; do
   member $number --discovery http://10.0.10.10:2379/v2/keys/discovery/6c007a14875d53d9bf0ef5a6fc0257c817f0fb83
 done
-look
+show
 "#;
 
-/// One name server for all hosts. The page names this way only; the records are those of etcd's own manual.
+/// Discovery through SRV records, laid out as in etcd's manual, with one DNS server for all hosts.
 const SRV_RECORDS: &str = r#"
 for number in 1 2 3; do
   for service in client:2379 server:2380; do
@@ -69,12 +68,12 @@ for number in 1 2 3; do
 done > zone
 NAMES
 for number in 1 2 3; do member $number --discovery-srv example.org; done
-look | addresses
+show | addresses
 echo 'etcdctl --discovery-srv example.org put foo bar 2>&1 | grep -v "^{"' | on etcd2
 "#;
 
-/// Records of both kinds for the same members, a second name for one of them, a domain with a dot at its end, and a
-/// server that loses questions: none of it makes more members, or fewer.
+/// TLS and plain records for the same members, an alias, a trailing dot and dropped queries: none
+/// of these may change the member list.
 const TANGLED_RECORDS: &str = r#"
 for number in 3 1 2; do
   for service in client-ssl:2379 client:2379 server-ssl:2380 server:2380; do
@@ -88,10 +87,11 @@ LATE" >> zone
 NAMES
 scheme=https
 for number in 1 2 3; do member $number --peer-auto-tls --discovery-srv example.org.; done
-look | addresses
+show | addresses
 "#;
 
-/// The hosts' name server is on the one where members meet. Its names become the tutorial's addresses.
+/// Starts the DNS server on the discovery host. `addresses` maps its names to the tutorial's
+/// addresses.
 const NAMES: &str = r#"
 in_host meeting "cd '$top'; . ./start-names"
 for number in 1 2 3; do
@@ -109,7 +109,7 @@ fn with_names(way: &str) -> String {
     way.replace("NAMES\n", &start)
 }
 
-/// What the members print, once the commands of one way were run.
+/// Runs one discovery script and returns what it prints.
 fn play(way: &str, service: &Kind, members: &Kind) -> Option<String> {
     let programs = [
         ("service", service.program("etcd")),
@@ -119,7 +119,7 @@ fn play(way: &str, service: &Kind, members: &Kind) -> Option<String> {
     own_network::run(&format!("{}{HOSTS}{way}", super::HOSTS_SH), &programs)
 }
 
-/// Both lists are as the tutorial shows them; returns the ids.
+/// Checks the member list and the health output against the tutorial, and returns the member IDs.
 fn assert_as_in_the_tutorial(printed: &str) -> BTreeSet<String> {
     let lines: Vec<&str> = printed.lines().collect();
     assert_eq!(lines.len(), 6, "{printed}");
@@ -153,8 +153,8 @@ fn members_meet_at_the_public_service() {
 fn members_meet_at_an_etcd_of_ones_own() {
     let Some(printed) = play(OWN_ETCD, &Kind::Ours, &Kind::Ours) else { return };
     let ids = assert_as_in_the_tutorial(&printed);
-    let Some(folder) = reference::optional() else { return };
-    let real = Kind::Reference(folder);
+    let Some(dir) = reference::optional() else { return };
+    let real = Kind::Reference(dir);
     for (service, members) in [(&real, &Kind::Ours), (&Kind::Ours, &real), (&real, &real)] {
         let printed = play(OWN_ETCD, service, members).unwrap();
         assert_eq!(assert_as_in_the_tutorial(&printed), ids, "{service:?} {members:?}");
@@ -167,8 +167,8 @@ fn members_are_found_by_their_records() {
     let Some(printed) = play(&way, &Kind::Ours, &Kind::Ours) else { return };
     let lists = |printed: &str| assert_as_in_the_tutorial(printed.strip_suffix("OK\n").unwrap());
     let ids = lists(&printed);
-    let Some(folder) = reference::optional() else { return };
-    let real = Kind::Reference(folder);
+    let Some(dir) = reference::optional() else { return };
+    let real = Kind::Reference(dir);
     assert_eq!(lists(&play(&way, &real, &real).unwrap()), ids);
 }
 
@@ -180,7 +180,7 @@ fn members_are_found_by_records_that_are_tangled_and_late() {
     assert_as_in_the_tutorial(&printed);
 }
 
-/// In a network without a way out, which is what the name leads to everywhere.
+/// Runs in a network namespace with no route out, where the name fails as it now does everywhere.
 #[test]
 fn the_address_that_is_gone_says_what_to_run_instead() {
     let script = "! timeout 60 ./etcd --discovery https://discovery.etcd.io/3e86b59982e49066c5d813af1c2e2579cbf573de \

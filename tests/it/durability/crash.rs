@@ -1,5 +1,5 @@
-//! Death at every place, in an order of chance, half of the time with a power cut; docs/testing.md says how
-//! to run this for longer.
+//! Kills a member at every fail point in random order, half of the time with a power cut.
+//! docs/testing.md shows how to run more rounds.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -8,28 +8,29 @@ use std::path::PathBuf;
 use std::process::ExitStatus;
 
 use etcd::failpoint::Point;
+use fastrand::Rng;
 
 use super::history::History;
 use super::number;
-use super::power::{Dice, Disk};
+use super::power::Disk;
 use super::subject::{Start, Subject};
 use crate::support::process::Process;
 
-/// Acknowledged transactions in a round in which the chosen place is not reached.
+/// Acknowledged transactions after which a round ends if its fail point is not reached.
 const ENOUGH: usize = 400;
-/// So many rounds come to every place.
+/// From this many rounds on, every fail point must have been reached.
 const LONG: usize = 400;
-/// No segment is ever ready before it is needed.
+/// A shim rule that keeps the WAL from ever having a prepared segment.
 const NO_SPARE: &str = "write spare.tmp slow 600000";
-/// Segments of 64 KiB, so that they roll and go within seconds.
+/// Scales segments down to 64 KiB, so that they rotate and are purged within seconds.
 const SCALE: &str = "256";
 const FLAGS: [&str; 3] =
     ["--snapshot-count=60", "--experimental-snapshot-catchup-entries=20", "--log-level=info"];
 
-/// Where the start after a power cut dies too: what it mends is half mended then.
+/// Fail points at which the start after a power cut dies too, in the middle of recovery.
 const AGAIN: [Point; 3] = [Point::RecoveryRewritten, Point::RecoveryErased, Point::StartState];
 
-/// A member, what it was told to keep, and what its disk would keep.
+/// A member, with the history of its acknowledged writes and a model of its disk.
 struct Member {
     subject: Subject,
     history: History,
@@ -58,85 +59,85 @@ impl Member {
         self.subject.start_on_shim(&environment)
     }
 
-    /// Takes note of what the last life did to the disk.
-    fn buried(&mut self) {
+    /// Feeds the trace of the process that just ended into the disk model.
+    fn replay_trace(&mut self) {
         let trace = self.trace();
         self.disk.replay(&trace);
         let _absent = std::fs::remove_file(trace);
     }
 
-    /// Dies at once on the way to serving, if it comes to that place.
+    /// Starts the member and lets it die at the first visit of `point`, or kills it once it serves.
     fn die_starting(&mut self, point: Point) {
         match self.start(Some(&format!("{}:1", point.name()))) {
             Start::Serving(mut process, _) => process.kill(),
             Start::Ended(status, lines) => assert_died(status, &lines),
         }
-        self.buried();
+        self.replay_trace();
     }
 
-    /// Starts undisturbed and compares with what was acknowledged.
-    async fn check(&mut self, fate: &str) {
-        let (mut process, url) = self.start(None).serving(fate);
+    /// Starts the member without faults, and checks it against the acknowledged history.
+    async fn check(&mut self, description: &str) {
+        let (mut process, url) = self.start(None).serving(description);
         self.history.check(&url).await;
         process.kill();
-        self.buried();
+        self.replay_trace();
     }
 }
 
-/// What to do in one round.
+/// The plan for one round of the crash test.
 struct Script {
     point: Point,
     visits: usize,
     power_cut: bool,
-    /// Where the start after a power cut dies, before there is another.
+    /// The fail point at which the first start after the power cut dies.
     again: Option<Point>,
-    /// Ends by SIGTERM, so that places on the way out are come to.
+    /// Stop with SIGTERM, so that fail points in the shutdown path are reached.
     orderly: bool,
 }
 
 impl Script {
-    fn draw(point: Point, dice: &mut Dice) -> Self {
+    fn draw(point: Point, rng: &mut Rng) -> Self {
         use Point::{
             ApplyCommitted, ApplyUnanswered, ApplyUncommitted, HeaderRenamed, HeaderWritten,
-            LogAsked, MergeAfter, MergeBefore, RecoveryErased, RecoveryRewritten, WalSynced,
+            LogAppend, MergeAfter, MergeBefore, RecoveryErased, RecoveryRewritten, WalSynced,
             WalUnwritten, WalWritten,
         };
-        // As a rule a member comes there so often in one life.
-        let most = match point {
-            LogAsked | WalUnwritten | WalWritten | WalSynced | ApplyUnanswered => 120,
-            // The state is written behind the answers, for many of them at once.
+        // How often one run of a member typically passes each fail point.
+        let max_visits = match point {
+            LogAppend | WalUnwritten | WalWritten | WalSynced | ApplyUnanswered => 120,
+            // The state is committed after the responses, for many requests at once.
             ApplyUncommitted | ApplyCommitted => 10,
             HeaderWritten | HeaderRenamed => 7,
-            // The log is opened once, and after a merge there is little left to merge.
+            // The WAL is recovered once per run, and one merge leaves little for a second.
             RecoveryRewritten | RecoveryErased | MergeBefore | MergeAfter => 1,
-            point if point.is_first_start() || in_a_hurry(point) => 1,
+            point if point.is_first_start() || needs_no_spare(point) => 1,
             _ => 2,
         };
-        let visits = 1 + dice.below(most);
-        // Without a spare the way out is long.
-        let (power_cut, orderly) = (dice.heads(), dice.below(4) == 0 && !in_a_hurry(point));
-        let again = (dice.below(3) == 0).then(|| AGAIN[dice.below(AGAIN.len())]);
+        let visits = 1 + rng.usize(..max_visits);
+        // Without a spare segment, a graceful shutdown takes too long.
+        let (power_cut, orderly) = (rng.bool(), rng.usize(..4) == 0 && !needs_no_spare(point));
+        let again = (rng.usize(..3) == 0).then(|| AGAIN[rng.usize(..AGAIN.len())]);
         Self { point, visits, power_cut, again, orderly }
     }
 
-    /// Lets the member die and looks at what is left; tells whether it came to the place.
-    async fn play(&self, member: &mut Member, dice: &mut Dice, fate: &str) -> bool {
-        eprintln!("{fate}");
-        if in_a_hurry(self.point) {
+    /// Crashes the member and checks what survives. Returns whether the fail point was reached.
+    async fn play(&self, member: &mut Member, rng: &mut Rng, description: &str) -> bool {
+        eprintln!("{description}");
+        if needs_no_spare(self.point) {
             member.subject.set_rules(NO_SPARE);
         }
         let reached = self.die(member).await;
-        if in_a_hurry(self.point) {
+        if needs_no_spare(self.point) {
             member.subject.clear_rules();
         }
         if self.power_cut {
-            member.disk.cut_power(dice);
+            member.disk.cut_power(rng);
             if let Some(point) = self.again {
                 member.die_starting(point);
-                member.disk.cut_power(dice);
+                member.disk.cut_power(rng);
             }
         }
-        member.check(fate).await;
+        member.check(description).await;
         reached
     }
 
@@ -154,36 +155,36 @@ impl Script {
             }
             Start::Ended(status, lines) => {
                 assert_died(status, &lines);
-                member.buried();
+                member.replay_trace();
                 return true;
             }
         };
         let reached = reached(process);
-        member.buried();
+        member.replay_trace();
         reached
     }
 }
 
-/// The places that are still to come before any comes again.
+/// Draws fail points without replacement, so that each is used before any repeats.
 #[derive(Default)]
 struct Deck(Vec<Point>);
 
 impl Deck {
-    fn draw(&mut self, dice: &mut Dice) -> Point {
+    fn draw(&mut self, rng: &mut Rng) -> Point {
         if self.0.is_empty() {
-            self.0.extend(places());
+            self.0.extend(fail_points());
         }
-        self.0.swap_remove(dice.below(self.0.len()))
+        self.0.swap_remove(rng.usize(..self.0.len()))
     }
 }
 
-/// Where a member without others comes to: it never takes over a state.
-fn places() -> impl Iterator<Item = Point> {
+/// The fail points that a single member can reach; it never installs a snapshot.
+fn fail_points() -> impl Iterator<Item = Point> {
     Point::ALL.iter().copied().filter(|point| !point.needs_others())
 }
 
-/// Whether a member comes here only when it needs a segment and none is ready.
-fn in_a_hurry(point: Point) -> bool {
+/// Whether the fail point is reached only when the WAL needs a segment and none is prepared.
+fn needs_no_spare(point: Point) -> bool {
     matches!(point, Point::SegmentUnnamed | Point::SegmentNamed)
 }
 
@@ -199,15 +200,15 @@ fn reached(mut process: Process) -> bool {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_was_acknowledged_survives_death_anywhere() {
-    let rounds = number("CRASH_ROUNDS", places().count());
+    let rounds = number("CRASH_ROUNDS", fail_points().count());
     let seed = number("CRASH_SEED", usize::try_from(std::process::id()).unwrap());
     eprintln!("CRASH_SEED={seed} CRASH_ROUNDS={rounds}");
-    let mut dice = Dice::new(seed as u64);
+    let mut rng = Rng::with_seed(seed as u64);
     let (mut deck, mut old) = (Deck::default(), Member::new());
     let mut count: BTreeMap<&str, (usize, usize)> = BTreeMap::new();
     for round in 0..rounds {
-        let script = Script::draw(deck.draw(&mut dice), &mut dice);
-        let fate = format!(
+        let script = Script::draw(deck.draw(&mut rng), &mut rng);
+        let description = format!(
             "CRASH_SEED={seed}, round {round}: {}:{}, power cut: {}, then {:?}",
             script.point.name(),
             script.visits,
@@ -216,7 +217,7 @@ async fn what_was_acknowledged_survives_death_anywhere() {
         );
         let mut fresh = script.point.is_first_start().then(Member::new);
         let member = fresh.as_mut().unwrap_or(&mut old);
-        let reached = script.play(member, &mut dice, &fate).await;
+        let reached = script.play(member, &mut rng, &description).await;
         let (hits, tries) = count.entry(script.point.name()).or_default();
         *hits += usize::from(reached);
         *tries += 1;
@@ -227,22 +228,23 @@ async fn what_was_acknowledged_survives_death_anywhere() {
     }
     eprintln!("{table}");
     let died: usize = count.values().map(|(hits, _)| hits).sum();
-    assert!(died * 2 > rounds, "too few rounds came to their place:\n{table}");
+    assert!(died * 2 > rounds, "too few rounds reached their fail point:\n{table}");
     let missed = |name: &&str| count.get(name).is_none_or(|(hits, _)| *hits == 0);
-    let missed: Vec<&str> = places().map(Point::name).filter(missed).collect();
+    let missed: Vec<&str> = fail_points().map(Point::name).filter(missed).collect();
     assert!(rounds < LONG || missed.is_empty(), "never reached: {missed:?}\n{table}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn death_while_a_segment_is_made_in_a_hurry_loses_nothing() {
-    let mut dice = Dice::new(1);
+    let mut rng = Rng::with_seed(1);
     for point in [Point::SegmentUnnamed, Point::SegmentNamed] {
         for power_cut in [false, true] {
-            // The first visit makes the first segment, before anything is served.
+            // Die at the second visit: the first creates the initial segment, before anything is
+            // served.
             let script = Script { point, visits: 2, power_cut, again: None, orderly: false };
-            let fate = format!("{}, power cut: {power_cut}", point.name());
-            let reached = script.play(&mut Member::new(), &mut dice, &fate).await;
-            assert!(reached, "{fate}: not reached");
+            let description = format!("{}, power cut: {power_cut}", point.name());
+            let reached = script.play(&mut Member::new(), &mut rng, &description).await;
+            assert!(reached, "{description}: not reached");
         }
     }
 }

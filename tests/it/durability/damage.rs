@@ -1,5 +1,5 @@
-//! Files of the data directory that change behind the member's back: it says which and what to do, or
-//! makes up for it; it never serves anything else than what was written.
+//! Damages files of the data directory. The member must name the file and a remedy, or recover; it
+//! must never serve wrong data.
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
@@ -17,34 +17,35 @@ pub(super) const SMALL: [(&str, &str); 1] = [("STORAGE_SCALE", "64")];
 const KEYS: usize = 1500;
 
 #[derive(Clone, Copy, Debug)]
-enum What {
-    /// One bit of the byte at so many percent of the file, or of the used part of it.
+enum Damage {
+    /// Flip one bit at this percentage of the file's used length.
     Flip(u64),
-    /// Half of the file goes.
+    /// Truncate the file to half of its used length.
     Cut,
-    /// All of it goes, the name stays.
+    /// Truncate the file to zero.
     Empty,
     Delete,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Outcome {
-    /// It does not start, and names the file.
+    /// The member refuses to start, and names the file.
     Refuses,
-    /// It does not start, and names the state database or its folder.
+    /// The member refuses to start, and names the state database or its directory.
     RefusesState,
-    /// It starts and has everything.
+    /// The member starts and serves all data.
     Serves,
-    /// It starts; what lies in the file cannot be read, which is said and is all.
+    /// The member starts, and only reads from the damaged file fail, with an error that names it.
     FailsReads,
 }
 
+use Damage::{Cut, Delete, Empty, Flip};
 use Outcome::{FailsReads, Refuses, RefusesState, Serves};
-use What::{Cut, Delete, Empty, Flip};
 
-/// Files, each found by its beginning and its end; of several the last, of tables the first too.
+/// Files are selected by prefix and suffix. The last match is damaged, and for tables the first
+/// too.
 const FORMAT: (&str, &str) = ("member/format", "");
-/// A copy of that for earlier releases, which is written again.
+/// The outer header is only a copy for earlier releases, and is rewritten.
 const OUTER_FORMAT: (&str, &str) = ("format", "");
 const LOG_OWNER: (&str, &str) = ("member/wal/STORE", "");
 const CURRENT: (&str, &str) = ("member/state/CURRENT", "");
@@ -55,11 +56,11 @@ const MARKER: (&str, &str) = ("member/state/1/version", "");
 const POINTER: (&str, &str) = ("member/state/1/keyspaces/1/current", "");
 const MANIFEST: (&str, &str) = ("member/state/1/keyspaces/1/v", "");
 const TABLE: (&str, &str) = ("member/state/1/keyspaces/1/tables/", "");
-/// What was applied last, and by which entry.
+/// A table of the `meta` keyspace, which records the last applied entry.
 const META_TABLE: (&str, &str) = ("member/state/1/keyspaces/3/tables/", "");
 
-/// What is done to which file after an orderly stop, and what comes of it.
-const STOPPED: [((&str, &str), What, Outcome); 37] = [
+/// File, damage and expected outcome after a graceful stop.
+const STOPPED: [((&str, &str), Damage, Outcome); 38] = [
     (FORMAT, Flip(50), Refuses),
     (FORMAT, Cut, Refuses),
     (FORMAT, Empty, Refuses),
@@ -82,7 +83,7 @@ const STOPPED: [((&str, &str), What, Outcome); 37] = [
     (SEGMENT, Delete, Refuses),
     (JOURNAL, Flip(40), Refuses),
     (JOURNAL, Cut, Refuses),
-    // Everything is in tables.
+    // After a graceful stop all data is in tables, so the journal is not needed.
     (JOURNAL, Empty, Serves),
     (JOURNAL, Delete, Refuses),
     (MARKER, Empty, Refuses),
@@ -97,11 +98,13 @@ const STOPPED: [((&str, &str), What, Outcome); 37] = [
     (TABLE, Cut, Refuses),
     (TABLE, Empty, Refuses),
     (TABLE, Delete, Refuses),
-    (META_TABLE, Flip(30), RefusesState),
+    (META_TABLE, Flip(10), Refuses),
+    (META_TABLE, Flip(60), RefusesState),
 ];
 
-/// The same after `kill -9`: there is no index checkpoint, so that the start reads all records.
-const KILLED: [((&str, &str), What, Outcome); 5] = [
+/// File, damage and expected outcome after SIGKILL. Without an index checkpoint, startup reads all
+/// records.
+const KILLED: [((&str, &str), Damage, Outcome); 5] = [
     (SEGMENT, Flip(60), Refuses),
     (JOURNAL, Flip(40), Refuses),
     (JOURNAL, Empty, RefusesState),
@@ -114,13 +117,12 @@ fn key(number: usize) -> String {
 }
 
 fn value(number: usize) -> String {
-    // Not compressible to nothing, so that tables have several blocks.
-    (0..60)
-        .map(|part| format!("{:08x}", (number * 60 + part).wrapping_mul(2_654_435_761)))
-        .collect()
+    // The value must compress poorly, so that tables have several blocks.
+    let mut rng = fastrand::Rng::with_seed(number as u64);
+    (0..480).map(|_| rng.digit(16)).collect()
 }
 
-/// Fills a member; returns the hash of all it holds.
+/// Writes the test keys and compacts. Returns the compacted revision and the `HashKV`.
 pub(super) async fn fill(url: &str) -> (i64, u32) {
     let mut session = Session::connect(url).await;
     for number in 0..KEYS {
@@ -134,21 +136,21 @@ pub(super) async fn fill(url: &str) -> (i64, u32) {
 
 async fn hash(session: &mut Session) -> Result<(i64, u32), tonic::Status> {
     let revision = i64::try_from(KEYS).unwrap() + 1;
-    let answer = session.maintenance.hash_kv(HashKvRequest { revision });
-    let answer = within("a hash", answer).await?.into_inner();
-    Ok((answer.compact_revision, answer.hash))
+    let response = session.maintenance.hash_kv(HashKvRequest { revision });
+    let response = within("a hash", response).await?.into_inner();
+    Ok((response.compact_revision, response.hash))
 }
 
-/// Reads everything; an error is what the member says of it.
-async fn read(url: &str, told: (i64, u32)) -> Result<(), tonic::Status> {
+/// Reads and checks all keys and the hash. Returns the member's error if a read fails.
+async fn read(url: &str, expected_hash: (i64, u32)) -> Result<(), tonic::Status> {
     let mut session = Session::connect(url).await;
     let (mut held, mut failed) = (0, None);
     for number in 0..KEYS {
         let key = key(number);
         let request = RangeRequest { key: key.clone().into(), ..RangeRequest::default() };
         match within("a get", session.kv.range(request)).await {
-            Ok(answer) => {
-                let kvs = answer.into_inner().kvs;
+            Ok(response) => {
+                let kvs = response.into_inner().kvs;
                 assert_eq!(kvs.len(), 1, "{key} is gone");
                 assert_eq!(kvs[0].value, value(number).into_bytes(), "{key} has another value");
                 held += 1;
@@ -156,10 +158,10 @@ async fn read(url: &str, told: (i64, u32)) -> Result<(), tonic::Status> {
             Err(status) => failed = Some(status),
         }
     }
-    // It can be right although keys cannot be read: only who looks for a single key needs a table's filter.
+    // The hash can succeed while point reads fail, because only those use a table's Bloom filter.
     let hashed = hash(&mut session).await;
     if let Ok(hashed) = &hashed {
-        assert_eq!(*hashed, told, "the hash of everything changed");
+        assert_eq!(*hashed, expected_hash, "the hash of everything changed");
     }
     match failed {
         Some(status) => {
@@ -190,11 +192,11 @@ fn files(root: &Path, kind: (&str, &str)) -> Vec<PathBuf> {
     found
 }
 
-/// Bytes up to the last one that is not zero.
+/// The file's length without trailing zeros.
 pub(super) fn used(path: &Path) -> u64 {
     const ZEROS: [u8; 4096] = [0; 4096];
     let bytes = fs::read(path).unwrap();
-    // Slices are compared fast in every build, bytes are not.
+    // Compare slices, because a byte loop is slow in debug builds.
     let Some(last) = bytes.chunks(4096).rposition(|page| *page != ZEROS[..page.len()]) else {
         return 0;
     };
@@ -203,7 +205,7 @@ pub(super) fn used(path: &Path) -> u64 {
     within.map_or(0, |within| (before + within) as u64 + 1)
 }
 
-fn damage(path: &Path, what: What) {
+fn damage(path: &Path, what: Damage) {
     match what {
         Flip(percent) => flip(path, used(path) * percent / 100, 0),
         Cut => cut(path, used(path) / 2),
@@ -220,7 +222,7 @@ pub(super) fn flip(path: &Path, offset: u64, bit: usize) {
     file.write_all_at(&[byte[0] ^ (1 << bit)], offset).unwrap();
 }
 
-/// Leaves `length` bytes of a file.
+/// Truncates a file to `length` bytes.
 pub(super) fn cut(path: &Path, length: u64) {
     File::options().write(true).open(path).unwrap().set_len(length).unwrap();
 }
@@ -233,7 +235,7 @@ pub(super) fn stop(mut process: Process, orderly: bool) {
     process.kill();
 }
 
-/// A home whose data directory is a copy of another one's.
+/// A new subject with a copy of another's data directory.
 pub(super) fn copy(of: &Subject) -> Subject {
     let copy = Subject::new(&[]);
     let mut cp = Command::new("cp");
@@ -242,11 +244,13 @@ pub(super) fn copy(of: &Subject) -> Subject {
     copy
 }
 
-/// What comes of a start with this file damaged, and what the member says of it.
-///
-/// # Panics
-/// When it serves anything else than was written, or does not name what is damaged.
-pub(super) async fn outcome(subject: &Subject, path: &Path, told: (i64, u32)) -> (Outcome, String) {
+/// Starts a member whose file `path` is damaged; returns the outcome and the member's message.
+/// Panics if it serves wrong data or does not name the damage.
+pub(super) async fn outcome(
+    subject: &Subject,
+    path: &Path,
+    expected_hash: (i64, u32),
+) -> (Outcome, String) {
     match subject.start(&SMALL) {
         Start::Ended(status, lines) => {
             assert_eq!(status.code(), Some(1), "{status}\n{}", lines.join("\n"));
@@ -265,7 +269,7 @@ pub(super) async fn outcome(subject: &Subject, path: &Path, told: (i64, u32)) ->
             assert!(by_name || by_database, "neither the file nor its database: {line}");
             (outcome, line.clone())
         }
-        Start::Serving(_process, url) => match read(&url, told).await {
+        Start::Serving(_process, url) => match read(&url, expected_hash).await {
             Ok(()) => (Serves, String::new()),
             Err(status) => {
                 let name = path.strip_prefix(subject.home()).unwrap().to_str().unwrap();
@@ -276,12 +280,12 @@ pub(super) async fn outcome(subject: &Subject, path: &Path, told: (i64, u32)) ->
     }
 }
 
-async fn play(orderly: bool, cases: &[((&str, &str), What, Outcome)]) {
+async fn play(orderly: bool, cases: &[((&str, &str), Damage, Outcome)]) {
     let original = Subject::new(&[]);
     let (process, url) = original.start(&SMALL).serving("a start");
-    let told = fill(&url).await;
+    let expected_hash = fill(&url).await;
     stop(process, orderly);
-    let mut faults = Vec::new();
+    let mut failures = Vec::new();
     for (kind, what, expected) in cases {
         let found = files(&original.data(), *kind);
         assert!(!found.is_empty(), "no file like {kind:?}");
@@ -291,18 +295,18 @@ async fn play(orderly: bool, cases: &[((&str, &str), What, Outcome)]) {
             let subject = copy(&original);
             let path = subject.home().join(path.strip_prefix(original.home()).unwrap());
             damage(&path, *what);
-            let (outcome, said) = outcome(&subject, &path, told).await;
+            let (outcome, said) = outcome(&subject, &path, expected_hash).await;
             let case = format!("orderly {orderly}: {what:?} of {}", path.display());
             eprintln!("{case}: {outcome:?} {said}");
             if outcome != *expected {
-                faults.push(format!("{case}: expected {expected:?}, got {outcome:?}: {said}"));
+                failures.push(format!("{case}: expected {expected:?}, got {outcome:?}: {said}"));
             }
         }
     }
-    assert!(faults.is_empty(), "{}", faults.join("\n"));
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
 }
 
-/// The state database's library would panic.
+/// fjall would panic on the stray directory.
 #[test]
 fn a_folder_that_does_not_belong_to_the_state_is_named() {
     let subject = Subject::new(&[]);
@@ -319,7 +323,7 @@ fn a_folder_that_does_not_belong_to_the_state_is_named() {
     subject.start(&SMALL).serving("a start without it");
 }
 
-/// A disk that returns other bytes than were written, or none, while the member runs.
+/// The disk returns corrupt data or errors while the member runs.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "takes long: .ci/run faults"]
 async fn what_the_disk_returns_wrongly_is_refused_and_read_again_when_it_is_well() {
@@ -328,7 +332,7 @@ async fn what_the_disk_returns_wrongly_is_refused_and_read_again_when_it_is_well
     {
         let subject = Subject::new(&[]);
         let (process, url) = subject.start(&SMALL).serving(rule);
-        let told = fill(&url).await;
+        let expected_hash = fill(&url).await;
         stop(process, true);
         let (mut process, url) = subject.start_on_shim(&SMALL).serving(rule);
         subject.set_rules(rule);
@@ -338,8 +342,8 @@ async fn what_the_disk_returns_wrongly_is_refused_and_read_again_when_it_is_well
             let request =
                 RangeRequest { key: key(number).into(), serializable: true, ..Default::default() };
             match within("a get", session.kv.range(request)).await {
-                Ok(answer) => {
-                    let kvs = answer.into_inner().kvs;
+                Ok(response) => {
+                    let kvs = response.into_inner().kvs;
                     assert_eq!(kvs.len(), 1, "{rule}: key {number} is gone");
                     assert_eq!(kvs[0].value, value(number).into_bytes(), "{rule}: key {number}");
                 }
@@ -350,7 +354,7 @@ async fn what_the_disk_returns_wrongly_is_refused_and_read_again_when_it_is_well
         assert!(refused.iter().all(|said| said.contains(words)), "{rule}: {}", refused[0]);
         assert!(hash(&mut session).await.is_err(), "{rule}: a hash over what cannot be read");
         subject.clear_rules();
-        read(&url, told).await.unwrap();
+        read(&url, expected_hash).await.unwrap();
         assert!(!process.has_ended());
     }
 }

@@ -1,15 +1,17 @@
-//! Damage by chance: any file of the state database, at any place; docs/testing.md says how to run this for
-//! longer.
+//! Damages random bytes of random files in the state database. docs/testing.md shows how to run
+//! more rounds.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use fastrand::Rng;
+
 use super::damage::{SMALL, copy, cut, fill, flip, outcome, stop, used};
 use super::number;
-use super::power::{Dice, walk};
+use super::power::walk;
 use super::subject::Subject;
 
-/// Rounds unless `DECAY_ROUNDS` says otherwise.
+/// Default number of rounds; `DECAY_ROUNDS` overrides it.
 const ROUNDS: usize = 12;
 
 fn files(root: &Path) -> Vec<PathBuf> {
@@ -20,49 +22,49 @@ fn files(root: &Path) -> Vec<PathBuf> {
     files
 }
 
-/// Damages a file; tells how.
-fn harm(path: &Path, dice: &mut Dice) -> String {
-    // Most of a journal is reserved and never written to. That is damaged too, but seldom.
+/// Damages a file at random, and returns a description.
+fn harm(path: &Path, rng: &mut Rng) -> String {
+    // A journal is mostly preallocated zeros, so usually aim at the used part.
     let length = fs::metadata(path).unwrap().len();
-    let end = if dice.below(4) == 0 { length } else { used(path) };
-    let way = dice.below(5);
+    let end = if rng.usize(..4) == 0 { length } else { used(path) };
+    let way = rng.usize(..5);
     if way == 0 || end == 0 {
         fs::remove_file(path).unwrap();
         return "is deleted".to_owned();
     }
-    let offset = dice.below(usize::try_from(end).unwrap()) as u64;
+    let offset = rng.usize(..usize::try_from(end).unwrap()) as u64;
     if way == 1 {
         cut(path, offset);
         return format!("ends at byte {offset}");
     }
-    let bit = dice.below(8);
+    let bit = rng.usize(..8);
     flip(path, offset, bit);
     format!("has another bit {bit} in byte {offset}")
 }
 
-/// Nothing but what was written may be served. A member may refuse to start, or to read, if it names what is
-/// damaged; it may do without what nobody needs, or what the log fills in again.
+/// The member must never serve wrong data. It may refuse to start or read if it names the damage,
+/// and may ignore damage to unused data or data that the WAL replays.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn damage_anywhere_in_the_state_is_named_or_does_no_harm() {
     let rounds = number("DECAY_ROUNDS", ROUNDS);
     let seed = number("DECAY_SEED", usize::try_from(std::process::id()).unwrap());
     eprintln!("DECAY_SEED={seed} DECAY_ROUNDS={rounds}");
-    let mut dice = Dice::new(seed as u64);
+    let mut rng = Rng::with_seed(seed as u64);
     let killed = Subject::new(&[]);
     let (process, url) = killed.start(&SMALL).serving("a start");
-    let told = fill(&url).await;
+    let expected_hash = fill(&url).await;
     stop(process, false);
     let stopped = copy(&killed);
     let (process, _) = stopped.start(&SMALL).serving("a start after a kill");
     stop(process, true);
     for round in 0..rounds {
-        let (original, end) = if dice.heads() { (&killed, "a kill") } else { (&stopped, "a stop") };
+        let (original, end) = if rng.bool() { (&killed, "a kill") } else { (&stopped, "a stop") };
         let subject = copy(original);
         let files = files(&subject.data().join("member/state"));
-        let path = &files[dice.below(files.len())];
-        let harm = harm(path, &mut dice);
+        let path = &files[rng.usize(..files.len())];
+        let harm = harm(path, &mut rng);
         eprintln!("DECAY_SEED={seed}, round {round}, after {end}: {} {harm}", path.display());
-        let (outcome, said) = outcome(&subject, path, told).await;
+        let (outcome, said) = outcome(&subject, path, expected_hash).await;
         eprintln!("{outcome:?} {said}");
     }
 }

@@ -1,5 +1,5 @@
-//! A disk that fails, is slow, or has no room: a failure ends the process at once and is never tried
-//! again, slowness is reported, lack of room passes.
+//! Failing, slow and full disks: an I/O error ends the process without a retry, slowness is
+//! reported, and a full disk is survived.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use crate::support::process::Process;
 use crate::support::session::{Session, put};
 use crate::support::wait::{eventually, within};
 
-/// A rule for the disk, a scale, and what the last words must name.
+/// A shim rule, a `STORAGE_SCALE`, and words that the fatal log line must contain.
 const FAILURES: [(&str, &str, [&str; 2]); 12] = [
     ("sync .wal 5", SMALL, ["fsync", ".wal"]),
     ("write .wal 5", SMALL, ["write", ".wal"]),
@@ -25,22 +25,22 @@ const FAILURES: [(&str, &str, [&str; 2]); 12] = [
     ("sync .jnl 5", SMALL, ["state database", "fsync"]),
     ("sync spare.tmp 5", SMALL, ["fsync", "spare.tmp"]),
     ("rename spare.tmp 5", SMALL, ["rename", "spare.tmp"]),
-    ("sync /tables/ 5", SMALLEST, ["state database", "the lines before tell"]),
-    ("write /tables/ 5", SMALLEST, ["state database", "the lines before tell"]),
+    ("sync /tables/ 5", SMALLEST, ["state database", "the preceding log lines say"]),
+    ("write /tables/ 5", SMALLEST, ["state database", "the preceding log lines say"]),
     ("write checkpoint-1 5", SMALLEST, ["write the index checkpoint", "checkpoint-1.tmp"]),
     ("sync checkpoint-1 5", SMALLEST, ["write the index checkpoint", "checkpoint-1.tmp"]),
 ];
 
-/// So small that the log needs its next segment, and the state is made durable, within seconds.
+/// A scale at which the WAL rotates and the state is synced within seconds.
 const SMALL: &str = "64";
-/// So small that tables and checkpoints are written within seconds too.
+/// A scale at which tables and index checkpoints are written within seconds too.
 const SMALLEST: &str = "1024";
 
 fn address(url: &str) -> &str {
     url.strip_prefix("http://").unwrap()
 }
 
-/// Writes until the member refuses; returns how many keys it has acknowledged, and the refusal.
+/// Writes until a put fails. Returns the number of acknowledged keys and the error.
 async fn write_until_refused(session: &mut Session, from: usize) -> (usize, tonic::Status) {
     fill_until_refused(session, from, 20_000).await
 }
@@ -67,8 +67,8 @@ pub(super) async fn count(session: &mut Session) -> usize {
         count_only: true,
         ..RangeRequest::default()
     };
-    let answer = within("a count", session.kv.range(request)).await.unwrap().into_inner();
-    usize::try_from(answer.count).unwrap()
+    let response = within("a count", session.kv.range(request)).await.unwrap().into_inner();
+    usize::try_from(response.count).unwrap()
 }
 
 fn fatal_line(process: &Process) -> String {
@@ -93,8 +93,8 @@ async fn a_failing_disk_ends_the_process_and_loses_nothing() {
         assert_eq!(status.code(), Some(1), "{rule}: {status}");
         let line = fatal_line(&process);
         assert!(words.iter().all(|word| line.contains(word)), "{rule}: {line}");
-        // A table is emptied into its file once more when it is given up, and another thread may have begun the
-        // next table, which holds the same again. Nobody reads the one that failed.
+        // Tables may show several failures: fjall flushes a failed table's buffer on drop, and
+        // another thread may have started the next table. The failed table is never read.
         let failed = std::fs::read_to_string(subject.home().join("rules.log")).unwrap();
         let failed: BTreeSet<&str> = failed.lines().collect();
         let is_table = rule.contains("/tables/");
@@ -107,7 +107,7 @@ async fn a_failing_disk_ends_the_process_and_loses_nothing() {
     }
 }
 
-/// Whoever appends a small entry writes and syncs it, not the log's own thread.
+/// A small entry is written and synced by the appending thread, not by the WAL's sync thread.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lone_small_write_that_fails_ends_the_process_too() {
     for (rule, word) in [("sync .wal 5", "fsync"), ("write .wal 5", "write")] {
@@ -138,21 +138,21 @@ async fn a_disk_slower_than_the_election_timeout_is_reported() {
     subject.set_rules("sync .wal slow 600");
     let mut session = Session::connect(&url).await;
     within("a slow put", session.kv.put(put("key/0", "v"))).await.unwrap();
-    let answer = eventually("a bad health", || {
-        let answer = health("");
-        (answer.status == 503).then_some(answer)
+    let response = eventually("a bad health", || {
+        let response = health("");
+        (response.status == 503).then_some(response)
     });
     assert!(
-        answer.body.contains("\"reason\":\"DISK SLOW: a sync of the log took"),
+        response.body.contains("\"reason\":\"DISK SLOW: a sync of the log took"),
         "{}",
-        answer.body
+        response.body
     );
     assert_eq!(health("?serializable=true").status, 200, "a slow disk is no reason to kill");
     let metrics = http::request(address(&url), "GET", "/metrics").body;
     assert!(metrics.contains("\netcd_rs_disk_slow 1\n"), "{metrics}");
     assert!(metrics.contains("\netcd_rs_disk_slow_total 1\n"), "{metrics}");
-    let told = "the disk is slower than the election timeout";
-    assert!(process.output().iter().any(|line| line.contains(told)));
+    let warning = "the disk is slower than the election timeout";
+    eventually(warning, || process.output().into_iter().find(|line| line.contains(warning)));
     subject.clear_rules();
     eventually("a good health", || (health("").status == 200).then_some(()));
 }
@@ -184,7 +184,7 @@ async fn without_room_for_its_next_segment_the_log_stops_writes_until_there_is()
     assert_eq!(count(&mut session).await, acknowledged + 1);
 }
 
-/// It only spares the next start some reading.
+/// The index checkpoint is optional: it only speeds up the next start.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "takes long: .ci/run faults"]
 async fn without_room_for_its_index_checkpoint_a_member_goes_on_and_starts_from_its_records() {
@@ -214,26 +214,26 @@ async fn without_room_for_its_index_checkpoint_a_member_goes_on_and_starts_from_
     assert_eq!(count(&mut session).await, written + 1);
 }
 
-/// A disk that does not come back from a sync: nothing is wrong but that, and the pulse stops.
+/// An fsync that hangs must stop the systemd watchdog notifications.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_stuck_disk_keeps_the_pulse_back() {
+async fn a_stuck_disk_stops_watchdog_notifications() {
     let manager = Manager::new();
     let subject = Subject::new(&[]);
     let path = manager.path();
     let environment = [("NOTIFY_SOCKET", path.to_str().unwrap()), ("WATCHDOG_USEC", "1000000")];
     let (_process, url) = subject.start_on_shim(&environment).serving("a start");
-    manager.hear("WATCHDOG=1");
+    manager.wait_for("WATCHDOG=1");
     let mut session = Session::connect(&url).await;
     subject.set_rules("sync .wal slow 5500");
-    // The pulse is twice a second as long as all is well.
+    // A healthy member notifies the watchdog twice a second.
     let period = Duration::from_secs(3);
     let silence = async {
-        while manager.hears_within(period, "WATCHDOG=1") {}
+        while manager.receives_within(period, "WATCHDOG=1") {}
         subject.clear_rules();
     };
     let write = within("the write", session.kv.put(put("key", "v")));
     let (written, ()) = tokio::join!(write, within("three periods without a pulse", silence));
     written.unwrap();
-    // It comes back with the disk.
-    manager.hear("WATCHDOG=1");
+    // The notifications resume once the fsync returns.
+    manager.wait_for("WATCHDOG=1");
 }

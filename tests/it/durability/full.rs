@@ -1,4 +1,4 @@
-//! A disk that really is full: a small file system of its own, filled by somebody else.
+//! Tests on a really full disk: a small tmpfs that the test fills.
 
 use std::fs::{self, File};
 use std::io::Write;
@@ -19,20 +19,20 @@ use crate::support::wait::{eventually, within};
 
 const SMALL: [(&str, &str); 1] = [("STORAGE_SCALE", "16")];
 const STEP: usize = 1 << 20;
-/// So little is free that nothing new is accepted, and enough for what was.
+/// Free bytes at which new writes are refused while accepted ones still complete.
 const NEARLY_FULL: u64 = 16 << 20;
 
-/// So many files the small disk holds, far more than a member has.
+/// The inode limit of the small disk, far above what a member needs.
 const FILES: u64 = 4000;
 
-/// A file system of 200 MiB at the data directory, in a namespace that lives as long as this.
+/// A 200 MiB tmpfs at the data directory, in a mount namespace that lasts as long as this value.
 pub(super) struct SmallDisk {
     holder: Process,
     data: PathBuf,
 }
 
 impl SmallDisk {
-    /// `None` where the system does not allow it.
+    /// Returns `None` if mount namespaces are not permitted here.
     pub(super) fn mount(home: &Path) -> Option<Self> {
         if !own_disk() {
             return None;
@@ -61,14 +61,14 @@ impl SmallDisk {
         subject.command(&enter.iter().map(String::as_str).collect::<Vec<_>>(), &SMALL)
     }
 
-    /// The words before a program that is to run in `home` and see this disk.
+    /// A command prefix that runs a program in `home` inside this disk's mount namespace.
     pub(super) fn enter(&self, home: &Path) -> Vec<String> {
         let (pid, home) = (self.holder.pid().to_string(), home.to_str().unwrap());
         let words = ["nsenter", "-t", &pid, "-m", "sh", "-c", "cd $0 && exec \"$@\"", home];
         words.map(str::to_owned).into()
     }
 
-    /// Takes every free byte as fast as the system allows; returns the file that has them.
+    /// Allocates all free space as fast as possible, and returns the ballast file.
     pub(super) fn fill_at_once(&self) -> PathBuf {
         let path = self.data.join("ballast");
         let file = File::create(&path).unwrap();
@@ -81,7 +81,7 @@ impl SmallDisk {
         path
     }
 
-    /// Starts a daemon that does not serve before it has said `words` and `then` is done.
+    /// Starts a daemon, waits until it logs `words`, runs `then`, and waits until it serves.
     fn start_when(&self, subject: &Subject, words: &str, then: impl Fn()) -> (Process, String) {
         let mut process = Process::start(&mut self.command(subject));
         process.wait_line(words, |line| line.contains(words).then_some(()));
@@ -138,7 +138,8 @@ async fn a_full_disk_stops_writes_and_nothing_else_until_space_returns() {
     within("a put", session.kv.put(put("key/before", "v"))).await.unwrap();
     let mut writer = JoinSet::new();
     writer.spawn(write_until_full(url.clone()));
-    // Not to the last byte at once: what was accepted until that is seen would wait for space.
+    // Leave some space at first; on a completely full disk, writes that are already accepted would
+    // block.
     disk.fill(NEARLY_FULL);
     let held = 1 + within("the writer", writer.join_next()).await.unwrap().unwrap();
     let ballast = disk.fill(0);
@@ -172,7 +173,7 @@ async fn a_full_disk_stops_writes_and_nothing_else_until_space_returns() {
     drop(process);
 }
 
-/// Bytes are free, and no file more can be made: the same.
+/// Running out of inodes must be handled like running out of bytes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_disk_without_room_for_another_file_is_a_full_one() {
     let subject = Subject::new(&[]);
@@ -190,7 +191,7 @@ async fn a_disk_without_room_for_another_file_is_a_full_one() {
     assert_eq!(read_all(&mut session, false).await, held);
     assert!(!process.has_ended() && disk.free() > NEARLY_FULL);
 
-    // It starts again there, and waits.
+    // After a kill the member waits for free inodes before it starts.
     process.kill();
     let (process, url) = disk.start_when(&subject, "the start waits for space", || {
         fs::remove_dir_all(&ballast).unwrap();
@@ -201,7 +202,7 @@ async fn a_disk_without_room_for_another_file_is_a_full_one() {
     drop(process);
 }
 
-/// The disk has room, and this user may have no more of it: the same.
+/// An exhausted user quota must be handled like a full disk.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_quota_that_is_used_up_is_a_full_disk() {
     let subject = Subject::new(&[]);
@@ -232,7 +233,7 @@ async fn a_quota_that_cannot_be_read_is_logged_once() {
         skip(&format!("{} is on no device", subject.home().display()));
         return;
     }
-    // EPERM, as from a filter of system calls.
+    // 1 is EPERM, as a seccomp filter would return.
     subject.set_rules("quota / 1");
     let (mut process, url) = subject.start_on_shim(&SMALL).serving("a start");
     let is_report = |line: &str| line.contains("cannot read disk quotas") && line.contains("EPERM");
@@ -242,12 +243,12 @@ async fn a_quota_that_cannot_be_read_is_logged_once() {
     assert_eq!(process.output().iter().filter(|line| is_report(line)).count(), 1);
 }
 
-/// Some file systems tell of a limit only by refusing what is beyond it. Whoever ends there is started again, and must
-/// not end again and again.
+/// Some file systems reveal a limit only by failing an allocation. Startup must then wait instead
+/// of crash-looping.
 #[test]
 fn a_start_waits_for_what_the_disk_refuses() {
     let subject = Subject::new(&[]);
-    // The system calls a file without a name so; 122 is EDQUOT.
+    // Linux shows an `O_TMPFILE` file as `/#inode`; 122 is EDQUOT.
     subject.set_rules("truncate /# 122");
     let refused = subject.home().join("rules.log");
     let (process, _) = std::thread::scope(|scope| {

@@ -1,4 +1,5 @@
-//! A disk that runs full between the check for space and the write: every writer waits, and goes on afterwards.
+//! A disk that runs full between the check for space and the write: every writer waits, and goes on
+//! afterwards.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -16,25 +17,25 @@ use crate::support::process::Process;
 use crate::support::session::{Session, put};
 use crate::support::wait::{comes_true, within};
 
-/// Rules for a disk that reports free space and has none (28) or no quota left (122), and a scale at which the file
-/// is written soon.
+/// Shim rules that fail writes with ENOSPC (28) or EDQUOT (122) although space is reported, each
+/// with a scale at which the file is written soon.
 const REFUSALS: [(&str, &str); 5] = [
     ("write .wal 28", "64"),
     ("write .jnl 28", "64"),
     ("write /tables/ 28", "1024"),
     ("open /tables/ 122", "1024"),
-    // fjall's manifests.
+    // `/v` matches fjall's manifests.
     ("open /v 28", "1024"),
 ];
 
 /// Text that does not compress, so that it takes its size in journals and tables.
 fn noise(bytes: usize) -> String {
-    let mix = |number: u64| format!("{:016x}", number.wrapping_mul(0x9e37_79b9_7f4a_7c15));
-    (1..).map(mix).take(bytes / 16).collect()
+    let mut rng = fastrand::Rng::with_seed(1);
+    (0..bytes).map(|_| rng.digit(16)).collect()
 }
 
-/// Writes one key after the other until `stop`, each until it is acknowledged. No error but a refusal for lack of
-/// space or a timeout may come.
+/// Writes keys until `stop`, retrying each until it is acknowledged. Only "no space" and timeouts
+/// are allowed as errors.
 async fn write(url: &str, acknowledged: &AtomicUsize, stop: &AtomicBool) {
     let (mut session, value) = (Session::connect(url).await, noise(20_000));
     while !stop.load(Ordering::Relaxed) {
@@ -64,7 +65,7 @@ async fn more_are_written(acknowledged: &AtomicUsize, more: usize) {
     comes_true("writes to go on", reached).await;
 }
 
-/// The member holds every acknowledged key, also after a crash.
+/// Asserts that the member holds every acknowledged key, before and after a crash.
 async fn nothing_is_lost(
     (mut process, url): (Process, String),
     acknowledged: usize,
@@ -107,14 +108,15 @@ async fn a_write_that_finds_no_space_is_repeated_when_there_is_some() {
 async fn a_disk_that_is_filled_again_and_again_under_load_loses_nothing() {
     let subject = Subject::new(&[]);
     let Some(disk) = SmallDisk::mount(subject.home()) else { return };
-    // Slow writes widen the gap between the check for space and the write, which the disk then cuts short.
+    // Slow writes widen the gap between the check for space and the write, which the disk then cuts
+    // short.
     subject.set_rules("write .jnl slow 30\nwrite /tables/ slow 5");
     let enter = disk.enter(subject.home());
     let enter: Vec<&str> = enter.iter().map(String::as_str).collect();
     let start = || subject.start_on_shim_by(&enter, &[("STORAGE_SCALE", "64")]).serving("a start");
     let (process, url) = start();
     let shared = Arc::new((url.clone(), AtomicUsize::new(0), AtomicBool::new(false)));
-    // A task of its own, since filling the disk blocks this thread.
+    // The writer needs its own task, since filling the disk blocks this thread.
     let (mut writer, own) = (JoinSet::new(), Arc::clone(&shared));
     writer.spawn(async move { write(&own.0, &own.1, &own.2).await });
     let (_, acknowledged, stop) = &*shared;

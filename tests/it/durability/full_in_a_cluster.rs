@@ -1,4 +1,4 @@
-//! One member's disk is full: the others go on without it, and it joins in again by itself.
+//! One member's disk is full: the cluster continues without it, and it rejoins by itself.
 
 use std::fs;
 
@@ -37,7 +37,7 @@ async fn a_leader_whose_disk_is_filled_steps_back_stays_up_and_resumes() {
     make_leader(&cluster, 0).await;
 
     let ballast = disk.fill_at_once();
-    // More than the segments that the log can have prepared.
+    // Write more than the WAL's prepared segments can hold.
     let value = "v".repeat(200_000);
     for number in 0..20 {
         accepts(&cluster, 1, &format!("key/{number}"), &value).await;
@@ -61,7 +61,7 @@ async fn a_leader_whose_disk_is_filled_steps_back_stays_up_and_resumes() {
     cluster.same_everywhere().await;
 }
 
-/// Members on the shim, whose logs have segments of 64 KiB.
+/// A cluster that runs on the shim, with WAL segments of 64 KiB.
 fn plan() -> Plan {
     Plan::production().variable("STORAGE_SCALE", "256").variable("ETCD_HARDEN_PROCESS", "false")
 }
@@ -74,7 +74,7 @@ fn set_rules(cluster: &Cluster, member: usize, rules: &str) {
 async fn leadership_goes_only_to_a_member_with_space() {
     let cluster = Cluster::start(plan()).await;
     make_leader(&cluster, 0).await;
-    // Of the two followers this one would be chosen if both had space and the same log.
+    // Fill the disk of the follower with the higher ID, which would otherwise be chosen as leader.
     let (full, roomy) = if cluster.id(1).await > cluster.id(2).await { (1, 2) } else { (2, 1) };
     for member in [full, 0] {
         set_rules(&cluster, member, "write spare.tmp 28");

@@ -1,5 +1,5 @@
-//! Load of every kind that writes, what was acknowledged meanwhile, and whether a member that was
-//! started again agrees with it.
+//! A mixed write load that records what was acknowledged, and checks a restarted member against
+//! that record.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,21 +12,21 @@ use etcd::proto::etcdserverpb::{
 };
 use tokio::task::JoinSet;
 
-use super::subject::PATIENCE;
+use super::subject::TIMEOUT;
 use crate::support::session::{Session, put};
 use crate::support::wait::within;
 
 const WRITERS: usize = 4;
-/// Long enough that no lease ends by itself.
+/// Lease TTL, long enough that no lease expires during a test.
 const TTL: i64 = 3600;
-/// Revisions that compaction leaves.
+/// Number of revisions that each compaction keeps.
 const KEPT: i64 = 50;
-/// Makes a transaction some hundred bytes long, so that segments fill up.
+/// Value size that makes transactions a few hundred bytes long, so that segments fill up.
 const PADDING: usize = 400;
-/// Bytes of a value that soon nobody needs: so many that there is something to defragment.
+/// Size of short-lived values, large enough to give defragmentation work.
 const LITTER: usize = 2000;
 
-/// A hash that was told: of which revision, after which compaction.
+/// A `HashKV` response, with the revision and compaction that it applies to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Hash {
     revision: i64,
@@ -34,21 +34,21 @@ struct Hash {
     hash: u32,
 }
 
-/// What clients were told, over all lives of the member.
+/// Everything acknowledged to clients, across all restarts of the member.
 #[derive(Default)]
 pub(super) struct History {
     next: Arc<AtomicI64>,
-    /// Pair number to the revision it was written at.
+    /// Maps each pair's number to the revision at which it was written.
     pairs: BTreeMap<i64, i64>,
-    /// Lease to whether it was revoked; each holds one key.
+    /// Maps each lease ID to whether it was revoked; each lease has one key.
     leases: BTreeMap<i64, bool>,
     compacted: i64,
     newest: i64,
     hashes: Vec<Hash>,
 }
 
-/// One thing a client was told.
-enum Told {
+/// One acknowledged operation.
+enum Ack {
     Pair(i64, i64),
     Granted(i64),
     Revoked(i64),
@@ -71,7 +71,7 @@ fn pair(number: i64) -> TxnRequest {
 impl History {
     /// Puts load on the member at `url` until it dies or has acknowledged `enough` transactions.
     pub(super) async fn load(&mut self, url: &str, enough: usize) {
-        let (sender, mut told) = tokio::sync::mpsc::unbounded_channel();
+        let (sender, mut acked) = tokio::sync::mpsc::unbounded_channel();
         let acks = Arc::new(AtomicUsize::new(0));
         let mut clients = JoinSet::new();
         for _ in 0..WRITERS {
@@ -80,8 +80,8 @@ impl History {
         }
         clients.spawn(use_leases(url.to_owned(), sender.clone()));
         clients.spawn(churn(url.to_owned()));
-        clients.spawn(look_after(url.to_owned(), sender));
-        let loaded = tokio::time::timeout(PATIENCE, async {
+        clients.spawn(maintain(url.to_owned(), sender));
+        let loaded = tokio::time::timeout(TIMEOUT, async {
             while acks.load(Ordering::Relaxed) < enough && clients.len() > WRITERS {
                 let ended =
                     tokio::time::timeout(std::time::Duration::from_millis(5), clients.join_next());
@@ -90,37 +90,35 @@ impl History {
                 }
             }
         });
-        loaded.await.unwrap_or_else(|_| panic!("{enough} writes take more than {PATIENCE:?}"));
+        loaded.await.unwrap_or_else(|_| panic!("{enough} writes take more than {TIMEOUT:?}"));
         clients.shutdown().await;
-        while let Some(told) = told.recv().await {
-            self.remember(&told);
+        while let Some(acked) = acked.recv().await {
+            self.remember(&acked);
         }
     }
 
-    fn remember(&mut self, told: &Told) {
-        match *told {
-            Told::Pair(number, revision) => {
+    fn remember(&mut self, acked: &Ack) {
+        match *acked {
+            Ack::Pair(number, revision) => {
                 self.pairs.insert(number, revision);
                 self.newest = self.newest.max(revision);
             }
-            Told::Granted(id) => {
+            Ack::Granted(id) => {
                 self.leases.insert(id, false);
             }
-            Told::Revoked(id) => {
+            Ack::Revoked(id) => {
                 self.leases.insert(id, true);
             }
-            Told::Compacted(revision) => self.compacted = self.compacted.max(revision),
-            Told::Hash(hash) => {
+            Ack::Compacted(revision) => self.compacted = self.compacted.max(revision),
+            Ack::Hash(hash) => {
                 self.newest = self.newest.max(hash.revision);
                 self.hashes.push(hash);
             }
         }
     }
 
-    /// Asks the member at `url` for everything and compares.
-    ///
-    /// # Panics
-    /// When anything that was acknowledged is missing or different.
+    /// Reads everything from the member at `url`, and panics if anything acknowledged is missing or
+    /// different.
     pub(super) async fn check(&mut self, url: &str) {
         let mut session = Session::connect(url).await;
         let (left, newest) = self.check_pairs(&mut session).await;
@@ -130,11 +128,11 @@ impl History {
         let revision = fresh.header.unwrap().revision;
         assert!(
             revision > self.newest,
-            "revision {revision} was used before, {} was told",
+            "revision {revision} was used before, {} was acknowledged",
             self.newest
         );
         assert_eq!(revision, newest + 1, "a revision was left out");
-        // What was in flight is decided now, and must not change any more.
+        // Writes that were in flight at the crash are decided now, and must not change later.
         self.pairs.extend(left.into_iter().map(|(number, (revision, _))| (number, revision)));
         self.newest = revision;
     }
@@ -152,7 +150,11 @@ impl History {
         let count = revisions.len();
         revisions.dedup();
         assert_eq!(revisions.len(), count, "two transactions share a revision");
-        assert!(newest >= self.newest, "the store is at {newest}, {} was told", self.newest);
+        assert!(
+            newest >= self.newest,
+            "the store is at {newest}, {} was acknowledged",
+            self.newest
+        );
         (left, newest)
     }
 
@@ -171,11 +173,12 @@ impl History {
     }
 
     async fn check_hashes(&mut self, session: &mut Session) {
-        for told in self.hashes.split_off(self.hashes.len().saturating_sub(20)) {
-            let now = hash(session, told.revision).await;
-            // Another compaction makes another hash; below a compaction there is none.
-            if let Some(now) = now.filter(|now| now.compacted == told.compacted) {
-                assert_eq!(now, told, "the hash of a revision changed");
+        for acked in self.hashes.split_off(self.hashes.len().saturating_sub(20)) {
+            let now = hash(session, acked.revision).await;
+            // Hashes are comparable only under the same compaction, and a compacted revision has
+            // none.
+            if let Some(now) = now.filter(|now| now.compacted == acked.compacted) {
+                assert_eq!(now, acked, "the hash of a revision changed");
             }
         }
         let request = RangeRequest {
@@ -191,42 +194,43 @@ impl History {
     }
 }
 
-/// Number to revision and version, and the revision of the store.
+/// Reads one side of all pairs: a map from number to mod revision and version, and the store's
+/// revision.
 async fn read(session: &mut Session, side: &str) -> (BTreeMap<i64, (i64, i64)>, i64) {
     let request = RangeRequest {
         key: format!("{side}/").into(),
         range_end: format!("{side}0").into(),
         ..RangeRequest::default()
     };
-    let answer = within("a range", session.kv.range(request)).await.unwrap().into_inner();
-    let pairs = answer.kvs.into_iter().map(|kv| {
+    let response = within("a range", session.kv.range(request)).await.unwrap().into_inner();
+    let pairs = response.kvs.into_iter().map(|kv| {
         let number = std::str::from_utf8(&kv.value).unwrap().parse().unwrap();
         assert_eq!(kv.key, key(side, number).into_bytes(), "a value under another key");
         (number, (kv.mod_revision, kv.version))
     });
-    (pairs.collect(), answer.header.unwrap().revision)
+    (pairs.collect(), response.header.unwrap().revision)
 }
 
 async fn hash(session: &mut Session, revision: i64) -> Option<Hash> {
-    let answer = session.maintenance.hash_kv(HashKvRequest { revision });
-    let answer = within("a hash", answer).await.ok()?.into_inner();
-    Some(Hash { revision, compacted: answer.compact_revision, hash: answer.hash })
+    let response = session.maintenance.hash_kv(HashKvRequest { revision });
+    let response = within("a hash", response).await.ok()?.into_inner();
+    Some(Hash { revision, compacted: response.compact_revision, hash: response.hash })
 }
 
-type Teller = tokio::sync::mpsc::UnboundedSender<Told>;
+type AckSender = tokio::sync::mpsc::UnboundedSender<Ack>;
 
-async fn write_pairs(url: String, next: Arc<AtomicI64>, acks: Arc<AtomicUsize>, told: Teller) {
+async fn write_pairs(url: String, next: Arc<AtomicI64>, acks: Arc<AtomicUsize>, acked: AckSender) {
     let Some(mut session) = Session::try_connect(&url).await else { return };
     loop {
         let number = next.fetch_add(1, Ordering::Relaxed) + 1;
-        let Ok(answer) = session.kv.txn(pair(number)).await else { return };
-        let _ = told.send(Told::Pair(number, answer.into_inner().header.unwrap().revision));
+        let Ok(response) = session.kv.txn(pair(number)).await else { return };
+        let _ = acked.send(Ack::Pair(number, response.into_inner().header.unwrap().revision));
         acks.fetch_add(1, Ordering::Relaxed);
     }
 }
 
 /// Grants leases with a key each, and revokes every second one.
-async fn use_leases(url: String, told: Teller) {
+async fn use_leases(url: String, acked: AckSender) {
     let Some(mut session) = Session::try_connect(&url).await else { return };
     for round in 0.. {
         let request = LeaseGrantRequest { ttl: TTL, id: 0 };
@@ -237,17 +241,17 @@ async fn use_leases(url: String, told: Teller) {
             return;
         }
         if round % 2 == 0 {
-            let _ = told.send(Told::Granted(id));
+            let _ = acked.send(Ack::Granted(id));
             continue;
         }
         if session.lease.lease_revoke(LeaseRevokeRequest { id }).await.is_err() {
             return;
         }
-        let _ = told.send(Told::Revoked(id));
+        let _ = acked.send(Ack::Revoked(id));
     }
 }
 
-/// Keys that come and go, for tombstones and compactions.
+/// Creates and deletes keys, to produce tombstones and work for compactions.
 async fn churn(url: String) {
     let Some(mut session) = Session::try_connect(&url).await else { return };
     let value = "x".repeat(LITTER);
@@ -263,15 +267,15 @@ async fn churn(url: String) {
     }
 }
 
-/// Hashes, compacts and defragments.
-async fn look_after(url: String, told: Teller) {
+/// Runs `HashKV`, compaction and defragmentation in a loop.
+async fn maintain(url: String, acked: AckSender) {
     let Some(mut session) = Session::try_connect(&url).await else { return };
     loop {
         let request = HashKvRequest::default();
-        let Ok(answer) = session.maintenance.hash_kv(request).await else { return };
-        let newest = answer.into_inner().header.unwrap().revision;
+        let Ok(response) = session.maintenance.hash_kv(request).await else { return };
+        let newest = response.into_inner().header.unwrap().revision;
         let Some(hash) = hash(&mut session, newest).await else { return };
-        let _ = told.send(Told::Hash(hash));
+        let _ = acked.send(Ack::Hash(hash));
         let revision = newest - KEPT;
         if revision <= hash.compacted.max(1) {
             continue;
@@ -280,8 +284,8 @@ async fn look_after(url: String, told: Teller) {
         if session.kv.compact(request).await.is_err() {
             return;
         }
-        let _ = told.send(Told::Compacted(revision));
-        // The member does something about it only when there is enough to gain.
+        let _ = acked.send(Ack::Compacted(revision));
+        // The member defragments only when enough space can be reclaimed.
         if session.maintenance.defragment(DefragmentRequest {}).await.is_err() {
             return;
         }

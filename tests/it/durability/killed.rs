@@ -1,5 +1,5 @@
-//! kill -9 in the middle of load, again and again: what was acknowledged is there, whole, at the
-//! revision that was acknowledged, and no revision is given twice.
+//! Repeated SIGKILL under load: every acknowledged transaction survives whole at its revision, and
+//! no revision is reused.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ const WRITERS: usize = 8;
 /// Acknowledged writes before each kill; differs by round so that kills hit different moments.
 const ACKS_PER_ROUND: usize = 150;
 
-/// What the writers were told: pair number to the revision it was written at.
+/// Maps each acknowledged pair's number to the revision at which it was written.
 type Acknowledged = BTreeMap<i64, i64>;
 
 fn pair(number: i64) -> TxnRequest {
@@ -37,8 +37,8 @@ async fn write_pairs(url: String, next: Arc<AtomicI64>, acks: Arc<AtomicUsize>) 
     let mut acknowledged = Acknowledged::new();
     loop {
         let number = next.fetch_add(1, Ordering::Relaxed);
-        let Ok(answer) = session.kv.txn(pair(number)).await else { return acknowledged };
-        let revision = answer.into_inner().header.unwrap().revision;
+        let Ok(response) = session.kv.txn(pair(number)).await else { return acknowledged };
+        let revision = response.into_inner().header.unwrap().revision;
         acknowledged.insert(number, revision);
         acks.fetch_add(1, Ordering::Relaxed);
     }
@@ -78,8 +78,8 @@ async fn acknowledged_writes_survive_being_killed() {
         })
         .await;
         server.process.kill();
-        while let Some(told) = within("the writers", writers.join_next()).await {
-            acknowledged.extend(told.unwrap());
+        while let Some(acked) = within("the writers", writers.join_next()).await {
+            acknowledged.extend(acked.unwrap());
         }
         server.restart();
         check(&server, &acknowledged).await;

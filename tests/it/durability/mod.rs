@@ -1,16 +1,19 @@
-//! What a crash, a power cut, a failing or a full disk must not do to what was acknowledged.
+//! Acknowledged writes must survive crashes, power cuts, and failing or full disks.
 
-mod content;
 mod crash;
 mod damage;
 mod decay;
 mod faults;
+mod first_start;
+mod format_page;
 mod full;
 mod full_at_once;
 mod full_in_a_cluster;
 mod history;
 mod killed;
+mod large_batches;
 mod power;
+mod released;
 mod replay;
 pub(crate) mod shim;
 mod subject;
@@ -18,7 +21,7 @@ mod tools;
 mod trace;
 mod upgrade;
 
-/// A number from the environment.
+/// Reads a number from an environment variable.
 fn number(name: &str, default: usize) -> usize {
     match std::env::var(name) {
         Ok(text) => text.parse().unwrap_or_else(|_| panic!("{name}={text} is not a number")),

@@ -1,48 +1,29 @@
-//! What a power cut leaves of a data directory, worked out from what was written and synced.
+//! Simulates a power cut from a trace of writes and syncs.
 //!
-//! The preloaded disk records every change and every sync. Here they are played back: a sync makes
-//! durable what came before it; of the rest each write may be lost, whole or in sectors of 512 bytes,
-//! and of the changes of names the newest may be. Names become durable in their order, as in file
-//! systems with a journal, and only by the sync of a folder, which is stricter than those.
+//! The preloaded shim records every change and every sync, and this module replays them. A sync
+//! makes all earlier writes to its file durable. Any other write may be lost, entirely or by
+//! 512-byte sectors. Directory operations become durable in order, as in journaling file systems,
+//! but only through a directory sync, which is stricter than those.
+
+mod content;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fs;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
-use super::content::{Content, PAGE, SECTOR};
+use fastrand::Rng;
+
+use self::content::{Content, PAGE, SECTOR};
 use super::trace::Record;
-
-/// Numbers from a seed, so that a failure can be seen again.
-pub(super) struct Dice(u64);
-
-impl Dice {
-    /// Numbers that follow from `seed` alone.
-    pub(super) fn new(seed: u64) -> Self {
-        Self(seed.wrapping_mul(2).wrapping_add(0x9E37_79B9_7F4A_7C15))
-    }
-
-    /// A number below `limit`.
-    pub(super) fn below(&mut self, limit: usize) -> usize {
-        self.0 ^= self.0 << 13;
-        self.0 ^= self.0 >> 7;
-        self.0 ^= self.0 << 17;
-        usize::try_from(self.0.wrapping_mul(0x2545_F491_4F6C_DD1D) >> 33).unwrap() % limit
-    }
-
-    /// Heads.
-    pub(super) fn heads(&mut self) -> bool {
-        self.below(2) == 0
-    }
-}
 
 #[derive(Clone)]
 enum Change {
-    /// Bytes at an offset.
+    /// Data written at an offset.
     Write(u64, Vec<u8>),
-    /// Another length, shorter or longer.
+    /// A new file length, shorter or longer.
     Truncate(u64),
-    /// A length that may only grow: space that was reserved by a call the shim does not see.
+    /// A minimum file length, from an allocation that the shim did not intercept.
     Grow(u64),
 }
 
@@ -55,13 +36,13 @@ impl Change {
         }
     }
 
-    /// Applies what a power cut left of it. What gets to the disk of a write are sectors as they are
-    /// in `now`, after the write: what was written to the same sector before is there too.
-    fn tear(&self, content: &mut Content, now: &Content, dice: &mut Dice) {
+    /// Applies a random subset of a write's sectors. Sectors are taken from `now`, the contents
+    /// after the write, so they include earlier writes to the same sector.
+    fn tear(&self, content: &mut Content, now: &Content, rng: &mut Rng) {
         let Self::Write(offset, data) = self else { return self.apply(content) };
         let first = offset - offset % SECTOR as u64;
         for at in (first..offset + data.len() as u64).step_by(SECTOR) {
-            if dice.below(4) > 0 {
+            if rng.usize(..4) > 0 {
                 content.write(at, now.sector(at));
             }
         }
@@ -88,9 +69,9 @@ impl FileState {
         }
     }
 
-    /// What is there after the power is back.
-    fn after_cut(&self, dice: &mut Dice) -> Content {
-        match dice.below(4) {
+    /// A random possible content of the file after a power cut.
+    fn after_cut(&self, rng: &mut Rng) -> Content {
+        match rng.usize(..4) {
             0 => return self.durable.clone(),
             1 => return self.newest(),
             _ => {}
@@ -99,8 +80,8 @@ impl FileState {
         let mut content = now.clone();
         for (_, change) in &self.pending {
             change.apply(&mut now);
-            if dice.heads() {
-                change.tear(&mut content, &now, dice);
+            if rng.bool() {
+                change.tear(&mut content, &now, rng);
             }
         }
         content
@@ -132,7 +113,7 @@ impl Naming {
                 names.remove(path);
             }
             Self::Rename(from, to) => {
-                // A folder takes along what is in it, which stands right behind it.
+                // Renaming a directory moves its descendants, which follow it in the sorted map.
                 let inside = names.range(from.clone()..).take_while(|(at, _)| at.starts_with(from));
                 let moved: Vec<PathBuf> = inside.map(|(path, _)| path.clone()).collect();
                 for path in moved {
@@ -146,7 +127,7 @@ impl Naming {
     }
 }
 
-/// A data directory: what is durable, and what has happened since.
+/// A model of a data directory: its durable state, and the changes since.
 #[derive(Clone, Default)]
 pub(super) struct Disk {
     root: PathBuf,
@@ -157,7 +138,7 @@ pub(super) struct Disk {
 }
 
 impl Disk {
-    /// The directory `root` as it is, all of it durable.
+    /// Models the current contents of `root` as fully durable.
     pub(super) fn settled(root: &Path) -> Self {
         let mut disk = Self { root: root.to_path_buf(), ..Self::default() };
         for (path, is_folder) in walk(root) {
@@ -177,19 +158,20 @@ impl Disk {
         Node::File(self.files.len() - 1)
     }
 
-    /// Plays back what one process did, then takes in what it had done without getting to record it
-    /// when it was killed.
+    /// Replays a process's trace, then adds the changes that it made but was killed before
+    /// recording.
     pub(super) fn replay(&mut self, trace: &Path) {
         self.play_all(&fs::read(trace).unwrap_or_default());
-        // The next process has a trace of its own, whose places begin at zero again.
+        // The next process's trace restarts at position zero, so date all pending changes before
+        // it.
         for file in &mut self.files {
-            file.pending.iter_mut().for_each(|(place, _)| *place = 0);
+            file.pending.iter_mut().for_each(|(position, _)| *position = 0);
         }
-        self.pending.iter_mut().for_each(|(place, _)| *place = 0);
+        self.pending.iter_mut().for_each(|(position, _)| *position = 0);
         self.reconcile();
     }
 
-    /// Plays back what one process did, or the beginning of it.
+    /// Replays a trace, or a prefix of one.
     pub(super) fn play_all(&mut self, trace: &[u8]) {
         let (mut known, mut at) = (HashMap::new(), 0);
         while let Some(record) = Record::read(trace, at) {
@@ -213,7 +195,7 @@ impl Disk {
                 let Node::File(file) = node else { panic!("{:?} is a folder", record.first) };
                 known.insert(record.file, file);
             }
-            // Files without a name are not known.
+            // Unlinked scratch files are not modelled.
             Record::WRITE => {
                 let Some(file) = known.get(&record.file) else { return };
                 let file = &mut self.files[*file].pending;
@@ -235,7 +217,7 @@ impl Disk {
                 }
             }
             Record::SYNC_DIR => {
-                let upto = self.pending.partition_point(|(place, _)| *place < record.offset);
+                let upto = self.pending.partition_point(|(position, _)| *position < record.offset);
                 for (_, change) in self.pending.drain(..upto) {
                     change.apply(&mut self.durable);
                 }
@@ -300,8 +282,8 @@ impl Disk {
         }
     }
 
-    /// Where the file went that was at `gone`, if it was renamed and not removed. To take a rename for
-    /// bytes written to the file it replaced would let a power cut undo half of it.
+    /// Finds the new path of a file that an unrecorded rename moved away from `gone`. Modelling the
+    /// rename as writes would let a power cut undo half of it.
     fn new_name(&self, gone: &Path, found: &BTreeMap<PathBuf, bool>) -> Option<PathBuf> {
         let Some(Node::File(file)) = self.newest.get(gone) else { return None };
         let content = self.files[*file].newest();
@@ -313,18 +295,19 @@ impl Disk {
         changed.find(|path| Content::read(path).is(&content)).cloned()
     }
 
-    /// Cuts the power: the directory becomes what is left, and that is durable.
-    pub(super) fn cut_power(&mut self, dice: &mut Dice) {
+    /// Simulates a power cut: rewrites the real directory to a random possible outcome, which is
+    /// then durable.
+    pub(super) fn cut_power(&mut self, rng: &mut Rng) {
         let mut names = self.durable.clone();
-        let kept = dice.below(self.pending.len() + 1);
+        let kept = rng.usize(..self.pending.len() + 1);
         self.pending[..kept].iter().for_each(|(_, change)| change.apply(&mut names));
         fs::remove_dir_all(&self.root).unwrap();
         for (path, node) in &names {
-            // A name below a folder that was removed, or is not there yet, is nowhere.
+            // Skip entries whose parent directory did not survive.
             match node {
                 _ if path.parent().is_some_and(|parent| !parent.is_dir()) => {}
                 Node::Folder => fs::DirBuilder::new().mode(0o700).create(path).unwrap(),
-                Node::File(file) => self.files[*file].after_cut(dice).save(path),
+                Node::File(file) => self.files[*file].after_cut(rng).save(path),
             }
         }
         if !self.root.is_dir() {
@@ -334,7 +317,7 @@ impl Disk {
     }
 }
 
-/// Every path below a folder and the folder itself, parents first, with whether it is a folder.
+/// Lists `root` and all paths below it, parents first, each with whether it is a directory.
 pub(super) fn walk(root: &Path) -> Vec<(PathBuf, bool)> {
     let mut found = vec![(root.to_path_buf(), true)];
     let mut next = 0;
@@ -358,7 +341,7 @@ fn a_sector_keeps_what_was_written_to_it_before() {
     let file = FileState { pending, ..FileState::default() };
     let mut seen = BTreeSet::new();
     for seed in 0..1_000 {
-        let left = file.after_cut(&mut Dice::new(seed));
+        let left = file.after_cut(&mut Rng::with_seed(seed));
         let byte = |offset: u64| match left.len.checked_sub(offset) {
             None | Some(0) => 0,
             _ => left.sector(offset - offset % SECTOR as u64)
@@ -392,7 +375,7 @@ fn a_rename_that_was_not_recorded_is_whole_or_undone() {
         let mut disk = Disk::settled(&root);
         fs::rename(&new, &old).unwrap();
         disk.replay(&dir.path().join("no trace"));
-        disk.cut_power(&mut Dice::new(seed));
+        disk.cut_power(&mut Rng::with_seed(seed));
         seen.insert((fs::read_to_string(&old).unwrap(), new.exists()));
         fs::remove_dir_all(&root).unwrap();
     }

@@ -1,4 +1,4 @@
-//! A start with much to do: what the service manager is told meanwhile.
+//! A start with a long WAL replay must report progress to systemd.
 
 use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
@@ -11,12 +11,12 @@ use crate::support::manager::Manager;
 use crate::support::session::{Session, put};
 use crate::support::wait::within;
 
-/// Four batches of the apply thread at least.
+/// Enough writes for at least four batches of the apply thread.
 const WRITES: usize = 4 * 2048;
 const WRITERS: usize = 64;
-/// Each write of the state takes so long, so that the replay is looked at several times.
+/// Slows each journal write, so that the replay spans several progress reports.
 const SLOW: &str = "write .jnl slow 800";
-/// So little may wait to be written that the replay waits for some writes.
+/// Shrinks the staging buffer, so that the replay has to wait for journal writes.
 const SCALE: (&str, &str) = ("STORAGE_SCALE", "64");
 const MORE_TIME: &str = "EXTEND_TIMEOUT_USEC=60000000";
 
@@ -40,22 +40,22 @@ fn run(program: &str, arguments: [&Path; 2]) {
     assert!(status.success(), "{program}: {status}");
 }
 
-/// All that was written stands in the log alone, as after a loss of what the state had not made durable.
+/// Pairs an old state database with a newer WAL, so that all writes must be replayed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "takes long: .ci/run faults"]
-async fn a_long_replay_is_told_of_and_given_time() {
+async fn a_long_replay_reports_progress_and_extends_the_start_timeout() {
     let manager = Manager::new();
     let path = manager.path();
     let environment = [("NOTIFY_SOCKET", path.to_str().unwrap())];
     let subject = Subject::new(&[]);
     let (mut process, _) = subject.start_on_shim(&environment).serving("a first start");
-    manager.hear("READY=1");
+    manager.wait_for("READY=1");
     process.signal("TERM");
     assert_eq!(process.wait_end().signal(), Some(15));
     let kept = subject.home().join("kept");
     run("cp", [&subject.data(), &kept]);
     let (mut process, url) = subject.start_on_shim(&environment).serving("a second start");
-    manager.hear("READY=1");
+    manager.wait_for("READY=1");
     write(&url).await;
     process.kill();
     std::fs::remove_dir_all(kept.join("member/wal")).unwrap();
@@ -66,7 +66,7 @@ async fn a_long_replay_is_told_of_and_given_time() {
     subject.set_rules(SLOW);
     let environment = [environment[0], SCALE];
     let (_process, url) = subject.start_on_shim(&environment).serving("a start with a replay");
-    let (_, before) = manager.hear_after("READY=1");
+    let (_, before) = manager.wait_for_with_earlier("READY=1");
     let begins = |line: &String| line.starts_with("STATUS=starting: replaying the log: ");
     let replay = before.iter().position(begins).unwrap_or_else(|| panic!("{before:?}"));
     let extensions = before.iter().skip(replay).filter(|line| *line == MORE_TIME).count();

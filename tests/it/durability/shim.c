@@ -1,4 +1,4 @@
-/* A disk under test: preloaded into the daemon, it stands between it and the C library.
+/* An LD_PRELOAD library that traces the file system calls of a daemon and injects faults.
  *
  * Everything below SHIM_ROOT is watched. SHIM_TRACE names a file that gets a record of every change
  * and every sync, from which the test works out what a power cut leaves. SHIM_RULES names a file
@@ -11,7 +11,7 @@
  *
  * with OPERATION one of open, write, truncate, sync, rename, unlink, read. SHIM_SYNC_MS makes every
  * sync take so much longer, whatever the rules say. Real calls are made as
- * system calls, so that nothing here comes back to itself.
+ * system calls, so that the shim never calls itself, and only as those that arm64 has too.
  */
 #define _GNU_SOURCE
 #include <errno.h>
@@ -54,7 +54,7 @@ __attribute__((constructor)) static void begin(void) {
     if (syscall(SYS_getcwd, home, sizeof home) < 0) home[0] = 0;
 }
 
-/* Absolute paths; the daemon never leaves the folder it was started in. */
+/* Makes a path absolute; the daemon never changes its working directory. */
 static const char *absolute(const char *path, char *out) {
     int length = path[0] == '/' ? snprintf(out, PATH_MAX, "%s", path) : snprintf(out, PATH_MAX, "%s/%s", home, path);
     if (length >= PATH_MAX) abort();
@@ -69,13 +69,13 @@ static int watched(const char *path) {
 static int path_of(int fd, char *out) {
     char link[64];
     snprintf(link, sizeof link, "/proc/self/fd/%d", fd);
-    ssize_t length = syscall(SYS_readlink, link, out, PATH_MAX - 1);
+    ssize_t length = syscall(SYS_readlinkat, AT_FDCWD, link, out, PATH_MAX - 1);
     if (length < 0) return 0;
     out[length] = 0;
     return watched(out);
 }
 
-/* What the rules say about an operation: 0, or -1 with errno set. */
+/* Applies the rules to an operation. Returns 0, or -1 with errno set if it must fail. */
 static int ruled(const char *operation, const char *path, char *data, size_t length) {
     if (!rules[0]) return 0;
     int saved = errno;
@@ -153,9 +153,9 @@ static int do_open(int dir, const char *path, int flags, mode_t mode) {
     if (ruled("open", full, NULL, 0)) return -1;
     pthread_mutex_lock(&lock);
     struct stat status;
-    int existed = syscall(SYS_stat, full, &status) == 0;
+    int existed = syscall(SYS_newfstatat, AT_FDCWD, full, &status, 0) == 0;
     int fd = syscall(SYS_openat, dir, path, flags, mode);
-    /* A file without a name is gone with the process. */
+    /* An O_TMPFILE file vanishes with the process, so it is not traced. */
     if (fd >= 0 && syscall(SYS_fstat, fd, &status) == 0 && S_ISREG(status.st_mode) && status.st_nlink) {
         struct record record = {.kind = existed ? OPEN : CREATE, .file = status.st_ino};
         put(record, full, NULL, NULL, 0);
@@ -238,7 +238,7 @@ ssize_t writev(int fd, const struct iovec *data, int count) {
     return append(fd, data, count);
 }
 
-/* Records how long a file is now. */
+/* Traces the current length of a file. */
 static void put_length(int fd) {
     struct stat status;
     if (syscall(SYS_fstat, fd, &status) == 0)
@@ -296,10 +296,10 @@ int fdatasync(int fd) { return sync_fd(SYS_fdatasync, fd); }
 
 int rename(const char *from, const char *to) {
     char first[PATH_MAX], second[PATH_MAX];
-    if (!watched(absolute(from, first))) return syscall(SYS_rename, from, to);
+    if (!watched(absolute(from, first))) return syscall(SYS_renameat, AT_FDCWD, from, AT_FDCWD, to);
     if (ruled("rename", first, NULL, 0)) return -1;
     pthread_mutex_lock(&lock);
-    int done = syscall(SYS_rename, from, to);
+    int done = syscall(SYS_renameat, AT_FDCWD, from, AT_FDCWD, to);
     if (!done) put((struct record){.kind = RENAME}, first, absolute(to, second), NULL, 0);
     pthread_mutex_unlock(&lock);
     return done;
@@ -329,9 +329,9 @@ int rmdir(const char *path) { return remove_name(AT_FDCWD, path, AT_REMOVEDIR); 
 
 int mkdir(const char *path, mode_t mode) {
     char full[PATH_MAX];
-    if (!watched(absolute(path, full))) return syscall(SYS_mkdir, path, mode);
+    if (!watched(absolute(path, full))) return syscall(SYS_mkdirat, AT_FDCWD, path, mode);
     pthread_mutex_lock(&lock);
-    int done = syscall(SYS_mkdir, path, mode);
+    int done = syscall(SYS_mkdirat, AT_FDCWD, path, mode);
     if (!done) put((struct record){.kind = MKDIR}, full, NULL, NULL, 0);
     pthread_mutex_unlock(&lock);
     return done;
@@ -351,7 +351,7 @@ ssize_t read(int fd, void *buffer, size_t length) {
     return done;
 }
 
-int quotactl(int command, const char *device, int id, caddr_t told) {
+int quotactl(int command, const char *device, int id, caddr_t out) {
     (void)command, (void)id;
     long left = -1;
     if (ruled("quota", device, (char *)&left, sizeof left)) return -1;
@@ -361,6 +361,6 @@ int quotactl(int command, const char *device, int id, caddr_t told) {
     }
     struct dqblk quota = {
         .dqb_bhardlimit = 1 << 20, .dqb_curspace = (uint64_t)(1024 - left) << 20, .dqb_valid = QIF_BLIMITS | QIF_SPACE};
-    memcpy(told, &quota, sizeof quota);
+    memcpy(out, &quota, sizeof quota);
     return 0;
 }

@@ -1,4 +1,4 @@
-//! A daemon that is expected to die, on a data directory that stays.
+//! Runs daemons that are expected to die, on a data directory that outlives them.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus};
@@ -11,23 +11,19 @@ use crate::support::process::Process;
 use crate::support::server::Kind;
 use crate::support::wait::eventually_for;
 
-/// How long a start or a round of load may take in a run that lets all other work go first
-/// (`nice -n 19`).
-pub(super) const PATIENCE: Duration = Duration::from_secs(300);
+/// Timeout for a start or a round of load, generous enough for a run under `nice -n 19`.
+pub(super) const TIMEOUT: Duration = Duration::from_secs(300);
 
-/// What became of a start.
+/// The outcome of starting a daemon.
 pub(super) enum Start {
-    /// It serves at this URL.
+    /// The daemon serves at this URL.
     Serving(Process, String),
-    /// It ended before that.
+    /// The daemon exited before serving, with this output.
     Ended(ExitStatus, Vec<String>),
 }
 
 impl Start {
-    /// The running daemon.
-    ///
-    /// # Panics
-    /// When it has ended; the message shows its output.
+    /// Returns the running daemon, or panics with its output if it has exited.
     pub(super) fn serving(self, why: &str) -> (Process, String) {
         match self {
             Self::Serving(process, url) => (process, url),
@@ -36,59 +32,57 @@ impl Start {
     }
 }
 
-/// A home for one member: `data` in it is the data directory.
+/// The working directory of one member; its data directory is `data` inside it.
 pub(super) struct Subject {
     home: TempDir,
     flags: Vec<String>,
 }
 
 impl Subject {
-    /// An empty home; `flags` go to every daemon started in it.
+    /// Creates an empty working directory; `flags` are passed to every daemon started in it.
     pub(super) fn new(flags: &[&str]) -> Self {
         let flags = flags.iter().map(ToString::to_string).collect();
         Self { home: tempfile::tempdir().unwrap(), flags }
     }
 
-    /// The folder above the data directory.
     pub(super) fn home(&self) -> &Path {
         self.home.path()
     }
 
-    /// The data directory.
     pub(super) fn data(&self) -> PathBuf {
         self.home().join("data")
     }
 
-    /// Where the shim looks for rules.
+    /// The path of the shim's rules file.
     pub(super) fn rules(&self) -> PathBuf {
         self.home().join("rules")
     }
 
-    /// Lets the shim follow these rules from now on.
+    /// Atomically replaces the shim's rules.
     pub(super) fn set_rules(&self, rules: &str) {
         let draft = self.home().join("rules.new");
         std::fs::write(&draft, rules).unwrap();
         std::fs::rename(&draft, self.rules()).unwrap();
     }
 
-    /// Takes the rules away.
     pub(super) fn clear_rules(&self) {
         std::fs::remove_file(self.rules()).unwrap();
     }
 
-    /// Starts a daemon on the shim, which follows the rules of this home.
+    /// Starts a daemon with the disk shim preloaded.
     pub(super) fn start_on_shim(&self, environment: &[(&str, &str)]) -> Start {
         self.start_on_shim_by(&[], environment)
     }
 
-    /// The same by way of another program and its arguments.
+    /// Like [`Self::start_on_shim`], through the wrapper command `by`.
     pub(super) fn start_on_shim_by(&self, by: &[&str], environment: &[(&str, &str)]) -> Start {
         let (root, rules) = (self.data(), self.rules());
         let mut all = vec![
             ("LD_PRELOAD", shim::library().to_str().unwrap()),
             ("SHIM_ROOT", root.to_str().unwrap()),
             ("SHIM_RULES", rules.to_str().unwrap()),
-            // The shim writes down what it sees beside the data, where a hardened process may not write.
+            // The shim writes its trace outside the data directory, which a hardened process may
+            // not.
             ("ETCD_HARDEN_PROCESS", "false"),
         ];
         all.extend_from_slice(environment);
@@ -100,7 +94,7 @@ impl Subject {
         settle(Process::start(&mut self.command(&[], environment)))
     }
 
-    /// The command that starts a daemon, by way of another program and its arguments.
+    /// The command line of a daemon, run through the wrapper command `by`.
     pub(super) fn command(&self, by: &[&str], environment: &[(&str, &str)]) -> Command {
         let daemon = Kind::Ours.program("etcd");
         let mut command = match by {
@@ -133,7 +127,7 @@ impl Subject {
 
 /// Waits until a daemon serves or has ended.
 pub(super) fn settle(mut process: Process) -> Start {
-    let address = eventually_for(PATIENCE, "the daemon to serve or to end", || {
+    let address = eventually_for(TIMEOUT, "the daemon to serve or to end", || {
         let address = process.output().iter().find_map(|line| serving(line));
         address.map(Some).or_else(|| process.has_ended().then_some(None))
     });

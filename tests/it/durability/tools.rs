@@ -1,19 +1,22 @@
-//! A power cut or a full disk while the tools write files: what was there before, or all of the new, and the same
-//! command works when it is run again.
+//! Power cuts and full disks while the tools write files. Either the old or the complete new data
+//! must remain, and rerunning the command must succeed.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 use std::{fs, iter};
 
-use super::power::{Dice, Disk};
+use fastrand::Rng;
+
+use super::power::Disk;
 use super::{shim, trace};
 use crate::support::allowed::own_disk;
 use crate::support::reference;
 use crate::support::server::{Kind, Server};
 
-/// Keys of the server that the files come from.
+/// Number of keys in the source server.
 const KEYS: usize = 20;
-/// The power is cut behind so many steps of the work, and behind each of the last ones, in which the new takes its place.
+/// Number of power cuts spread over the early steps, in addition to one after each of the final
+/// steps.
 const EARLIER: usize = 3;
 
 const MEMBERS: &str =
@@ -24,14 +27,14 @@ fn run(program: &str, home: &Path, words: &str) -> Output {
     command.env_clear().current_dir(home).args(words.split(' ')).output().unwrap()
 }
 
-/// Runs what must succeed.
+/// Runs a command, and asserts that it succeeds.
 fn done(program: &str, home: &Path, words: &str) -> Output {
     let ended = run(program, home, words);
     assert!(ended.status.success(), "{words}: {ended:?}");
     ended
 }
 
-/// A server with something in it.
+/// Starts a server with [`KEYS`] keys.
 fn source(kind: &Kind) -> Server {
     let server = Server::start(kind);
     for number in 0..KEYS {
@@ -44,22 +47,22 @@ fn put(server: &Server, key: &str) {
     done("etcdctl", server.home(), &format!("put {key} x --endpoints={}", server.address()));
 }
 
-/// A server that has saved itself as `s.db` in its home.
+/// Starts a server, and saves its snapshot as `s.db` in its working directory.
 fn saved() -> Server {
     let server = source(&Kind::Ours);
     done("etcdctl", server.home(), &format!("snapshot save s.db --endpoints={}", server.address()));
     server
 }
 
-/// A stopped server of the Go etcd; it has the newest keys in its log alone.
+/// A killed Go etcd, whose newest keys are only in its WAL.
 fn go_etcd(folder: PathBuf) -> Server {
     let mut server = source(&Kind::Reference(folder));
     server.process.kill();
     server
 }
 
-/// Lets a tool write into the folder `disk` and cuts the power at many moments, among them behind each of the `last`
-/// steps. Then `check` learns whether the tool had said that all was done.
+/// Traces a tool that writes into `disk`, then simulates power cuts at several steps, including
+/// each of the `last` ones. `check` is passed whether the tool had finished.
 fn cut_power(
     home: &Path,
     (program, words): (&str, &str),
@@ -81,13 +84,14 @@ fn cut_power(
     for step in earlier.chain(last..steps.len()) {
         let mut disk = before.clone();
         disk.play_all(&record[..steps[step]]);
-        disk.cut_power(&mut Dice::new(step as u64));
+        disk.cut_power(&mut Rng::with_seed(step as u64));
         eprintln!("the power is cut behind step {step} of {}: {words}", steps.len());
         check(step + 1 == steps.len());
     }
 }
 
-/// Lets `etcdutl` make a data directory where nothing is, and in empty folders, as mount points are.
+/// Cuts the power while `etcdutl` creates a data directory, both at a new path and in empty
+/// directories like mount points.
 fn cut_power_of_new_member(home: &Path, words: &str) {
     let disk = home.join("disk");
     for (folders, flags, last) in [(&[][..], "", 4), (&["data", "log"], " --wal-dir=disk/log", 15)]
@@ -152,7 +156,8 @@ fn a_power_cut_leaves_the_old_backup_or_the_new_one() {
     });
 }
 
-/// Lets a tool fill a disk of so many bytes, on which `old` is, and runs it again when there is room: then `new` is there.
+/// Runs a tool on a tmpfs of `size` that holds the file `old`, expecting ENOSPC. After the tmpfs is
+/// enlarged, a rerun must create `new`.
 fn fill_disk(home: &Path, program: &str, words: &str, (size, old, new): (&str, &str, &str)) {
     let _exists = fs::create_dir(home.join("small"));
     let script = "mount -t tmpfs -o size=$1 full small; cd small; [ -z \"$2\" ] || cp ../$2 .
@@ -163,14 +168,14 @@ fn fill_disk(home: &Path, program: &str, words: &str, (size, old, new): (&str, &
     let mut command = Command::new("unshare");
     command.current_dir(home).args(["--mount", "sh", "-c", script]);
     let ended = command.arg(Kind::Ours.program(program)).args([size, old, words]).output().unwrap();
-    let told = String::from_utf8(ended.stdout).unwrap();
-    let mut lines = told.lines();
-    assert!(lines.next().is_some_and(|line| line != "ended with 0"), "{size}: {told}");
+    let output = String::from_utf8(ended.stdout).unwrap();
+    let mut lines = output.lines();
+    assert!(lines.next().is_some_and(|line| line != "ended with 0"), "{size}: {output}");
     let why = lines.next().unwrap_or_default();
-    assert!(why.starts_with("Error: "), "{size}: {told}");
-    assert!(why.contains("No space left on device (os error 28)"), "{size}: {told}");
+    assert!(why.starts_with("Error: "), "{size}: {output}");
+    assert!(why.contains("No space left on device (os error 28)"), "{size}: {output}");
     let left: Vec<&str> = [old, new].into_iter().filter(|name| !name.is_empty()).collect();
-    assert_eq!(lines.collect::<Vec<_>>(), left, "{size}: {told}");
+    assert_eq!(lines.collect::<Vec<_>>(), left, "{size}: {output}");
 }
 
 #[test]
@@ -182,7 +187,7 @@ fn a_full_disk_leaves_nothing_of_a_new_member() {
     let restore = (saved.home(), "snapshot restore ../s.db --data-dir data");
     let import = imported.as_ref().map(|old| (old.home(), "import --from ../data --data-dir data"));
     for (home, words) in iter::once(restore).chain(import) {
-        // For the state, and for the log.
+        // The sizes run out while writing the state database, and while writing the WAL.
         for size in ["64k", "130k", "4m"] {
             fill_disk(home, "etcdutl", words, (size, "", "data"));
         }

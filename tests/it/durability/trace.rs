@@ -1,8 +1,8 @@
-//! What the preloaded disk wrote down of a process, see `shim.c`.
+//! Parses the trace that the disk shim writes; see `shim.c`.
 
 use std::path::PathBuf;
 
-/// A change or a sync.
+/// One traced file system call: a change or a sync.
 pub(super) struct Record<'a> {
     pub(super) kind: u32,
     pub(super) file: u64,
@@ -28,7 +28,8 @@ impl<'a> Record<'a> {
     pub(super) const RMDIR: u32 = 10;
     const HEAD: usize = 48;
 
-    /// The record at a place; `None` at the end, and where the process was killed while it wrote one.
+    /// Parses the record at offset `at`; `None` at the end, or if the process was killed while
+    /// writing it.
     pub(super) fn read(bytes: &'a [u8], at: usize) -> Option<Self> {
         let head = bytes.get(at..at + Self::HEAD)?;
         let word = |at: usize| u32::from_ne_bytes(head[at..at + 4].try_into().unwrap());
@@ -51,7 +52,8 @@ impl<'a> Record<'a> {
     }
 }
 
-/// The places behind each change of names and each sync: a power cut elsewhere leaves nothing else.
+/// The trace offsets after each directory operation and each sync. A power cut at any other point
+/// has no additional outcomes.
 pub(super) fn steps(trace: &[u8]) -> Vec<usize> {
     let (mut steps, mut at) = (Vec::new(), 0);
     while let Some(record) = Record::read(trace, at) {

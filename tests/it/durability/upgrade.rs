@@ -1,11 +1,12 @@
-//! A power cut while a store of an earlier release gets its header in `member/`.
+//! Power cuts while a store of an earlier release is upgraded with `member/format`.
 
 use std::fs;
 use std::process::Command;
 
 use etcd::proto::etcdserverpb::RangeRequest;
+use fastrand::Rng;
 
-use super::power::{Dice, Disk};
+use super::power::Disk;
 use super::subject::Subject;
 use super::trace;
 use crate::support::session::Session;
@@ -14,7 +15,7 @@ use crate::support::wait::within;
 const STORE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/released/0e19d5d/three.tgz");
 const KEYS: i64 = 60;
 
-/// The lines that earlier releases read.
+/// The lines of the outer header that earlier releases read.
 fn phase(subject: &Subject) -> Vec<String> {
     let text = fs::read_to_string(subject.data().join("format")).unwrap();
     text.lines().take(3).map(str::to_owned).collect()
@@ -36,7 +37,7 @@ async fn a_power_cut_during_the_upgrade_leaves_a_store_for_both_releases() {
     for (step, end) in trace::steps(&record).iter().enumerate() {
         let mut disk = before.clone();
         disk.play_all(&record[..*end]);
-        disk.cut_power(&mut Dice::new(step as u64));
+        disk.cut_power(&mut Rng::with_seed(step as u64));
         has_header.push(subject.data().join("member/format").exists());
         assert_eq!(phase(&subject), old_phase, "step {step}");
         // The outer header is the last file that changes.

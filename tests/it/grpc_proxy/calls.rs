@@ -1,4 +1,4 @@
-//! Whatever a client asks for.
+//! Unary and streaming calls through the proxy, its cache and its deadlines.
 
 use etcd::proto::etcdserverpb::{
     CompactionRequest, DeleteRangeRequest, LeaseGrantRequest, LeaseKeepAliveRequest,
@@ -18,7 +18,7 @@ fn get(key: &str, serializable: bool) -> RangeRequest {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn calls_come_back_with_the_answer_of_the_cluster() {
+async fn calls_return_the_response_of_the_cluster() {
     for kind in servers() {
         let server = Server::start(&kind);
         let proxy = Proxy::before(&server);
@@ -49,8 +49,8 @@ async fn leases_locks_and_elections_work_through_it() {
         let renewals = tokio_stream::iter([LeaseKeepAliveRequest { id }; 3]);
         let mut renewed = client.lease().lease_keep_alive(renewals).await.unwrap().into_inner();
         for _ in 0..3 {
-            let told = within("a renewal", renewed.message()).await.unwrap().unwrap();
-            assert_eq!((told.id, told.ttl), (id, 60));
+            let response = within("a renewal", renewed.message()).await.unwrap().unwrap();
+            assert_eq!((response.id, response.ttl), (id, 60));
         }
         let lock = |name: &str| LockRequest { name: name.to_owned().into(), lease: id };
         let key = client.lock().lock(lock("l")).await.unwrap().into_inner().key;
@@ -93,7 +93,7 @@ async fn a_client_sees_what_it_wrote_and_others_see_it_soon() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_dead_cluster_is_told_and_what_was_read_before_still_helps() {
+async fn a_dead_cluster_gives_unavailable_except_for_cached_ranges() {
     let mut server = Server::start(&Kind::Ours);
     let proxy = Proxy::before(&server);
     let client = proxy.client().await;
@@ -104,7 +104,7 @@ async fn a_dead_cluster_is_told_and_what_was_read_before_still_helps() {
         let read = within("an answer", client.kv().range(get("k", true))).await.unwrap();
         assert_eq!(read.into_inner().kvs[0].value, "v");
     }
-    // The first may have been under way when the connection broke.
+    // The first put may get another error, if it was in flight when the connection broke.
     comes_true("a refusal that names the member", async || {
         let refused = client.kv().put(put("k", "w")).await.unwrap_err();
         assert_eq!(refused.code(), Code::Unavailable);
@@ -121,7 +121,7 @@ async fn the_deadline_ends_a_request_without_an_end_and_one_to_a_cluster_that_ha
     let proxy = Proxy::before(&server);
     proxy.client().await.kv().put(put("k", "v")).await.unwrap();
     server.process.signal("STOP");
-    // A client that does not look at the time itself.
+    // A raw h2 client, which does not enforce the deadline itself.
     let socket = tokio::net::TcpStream::connect(&proxy.address).await.unwrap();
     let (mut sender, mut connection) = h2::client::handshake(socket).await.unwrap();
     for ends in [false, true] {
@@ -129,20 +129,20 @@ async fn the_deadline_ends_a_request_without_an_end_and_one_to_a_cluster_that_ha
             .header("content-type", "application/grpc")
             .header("grpc-timeout", "100m");
         sender = sender.ready().await.unwrap();
-        let (answer, mut body) = sender.send_request(request.body(()).unwrap(), false).unwrap();
+        let (response, mut body) = sender.send_request(request.body(()).unwrap(), false).unwrap();
         body.send_data(vec![0; 5].into(), ends).unwrap();
-        let answer = tokio::select! {
-            answer = within("an answer", answer) => answer.unwrap(),
+        let response = tokio::select! {
+            response = within("an answer", response) => response.unwrap(),
             end = &mut connection => panic!("the connection has ended: {end:?}"),
         };
-        let status = tonic::Status::from_header_map(answer.headers()).unwrap();
+        let status = tonic::Status::from_header_map(response.headers()).unwrap();
         assert_eq!(status.code(), Code::DeadlineExceeded, "{status}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn with_ordering_a_member_that_is_behind_is_not_believed() {
-    // They know nothing of each other, so the one without the put stays behind.
+    // Two independent servers, so the one without the put stays behind.
     let mut servers = [(); 2].map(|()| Server::start(&Kind::Ours));
     let endpoints = format!("{},{}", servers[0].address(), servers[1].address());
     let proxy = Proxy::start(&endpoints, &["--experimental-serializable-ordering"]);

@@ -1,4 +1,4 @@
-//! Which connections of clients the proxy takes, and which it ends.
+//! Which client connections the proxy accepts, and which it closes.
 
 use std::sync::Arc;
 
@@ -9,14 +9,14 @@ use etcd::transport::{Material, dial};
 use etcd::types::url::Url;
 
 use super::Proxy;
-use crate::support::bare_http2::{Bare, PING};
+use crate::support::bare_http2::{PING, RawHttp2};
 use crate::support::cluster::address;
 use crate::support::pki::{Pki, valid};
 use crate::support::wait::within;
 
 const WATCH: &str = "/etcdserverpb.Watch/Watch";
 
-/// A proxy before no cluster, and its URL.
+/// A proxy whose endpoint is unreachable, and its URL.
 fn alone(scheme: &str, flags: &[&str]) -> (Proxy, String) {
     let proxy = Proxy::start(&address::reserve().to_string(), flags);
     let url = format!("{scheme}://{}", proxy.address);
@@ -44,7 +44,7 @@ async fn a_revoked_client_is_refused() {
 }
 
 #[tokio::test]
-async fn only_the_listed_cipher_suites_are_spoken() {
+async fn only_the_listed_cipher_suites_are_negotiated() {
     const LISTED: &str = "TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384";
     const OTHER: &str = "TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305_SHA256";
     let pki = Pki::new();
@@ -63,17 +63,17 @@ async fn only_the_listed_cipher_suites_are_spoken() {
 async fn a_client_that_pings_too_often_is_sent_away() {
     for (least, parting) in [("1h", Some("stream 1 code 11 too_many_pings")), ("1ns", None)] {
         let (_proxy, url) = alone("http", &[&format!("--grpc-keepalive-min-time={least}")]);
-        let mut watching = Bare::connect(&url, None).await;
+        let mut watching = RawHttp2::connect(&url, None).await;
         watching.call(WATCH).await;
-        assert_eq!(watching.ping_on(false).await.as_deref(), parting, "{least}");
+        assert_eq!(watching.ping_until_goaway(false).await.as_deref(), parting, "{least}");
     }
 }
 
 #[tokio::test]
-async fn a_client_that_answers_no_ping_is_given_up() {
+async fn a_client_that_acknowledges_no_ping_is_disconnected() {
     let flags = ["--grpc-keepalive-interval=50ms", "--grpc-keepalive-timeout=50ms"];
     let (_proxy, url) = alone("http", &flags);
-    let mut silent = Bare::connect(&url, None).await;
+    let mut silent = RawHttp2::connect(&url, None).await;
     silent.call(WATCH).await;
     let mut was_pinged = false;
     while let Some(frame) = silent.receive().await {

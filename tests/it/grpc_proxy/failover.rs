@@ -1,4 +1,4 @@
-//! Proxies before a cluster whose members are cut off or stand still.
+//! Failover of the proxy from members that are partitioned or paused.
 
 use std::process::Command;
 use std::time::Duration;
@@ -18,14 +18,14 @@ use tonic::{Code, Status};
 
 use super::{Proxy, client};
 use crate::cluster::renewals::{KeepAlive, TTL, distant, grant_many};
-use crate::support::cluster::requests::{answer, grant, local, one, prefix, range, value};
+use crate::support::cluster::requests::{grant, local, one, prefix, range, rpc, value};
 use crate::support::cluster::{Cluster, Plan, address};
 use crate::support::process::Process;
 use crate::support::server::Kind;
 use crate::support::session;
 use crate::support::wait::{comes_true, within};
 
-/// Far more than a proxy needs to leave a member, and far less than its pings need to end a connection.
+/// Far longer than a failover takes, and far shorter than the keepalive timeout of a connection.
 const FAILOVER: Duration = Duration::from_secs(15);
 
 fn proxy_of(cluster: &Cluster, members: &[usize]) -> Proxy {
@@ -84,10 +84,10 @@ async fn root_through(proxy: &Proxy) -> Client {
     let (name, password) = ("root".to_owned(), "secret".to_owned());
     let user =
         AuthUserAddRequest { name: name.clone(), password: password.clone(), ..Default::default() };
-    answer(auth.user_add(user)).await.unwrap();
+    rpc(auth.user_add(user)).await.unwrap();
     let role = AuthUserGrantRoleRequest { user: name.clone(), role: name.clone() };
-    answer(auth.user_grant_role(role)).await.unwrap();
-    answer(auth.auth_enable(AuthEnableRequest {})).await.unwrap();
+    rpc(auth.user_grant_role(role)).await.unwrap();
+    rpc(auth.auth_enable(AuthEnableRequest {})).await.unwrap();
     let (endpoints, user) = (vec![proxy.address.clone()], Some((name, password)));
     Client::connect(&Options { endpoints, user, ..Options::default() }).await.unwrap()
 }
@@ -141,11 +141,11 @@ async fn watches_move_and_keep_alive_streams_end_when_their_member_is_cut_off() 
     let member_ids = member_ids(&cluster).await;
     let mut writer = Writer { client: client.clone(), member_ids, attempts: 0 };
     let renewal = LeaseKeepAliveRequest { id: grant(&client, 600).await };
-    let mut renewals = answer(client.lease().lease_keep_alive(held_open(renewal))).await.unwrap();
+    let mut renewals = rpc(client.lease().lease_keep_alive(held_open(renewal))).await.unwrap();
     let RangeRequest { key, range_end, .. } = prefix("key-");
     let create = WatchCreateRequest { key, range_end, ..WatchCreateRequest::default() };
     let create = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
-    let mut watch = answer(client.watch().watch(held_open(create))).await.unwrap();
+    let mut watch = rpc(client.watch().watch(held_open(create))).await.unwrap();
     // Both streams share a connection to the cluster.
     let member =
         writer.member(renewals.message().await.unwrap().unwrap().header.unwrap().member_id);
@@ -160,7 +160,7 @@ async fn watches_move_and_keep_alive_streams_end_when_their_member_is_cut_off() 
             break;
         }
     }
-    let mut renewals = answer(client.lease().lease_keep_alive(held_open(renewal))).await.unwrap();
+    let mut renewals = rpc(client.lease().lease_keep_alive(held_open(renewal))).await.unwrap();
     assert_eq!(within("a renewal", renewals.message()).await.unwrap().unwrap().ttl, 600);
 }
 
@@ -174,18 +174,18 @@ enum Read {
 async fn read_serializable(client: &Client, read: Read) -> Result<RangeResponse, Status> {
     let request = RangeRequest { serializable: true, ..one("key") };
     match read {
-        Read::Range => answer(client.kv().range(request)).await,
+        Read::Range => rpc(client.kv().range(request)).await,
         Read::Txn => {
             let success = vec![RequestOp { request: Some(Request::RequestRange(request)) }];
             let mut txn =
-                answer(client.kv().txn(TxnRequest { success, ..Default::default() })).await?;
+                rpc(client.kv().txn(TxnRequest { success, ..Default::default() })).await?;
             let Some(Response::ResponseRange(range)) = txn.responses.remove(0).response else {
                 panic!("no range in the response");
             };
             Ok(range)
         }
         Read::Stream => {
-            let first = answer(client.kv().range_stream(request)).await?.message().await?;
+            let first = rpc(client.kv().range_stream(request)).await?.message().await?;
             Ok(first.unwrap().range_response.unwrap())
         }
     }
@@ -199,7 +199,7 @@ async fn no_serializable_read_is_older_than_a_write_that_the_proxy_acknowledged(
     let proxy = proxy_of(&cluster, &[0, 1]);
     let client = proxy.client().await;
     let put = async |value| {
-        let put = async || answer(client.kv().put(session::put("key", value))).await.ok();
+        let put = async || rpc(client.kv().put(session::put("key", value))).await.ok();
         comes_true("a put", put).await.header.unwrap().member_id
     };
     let used = usize::from(put("old").await == ids[1]);

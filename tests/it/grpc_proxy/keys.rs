@@ -1,4 +1,4 @@
-//! What clients see of the keys, and of the members.
+//! Namespaces, proxy registration, and the background refresh of cached keys.
 
 use etcd::proto::etcdserverpb::{
     LeaseGrantRequest, MemberListRequest, RangeRequest, RangeResponse, WatchCreateRequest,
@@ -12,8 +12,8 @@ use crate::support::server::Server;
 use crate::support::session::{WatchSession, opening, put};
 use crate::support::wait::comes_true;
 
-fn keys(told: &RangeResponse) -> Vec<&[u8]> {
-    told.kvs.iter().map(|kv| kv.key.as_ref()).collect()
+fn keys(response: &RangeResponse) -> Vec<&[u8]> {
+    response.kvs.iter().map(|kv| kv.key.as_ref()).collect()
 }
 
 fn everything() -> RangeRequest {
@@ -21,7 +21,7 @@ fn everything() -> RangeRequest {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_namespace_is_all_there_is() {
+async fn a_namespace_hides_all_other_keys() {
     for kind in servers() {
         let server = Server::start(&kind);
         let (all, proxy) =

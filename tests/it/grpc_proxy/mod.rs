@@ -1,12 +1,12 @@
-//! `etcd grpc-proxy start`: our proxy before our server and before a real one.
+//! `etcd grpc-proxy start`, in front of our server and of a real one.
 
 mod calls;
 mod connections;
-mod face;
 mod failover;
+mod flags_and_http;
 mod keys;
-mod owned;
-mod unread;
+mod leasing;
+mod slow_clients;
 mod users;
 mod watches;
 
@@ -20,14 +20,13 @@ use crate::support::reference;
 use crate::support::server::{Kind, Server};
 use crate::support::wait::within;
 
-/// A running proxy.
 pub(crate) struct Proxy {
     process: Process,
     pub(crate) address: String,
     _home: TempDir,
 }
 
-/// The programs whose servers our proxy is tried with.
+/// Our server, and the real one if available.
 fn servers() -> Vec<Kind> {
     [Kind::Ours].into_iter().chain(reference::optional().map(Kind::Reference)).collect()
 }

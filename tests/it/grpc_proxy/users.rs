@@ -1,4 +1,4 @@
-//! The cluster judges every client of the proxy by its own token.
+//! The cluster authorises every client of the proxy by that client's own token.
 
 use etcd::client::{Client, Options};
 use etcd::proto::authpb::Permission;
@@ -50,9 +50,12 @@ async fn watch(client: &Client) -> (WatchSession, String) {
     let mut watch = WatchSession::over(client);
     let request = WatchCreateRequest { key: "k".into(), ..WatchCreateRequest::default() };
     watch.send(opening(request)).await;
-    let told = watch.next().await;
-    assert!(told.created && told.canceled != told.cancel_reason.is_empty(), "{told:?}");
-    (watch, told.cancel_reason)
+    let response = watch.next().await;
+    assert!(
+        response.created && response.canceled != response.cancel_reason.is_empty(),
+        "{response:?}"
+    );
+    (watch, response.cancel_reason)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -88,7 +91,7 @@ async fn nobody_gets_from_the_proxy_what_others_may_read() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_token_that_is_none_is_told_as_the_cluster_tells_it() {
+async fn an_invalid_token_gets_the_error_of_the_cluster() {
     for kind in servers() {
         let server = Server::start(&kind);
         let proxy = Proxy::before(&server);
@@ -99,16 +102,16 @@ async fn a_token_that_is_none_is_told_as_the_cluster_tells_it() {
                 Options { endpoints: vec![endpoint.to_owned()], token, ..Options::default() };
             Client::lazy(&options).unwrap()
         };
-        let mut told = Vec::new();
+        let mut response = Vec::new();
         for endpoint in [server.address(), &proxy.address] {
             let client = with_token(endpoint);
             let read = client.kv().range(read()).await.unwrap_err();
             let written = client.kv().put(put("k", "v")).await.unwrap_err();
             let texts = [read, written].map(|it| format!("{:?} {}", it.code(), it.message()));
-            told.push((texts, watch(&client).await.1));
+            response.push((texts, watch(&client).await.1));
         }
-        assert_eq!(told[0], told[1]);
-        assert!(told[0].1.contains("invalid auth token"));
+        assert_eq!(response[0], response[1]);
+        assert!(response[0].1.contains("invalid auth token"));
     }
 }
 
@@ -149,7 +152,7 @@ async fn a_shared_watch_goes_on_when_the_token_that_opened_it_ends() {
     root.auth().user_delete(AuthUserDeleteRequest { name: "reader".to_owned() }).await.unwrap();
     let (mut second, reason) = watch(&user("root", &proxy.address).await).await;
     assert_eq!(reason, "");
-    // The proxy has to open its watch again.
+    // The restart makes the proxy reopen its upstream watch with the deleted user's token.
     server.restart();
     within("the end of the first watch", first.receive()).await.unwrap_err();
     user("root", server.address()).await.kv().put(put("k", "v")).await.unwrap();

@@ -1,4 +1,4 @@
-//! Many watchers, and one at the cluster.
+//! Watch coalescing in the proxy.
 
 use etcd::client::Client;
 use etcd::proto::etcdserverpb::watch_request::RequestUnion;
@@ -80,13 +80,17 @@ async fn ten_thousand_watchers_cost_the_cluster_one() {
         comes_true("one watcher", async || (watchers(&server) == Some(1.0)).then_some(())).await;
         write(&client, 0..3).await;
         for watch in &mut watches {
-            let mut seen = vec![Vec::new(); 100];
-            while seen.iter().any(|seen| seen.len() < 3) {
-                let told = watch.next().await;
-                let revisions = told.events.iter().map(|event| event.kv.as_ref().unwrap().version);
-                seen[usize::try_from(told.watch_id).unwrap() - 1].extend(revisions);
+            let mut versions_by_id = vec![Vec::new(); 100];
+            while versions_by_id.iter().any(|versions_by_id| versions_by_id.len() < 3) {
+                let response = watch.next().await;
+                let revisions =
+                    response.events.iter().map(|event| event.kv.as_ref().unwrap().version);
+                versions_by_id[usize::try_from(response.watch_id).unwrap() - 1].extend(revisions);
             }
-            assert!(seen.iter().all(|seen| *seen == [1, 2, 3]), "{seen:?}");
+            assert!(
+                versions_by_id.iter().all(|versions_by_id| *versions_by_id == [1, 2, 3]),
+                "{versions_by_id:?}"
+            );
         }
         drop(watches);
         comes_true("no watcher", async || (watchers(&server) == Some(0.0)).then_some(())).await;
@@ -94,7 +98,7 @@ async fn ten_thousand_watchers_cost_the_cluster_one() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_comes_late_is_told_everything_once() {
+async fn late_watchers_get_every_event_exactly_once() {
     for kind in servers() {
         let server = Server::start(&kind);
         let proxy = Proxy::before(&server);
@@ -116,7 +120,7 @@ async fn who_comes_late_is_told_everything_once() {
         for (_, watch) in &mut late {
             assert_eq!(values(watch, 1).await, ["110"]);
         }
-        // Later than now.
+        // A watch that starts at a future revision.
         let next = write(&client, 0..1).await;
         let mut later = watching(&client, all(next + 3)).await;
         write(&client, 1..5).await;
@@ -125,7 +129,7 @@ async fn who_comes_late_is_told_everything_once() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn more_late_watchers_than_may_catch_up_at_a_time_are_all_told() {
+async fn more_late_watchers_than_catch_up_slots_all_get_their_events() {
     const LATE: usize = 1_500;
     for kind in servers() {
         let server = Server::start(&kind);
@@ -136,18 +140,21 @@ async fn more_late_watchers_than_may_catch_up_at_a_time_are_all_told() {
         for watch_id in 1..=LATE as i64 {
             watch.send(opening(WatchCreateRequest { watch_id, ..all(first) })).await;
         }
-        let mut seen = vec![Vec::new(); LATE];
-        while seen.iter().any(|seen| seen.len() < 2) {
-            let told = watch.next().await;
-            let versions = told.events.iter().map(|event| event.kv.as_ref().unwrap().version);
-            seen[usize::try_from(told.watch_id).unwrap() - 1].extend(versions);
+        let mut versions_by_id = vec![Vec::new(); LATE];
+        while versions_by_id.iter().any(|versions_by_id| versions_by_id.len() < 2) {
+            let response = watch.next().await;
+            let versions = response.events.iter().map(|event| event.kv.as_ref().unwrap().version);
+            versions_by_id[usize::try_from(response.watch_id).unwrap() - 1].extend(versions);
         }
-        assert!(seen.iter().all(|seen| *seen == [1, 2]), "{seen:?}");
+        assert!(
+            versions_by_id.iter().all(|versions_by_id| *versions_by_id == [1, 2]),
+            "{versions_by_id:?}"
+        );
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_reads_slowly_loses_nothing_and_holds_up_nobody() {
+async fn a_slow_watcher_loses_no_event_and_delays_no_other() {
     let server = Server::start(&Kind::Ours);
     let proxy = Proxy::before(&server);
     let (writer, slow) = (client(server.address()).await, proxy.client().await);
@@ -164,9 +171,9 @@ async fn who_reads_slowly_loses_nothing_and_holds_up_nobody() {
     }
     // One response may hold several events.
     for watch in &mut silent {
-        let told = values(watch, 600).await;
-        assert_eq!(told.len(), 600);
-        for (number, value) in told.iter().enumerate() {
+        let response = values(watch, 600).await;
+        assert_eq!(response.len(), 600);
+        for (number, value) in response.iter().enumerate() {
             assert!(value.starts_with(&format!("{number} ")), "{number}: {}", &value[..10]);
         }
     }
@@ -187,7 +194,7 @@ async fn a_watch_outlives_its_member() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn cancellations_compactions_and_progress_are_told() {
+async fn cancellations_compactions_and_progress_reach_the_client() {
     for kind in servers() {
         let server = Server::start(&kind);
         let proxy = Proxy::before(&server);
@@ -196,26 +203,33 @@ async fn cancellations_compactions_and_progress_are_told() {
         let compact = CompactionRequest { revision, physical: true };
         client.kv().compact(compact).await.unwrap();
         let mut watch = watching(&client, all(2)).await;
-        let told = watch.next().await;
-        assert!(told.canceled && told.compact_revision == revision, "{told:?}");
-        let ask = |union| WatchRequest { request_union: Some(union) };
+        let response = watch.next().await;
+        assert!(response.canceled && response.compact_revision == revision, "{response:?}");
+        let wrap = |union| WatchRequest { request_union: Some(union) };
         watch.send(opening(WatchCreateRequest { watch_id: 7, ..all(0) })).await;
         assert!(watch.next().await.created);
         let revision = write(&client, 5..6).await;
-        watch.send(ask(RequestUnion::ProgressRequest(WatchProgressRequest {}))).await;
+        watch.send(wrap(RequestUnion::ProgressRequest(WatchProgressRequest {}))).await;
         assert_eq!(values(&mut watch, 1).await, ["5"]);
-        let told = watch.next().await;
-        assert_eq!((told.watch_id, told.header.unwrap().revision), (-1, revision), "{told:?}");
-        watch.send(ask(RequestUnion::CancelRequest(WatchCancelRequest { watch_id: 7 }))).await;
-        let told = watch.next().await;
-        assert!(told.canceled && told.watch_id == 7 && !told.created, "{told:?}");
+        let response = watch.next().await;
+        assert_eq!(
+            (response.watch_id, response.header.unwrap().revision),
+            (-1, revision),
+            "{response:?}"
+        );
+        watch.send(wrap(RequestUnion::CancelRequest(WatchCancelRequest { watch_id: 7 }))).await;
+        let response = watch.next().await;
+        assert!(response.canceled && response.watch_id == 7 && !response.created, "{response:?}");
         for (request, reason) in [(
             WatchCreateRequest { range_end: "a".into(), ..all(0) },
             "mvcc: watcher range is empty",
         )] {
             watch.send(opening(request)).await;
-            let told = watch.next().await;
-            assert!(told.created && told.canceled && told.cancel_reason == reason, "{told:?}");
+            let response = watch.next().await;
+            assert!(
+                response.created && response.canceled && response.cancel_reason == reason,
+                "{response:?}"
+            );
         }
     }
 }

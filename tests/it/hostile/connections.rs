@@ -1,4 +1,4 @@
-//! Connections without number.
+//! Floods of connections and stalled handshakes.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -10,14 +10,14 @@ use super::{MIB, Neighbour, peak, server};
 use crate::support::pki::Pki;
 use crate::support::server::{Kind, Server};
 
-/// As many half-open connections as the system gives this process files for, at most ten thousand.
+/// Opens up to 10,000 connections that send nothing, as many as the limit on open files allows.
 fn half_open(server: &Server) -> Vec<TcpStream> {
     let limit = getrlimit(Resource::Nofile);
     let _ = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit });
     let files = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
     let wanted = files.saturating_sub(200).min(10_000);
     let address = server.address().parse().unwrap();
-    // The kernel's queue may be full meanwhile: then the others are as good as open for the server.
+    // Stop when the kernel's accept queue is full; the server is saturated by then.
     let connect = |_| TcpStream::connect_timeout(&address, Duration::from_millis(500)).ok();
     (0..wanted).map_while(connect).collect()
 }
@@ -34,7 +34,7 @@ async fn ten_thousand_half_open_connections_leave_an_established_client_alone() 
     assert!(taken < 128 * MIB, "{} MiB for {} connections", taken / MIB, open.len());
     drop(open);
     neighbour.leave().await;
-    // A new client is let in again.
+    // A new client is accepted again after the flood.
     Neighbour::start(&server).await.leave().await;
 }
 
@@ -45,11 +45,11 @@ fn a_handshake_that_stops_half_way_is_ended() {
     let flags: Vec<_> = flags.iter().map(String::as_str).collect();
     let server = Server::start_with(&Kind::Ours, "https", &flags);
     let mut stopped = TcpStream::connect(server.address()).unwrap();
-    // The head of a handshake record that never comes.
+    // The header of a TLS handshake record whose body never comes.
     stopped.write_all(&[0x16, 3, 1, 2, 0]).unwrap();
     stopped.set_read_timeout(Some(crate::support::wait::LIMIT)).unwrap();
     let mut rest = Vec::new();
-    // An orderly end or a reset; only silence would be wrong.
+    // EOF and a reset are both fine; only a read timeout is a failure.
     match stopped.read_to_end(&mut rest) {
         Ok(_) => {}
         Err(error) => assert_ne!(error.kind(), std::io::ErrorKind::WouldBlock, "still open"),

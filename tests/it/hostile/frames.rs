@@ -1,4 +1,4 @@
-//! Frames and heads that are wrong, or too many.
+//! Malformed and excessive HTTP/2 frames and HTTP headers.
 
 use super::raw::{
     CONTINUATION, DATA, END_HEADERS, END_STREAM, HEADERS, PING, RST_STREAM, Raw, SETTINGS, head,
@@ -24,15 +24,15 @@ async fn malformed_frames_end_their_connection_with_a_reason_and_nobody_elses() 
     ];
     for (what, kind, flags, stream, payload) in wrong {
         let mut raw = Raw::open(&server);
-        // It may hang up while the frame is still being written.
+        // The server may close the connection while the frame is still being written.
         let _ = raw.send(kind, flags, stream, payload);
-        assert!(raw.is_dismissed(), "{what} was not refused");
+        assert!(raw.got_goaway_error(), "{what} was not refused");
     }
     neighbour.leave().await;
 }
 
 #[test]
-fn a_server_answers_to_whatever_it_is_called() {
+fn any_http2_authority_is_served() {
     let server = server();
     let mut raw = Raw::open(&server);
     let names =
@@ -46,12 +46,12 @@ fn a_server_answers_to_whatever_it_is_called() {
         literal(&mut block, "content-type", b"application/grpc");
         raw.send(HEADERS, END_HEADERS, stream, &block).unwrap();
         raw.send(DATA, END_STREAM, stream, &[0; 5]).unwrap();
-        assert_eq!(raw.answered(1), 1, "{name}");
+        assert_eq!(raw.count_messages(1), 1, "{name}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn heads_without_end_are_not_kept() {
+async fn endless_header_blocks_are_not_buffered() {
     let server = server();
     let neighbour = Neighbour::start(&server).await;
     let before = peak(&server);
@@ -61,7 +61,7 @@ async fn heads_without_end_are_not_kept() {
     raw.send(HEADERS, 0, 1, &block).unwrap();
     let mut more = Vec::new();
     literal(&mut more, "x-filler", &[b'x'; 15_000]);
-    // 300 MB of one head, if it were taken.
+    // That would be a header block of 300 MB if the server accepted it.
     let refused = (0..20_000).any(|_| raw.send(CONTINUATION, 0, 1, &more).is_err());
     assert!(refused, "a head of 300 MB was read to its end");
     neighbour.leave().await;
@@ -82,7 +82,7 @@ async fn a_client_that_resets_what_it_opens_is_dismissed() {
         opened.and_then(|()| raw.send(RST_STREAM, 0, stream, &8_u32.to_be_bytes())).is_err()
     });
     assert!(refused, "200,000 streams were opened and reset");
-    assert!(raw.is_dismissed(), "no reason was given");
+    assert!(raw.got_goaway_error(), "no reason was given");
     neighbour.leave().await;
     let taken = peak(&server).saturating_sub(before);
     assert!(taken < 32 * MIB, "{} MiB for streams that are gone", taken / MIB);
@@ -93,8 +93,8 @@ async fn http1_heads_are_bounded_and_answered() {
     let server = server();
     let neighbour = Neighbour::start(&server).await;
     let before = peak(&server);
-    let answer = http::request(server.address(), "GET", &format!("/{}", "x".repeat(200_000)));
-    assert!([414, 431].contains(&answer.status), "{}", answer.status);
+    let response = http::request(server.address(), "GET", &format!("/{}", "x".repeat(200_000)));
+    assert!([414, 431].contains(&response.status), "{}", response.status);
     assert_eq!(http::request(server.address(), "GET", "/version").status, 200);
     assert_eq!(http::request(server.address(), "FETCH", "/version").status, 405);
     neighbour.leave().await;
@@ -102,7 +102,7 @@ async fn http1_heads_are_bounded_and_answered() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn metrics_nobody_reads_are_bounded_like_any_answer() {
+async fn unread_metrics_responses_are_bounded() {
     let server = server();
     let neighbour = Neighbour::start(&server).await;
     let before = peak(&server);

@@ -1,4 +1,4 @@
-//! What looks like an attack and is none: the client keeps its connection.
+//! Legitimate bursts that resemble an attack; the client must keep its connection.
 
 use std::io::{Read, Write};
 
@@ -13,7 +13,7 @@ fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
     [&length[1..], &[kind, flags], &stream.to_be_bytes(), payload].concat()
 }
 
-/// Sends frames in one write, as a client does that has many calls at once.
+/// Sends frames in one write, as a client with many concurrent calls does.
 fn burst(raw: &mut Raw, frames: impl IntoIterator<Item = Vec<u8>>) {
     raw.socket.write_all(&frames.into_iter().collect::<Vec<_>>().concat()).unwrap();
 }

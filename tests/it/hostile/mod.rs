@@ -1,21 +1,20 @@
-//! Clients that mean harm, or do it: what they send is bounded, what they are told is clear, and
-//! others are served meanwhile.
+//! Abusive clients: their memory use is bounded, they get clear errors, and other clients are
+//! served meanwhile.
 
 #![expect(clippy::disallowed_methods, reason = "the tasks of a test end with its runtime")]
 
-mod answers;
 mod connections;
 mod frames;
 mod honest_bursts;
 mod raw;
 mod requests;
+mod responses;
 mod watchers;
 
 use std::convert::Infallible;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::{BufMut, Bytes, BytesMut};
-use etcd::types::clock::Clock;
 use http_body_util::BodyExt;
 use http_body_util::combinators::UnsyncBoxBody;
 use hyper::body::Incoming;
@@ -40,18 +39,19 @@ fn server() -> Server {
     Server::start(&Kind::Ours)
 }
 
-/// The most memory the process ever had, in bytes.
+/// The server's peak resident memory, in bytes.
 fn peak(server: &Server) -> usize {
     server.process.memory("VmHWM")
 }
 
-/// The longest a neighbour may wait for one answer, on a machine that is busy with the attack as well.
-const PATIENCE: Duration = Duration::from_secs(20);
+/// The longest that a put of the [`Neighbour`] may take, on a machine that also runs the abusive
+/// client.
+const MAX_LATENCY: Duration = Duration::from_secs(20);
 
-/// A client that does no harm and must be served all the time.
+/// A well-behaved client that puts in a loop and must be served throughout a test.
 struct Neighbour {
     served: watch::Receiver<usize>,
-    /// Ends with how long the slowest put took.
+    /// Returns the latency of the slowest put.
     work: JoinHandle<Duration>,
 }
 
@@ -61,12 +61,12 @@ impl Neighbour {
         let (count, served) = watch::channel(0);
         let work = tokio::spawn(async move {
             let mut slowest = Duration::ZERO;
-            // Until nobody looks any more.
+            // Run until the receiver is dropped.
             while !count.is_closed() {
-                let begun = Clock.now();
+                let begun = Instant::now();
                 let written = session.kv.put(put("neighbour", "here"));
                 within("a put of the neighbour", written).await.unwrap();
-                slowest = slowest.max(Clock.now() - begun);
+                slowest = slowest.max(Instant::now() - begun);
                 count.send_modify(|count| *count += 1);
             }
             slowest
@@ -74,7 +74,7 @@ impl Neighbour {
         Self { served, work }
     }
 
-    /// Waits until it was served so many more times.
+    /// Waits until `more` further puts have succeeded.
     async fn served(&self, more: usize) {
         let goal = *self.served.borrow() + more;
         let mut served = self.served.clone();
@@ -87,18 +87,18 @@ impl Neighbour {
         drop(self.served);
         let slowest = self.work.await.unwrap();
         eprintln!("the neighbour's slowest put took {slowest:.1?}");
-        assert!(slowest < PATIENCE, "the neighbour waited {slowest:?} for a put");
+        assert!(slowest < MAX_LATENCY, "the neighbour waited {slowest:?} for a put");
     }
 }
 
-/// One HTTP/2 connection whose bodies are read only when the test does.
+/// An HTTP/2 client connection whose response bodies are read only on demand.
 #[derive(Clone)]
 struct Connection {
     requests: http2::SendRequest<Body>,
 }
 
 impl Connection {
-    /// Connects; the server may send `window` bytes of each answer ahead.
+    /// Connects with a receive window of `window` bytes per stream.
     async fn open(server: &Server, window: u32) -> Self {
         let stream = TcpStream::connect(server.address()).await.unwrap();
         let (requests, connection) = http2::Builder::new(TokioExecutor::new())
@@ -113,7 +113,7 @@ impl Connection {
         Self { requests }
     }
 
-    /// Begins a call and waits for the head of its answer.
+    /// Starts a gRPC call and waits for its response headers.
     async fn call(&mut self, path: &str, body: Body) -> hyper::Result<Response<Incoming>> {
         let request = Request::post(format!("http://localhost{path}"))
             .header("content-type", "application/grpc")
@@ -121,22 +121,22 @@ impl Connection {
             .body(body)
             .unwrap();
         self.requests.ready().await?;
-        within("the head of an answer", self.requests.send_request(request)).await
+        within("the head of a response", self.requests.send_request(request)).await
     }
 
-    /// A whole call; its code and words.
-    async fn told(&mut self, path: &str, body: Bytes) -> (u32, String) {
+    /// Makes a gRPC call and returns its status code and message.
+    async fn call_to_end(&mut self, path: &str, body: Bytes) -> (u32, String) {
         let response = self.call(path, whole(body)).await.unwrap();
         outcome(response).await
     }
 }
 
-/// A body that is there at once.
+/// A request body of one chunk.
 fn whole(bytes: Bytes) -> Body {
     http_body_util::Full::new(bytes).boxed_unsync()
 }
 
-/// A gRPC message with its prefix.
+/// Encodes a message with gRPC's length prefix.
 fn framed(message: &impl Message) -> Bytes {
     let mut out = BytesMut::new();
     out.put_u8(0);
@@ -145,18 +145,19 @@ fn framed(message: &impl Message) -> Bytes {
     out.freeze()
 }
 
-/// Code and words of an answer, from its head if it is nothing but an error, else from its end.
+/// The gRPC status code and message, from the headers of a trailers-only response or else from the
+/// trailers.
 async fn outcome(response: Response<Incoming>) -> (u32, String) {
     let (head, body) = response.into_parts();
     let found = |headers: &http::HeaderMap| {
         let code = headers.get("grpc-status")?.to_str().ok()?.parse().ok()?;
-        let words = headers.get("grpc-message").map_or("", |words| words.to_str().unwrap());
-        Some((code, words.replace("%20", " ").replace("%3B", ";").replace("%2C", ",")))
+        let reason = headers.get("grpc-message").map_or("", |reason| reason.to_str().unwrap());
+        Some((code, reason.replace("%20", " ").replace("%3B", ";").replace("%2C", ",")))
     };
     match found(&head.headers) {
         Some(outcome) => outcome,
         None => {
-            let body = within("the end of an answer", body.collect()).await.unwrap();
+            let body = within("the end of a response", body.collect()).await.unwrap();
             body.trailers().and_then(found).unwrap()
         }
     }

@@ -1,4 +1,4 @@
-//! HTTP/2 written by hand, for what no library would send.
+//! A hand-written HTTP/2 client, for frames that no real client would send.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;
@@ -17,13 +17,12 @@ pub(super) const CONTINUATION: u8 = 9;
 pub(super) const END_HEADERS: u8 = 4;
 pub(super) const END_STREAM: u8 = 1;
 
-/// A socket that speaks whatever it is told to.
 pub(super) struct Raw {
     pub(super) socket: TcpStream,
 }
 
 impl Raw {
-    /// Connects and sends the preface and settings that let the server send without bounds.
+    /// Connects, and sends the preface and the largest possible receive windows.
     pub(super) fn open(server: &Server) -> Self {
         let mut socket = TcpStream::connect(server.address()).unwrap();
         socket.set_read_timeout(Some(LIMIT)).unwrap();
@@ -36,7 +35,6 @@ impl Raw {
         raw
     }
 
-    /// Sends one frame.
     pub(super) fn send(
         &mut self,
         kind: u8,
@@ -51,7 +49,8 @@ impl Raw {
         self.socket.write_all(&frame)
     }
 
-    /// Begins a gRPC call with a message; `end` ends the request. An error when the server hung up.
+    /// Starts a gRPC call with one message; `end` half-closes the stream. Fails if the server has
+    /// closed the connection.
     pub(super) fn call(
         &mut self,
         stream: u32,
@@ -64,8 +63,9 @@ impl Raw {
         self.send(DATA, flags, stream, message)
     }
 
-    /// Reads until so many calls have got a message, or an end by force; tells how many a message.
-    pub(super) fn answered(&mut self, calls: usize) -> usize {
+    /// Reads until `calls` DATA or RST_STREAM frames have arrived; returns the number of DATA
+    /// frames.
+    pub(super) fn count_messages(&mut self, calls: usize) -> usize {
         let (mut messages, mut refusals) = (0, 0);
         while messages + refusals < calls {
             let mut head = [0; 9];
@@ -79,8 +79,9 @@ impl Raw {
         messages
     }
 
-    /// Reads until the server says goodbye or hangs up; true if it gave a reason.
-    pub(super) fn is_dismissed(&mut self) -> bool {
+    /// Reads until the server closes the connection; returns whether it sent GOAWAY with an error
+    /// code.
+    pub(super) fn got_goaway_error(&mut self) -> bool {
         let mut said = false;
         loop {
             let mut head = [0; 9];
@@ -101,7 +102,7 @@ impl Raw {
     }
 }
 
-/// The head of a gRPC request, every header a literal.
+/// The HPACK block of a gRPC request, with every field as a literal.
 pub(super) fn head(path: &str) -> Vec<u8> {
     let mut block = Vec::new();
     for (name, value) in [
@@ -117,7 +118,7 @@ pub(super) fn head(path: &str) -> Vec<u8> {
     block
 }
 
-/// One header that is neither indexed nor compressed; at most 16,000 bytes.
+/// Appends an HPACK literal field without indexing or Huffman coding; at most 16,000 bytes.
 pub(super) fn literal(block: &mut Vec<u8>, name: &str, value: &[u8]) {
     block.push(0);
     for text in [name.as_bytes(), value] {

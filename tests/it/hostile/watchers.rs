@@ -1,4 +1,4 @@
-//! Watch streams and watchers without number, and readers that do not read.
+//! Floods of watch streams and watchers, and watch clients that do not read.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use etcd::proto::etcdserverpb::watch_request::RequestUnion;
@@ -15,14 +15,14 @@ fn create(key: impl Into<Bytes>) -> WatchRequest {
     WatchRequest { request_union: Some(RequestUnion::CreateRequest(request)) }
 }
 
-/// Creates watchers one behind the other without waiting for each; the reasons of the refused ones.
+/// Creates a watcher for each key; returns the cancel reasons of those that were refused.
 async fn create_all(stream: &mut WatchSession, keys: impl Iterator<Item = Bytes>) -> Vec<String> {
     let mut refused = Vec::new();
     for key in keys {
         stream.send(create(key)).await;
-        let answer = stream.next().await;
-        if answer.canceled {
-            refused.push(answer.cancel_reason);
+        let response = stream.next().await;
+        if response.canceled {
+            refused.push(response.cancel_reason);
         }
     }
     refused
@@ -55,7 +55,7 @@ async fn watchers_are_bounded_per_connection_and_the_refusal_names_the_bound() {
     let mut refused = Vec::new();
     let mut streams: Vec<_> = (0..6).map(|_| session.watch()).collect();
     for stream in &mut streams {
-        // 24 MiB of keys a stream, so that it is not the bound of a stream that is met.
+        // 24 MiB of keys per stream, which stays below the limit of one stream.
         let keys = (0..400_u32).map(|number| {
             let mut key = BytesMut::zeroed(60 << 10);
             key.put_u32(number);
@@ -64,11 +64,11 @@ async fn watchers_are_bounded_per_connection_and_the_refusal_names_the_bound() {
         refused.extend(create_all(stream, keys).await);
     }
     assert!(!refused.is_empty(), "144 MiB of keys were taken");
-    let words = "mvcc: the calls of this connection hold all of the 134217728 bytes it may use";
-    assert!(refused.iter().all(|reason| reason == words), "{}", refused[0]);
+    let expected = "mvcc: the calls of this connection hold all of the 134217728 bytes it may use";
+    assert!(refused.iter().all(|reason| reason == expected), "{}", refused[0]);
     let taken = peak(&server) - before;
     assert!(taken < (128 + 64) * MIB, "{} MiB", taken / MIB);
-    // Another connection has its own room.
+    // Another connection has its own memory limit.
     let mut other = Session::connect(&server.url()).await;
     let mut stream = other.watch();
     stream.send(create("mine")).await;
@@ -84,19 +84,19 @@ async fn streams_are_bounded_per_connection() {
     let mut raw = Raw::open(&server);
     let message = framed(&create("k"));
     let mut ids = (0..40_000_u32).map(|number| 2 * number + 1);
-    // Few at a time: who sends thousands of messages before the first is read is sent away.
+    // Open streams in batches: a client that sends thousands of messages ahead is disconnected.
     const FEW: usize = 1024;
     let mut served = 0;
     while served % FEW == 0 {
         ids.by_ref().take(FEW).for_each(|id| raw.call(id, WATCH, &message, false).unwrap());
-        served += raw.answered(FEW);
+        served += raw.count_messages(FEW);
     }
-    // 4.5 KiB each of the 128 MiB of a connection.
+    // Each stream is charged about 4.5 KiB of the connection's 128 MiB.
     assert!((28_672..32_768).contains(&served), "{served} streams were served");
-    let asked = served.next_multiple_of(FEW);
+    let requested = served.next_multiple_of(FEW);
     let more = ids.take_while(|id| raw.call(*id, WATCH, &message, false).is_ok()).count();
-    // Who goes on after so many refusals is sent away.
-    assert!(asked + more >= 32_768, "hung up on after {asked} and {more} streams");
+    // A client that keeps opening streams after that many refusals is disconnected.
+    assert!(requested + more >= 32_768, "hung up on after {requested} and {more} streams");
     neighbour.served(20).await;
     let taken = peak(&server) - before;
     assert!(taken < 300 * MIB, "{} MiB", taken / MIB);
@@ -115,7 +115,7 @@ async fn events_nobody_reads_are_bounded_and_hold_up_no_other_watcher() {
     let mut honest = session.watch();
     honest.send(create("k")).await;
     assert!(honest.next().await.created);
-    // Each stream would hold 200 MiB, all of them 20 GB.
+    // Without a limit each stream would buffer 200 MiB, 20 GB in total.
     let value = "v".repeat(MIB);
     for _ in 0..200 {
         session.kv.put(put("k", &value)).await.unwrap();

@@ -1,4 +1,5 @@
-//! Certificates of other CAs that the Go etcd accepts. `cert::users` has certificates together with users.
+//! Certificates from other CAs that the Go etcd accepts. `cert::users` covers certificates together
+//! with authentication.
 
 mod algorithms;
 mod wildcards;

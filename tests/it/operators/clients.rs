@@ -4,3 +4,4 @@ mod calls;
 mod json;
 mod start_scripts;
 mod status;
+mod versions;

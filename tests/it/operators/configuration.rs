@@ -1,4 +1,4 @@
-//! Configuration that etcd starts with starts us, and mistakes in it are named.
+//! Configurations that etcd accepts are accepted here, and mistakes in them are reported.
 
 mod command_lines;
 mod files;
@@ -10,10 +10,10 @@ use tempfile::TempDir;
 
 use crate::support::server::Kind;
 
-/// A folder in which `etcd` runs, and the only one in which it looks for systemd's units.
+/// The working directory of `etcd`, which is also its `SYSTEMD_UNIT_PATH`.
 struct Host(TempDir);
 
-/// How a program ended.
+/// The exit code and output of a program.
 #[derive(Debug)]
 struct Ended {
     code: Option<i32>,
@@ -80,7 +80,7 @@ impl Host {
         self.etcd(&["config", "show", "--config-file=etcd.yml"], variables)
     }
 
-    /// `etcd config check` of the file that was shown last.
+    /// Runs `etcd config check` on the file that [`Self::show`] wrote last.
     fn check(&self, variables: &[(&str, &str)]) -> Ended {
         self.etcd(&["config", "check", "etcd.yml"], variables)
     }

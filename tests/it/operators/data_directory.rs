@@ -1,4 +1,6 @@
-//! Recipes that move, copy and remove `member/`.
+//! Operators' procedures that move, copy and remove `member/`.
+
+mod wal;
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -10,7 +12,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 use tokio::task::block_in_place;
 
-use crate::support::cluster::requests::{answer, put, try_get};
+use crate::support::cluster::requests::{put, rpc, try_get};
 use crate::support::cluster::{Cluster, Plan};
 use crate::support::process::Process;
 use crate::support::server::{ALONE, Kind};
@@ -18,7 +20,7 @@ use crate::support::wait::comes_true;
 
 const WAL: &str = "--wal-dir=wal";
 
-/// A folder in which commands run. The data directory is `data`, unless a flag says otherwise.
+/// A working directory for commands. The data directory is `data`, unless a flag overrides it.
 struct Host(TempDir);
 
 struct Running {
@@ -31,7 +33,7 @@ impl Host {
         Self(tempfile::tempdir().unwrap())
     }
 
-    /// With a stopped member that holds `k=new`, and a snapshot `s.db` of it with `k=old`.
+    /// A host with a stopped member that holds `k=new`, and its snapshot `s.db` with `k=old`.
     fn used(flags: &[&str]) -> Self {
         let host = Self::new();
         let member = host.start(flags);
@@ -60,7 +62,7 @@ impl Host {
         Running { process, address }
     }
 
-    /// The value of `k` after a start.
+    /// Starts the member, and returns the value of `k`.
     fn serves(&self, flags: &[&str]) -> String {
         self.start(flags).etcdctl("get k --print-value-only")
     }
@@ -87,8 +89,8 @@ impl Host {
     #[track_caller]
     fn fails(&self, words: &str, error: &str) {
         let ended = self.etcdutl(words);
-        let told = String::from_utf8_lossy(&ended.stderr);
-        assert!(!ended.status.success() && told.contains(error), "{words}: {told}");
+        let stderr = String::from_utf8_lossy(&ended.stderr);
+        assert!(!ended.status.success() && stderr.contains(error), "{words}: {stderr}");
     }
 
     #[track_caller]
@@ -104,7 +106,8 @@ impl Host {
         assert!(status.unwrap().success(), "{script}");
     }
 
-    /// Leaves a data directory and its log as a release before the header in `member/` would have written them.
+    /// Converts a data directory and its WAL to the layout of releases without `member/format` and
+    /// `STORE`.
     fn make_earlier(&self, data: &str, wal: &str) {
         let header = self.path(data).join("format");
         let text = fs::read_to_string(&header).unwrap();
@@ -131,7 +134,7 @@ impl Running {
     }
 }
 
-/// The checksum of every file below a folder.
+/// The checksum of every file below a directory.
 fn checksums(folder: &Path) -> BTreeMap<PathBuf, u32> {
     let mut found = BTreeMap::new();
     for path in fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()) {
@@ -173,7 +176,7 @@ fn a_first_start_that_failed_under_an_earlier_release_begins_anew() {
 }
 
 #[test]
-fn a_restore_takes_the_place_of_a_removed_member() {
+fn a_restore_replaces_a_removed_member() {
     let host = Host::used(&[]);
     host.fails("snapshot restore s.db --data-dir=data", "not empty");
     assert_eq!(host.serves(&[]), "new");
@@ -192,7 +195,8 @@ fn a_member_folder_is_whole_wherever_it_is_put() {
     assert_eq!(host.serves(&["--data-dir=copy"]), "new");
     host.make_earlier("copy", "copy/member/wal");
     host.refuses(&["--data-dir=failed", "--name=unknown"], "couldn't find local name");
-    // Beside the header of this release, of an earlier one, and of a first start that failed.
+    // Move `member/` beside three outer headers: this release's, an earlier release's, and a failed
+    // first start's.
     for data in ["data", "copy", "failed"] {
         host.restore("s.db --data-dir=restored --initial-cluster-token=second");
         let header = fs::read(host.path("restored/format")).unwrap();
@@ -231,7 +235,7 @@ fn a_member_folder_of_an_earlier_release_is_kept_until_its_header_follows() {
     assert_eq!(host.serves(&["--data-dir=rescued"]), "old");
 }
 
-/// Nothing tells that a header of an earlier release is stale if the member beside it has none either.
+/// An earlier release's stale outer header is undetectable if `member/` has no header of its own.
 #[test]
 fn a_stale_header_of_an_earlier_release_can_be_corrected_after_a_start() {
     let host = Host::used(&[]);
@@ -250,7 +254,7 @@ fn the_log_from_before_a_restore_is_refused() {
     let host = Host::used(&[WAL]);
     host.shell("rm -r data/member");
     host.refuses(&[WAL], "this log belongs to another store");
-    // With the same IDs as before.
+    // This restore yields the same member and cluster ID as before.
     host.restore("s.db --data-dir=data");
     let before = checksums(&host.path("wal"));
     host.refuses(&[WAL], "this log belongs to another store");
@@ -259,7 +263,7 @@ fn the_log_from_before_a_restore_is_refused() {
     host.refuses(&[WAL], "this member has one in data/member/wal");
     host.shell("mv data/member/wal/* wal");
     host.start(&[WAL]).etcdctl("put k newer");
-    // From the same snapshot, so that this log would even continue the state.
+    // Restore the same snapshot again, so that the old WAL would even continue the new state.
     host.shell("rm -r data");
     host.restore("s.db --data-dir=data --wal-dir=second");
     host.refuses(&[WAL], "this log belongs to another store");
@@ -303,7 +307,8 @@ fn the_log_may_lie_anywhere_in_the_data_directory() {
     let others = ["data", "data/a/b", "./data/../data/log", "."].map(str::to_owned);
     for wal in in_member.iter().chain(&others) {
         let (host, flag) = (Host::new(), format!("--wal-dir={wal}"));
-        // A first start that fails, on a volume as it is mounted.
+        // Begin with a failed first start, in a directory with the mode of a freshly mounted
+        // volume.
         host.shell("mkdir -m 755 data");
         let strict = "--allow-loose-modes=false";
         let modes = if wal == "." { "--allow-loose-modes" } else { strict };
@@ -340,7 +345,7 @@ fn a_stopped_member_is_restored_with_all_that_its_log_holds() {
         "is locked by another process",
     );
     drop(member);
-    // As after a power cut, the last write is in the log alone.
+    // Put back an older state, so that the last write is only in the WAL, as after a power cut.
     host.shell("rm -r data/member/state data/member/index; mv state data/member");
     host.shell("cp -a data/member member.bak");
     let before = checksums(&host.path("data"));
@@ -383,22 +388,22 @@ async fn a_cluster_is_rebuilt_from_its_last_member_and_one_rejoins_without_its_f
     let host = Host::new();
     let last = cluster.members[0].data().join("member/snap/db");
     let everybody = cluster.entries(0..3);
-    for (place, member) in cluster.members.iter().enumerate() {
+    for (index, member) in cluster.members.iter().enumerate() {
         let own =
             format!("--name={} --initial-advertise-peer-urls={}", member.name, member.peer_url());
         let new = format!(
-            "--data-dir={place} --initial-cluster={everybody} --initial-cluster-token=second"
+            "--data-dir={index} --initial-cluster={everybody} --initial-cluster-token=second"
         );
         let words = format!("snapshot restore {} --skip-hash-check {own} {new}", last.display());
         block_in_place(|| host.succeeds(&words));
     }
-    for place in 0..3 {
-        let data = cluster.members[place].data();
-        host.shell(&format!("rm -r {0}/member; mv {place}/member {0}", data.display()));
-        cluster.launch(place);
+    for index in 0..3 {
+        let data = cluster.members[index].data();
+        host.shell(&format!("rm -r {0}/member; mv {index}/member {0}", data.display()));
+        cluster.launch(index);
     }
-    for place in 0..3 {
-        cluster.wait_ready(place).await;
+    for index in 0..3 {
+        cluster.wait_ready(index).await;
     }
 
     let lost = cluster.follower().await;
@@ -409,8 +414,8 @@ async fn a_cluster_is_rebuilt_from_its_last_member_and_one_rejoins_without_its_f
     let client = cluster.client(other);
     let founders = cluster.list(other).await;
     comes_true("the replacement to be listed", async || {
-        // Refused as long as the old member counts as alive.
-        let _refused = answer(client.members().replace(request.clone())).await;
+        // The replacement is refused while the old member still counts as alive.
+        let _refused = rpc(client.members().replace(request.clone())).await;
         let is_new = |id| founders.iter().all(|founder| founder.id != id);
         cluster.list(other).await.iter().any(|member| is_new(member.id)).then_some(())
     })

@@ -1,8 +1,10 @@
-//! What surrounds a member: its directory, its configuration, its certificates and the scripts of operators.
+//! Tests of a member's environment: data directory, configuration, certificates and operators'
+//! scripts.
 
 mod certificates;
 mod clients;
 mod configuration;
 mod data_directory;
+mod go_data_directory;
 mod import;
 mod v2;

@@ -9,14 +9,14 @@ use std::process::{Command, Output};
 use crate::support::cluster::Cluster;
 use crate::support::server::Kind;
 
-/// Our etcdctl for version 2, with time for a loaded machine.
 fn etcdctl() -> Command {
     let mut command = Command::new(Kind::Ours.program("etcdctl"));
     command.env_clear().env("ETCDCTL_API", "2").args(["--timeout=60s", "--total-timeout=60s"]);
     command
 }
 
-/// Runs it at a member, with the cluster's certificates if it has any.
+/// Runs `etcdctl` of API version 2 against one member, with the cluster's certificates if it has
+/// any.
 fn run_at(cluster: &Cluster, member: usize, words: &[&str]) -> Output {
     let flags = cluster.client_flags().into_iter().map(|flag| {
         flag.replace("--cacert=", "--ca-file=")

@@ -1,15 +1,18 @@
-//! Files: what is said of them, and of those that are no whole snapshot.
+//! `etcdutl` on snapshot files, both intact and damaged.
 
 use std::fs;
 use std::path::Path;
+use std::process::{Command, Output};
 
+use etcd::storage::bbolt::read::Bolt;
 use serde_json::Value;
 
-use super::{ask, err, etcdutl, live_through, out, references, run, save, snapshot, start};
-use crate::support::reference;
-use crate::support::server::{Kind, Server};
+use super::{err, etcdutl, out, populate, query, references, run, save, snapshot, start};
+use crate::support::server::{ALONE, Kind, Server};
+use crate::support::wait::eventually;
+use crate::support::{http, reference};
 
-/// Names in a folder.
+/// The sorted file names in a directory.
 fn names(folder: &Path) -> Vec<String> {
     let entries = fs::read_dir(folder).unwrap();
     let mut names: Vec<String> =
@@ -18,15 +21,23 @@ fn names(folder: &Path) -> Vec<String> {
     names
 }
 
+/// Runs real `etcdutl`, then ours at the same level.
+fn run_both(real: &Kind, words: &[&str]) -> [Output; 2] {
+    let level = reference::level_of(real.program("etcd").parent().unwrap());
+    let mut ours = Command::new(Kind::Ours.program("etcdutl"));
+    ours.env_clear().env("ETCDUTL_EMULATED_VERSION", level.minor()).args(words);
+    [run(real, "etcdutl", words), ours.output().unwrap()]
+}
+
 #[test]
 #[ignore = "needs real etcd"]
 fn a_file_is_described_as_etcds_own_tool_does_it() {
     for real in references() {
         let (mut source, home) = (start(&real), tempfile::tempdir().unwrap());
-        live_through(&real, source.address());
+        populate(&real, source.address());
         save(&real, source.address(), &home.path().join("s.db"));
         let database = source.home().join("data/member/snap/db");
-        let hashed = ask(&real, source.address(), "endpoint hashkv");
+        let hashed = query(&real, source.address(), "endpoint hashkv");
         source.process.signal("TERM");
         source.process.wait_end();
         fs::copy(database, home.path().join("bare")).unwrap();
@@ -34,14 +45,14 @@ fn a_file_is_described_as_etcds_own_tool_does_it() {
             let path = home.path().join(file);
             for format in ["simple", "json", "fields", "table", "protobuf", "nonsense"] {
                 let words = ["snapshot", "status", path.to_str().unwrap(), "-w", format];
-                let [expected, got] = [&real, &Kind::Ours].map(|kind| run(kind, "etcdutl", &words));
+                let [expected, got] = run_both(&real, &words);
                 assert_eq!((out(&got), got.status), (out(&expected), expected.status), "{format}");
             }
         }
-        let told: Value =
+        let output: Value =
             serde_json::from_str(&out(&etcdutl(home.path(), &["hashkv", "s.db", "-w", "json"])))
                 .unwrap();
-        assert_eq!(told["hash"], hashed[0]["HashKV"]["hash"], "{told}");
+        assert_eq!(output["hash"], hashed[0]["HashKV"]["hash"], "{output}");
     }
 }
 
@@ -88,10 +99,10 @@ fn what_cannot_be_restored_gets_one_line_and_leaves_nothing() {
         for target in ["--data-dir=new/data", "--data-dir=mounted"] {
             let words: Vec<&str> = line.split(' ').collect();
             let ended = etcdutl(path, &[&["snapshot", "restore", target], &words[..]].concat());
-            let told = err(&ended);
-            let last = told.lines().last().unwrap_or_default();
-            assert!(last.starts_with("Error: ") && last.contains(fault), "{line}: {told}");
-            assert_eq!(ended.status.code(), Some(code), "{line}: {told}");
+            let output = err(&ended);
+            let last = output.lines().last().unwrap_or_default();
+            assert!(last.starts_with("Error: ") && last.contains(fault), "{line}: {output}");
+            assert_eq!(ended.status.code(), Some(code), "{line}: {output}");
             assert_eq!(names(path), before, "{line}");
             assert!(names(&path.join("mounted")).is_empty(), "{line}");
         }
@@ -102,7 +113,7 @@ fn what_cannot_be_restored_gets_one_line_and_leaves_nothing() {
 
 #[test]
 #[ignore = "needs real etcd"]
-fn a_bare_file_is_restored_into_a_mount_point_if_that_is_asked_for() {
+fn a_file_without_hash_is_restored_into_a_mount_point_with_skip_hash_check() {
     let (real, whole) = snapshot();
     let home = tempfile::tempdir().unwrap();
     fs::write(home.path().join("bare"), &whole[..whole.len() - 32]).unwrap();
@@ -114,7 +125,7 @@ fn a_bare_file_is_restored_into_a_mount_point_if_that_is_asked_for() {
     assert!(ended.status.success(), "{}", err(&ended));
     assert_eq!(names(&home.path().join("data")), ["format", "lock", "lost+found", "member"]);
     let server = Server::start_on(&Kind::Ours, home, &["--wal-dir=log"]);
-    assert_eq!(ask(&real, server.address(), "get k1")["kvs"].as_array().unwrap().len(), 1);
+    assert_eq!(query(&real, server.address(), "get k1")["kvs"].as_array().unwrap().len(), 1);
 }
 
 #[test]
@@ -122,17 +133,20 @@ fn a_bare_file_is_restored_into_a_mount_point_if_that_is_asked_for() {
 fn the_stub_of_snapshot_save_and_wrong_lines_end_as_in_etcd() {
     let folder = reference::folder();
     let real = Kind::Reference(folder);
-    for line in [
-        "snapshot save x",
+    let mut lines = vec![
         "snapshot status",
         "snap stat /nope",
-        "-w bad snapshot status /nope",
         "bogus",
         "snapshot restore a b --data-dir=x",
         "version extra",
-    ] {
+    ];
+    // etcd 3.7 has no such stub, and checks the format after the file; ours keeps to 3.5.16 in both.
+    if reference::level().minor() == "3.5" {
+        lines.extend(["snapshot save x", "-w bad snapshot status /nope"]);
+    }
+    for line in lines {
         let words: Vec<&str> = line.split(' ').collect();
-        let [expected, got] = [&real, &Kind::Ours].map(|kind| run(kind, "etcdutl", &words));
+        let [expected, got] = run_both(&real, &words);
         assert_eq!(got.status, expected.status, "{line}: {}", err(&got));
         assert_eq!(err(&got), err(&expected), "{line}");
     }
@@ -154,9 +168,9 @@ fn a_directory_of_this_etcd_is_copied_and_made_smaller_while_it_rests() {
     let each = |succeeds: bool, part: &str| {
         for line in lines {
             let ended = etcdutl(&home, &line.split(' ').collect::<Vec<_>>());
-            let told = format!("{}{}", out(&ended), err(&ended));
-            assert_eq!(ended.status.success(), succeeds, "{line}: {told}");
-            assert!(succeeds || told.contains(part), "{line}: {told}");
+            let output = format!("{}{}", out(&ended), err(&ended));
+            assert_eq!(ended.status.success(), succeeds, "{line}: {output}");
+            assert!(succeeds || output.contains(part), "{line}: {output}");
         }
     };
     each(false, "is locked by another process");
@@ -169,4 +183,49 @@ fn a_directory_of_this_etcd_is_copied_and_made_smaller_while_it_rests() {
     server.restart();
     let got = run(&tool, "etcdctl", &["get", "a", "--endpoints", server.address()]);
     assert_eq!(out(&got), "a\nb\n", "{}", err(&got));
+}
+
+/// Saves a snapshot of our server, running at `level`, as `s.db` in its working directory.
+fn saved_at(level: &str) -> Server {
+    let server = Server::start_with(&Kind::Ours, "http", &[&format!("--emulated-version={level}")]);
+    eventually("a cluster version", || {
+        let version = http::request(server.address(), "GET", "/version").body;
+        version.contains(&format!(r#""etcdcluster":"{level}.0""#)).then_some(())
+    });
+    assert!(query(&Kind::Ours, server.address(), "put k v")["header"].is_object());
+    save(&Kind::Ours, server.address(), &server.home().join("s.db"));
+    server
+}
+
+#[test]
+fn a_snapshot_has_cluster_version_3_5_at_every_emulated_version() {
+    for level in ["3.5", "3.7"] {
+        let server = saved_at(level);
+        let path = server.home().join("s.db");
+        let length = fs::metadata(&path).unwrap().len();
+        let bolt = Bolt::open(fs::File::open(&path).unwrap(), length, &path).unwrap();
+        let rows =
+            |bucket: &[u8]| bolt.bucket(bucket).unwrap().map(Result::unwrap).collect::<Vec<_>>();
+        assert_eq!(rows(b"cluster"), [("clusterVersion".into(), "3.5.0".into())], "{level}");
+        assert!(rows(b"meta").iter().all(|(key, _)| key != "storageVersion"), "{level}");
+    }
+}
+
+#[test]
+#[ignore = "needs real etcd"]
+fn etcd_3_5_restores_the_snapshot_of_a_server_that_reports_3_7() {
+    let (source, real) = (saved_at("3.7"), Kind::Reference(reference::patched()));
+    let (file, home) = (source.home().join("s.db"), tempfile::tempdir().unwrap());
+    let words = [
+        "snapshot",
+        "restore",
+        file.to_str().unwrap(),
+        &format!("--data-dir={}", home.path().join("data").display()),
+        &format!("--initial-cluster=default={ALONE}"),
+        &format!("--initial-advertise-peer-urls={ALONE}"),
+    ];
+    let restored = run(&real, "etcdutl", &words);
+    assert!(restored.status.success(), "{}", err(&restored));
+    let server = Server::start_on(&real, home, &[]);
+    assert_eq!(query(&real, server.address(), "get k")["kvs"][0]["value"], "dg==");
 }

@@ -1,16 +1,15 @@
-//! Running servers that others take over.
+//! Live migration from running servers with `etcdctl follow`.
 
 use std::process::Command;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use etcd::proto::etcdserverpb::{RangeRequest, WatchCreateRequest};
 use etcd::proto::mvccpb::KeyValue;
-use etcd::types::clock::Clock;
 use tokio::sync::watch;
 use tokio::task::{JoinSet, block_in_place};
 
 use super::{
-    ALONE, Cluster, Kind, Plan, Server, ask, compare, err, live_through, references, run, start,
+    ALONE, Cluster, Kind, Plan, Server, compare, err, populate, query, references, run, start,
     start_all,
 };
 use crate::support::cluster::address::reserve;
@@ -22,13 +21,13 @@ use crate::support::wait::{comes_true, eventually_for};
 pub(super) fn follow(source: &str, home: &std::path::Path, more: &[&str]) -> Process {
     let mut command = Command::new(Kind::Ours.program("etcdctl"));
     let endpoints = format!("--endpoints={source}");
-    // Where there are no users the name has no effect.
+    // `--user` has no effect on a server without authentication.
     let words = ["follow", "--data-dir=data", "--user=root:pw", &endpoints];
     command.env_clear().current_dir(home).args(words).args(more);
     Process::start(&mut command)
 }
 
-/// A command of the manual, with other addresses and folders in the place of its own.
+/// Takes a command from docs/backup.md, and substitutes the test's addresses and paths.
 pub(super) fn documented(command: &str, exchanged: &[(&str, &str)]) -> Command {
     let page = include_str!("../../../docs/backup.md");
     let mut blocks = page.split("```").filter_map(|block| block.strip_prefix("sh packages\n"));
@@ -44,7 +43,7 @@ pub(super) fn documented(command: &str, exchanged: &[(&str, &str)]) -> Command {
     shell
 }
 
-fn tell(server: &str, line: &str) {
+fn etcdctl(server: &str, line: &str) {
     let words: Vec<&str> = line.split(' ').collect();
     let more = ["--user=root:pw", "--endpoints", server];
     let ended = run(&Kind::Ours, "etcdctl", &[&words[..], &more].concat());
@@ -56,7 +55,7 @@ fn tell(server: &str, line: &str) {
 fn users_that_change_while_a_server_is_followed_are_taken_over() {
     for real in references() {
         let source = start(&real);
-        live_through(&real, source.address());
+        populate(&real, source.address());
         let home = tempfile::tempdir().unwrap();
         let cluster = [
             format!("--initial-cluster=default={ALONE}"),
@@ -66,14 +65,14 @@ fn users_that_change_while_a_server_is_followed_are_taken_over() {
             follow(source.address(), home.path(), &cluster.each_ref().map(String::as_str));
         follower.wait_line("the same history", |line| line.contains("hands over").then_some(()));
         for line in ["user add later:word", "user grant-role later reader", "user delete someone"] {
-            tell(source.address(), line);
+            etcdctl(source.address(), line);
         }
         for line in ["user add someone:other", "put last x", "del k1", "freeze"] {
-            tell(source.address(), line);
+            etcdctl(source.address(), line);
         }
         assert!(follower.wait_end().success(), "{}", follower.output().join("\n"));
         let mut ours = Server::start_on(&Kind::Ours, home, &[]);
-        tell(source.address(), "alarm disarm");
+        etcdctl(source.address(), "alarm disarm");
         compare(&real, source.address(), ours.address());
         for login in ["later:word", "root:pw"] {
             let words = ["get", "k2", "--endpoints", ours.address(), "--user", login];
@@ -81,8 +80,8 @@ fn users_that_change_while_a_server_is_followed_are_taken_over() {
             assert!(read.status.success(), "{login}: {}", err(&read));
         }
         ours.restart();
-        let written = ask(&real, ours.address(), "put after x");
-        let there = ask(&real, source.address(), "put after x");
+        let written = query(&real, ours.address(), "put after x");
+        let there = query(&real, source.address(), "put after x");
         assert_eq!(written["header"]["revision"], there["header"]["revision"]);
     }
 }
@@ -92,7 +91,7 @@ fn users_that_change_while_a_server_is_followed_are_taken_over() {
 fn each_member_of_a_new_cluster_follows_on_its_own() {
     let real = Kind::Reference(reference::patched());
     let source = start(&real);
-    live_through(&real, source.address());
+    populate(&real, source.address());
     let mut cluster = Cluster::found(Plan::of(3));
     let everybody = format!("--initial-cluster={}", cluster.entries(0..3));
     let mut followers = Vec::new();
@@ -106,23 +105,23 @@ fn each_member_of_a_new_cluster_follows_on_its_own() {
         let mut follower = follow(source.address(), member.home(), &words);
         follower.wait_line("the same history", |line| line.contains("hands over").then_some(()));
         followers.push(follower);
-        // The next one begins later, with another snapshot.
-        let newest = ask(&real, source.address(), "put more x");
-        tell(source.address(), &format!("compaction {}", newest["header"]["revision"]));
-        tell(source.address(), "put more y");
+        // Advance the source, so that the next member starts from a different snapshot.
+        let newest = query(&real, source.address(), "put more x");
+        etcdctl(source.address(), &format!("compaction {}", newest["header"]["revision"]));
+        etcdctl(source.address(), "put more y");
     }
-    tell(source.address(), "freeze");
+    etcdctl(source.address(), "freeze");
     for follower in &mut followers {
         assert!(follower.wait_end().success(), "{}", follower.output().join("\n"));
     }
     start_all(&real, &mut cluster);
-    let expected = ask(&real, source.address(), "endpoint hashkv");
+    let expected = query(&real, source.address(), "endpoint hashkv");
     for member in &cluster.members {
-        assert_eq!(ask(&real, &member.client_address(), "endpoint hashkv"), expected);
+        assert_eq!(query(&real, &member.client_address(), "endpoint hashkv"), expected);
     }
     for member in &cluster.members {
         let address = member.client_address();
-        let written = ask(&real, &address, &format!("put {} x", member.name));
+        let written = query(&real, &address, &format!("put {} x", member.name));
         assert!(written["header"].is_object(), "{written}");
     }
 }
@@ -146,10 +145,10 @@ fn what_cannot_be_followed_leaves_nothing() {
     assert!(left.is_empty(), "{left:?}");
 }
 
-/// A megabyte of values.
 const MEGABYTE: usize = 1 << 20;
 
-/// Writes and watches at one address while the server there is exchanged. `ETCD_TAKEOVER_MEGABYTES` says how much it holds.
+/// Clients write and watch at one address while its server is replaced. `ETCD_TAKEOVER_MEGABYTES`
+/// sets the size of the store.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs real etcd"]
 async fn clients_pause_for_seconds_and_watches_go_on() {
@@ -209,12 +208,12 @@ async fn clients_pause_for_seconds_and_watches_go_on() {
     assert!(seen > taken_over, "{seen}");
 }
 
-/// Waits until what the clients write has come so far.
+/// Waits until the key `load`, which the writer updates, satisfies `is_far`.
 async fn wait_for_load(session: &mut Session, is_far: impl Fn(&KeyValue) -> bool) {
     comes_true("writes", async || {
         let load = RangeRequest { key: "load".into(), ..RangeRequest::default() };
-        let answer = session.kv.range(load).await.ok()?.into_inner();
-        answer.kvs.first().filter(|load| is_far(load)).map(|_| ())
+        let response = session.kv.range(load).await.ok()?.into_inner();
+        response.kvs.first().filter(|load| is_far(load)).map(|_| ())
     })
     .await;
 }
@@ -234,14 +233,15 @@ async fn fill(url: &str, megabytes: usize) {
     filling.join_all().await;
 }
 
-/// Puts one after the other, again and again where one fails; tells the longest time between two that did not.
+/// Puts in a loop, reconnecting after failures. Returns the longest gap between two successful
+/// puts.
 async fn write(url: String, stopped: watch::Receiver<bool>) -> Duration {
-    let (mut last, mut longest) = (Clock.now(), Duration::ZERO);
+    let (mut last, mut longest) = (Instant::now(), Duration::ZERO);
     loop {
         if let Some(mut session) = Session::try_connect(&url).await {
             while session.kv.put(put("load", "x")).await.is_ok() {
                 longest = longest.max(last.elapsed());
-                last = Clock.now();
+                last = Instant::now();
                 if *stopped.borrow() {
                     return longest;
                 }
@@ -251,8 +251,8 @@ async fn write(url: String, stopped: watch::Receiver<bool>) -> Duration {
     }
 }
 
-/// Watches a key, and goes on at the next revision whenever the stream breaks: none is missing and none comes twice. Tells
-/// the last one.
+/// Watches a key, resuming at the next revision whenever the stream breaks, and asserts that no
+/// event is missing or repeated. Returns the last revision.
 async fn see(url: String, mut stopped: watch::Receiver<bool>) -> i64 {
     let (mut version, mut newest) = (0, 0);
     loop {
@@ -270,12 +270,12 @@ async fn see(url: String, mut stopped: watch::Receiver<bool>) -> i64 {
         };
         stream.send(opening(create)).await;
         loop {
-            let answer = tokio::select! {
-                answer = stream.receive() => answer,
+            let response = tokio::select! {
+                response = stream.receive() => response,
                 _ = stopped.changed() => return newest,
             };
-            let Ok(answer) = answer else { break };
-            for kv in answer.events.into_iter().filter_map(|event| event.kv) {
+            let Ok(response) = response else { break };
+            for kv in response.events.into_iter().filter_map(|event| event.kv) {
                 assert!(kv.version == version + 1 && kv.mod_revision > newest, "{kv:?}");
                 (version, newest) = (kv.version, kv.mod_revision);
             }

@@ -1,10 +1,10 @@
-//! Data directories of real etcd that become ours.
+//! `etcdutl import` on data directories of real etcd.
 
 use std::fs;
 
 use super::follow::documented;
 use super::{
-    Cluster, Kind, Plan, Server, ask, compare, err, etcdutl, live_through, references, run, start,
+    Cluster, Kind, Plan, Server, compare, err, etcdutl, populate, query, references, run, start,
     start_all,
 };
 use crate::support::http::send_form;
@@ -16,7 +16,7 @@ fn an_imported_server_goes_on_where_the_old_one_stopped() {
     for real in references().into_iter().chain(reference::others().into_iter().map(Kind::Reference))
     {
         let mut source = start(&real);
-        live_through(&real, source.address());
+        populate(&real, source.address());
         let home = tempfile::tempdir().unwrap();
         let from = source.home().join("data").display().to_string();
         let words = ["import", "--from", &from, "--data-dir=data"];
@@ -24,14 +24,14 @@ fn an_imported_server_goes_on_where_the_old_one_stopped() {
         let running = format!("is in use by etcd (process {})", source.process.pid());
         assert!(err(&refused).contains(&running), "{}", err(&refused));
         assert!(!home.path().join("data").exists());
-        // Killed right after these, it has them in its log alone.
+        // etcd is killed right after these writes, so they are only in its WAL.
         for line in ["put last x", "del k1", "put last y", "role add later"] {
             let words: Vec<&str> = line.split(' ').collect();
             let more = ["--user=root:pw", "--endpoints", source.address()];
             let ended = run(&real, "etcdctl", &[&words[..], &more].concat());
             assert!(ended.status.success(), "{line}: {}", err(&ended));
         }
-        let members = ask(&real, source.address(), "member list")["members"][0]["ID"].clone();
+        let members = query(&real, source.address(), "member list")["members"][0]["ID"].clone();
         source.process.kill();
         let folders = [("/var/lib/etcd/default", &*from), ("/var/lib/etcd/new", "data")];
         let imported =
@@ -40,9 +40,9 @@ fn an_imported_server_goes_on_where_the_old_one_stopped() {
         let ours = Server::start_on(&Kind::Ours, home, &[]);
         source.restart();
         compare(&real, source.address(), ours.address());
-        let [expected, got] = [&source, &ours].map(|one| ask(&real, one.address(), "role list"));
+        let [expected, got] = [&source, &ours].map(|one| query(&real, one.address(), "role list"));
         assert_eq!(expected, got);
-        assert_eq!(ask(&real, ours.address(), "member list")["members"][0]["ID"], members);
+        assert_eq!(query(&real, ours.address(), "member list")["members"][0]["ID"], members);
     }
 }
 
@@ -54,15 +54,15 @@ fn a_cluster_is_imported_from_the_directory_of_one_member() {
     let real = Kind::Reference(folder);
     let mut cluster = Cluster::found(Plan::of(3));
     for member in &mut cluster.members {
-        // Real etcd, in the place of the daemon that stands first in the line.
+        // The wrapper runs real etcd instead of our daemon, which is its first argument.
         let shell = ["sh", "-c", "real=$0; shift; exec \"$real\" \"$@\" --bcrypt-cost=4", &daemon];
         member.by = shell.map(str::to_owned).to_vec();
     }
     start_all(&real, &mut cluster);
     let address = cluster.members[1].client_address();
-    live_through(&real, &address);
+    populate(&real, &address);
     let expected =
-        ["endpoint hashkv", "member list"].map(|question| ask(&real, &address, question));
+        ["endpoint hashkv", "member list"].map(|command| query(&real, &address, command));
     for member in 0..3 {
         cluster.stop(member);
         let member = &mut cluster.members[member];
@@ -81,12 +81,12 @@ fn a_cluster_is_imported_from_the_directory_of_one_member() {
     start_all(&real, &mut cluster);
     for member in &cluster.members {
         let address = member.client_address();
-        let got = ["endpoint hashkv", "member list"].map(|question| ask(&real, &address, question));
+        let got = ["endpoint hashkv", "member list"].map(|command| query(&real, &address, command));
         assert_eq!(got, expected);
     }
 }
 
-/// Imports the directory of a server that has ended; returns whether that succeeded, and what was said.
+/// Imports a stopped server's directory. Returns whether that succeeded, and the tool's stderr.
 fn import(source: &Server, more: &[&str]) -> (bool, String) {
     let (home, from) = (tempfile::tempdir().unwrap(), source.home().join("data"));
     let words = ["import", "--data-dir=data", "--from", from.to_str().unwrap()];
@@ -99,7 +99,7 @@ fn import(source: &Server, more: &[&str]) -> (bool, String) {
 #[ignore = "needs real etcd"]
 fn keys_of_version_2_are_dropped_only_on_request() {
     let real = Kind::Reference(reference::patched());
-    // In the log alone, and in a snapshot file alone.
+    // Test with the v2 keys only in the WAL, and only in a `.snap` file.
     for snapshots in ["--snapshot-count=100000", "--snapshot-count=3"] {
         let mut source = Server::start_with(&real, "http", &["--enable-v2", snapshots]);
         let check =
@@ -114,7 +114,7 @@ fn keys_of_version_2_are_dropped_only_on_request() {
             let put = run(&real, "etcdctl", &["put", "k", "v", "--endpoints", source.address()]);
             assert!(put.status.success(), "{}", err(&put));
         }
-        // Its database must not lag behind the last snapshot file.
+        // Stop gracefully, so that the database does not lag behind the last `.snap` file.
         source.process.signal("TERM");
         source.process.wait_end();
         let content = "v2 keys 2, v2 directories 1, v2 TTLs 0";
@@ -134,7 +134,7 @@ fn keys_of_version_2_are_dropped_only_on_request() {
 fn changes_of_members_that_were_refused_stay_refused() {
     for real in references() {
         let mut source = Server::start_with(&real, "http", &["--strict-reconfig-check=false"]);
-        let own = ask(&real, source.address(), "member list")["members"][0].clone();
+        let own = query(&real, source.address(), "member list")["members"][0].clone();
         let (name, url) = (own["name"].as_str().unwrap(), own["peerURLs"][0].as_str().unwrap());
         for (line, is_taken) in [
             (format!("add twin --peer-urls={url}"), false),

@@ -1,4 +1,4 @@
-//! Ten times as much data takes no more memory.
+//! The tools' peak memory must not grow with the size of the data.
 
 use std::fs;
 use std::path::Path;
@@ -14,23 +14,23 @@ use crate::support::process::memory;
 use crate::support::session::{Session, put};
 use crate::support::{preload, reference};
 
-/// Keys of the smaller state,
+/// Number of keys in the smaller store.
 const KEYS: usize = 3_000;
-/// and so many times as many has the larger one.
+/// The larger store has this many times the keys of the smaller one.
 const TIMES: usize = 10;
 const TOGETHER: usize = 500;
-/// What ten times as much may take beyond the smaller one: twice what buffers and the allocator make of it, and
-/// less than the 8 MB of values that the larger one has more.
+/// Extra peak memory allowed for the larger store: twice the observed effect of buffers and
+/// allocator, and less than its 8 MB of extra values.
 const MARGIN: usize = 5 << 20;
 
-/// Runs a tool and tells the most memory that it had.
+/// Runs a tool, and returns its peak resident memory.
 fn peak(library: &Path, home: &Path, program: &str, words: &str) -> usize {
-    let told = home.join("peak");
+    let output = home.join("peak");
     let mut command = Command::new(Kind::Ours.program(program));
-    command.env_clear().env("LD_PRELOAD", library).env("PEAK", &told);
+    command.env_clear().env("LD_PRELOAD", library).env("PEAK", &output);
     let ended = command.current_dir(home).args(words.split(' ')).output().unwrap();
     assert!(ended.status.success(), "{words}: {}", err(&ended));
-    memory(&fs::read_to_string(told).unwrap(), "VmHWM")
+    memory(&fs::read_to_string(output).unwrap(), "VmHWM")
 }
 
 async fn fill(server: &Server, keys: usize) {
@@ -46,13 +46,14 @@ async fn fill(server: &Server, keys: usize) {
     }
 }
 
-/// Saves the state of a server as `s.db` in its home, and tells the most memory that this took.
+/// Saves a server's snapshot as `s.db` in its working directory, and returns the peak memory of
+/// `etcdctl`.
 fn save(library: &Path, server: &Server) -> usize {
     let words = format!("snapshot save s.db --endpoints={}", server.address());
     peak(library, server.home(), "etcdctl", &words)
 }
 
-/// The most memory that each tool has with a snapshot of this server.
+/// The peak memory of each `etcdutl` command on this server's snapshot.
 fn peaks(library: &Path, server: &Server) -> Vec<(&'static str, usize)> {
     save(library, server);
     let home = server.home();
@@ -91,19 +92,19 @@ async fn ten_times_as_much_takes_no_more_memory() {
     }
 }
 
-/// While the disk is slower than the server, a download holds its window, in buffers that are not full. How much of that
-/// it does is chance, so the state is several times as large as all of it.
+/// When the disk is slower than the server, a download buffers up to its HTTP/2 window, in partly
+/// filled buffers. The amount varies, so the store is several times larger than that bound.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_download_takes_no_more_memory_than_its_window() {
-    const MOST: usize = 4 * Options::STREAM_WINDOW as usize;
+    const MAX_BYTES: usize = 4 * Options::STREAM_WINDOW as usize;
     let library = preload::build("download-peak", "support/peak.c");
     let server = block_in_place(|| Server::start(&Kind::Ours));
     let empty = block_in_place(|| save(&library, &server));
     let mut session = Session::connect(&server.url()).await;
     let value = "v".repeat(1 << 20);
-    for number in 0..3 * MOST / value.len() {
+    for number in 0..3 * MAX_BYTES / value.len() {
         session.kv.put(put(&format!("key/{number}"), &value)).await.unwrap();
     }
     let full = block_in_place(|| save(&library, &server));
-    assert!(full < empty + MOST, "{empty} bytes without keys, and {full} with them");
+    assert!(full < empty + MAX_BYTES, "{empty} bytes without keys, and {full} with them");
 }

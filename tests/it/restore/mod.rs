@@ -1,5 +1,5 @@
-//! `etcdutl` with what real etcd wrote: a server on a restored or imported directory answers as the one that it comes
-//! from.
+//! `etcdutl` on data of real etcd: a server on a restored or imported directory must respond like
+//! the source.
 
 mod files;
 mod follow;
@@ -19,7 +19,7 @@ use crate::support::reference;
 use crate::support::server::{ALONE, Kind, Server};
 use crate::support::wait::eventually;
 
-/// Real etcd in the versions there are.
+/// Real etcd in each available version.
 fn references() -> Vec<Kind> {
     [reference::folder(), reference::patched()].map(Kind::Reference).into()
 }
@@ -41,14 +41,14 @@ fn err(output: &Output) -> String {
     String::from_utf8_lossy(&output.stderr).into_owned()
 }
 
-/// What the real tool prints of a server, as root, but for what belongs to the server and not to its state.
-fn ask(tool: &Kind, server: &str, words: &str) -> Value {
+/// Runs `etcdctl` as root and returns its JSON output, without the fields that identify the server.
+fn query(tool: &Kind, server: &str, words: &str) -> Value {
     let endpoints = format!("--endpoints={server}");
     let words: Vec<&str> = words.split(' ').collect();
     let words = [&words[..], &["-w", "json", "--user=root:pw", &endpoints]].concat();
-    let answer = run(tool, "etcdctl", &words);
-    let mut value: Value = serde_json::from_slice(&answer.stdout)
-        .unwrap_or_else(|_| Value::String(err(&answer).lines().last().unwrap_or("").to_owned()));
+    let response = run(tool, "etcdctl", &words);
+    let mut value: Value = serde_json::from_slice(&response.stdout)
+        .unwrap_or_else(|_| Value::String(err(&response).lines().last().unwrap_or("").to_owned()));
     forget(&mut value);
     value
 }
@@ -66,13 +66,14 @@ fn forget(value: &mut Value) {
     }
 }
 
-/// A server at which many can log in at once.
+/// Starts a server with a low bcrypt cost, so that concurrent logins are fast.
 fn start(kind: &Kind) -> Server {
     Server::start_with(kind, "http", &["--bcrypt-cost=4"])
 }
 
-/// Lets a server live through everything that a snapshot keeps.
-fn live_through(tool: &Kind, server: &str) {
+/// Creates every kind of data that a snapshot holds: history, a compaction, leases, users and
+/// roles.
+fn populate(tool: &Kind, server: &str) {
     let endpoints = format!("--endpoints={server}");
     let run = |line: &str| {
         let words: Vec<&str> = line.split(' ').collect();
@@ -108,23 +109,23 @@ fn save(tool: &Kind, server: &str, path: &Path) {
     assert!(saved.status.success(), "{}", err(&saved));
 }
 
-/// A snapshot of real etcd, made once for all tests that need no more than the file.
+/// A snapshot of real etcd, made once for all tests that need only the file.
 fn snapshot() -> (Kind, &'static [u8]) {
     static SAVED: OnceLock<Vec<u8>> = OnceLock::new();
     let real = Kind::Reference(reference::folder());
     let saved = SAVED.get_or_init(|| {
         let (source, home) = (start(&real), tempfile::tempdir().unwrap());
         let path = home.path().join("s.db");
-        live_through(&real, source.address());
+        populate(&real, source.address());
         save(&real, source.address(), &path);
         fs::read(path).unwrap()
     });
     (real, saved)
 }
 
-/// Whether two servers have the same history, leases, users and roles.
+/// Asserts that two servers have the same history, leases, users and roles.
 fn compare(tool: &Kind, source: &str, ours: &str) {
-    let mut questions = vec![
+    let mut commands = vec![
         "endpoint hashkv".to_owned(),
         "user list".to_owned(),
         "role get reader".to_owned(),
@@ -134,34 +135,34 @@ fn compare(tool: &Kind, source: &str, ours: &str) {
         "alarm list".to_owned(),
         "lease list".to_owned(),
     ];
-    // From before the compaction until after the newest revision.
-    let newest = ask(tool, source, "get a")["header"]["revision"].as_i64().unwrap();
-    questions.extend((8..=newest + 1).map(|revision| format!("get a z --rev={revision}")));
-    let leases = ask(tool, source, "lease list");
+    // Read every revision from before the compaction to beyond the newest.
+    let newest = query(tool, source, "get a")["header"]["revision"].as_i64().unwrap();
+    commands.extend((8..=newest + 1).map(|revision| format!("get a z --rev={revision}")));
+    let leases = query(tool, source, "lease list");
     let leases = leases["leases"].as_array().unwrap();
     assert_eq!(leases.len(), 2);
     let ids = leases.iter().map(|lease| lease["id"].as_i64().unwrap());
-    questions.extend(ids.map(|id| format!("lease timetolive {id:x} --keys")));
+    commands.extend(ids.map(|id| format!("lease timetolive {id:x} --keys")));
     thread::scope(|scope| {
-        for some in questions.chunks(questions.len().div_ceil(4)) {
+        for some in commands.chunks(commands.len().div_ceil(4)) {
             scope.spawn(move || {
-                for question in some {
+                for command in some {
                     let [mut expected, mut got] =
-                        [source, ours].map(|server| ask(tool, server, question));
-                    if question.contains("timetolive") {
-                        // It runs.
-                        for answer in [&mut expected, &mut got] {
-                            let left = answer.as_object_mut().unwrap().remove("ttl");
-                            assert!(left.unwrap().as_i64().unwrap() > 500, "{answer}");
+                        [source, ours].map(|server| query(tool, server, command));
+                    if command.contains("timetolive") {
+                        // The remaining TTL changes over time, so only check that it is plausible.
+                        for response in [&mut expected, &mut got] {
+                            let left = response.as_object_mut().unwrap().remove("ttl");
+                            assert!(left.unwrap().as_i64().unwrap() > 500, "{response}");
                         }
                     }
-                    if question == "alarm list" {
-                        // etcd 3.4 answers without one.
-                        for answer in [&mut expected, &mut got] {
-                            answer.as_object_mut().unwrap().remove("header");
+                    if command == "alarm list" {
+                        // etcd 3.4 sends no header here.
+                        for response in [&mut expected, &mut got] {
+                            response.as_object_mut().unwrap().remove("header");
                         }
                     }
-                    assert_eq!(expected, got, "{question}");
+                    assert_eq!(expected, got, "{command}");
                 }
             });
         }
@@ -170,10 +171,10 @@ fn compare(tool: &Kind, source: &str, ours: &str) {
 
 #[test]
 #[ignore = "needs real etcd"]
-fn a_restored_server_answers_as_the_one_that_was_saved() {
+fn a_restored_server_responds_like_the_saved_one() {
     for real in references() {
         let (source, home) = (start(&real), tempfile::tempdir().unwrap());
-        live_through(&real, source.address());
+        populate(&real, source.address());
         save(&real, source.address(), &home.path().join("s.db"));
         let restored = etcdutl(
             home.path(),
@@ -192,9 +193,9 @@ fn a_restored_server_answers_as_the_one_that_was_saved() {
         let words = ["get", "k1", "--user=someone:secret", "--endpoints", ours.address()];
         let login = run(&real, "etcdctl", &words);
         assert_eq!(out(&login), "k1\nagain\n", "{}", err(&login));
-        let written = ask(&real, ours.address(), "put after x");
+        let written = query(&real, ours.address(), "put after x");
         ours.restart();
-        let read = ask(&real, ours.address(), "get after");
+        let read = query(&real, ours.address(), "get after");
         assert_eq!(read["kvs"][0]["mod_revision"], written["header"]["revision"]);
     }
 }
@@ -230,16 +231,16 @@ fn a_restored_cluster_of_three_serves() {
     start_all(&real, &mut cluster);
     for member in &cluster.members {
         let address = member.client_address();
-        let old = ask(&real, &address, &format!("get k1 --rev={newest}"));
+        let old = query(&real, &address, &format!("get k1 --rev={newest}"));
         assert!(old.to_string().contains("has been compacted"), "{old}");
-        let written = ask(&real, &address, &format!("put {} x", member.name));
+        let written = query(&real, &address, &format!("put {} x", member.name));
         assert!(written["header"]["revision"].as_i64().unwrap() > newest + 1000, "{written}");
-        let kept = ask(&real, &address, "get k1");
+        let kept = query(&real, &address, "get k1");
         assert_eq!(kept["kvs"][0]["version"], 1, "{kept}");
     }
 }
 
-/// Starts all members and waits until root is answered by each.
+/// Starts all members, and waits until each serves a read for root.
 fn start_all(tool: &Kind, cluster: &mut Cluster) {
     for member in 0..cluster.members.len() {
         cluster.launch(member);
@@ -247,7 +248,7 @@ fn start_all(tool: &Kind, cluster: &mut Cluster) {
     for member in &cluster.members {
         let address = member.client_address();
         eventually("a member to serve", || {
-            ask(tool, &address, "get k1")["header"].is_object().then_some(())
+            query(tool, &address, "get k1")["header"].is_object().then_some(())
         });
     }
 }

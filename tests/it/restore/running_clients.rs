@@ -1,29 +1,29 @@
-//! What a client that keeps running sees when its cluster is restored or replaced: term and index do not fall, and
-//! its token is refused at once.
+//! What a running client sees after a restore or migration: term and index never decrease, and its
+//! old token is refused at once.
 
 use std::fs;
 use std::path::Path;
+use std::time::Instant;
 
 use etcd::client::Client;
 use etcd::proto::etcdserverpb::StatusRequest;
-use etcd::types::clock::Clock;
 use tempfile::TempDir;
 use tokio::task::block_in_place;
 
 use super::follow::follow;
 use super::{ALONE, Cluster, Kind, Plan, Server, err, etcdutl, references, run, save, start};
-use crate::auth::lasting::{add_user, begin, grant_role, login, stranger};
-use crate::support::cluster::requests::{answer, get, move_leader, put, refusal, try_get};
+use crate::auth::lifetimes::{add_user, begin, grant_role, login, stranger};
+use crate::support::cluster::requests::{get, move_leader, put, refusal, rpc, try_get};
 use crate::support::http;
 use crate::support::reference;
 use crate::support::wait::comes_true;
 
 async fn term_and_index(client: &Client) -> (u64, u64) {
-    let status = answer(client.maintenance().status(StatusRequest {})).await.unwrap();
+    let status = rpc(client.maintenance().status(StatusRequest {})).await.unwrap();
     (status.raft_term, status.raft_index)
 }
 
-/// Lets a server go through more terms and entries than a new one has.
+/// Raises a server's term and index above those of a new cluster, and returns them.
 async fn age(server: &mut Server) -> (u64, u64) {
     for _ in 0..2 {
         server.restart();
@@ -63,12 +63,13 @@ async fn term_and_index_do_not_fall_after_a_restore() {
         let file = source.home().join("s.db");
         put(&stranger(&source.url()), "k", "saved").await;
         save(&Kind::Ours, source.address(), &file);
-        // Clients have seen more than the snapshot knows.
+        // Advance the source, so that clients have seen a higher term and index than the snapshot
+        // has.
         let seen = age(&mut source).await;
         let mut restored = restore(&Kind::Ours, &file, &[]);
         assert_above(&restored, seen).await;
 
-        // The same with a snapshot of the restored cluster, which real etcd restores too.
+        // Repeat with a snapshot of the restored cluster, which real etcd must restore too.
         save(&Kind::Ours, restored.address(), &file);
         let saved = term_and_index(&stranger(&restored.url())).await;
         restored.process.kill();
@@ -85,7 +86,7 @@ async fn term_and_index_do_not_fall_after_follow_or_import() {
         let mut source = start(&real);
         age(&mut source).await;
         let client = stranger(&source.url());
-        // Entries that make no revision.
+        // Adding users advances the Raft index without creating revisions.
         for number in 0..20 {
             add_user(&client, &format!("user{number}"), "pw").await.unwrap();
         }
@@ -106,7 +107,8 @@ async fn term_and_index_do_not_fall_after_follow_or_import() {
         let words = ["import", "--from", from.to_str().unwrap(), "--data-dir=data"];
         let imported = etcdutl(home.path(), &words);
         assert!(imported.status.success(), "{}", err(&imported));
-        // Members that are stopped one by one hold elections which the first one's directory does not show.
+        // Allow for elections among the remaining members, which the first stopped member's
+        // directory does not show.
         assert_above(&Server::start_on(&Kind::Ours, home, &[]), (term + 3, index)).await;
     }
 }
@@ -135,15 +137,16 @@ async fn a_member_that_is_restored_last_from_a_later_snapshot_keeps_what_the_oth
     let file = |member: usize| cluster.members[member].home().join("s.db").display().to_string();
     let files = [0, 1, 2].map(file);
     for (member, file) in files.iter().enumerate() {
-        // Another entry, with the same keys.
-        comes_true("a login", async || cluster.impatient(member).attempt(status).await.ok()).await;
+        // Log in, so that each snapshot has a different index but the same keys.
+        comes_true("a login", async || cluster.retrying_client(member).attempt(status).await.ok())
+            .await;
         block_in_place(|| cluster.etcdctl(member, &["snapshot", "save", file]));
     }
     let seen = cluster.term().await;
     (0..3).for_each(|member| cluster.kill(member));
     let everybody = format!("--initial-cluster={}", cluster.entries(0..3));
-    for place in 0..3 {
-        let member = &cluster.members[place];
+    for index in 0..3 {
+        let member = &cluster.members[index];
         fs::remove_dir_all(member.data()).unwrap();
         let name = format!("--name={}", member.name);
         let urls = format!("--initial-advertise-peer-urls={}", member.peer_url());
@@ -151,10 +154,10 @@ async fn a_member_that_is_restored_last_from_a_later_snapshot_keeps_what_the_oth
         let words = [&["snapshot", "restore", "s.db", "--data-dir=data"][..], &own].concat();
         let restored = block_in_place(|| etcdutl(member.home(), &words));
         assert!(restored.status.success(), "{}", err(&restored));
-        cluster.launch(place);
-        if place == 1 {
-            cluster.wait_ready(place).await;
-            put(&cluster.client(place), "k", "new").await;
+        cluster.launch(index);
+        if index == 1 {
+            cluster.wait_ready(index).await;
+            put(&cluster.client(index), "k", "new").await;
         }
     }
     cluster.wait_ready(2).await;
@@ -173,15 +176,15 @@ async fn a_token_that_ends_in_an_index_beyond_the_log_is_refused_at_once() {
     for member in 0..3 {
         let mut request = tonic::Request::new(crate::support::cluster::requests::one("k"));
         request.metadata_mut().insert("token", "abcdefghijklmnop.999999".parse().unwrap());
-        let began = Clock.now();
-        let refused = refusal(answer(cluster.client(member).kv().range(request)).await);
+        let began = Instant::now();
+        let refused = refusal(rpc(cluster.client(member).kv().range(request)).await);
         assert_eq!(refused.1, "etcdserver: invalid auth token");
-        // The request timeout is seven seconds.
+        // The refusal must come well before the request timeout of seven seconds.
         assert!(began.elapsed().as_secs() < 5, "{:?}", began.elapsed());
     }
     let server = start(&Kind::Ours);
     begin(&stranger(&server.url())).await;
-    let (began, token) = (Clock.now(), [("authorization", "abcdefghijklmnop.999999")]);
+    let (began, token) = (Instant::now(), [("authorization", "abcdefghijklmnop.999999")]);
     let refused = http::post(server.address(), "/v3/kv/range", &token, r#"{"key":"aw=="}"#);
     assert_eq!(refused.status, 401);
     assert!(began.elapsed().as_secs() < 5, "{:?}", began.elapsed());

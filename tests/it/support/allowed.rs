@@ -1,4 +1,4 @@
-//! What a machine may refuse to tests, such as namespaces and mounts, and how a test says so.
+//! Skips checks that need privileges, such as namespaces and mounts, which this machine denies.
 
 use std::io::Write;
 use std::process::{Command, ExitStatus, Stdio};
@@ -21,9 +21,9 @@ pub(crate) fn allowed(attempt: &mut Command, what: &str) -> bool {
     works
 }
 
-/// Whether a disk can be mounted that only some processes see.
+/// Whether a tmpfs can be mounted in a private mount namespace.
 pub(crate) fn own_disk() -> bool {
-    // Making the namespace may be allowed where mounting in it is not.
+    // Creating the namespace may be allowed even where mounting in it is not.
     let mount = ["--mount", "mount", "-t", "tmpfs", "small", "/tmp"];
     allowed(Command::new("unshare").args(mount), "a full disk")
 }

@@ -1,4 +1,4 @@
-//! An HTTP/2 client that sends frames one by one, and answers none by itself.
+//! A raw HTTP/2 client that sends single frames and acknowledges none automatically.
 
 use std::sync::Arc;
 
@@ -15,8 +15,8 @@ const HEADERS: u8 = 1;
 const SETTINGS: u8 = 4;
 pub(crate) const PING: u8 = 6;
 const GOAWAY: u8 = 7;
-/// More than anybody needs to be sent away.
-const MANY: usize = 20;
+/// More pings than any keepalive policy tolerates.
+const MAX_PINGS: usize = 20;
 
 pub(crate) struct Frame {
     pub(crate) kind: u8,
@@ -24,14 +24,13 @@ pub(crate) struct Frame {
     payload: Vec<u8>,
 }
 
-/// One connection, frame by frame.
-pub(crate) struct Bare {
+pub(crate) struct RawHttp2 {
     connection: Connection,
     scheme: &'static str,
     next_stream: u32,
 }
 
-impl Bare {
+impl RawHttp2 {
     pub(crate) async fn connect(url: &str, pki: Option<&Pki>) -> Self {
         let url = Url::parse(url).unwrap();
         let tls = pki.map(|pki| {
@@ -41,20 +40,20 @@ impl Bare {
         });
         let connection = within("a connection", dial(&url, tls.as_ref())).await.unwrap();
         let scheme = if tls.is_some() { "https" } else { "http" };
-        let mut bare = Self { connection, scheme, next_stream: 1 };
-        bare.connection.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").await.unwrap();
-        bare.send(SETTINGS, 0, 0, b"").await;
-        bare
+        let mut client = Self { connection, scheme, next_stream: 1 };
+        client.connection.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").await.unwrap();
+        client.send(SETTINGS, 0, 0, b"").await;
+        client
     }
 
     async fn send(&mut self, kind: u8, flags: u8, stream: u32, payload: &[u8]) {
         let length = u32::try_from(payload.len()).unwrap().to_be_bytes();
         let head = [&length[1..], &[kind, flags], &stream.to_be_bytes()].concat();
-        // A server that has sent us away reads no more; what it said is still there.
+        // Writing fails after a GOAWAY, which can still be read.
         let _refused = self.connection.write_all(&[head, payload.to_vec()].concat()).await;
     }
 
-    /// The next frame; none at the end of the connection.
+    /// The next frame; `None` once the connection is closed.
     pub(crate) async fn receive(&mut self) -> Option<Frame> {
         let mut head = [0; 9];
         let read = within("a frame", self.connection.read_exact(&mut head)).await;
@@ -65,7 +64,7 @@ impl Bare {
         Some(Frame { kind: head[3], flags: head[4], payload })
     }
 
-    /// Begins a call of this method.
+    /// Sends the HEADERS of a gRPC call and returns its stream ID.
     pub(crate) async fn call(&mut self, path: &str) -> u32 {
         let field = |name: &str, value: &str| {
             let [name, value] = [name, value]
@@ -86,7 +85,7 @@ impl Bare {
         stream
     }
 
-    /// Reads the key `a`, to the end of the answer.
+    /// Calls Range for the key `a` and reads the whole response.
     async fn range(&mut self) {
         let stream = self.call("/etcdserverpb.KV/Range").await;
         self.send(DATA, 1, stream, b"\0\0\0\0\x03\x0a\x01a").await;
@@ -98,23 +97,23 @@ impl Bare {
         }
     }
 
-    /// Pings once. Gives what the server says when it sends us away instead of answering.
+    /// Sends one PING. The error describes the GOAWAY that came instead of an acknowledgement.
     async fn ping(&mut self) -> Result<(), String> {
         self.send(PING, 0, 0, b"knocking").await;
         loop {
             let frame = self.receive().await.ok_or("the connection ended")?;
             match frame.kind {
                 PING if frame.flags == 1 => return Ok(()),
-                GOAWAY => return Err(parting(&frame.payload)),
+                GOAWAY => return Err(describe_goaway(&frame.payload)),
                 _ => {}
             }
         }
     }
 
-    /// Pings, with a read before each ping if asked, until sent away or long enough; gives the words
-    /// of the parting.
-    pub(crate) async fn ping_on(mut self, reading: bool) -> Option<String> {
-        for _ in 0..MANY {
+    /// Pings until the server sends GOAWAY, and returns its description; `None` if it never does.
+    /// With `reading`, a Range precedes each ping.
+    pub(crate) async fn ping_until_goaway(mut self, reading: bool) -> Option<String> {
+        for _ in 0..MAX_PINGS {
             if reading {
                 self.range().await;
             }
@@ -127,7 +126,7 @@ impl Bare {
     }
 }
 
-fn parting(payload: &[u8]) -> String {
+fn describe_goaway(payload: &[u8]) -> String {
     let (numbers, words) = payload.split_at(8);
     format!("stream {} code {} {}", numbers[3], numbers[7], String::from_utf8_lossy(words))
 }

@@ -1,5 +1,5 @@
-/* Another wall clock: preloaded into a program, it adds the seconds that the file CLOCK_OFFSET holds,
- * which may change at any time, to what the program is told. Clocks that only measure stay as they are. */
+/* An LD_PRELOAD library that shifts CLOCK_REALTIME by the seconds in the file $CLOCK_OFFSET,
+ * which may change at any time. Monotonic clocks are not affected. */
 #define _GNU_SOURCE
 #include <errno.h>
 #include <fcntl.h>

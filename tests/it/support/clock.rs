@@ -1,4 +1,4 @@
-//! A wall clock of its own for a program, which a test sets while the program runs.
+//! Shifts the wall clock of a program under test while it runs.
 
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
@@ -8,32 +8,31 @@ use tempfile::TempDir;
 
 use crate::support::preload;
 
-/// How far a clock is ahead; programs that were started with it see every change.
-pub(crate) struct Ahead {
-    folder: TempDir,
+/// An offset to the wall clock, which programs started with [`Self::environment`] follow.
+pub(crate) struct ClockOffset {
+    dir: TempDir,
 }
 
-impl Ahead {
-    /// One that shows the time of this machine.
+impl ClockOffset {
+    /// Starts with an offset of zero.
     pub(crate) fn new() -> Self {
-        let clock = Self { folder: tempfile::tempdir().unwrap() };
+        let clock = Self { dir: tempfile::tempdir().unwrap() };
         clock.set(Duration::ZERO);
         clock
     }
 
     fn file(&self) -> PathBuf {
-        self.folder.path().join("offset")
+        self.dir.path().join("offset")
     }
 
-    /// Sets it so far ahead of this machine's.
     pub(crate) fn set(&self, ahead: Duration) {
-        // Renamed, so that nobody reads half a number.
-        let beside = self.folder.path().join("next");
+        // Write and rename, so that no program reads a partial number.
+        let beside = self.dir.path().join("next");
         std::fs::write(&beside, ahead.as_secs().to_string()).unwrap();
         std::fs::rename(beside, self.file()).unwrap();
     }
 
-    /// The variables a program goes by this clock with.
+    /// The environment variables that make a program use this offset.
     pub(crate) fn environment(&self) -> [(String, String); 2] {
         let text = |path: &Path| path.to_str().unwrap().to_owned();
         [
@@ -43,7 +42,7 @@ impl Ahead {
     }
 }
 
-/// The library to preload; `clock.c` says what it does.
+/// The `LD_PRELOAD` library built from `clock.c`.
 fn library() -> &'static Path {
     static LIBRARY: OnceLock<PathBuf> = OnceLock::new();
     LIBRARY.get_or_init(|| preload::build("clock", "support/clock.c"))

@@ -1,52 +1,53 @@
-//! A plain HTTP/1.1 request over a socket, answered whole or line by line.
+//! A minimal plaintext HTTP/1.1 client.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 
 use crate::support::wait::LIMIT;
 
-/// Status line, the headers that are behaviour (sorted), and the body.
-pub(crate) struct Answer {
-    /// Status code.
+pub(crate) struct HttpResponse {
     pub(crate) status: u16,
-    /// Lower-case names with values.
+    /// Lowercase header names with their values, sorted.
     pub(crate) headers: Vec<(String, String)>,
-    /// Body as text.
     pub(crate) body: String,
 }
 
-/// Sends one request without a body and reads the answer to its end.
-pub(crate) fn request(address: &str, method: &str, path: &str) -> Answer {
+/// Sends a request without a body and reads the whole response.
+pub(crate) fn request(address: &str, method: &str, path: &str) -> HttpResponse {
     request_with(address, method, path, &[("Host", address)])
 }
 
-/// As [`request`], with these headers, `Host` among them.
+/// Like [`request`], with exactly these headers, which must include `Host`.
 pub(crate) fn request_with(
     address: &str,
     method: &str,
     path: &str,
     headers: &[(&str, &str)],
-) -> Answer {
+) -> HttpResponse {
     parse(&exchange(address, method, path, headers, ""))
 }
 
 /// Sends a form, as `curl -d` does.
-pub(crate) fn send_form(address: &str, method: &str, path: &str, form: &str) -> Answer {
+pub(crate) fn send_form(address: &str, method: &str, path: &str, form: &str) -> HttpResponse {
     let kind = ("Content-Type", "application/x-www-form-urlencoded");
     parse(&exchange(address, method, path, &[("Host", address), kind], form))
 }
 
 /// Posts a body, as `curl --data` does.
-pub(crate) fn post(address: &str, path: &str, headers: &[(&str, &str)], body: &str) -> Answer {
+pub(crate) fn post(
+    address: &str,
+    path: &str,
+    headers: &[(&str, &str)],
+    body: &str,
+) -> HttpResponse {
     let headers = [&[("Host", address)], headers].concat();
     parse(&exchange(address, "POST", path, &headers, body))
 }
 
-/// An answer that comes line by line.
+/// A streaming response, read line by line.
 pub(crate) struct Lines(BufReader<TcpStream>);
 
 impl Lines {
-    /// Posts a body, after which nothing more is sent.
     pub(crate) fn post(address: &str, path: &str, body: &str) -> Self {
         Self(BufReader::new(send(address, "POST", path, &[("Host", address)], body)))
     }
@@ -55,7 +56,7 @@ impl Lines {
     pub(crate) fn next(&mut self) -> serde_json::Value {
         loop {
             let mut line = String::new();
-            assert_ne!(self.0.read_line(&mut line).unwrap(), 0, "the answer has ended");
+            assert_ne!(self.0.read_line(&mut line).unwrap(), 0, "the response has ended");
             if line.starts_with('{') {
                 return serde_json::from_str(&line).unwrap();
             }
@@ -63,21 +64,20 @@ impl Lines {
     }
 }
 
-/// A connection for one request after the other, as clients with a pool keep it.
-pub(crate) struct Kept {
+/// A keep-alive connection for sequential requests, as pooling clients use.
+pub(crate) struct KeepAlive {
     address: String,
     stream: BufReader<TcpStream>,
 }
 
-impl Kept {
-    /// Connects.
+impl KeepAlive {
     pub(crate) fn open(address: &str) -> Self {
         let stream = TcpStream::connect(address).unwrap();
         stream.set_read_timeout(Some(LIMIT)).unwrap();
         Self { address: address.to_owned(), stream: BufReader::new(stream) }
     }
 
-    /// Posts a body and reads the status; [`Self::piece`] reads the answer.
+    /// Posts a body and reads only the status line.
     pub(crate) fn begin(&mut self, path: &str, headers: &[(&str, &str)], body: &str) -> u16 {
         let mut head = format!("POST {path} HTTP/1.1\r\nHost: {}\r\n", self.address);
         for (name, value) in headers {
@@ -89,7 +89,7 @@ impl Kept {
         status.split(' ').nth(1).unwrap().parse().unwrap()
     }
 
-    /// Posts a body; the status and the whole answer.
+    /// Posts a body, and returns the status and the whole response body.
     pub(crate) fn post(
         &mut self,
         path: &str,
@@ -99,11 +99,11 @@ impl Kept {
         let status = self.begin(path, headers, body);
         match self.head() {
             Some(length) => (status, self.text(length)),
-            None => (status, std::iter::from_fn(|| self.piece()).collect()),
+            None => (status, std::iter::from_fn(|| self.next_chunk()).collect()),
         }
     }
 
-    /// Reads the headers. How long the answer is; nothing if it comes in pieces.
+    /// Reads the headers and returns `Content-Length`; `None` for a chunked response.
     pub(crate) fn head(&mut self) -> Option<usize> {
         let mut length = None;
         loop {
@@ -111,17 +111,17 @@ impl Kept {
             if line.is_empty() {
                 return length;
             }
-            let told = line.strip_prefix("content-length: ");
-            length = told.map(|told| told.parse().unwrap()).or(length);
+            let header = line.strip_prefix("content-length: ");
+            length = header.map(|value| value.parse().unwrap()).or(length);
         }
     }
 
-    /// The next piece of an answer that comes in pieces; nothing at its end.
-    pub(crate) fn piece(&mut self) -> Option<String> {
+    /// The next chunk of a chunked response; `None` at its end.
+    pub(crate) fn next_chunk(&mut self) -> Option<String> {
         let size = usize::from_str_radix(&self.line(), 16).unwrap();
-        let piece = self.text(size);
+        let chunk = self.text(size);
         assert_eq!(self.line(), "");
-        (size > 0).then_some(piece)
+        (size > 0).then_some(chunk)
     }
 
     fn line(&mut self) -> String {
@@ -137,11 +137,11 @@ impl Kept {
     }
 }
 
-/// The body of an answer that is no text.
+/// GETs a binary response body.
 pub(crate) fn bytes(address: &str, path: &str) -> Vec<u8> {
-    let answer = exchange(address, "GET", path, &[("Host", address)], "");
-    let end = find(&answer, b"\r\n\r\n").unwrap();
-    answer[end + 4..].to_vec()
+    let response = exchange(address, "GET", path, &[("Host", address)], "");
+    let end = find(&response, b"\r\n\r\n").unwrap();
+    response[end + 4..].to_vec()
 }
 
 fn exchange(
@@ -173,15 +173,15 @@ fn send(
         head.push_str(&format!("Content-Length: {}\r\n", body.len()));
     }
     head.push_str("\r\n");
-    // At once: a server that refuses a request before its body comes resets the connection.
+    // One write for head and body: a server that rejects the head resets the connection.
     stream.write_all((head + body).as_bytes()).unwrap();
     stream
 }
 
-fn parse(answer: &[u8]) -> Answer {
-    let end = find(answer, b"\r\n\r\n").unwrap_or(answer.len());
-    let head = String::from_utf8_lossy(&answer[..end]);
-    let body = answer.get(end + 4..).unwrap_or_default();
+fn parse(response: &[u8]) -> HttpResponse {
+    let end = find(response, b"\r\n\r\n").unwrap_or(response.len());
+    let head = String::from_utf8_lossy(&response[..end]);
+    let body = response.get(end + 4..).unwrap_or_default();
     let mut lines = head.lines();
     let status = lines.next().and_then(|line| line.split(' ').nth(1)).unwrap_or_default();
     let mut headers: Vec<(String, String)> = lines
@@ -193,7 +193,7 @@ fn parse(answer: &[u8]) -> Answer {
         headers.iter().any(|(name, value)| name == "transfer-encoding" && value == "chunked");
     let body = if chunked { unchunk(body) } else { body.to_vec() };
     let body = String::from_utf8_lossy(&body).into_owned();
-    Answer { status: status.parse().unwrap_or(0), headers, body }
+    HttpResponse { status: status.parse().unwrap_or(0), headers, body }
 }
 
 fn find(bytes: &[u8], wanted: &[u8]) -> Option<usize> {

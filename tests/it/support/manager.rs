@@ -1,39 +1,37 @@
-//! The service manager's end of the notify protocol.
+//! A stand-in for systemd's end of the sd_notify protocol.
 
 use std::os::unix::net::UnixDatagram;
 use std::path::PathBuf;
 use std::sync::mpsc::{Receiver, channel};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use etcd::types::clock::Clock;
 use tempfile::TempDir;
 
 use super::wait::LIMIT;
 
-/// A socket of its own. It is read as soon as something comes, as its queue is short.
+/// A notify socket. A thread drains it continuously, because its datagram queue is short.
 pub(crate) struct Manager {
     path: PathBuf,
-    _folder: Option<TempDir>,
-    heard: Receiver<Vec<String>>,
+    _dir: Option<TempDir>,
+    received: Receiver<Vec<String>>,
 }
 
 impl Manager {
-    /// One that nobody speaks to yet.
+    /// Binds a socket in a temporary directory.
     pub(crate) fn new() -> Self {
-        let folder = tempfile::tempdir().unwrap();
-        Self::bind(folder.path().join("notify"), Some(folder))
+        let dir = tempfile::tempdir().unwrap();
+        Self::bind(dir.path().join("notify"), Some(dir))
     }
 
-    /// The same with its socket at this path.
     pub(crate) fn at(path: PathBuf) -> Self {
         Self::bind(path, None)
     }
 
-    fn bind(path: PathBuf, folder: Option<TempDir>) -> Self {
+    fn bind(path: PathBuf, dir: Option<TempDir>) -> Self {
         let socket = UnixDatagram::bind(&path).unwrap();
-        let (sender, heard) = channel();
-        // An empty message, sent when this value goes, ends the thread.
+        let (sender, received) = channel();
+        // `Drop` sends an empty datagram to end this thread.
         thread::spawn(move || {
             let mut buffer = [0; 4096];
             while let Ok(length @ 1..) = socket.recv(&mut buffer) {
@@ -43,21 +41,21 @@ impl Manager {
                 }
             }
         });
-        Self { path, _folder: folder, heard }
+        Self { path, _dir: dir, received }
     }
 
-    /// What `NOTIFY_SOCKET` is to be.
+    /// The value for `NOTIFY_SOCKET`.
     pub(crate) fn path(&self) -> PathBuf {
         self.path.clone()
     }
 
-    /// Waits for a message with this assignment among its lines and returns all of them, and what was
-    /// said before it.
-    pub(crate) fn hear_after(&self, wanted: &str) -> (Vec<String>, Vec<String>) {
+    /// Waits for a message with a line that starts with `wanted`. Returns that message's lines and
+    /// all earlier lines.
+    pub(crate) fn wait_for_with_earlier(&self, wanted: &str) -> (Vec<String>, Vec<String>) {
         let mut before = Vec::new();
-        // A pulse must not keep it waiting for ever for something else.
+        // The limit keeps a stream of watchdog pings from prolonging the wait forever.
         while before.len() < 5_000 {
-            let Ok(lines) = self.heard.recv_timeout(LIMIT) else { break };
+            let Ok(lines) = self.received.recv_timeout(LIMIT) else { break };
             if lines.iter().any(|line| line.starts_with(wanted)) {
                 return (lines, before);
             }
@@ -67,18 +65,18 @@ impl Manager {
         panic!("the service manager heard no {wanted}, only {before:?}");
     }
 
-    /// The same without what was said before.
-    pub(crate) fn hear(&self, wanted: &str) -> Vec<String> {
-        self.hear_after(wanted).0
+    /// Waits for a message with a line that starts with `wanted`, and returns its lines.
+    pub(crate) fn wait_for(&self, wanted: &str) -> Vec<String> {
+        self.wait_for_with_earlier(wanted).0
     }
 
-    /// Whether `wanted` is said within this time from now on.
-    pub(crate) fn hears_within(&self, time: Duration, wanted: &str) -> bool {
-        while self.heard.try_recv().is_ok() {}
-        let end = Clock.now() + time;
+    /// Whether a new line that starts with `wanted` arrives within `time`.
+    pub(crate) fn receives_within(&self, time: Duration, wanted: &str) -> bool {
+        while self.received.try_recv().is_ok() {}
+        let end = Instant::now() + time;
         loop {
-            let left = end.saturating_duration_since(Clock.now());
-            match self.heard.recv_timeout(left) {
+            let left = end.saturating_duration_since(Instant::now());
+            match self.received.recv_timeout(left) {
                 Ok(lines) if lines.iter().any(|line| line.starts_with(wanted)) => return true,
                 Ok(_) => {}
                 Err(_) => return false,

@@ -1,5 +1,4 @@
-//! What every test stands on: child processes that never outlive it, clusters of them, facts to wait
-//! for, a place to find real etcd.
+//! Shared test helpers: child processes, clusters, clients, polling, and the location of real etcd.
 
 pub(crate) mod allowed;
 pub(crate) mod bare_http2;

@@ -1,18 +1,18 @@
-//! Shell scripts on fixed ports, in a network of their own, so that they meet nobody else's etcd.
+//! Runs shell scripts that use fixed ports in a private network namespace.
 
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
 use crate::support::allowed::allowed;
 
-/// Runs a shell script in a fresh network namespace, in a folder that holds these programs, and
-/// returns what it printed. `None` where the system does not let us make one, see [`allowed`].
+/// Runs a shell script in a new network namespace, in a directory that holds `programs`, and
+/// returns its output. `None` if namespaces are not [`allowed`].
 pub(crate) fn run(script: &str, programs: &[(&str, PathBuf)]) -> Option<String> {
     let isolated = |script: &str| {
         let mut command = Command::new("unshare");
         let path = std::env::var_os("PATH").unwrap_or_default();
         command.env_clear().env("PATH", path);
-        // The shell is the first process of its own tree, so that whatever it started ends with it.
+        // The shell is PID 1 of its namespace, so everything that it starts ends with it.
         command.args([
             "--user",
             "--map-root-user",

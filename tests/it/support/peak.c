@@ -1,4 +1,4 @@
-/* Preloaded into a tool, writes into the file PEAK what the kernel says of its memory when it ends. */
+/* An LD_PRELOAD library that copies /proc/self/status to the file $PEAK when the program exits. */
 #include <stdio.h>
 #include <stdlib.h>
 

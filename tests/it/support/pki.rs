@@ -1,85 +1,77 @@
-//! Certificates of one test: its own authority, a server, clients good and bad.
+//! The certificates of one test: a CA, a server, and valid and invalid clients.
 
 use std::path::PathBuf;
 use std::time::Duration;
 
-use etcd::certs::{Authority, Leaf, Purpose, Validity, write_certificate, write_key};
+use etcd::certs::{Ca, Leaf, Purpose, Validity, write_certificate, write_key};
 use etcd::config::Tls;
-use etcd::types::clock::Clock;
+use etcd::types::clock::unix_time;
 use tempfile::TempDir;
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// Files in a folder that goes away with the test.
+/// Certificate files in a temporary directory.
 pub(crate) struct Pki {
-    folder: TempDir,
-    authority: Authority,
+    dir: TempDir,
+    ca: Ca,
 }
 
 impl Pki {
-    /// An authority in `ca.crt`, a stranger's in `stranger.crt`, and the pairs `server`, `client`,
-    /// `expired` and `unknown` (signed by the stranger).
+    /// Creates a CA in `ca.crt`, an untrusted CA in `stranger.crt`, and the key pairs `server`,
+    /// `client`, `expired` and `unknown` (signed by the untrusted CA).
     pub(crate) fn new() -> Self {
-        let folder = tempfile::tempdir().unwrap();
-        let authority = Authority::create("test authority", valid()).unwrap();
-        let stranger = Authority::create("stranger", valid()).unwrap();
-        let pki = Self { folder, authority };
-        write_certificate(&pki.file("ca.crt"), pki.authority.certificate()).unwrap();
+        let dir = tempfile::tempdir().unwrap();
+        let ca = Ca::create("test authority", valid()).unwrap();
+        let stranger = Ca::create("stranger", valid()).unwrap();
+        let pki = Self { dir, ca };
+        write_certificate(&pki.file("ca.crt"), pki.ca.certificate()).unwrap();
         write_certificate(&pki.file("stranger.crt"), stranger.certificate()).unwrap();
         pki.issue("server", Purpose::Server, &["localhost", "127.0.0.1"], valid());
         pki.issue("client", Purpose::Client, &[], valid());
-        let past = Clock.unix() - 10 * DAY;
+        let past = unix_time() - 10 * DAY;
         let over = Validity { from: past, until: past + DAY };
         pki.issue("expired", Purpose::Client, &[], over);
         pki.write("unknown", &stranger, Purpose::Client, &[], valid());
         pki
     }
 
-    /// Writes `name.crt` and `name.key`, signed by the test's authority, over what was there.
+    /// Writes `name.crt` and `name.key`, signed by the test's CA, replacing existing files.
     pub(crate) fn issue(&self, name: &str, purpose: Purpose, hosts: &[&str], validity: Validity) {
-        self.write(name, &self.authority, purpose, hosts, validity);
+        self.write(name, &self.ca, purpose, hosts, validity);
     }
 
-    /// Writes `list.crl` that revokes the certificate in `name.crt` and tells its path.
+    /// Writes a CRL that revokes `name.crt` to `list.crl`, and returns its path.
     pub(crate) fn revoke(&self, name: &str) -> PathBuf {
         let pem = std::fs::read(self.file(&format!("{name}.crt"))).unwrap();
         let (_, block) = x509_parser::pem::parse_x509_pem(&pem).unwrap();
         let serial = block.parse_x509().unwrap().raw_serial().to_vec();
-        let list = self.authority.revoke(&[serial], 1, Clock.unix(), DAY).unwrap();
+        let list = self.ca.revoke(&[serial], 1, unix_time(), DAY).unwrap();
         write_certificate(&self.file("list.crl"), &list).unwrap();
         self.file("list.crl")
     }
 
-    /// A list in DER that revokes the certificate in `name.crt`, signed by the test's authority.
+    /// A CRL in DER that revokes `name.crt`, signed by the test's CA.
     pub(crate) fn list(&self, name: &str, number: u64) -> Vec<u8> {
         let pem = std::fs::read(self.file(&format!("{name}.crt"))).unwrap();
         let (_, block) = x509_parser::pem::parse_x509_pem(&pem).unwrap();
         let serial = block.parse_x509().unwrap().raw_serial().to_vec();
-        let list = self.authority.revoke(&[serial], number, Clock.unix(), DAY).unwrap();
+        let list = self.ca.revoke(&[serial], number, unix_time(), DAY).unwrap();
         x509_parser::pem::parse_x509_pem(list.as_bytes()).unwrap().1.contents
     }
 
-    fn write(
-        &self,
-        name: &str,
-        authority: &Authority,
-        purpose: Purpose,
-        hosts: &[&str],
-        validity: Validity,
-    ) {
+    fn write(&self, name: &str, ca: &Ca, purpose: Purpose, hosts: &[&str], validity: Validity) {
         let hosts = hosts.iter().map(|host| (*host).to_owned()).collect();
         let leaf = Leaf { common_name: name.to_owned(), hosts, purpose, validity };
-        let issued = authority.issue(&leaf).unwrap();
+        let issued = ca.issue(&leaf).unwrap();
         write_certificate(&self.file(&format!("{name}.crt")), &issued.certificate).unwrap();
         write_key(&self.file(&format!("{name}.key")), &issued.key).unwrap();
     }
 
-    /// Path of one of the files.
     pub(crate) fn file(&self, name: &str) -> PathBuf {
-        self.folder.path().join(name)
+        self.dir.path().join(name)
     }
 
-    /// Flags of a server that shows the pair `server` and demands client certificates.
+    /// The flags of a server that presents `server.crt` and requires client certificates.
     pub(crate) fn server_flags(&self) -> Vec<String> {
         let flag = |name: &str, file: &str| format!("--{name}={}", self.file(file).display());
         vec![
@@ -90,7 +82,7 @@ impl Pki {
         ]
     }
 
-    /// Flags of a member that shows the pair `peer` to other members and demands theirs.
+    /// The flags of a member that presents `peer.crt` and requires peer certificates.
     pub(crate) fn peer_flags(&self) -> Vec<String> {
         let flag = |name: &str, file: &str| format!("--peer-{name}={}", self.file(file).display());
         vec![
@@ -101,8 +93,7 @@ impl Pki {
         ]
     }
 
-    /// Flags of a program that trusts the test's authority and shows the pair `name`, as `etcdctl`
-    /// spells them.
+    /// The `etcdctl` flags that trust the test's CA and present `name.crt`.
     pub(crate) fn client_flags(&self, name: &str) -> Vec<String> {
         let file = |file: &str| self.file(file).display().to_string();
         [
@@ -115,7 +106,7 @@ impl Pki {
         .collect()
     }
 
-    /// A client that trusts `ca` and shows the pair `name`, if any.
+    /// The TLS settings of a client that trusts `ca` and presents `name.crt`, if given.
     pub(crate) fn client(&self, ca: &str, name: Option<&str>) -> Tls {
         Tls {
             trusted_ca_file: Some(self.file(ca)),
@@ -126,7 +117,7 @@ impl Pki {
     }
 }
 
-/// From now on for a day.
+/// A validity of one day from now.
 pub(crate) fn valid() -> Validity {
-    Validity::starting(Clock.unix(), DAY)
+    Validity::starting(unix_time(), DAY)
 }

@@ -1,4 +1,4 @@
-//! A child process whose output is kept and which dies with its handle.
+//! A child process whose output is captured, and which is killed on drop.
 
 use std::io::{BufRead, BufReader, Read};
 use std::process::{Child, Command, ExitStatus, Stdio};
@@ -11,16 +11,15 @@ use signal_hook::consts::SIGINT;
 
 use crate::support::wait::{LIMIT, eventually, eventually_for};
 
-/// Which output a line came from.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Stream {
     Out,
     Err,
 }
 
-/// Lets what is started from now on be interrupted. A shell that starts the tests in the background makes them
-/// ignore that signal; what is ignored stays so in every program they start, and what is handled does not.
-pub(crate) fn heed_interrupts() {
+/// Makes child processes respond to SIGINT. A shell that runs the tests in the background ignores
+/// the signal, and children inherit an ignored signal but not a handler.
+pub(crate) fn restore_sigint() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
         let always = Arc::new(AtomicBool::new(true));
@@ -28,14 +27,14 @@ pub(crate) fn heed_interrupts() {
     });
 }
 
-/// Bytes that the kernel says of a process in its file `status`.
+/// A memory field of `/proc/PID/status`, in bytes.
 pub(crate) fn memory(status: &str, field: &str) -> usize {
     let line = status.lines().find_map(|line| line.strip_prefix(field)).unwrap();
     let kilobytes = line.trim_start_matches(':').split_whitespace().next().unwrap();
     kilobytes.parse::<usize>().unwrap() * 1024
 }
 
-/// A running child. Dropping it kills it; a test that panics meanwhile shows its output.
+/// A running child process. Dropping it kills it, and prints its output if the test is panicking.
 pub(crate) struct Process {
     child: Child,
     lines: Arc<Mutex<Vec<(Stream, String)>>>,
@@ -48,9 +47,9 @@ impl Process {
         Self::start_on(command, Stdio::null())
     }
 
-    /// The same with something to read.
+    /// Like [`Self::start`], with a standard input.
     pub(crate) fn start_on(command: &mut Command, stdin: Stdio) -> Self {
-        heed_interrupts();
+        restore_sigint();
         let mut child = command
             .stdin(stdin)
             .stdout(Stdio::piped())
@@ -92,8 +91,11 @@ impl Process {
     /// Waits for a line that `pick` accepts.
     pub(crate) fn wait_line<T>(&mut self, what: &str, pick: impl Fn(&str) -> Option<T>) -> T {
         eventually(what, || {
+            // Checked first: a process can exit before its last lines have been read.
+            let is_drained = self.readers.iter().all(JoinHandle::is_finished);
             let found = self.lines.lock().unwrap().iter().find_map(|(_, line)| pick(line));
             if found.is_none()
+                && is_drained
                 && let Ok(Some(status)) = self.child.try_wait()
             {
                 panic!("ended with {status} before: {what}\n{}", self.output().join("\n"));
@@ -102,42 +104,55 @@ impl Process {
         })
     }
 
-    /// Process id.
     pub(crate) fn pid(&self) -> u32 {
         self.child.id()
     }
 
-    /// What the kernel says of its memory, in bytes: `VmRSS`, or `VmHWM` for the most it ever had.
+    /// The memory of the process in bytes: `VmRSS`, or `VmHWM` for its peak.
     pub(crate) fn memory(&self, field: &str) -> usize {
         memory(&std::fs::read_to_string(format!("/proc/{}/status", self.pid())).unwrap(), field)
     }
 
-    /// Sends a signal by its name.
+    /// Sends a signal by its name. After `STOP` it waits until the process has stopped: the kernel
+    /// wakes one thread to stop the others, which run on until that one is scheduled.
     pub(crate) fn signal(&self, name: &str) {
         let status = Command::new("kill")
             .args(["-s", name, &self.pid().to_string()])
             .status()
             .unwrap_or_else(|error| panic!("cannot run kill: {error}"));
         assert!(status.success(), "no process {} to send {name} to", self.pid());
+        if name == "STOP" {
+            eventually("the process to stop", || self.is_stopped().then_some(()));
+        }
     }
 
-    /// Kills without warning, as a crash would.
+    /// Whether every thread is stopped or has ended.
+    fn is_stopped(&self) -> bool {
+        let threads = std::fs::read_dir(format!("/proc/{}/task", self.pid())).unwrap().flatten();
+        threads.filter_map(|thread| std::fs::read_to_string(thread.path().join("stat")).ok()).all(
+            |stat| {
+                stat.rsplit_once(") ")
+                    .is_some_and(|(_, rest)| rest.starts_with(['T', 't', 'Z', 'X']))
+            },
+        )
+    }
+
+    /// Sends SIGKILL and waits for the process to end.
     pub(crate) fn kill(&mut self) {
         let _already_dead = self.child.kill();
         let _reaped = self.child.wait();
     }
 
-    /// Whether it has ended by itself or been killed.
     pub(crate) fn has_ended(&mut self) -> bool {
         self.child.try_wait().unwrap().is_some()
     }
 
-    /// Waits for the end and all output.
+    /// Waits until the process has exited and all its output is captured.
     pub(crate) fn wait_end(&mut self) -> ExitStatus {
         self.wait_end_for(LIMIT)
     }
 
-    /// The same for a process that has much to do.
+    /// Like [`Self::wait_end`], with another timeout.
     pub(crate) fn wait_end_for(&mut self, limit: Duration) -> ExitStatus {
         let status = eventually_for(limit, "the process to end", || self.child.try_wait().unwrap());
         for reader in self.readers.drain(..) {

@@ -1,4 +1,4 @@
-//! A client that writes all the time, as an application does: what fails is asked once more.
+//! A background client that writes continuously and retries each failed put once.
 
 use etcd::client::{Client, Options};
 use etcd::proto::etcdserverpb::PutRequest;
@@ -7,10 +7,9 @@ use tokio::task::JoinSet;
 
 use crate::support::wait::within;
 
-/// What is written.
 pub(crate) const KEY: &str = "load";
 
-/// One put through a connection of its own.
+/// Puts [`KEY`] over a new connection.
 pub(crate) async fn put(options: &Options, number: usize) -> Result<(), String> {
     let client = Client::connect(options).await.map_err(|error| error.to_string())?;
     let (key, value) = (KEY.into(), number.to_string().into());
@@ -18,7 +17,7 @@ pub(crate) async fn put(options: &Options, number: usize) -> Result<(), String> 
     client.kv().put(request).await.map(|_| ()).map_err(|status| status.to_string())
 }
 
-/// Puts, one after the other, each of which must work at its second attempt at the latest.
+/// A loop of sequential puts, each of which must succeed by its second attempt.
 pub(crate) struct Puts {
     stop: watch::Sender<bool>,
     done: watch::Receiver<usize>,
@@ -26,7 +25,6 @@ pub(crate) struct Puts {
 }
 
 impl Puts {
-    /// Begins to put.
     pub(crate) fn start(options: &Options) -> Self {
         let (stop, stopped) = watch::channel(false);
         let (count, done) = watch::channel(0);
@@ -35,20 +33,15 @@ impl Puts {
         Self { stop, done, putting }
     }
 
-    /// Waits until so many more were done.
-    ///
-    /// # Panics
-    /// When one failed twice.
+    /// Waits for `more` further puts. Panics if a put has failed twice.
     pub(crate) async fn progress(&mut self, more: usize) {
         let enough = *self.done.borrow() + more;
         let reached = within("puts", self.done.wait_for(|done| *done >= enough)).await.is_ok();
-        assert!(reached, "a put failed twice; what it was told stands above");
+        assert!(reached, "a put failed twice; its errors are printed above");
     }
 
-    /// Ends them and tells how many there were.
-    ///
-    /// # Panics
-    /// When one failed twice, or there was none.
+    /// Stops the loop and returns the number of puts. Panics if there was none, or one failed
+    /// twice.
     pub(crate) async fn end(mut self) -> usize {
         self.stop.send_replace(true);
         self.putting.join_next().await.unwrap().unwrap();

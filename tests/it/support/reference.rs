@@ -1,14 +1,16 @@
-//! Programs of others: real etcd, clients built with other libraries, goreman and promtool.
+//! Locates external programs: real etcd, third-party clients and tools.
 //!
-//! A test that is nothing without one of them is marked `#[ignore]`, and fails if it is run without it. `.ci/run`
-//! gets them all and runs those tests. A test of our programs that also compares, where it can, uses [`optional`].
+//! A test that needs one of them is marked `#[ignore]` and fails without it; `.ci/run` installs
+//! them and runs those tests. A test that only compares where it can uses [`optional`].
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::OnceLock;
 
-/// The file `name` in the folder that `variable` names, if the variable is set.
-///
-/// # Panics
-/// When the folder has no such file.
+use etcd::types::version::Level;
+
+/// The directory in the environment variable, if it is set. Panics if the directory has no file
+/// `name`.
 fn named_by(variable: &str, name: &str) -> Option<PathBuf> {
     let folder = PathBuf::from(std::env::var_os(variable)?);
     assert!(folder.join(name).is_file(), "{variable}={} holds no {name}", folder.display());
@@ -20,9 +22,30 @@ fn required(variable: &str, name: &str) -> PathBuf {
         .unwrap_or_else(|| panic!("this test needs {variable}; `.ci/run compat` provides it"))
 }
 
-/// The folder with real etcd 3.5.16.
+/// The directory of the real etcd to compare with: 3.5.16 or 3.7.5.
 pub(crate) fn folder() -> PathBuf {
     required("ETCD_REFERENCE_DIR", "etcd")
+}
+
+/// The level of the real etcd in [`folder`], at which ours runs when the two are compared. Without a
+/// real etcd it is the server's default.
+pub(crate) fn level() -> Level {
+    static LEVEL: OnceLock<Level> = OnceLock::new();
+    *LEVEL.get_or_init(|| optional().map_or_else(Level::default, |dir| level_of(&dir)))
+}
+
+/// The level of the real etcd in `dir`.
+pub(crate) fn level_of(dir: &Path) -> Level {
+    let output = Command::new(dir.join("etcd")).arg("--version").output().unwrap();
+    let output = String::from_utf8(output.stdout).unwrap();
+    let release = output.lines().find_map(|line| line.strip_prefix("etcd Version: "));
+    let level = release.and_then(|release| Level::parse(release.rsplit_once('.')?.0));
+    level.unwrap_or_else(|| panic!("{} must hold etcd 3.5 or 3.7: {output}", dir.display()))
+}
+
+/// The etcd 3.7 of `ETCD_NEWEST_REFERENCE_DIR`, whatever [`level`] is.
+pub(crate) fn newest() -> PathBuf {
+    required("ETCD_NEWEST_REFERENCE_DIR", "etcd")
 }
 
 /// [`folder`], if there is one.
@@ -30,7 +53,7 @@ pub(crate) fn optional() -> Option<PathBuf> {
     named_by("ETCD_REFERENCE_DIR", "etcd")
 }
 
-/// The folder with the newest etcd 3.5, whose rules for users and roles ours keeps.
+/// The directory of the newest etcd 3.5, whose permission rules this implementation follows.
 pub(crate) fn patched() -> PathBuf {
     required("ETCD_PATCHED_REFERENCE_DIR", "etcd")
 }
@@ -40,7 +63,7 @@ pub(crate) fn available() -> Vec<PathBuf> {
     optional().into_iter().chain(named_by("ETCD_PATCHED_REFERENCE_DIR", "etcd")).collect()
 }
 
-/// Folders with real etcd in other versions, for what must work with each of them.
+/// The directories of further etcd releases, for tests that must work with each.
 pub(crate) fn others() -> Vec<PathBuf> {
     let folders = std::env::var_os("ETCD_OTHER_REFERENCE_DIRS");
     folders.iter().flat_map(std::env::split_paths).collect()
@@ -51,7 +74,7 @@ pub(crate) fn client(name: &str) -> PathBuf {
     required("ETCD_CLIENTS_DIR", name).join(name)
 }
 
-/// `goreman` or `promtool`.
+/// An external tool, such as `goreman` or `promtool`.
 pub(crate) fn tool(name: &str) -> PathBuf {
     required("ETCD_TOOLS_DIR", name).join(name)
 }

@@ -1,13 +1,15 @@
-//! One server process, ours or real, on ports the system chose.
+//! One server process, ours or real etcd, on ephemeral ports.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use etcd::types::version::Level;
 use tempfile::TempDir;
 
 use crate::support::process::Process;
+use crate::support::wait::eventually;
+use crate::support::{http, reference};
 
-/// Which program serves.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
     /// The daemon of this crate.
@@ -17,8 +19,8 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
-    /// Path of one of its programs. `ETCD_SUBJECT_DIR` puts other programs in the place of ours:
-    /// with real etcd there, the suite checks itself.
+    /// The path of `etcd`, `etcdctl` or `etcdutl`. `ETCD_SUBJECT_DIR` replaces this crate's
+    /// programs; pointing it at real etcd validates the tests themselves.
     pub(crate) fn program(&self, name: &str) -> PathBuf {
         let stand_in = std::env::var_os("ETCD_SUBJECT_DIR").map(PathBuf::from);
         match (self, name) {
@@ -31,8 +33,8 @@ impl Kind {
         }
     }
 
-    /// The daemon with its data in `home`, on ports the system chooses. Clients reach it by `scheme`;
-    /// `peer` is where other members are told to.
+    /// The command for a daemon with its data in `home`, on ephemeral ports. `scheme` is that of
+    /// its client URL, and `peer` its advertised peer URL.
     pub(crate) fn daemon(&self, home: &Path, scheme: &str, peer: &str) -> Command {
         let mut command = Command::new(self.program("etcd"));
         command.current_dir(home).env_clear().args([
@@ -43,11 +45,17 @@ impl Kind {
             &format!("--initial-advertise-peer-urls={peer}"),
             &format!("--initial-cluster=default={peer}"),
         ]);
+        // Ours runs at the level of the real etcd that it may be compared with. A later flag overrides this.
+        let is_real =
+            reference::optional().is_some_and(|dir| self.program("etcd").starts_with(dir));
+        if *self == Self::Ours && !is_real && reference::level() != Level::default() {
+            command.arg(format!("--emulated-version={}", reference::level()));
+        }
         command
     }
 }
 
-/// The peer URL of a member that has no others.
+/// The advertised peer URL of a single-member cluster.
 pub(crate) const ALONE: &str = "http://127.0.0.1:0";
 
 /// A running server with its own directory.
@@ -56,14 +64,15 @@ pub(crate) struct Server {
     scheme: &'static str,
     command: Command,
     address: String,
-    /// The process itself.
     pub(crate) process: Process,
 }
 
 impl Server {
-    /// Starts a plaintext server and waits until it serves.
+    /// Starts a plaintext server and waits until it serves and knows its versions.
     pub(crate) fn start(kind: &Kind) -> Self {
-        Self::start_with(kind, "http", &[])
+        let server = Self::start_with(kind, "http", &[]);
+        // Ours sets its versions before it serves.
+        if *kind == Kind::Ours { server } else { server.with_versions() }
     }
 
     /// Starts a server with extra flags; the scheme says whether clients speak TLS to it.
@@ -84,7 +93,7 @@ impl Server {
         Self::launch(home, scheme, command)
     }
 
-    /// Starts a service that is a command of the daemon and has its flags.
+    /// Starts a subcommand of `etcd` that takes the server's flags.
     pub(crate) fn start_command(words: &[&str], scheme: &'static str, extra: &[&str]) -> Self {
         let home = tempfile::tempdir().unwrap();
         let mut command = Command::new(Kind::Ours.program("etcd"));
@@ -97,7 +106,7 @@ impl Server {
         Self::launch(home, scheme, command)
     }
 
-    /// Starts a plaintext server with extra flags on the data that is in `data` in a folder.
+    /// Starts a plaintext server on the existing data directory `home/data`.
     pub(crate) fn start_on(kind: &Kind, home: TempDir, extra: &[&str]) -> Self {
         let mut command = kind.daemon(home.path(), "http", ALONE);
         command.arg("--logger=zap").args(extra);
@@ -109,7 +118,23 @@ impl Server {
         Self { home, scheme, command, address, process }
     }
 
-    /// Starts again on the same data, after the process has ended or been killed.
+    /// Waits until a plaintext server's cluster and storage versions are those of its release. etcd
+    /// sets them up to some seconds after it is ready. Until then the storage version of 3.7 is
+    /// first `unknown` and then 3.5.0; etcd 3.5 reports none.
+    pub(crate) fn with_versions(self) -> Self {
+        eventually("the cluster and storage versions", || {
+            let body = http::request(&self.address, "GET", "/version").body;
+            let versions: serde_json::Value = serde_json::from_str(&body).ok()?;
+            let (minor, _patch) = versions["etcdserver"].as_str()?.rsplit_once('.')?;
+            let expected = format!("{minor}.0");
+            let cluster = versions["etcdcluster"].as_str()?;
+            let storage = versions["storage"].as_str().unwrap_or(cluster);
+            (cluster == expected && storage == expected).then_some(())
+        });
+        self
+    }
+
+    /// Kills the server if it still runs, and starts it on the same data.
     pub(crate) fn restart(&mut self) {
         self.process.kill();
         (self.process, self.address) = launch(&mut self.command);
@@ -125,7 +150,7 @@ impl Server {
         format!("{}://{}", self.scheme, self.address)
     }
 
-    /// Folder of its own; the data directory is `data` in it.
+    /// The server's working directory; its data directory is `data` inside it.
     pub(crate) fn home(&self) -> &Path {
         self.home.path()
     }

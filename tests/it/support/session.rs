@@ -1,4 +1,4 @@
-//! A gRPC conversation that is written down, so that two servers' answers can be compared.
+//! A gRPC client that records its responses, so that two servers can be compared.
 
 use std::fmt::Debug;
 use std::pin::Pin;
@@ -17,19 +17,15 @@ use tonic::{Response, Status, Streaming};
 
 use crate::support::wait::{LIMIT, within};
 
-/// The largest answer a test accepts.
 const MAX_MESSAGE: usize = 64 << 20;
-/// Fields that may differ between two servers with the same behaviour. Zero still shows as zero:
-/// whether a field is there at all is behaviour.
+/// Fields whose values may differ between equivalent servers. A zero is not masked, since an unset
+/// field is a difference in behaviour.
 const MASKED: [&str; 2] = ["raft_term: ", "raft_index: "];
 
-/// Stubs for one server and the record of what it answered.
+/// The gRPC clients for one server, and the record of its responses.
 pub(crate) struct Session {
-    /// Key-value service.
     pub(crate) kv: KvClient<Channel>,
-    /// Lease service.
     pub(crate) lease: LeaseClient<Channel>,
-    /// Maintenance service.
     pub(crate) maintenance: MaintenanceClient<Channel>,
     channel: Channel,
     watch: WatchClient<Channel>,
@@ -42,10 +38,11 @@ impl Session {
         Self::try_connect(url).await.unwrap_or_else(|| panic!("cannot connect to {url}"))
     }
 
-    /// Connects over plaintext, if anybody is there.
+    /// Connects over plaintext; `None` if the server is not listening.
     pub(crate) async fn try_connect(url: &str) -> Option<Self> {
         let endpoint = Channel::from_shared(url.to_owned()).unwrap().tcp_nodelay(true);
-        // A request without an answer fails with its name in the record, and holds up no other test.
+        // A request that gets no response then fails with its name in the record, and does not hang
+        // the test.
         let endpoint = endpoint.timeout(2 * LIMIT);
         let channel = within("a connection", endpoint.connect()).await.ok()?;
         Some(Self {
@@ -58,7 +55,7 @@ impl Session {
         })
     }
 
-    /// The connection, for services few tests ask.
+    /// The channel, for clients of other services.
     pub(crate) fn channel(&self) -> Channel {
         self.channel.clone()
     }
@@ -68,21 +65,20 @@ impl Session {
         self.record.push(line.into());
     }
 
-    /// Writes an answer into the record, masked, and hands it back.
+    /// Records a request and its masked response, and returns the response.
     pub(crate) fn keep<T: Debug + Clone>(
         &mut self,
-        asked: impl Debug,
-        answer: Result<Response<T>, Status>,
+        request: impl Debug,
+        response: Result<Response<T>, Status>,
     ) -> Option<T> {
-        let text = match &answer {
+        let text = match &response {
             Ok(response) => mask(&format!("{:?}", response.get_ref())),
             Err(status) => format!("{:?}: {}", status.code(), status.message()),
         };
-        self.note(format!("{asked:?}\n      => {text}"));
-        answer.ok().map(Response::into_inner)
+        self.note(format!("{request:?}\n      => {text}"));
+        response.ok().map(Response::into_inner)
     }
 
-    /// The watch stub, for callers that drive a stream themselves.
     pub(crate) fn watch_client(&self) -> WatchClient<Channel> {
         self.watch.clone()
     }
@@ -93,7 +89,6 @@ impl Session {
         WatchSession::begin(|requests| Box::pin(async move { client.watch(requests).await }))
     }
 
-    /// The record so far.
     pub(crate) fn into_record(self) -> Vec<String> {
         self.record
     }
@@ -102,8 +97,8 @@ impl Session {
 type Opening =
     Pin<Box<dyn Future<Output = Result<Response<Streaming<WatchResponse>>, Status>> + Send>>;
 
-/// One watch stream. A server may accept the call only with its first answer, so the call is
-/// awaited together with it.
+/// One watch stream. A server may send its response headers only with the first message, so the
+/// call is awaited on the first receive.
 pub(crate) struct WatchSession {
     requests: tokio::sync::mpsc::Sender<WatchRequest>,
     opening: Option<Opening>,
@@ -122,18 +117,17 @@ impl WatchSession {
         Self { requests, opening: Some(call(ReceiverStream::new(receiver))), stream: None }
     }
 
-    /// Sends one request.
     pub(crate) fn send(&self, request: WatchRequest) -> impl Future<Output = ()> + use<> {
         let requests = self.requests.clone();
         async move { requests.send(request).await.unwrap() }
     }
 
-    /// The next response.
     pub(crate) async fn next(&mut self) -> WatchResponse {
         within("a watch response", self.receive()).await.unwrap()
     }
 
-    /// Whether nothing comes for so long. Use only where silence itself is the behaviour.
+    /// Whether no response arrives for `quiet`. Use it only where silence is the expected
+    /// behaviour.
     pub(crate) async fn silent_for(&mut self, quiet: Duration) -> bool {
         tokio::time::timeout(quiet, self.receive()).await.is_err()
     }
@@ -149,7 +143,6 @@ impl WatchSession {
     }
 }
 
-/// A plain put.
 pub(crate) fn put(key: &str, value: &str) -> PutRequest {
     PutRequest {
         key: key.to_owned().into(),
@@ -158,12 +151,12 @@ pub(crate) fn put(key: &str, value: &str) -> PutRequest {
     }
 }
 
-/// The request that opens such a watcher.
+/// Wraps a create request in a `WatchRequest`.
 pub(crate) fn opening(request: WatchCreateRequest) -> WatchRequest {
     WatchRequest { request_union: Some(RequestUnion::CreateRequest(request)) }
 }
 
-/// Replaces what may differ by `_`.
+/// Replaces the nonzero values of the [`MASKED`] fields by `_`.
 pub(crate) fn mask(text: &str) -> String {
     let mut masked = text.to_owned();
     for field in MASKED {

@@ -1,4 +1,4 @@
-//! A command at a terminal, which util-linux's `script` makes out of two pipes.
+//! Runs a command on a pseudo-terminal, through util-linux's `script`.
 
 use std::io::{Read, Write};
 use std::path::Path;
@@ -6,22 +6,22 @@ use std::process::{Child, Command, Stdio};
 use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 
-use crate::support::process::heed_interrupts;
+use crate::support::process::restore_sigint;
 use crate::support::wait::eventually;
 
 /// A running command. Dropping it kills it.
 pub(crate) struct Terminal {
     child: Child,
-    shown: Arc<Mutex<Vec<u8>>>,
+    output: Arc<Mutex<Vec<u8>>>,
     reader: Option<JoinHandle<()>>,
-    /// How much of what is shown was waited for.
-    seen: usize,
+    /// The length of the output that earlier waits have consumed.
+    consumed: usize,
 }
 
 impl Terminal {
-    /// Starts a line of shell in a directory.
+    /// Runs a shell command line in `directory`.
     pub(crate) fn start(line: &str, directory: &Path) -> Self {
-        heed_interrupts();
+        restore_sigint();
         let mut child = Command::new("script")
             .args(["-qec", line, "/dev/null"])
             .current_dir(directory)
@@ -30,33 +30,33 @@ impl Terminal {
             .stdout(Stdio::piped())
             .spawn()
             .unwrap();
-        let shown = Arc::new(Mutex::new(Vec::new()));
-        let (mut pipe, kept) = (child.stdout.take().unwrap(), Arc::clone(&shown));
+        let output = Arc::new(Mutex::new(Vec::new()));
+        let (mut pipe, collected) = (child.stdout.take().unwrap(), Arc::clone(&output));
         let reader = std::thread::spawn(move || {
-            let mut piece = [0; 1024];
-            while let Ok(count @ 1..) = pipe.read(&mut piece) {
-                kept.lock().unwrap().extend_from_slice(&piece[..count]);
+            let mut chunk = [0; 1024];
+            while let Ok(count @ 1..) = pipe.read(&mut chunk) {
+                collected.lock().unwrap().extend_from_slice(&chunk[..count]);
             }
         });
-        Self { child, shown, reader: Some(reader), seen: 0 }
+        Self { child, output, reader: Some(reader), consumed: 0 }
     }
 
-    /// Everything shown so far.
-    fn shown(&self) -> String {
-        String::from_utf8_lossy(&self.shown.lock().unwrap()).into_owned()
+    /// All terminal output so far.
+    pub(crate) fn output(&self) -> String {
+        String::from_utf8_lossy(&self.output.lock().unwrap()).into_owned()
     }
 
-    /// Waits until this is shown behind what was waited for before.
+    /// Waits until `text` appears after the text of the previous wait.
     pub(crate) fn wait(&mut self, text: &str) {
-        let from = self.seen;
-        self.seen = eventually(&format!("{text:?} at the terminal"), || {
-            let shown = self.shown.lock().unwrap();
-            let place = shown[from..].windows(text.len()).position(|part| part == text.as_bytes());
-            place.map(|place| from + place + text.len())
+        let from = self.consumed;
+        self.consumed = eventually(&format!("{text:?} at the terminal"), || {
+            let output = self.output.lock().unwrap();
+            let position =
+                output[from..].windows(text.len()).position(|part| part == text.as_bytes());
+            position.map(|position| from + position + text.len())
         });
     }
 
-    /// Types a line.
     pub(crate) fn type_line(&mut self, text: &str) {
         writeln!(self.child.stdin.as_mut().unwrap(), "{text}").unwrap();
     }
@@ -66,21 +66,21 @@ impl Terminal {
         self.child.stdin.as_mut().unwrap().write_all(b"\x03").unwrap();
     }
 
-    /// Waits for the end: everything that was shown, and the code.
+    /// Waits for the command to exit, and returns its output and exit code.
     pub(crate) fn end(mut self) -> (String, Option<i32>) {
         let status = eventually("the end of the command", || self.child.try_wait().unwrap());
         self.reader.take().unwrap().join().unwrap();
-        (self.shown(), status.code())
+        (self.output(), status.code())
     }
 }
 
 impl Drop for Terminal {
     fn drop(&mut self) {
-        // It may have ended already. The command loses its terminal with it.
+        // The process may have exited already. Killing `script` hangs up the command's terminal.
         let _ = self.child.kill();
         let _ = self.child.wait();
         if std::thread::panicking() {
-            eprintln!("at the terminal: {:?}", self.shown());
+            eprintln!("at the terminal: {:?}", self.output());
         }
     }
 }

@@ -1,4 +1,4 @@
-//! A websocket as a browser opens it.
+//! A WebSocket client that behaves like a browser.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -9,15 +9,14 @@ use tokio_tungstenite::tungstenite::{Message, WebSocket};
 
 use crate::support::wait::LIMIT;
 
-/// The client's end.
 pub(crate) struct Socket {
-    /// Names in lower case, sorted, with values; without the proof that the server understood.
+    /// The upgrade and subprotocol headers of the handshake response, lowercase and sorted.
     pub(crate) headers: Vec<String>,
     frames: WebSocket<TcpStream>,
 }
 
 impl Socket {
-    /// Opens one. A refusal is the error, as it came.
+    /// Opens a WebSocket. The error is the raw HTTP response of a rejected handshake.
     pub(crate) fn open(
         address: &str,
         path: &str,
@@ -33,34 +32,36 @@ impl Socket {
             head.push_str(&format!("{name}: {value}\r\n"));
         }
         stream.write_all((head + "\r\n").as_bytes()).unwrap();
-        // One by one: what follows the head are frames.
-        let mut answer = Vec::new();
-        while !answer.ends_with(b"\r\n\r\n") {
+        // Read byte by byte, so that no WebSocket frame after the head is consumed.
+        let mut response = Vec::new();
+        while !response.ends_with(b"\r\n\r\n") {
             let mut byte = [0];
             stream.read_exact(&mut byte).unwrap();
-            answer.extend(byte);
+            response.extend(byte);
         }
-        let mut answer = String::from_utf8(answer).unwrap().to_ascii_lowercase();
-        if !answer.starts_with("http/1.1 101 ") {
-            let length = answer.lines().find_map(|line| line.strip_prefix("content-length: "));
+        let mut response = String::from_utf8(response).unwrap().to_ascii_lowercase();
+        if !response.starts_with("http/1.1 101 ") {
+            let length = response.lines().find_map(|line| line.strip_prefix("content-length: "));
             let mut body = vec![0; length.unwrap().parse().unwrap()];
             stream.read_exact(&mut body).unwrap();
-            answer.push_str(&String::from_utf8_lossy(&body));
-            return Err(answer);
+            response.push_str(&String::from_utf8_lossy(&body));
+            return Err(response);
         }
-        assert!(answer.contains("sec-websocket-accept: s3pplmbitxaq9kygzzhzrbk+xoo="), "{answer}");
-        let is_told = |line: &&str| line.contains("upgrade") || line.contains("protocol");
-        let mut headers: Vec<_> = answer.lines().filter(is_told).map(str::to_owned).collect();
+        assert!(
+            response.contains("sec-websocket-accept: s3pplmbitxaq9kygzzhzrbk+xoo="),
+            "{response}"
+        );
+        let is_compared = |line: &&str| line.contains("upgrade") || line.contains("protocol");
+        let mut headers: Vec<_> = response.lines().filter(is_compared).map(str::to_owned).collect();
         headers.sort();
         Ok(Self { headers, frames: WebSocket::from_raw_socket(stream, Role::Client, None) })
     }
 
-    /// Says something.
-    pub(crate) fn say(&mut self, message: impl Into<Message>) {
+    pub(crate) fn send(&mut self, message: impl Into<Message>) {
         self.frames.send(message.into()).unwrap();
     }
 
-    /// The next message, which has to be text in JSON.
+    /// The next message, which must be JSON text.
     pub(crate) fn next(&mut self) -> Value {
         match self.frames.read().unwrap() {
             Message::Text(text) => serde_json::from_str(&text).unwrap(),
@@ -68,7 +69,7 @@ impl Socket {
         }
     }
 
-    /// Why the server has ended it, if it said so; what came before is dropped.
+    /// Discards messages until the connection ends, and returns the server's close frame, if any.
     pub(crate) fn end(&mut self) -> Option<CloseFrame> {
         loop {
             match self.frames.read() {
@@ -79,7 +80,6 @@ impl Socket {
         }
     }
 
-    /// The connection below.
     pub(crate) fn stream(&mut self) -> &mut TcpStream {
         self.frames.get_mut()
     }

@@ -1,7 +1,10 @@
-//! Listeners and handshakes, with a service that only says who is asking.
+//! Listeners and TLS handshakes, with a service that echoes the client's identity.
 
 mod certificates;
-mod faults;
+mod failures;
+mod keepalive;
+mod key_exchange;
+mod mutual_tls;
 mod proxies;
 mod revocations;
 mod sockets;
@@ -9,7 +12,7 @@ mod sockets;
 use std::convert::Infallible;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use etcd::certs::Purpose;
@@ -30,14 +33,15 @@ use tokio::task::JoinSet;
 use tower::service_fn;
 
 use crate::support::pki::{Pki, valid};
+use crate::support::wait::{comes_true, within};
 
-/// The usual certificates and a few more: `bob`, another client, and `elsewhere`, a server whose
-/// certificate is for another host.
-struct World {
+/// The usual test PKI plus `bob`, a second client, and `elsewhere`, a server certificate for
+/// another host.
+struct Fixture {
     pki: Pki,
 }
 
-impl World {
+impl Fixture {
     fn new() -> Self {
         let pki = Pki::new();
         pki.issue("client", Purpose::Client, &["client.example"], valid());
@@ -59,7 +63,7 @@ impl World {
         Tls { trusted_ca_file: Some(self.path("ca.crt")), ..self.open_server("server") }
     }
 
-    /// A server that takes anybody.
+    /// A server that does not request client certificates.
     fn open_server(&self, name: &str) -> Tls {
         Tls {
             cert_file: Some(self.path(&format!("{name}.crt"))),
@@ -77,7 +81,7 @@ impl World {
     }
 }
 
-/// A served socket, everything about it observable.
+/// An in-process listener with access to its metrics and credentials.
 struct Server {
     url: Url,
     address: String,
@@ -113,7 +117,7 @@ impl Server {
         let (registry, supervisor) = (Registry::new(), Supervisor::new());
         let metrics = Metrics::new(&registry);
         let credentials = setup.tls.map(|tls| {
-            // Files are looked at for every handshake, so that no test waits for a second to pass.
+            // Check the files at every handshake, so that no test has to wait for a second.
             let always = Duration::ZERO;
             Credentials::open_rechecking(tls, setup.tls_limits, metrics.clone(), always).unwrap()
         });
@@ -131,7 +135,7 @@ impl Server {
             supervisor: supervisor.clone(),
             stage: Stage::Serving,
         };
-        serve(bound, serving, service_fn(say_who)).unwrap();
+        serve(bound, serving, service_fn(echo_identity)).unwrap();
         let address = url.authority.clone();
         Self { url, address, registry, credentials, supervisor }
     }
@@ -142,7 +146,7 @@ impl Server {
         counters.with_label_values(&["client", reason]).get()
     }
 
-    /// Waits until a handshake failed for this reason; the test's own deadline ends a vain wait.
+    /// Waits until a handshake has failed for this reason; the test's timeout bounds the wait.
     async fn failed_for(&self, reason: &str) {
         while self.failures(reason) == 0 {
             tokio::task::yield_now().await;
@@ -150,25 +154,35 @@ impl Server {
     }
 }
 
-/// Says who asks and over which protocol, and repeats the body.
-async fn say_who(request: Request<RequestBody>) -> Result<Response<Full<Bytes>>, Infallible> {
+/// Responds with the client's common name, the HTTP version, whether TLS is used, and the request
+/// body.
+async fn echo_identity(request: Request<RequestBody>) -> Result<Response<Full<Bytes>>, Infallible> {
     let version = request.version();
     let identity = request.extensions().get::<Identity>().cloned();
     let name = identity.as_ref().and_then(|identity| identity.certificate.clone());
     let name = name.map_or_else(|| "nobody".to_owned(), |found| found.common_name.clone());
     let tls = identity.is_some_and(|identity| identity.tls);
-    // Whoever sends a body is answered after its end, which tests can so delay.
+    // Read the whole body first, which lets tests delay the response.
     let body = request.into_body().collect().await.map(|body| body.to_bytes()).unwrap_or_default();
     let body = String::from_utf8_lossy(&body);
     Ok(Response::new(Full::from(format!("{name} {version:?} tls={tls}{body}"))))
 }
 
-/// Asks once over HTTP/2 and tells the answer or what went wrong.
-async fn ask(server: &Server, tls: &Tls) -> Result<String, String> {
-    ask_with(server, tls, &TlsLimits::default()).await
+/// Makes one HTTP/2 request; returns the response body or the error.
+async fn get(server: &Server, tls: &Tls) -> Result<String, String> {
+    get_with(server, tls, &TlsLimits::default()).await
 }
 
-async fn ask_with(server: &Server, tls: &Tls, limits: &TlsLimits) -> Result<String, String> {
+/// Whether a server with a short handshake deadline serves a client. Panics on a failure, unless the
+/// attempt took longer than the deadline, as it may on a busy machine.
+async fn is_served_in_time(deadline: Duration, server: &Server, tls: &Tls) -> bool {
+    let began = Instant::now();
+    let response = get(server, tls).await;
+    assert!(response.is_ok() || began.elapsed() >= deadline, "{response:?}");
+    response.is_ok()
+}
+
+async fn get_with(server: &Server, tls: &Tls, limits: &TlsLimits) -> Result<String, String> {
     let material = Material::load(tls, limits).map_err(|error| error.to_string())?;
     let config = Arc::new(material.client_config(false).map_err(|error| error.to_string())?);
     let stream = dial(&server.url, Some(&config)).await.map_err(|error| error.to_string())?;
@@ -184,20 +198,20 @@ async fn http2(
             .await
             .map_err(text)?;
     let request = Request::get("http://etcd/").body(Empty::<Bytes>::new()).unwrap();
-    let answer = async {
-        let answer = sender.send_request(request).await.map_err(text)?;
-        let body = answer.into_body().collect().await.map_err(text)?;
+    let response = async {
+        let response = sender.send_request(request).await.map_err(text)?;
+        let body = response.into_body().collect().await.map_err(text)?;
         Ok(String::from_utf8_lossy(&body.to_bytes()).into_owned())
     };
-    tokio::select! { answer = answer => answer, _ = connection => Err("connection ended".into()) }
+    tokio::select! { response = response => response, _ = connection => Err("connection ended".into()) }
 }
 
-/// Sends HTTP/1.1 by hand and tells everything that came back.
+/// Makes one raw HTTP/1.1 request; returns the whole response.
 async fn http1(mut stream: impl tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin) -> String {
     let request = b"GET / HTTP/1.1\r\nHost: etcd\r\nConnection: close\r\n\r\n";
     stream.write_all(request).await.unwrap();
-    let mut answer = Vec::new();
-    // A server may close without ceremony once it answered.
-    let _ = stream.read_to_end(&mut answer).await;
-    String::from_utf8_lossy(&answer).into_owned()
+    let mut response = Vec::new();
+    // The server may close without TLS close_notify after its response.
+    let _ = stream.read_to_end(&mut response).await;
+    String::from_utf8_lossy(&response).into_owned()
 }

@@ -1,5 +1,4 @@
-//! What stands between clients and servers: it says nothing before it was spoken to, and chooses a server
-//! by what the client calls it.
+//! Our client behind reverse proxies, which wait for the HTTP/2 preface and route by `:authority`.
 
 use std::io::Cursor;
 use std::sync::Arc;
@@ -12,15 +11,15 @@ use tokio::io::AsyncReadExt;
 use tokio::net::TcpListener;
 use tokio_rustls::TlsAcceptor;
 
-use super::World;
+use super::Fixture;
 use crate::support::wait::within;
 
-/// What every HTTP/2 client begins with.
+/// The length of the HTTP/2 connection preface.
 const PREFACE: usize = 24;
 
 #[tokio::test]
-async fn a_proxy_hears_the_client_first_and_whom_it_wants() {
-    let pki = World::new();
+async fn a_proxy_gets_the_preface_first_and_the_endpoint_as_authority() {
+    let pki = Fixture::new();
     let material = Material::load(&pki.server(), &TlsLimits::default()).unwrap();
     let acceptor = TlsAcceptor::from(Arc::new(material.server_config().unwrap()));
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -30,8 +29,8 @@ async fn a_proxy_hears_the_client_first_and_whom_it_wants() {
         let mut stream = acceptor.accept(stream).await.unwrap();
         let mut begin = [0; PREFACE];
         stream.read_exact(&mut begin).await.unwrap();
-        let (rest, answers) = tokio::io::split(stream);
-        let stream = tokio::io::join(Cursor::new(begin).chain(rest), answers);
+        let (rest, responses) = tokio::io::split(stream);
+        let stream = tokio::io::join(Cursor::new(begin).chain(rest), responses);
         let mut connection = h2::server::handshake(stream).await.unwrap();
         let (request, _) = connection.accept().await.unwrap().unwrap();
         request.uri().to_string()
@@ -40,12 +39,12 @@ async fn a_proxy_hears_the_client_first_and_whom_it_wants() {
     let options = Options { endpoints: vec![url.clone()], tls, ..Options::default() };
     let client = Client::lazy(&options).unwrap();
     let mut maintenance = client.maintenance();
-    let (asked, answer) = within("a request at the proxy", async {
+    let (target, response) = within("a request at the proxy", async {
         tokio::join!(proxy, maintenance.status(StatusRequest {}))
     })
     .await;
-    assert_eq!(asked, format!("{url}/etcdserverpb.Maintenance/Status"));
-    assert!(answer.is_err(), "it only listens");
+    assert_eq!(target, format!("{url}/etcdserverpb.Maintenance/Status"));
+    assert!(response.is_err(), "it only listens");
 }
 
 #[tokio::test]
@@ -58,7 +57,7 @@ async fn a_client_that_goes_to_the_next_server_calls_it_by_its_name() {
     let server = async {
         loop {
             let stream = live.accept().await.unwrap().0;
-            // Before anything is asked a server in plaintext is looked at on a connection of its own.
+            // The client first probes a plaintext server on a separate connection, which it closes.
             let Ok(mut connection) = h2::server::handshake(stream).await else { continue };
             while let Some(Ok((request, _))) = connection.accept().await {
                 if request.uri().authority().unwrap().as_str() == address.to_string() {
@@ -67,13 +66,13 @@ async fn a_client_that_goes_to_the_next_server_calls_it_by_its_name() {
             }
         }
     };
-    let asking = async {
+    let calling = async {
         loop {
             let _unanswered = client.maintenance().status(StatusRequest {}).await;
         }
     };
     within("a request with the right name", async {
-        tokio::select! { () = server => {}, () = asking => {} }
+        tokio::select! { () = server => {}, () = calling => {} }
     })
     .await;
 }

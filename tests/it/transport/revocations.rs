@@ -1,12 +1,12 @@
-//! A revocation takes effect on connections that are open, and lists are taken from others only when
-//! they prove themselves.
+//! Revocation closes open connections, and CRLs from other members are accepted only if validly
+//! signed and newer.
 
 use super::*;
 
 use etcd::transport::{ListRefused, MAX_LIST_BYTES};
 
-/// A server that enforces `list.crl` and keeps lists of others beside it.
-fn enforcing(pki: &World) -> Tls {
+/// A server that enforces `list.crl` and stores CRLs from other members.
+fn enforcing(pki: &Fixture) -> Tls {
     Tls {
         crl_file: Some(pki.pki.revoke("expired")),
         passed_crl_file: Some(pki.path("passed/client.crl")),
@@ -20,10 +20,10 @@ fn closed(server: &Server) -> u64 {
     counters.with_label_values(&["client"]).get()
 }
 
-/// An open connection that has spoken, over one of both protocols.
+/// Opens an established connection with the given ALPN protocol.
 async fn open(
     server: &Server,
-    pki: &World,
+    pki: &Fixture,
     name: &str,
     protocol: &[u8],
 ) -> etcd::transport::Connection {
@@ -42,7 +42,7 @@ async fn open(
 
 #[tokio::test]
 async fn open_connections_of_a_revoked_certificate_are_closed_and_others_live() {
-    let pki = World::new();
+    let pki = Fixture::new();
     let server = Server::start(enforcing(&pki)).await;
     let mut doomed = Vec::new();
     for protocol in [b"http/1.1".as_slice(), b"h2"] {
@@ -56,7 +56,7 @@ async fn open_connections_of_a_revoked_certificate_are_closed_and_others_live() 
     credentials.reload().unwrap();
     for mut stream in doomed {
         let mut rest = Vec::new();
-        // With or without ceremony.
+        // The connection may end with or without TLS close_notify.
         let _ = stream.read_to_end(&mut rest).await;
     }
     while closed(&server) < 2 {
@@ -65,20 +65,20 @@ async fn open_connections_of_a_revoked_certificate_are_closed_and_others_live() 
     let mut rest = vec![0; 1024];
     let _read = spared.read(&mut rest).await.unwrap();
     spared.write_all(b"GET / HTTP/1.1\r\nHost: etcd\r\nConnection: close\r\n\r\n").await.unwrap();
-    let mut answer = Vec::new();
-    let _ = spared.read_to_end(&mut answer).await;
-    assert!(String::from_utf8_lossy(&answer).contains("200 OK"));
+    let mut response = Vec::new();
+    let _ = spared.read_to_end(&mut response).await;
+    assert!(String::from_utf8_lossy(&response).contains("200 OK"));
     assert_eq!(closed(&server), 2);
 }
 
 #[tokio::test]
 async fn a_connection_to_a_server_whose_certificate_is_revoked_breaks() {
-    let pki = World::new();
+    let pki = Fixture::new();
     let server = Server::start(pki.server()).await;
     let client = Tls { crl_file: Some(pki.pki.revoke("expired")), ..pki.client("client") };
     let metrics = Metrics::new(&Registry::new());
     let dialling = Credentials::open(client, TlsLimits::default(), metrics).unwrap();
-    let mut stream = etcd::transport::dial_with(&server.url, Some(&dialling)).await.unwrap();
+    let mut stream = etcd::transport::dial_with(&server.url, Some(&dialling), None).await.unwrap();
     let mut settings = [0; 9];
     stream.read_exact(&mut settings).await.unwrap();
     pki.pki.revoke("server");
@@ -86,13 +86,13 @@ async fn a_connection_to_a_server_whose_certificate_is_revoked_breaks() {
     let mut rest = Vec::new();
     let error = stream.read_to_end(&mut rest).await.unwrap_err();
     assert!(error.to_string().contains("revoked"), "{error}");
-    let error = etcd::transport::dial_with(&server.url, Some(&dialling)).await.err().unwrap();
+    let error = etcd::transport::dial_with(&server.url, Some(&dialling), None).await.err().unwrap();
     assert!(error.to_string().contains("Revoked"), "{error}");
 }
 
 #[tokio::test]
-async fn of_others_only_newer_lists_of_trusted_authorities_are_taken() {
-    let (pki, other) = (World::new(), World::new());
+async fn only_newer_crls_of_trusted_cas_are_accepted_from_peers() {
+    let (pki, other) = (Fixture::new(), Fixture::new());
     let server = Server::start(enforcing(&pki)).await;
     let credentials = server.credentials.clone().unwrap();
     let newer = pki.pki.list("bob", 7);
@@ -109,7 +109,7 @@ async fn of_others_only_newer_lists_of_trusted_authorities_are_taken() {
         let error = credentials.take_list(&list).unwrap_err().to_string();
         assert!(error.contains(refused), "{refused}: {error}");
     }
-    assert!(ask(&server, &pki.client("bob")).await.is_ok());
+    assert!(get(&server, &pki.client("bob")).await.is_ok());
     let open = open(&server, &pki, "bob", b"h2").await;
     credentials.take_list(&newer).unwrap();
     assert_eq!(credentials.take_list(&newer), Err(ListRefused::Older));
@@ -117,16 +117,17 @@ async fn of_others_only_newer_lists_of_trusted_authorities_are_taken() {
         tokio::task::yield_now().await;
     }
     drop(open);
-    assert!(ask(&server, &pki.client("bob")).await.is_err());
-    assert!(ask(&server, &pki.client("client")).await.is_ok());
-    // What was passed on is told to others, holds after a restart, and gives way to a newer file.
+    assert!(get(&server, &pki.client("bob")).await.is_err());
+    assert!(get(&server, &pki.client("client")).await.is_ok());
+    // A received CRL is offered to other members, survives a restart, and yields to a newer CRL
+    // file.
     let lists = credentials.live().lists;
     assert_eq!(lists.lists().iter().map(|list| list.number()).collect::<Vec<_>>(), [[7]]);
     let tls = Tls { crl_file: Some(pki.path("list.crl")), ..enforcing(&pki) };
     let again = Server::start(tls).await;
-    assert!(ask(&again, &pki.client("bob")).await.is_err());
+    assert!(get(&again, &pki.client("bob")).await.is_err());
     std::fs::write(pki.path("list.crl"), pki.pki.list("expired", 8)).unwrap();
-    assert!(ask(&again, &pki.client("bob")).await.is_ok());
+    assert!(get(&again, &pki.client("bob")).await.is_ok());
     let nowhere = Server::start(pki.server()).await;
     let refused = nowhere.credentials.as_ref().unwrap().take_list(&newer);
     assert_eq!(refused, Err(ListRefused::NotKept));
@@ -134,29 +135,29 @@ async fn of_others_only_newer_lists_of_trusted_authorities_are_taken() {
 
 #[tokio::test]
 async fn a_list_is_enforced_though_the_disk_does_not_take_it() {
-    let pki = World::new();
-    // Where a directory should be made there is a file.
+    let pki = Fixture::new();
+    // A file in place of the directory makes storing the CRL fail.
     std::fs::write(pki.path("passed"), "").unwrap();
     let server = Server::start(enforcing(&pki)).await;
     let credentials = server.credentials.clone().unwrap();
-    assert!(ask(&server, &pki.client("bob")).await.is_ok());
+    assert!(get(&server, &pki.client("bob")).await.is_ok());
     let newer = pki.pki.list("bob", 7);
     credentials.take_list(&newer).unwrap();
-    assert!(ask(&server, &pki.client("bob")).await.is_err());
-    // It is not asked for again, and what else is read anew takes nothing from it.
+    assert!(get(&server, &pki.client("bob")).await.is_err());
+    // The unwritten CRL is not requested again, and a reload does not drop it.
     assert_eq!(credentials.take_list(&newer), Err(ListRefused::Older));
     credentials.reload().unwrap();
-    assert!(ask(&server, &pki.client("bob")).await.is_err());
+    assert!(get(&server, &pki.client("bob")).await.is_err());
     credentials.write_lists();
     std::fs::remove_file(pki.path("passed")).unwrap();
     credentials.write_lists();
     let again = Server::start(enforcing(&pki)).await;
-    assert!(ask(&again, &pki.client("bob")).await.is_err());
+    assert!(get(&again, &pki.client("bob")).await.is_err());
 }
 
 #[tokio::test]
 async fn a_list_is_taken_up_though_other_files_are_refused() {
-    let (pki, other) = (World::new(), World::new());
+    let (pki, other) = (Fixture::new(), Fixture::new());
     let server = Server::start(enforcing(&pki)).await;
     let credentials = server.credentials.clone().unwrap();
     let clients = ["client", "bob"].map(|name| {
@@ -168,7 +169,7 @@ async fn a_list_is_taken_up_though_other_files_are_refused() {
         Err(_) => false,
     };
     let open = open(&server, &pki, "bob", b"h2").await;
-    // Neither the certificate can be used nor the file of the authorities.
+    // Break both the certificate and the CA file.
     let kept = ["server.crt", "ca.crt"].map(|name| std::fs::read(pki.path(name)).unwrap());
     std::fs::write(pki.path("server.crt"), &kept[0][..kept[0].len() / 2]).unwrap();
     std::fs::remove_file(pki.path("ca.crt")).unwrap();
@@ -181,7 +182,8 @@ async fn a_list_is_taken_up_though_other_files_are_refused() {
     }
     drop(open);
     assert!(!gets_in(1).await && gets_in(0).await);
-    // The operator's own file waits for nobody either; what nobody known has signed does.
+    // The operator's CRL file is reloaded despite the broken files, but only if a trusted CA signed
+    // it.
     std::fs::copy(pki.path("client.crt"), other.path("client.crt")).unwrap();
     for (list, revokes) in [(other.pki.list("client", 9), false), (pki.pki.list("client", 8), true)]
     {
@@ -189,7 +191,7 @@ async fn a_list_is_taken_up_though_other_files_are_refused() {
         assert!(credentials.reload().is_err());
         assert_eq!(gets_in(0).await, !revokes);
     }
-    // With everything good again the newest list of all counts still.
+    // After the files are repaired, the newest CRL still applies.
     for (name, bytes) in ["server.crt", "ca.crt"].into_iter().zip(kept) {
         std::fs::write(pki.path(name), bytes).unwrap();
     }

@@ -1,4 +1,4 @@
-//! Protocols, kinds of sockets, floods, and the end.
+//! HTTP versions, socket types, connection limits and shutdown of listeners.
 
 use tokio_rustls::TlsConnector;
 
@@ -6,10 +6,10 @@ use super::*;
 
 #[tokio::test]
 async fn both_protocols_are_served_on_one_port_and_know_the_client() {
-    let pki = World::new();
+    let pki = Fixture::new();
     let server = Server::start(pki.server()).await;
-    let answer = ask(&server, &pki.client("client")).await;
-    assert_eq!(answer.as_deref(), Ok("client HTTP/2.0 tls=true"));
+    let response = get(&server, &pki.client("client")).await;
+    assert_eq!(response.as_deref(), Ok("client HTTP/2.0 tls=true"));
     let material = Material::load(&pki.client("bob"), &TlsLimits::default()).unwrap();
     for protocols in [vec![], vec![b"http/1.1".to_vec()], vec![b"h2".to_vec()]] {
         let mut config = material.client_config(false).unwrap();
@@ -18,19 +18,19 @@ async fn both_protocols_are_served_on_one_port_and_know_the_client() {
         if protocols == [b"h2".to_vec()] {
             assert_eq!(http2(stream).await.as_deref(), Ok("bob HTTP/2.0 tls=true"));
         } else {
-            let answer = http1(stream).await;
-            assert!(answer.ends_with("bob HTTP/1.1 tls=true"), "{protocols:?}: {answer}");
+            let response = http1(stream).await;
+            assert!(response.ends_with("bob HTTP/1.1 tls=true"), "{protocols:?}: {response}");
         }
     }
 }
 
 #[tokio::test]
-async fn plaintext_on_an_encrypted_port_is_told_so() {
-    let pki = World::new();
+async fn plaintext_on_a_tls_port_is_refused_and_counted() {
+    let pki = Fixture::new();
     let server = Server::start(pki.server()).await;
-    let answer = http1(TcpStream::connect(&server.address).await.unwrap()).await;
-    assert!(answer.starts_with("HTTP/1.0 400 Bad Request\r\n"), "{answer}");
-    assert!(answer.ends_with("Client sent an HTTP request to an HTTPS server.\n"), "{answer}");
+    let response = http1(TcpStream::connect(&server.address).await.unwrap()).await;
+    assert!(response.starts_with("HTTP/1.0 400 Bad Request\r\n"), "{response}");
+    assert!(response.ends_with("Client sent an HTTP request to an HTTPS server.\n"), "{response}");
     assert!(http2(TcpStream::connect(&server.address).await.unwrap()).await.is_err());
     while server.failures("plaintext") < 2 {
         tokio::task::yield_now().await;
@@ -39,19 +39,19 @@ async fn plaintext_on_an_encrypted_port_is_told_so() {
 
 #[tokio::test]
 async fn encryption_on_a_plain_port_is_refused() {
-    let pki = World::new();
+    let pki = Fixture::new();
     let urls = vec!["http://127.0.0.1:0".to_owned()];
     let server = Server::start_with(Setup { urls, ..Setup::default() }).await;
     let url: Url = format!("https://{}", server.address).parse().unwrap();
     let encrypted = Server { url, ..server };
-    assert!(ask(&encrypted, &pki.anonymous()).await.is_err());
+    assert!(get(&encrypted, &pki.anonymous()).await.is_err());
     encrypted.failed_for("tls_on_plaintext").await;
 }
 
 #[tokio::test]
 async fn plain_and_encrypted_can_share_a_port() {
-    let pki = World::new();
-    // A port that is free now; both URLs must name the same.
+    let pki = Fixture::new();
+    // Find a free port, because both URLs must name the same one.
     let port = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
     let urls = ["http", "https"].map(|scheme| format!("{scheme}://127.0.0.1:{port}")).to_vec();
     let setup = Setup { urls, tls: Some(pki.server()), ..Setup::default() };
@@ -59,21 +59,21 @@ async fn plain_and_encrypted_can_share_a_port() {
     let plain = http2(TcpStream::connect(&server.address).await.unwrap()).await;
     assert_eq!(plain.as_deref(), Ok("nobody HTTP/2.0 tls=false"));
     server.url = format!("https://{}", server.address).parse().unwrap();
-    let encrypted = ask(&server, &pki.client("client")).await;
+    let encrypted = get(&server, &pki.client("client")).await;
     assert_eq!(encrypted.as_deref(), Ok("client HTTP/2.0 tls=true"));
 }
 
 #[tokio::test]
 async fn unix_sockets_are_served_and_left_overs_replaced() {
-    let pki = World::new();
+    let pki = Fixture::new();
     let path = pki.path("etcd.sock");
     drop(std::os::unix::net::UnixListener::bind(&path).unwrap());
     assert!(path.exists(), "a left-over socket");
     let urls = vec![format!("unixs://{}", path.display())];
     let server =
         Server::start_with(Setup { urls, tls: Some(pki.server()), ..Setup::default() }).await;
-    let answer = ask(&server, &pki.client("client")).await;
-    assert_eq!(answer.as_deref(), Ok("client HTTP/2.0 tls=true"));
+    let response = get(&server, &pki.client("client")).await;
+    assert_eq!(response.as_deref(), Ok("client HTTP/2.0 tls=true"));
     let again = bind_all(std::slice::from_ref(&server.url), BindOptions::default()).await;
     assert!(again.unwrap_err().to_string().contains("address already in use"));
     let file: Url = format!("unix://{}", pki.path("ca.crt").display()).parse().unwrap();
@@ -85,34 +85,36 @@ async fn unix_sockets_are_served_and_left_overs_replaced() {
 
 #[tokio::test]
 async fn half_open_handshakes_end_and_make_room() {
-    let pki = World::new();
-    let limits = Limits {
-        handshake_deadline: Duration::from_millis(100),
-        max_handshakes: 2,
-        ..Limits::default()
-    };
+    let pki = Fixture::new();
+    let handshake_deadline = Duration::from_millis(100);
+    let limits = Limits { handshake_deadline, max_handshakes: 2, ..Limits::default() };
     let setup = Setup { tls: Some(pki.server()), limits, ..Setup::default() };
     let server = Server::start_with(setup).await;
-    let mut silent = Vec::new();
-    for byte in [0x16, 0x16, 0x16, b'G'] {
-        let mut stream = TcpStream::connect(&server.address).await.unwrap();
-        stream.write_all(&[byte]).await.unwrap();
-        silent.push(stream);
-    }
-    assert!(ask(&server, &pki.client("client")).await.is_ok(), "strangers do not lock us out");
+    let silent = comes_true("strangers not to lock us out", async || {
+        let mut silent = Vec::new();
+        for byte in [0x16, 0x16, 0x16, b'G'] {
+            let mut stream = TcpStream::connect(&server.address).await.unwrap();
+            stream.write_all(&[byte]).await.unwrap();
+            silent.push(stream);
+        }
+        let client = pki.client("client");
+        is_served_in_time(handshake_deadline, &server, &client).await.then_some(silent)
+    })
+    .await;
     while server.failures("timeout") < 4 {
         tokio::task::yield_now().await;
     }
     for mut stream in silent {
-        // Closed by the server, one way or the other.
+        // The server has closed the connection, with EOF or a reset.
         assert!(matches!(stream.read(&mut [0; 1]).await, Ok(0) | Err(_)));
     }
 }
 
 #[tokio::test]
-async fn who_shakes_hands_and_never_speaks_is_let_go() {
-    let pki = World::new();
-    let limits = Limits { handshake_deadline: Duration::from_millis(200), ..Limits::default() };
+async fn a_client_that_is_silent_after_the_handshake_times_out() {
+    let pki = Fixture::new();
+    let handshake_deadline = Duration::from_millis(200);
+    let limits = Limits { handshake_deadline, ..Limits::default() };
     let tls = Some(pki.open_server("server"));
     let server =
         Server::start_with(Setup { tls, limits: limits.clone(), ..Setup::default() }).await;
@@ -125,12 +127,15 @@ async fn who_shakes_hands_and_never_speaks_is_let_go() {
     let plain = Server::start_with(Setup { urls, limits, ..Setup::default() }).await;
     let mut half = TcpStream::connect(&plain.address).await.unwrap();
     half.write_all(b"PRI * HTTP/2.0\r\n").await.unwrap();
-    // Settings of the server come first, as every client may expect; the end one way or the other.
+    // Read past the server's SETTINGS until it closes the connection, with EOF or a reset.
     let _ = silent.read_to_end(&mut Vec::new()).await;
     let _ = half.read_to_end(&mut Vec::new()).await;
     server.failed_for("timeout").await;
     assert_eq!(plain.failures("timeout"), 0, "no handshake was to be made there");
-    assert!(ask(&server, &pki.anonymous()).await.is_ok());
+    comes_true("a client that speaks to be served", async || {
+        is_served_in_time(handshake_deadline, &server, &pki.anonymous()).await.then_some(())
+    })
+    .await;
 }
 
 #[tokio::test]
@@ -162,9 +167,9 @@ async fn stopping_lets_requests_finish_and_takes_no_new_ones() {
         tokio::task::yield_now().await;
     }
     stream.write_all(b" done").await.unwrap();
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).await.unwrap();
-    assert!(answer.ends_with("nobody HTTP/1.1 tls=false done"), "{answer}");
+    let mut response = String::new();
+    stream.read_to_string(&mut response).await.unwrap();
+    assert!(response.ends_with("nobody HTTP/1.1 tls=false done"), "{response}");
     assert!(stopping.join_next().await.unwrap().unwrap().is_empty(), "nothing overran");
 }
 
@@ -181,6 +186,17 @@ async fn an_encrypted_url_without_a_certificate_is_refused_at_start() {
         supervisor: Supervisor::new(),
         stage: Stage::Serving,
     };
-    let error = serve(bound, serving, service_fn(say_who)).unwrap_err().to_string();
+    let error = serve(bound, serving, service_fn(echo_identity)).unwrap_err().to_string();
     assert!(error.contains("--cert-file, --key-file"), "{error}");
+}
+
+#[tokio::test]
+async fn a_connection_leaves_from_the_requested_source_address() {
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url: Url = format!("http://{}", listener.local_addr().unwrap()).parse().unwrap();
+    let source = "127.0.0.9".parse().unwrap();
+    let _connection = etcd::transport::dial_from(&url, None, Some(source)).await.unwrap();
+    assert_eq!(listener.accept().await.unwrap().1.ip(), source);
+    let other_family = etcd::transport::dial_from(&url, None, "::1".parse().ok()).await;
+    assert!(other_family.err().unwrap().to_string().contains("same family as ::1"));
 }

@@ -1,4 +1,4 @@
-//! The members, as clients of version 2 ask for them.
+//! `/v2/members` and `/v2/machines`.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use serde_json::json;
 
 use super::members::{add, remove, update};
 use crate::api::backend::Backend;
-use crate::api::http::answer;
+use crate::api::http::respond;
 use crate::proto::etcdserverpb::Member;
 
 type Node = State<Arc<Backend>>;
@@ -28,7 +28,7 @@ pub(super) fn router(backend: &Arc<Backend>) -> Router {
         .with_state(Arc::clone(backend))
 }
 
-/// A member in the order and with the names of version 2.
+/// A member in the JSON form of the v2 API.
 #[derive(Serialize)]
 pub(super) struct V2Member {
     id: String,
@@ -48,7 +48,7 @@ impl From<Member> for V2Member {
 
 async fn members(State(backend): Node) -> Response {
     let members: Vec<V2Member> = backend.members().into_iter().map(V2Member::from).collect();
-    answer::json_line(&json!({ "members": members }))
+    respond::json_line(&json!({ "members": members }))
 }
 
 async fn leader(State(backend): Node) -> Response {
@@ -56,23 +56,23 @@ async fn leader(State(backend): Node) -> Response {
     let found =
         backend.members().into_iter().find(|member| leader.is_some_and(|id| id.0 == member.id));
     if let Some(member) = found {
-        return answer::json_line(&V2Member::from(member));
+        return respond::json_line(&V2Member::from(member));
     }
-    let mut response = answer::json_line(&json!({ "message": "During election" }));
+    let mut response = respond::json_line(&json!({ "message": "During election" }));
     *response.status_mut() = StatusCode::SERVICE_UNAVAILABLE;
     response
 }
 
-/// Where clients are served, as text.
+/// The client URLs of all members, as text.
 async fn machines(State(backend): Node) -> String {
     let urls = backend.members().into_iter().flat_map(|member| member.client_ur_ls);
     urls.collect::<Vec<_>>().join(", ")
 }
 
-/// Users of version 2 have no successor that their requests could be translated to.
+/// `/v2/auth` is not served: v2 users have no equivalent in the v3 store.
 async fn auth() -> Response {
     let why = "users of API version 2 are not served; use those of version 3: etcdctl user --help";
-    let mut response = answer::json_line(&json!({ "message": why }));
+    let mut response = respond::json_line(&json!({ "message": why }));
     *response.status_mut() = StatusCode::NOT_IMPLEMENTED;
     response
 }

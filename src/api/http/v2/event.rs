@@ -1,4 +1,4 @@
-//! Nodes as they are stored, and as responses show them.
+//! v2 nodes in their stored form and in their JSON form.
 
 use std::time::Duration;
 
@@ -11,26 +11,26 @@ use super::path::Path;
 use crate::proto::mvccpb::KeyValue;
 use crate::state::v2::Numbering;
 pub(super) use crate::state::v2::Record;
-use crate::types::clock::Clock;
+use crate::types::clock::unix_time;
 
-/// The action of a directory that was made for a node below it: watchers get no event.
+/// The action of a directory created implicitly as a parent. Watchers get no event for it.
 pub(super) const IMPLIED: &str = "";
-/// The action of a change of the TTL alone: watchers get no event.
+/// The action of a TTL refresh. Watchers get no event for it.
 pub(super) const REFRESH: &str = "refresh";
 
-/// A node that is there, or was.
+/// A stored v2 node, current or deleted.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Stored {
     pub(super) path: Path,
     pub(super) record: Record,
-    /// The revision of its last change.
+    /// The v3 mod revision of the node.
     pub(super) modified: i64,
     pub(super) lease: i64,
     pub(super) numbering: Numbering,
 }
 
 impl Stored {
-    /// The node under a key; `None` if something else is kept there.
+    /// Decodes the node stored in `kv`; `None` if the key is not a v2 node.
     pub(super) fn of(kv: &KeyValue) -> Option<Self> {
         let path = Path::of_key(&kv.key)?;
         let record = Record::decode(kv.value.clone()).ok()?;
@@ -42,7 +42,7 @@ impl Stored {
         Self { numbering, ..self }
     }
 
-    /// The index of its last change.
+    /// The node's `modifiedIndex`.
     pub(super) fn index(&self) -> i64 {
         match self.record.modified {
             0 => self.numbering.index(self.modified),
@@ -54,10 +54,10 @@ impl Stored {
         if self.record.created == 0 { self.index() } else { self.record.created }
     }
 
-    /// As responses show it, without the nodes below it.
-    pub(super) fn told(&self) -> Node {
+    /// The node as JSON, without its children.
+    pub(super) fn to_node(&self) -> Node {
         let Record { dir, value, expires, .. } = &self.record;
-        let left = Duration::from_nanos(*expires).saturating_sub(Clock.unix());
+        let left = Duration::from_nanos(*expires).saturating_sub(unix_time());
         Node {
             key: Some(self.path.to_string()),
             value: (!dir).then(|| value.clone()),
@@ -70,7 +70,7 @@ impl Stored {
         }
     }
 
-    /// The event of its deletion at a revision.
+    /// The JSON of this v2 node in the watch event that reports its deletion at `revision`.
     pub(super) fn deleted(&self, revision: i64) -> Node {
         Node {
             key: Some(self.path.to_string()),
@@ -82,13 +82,13 @@ impl Stored {
     }
 }
 
-/// Nanoseconds since 1970 as RFC 3339 writes them.
+/// Formats Unix nanoseconds as an RFC 3339 timestamp.
 pub(super) fn moment(nanos: u64) -> String {
     let moment = OffsetDateTime::from_unix_timestamp_nanos(i128::from(nanos));
     moment.ok().and_then(|moment| moment.format(&Rfc3339).ok()).unwrap_or_default()
 }
 
-/// A node as JSON, in etcd's order; what is zero or empty is left out.
+/// A v2 node as JSON, with etcd's field order. Zero and empty fields are omitted.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub(super) struct Node {
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -114,7 +114,7 @@ fn is_zero(number: &i64) -> bool {
     *number == 0
 }
 
-/// What a change or a look came to.
+/// The JSON body of a successful v2 request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub(super) struct Event {
     pub(super) action: String,

@@ -3,16 +3,16 @@
 use axum::extract::{Form as Body, FromRequest, Query, Request};
 use axum::http::Method;
 
-use super::fault::{Code, Fault};
-use crate::config::go_syntax::boolean;
+use super::error::{Code, V2Error};
+use crate::types::go_formats::syntax::boolean;
 
 type Pairs = Vec<(String, String)>;
 
-/// What a request asks for beside its path.
+/// The parameters of a `/v2/keys` request.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Form {
     pub(super) value: Option<String>,
-    /// Seconds; zero is for ever.
+    /// The v2 key's TTL in seconds; zero means none.
     pub(super) ttl: Option<u64>,
     pub(super) dir: bool,
     pub(super) prev_exist: Option<bool>,
@@ -28,10 +28,10 @@ pub(super) struct Form {
 }
 
 impl Form {
-    /// Reads query and body; what is in the body wins.
-    pub(super) async fn read(request: Request) -> Result<Self, Fault> {
+    /// Parses the query and the form body. The body takes precedence.
+    pub(super) async fn read(request: Request) -> Result<Self, V2Error> {
         let method = request.method().clone();
-        let invalid = |error: &dyn ToString| Fault::new(Code::InvalidForm, error.to_string());
+        let invalid = |error: &dyn ToString| V2Error::new(Code::InvalidForm, error.to_string());
         let query = Query::<Pairs>::try_from_uri(request.uri()).map_err(|error| invalid(&error))?;
         let has_form = request
             .headers()
@@ -46,7 +46,7 @@ impl Form {
         Self::of(&pairs, &method)
     }
 
-    fn of(pairs: &Pairs, method: &Method) -> Result<Self, Fault> {
+    fn of(pairs: &Pairs, method: &Method) -> Result<Self, V2Error> {
         let find = |name: &str| {
             let found = pairs.iter().find(|(other, _)| other == name);
             found.map(|(_, value)| value.as_str())
@@ -66,9 +66,9 @@ impl Form {
             value: find("value").map(str::to_owned),
             ttl: ttl.map_err(|_| invalid(Code::TtlNotANumber, "ttl"))?,
             dir: is_on("dir")?.unwrap_or_default(),
-            // Its refusal has no quotes in etcd.
+            // etcd does not quote the parameter name in the error for an invalid `prevExist`.
             prev_exist: is_on("prevExist")
-                .map_err(|fault| Fault { cause: fault.cause.replace('"', ""), ..fault })?,
+                .map_err(|error| V2Error { cause: error.cause.replace('"', ""), ..error })?,
             prev_value: find("prevValue").map(str::to_owned),
             prev_index: index("prevIndex")?.filter(|index| *index != 0),
             recursive: is_on("recursive")?.unwrap_or_default(),
@@ -83,8 +83,8 @@ impl Form {
         Ok(form)
     }
 
-    fn check(&self, method: &Method) -> Result<(), Fault> {
-        let refuse = |code, why: &str| Err(Fault::new(code, why));
+    fn check(&self, method: &Method) -> Result<(), V2Error> {
+        let refuse = |code, why: &str| Err(V2Error::new(code, why));
         if self.prev_value.as_deref() == Some("") {
             return refuse(Code::PrevValueRequired, "\"prevValue\" cannot be empty");
         }
@@ -101,8 +101,8 @@ impl Form {
     }
 }
 
-fn invalid(code: Code, name: &str) -> Fault {
-    Fault::new(code, format!("invalid value for {name:?}"))
+fn invalid(code: Code, name: &str) -> V2Error {
+    V2Error::new(code, format!("invalid value for {name:?}"))
 }
 
 #[cfg(test)]

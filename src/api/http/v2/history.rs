@@ -1,27 +1,28 @@
-//! When old values of version 2 keys are trimmed. etcd keeps the last 1,000 events for long polls and nothing else; here
-//! every change is a revision, which would stay until a compaction and fill the quota.
+//! Decides when old values of v2 keys are trimmed. etcd keeps only the last 1,000 v2 events, for
+//! long polls. Here every change is an MVCC revision, which would fill the quota until a
+//! compaction.
 //!
-//! Each member counts the changes that it proposed itself, and forgets them when it restarts. A trim takes everything
-//! older, whoever proposed it.
+//! Each member counts the changes that it proposed since its start. A trim removes all older v2
+//! history, whichever member proposed it.
 
 use std::collections::VecDeque;
 
-/// Changes that a trim leaves, as long as they fit.
+/// How many changes of v2 keys are kept when their history is trimmed, quota permitting.
 const MAX_CHANGES: usize = 1000;
-/// A trim leaves changes of an eighth of the room that the rest leaves in the quota.
+/// The history of v2 keys may use an eighth of the quota that other data leaves free.
 const SHARE: u64 = 8;
 
-/// The newest changes that this member proposed.
+/// The newest v2 changes that this member proposed.
 #[derive(Default)]
 pub(super) struct RecentChanges {
-    /// Revision and bytes of each, oldest first.
+    /// The revision and size in bytes of each change to a v2 key, oldest first.
     changes: VecDeque<(i64, u64)>,
     bytes: u64,
 }
 
 impl RecentChanges {
-    /// Counts a change. Once there is twice as much as should stay, returns the revision to trim at. `free` is what is
-    /// left of the quota, which `members` share.
+    /// Records a v2 change. Once the v2 history is twice its target size, returns the revision up
+    /// to which to delete it. `free` is the unused quota, which `members` members share.
     pub(super) fn add(
         &mut self,
         revision: i64,
@@ -41,7 +42,7 @@ impl RecentChanges {
         self.changes.front().map(|(oldest, _)| oldest - 1)
     }
 
-    /// Forgets the changes that a trim has taken, such as that of another member.
+    /// Forgets the v2 changes up to revision `trimmed`, whose history some member has deleted.
     pub(super) fn forget_up_to(&mut self, trimmed: i64) {
         while self.changes.front().is_some_and(|(revision, _)| *revision <= trimmed) {
             self.pop();

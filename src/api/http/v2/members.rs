@@ -12,20 +12,20 @@ use serde_json::json;
 
 use super::cluster::V2Member;
 use crate::api::backend::Backend;
-use crate::api::http::answer;
-use crate::api::status;
+use crate::api::errors;
+use crate::api::http::respond;
 use crate::consensus::{Change, ChangeError};
 use crate::proto::etcdserverpb::Member;
 use crate::transport::Identity;
 use crate::types::ids::MemberId;
 use crate::types::url::Url;
 
-/// A refused request: its status and message.
+/// An error of `/v2/members`: its HTTP status and message.
 pub(super) struct Refusal(StatusCode, String);
 
 impl IntoResponse for Refusal {
     fn into_response(self) -> Response {
-        (self.0, answer::json_line(&json!({ "message": self.1 }))).into_response()
+        (self.0, respond::json_line(&json!({ "message": self.1 }))).into_response()
     }
 }
 
@@ -39,7 +39,7 @@ pub(super) async fn add(
     let added = Change::Add { peer_urls: peer_urls.clone(), is_learner: false };
     let id = change(&backend, &extensions, added, "").await?;
     let member = Member { id: id.0, peer_ur_ls: peer_urls, ..Member::default() };
-    Ok((StatusCode::CREATED, answer::json_line(&V2Member::from(member))).into_response())
+    Ok((StatusCode::CREATED, respond::json_line(&V2Member::from(member))).into_response())
 }
 
 pub(super) async fn update(
@@ -65,7 +65,8 @@ pub(super) async fn remove(
     change(&backend, &extensions, Change::Remove(member), &id).await.map(|_| StatusCode::NO_CONTENT)
 }
 
-/// Makes a change and logs who asked for it. `id` is the member as the request names it.
+/// Changes the membership and writes the audit log line. `id` is the member ID as the request
+/// spells it.
 async fn change(
     backend: &Backend,
     extensions: &Extensions,
@@ -84,19 +85,19 @@ async fn change(
         method = "/v2/members",
         change = described,
         error = changed.as_ref().err().map_or("", |refusal| &refusal.1),
-        "common-name" = certificate.map_or("", |shown| &shown.common_name),
+        "common-name" = certificate.map_or("", |certificate| &certificate.common_name),
         "remote-addr" = caller.map_or("", |caller| &caller.remote),
         "administrative call"
     );
-    // The list that the client asks for next must show the change.
+    // Wait for the change to be applied here, so that the client's next member list includes it.
     let changed = changed?;
     backend.members_now().await.map_err(|status| failed(&status))?;
     Ok(changed)
 }
 
-/// Requests of version 2 have no user, so with authentication on they change no members, as in etcd.
+/// v2 requests have no user, so they cannot change members while auth is enabled, as in etcd.
 async fn check_unguarded(backend: &Backend) -> Result<(), Refusal> {
-    backend.linear.read_index().await.map_err(|error| failed(&status::of_linear(error)))?;
+    backend.linear.read_index().await.map_err(|error| failed(&errors::of_linear(error)))?;
     if backend.reader.is_auth_enabled() {
         let why = "authentication is on: change members with API version 3, as root";
         return Err(Refusal(StatusCode::UNAUTHORIZED, why.to_owned()));
@@ -111,7 +112,7 @@ fn refusal(error: ChangeError, id: &str) -> Refusal {
         ChangeError::UrlExists => {
             Refusal(StatusCode::CONFLICT, "membership: peerURL exists".into())
         }
-        other => failed(&status::of_change(other)),
+        other => failed(&errors::of_change(other)),
     }
 }
 
@@ -127,7 +128,8 @@ fn member_id(text: &str) -> Result<MemberId, Refusal> {
     u64::from_str_radix(text, 16).map(MemberId).map_err(|_| not_found(text))
 }
 
-/// Reads the body of a request. Demanding JSON's content type keeps web pages from posting one without a preflight.
+/// Parses the peer URLs of a request. Requiring `application/json` forces browsers to send a CORS
+/// preflight.
 fn peer_urls(headers: &HeaderMap, body: &[u8]) -> Result<Vec<String>, Refusal> {
     #[derive(Deserialize)]
     struct Body {

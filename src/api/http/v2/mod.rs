@@ -1,13 +1,13 @@
-//! Version 2 of etcd's API, behind `--enable-v2`: the keys of old clients, and of members that look for each other
-//! with `--discovery`.
+//! etcd's v2 API (`--enable-v2`), for old clients and for `--discovery`.
 //!
-//! Its keys are kept as version 3 keys below `/_etcd/v2`, so that they are replicated, stored and backed up like all
-//! others. An index is the revision of a change, a time to live is a lease, and a long poll is a watcher. Their old
-//! values are trimmed without a compaction, so that the history of other keys stays.
+//! v2 nodes are stored as v3 keys below `/_etcd/v2`, so they are replicated and backed up like
+//! other keys. An index is a revision, a TTL is a lease, and a long poll is a watcher. Old v2
+//! values are trimmed without a compaction, which preserves the history of other keys.
 
 mod cluster;
+mod discovery;
+mod error;
 mod event;
-mod fault;
 mod form;
 mod history;
 mod members;
@@ -16,7 +16,6 @@ mod rate_limit;
 mod read;
 mod stats;
 mod store;
-mod tokens;
 mod wait;
 mod write;
 
@@ -30,21 +29,20 @@ use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
 use axum::response::Response;
 use axum::routing::any;
 
+use self::error::{Code, V2Error};
 use self::event::Event;
-use self::fault::{Code, Fault};
 use self::form::Form;
 use self::path::Path;
 use self::store::Store;
-use super::answer;
+use super::respond;
 use crate::api::backend::Backend;
 use crate::transport::Departure;
 
 const METHODS: &str = "HEAD,GET,PUT,POST,DELETE";
 
-/// Everything below `/v2`.
 pub fn router(backend: &Arc<Backend>) -> Router {
     let store = Store::new(Arc::clone(backend));
-    let tokens = tokens::router(&store);
+    let tokens = discovery::router(&store);
     Router::new()
         .route("/v2/keys", any(root))
         .route("/v2/keys/", any(root))
@@ -55,18 +53,18 @@ pub fn router(backend: &Arc<Backend>) -> Router {
         .merge(tokens)
 }
 
-/// Only the places where members of new clusters meet, with a word on how to use them.
+/// The routes of the v2 discovery service alone, with its usage page.
 pub fn discovery(backend: &Arc<Backend>) -> Router {
-    tokens::router(&Store::new(Arc::clone(backend))).merge(tokens::welcome())
+    discovery::router(&Store::new(Arc::clone(backend))).merge(discovery::welcome())
 }
 
-/// What is there without `--enable-v2`.
+/// The `/v2` routes without `--enable-v2`: a 404 that names the flag.
 pub fn switched_off() -> Router {
-    let told = || async {
+    let handler = || async {
         let text = "404 page not found: API version 2 is served with --enable-v2\n";
-        answer::text(StatusCode::NOT_FOUND, text)
+        respond::text(StatusCode::NOT_FOUND, text)
     };
-    Router::new().route("/v2/{*path}", any(told))
+    Router::new().route("/v2/{*path}", any(handler))
 }
 
 async fn root(State(store): State<Store>, request: Request) -> Response {
@@ -81,8 +79,8 @@ async fn below_root(
     serve(&store, Path::parse(&path), request).await
 }
 
-/// What a request came to: whether a node is new, the revision of the change or of the state that was read, and what
-/// is told.
+/// The result of a v2 request: whether it created a node, the revision written or read, and the
+/// response body.
 struct Outcome {
     is_new: bool,
     index: i64,
@@ -94,13 +92,13 @@ async fn serve(store: &Store, path: Path, request: Request) -> Response {
     let departure = request.extensions().get::<Departure>().cloned();
     let form = match Form::read(request).await {
         Ok(form) => form,
-        Err(fault) => return refused(store, &fault),
+        Err(error) => return refused(store, &error),
     };
-    let answered = loop {
-        let answered = match method {
+    let result = loop {
+        let result = match method {
             Method::GET | Method::HEAD if form.wait => {
                 let polled = wait::wait(store, &path, &form, departure.as_ref());
-                return polled.unwrap_or_else(|fault| refused(store, &fault));
+                return polled.unwrap_or_else(|error| refused(store, &error));
             }
             Method::GET | Method::HEAD => read::get(store, &path, &form).await,
             Method::PUT => write::put(store, &path, &form).await,
@@ -108,39 +106,44 @@ async fn serve(store: &Store, path: Path, request: Request) -> Response {
             Method::DELETE => write::delete(store, &path, &form).await,
             _ => {
                 let allow = [(ALLOW, HeaderValue::from_static(METHODS))];
-                return answer::with(StatusCode::METHOD_NOT_ALLOWED, allow, "Method Not Allowed\n");
+                return respond::with(
+                    StatusCode::METHOD_NOT_ALLOWED,
+                    allow,
+                    "Method Not Allowed\n",
+                );
             }
         };
-        // A trim overtook a read. Requests read before they write, so this one can begin again.
-        if !answered.as_ref().is_err_and(|fault| fault.code == Code::EventsCleared) {
-            break answered;
+        // `EventsCleared` means that the v2 history was trimmed past the revision being read. A
+        // request reads before it writes, so it is safe to retry.
+        if !result.as_ref().is_err_and(|error| error.code == Code::EventsCleared) {
+            break result;
         }
     };
-    store.stats.count(&method, &form, answered.is_ok());
-    match answered {
-        Ok(told) => {
-            let mut response = answer::json_line(&told.event);
-            if told.is_new {
+    store.stats.count(&method, &form, result.is_ok());
+    match result {
+        Ok(outcome) => {
+            let mut response = respond::json_line(&outcome.event);
+            if outcome.is_new {
                 *response.status_mut() = StatusCode::CREATED;
             }
-            store.describe(response.headers_mut(), told.index);
+            store.describe(response.headers_mut(), outcome.index);
             response
         }
-        Err(fault) => refused(store, &fault),
+        Err(error) => refused(store, &error),
     }
 }
 
-fn refused(store: &Store, fault: &Fault) -> Response {
-    // A malformed request is refused without a look at the state.
-    let index = if fault.code.is_of_form() { 0 } else { store.numbering().index(store.revision()) };
-    let mut response = answer::json_line(&fault.told(index));
-    *response.status_mut() = fault.code.status();
+fn refused(store: &Store, error: &V2Error) -> Response {
+    // As in etcd, the error for a malformed request has index zero.
+    let index = if error.code.is_of_form() { 0 } else { store.numbering().index(store.revision()) };
+    let mut response = respond::json_line(&error.body(index));
+    *response.status_mut() = error.code.status();
     let headers = response.headers_mut();
     number(headers, "x-etcd-index", &index);
     response
 }
 
-/// A header with a number.
+/// Sets a numeric response header.
 fn number(headers: &mut HeaderMap, name: &'static str, value: &dyn Display) {
     if let Ok(value) = HeaderValue::from_str(&value.to_string()) {
         headers.insert(HeaderName::from_static(name), value);

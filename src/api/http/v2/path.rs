@@ -1,18 +1,18 @@
-//! The path of a node, and the key under which it is kept.
+//! v2 node paths, and the v3 keys that store them.
 
 use std::fmt;
 
 use bytes::Bytes;
 
-/// Where the nodes are among the keys of version 3.
+/// The prefix of the v3 keys that store v2 nodes.
 const PREFIX: &str = "/_etcd/v2";
 
-/// The names that lead to a node; none for the root.
+/// The components of a node's path; empty for the root.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Path(Vec<String>);
 
 impl Path {
-    /// As Go cleans a path: empty names and `.` count for nothing, `..` takes back the name before it.
+    /// Normalizes like Go's `path.Clean`: drops empty components and `.`, and resolves `..`.
     pub(super) fn parse(text: &str) -> Self {
         let mut names = Vec::new();
         for name in text.split('/') {
@@ -25,7 +25,7 @@ impl Path {
         Self(names)
     }
 
-    /// The path of the node that is kept under a key, if one is.
+    /// The path stored under a v3 key; `None` for a key outside the v2 prefix.
     pub(super) fn of_key(key: &[u8]) -> Option<Self> {
         let text = std::str::from_utf8(key).ok()?.strip_prefix(PREFIX)?;
         text.starts_with('/').then(|| Self::parse(text))
@@ -35,7 +35,7 @@ impl Path {
         self.0.is_empty()
     }
 
-    /// The directories above it but for the root, from the topmost on.
+    /// The ancestors of the path, topmost first, without the root.
     pub(super) fn above(&self) -> impl DoubleEndedIterator<Item = Self> + '_ {
         (1..self.0.len()).map(|names| Self(self.0.iter().take(names).cloned().collect()))
     }
@@ -45,22 +45,20 @@ impl Path {
         Self(names.collect())
     }
 
-    /// How many names lead to it.
     pub(super) fn depth(&self) -> usize {
         self.0.len()
     }
 
-    /// The names that lead from `top` to it; `None` if it is not below.
+    /// The components of the path relative to `top`; `None` if it is not below `top`.
     pub(super) fn from(&self, top: &Self) -> Option<&[String]> {
         self.0.strip_prefix(top.0.as_slice())
     }
 
-    /// The key of the node.
     pub(super) fn key(&self) -> Bytes {
         Bytes::from(self.text())
     }
 
-    /// The range of all nodes below it.
+    /// The v3 key range that stores all descendants of this v2 path.
     pub(super) fn below(&self) -> (Bytes, Bytes) {
         let text = self.text();
         (Bytes::from(format!("{text}/")), Bytes::from(format!("{text}0")))
@@ -80,7 +78,7 @@ impl fmt::Display for Path {
     }
 }
 
-/// Whether a list does not show a node of this name.
+/// Whether directory listings omit a node of this name.
 pub(super) fn is_hidden(name: &str) -> bool {
     name.starts_with('_')
 }

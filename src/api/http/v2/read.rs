@@ -1,10 +1,10 @@
-//! Looking at nodes.
+//! `GET /v2/keys`.
 
 use prost::Message;
 
 use super::Outcome;
+use super::error::{Code, V2Error};
 use super::event::{Event, Node, Stored};
-use super::fault::{Code, Fault};
 use super::form::Form;
 use super::path::{Path, is_hidden};
 use super::store::Store;
@@ -12,7 +12,8 @@ use crate::proto::etcdserverpb::RangeRequest;
 use crate::state::v2::{NUMBERING_KEY, Numbering};
 
 impl Store {
-    /// Read for each request, because a member that joins receives it with the state.
+    /// The offset between revisions and v2 indexes. It is read on each request, because a joining
+    /// member receives it with a snapshot.
     pub(super) fn numbering(&self) -> Numbering {
         let request = RangeRequest { key: NUMBERING_KEY.into(), ..RangeRequest::default() };
         let stored = self.backend.reader.range(&request).ok().and_then(|mut read| read.kvs.pop());
@@ -20,31 +21,31 @@ impl Store {
     }
 }
 
-pub(super) async fn get(store: &Store, path: &Path, form: &Form) -> Result<Outcome, Fault> {
+pub(super) async fn get(store: &Store, path: &Path, form: &Form) -> Result<Outcome, V2Error> {
     if form.quorum {
-        let limit = store.backend.limits.request_timeout();
+        let limit = store.backend.request_timeout();
         let confirmed = tokio::time::timeout(limit, store.backend.linear.read_index()).await;
         if !matches!(confirmed, Ok(Ok(_))) {
-            return Err(Fault::new(Code::DuringElection, "no quorum confirmed the leader"));
+            return Err(V2Error::new(Code::DuringElection, "no quorum confirmed the leader"));
         }
     }
-    let look = store.look(path)?;
-    if let Some(missing) = look.missing {
-        return Err(Fault::new(Code::KeyNotFound, missing));
+    let lookup = store.lookup(path)?;
+    if let Some(missing) = lookup.missing {
+        return Err(V2Error::new(Code::KeyNotFound, missing));
     }
-    let mut node = match &look.node {
-        Some(node) => node.told(),
+    let mut node = match &lookup.node {
+        Some(node) => node.to_node(),
         None => Node { dir: true, ..Node::default() },
     };
     if node.dir {
         let (from, to) = path.below();
-        node.nodes = tree(path, &store.nodes(from, to, look.revision)?, form.recursive);
+        node.nodes = tree(path, &store.nodes(from, to, lookup.revision)?, form.recursive);
     }
     let event = Event { action: "get".into(), node: Some(node), prev: None };
-    Ok(Outcome { is_new: false, index: look.revision, event })
+    Ok(Outcome { is_new: false, index: lookup.revision, event })
 }
 
-/// What a directory shows of the nodes below it: its own, and with `recursive` theirs.
+/// The visible children of a directory, and with `recursive` their descendants.
 fn tree(top: &Path, below: &[Stored], recursive: bool) -> Vec<Node> {
     let own = below.iter().filter(|node| match node.path.from(top) {
         Some([name]) => !is_hidden(name),
@@ -52,7 +53,7 @@ fn tree(top: &Path, below: &[Stored], recursive: bool) -> Vec<Node> {
     });
     let mut nodes: Vec<Node> = Vec::new();
     for stored in own {
-        let mut node = stored.told();
+        let mut node = stored.to_node();
         if recursive && node.dir {
             let theirs: Vec<Stored> = below
                 .iter()

@@ -1,8 +1,8 @@
-//! `/v2/stats`: this member, its followers, and the requests of version 2 that it has answered.
+//! `/v2/stats`: this member, its followers, and counts of v2 requests.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use axum::Router;
 use axum::extract::State;
@@ -15,30 +15,28 @@ use serde_json::{Map, json};
 use super::event::moment;
 use super::form::Form;
 use super::store::Store;
-use crate::api::http::answer;
+use crate::api::http::respond;
 use crate::consensus::PeerStatistics;
-use crate::types::clock::Clock;
+use crate::types::clock::unix_time;
 use crate::types::go_formats;
 
-/// The beginnings of the names of the counters.
+/// The name prefixes of the counters in `/v2/stats/store`.
 const OPERATIONS: [&str; 7] =
     ["gets", "sets", "delete", "update", "create", "compareAndSwap", "compareAndDelete"];
 
-/// Counters since the start.
 pub(super) struct Stats {
     started: Duration,
-    /// By operation and success.
+    /// Request counts by operation and success.
     requests: Mutex<BTreeMap<(&'static str, bool), u64>>,
-    /// Each long poll holds a clone.
+    /// Each v2 long poll holds a clone of this `Arc`, so its reference count counts the watchers.
     pub(super) polls: Arc<()>,
 }
 
 impl Stats {
     pub(super) fn new() -> Self {
-        Self { started: Clock.unix(), requests: Mutex::default(), polls: Arc::default() }
+        Self { started: unix_time(), requests: Mutex::default(), polls: Arc::default() }
     }
 
-    /// Counts an answered request.
     pub(super) fn count(&self, method: &Method, form: &Form, succeeded: bool) {
         let compares = form.prev_value.is_some() || form.prev_index.is_some();
         let operation = match (method, form.prev_exist) {
@@ -64,9 +62,9 @@ pub(super) fn router() -> Router<Store> {
 async fn member(State(Store { backend, stats, .. }): State<Store>) -> Response {
     let (leadership, raft) = (*backend.node.leadership().borrow(), backend.node.statistics());
     let own = backend.members().into_iter().find(|member| member.id == backend.member.0);
-    let uptime = leadership.since.map_or(Duration::ZERO, |since| Clock.now() - since);
+    let uptime = leadership.since.map_or(Duration::ZERO, |since| Instant::now() - since);
     let time = |unix: Duration| moment(unix.as_nanos() as u64);
-    answer::json_line(&json!({
+    respond::json_line(&json!({
         "name": own.unwrap_or_default().name,
         "id": backend.member.to_string(),
         "state": if leadership.is_leader { "StateLeader" } else { "StateFollower" },
@@ -74,7 +72,7 @@ async fn member(State(Store { backend, stats, .. }): State<Store>) -> Response {
         "leaderInfo": {
             "leader": leadership.leader.map(|id| id.to_string()).unwrap_or_default(),
             "uptime": go_formats::duration(uptime),
-            "startTime": time(Clock.unix().saturating_sub(uptime)),
+            "startTime": time(unix_time().saturating_sub(uptime)),
         },
         "recvAppendRequestCnt": raft.appends_received,
         "sendAppendRequestCnt": raft.peers.values().map(|peer| peer.appends_sent).sum::<u64>(),
@@ -83,7 +81,7 @@ async fn member(State(Store { backend, stats, .. }): State<Store>) -> Response {
 
 async fn leader(State(Store { backend, .. }): State<Store>) -> Response {
     if !backend.node.status().is_leader {
-        let mut response = answer::json_line(&json!({ "message": "not current leader" }));
+        let mut response = respond::json_line(&json!({ "message": "not current leader" }));
         *response.status_mut() = StatusCode::FORBIDDEN;
         return response;
     }
@@ -103,7 +101,7 @@ async fn leader(State(Store { backend, .. }): State<Store>) -> Response {
         });
         followers.insert(id.to_string(), follower);
     }
-    answer::json_line(&json!({ "leader": backend.member.to_string(), "followers": followers }))
+    respond::json_line(&json!({ "leader": backend.member.to_string(), "followers": followers }))
 }
 
 async fn requests(State(Store { backend, stats, .. }): State<Store>) -> Response {
@@ -118,5 +116,5 @@ async fn requests(State(Store { backend, stats, .. }): State<Store>) -> Response
             counters.insert(format!("{operation}{outcome}"), count);
         }
     }
-    answer::json_line(&counters)
+    respond::json_line(&counters)
 }

@@ -1,4 +1,4 @@
-//! The nodes among the keys of version 3: how they are read, and changed only if no other request has changed them.
+//! Reads v2 nodes from the v3 store, and writes them with optimistic transactions.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,15 +7,15 @@ use axum::http::{HeaderMap, HeaderValue};
 use bytes::Bytes;
 use parking_lot::Mutex;
 
+use super::error::{Code, V2Error};
 use super::event::Stored;
-use super::fault::{Code, Fault};
 use super::history::RecentChanges;
 use super::number;
 use super::path::Path;
 use super::stats::Stats;
 use crate::api::backend::Backend;
+use crate::api::errors;
 use crate::api::grpc::check_write;
-use crate::api::status;
 use crate::proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use crate::proto::etcdserverpb::{
     Compare, LeaseGrantRequest, LeaseRevokeRequest, RangeRequest, RequestOp, TxnRequest,
@@ -25,12 +25,10 @@ use crate::proto::internal::request::Op;
 use crate::state::membership::TRIM_V2_LEVEL;
 use crate::state::{Response, quota};
 
-/// Bytes of the nodes that one answer may hold.
-const MOST: usize = 16 << 20;
-/// How often a write that waits for a trim to make room checks again.
+const MAX_RESPONSE_BYTES: usize = 16 << 20;
+/// Poll interval of a v2 write that waits for old v2 history to be deleted to free quota.
 const TRIM_POLL: Duration = Duration::from_millis(10);
 
-/// The nodes. Clones share them.
 #[derive(Clone)]
 pub(super) struct Store {
     pub(super) backend: Arc<Backend>,
@@ -38,14 +36,13 @@ pub(super) struct Store {
     recent: Arc<Mutex<RecentChanges>>,
 }
 
-/// What leads to a node, as of one revision.
-pub(super) struct Look {
+/// The result of resolving a v2 path at one revision.
+pub(super) struct Lookup {
     pub(super) revision: i64,
-    /// The directories above it that are there.
+    /// The existing ancestor directories of a v2 path.
     pub(super) above: Vec<Stored>,
-    /// The first on the way, or the node itself, that is not there.
+    /// The first missing ancestor, or the path itself if only the node is missing.
     pub(super) missing: Option<Path>,
-    /// The node.
     pub(super) node: Option<Stored>,
 }
 
@@ -54,12 +51,11 @@ impl Store {
         Self { backend, stats: Arc::new(Stats::new()), recent: Arc::default() }
     }
 
-    /// The revision of the state as it is here.
     pub(super) fn revision(&self) -> i64 {
         self.backend.reader.revision()
     }
 
-    /// Adds what every good answer tells of the cluster.
+    /// Adds the cluster ID, index and term headers of a successful v2 response.
     pub(super) fn describe(&self, headers: &mut HeaderMap, index: i64) {
         let status = self.backend.node.status();
         headers.insert("content-type", HeaderValue::from_static("application/json"));
@@ -69,46 +65,41 @@ impl Store {
         number(headers, "x-raft-term", &status.term);
     }
 
-    /// Goes from the root to a node.
-    ///
-    /// # Errors
-    /// A file is in the way.
-    pub(super) fn look(&self, path: &Path) -> Result<Look, Fault> {
+    /// Looks up a v2 node and its ancestors, from the root down. Fails if an ancestor is a file.
+    pub(super) fn lookup(&self, path: &Path) -> Result<Lookup, V2Error> {
         let revision = self.revision();
-        let mut look = Look { revision, above: Vec::new(), missing: None, node: None };
+        let mut lookup = Lookup { revision, above: Vec::new(), missing: None, node: None };
         for above in path.above() {
             let found = self.nodes(above.key(), Bytes::new(), revision)?.pop();
             match found {
-                Some(found) if found.record.dir => look.above.push(found),
-                Some(_) => return Err(Fault::new(Code::NotADirectory, above)),
+                Some(found) if found.record.dir => lookup.above.push(found),
+                Some(_) => return Err(V2Error::new(Code::NotADirectory, above)),
                 None => {
-                    look.missing = Some(above);
-                    return Ok(look);
+                    lookup.missing = Some(above);
+                    return Ok(lookup);
                 }
             }
         }
         if !path.is_root() {
-            look.node = self.nodes(path.key(), Bytes::new(), revision)?.pop();
-            look.missing = look.node.is_none().then(|| path.clone());
+            lookup.node = self.nodes(path.key(), Bytes::new(), revision)?.pop();
+            lookup.missing = lookup.node.is_none().then(|| path.clone());
         }
-        Ok(look)
+        Ok(lookup)
     }
 
-    /// The nodes with keys in a range, as of a revision.
-    ///
-    /// # Errors
-    /// [`Code::EventsCleared`] if a trim has passed the revision meanwhile.
+    /// The nodes in a key range at `revision`. Fails with [`Code::EventsCleared`] if a trim has
+    /// passed that revision meanwhile.
     pub(super) fn nodes(
         &self,
         key: Bytes,
         range_end: Bytes,
         revision: i64,
-    ) -> Result<Vec<Stored>, Fault> {
+    ) -> Result<Vec<Stored>, V2Error> {
         let request = RangeRequest { key, range_end, revision, ..RangeRequest::default() };
-        let read = self.backend.reader.range_within(&request, MOST);
-        let read = read.map_err(|error| Fault::new(Code::RaftInternal, error))?;
+        let read = self.backend.reader.range_within(&request, MAX_RESPONSE_BYTES);
+        let read = read.map_err(|error| V2Error::new(Code::RaftInternal, error))?;
         if revision < self.backend.reader.v2_trimmed() {
-            return Err(Fault::new(
+            return Err(V2Error::new(
                 Code::EventsCleared,
                 "the revision was trimmed while it was read",
             ));
@@ -117,12 +108,12 @@ impl Store {
         Ok(read.kvs.iter().filter_map(Stored::of).map(|node| node.numbered(numbering)).collect())
     }
 
-    /// Makes changes if all comparisons hold, and returns the revision; `None` if one does not.
+    /// Commits a transaction and returns its revision; `None` if a comparison failed.
     pub(super) async fn commit(
         &self,
         compare: Vec<Compare>,
         success: Vec<RequestOp>,
-    ) -> Result<Option<i64>, Fault> {
+    ) -> Result<Option<i64>, V2Error> {
         let op = Op::Txn(TxnRequest { compare, success, failure: Vec::new() });
         let bytes = quota::cost(&op);
         match self.propose(op).await? {
@@ -132,12 +123,13 @@ impl Store {
             }
             (_, Response::Txn(_)) => Ok(None),
             (_, other) => {
-                Err(Fault::new(Code::RaftInternal, format!("{other:?} to a transaction")))
+                Err(V2Error::new(Code::RaftInternal, format!("{other:?} to a transaction")))
             }
         }
     }
 
-    /// Counts a change, and has old ones trimmed. The next trim makes up for one that fails.
+    /// Records a v2 change and proposes deleting old v2 history if that is due. If the deletion
+    /// fails, the next one covers it.
     async fn trim_if_due(&self, revision: i64, bytes: u64) {
         let reader = &self.backend.reader;
         let members = reader.members();
@@ -153,7 +145,7 @@ impl Store {
         }
     }
 
-    /// Waits while the quota has no room for a request and old records are being deleted.
+    /// Waits while the quota is exhausted and a running trim or compaction is freeing space.
     async fn wait_for_room(&self, op: &Op) {
         let reader = &self.backend.reader;
         let deleted = async {
@@ -161,43 +153,44 @@ impl Store {
                 tokio::time::sleep(TRIM_POLL).await;
             }
         };
-        // After a timeout the quota refuses the request.
-        let _ = tokio::time::timeout(self.backend.limits.request_timeout(), deleted).await;
+        // If the wait for free space times out, the quota check rejects the request.
+        let _ = tokio::time::timeout(self.backend.request_timeout(), deleted).await;
     }
 
-    /// A lease that ends what is attached to it after so many seconds.
-    pub(super) async fn grant(&self, ttl: u64) -> Result<i64, Fault> {
+    /// Grants the lease that implements a node's TTL.
+    pub(super) async fn grant(&self, ttl: u64) -> Result<i64, V2Error> {
         let id = self.backend.ids.next_lease().0;
         let ttl = i64::try_from(ttl).unwrap_or(i64::MAX);
         self.propose(Op::LeaseGrant(LeaseGrantRequest { id, ttl })).await?;
         Ok(id)
     }
 
-    /// Ends a lease that nothing is attached to any more. One that is not there is no fault.
+    /// Revokes a lease that no node uses any more. On failure it is left to expire.
     pub(super) async fn forget(&self, lease: i64) {
         let request = Op::LeaseRevoke(LeaseRevokeRequest { id: lease });
-        if let Err(fault) = self.propose(request).await {
-            tracing::debug!(?fault, "a lease of version 2 is left to end by itself");
+        if let Err(error) = self.propose(request).await {
+            tracing::debug!(fault = ?error, "a lease of version 2 is left to end by itself");
         }
     }
 
-    async fn propose(&self, op: Op) -> Result<(i64, Response), Fault> {
+    async fn propose(&self, op: Op) -> Result<(i64, Response), V2Error> {
         self.wait_for_room(&op).await;
         check_write(&self.backend, &op).await.map_err(|status| failed(&status))?;
         let outcome = self.backend.proposer.propose(op).await;
-        let outcome = outcome.map_err(|error| failed(&status::of_propose(error)))?;
-        let response = outcome.result.map_err(|error| failed(&status::of_apply(error)))?;
+        let outcome = outcome.map_err(|error| failed(&errors::of_propose(error)))?;
+        let response = outcome.result.map_err(|error| failed(&errors::of_apply(error)))?;
         Ok((outcome.revision, response))
     }
 }
 
-fn failed(status: &tonic::Status) -> Fault {
+fn failed(status: &tonic::Status) -> V2Error {
     let is_leaderless = status.message().contains("no leader");
     let code = if is_leaderless { Code::DuringElection } else { Code::RaftInternal };
-    Fault::new(code, status.message())
+    V2Error::new(code, status.message())
 }
 
-/// That a node is as it was seen: zero says that there is none.
+/// A comparison that `key` still has the mod revision `modified`; zero means that it does not
+/// exist.
 pub(super) fn unchanged(key: Bytes, modified: i64) -> Compare {
     Compare {
         result: CompareResult::Equal as i32,

@@ -1,4 +1,4 @@
-//! Long polls: the next change of a node, or of everything below it.
+//! v2 long polls (`wait=true`): the next change of a node or of its descendants.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
@@ -9,8 +9,8 @@ use axum::body::{Body, Bytes};
 use axum::response::Response;
 use futures::stream;
 
+use super::error::{Code, V2Error};
 use super::event::{Event, IMPLIED, REFRESH, Stored};
-use super::fault::{Code, Fault};
 use super::form::Form;
 use super::path::{Path, is_hidden};
 use super::store::Store;
@@ -20,17 +20,16 @@ use crate::proto::mvccpb::event::EventType;
 use crate::state::Reader;
 use crate::state::v2::Numbering;
 use crate::transport::{Departure, DisconnectGuard};
-use crate::types::clock::Clock;
-use crate::watch::{StreamOptions, WatchStream};
+use crate::types::clock::unix_time;
+use crate::watch::WatchStream;
 
-/// What a poll is about.
 struct Watched {
     path: Path,
     recursive: bool,
     numbering: Numbering,
 }
 
-/// A poll under way: the watcher, what it has found and not told yet, and whether it goes on after that.
+/// A running v2 long poll. `found` holds events not yet sent, and `goes_on` is `stream=true`.
 struct Poll {
     watched: Watched,
     stream: WatchStream,
@@ -38,21 +37,20 @@ struct Poll {
     found: VecDeque<Event>,
     goes_on: bool,
     is_done: bool,
-    /// Over HTTP/1.1 a client that leaves would not be noticed before something happens.
-    _heeded: Option<DisconnectGuard>,
+    /// Detects an HTTP/1.1 client's disconnect, which would otherwise go unnoticed until the next
+    /// event.
+    _disconnect: Option<DisconnectGuard>,
     _counted: Arc<()>,
 }
 
-/// Answers at once, and tells in the body what happens.
-///
-/// # Errors
-/// What happened since the index that is asked for is not known any more.
+/// Sends the headers at once and events in the body. Fails if `waitIndex` is older than the
+/// retained history.
 pub(super) fn wait(
     store: &Store,
     path: &Path,
     form: &Form,
     departure: Option<&Departure>,
-) -> Result<Response, Fault> {
+) -> Result<Response, V2Error> {
     let backend = &store.backend;
     let compacted = backend.reader.compacted().max(backend.reader.v2_trimmed());
     let (now, numbering, index) = (store.revision(), store.numbering(), form.wait_index);
@@ -60,12 +58,9 @@ pub(super) fn wait(
     let Some(from) = from.filter(|from| *from > compacted) else {
         let oldest = numbering.index(compacted).max(numbering.imported_index) + 1;
         let cause = format!("the requested history has been cleared [{oldest}/{index}]");
-        return Err(Fault::new(Code::EventsCleared, cause));
+        return Err(V2Error::new(Code::EventsCleared, cause));
     };
-    let mut stream = backend.hub.stream(StreamOptions {
-        fragment_bytes: backend.limits.max_message_bytes(),
-        progress_interval: backend.limits.watch_progress_interval,
-    });
+    let mut stream = backend.watch_stream();
     let (below, end) = path.below();
     let key = if path.is_root() { below } else { path.key() };
     stream.create(&WatchCreateRequest {
@@ -83,7 +78,7 @@ pub(super) fn wait(
         found: VecDeque::new(),
         goes_on: form.stream,
         is_done: false,
-        _heeded: departure.map(Departure::heed),
+        _disconnect: departure.map(Departure::heed),
         _counted: Arc::clone(&store.stats.polls),
     };
     let mut response = Response::new(Body::from_stream(stream::unfold(poll, next)));
@@ -91,7 +86,7 @@ pub(super) fn wait(
     Ok(response)
 }
 
-/// The next line of the answer; `None` ends it.
+/// The next line of the response body; `None` ends it.
 async fn next(mut poll: Poll) -> Option<(Result<Bytes, Infallible>, Poll)> {
     if poll.is_done {
         return None;
@@ -103,33 +98,35 @@ async fn next(mut poll: Poll) -> Option<(Result<Bytes, Infallible>, Poll)> {
             return Some((Ok(Bytes::from(line)), poll));
         }
         let response = poll.stream.next().await.filter(|response| !response.canceled)?;
-        // Behind a trim events may be missing. The client polls again, and learns that its index is cleared.
+        // Events from trimmed v2 history may be missing, so end the response. The client's next
+        // long poll gets `EventsCleared`.
         let oldest = response.events.first().and_then(|event| event.kv.as_ref());
         if oldest.is_some_and(|kv| kv.mod_revision <= poll.reader.v2_trimmed()) {
             return None;
         }
-        poll.found.extend(poll.watched.told(&response));
+        poll.found.extend(poll.watched.events(&response));
     }
 }
 
 impl Watched {
-    /// What happened, an event for each revision: directories that were made on the way are not told of.
-    fn told(&self, response: &WatchResponse) -> Vec<Event> {
-        let mut told: Vec<(i64, usize, Event)> = Vec::new();
+    /// Converts a watch response to v2 events, one per revision. Implicitly created directories are
+    /// omitted.
+    fn events(&self, response: &WatchResponse) -> Vec<Event> {
+        let mut events: Vec<(i64, usize, Event)> = Vec::new();
         for change in &response.events {
             let Some(revision) = change.kv.as_ref().map(|kv| kv.mod_revision) else { continue };
             let Some((depth, event)) = self.event(change) else { continue };
-            match told.last_mut().filter(|(last, ..)| *last == revision) {
-                // What is deleted with a directory is not told of either.
+            match events.last_mut().filter(|(last, ..)| *last == revision) {
+                // When a directory is deleted, only the topmost node is reported.
                 Some((_, least, last)) if depth < *least => (*least, *last) = (depth, event),
                 Some(_) => {}
-                None => told.push((revision, depth, event)),
+                None => events.push((revision, depth, event)),
             }
         }
-        told.into_iter().map(|(_, _, event)| event).collect()
+        events.into_iter().map(|(_, _, event)| event).collect()
     }
 
-    /// A change as clients of version 2 know it, with the depth of its node.
+    /// Converts one v3 event to a v2 event, with the depth of its node.
     fn event(&self, change: &mvccpb::Event) -> Option<(usize, Event)> {
         let kv = change.kv.as_ref()?;
         let path = Path::of_key(&kv.key)?;
@@ -144,17 +141,17 @@ impl Watched {
         let event = if change.r#type() == EventType::Delete {
             let before = before?;
             let ends = Duration::from_nanos(before.record.expires);
-            let has_ended = !ends.is_zero() && ends <= Clock.unix();
+            let has_ended = !ends.is_zero() && ends <= unix_time();
             let action = if has_ended { "expire" } else { "delete" };
-            let (node, prev) = (before.deleted(kv.mod_revision), before.told());
+            let (node, prev) = (before.deleted(kv.mod_revision), before.to_node());
             Event { action: action.into(), node: Some(node), prev: Some(prev) }
         } else {
             let node = stored(kv)?;
             if [IMPLIED, REFRESH].contains(&node.record.action.as_str()) {
                 return None;
             }
-            let prev = before.map(|before| before.told());
-            Event { action: node.record.action.clone(), node: Some(node.told()), prev }
+            let prev = before.map(|before| before.to_node());
+            Event { action: node.record.action.clone(), node: Some(node.to_node()), prev }
         };
         Some((path.depth(), event))
     }

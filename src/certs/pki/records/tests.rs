@@ -9,16 +9,16 @@ const DAY: Duration = Duration::from_secs(86_400);
 
 fn pki(dir: &Path) -> Pki {
     let pki = Pki::create(Layout::of(dir), None, NOW).unwrap();
-    pki.ensure_authorities(3650 * DAY, false).unwrap();
+    pki.ensure_cas(3650 * DAY, false).unwrap();
     pki
 }
 
-fn replace_authorities(pki: &Pki) {
+fn rotate_cas(pki: &Pki) {
     pki.start_rotation(3650 * DAY).unwrap();
     pki.sign_with(true).unwrap();
 }
 
-/// What several machines are called that were let in by one token.
+/// The client certificate template of several machines that joined with one token and share a name.
 fn app(pki: &Pki) -> Leaf {
     let (hosts, validity) = (Vec::new(), pki.validity(90 * DAY));
     Leaf { common_name: "app".to_owned(), hosts, purpose: Purpose::Client, validity }
@@ -30,25 +30,25 @@ fn pair(pki: &Pki, machine: &str) -> Files {
     files
 }
 
-fn facts(files: &Files) -> Facts {
-    Facts::from_pem("", &read(&files.certificate).unwrap().unwrap()).unwrap().remove(0)
+fn info(files: &Files) -> CertificateInfo {
+    CertificateInfo::from_pem("", &read(&files.certificate).unwrap().unwrap()).unwrap().remove(0)
 }
 
-/// Has a key certified, as the issuer does.
-fn ask(pki: &Pki, key: &Key, replaced: Option<&Facts>) -> Facts {
+/// Signs a CSR for `key`, as the issuer service does.
+fn sign(pki: &Pki, key: &Key, replaced: Option<&CertificateInfo>) -> CertificateInfo {
     let leaf = app(pki);
     let request = Request::read("", &Request::make(&leaf, key).unwrap()).unwrap();
-    let answer = pki.answer(&request, &leaf, replaced).unwrap();
-    Facts::from_pem("", &answer).unwrap().remove(0)
+    let chain = pki.sign_request(&request, &leaf, replaced).unwrap();
+    CertificateInfo::from_pem("", &chain).unwrap().remove(0)
 }
 
 #[test]
-fn a_machine_that_renews_replaces_no_other_of_its_name() {
+fn renewal_replaces_only_that_certificate_among_those_of_one_name() {
     let dir = tempfile::tempdir().unwrap();
     let pki = pki(dir.path());
     let machines = ["one", "two"].map(|machine| pair(&pki, machine));
-    let second = facts(&machines[1]);
-    replace_authorities(&pki);
+    let second = info(&machines[1]);
+    rotate_cas(&pki);
     pki.renew(&machines[0], &[], None).unwrap();
     assert_eq!(pki.outstanding().unwrap(), [second]);
     pki.renew(&machines[1], &[], None).unwrap();
@@ -56,31 +56,31 @@ fn a_machine_that_renews_replaces_no_other_of_its_name() {
 }
 
 #[test]
-fn an_answer_that_got_lost_holds_nothing_up() {
+fn a_lost_response_does_not_block_ca_rotation() {
     let dir = tempfile::tempdir().unwrap();
     let (before, first) = (pki(dir.path()), Key::generate().unwrap());
-    let old = facts(&pair(&before, "one"));
-    ask(&before, &Key::generate().unwrap(), Some(&old));
-    ask(&before, &first, None);
+    let old = info(&pair(&before, "one"));
+    sign(&before, &Key::generate().unwrap(), Some(&old));
+    sign(&before, &first, None);
     drop(before);
-    // Who renews comes again with the old certificate, who joins with the same key.
+    // The responses were lost: a renewal is retried with the old certificate, a join with its key.
     let pki = Pki::open(Layout::of(dir.path()), NOW + DAY).unwrap();
-    let in_use = [ask(&pki, &Key::generate().unwrap(), Some(&old)), ask(&pki, &first, None)];
-    replace_authorities(&pki);
+    let in_use = [sign(&pki, &Key::generate().unwrap(), Some(&old)), sign(&pki, &first, None)];
+    rotate_cas(&pki);
     let left = pki.outstanding().unwrap();
     assert_eq!(left.len(), 2, "{left:?}");
-    assert!(in_use.iter().all(|facts| left.contains(facts)), "{left:?}");
+    assert!(in_use.iter().all(|info| left.contains(info)), "{left:?}");
 }
 
 #[test]
-fn a_join_that_was_repeated_within_a_second_holds_nothing_up() {
+fn a_join_repeated_within_a_second_does_not_block_ca_rotation() {
     let (dir, key) = (tempfile::tempdir().unwrap(), Key::generate().unwrap());
-    let unused = ask(&pki(dir.path()), &key, None);
+    let unused = sign(&pki(dir.path()), &key, None);
     let pki = Pki::open(Layout::of(dir.path()), NOW + Duration::from_millis(300)).unwrap();
-    let in_use = ask(&pki, &key, None);
+    let in_use = sign(&pki, &key, None);
     assert_ne!(unused.serial, in_use.serial);
-    replace_authorities(&pki);
+    rotate_cas(&pki);
     assert!(pki.outstanding().unwrap().contains(&in_use));
-    ask(&pki, &Key::generate().unwrap(), Some(&in_use));
+    sign(&pki, &Key::generate().unwrap(), Some(&in_use));
     assert_eq!(pki.outstanding().unwrap(), []);
 }

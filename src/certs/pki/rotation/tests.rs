@@ -6,7 +6,7 @@ const LIFE: Duration = Duration::from_secs(365 * 86_400);
 
 fn pki(dir: &Path) -> Pki {
     let pki = Pki::create(Layout::of(dir), None, NOW).unwrap();
-    pki.ensure_authorities(LIFE, false).unwrap();
+    pki.ensure_cas(LIFE, false).unwrap();
     pki
 }
 
@@ -19,19 +19,19 @@ fn issue(pki: &Pki, purpose: Purpose, name: &str) -> Files {
     files
 }
 
-fn facts(path: &Path) -> Vec<Facts> {
-    Facts::from_pem("", &read(path).unwrap().unwrap()).unwrap()
+fn info(path: &Path) -> Vec<CertificateInfo> {
+    CertificateInfo::from_pem("", &read(path).unwrap().unwrap()).unwrap()
 }
 
-/// The subjects of what is trusted: the root, then the two sides.
+/// The subject names of the published root CAs, client CAs and peer CAs.
 fn trusted(pki: &Pki) -> [Vec<String>; 3] {
     let own = pki.layout();
-    [own.root(), own.authority(Side::Client), own.authority(Side::Peer)]
-        .map(|path| facts(&path).into_iter().map(|facts| facts.subject).collect())
+    [own.root(), own.ca(Side::Client), own.ca(Side::Peer)]
+        .map(|path| info(&path).into_iter().map(|info| info.subject).collect())
 }
 
 #[test]
-fn both_are_trusted_until_everything_is_of_the_new_ones() {
+fn rotation_trusts_both_hierarchies_until_it_ends() {
     let dir = tempfile::tempdir().unwrap();
     let pki = pki(dir.path());
     let old = trusted(&pki);
@@ -46,7 +46,7 @@ fn both_are_trusted_until_everything_is_of_the_new_ones() {
     for (old, both) in old.iter().zip(&both) {
         assert_eq!((both.len(), &both[0]), (2, &old[0]));
     }
-    // The old ones sign still, and starting again changes nothing.
+    // The old CAs still sign, and starting the rotation again changes nothing.
     issue(&pki, Purpose::Server, "db1");
     assert!(pki.outstanding().unwrap().is_empty());
     assert_eq!(pki.start_rotation(LIFE).unwrap().generation, 2);
@@ -60,9 +60,9 @@ fn both_are_trusted_until_everything_is_of_the_new_ones() {
     pki.renew(&client, &[], None).unwrap();
     let server = issue(&pki, Purpose::Server, "db1");
     assert!(pki.outstanding().unwrap().is_empty());
-    // What a server shows leads to either root.
-    let chain = facts(&server.certificate);
-    let issuers: Vec<_> = chain[1..].iter().map(|facts| facts.issuer.clone()).collect();
+    // The server's certificate chain leads to both the old and the new root CA.
+    let chain = info(&server.certificate);
+    let issuers: Vec<_> = chain[1..].iter().map(|info| info.issuer.clone()).collect();
     assert_eq!(issuers, [trusted(&pki)[0][0].clone(), old[0][0].clone(), old[0][0].clone()]);
     assert_eq!(pki.end_rotation().unwrap(), Trusted { generation: 4, phase: Phase::Settled });
     pki.publish().unwrap();
@@ -70,35 +70,36 @@ fn both_are_trusted_until_everything_is_of_the_new_ones() {
     assert_ne!(read(&pki.layout().root_key()).unwrap(), key);
     assert!(!pki.layout().rotation_dir().exists());
     issue(&pki, Purpose::Peer, "");
-    pki.ensure_authorities(LIFE, false).unwrap();
+    pki.ensure_cas(LIFE, false).unwrap();
 }
 
 #[test]
-fn a_certificate_is_taken_back_by_whoever_signed_it() {
+fn a_certificate_is_revoked_by_the_ca_that_signed_it() {
     let dir = tempfile::tempdir().unwrap();
     let pki = pki(dir.path());
-    let old = facts(&issue(&pki, Purpose::Client, "old").certificate).remove(0);
+    let old = info(&issue(&pki, Purpose::Client, "old").certificate).remove(0);
     pki.start_rotation(LIFE).unwrap();
     pki.sign_with(true).unwrap();
-    let new = facts(&issue(&pki, Purpose::Client, "new").certificate).remove(0);
+    let new = info(&issue(&pki, Purpose::Client, "new").certificate).remove(0);
     pki.revoke(Side::Client, &[old.clone(), new.clone()]).unwrap();
     let lists = read(&pki.layout().revocations(Side::Client)).unwrap().unwrap();
     assert_eq!(lists.matches("BEGIN X509 CRL").count(), 2);
     assert!(pki.is_revoked(&old).unwrap() && pki.is_revoked(&new).unwrap());
-    // What was revoked need not be made anew, and stays revoked where its authority stays.
+    // Revoked certificates need no renewal.
     assert!(pki.outstanding().unwrap().is_empty());
     pki.end_rotation().unwrap();
     pki.publish().unwrap();
-    // Connections may be there that were opened with it, and its key is not to be certified again.
+    // The old certificate stays revoked after its CA is gone: it may have open connections, and its
+    // key must not be certified again.
     assert!(pki.is_revoked(&old).unwrap() && pki.is_revoked(&new).unwrap());
     assert!(pki.has_revoked(&old.public_key).unwrap());
 }
 
 #[test]
-fn what_is_of_an_authority_that_is_gone_can_still_be_revoked() {
+fn a_certificate_of_a_retired_ca_can_be_revoked() {
     let dir = tempfile::tempdir().unwrap();
     let pki = pki(dir.path());
-    let old = facts(&issue(&pki, Purpose::Client, "old").certificate).remove(0);
+    let old = info(&issue(&pki, Purpose::Client, "old").certificate).remove(0);
     pki.start_rotation(LIFE).unwrap();
     pki.sign_with(true).unwrap();
     pki.end_rotation().unwrap();
@@ -108,19 +109,19 @@ fn what_is_of_an_authority_that_is_gone_can_still_be_revoked() {
 }
 
 #[test]
-fn who_would_be_shut_out_by_another_replacement_is_told() {
+fn rotation_names_the_clients_it_would_lock_out() {
     let dir = tempfile::tempdir().unwrap();
     let own = Layout::of(dir.path());
     let pki = Pki::create(own.clone(), None, NOW).unwrap();
-    // A root that may sign no other one.
-    let old = Authority::create("root", Validity::starting(NOW, LIFE)).unwrap();
+    // A root with path length 0, which cannot cross-sign its successor.
+    let old = Ca::create("root", Validity::starting(NOW, LIFE)).unwrap();
     let (key, certificate) = (old.key().expose(), old.certificate());
     write_all(&[
         New::private(&own.root_key(), key, None),
         New::public(&own.root(), certificate, None),
     ])
     .unwrap();
-    pki.ensure_authorities(LIFE, false).unwrap();
+    pki.ensure_cas(LIFE, false).unwrap();
     let app = issue(&pki, Purpose::Client, "app");
     let replace = || {
         pki.start_rotation(LIFE)?;
@@ -136,12 +137,12 @@ fn who_would_be_shut_out_by_another_replacement_is_told() {
     assert_eq!(pki.trusted().unwrap().phase, Phase::Settled);
     pki.renew(&app, &[], None).unwrap();
     replace().unwrap();
-    // From now on each root signs the next.
+    // From this rotation on, each root CA cross-signs its successor.
     replace().unwrap();
 }
 
 #[test]
-fn a_replacement_that_is_given_up_leaves_what_was() {
+fn an_aborted_rotation_restores_the_old_cas() {
     let dir = tempfile::tempdir().unwrap();
     let pki = pki(dir.path());
     let before = trusted(&pki);
@@ -153,12 +154,12 @@ fn a_replacement_that_is_given_up_leaves_what_was() {
     assert_eq!(pki.outstanding().unwrap().len(), 1);
     pki.renew(&server, &[], None).unwrap();
     // A client that knows only the new root can still verify the server.
-    assert_eq!(facts(&server.certificate).len(), 3);
+    assert_eq!(info(&server.certificate).len(), 3);
     assert!(pki.outstanding().unwrap().is_empty());
     assert_eq!(pki.end_rotation().unwrap(), Trusted { generation: 5, phase: Phase::Settled });
     pki.publish().unwrap();
     assert_eq!(trusted(&pki), before);
-    pki.ensure_authorities(LIFE, false).unwrap();
+    pki.ensure_cas(LIFE, false).unwrap();
 }
 
 #[test]
@@ -171,14 +172,14 @@ fn the_key_of_the_old_root_is_needed() {
 }
 
 #[test]
-fn what_is_left_of_an_interrupted_end_is_no_new_authority() {
+fn leftovers_of_an_interrupted_rotation_are_not_reused() {
     let dir = tempfile::tempdir().unwrap();
     let pki = pki(dir.path());
     pki.start_rotation(LIFE).unwrap();
     pki.sign_with(true).unwrap();
-    // The process ends before it has removed what is of use no more.
+    // Simulate a crash just before the rotation directory is deleted.
     pki.advance(Phase::Finishing).unwrap();
-    pki.take_over().unwrap();
+    pki.promote_new_cas().unwrap();
     assert!(pki.layout().rotation_dir().exists());
     let [current, ..] = trusted(&pki);
     pki.start_rotation(LIFE).unwrap();
@@ -189,24 +190,24 @@ fn what_is_left_of_an_interrupted_end_is_no_new_authority() {
 }
 
 #[test]
-fn a_life_that_had_to_end_with_its_authority_is_no_measure() {
+fn a_lifetime_cut_short_by_the_ca_is_not_reused_for_renewal() {
     let dir = tempfile::tempdir().unwrap();
     let pki = Pki::create(Layout::of(dir.path()), None, NOW).unwrap();
     let (short, usual) = (Duration::from_secs(10 * 86_400), Lifetimes::default().leaf);
-    pki.ensure_authorities(short, false).unwrap();
+    pki.ensure_cas(short, false).unwrap();
     let files = pki.layout().pair(Purpose::Client, "app");
     let (common_name, validity) = ("app".to_owned(), pki.validity(usual));
     let leaf = Leaf { common_name, hosts: Vec::new(), purpose: Purpose::Client, validity };
     pki.ensure_leaf(&files, &leaf, false).unwrap();
-    assert_eq!(facts(&files.certificate)[0].life(), short);
+    assert_eq!(info(&files.certificate)[0].life(), short);
     pki.start_rotation(LIFE).unwrap();
     pki.sign_with(true).unwrap();
     pki.renew(&files, &[], None).unwrap();
-    assert_eq!(facts(&files.certificate)[0].life(), usual);
+    assert_eq!(info(&files.certificate)[0].life(), usual);
 }
 
 #[test]
-fn what_is_no_certificate_is_copied_nowhere() {
+fn a_symlink_to_a_secret_is_not_published() {
     let dir = tempfile::tempdir().unwrap();
     let pki = pki(dir.path());
     let node = pki.layout().in_dir(&pki.layout().nodes_dir().join("db2"));

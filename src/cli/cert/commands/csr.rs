@@ -1,66 +1,70 @@
-//! `etcd cert csr` and `etcd cert sign`: the key stays where it is used, and only what is public
-//! travels.
+//! `etcd cert csr` and `etcd cert sign`: certificates for private keys that never leave their
+//! machine.
 
 use std::path::Path;
 
+use crate::args::flags;
 use crate::certs::{
-    Action, Facts, Key, Leaf, New, Owner, Pki, Purpose, Request, Step, Validity, check_name,
-    own_names, read, sibling, write_all,
+    Action, CertificateInfo, Key, Leaf, Lifetimes, New, Owner, Pki, Purpose, Request, Step,
+    Validity, check_name, own_names, read, sibling, write_all,
 };
-use crate::cli::cert::args::Words;
-use crate::cli::cert::command::{Command, FORCE, SAN, TTL, flag, switch};
-use crate::cli::cert::context::{self, Context, dir_flag, moment};
-use crate::cli::cert::report::{Refusal, Report};
+use crate::cli::cert::command::{Args, Command, FORCE, SAN, TTL};
+use crate::cli::cert::context::{self, Context, dir_flag, timestamp};
+use crate::cli::cert::report::{CommandError, Report};
 use crate::types::hex::hex;
+
+flags! { CSR_FLAGS + [SAN];
+    OUT: String = "out", "Write into this directory.", placeholder("DIR");
+    FORCE_REQUEST: bool = "force", "Replace a request that is there already; never the key.";
+}
 
 pub(in crate::cli::cert) const CSR: Command = Command {
     name: "csr",
-    words: " server|peer|client NAME",
+    usage: " server|peer|client NAME",
     about: "Makes a private key and a certificate signing request (CSR)",
-    text: "\
-For keys that never leave the machine they are used on. The request is signed where the authority is
-(`etcd cert sign`); what travels between the machines is public. A key that is there is used again.
-A server's and a member's request name this machine's names, found as `etcd cert init` finds them.",
+    description:
+        "\
+For keys that never leave the machine they are used on. The CSR is signed on the machine with the CA
+(`etcd cert sign`); only public files travel between the machines. An existing key is used again.
+The CSR of a server or peer has this machine's names as SANs, found as `etcd cert init` finds them.",
     example: "  etcd cert csr peer db2 --san 10.0.0.6",
-    flags: &[
-        SAN,
-        flag("out", "DIR", "Write into this directory."),
-        switch("force", "Replace a request that is there already; never the key."),
-    ],
+    flags: CSR_FLAGS,
     takes_server_flags: false,
     run: request,
 };
 
+flags! { SIGN_FLAGS + [TTL, FORCE];
+    SAN_OVERRIDE: Vec<String> = "san",
+        "The host names and addresses, instead of those in the request.", placeholder("NAME,…");
+    NAME: String = "name", "The common name, instead of that in the request.", placeholder("NAME");
+    OUT_FILE: String = "out", "Where the certificate goes.", placeholder("FILE");
+}
+
 pub(in crate::cli::cert) const SIGN: Command = Command {
     name: "sign",
-    words: " server|peer|client FILE.csr",
+    usage: " server|peer|client FILE.csr",
     about: "Signs a certificate signing request (CSR)",
-    text: "\
-The words say what the certificate is to be good for, whatever the request asks. Its names are those
-of the request, and are shown; --san gives others instead. The certificate is written beside the
-request.",
+    description: "\
+The first argument sets the certificate's purpose, whatever the CSR requests. The SANs are those of
+the CSR, and are printed; --san gives others instead. The certificate is written beside the CSR.",
     example: "  etcd cert sign peer peer.csr",
-    flags: &[
-        flag("san", "NAME,…", "The host names and addresses, instead of those in the request."),
-        flag("name", "NAME", "The common name, instead of that in the request."),
-        TTL,
-        flag("out", "FILE", "Where the certificate goes."),
-        FORCE,
-    ],
+    flags: SIGN_FLAGS,
     takes_server_flags: false,
     run: sign,
 };
 
-/// `etcd cert csr`.
-pub(in crate::cli::cert) fn request(words: &Words, context: &Context) -> Result<Report, Refusal> {
-    let [kind, name] = words.rest.as_slice() else {
+pub(in crate::cli::cert) fn request(
+    args: &Args,
+    context: &Context,
+) -> Result<Report, CommandError> {
+    let [kind, name] = args.rest.as_slice() else {
         let hint = "say for what and for whom: etcd cert csr server|peer|client NAME";
-        return Err(Refusal::Misuse(hint.to_owned()));
+        return Err(CommandError::Usage(hint.to_owned()));
     };
     let purpose = context::purpose(kind)?;
     check_name(name)?;
-    let own = context::layout(words)?;
-    let out = words.get("out").map(context::absolute).transpose()?;
+    let own = context::layout(args)?;
+    let out = args.get(&OUT).map(context::absolute).transpose()?;
     let files = match (&out, purpose) {
         (None, _) => own.pair(purpose, name),
         (Some(out), Purpose::Client) => own.in_dir(out).files(name),
@@ -70,21 +74,21 @@ pub(in crate::cli::cert) fn request(words: &Words, context: &Context) -> Result<
     let owner = context::make_dir(&own, &dir)?;
     let leaf = Leaf {
         common_name: name.clone(),
-        hosts: hosts(purpose, name, context::sans(words)?),
+        hosts: hosts(purpose, name, context::sans(args, &SAN)?),
         purpose,
-        validity: Validity::starting(context.now, context::leaf_life(words)?),
+        validity: Validity::starting(context.now, Lifetimes::default().leaf),
     };
     let csr = sibling(&files.key, "csr");
-    let steps = write_request(&files.key, &csr, &leaf, owner, words.on("force"))?;
+    let steps = write_request(&files.key, &csr, &leaf, owner, args.on(&FORCE_REQUEST))?;
     let mut report = Report::default();
     report.steps(&steps);
     if !leaf.hosts.is_empty() {
-        report.say(format!("\nasks for {}", leaf.hosts.join(", ")));
+        report.say(format!("\nrequests {}", leaf.hosts.join(", ")));
     }
     report.set("names", leaf.hosts.into());
     let file = csr.file_name().unwrap_or_default().to_string_lossy().into_owned();
     report.next(&[
-        format!("carry {} to the machine with the authority", csr.display()),
+        format!("carry {} to the machine with the CA", csr.display()),
         format!("there: etcd cert sign {kind} {file}"),
         format!(
             "carry the certificate back to {}, and with it ca.crt, client-ca.crt, peer-ca.crt, \
@@ -95,7 +99,7 @@ pub(in crate::cli::cert) fn request(words: &Words, context: &Context) -> Result<
     Ok(report)
 }
 
-/// This machine's names for what it serves with; none for a client.
+/// The SANs for a CSR: this machine's names and `more`, or only `more` for a client.
 fn hosts(purpose: Purpose, name: &str, more: Vec<String>) -> Vec<String> {
     let mut hosts = Vec::new();
     if purpose != Purpose::Client {
@@ -109,14 +113,15 @@ fn hosts(purpose: Purpose, name: &str, more: Vec<String>) -> Vec<String> {
     hosts
 }
 
-/// The key is never replaced: a certificate may be in use with it.
+/// Writes the CSR, and a key if there is none. An existing key is never replaced: a certificate may
+/// be in use with it.
 fn write_request(
     key_path: &Path,
     csr: &Path,
     leaf: &Leaf,
     owner: Option<Owner>,
     force: bool,
-) -> Result<Vec<Step>, Refusal> {
+) -> Result<Vec<Step>, CommandError> {
     let step = |path: &Path, action, what: &str| Step {
         path: path.to_owned(),
         action,
@@ -136,59 +141,58 @@ fn write_request(
         }
     };
     let what = "the request: nothing in it is secret";
-    let there = read(csr)?;
-    if let Some(text) = there.as_ref().filter(|_| !force) {
+    let existing = read(csr)?;
+    if let Some(text) = existing.as_ref().filter(|_| !force) {
         let old = Request::read(&csr.display().to_string(), text)?;
         if old.public() != key.public() || old.hosts != leaf.hosts {
             let path = csr.display();
-            return Err(Refusal::Failed(format!(
-                "{path} is there already and asks for something else; --force replaces it"
+            return Err(CommandError::Failed(format!(
+                "{path} is there already with another key or other names; --force replaces it"
             )));
         }
         steps.push(step(csr, Action::Kept, what));
         return Ok(steps);
     }
     write_all(&[New::public(csr, &Request::make(leaf, &key)?, owner)])?;
-    let action = if there.is_some() { Action::Replaced } else { Action::Made };
+    let action = if existing.is_some() { Action::Replaced } else { Action::Made };
     steps.push(step(csr, action, what));
     Ok(steps)
 }
 
-/// `etcd cert sign`.
-pub(in crate::cli::cert) fn sign(words: &Words, context: &Context) -> Result<Report, Refusal> {
-    let [kind, file] = words.rest.as_slice() else {
+pub(in crate::cli::cert) fn sign(args: &Args, context: &Context) -> Result<Report, CommandError> {
+    let [kind, file] = args.rest.as_slice() else {
         let hint = "say for what and which request: etcd cert sign server|peer|client FILE.csr";
-        return Err(Refusal::Misuse(hint.to_owned()));
+        return Err(CommandError::Usage(hint.to_owned()));
     };
     let purpose = context::purpose(kind)?;
     let csr = context::absolute(file)?;
-    let text =
-        read(&csr)?.ok_or_else(|| Refusal::Failed(format!("there is no {}", csr.display())))?;
+    let text = read(&csr)?
+        .ok_or_else(|| CommandError::Failed(format!("there is no {}", csr.display())))?;
     let request = Request::read(&csr.display().to_string(), &text)?;
-    let pki = Pki::open(context::layout(words)?, context.now)?;
-    let out = match words.get("out") {
+    let pki = Pki::open(context::layout(args)?, context.now)?;
+    let out = match args.get(&OUT_FILE) {
         Some(out) => context::absolute(out)?,
         None => sibling(&csr, "crt"),
     };
-    let asked = context::sans(words)?;
+    let names = context::sans(args, &SAN_OVERRIDE)?;
     let leaf = Leaf {
-        common_name: words.get("name").unwrap_or(&request.common_name).to_owned(),
-        hosts: if asked.is_empty() { request.hosts.clone() } else { asked },
+        common_name: args.get(&NAME).unwrap_or(&request.common_name).to_owned(),
+        hosts: if names.is_empty() { request.hosts.clone() } else { names },
         purpose,
-        validity: pki.validity(context::leaf_life(words)?),
+        validity: pki.validity(context::leaf_ttl(args, &TTL)?),
     };
     check_name(&leaf.common_name)?;
-    let action = answer(&pki, &request, &leaf, &out, (words.on("force"), context))?;
+    let action = sign_request(&pki, &request, &leaf, &out, (args.on(&FORCE), context))?;
     let mut report = Report::default();
     let what = format!("{} {:?}", purpose.describe(), leaf.common_name);
     report.steps(&[Step { path: out.clone(), action, what }]);
-    let facts = context::certificates(&out)?;
-    if let Some(facts) = facts.first() {
-        report.say(format!("\nvalid for {}", facts.hosts.join(", ")));
-        report.say(format!("valid until {}", moment(facts.not_after)));
-        report.set("names", facts.hosts.clone().into());
-        report.set("serial", hex(&facts.serial).into());
-        report.set("not_after", facts.not_after.into());
+    let info = context::certificates(&out)?;
+    if let Some(info) = info.first() {
+        report.say(format!("\nvalid for {}", info.hosts.join(", ")));
+        report.say(format!("valid until {}", timestamp(info.not_after)));
+        report.set("names", info.hosts.clone().into());
+        report.set("serial", hex(&info.serial).into());
+        report.set("not_after", info.not_after.into());
     }
     report.next(&[
         format!("carry {} back to where the key is", out.display()),
@@ -201,39 +205,47 @@ pub(in crate::cli::cert) fn sign(words: &Words, context: &Context) -> Result<Rep
     Ok(report)
 }
 
-/// Signs a request, unless `out` holds what it would be answered with.
-fn answer(
+/// Signs a CSR into `out`, unless that file already holds a matching certificate.
+fn sign_request(
     pki: &Pki,
     request: &Request,
     leaf: &Leaf,
     out: &Path,
     (force, context): (bool, &Context),
-) -> Result<Action, Refusal> {
+) -> Result<Action, CommandError> {
     let action = match read(out)? {
         None => Action::Made,
         Some(_) if force => Action::Replaced,
-        Some(text) if is_answer(pki, request, leaf, &text, context) => return Ok(Action::Kept),
+        Some(text) if is_already_signed(pki, request, leaf, &text, context) => {
+            return Ok(Action::Kept);
+        }
         Some(_) => {
             let path = out.display();
-            let why = "is there already and is not what this request asks for now";
-            return Err(Refusal::Failed(format!("{path} {why}; --force replaces it")));
+            let why = "is there already and does not match this request";
+            return Err(CommandError::Failed(format!("{path} {why}; --force replaces it")));
         }
     };
-    let certificate = pki.answer(request, leaf, None)?;
+    let certificate = pki.sign_request(request, leaf, None)?;
     let owner = out.parent().map(Owner::of).transpose()?.flatten();
     write_all(&[New::public(out, &certificate, owner)])?;
     Ok(action)
 }
 
-/// Whether a text is the certificate that this request would be answered with, and one that still
-/// holds: then there is nothing to sign.
-fn is_answer(pki: &Pki, request: &Request, leaf: &Leaf, text: &str, context: &Context) -> bool {
-    let facts = Facts::from_pem("", text).unwrap_or_default();
-    let Some(facts) = facts.first() else { return false };
-    facts.public_key == request.public()
-        && facts.common_name == leaf.common_name
-        && facts.hosts == leaf.hosts
-        && !facts.is_due(context.seconds())
-        && pki.purpose(facts).is_ok_and(|found| found == Some(leaf.purpose))
-        && pki.is_revoked(facts).is_ok_and(|revoked| !revoked)
+/// Whether `text` is a certificate for this CSR with the same names and purpose that is neither due
+/// for renewal nor revoked.
+fn is_already_signed(
+    pki: &Pki,
+    request: &Request,
+    leaf: &Leaf,
+    text: &str,
+    context: &Context,
+) -> bool {
+    let info = CertificateInfo::from_pem("", text).unwrap_or_default();
+    let Some(info) = info.first() else { return false };
+    info.public_key == request.public()
+        && info.common_name == leaf.common_name
+        && info.hosts == leaf.hosts
+        && !info.is_due(context.seconds())
+        && pki.purpose(info).is_ok_and(|found| found == Some(leaf.purpose))
+        && pki.is_revoked(info).is_ok_and(|revoked| !revoked)
 }

@@ -1,50 +1,54 @@
-//! `etcd cert export-trust`: what others have to know to trust this authority.
+//! `etcd cert export-trust`: prints the root certificate and its fingerprints.
 
+use crate::args::flags;
 use crate::certs::{Action, New, Owner, Step, read, write_all};
-use crate::cli::cert::args::Words;
-use crate::cli::cert::command::{Command, FORCE, flag};
-use crate::cli::cert::context::{self, Context, fingerprint, moment};
-use crate::cli::cert::report::{Refusal, Report};
+use crate::cli::cert::command::{Args, Command, FORCE};
+use crate::cli::cert::context::{self, Context, fingerprint, timestamp};
+use crate::cli::cert::report::{CommandError, Report};
+
+flags! { FLAGS + [FORCE];
+    OUT: String = "out", "Write into this file.", placeholder("FILE");
+}
 
 pub(in crate::cli::cert) const COMMAND: Command = Command {
     name: "export-trust",
-    words: "",
+    usage: "",
     about: "Prints the root certificate and its fingerprints",
-    text: "\
+    description: "\
 The certificate, which is all a client needs to trust servers, goes to standard output, or to the
 file --out names; its fingerprints go to standard error.",
     example: "  etcd cert export-trust > ca.crt",
-    flags: &[flag("out", "FILE", "Write into this file."), FORCE],
+    flags: FLAGS,
     takes_server_flags: false,
     run,
 };
 
-pub(in crate::cli::cert) fn run(words: &Words, _context: &Context) -> Result<Report, Refusal> {
-    if let Some(word) = words.rest.first() {
-        return Err(Refusal::Misuse(format!("{word:?} is one word too many")));
+pub(in crate::cli::cert) fn run(args: &Args, _context: &Context) -> Result<Report, CommandError> {
+    if let Some(word) = args.rest.first() {
+        return Err(CommandError::Usage(format!("{word:?} is one word too many")));
     }
-    let root = context::layout(words)?.root();
-    let facts = context::certificates(&root)?;
-    let facts =
-        facts.first().ok_or_else(|| Refusal::Failed(format!("{} is empty", root.display())))?;
+    let root = context::layout(args)?.root();
+    let info = context::certificates(&root)?;
+    let info =
+        info.first().ok_or_else(|| CommandError::Failed(format!("{} is empty", root.display())))?;
     let pem = read(&root)?.unwrap_or_default();
     let mut report = Report::default();
-    let (whole, key) = (fingerprint(&facts.der), fingerprint(&facts.spki));
-    match words.get("out") {
+    let (whole, key) = (fingerprint(&info.der), fingerprint(&info.spki));
+    match args.get(&OUT) {
         None => report.say(pem.trim_end()),
         Some(out) => {
             let out = context::absolute(out)?;
-            let step = write(&out, &pem, words.on("force"))?;
+            let step = write(&out, &pem, args.on(&FORCE))?;
             report.steps(&[step]);
         }
     }
     report.set("pem", pem.into());
-    report.set("subject", facts.subject.clone().into());
-    report.set("not_after", facts.not_after.into());
+    report.set("subject", info.subject.clone().into());
+    report.set("not_after", info.not_after.into());
     report.set("sha256", whole.clone().into());
     report.set("spki_sha256", key.clone().into());
-    // Beside the PEM on standard output, which goes into a file.
-    report.note(format!("{}, valid until {}", facts.subject, moment(facts.not_after)));
+    // Notes go to standard error, so that standard output holds only the PEM.
+    report.note(format!("{}, valid until {}", info.subject, timestamp(info.not_after)));
     report.note(format!("SHA-256 of the certificate: {whole}"));
     report.note(format!("SHA-256 of its key (SPKI):  {key}"));
     report.note_next(&[
@@ -53,15 +57,17 @@ pub(in crate::cli::cert) fn run(words: &Words, _context: &Context) -> Result<Rep
     Ok(report)
 }
 
-fn write(out: &std::path::Path, pem: &str, force: bool) -> Result<Step, Refusal> {
+fn write(out: &std::path::Path, pem: &str, force: bool) -> Result<Step, CommandError> {
     let what = "what clients trust (etcdctl --cacert)".to_owned();
     let action = match read(out)? {
-        Some(there) if there == pem => {
+        Some(existing) if existing == pem => {
             return Ok(Step { path: out.to_owned(), action: Action::Kept, what });
         }
         Some(_) if !force => {
             let path = out.display();
-            return Err(Refusal::Failed(format!("{path} is there already; --force replaces it")));
+            return Err(CommandError::Failed(format!(
+                "{path} is there already; --force replaces it"
+            )));
         }
         Some(_) => Action::Replaced,
         None => Action::Made,

@@ -1,4 +1,4 @@
-//! The commands: each is a file with its flags, its help and its code, and a row of [`COMMANDS`].
+//! The subcommands of `etcd cert`. Each file has a command's flags, help and code.
 
 mod csr;
 mod export_trust;
@@ -17,12 +17,11 @@ use std::fmt::Write as _;
 
 use super::command::Command;
 
-/// The command of that name.
 pub(super) fn find(name: &str) -> Option<&'static Command> {
     COMMANDS.iter().find(|command| command.name == name)
 }
 
-/// What `etcd cert --help` shows.
+/// The text of `etcd cert --help`.
 pub(super) fn overview() -> String {
     let mut out = String::from(
         "Issues, checks, renews and revokes certificates for etcd, its members and its clients.\n\n\
@@ -42,7 +41,7 @@ pub(super) fn overview() -> String {
          \x20 peer.crt, peer.key      what it shows to other members\n\
          \x20 clients/NAME.crt, .key  what clients show\n\
          \x20 nodes/NAME/             the same for another machine, to be copied there\n\
-         \x20 ca/                     keys of the authorities; nobody else may read them\n\n\
+         \x20 ca/                     keys of the CAs; nobody else may read them\n\n\
          No command replaces a file unless it says so, each may be run again, and\n\
          `etcd cert COMMAND --help` explains it. Exit codes: 0 success, 1 failed or needs attention,\n\
          2 expired (status), or a wrong command line.\n",
@@ -50,7 +49,7 @@ pub(super) fn overview() -> String {
     out
 }
 
-/// In the order of the overview.
+/// The subcommands, in the order in which `etcd cert --help` lists them.
 pub(super) static COMMANDS: &[Command] = &[
     init::COMMAND,
     serve::COMMAND,

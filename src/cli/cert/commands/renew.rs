@@ -1,92 +1,96 @@
-//! `etcd cert renew`: what ends soon is made anew.
+//! `etcd cert renew`: renews the certificates that are due.
 
 use serde_json::json;
 
-use crate::certs::{Action, CertError, Facts, Files, Key, Layout, Pki, RevocationList, Step};
-use crate::cli::cert::args::Words;
-use crate::cli::cert::command::{Command, flag, switch};
-use crate::cli::cert::context::{self, Context, span};
-use crate::cli::cert::report::{Refusal, Report};
-use crate::enrol::{AskError, Following, Known, Trust, is_of_other, renew_pair, take_trust};
+use crate::args::flags;
+use crate::certs::{
+    Action, CertError, CertificateInfo, Files, Key, Layout, Pki, RevocationList, Step,
+};
+use crate::cli::cert::command::{Args, Command};
+use crate::cli::cert::context::{self, Context, short_duration};
+use crate::cli::cert::report::{CommandError, Report};
+use crate::issuer::{
+    IssuerAddress, IssuerError, Trust, TrustUpdater, is_from_other_ca, renew_pair, take_trust,
+};
+
+flags! { FLAGS;
+    ALL: bool = "all", "All certificates; the same as no name.";
+    SAN: Vec<String> = "san", "Names to add; renews now.", placeholder("NAME,…");
+    TTL: String = "ttl", "Another validity than the certificate has.", placeholder("90d");
+    FORCE: bool = "force", "Renew now, due or not.";
+    IF_NEEDED: bool = "if-needed",
+        "Only if there is a CA in --pki-dir or, if that is not given, in the server's own\n    \
+             ETCD_PKI_DIR, which is how the service's timer runs it; does nothing otherwise.";
+}
 
 pub(in crate::cli::cert) const COMMAND: Command = Command {
     name: "renew",
-    words: " [NAME…|--all]",
+    usage: " [NAME…|--all]",
     about: "Renews certificates that have passed two thirds of their validity",
-    text: "\
-Keeps names, purpose and length of life, and makes a fresh key. Without a name all certificates of
-the directory are looked at; a name is `server`, `peer`, that of a client, or that of a node. A
-running server rereads the new files by itself; most clients must be reloaded. Fit for a daily timer:
+    description: "\
+Keeps the names, purpose and length of validity, and makes a new key. Without a name all certificates
+of the directory are checked; a name is `server`, `peer`, that of a client, or that of a node. A
+running server rereads the new files by itself; clients usually must be reloaded. Fit for a daily timer:
 what is not due is left alone.
 Revoked certificates are renewed only with --force.
 
-On a machine that has no authority the issuer is asked that issuer.json names, and tells whom to trust;
-so the certificates of clients that joined are kept good.",
+On a machine without CA keys the issuer named in issuer.json renews the certificates and updates the
+trusted CAs. This is how clients that joined stay valid.",
     example: "  etcd cert renew
   etcd cert renew server --san db1.example.org",
-    flags: &[
-        switch("all", "All certificates; the same as no name."),
-        flag("san", "NAME,…", "Names to add; renews now."),
-        flag("ttl", "90d", "Another validity than the certificate has."),
-        switch("force", "Renew now, due or not."),
-        switch(
-            "if-needed",
-            "Only if there is an authority in --pki-dir or, if that is not given, in the server's own\n    \
-             ETCD_PKI_DIR, which is how the service's timer runs it; does nothing otherwise.",
-        ),
-    ],
+    flags: FLAGS,
     takes_server_flags: false,
     run,
 };
 
-pub(in crate::cli::cert) fn run(words: &Words, context: &Context) -> Result<Report, Refusal> {
-    if !words.on("if-needed") {
-        return renew(context::layout(words)?, words, context);
+pub(in crate::cli::cert) fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
+    if !args.on(&IF_NEEDED) {
+        return renew(context::layout(args)?, args, context);
     }
-    let layout = context::service_layout(words, context)?;
+    let layout = context::service_layout(args, context)?;
     if layout.ca_dir().is_dir() {
-        return renew(layout, words, context);
+        return renew(layout, args, context);
     }
-    // The server asks its issuer by itself, or there is nothing to renew.
+    // This machine has no CA: its server renews through the issuer service, if at all.
     let mut report = Report::default();
     report.set("changed", false.into());
     Ok(report)
 }
 
-fn renew(layout: Layout, words: &Words, context: &Context) -> Result<Report, Refusal> {
-    let more = context::sans(words)?;
-    let life = words.life("ttl").map_err(Refusal::Misuse)?;
-    let leaves = selected(&layout, words)?;
+fn renew(layout: Layout, args: &Args, context: &Context) -> Result<Report, CommandError> {
+    let more = context::sans(args, &SAN)?;
+    let life = args.ttl(&TTL)?;
+    let leaves = selected(&layout, args)?;
     if !layout.ca_dir().is_dir()
-        && let Some(known) = Known::read(&layout.issuer())?
+        && let Some(known) = IssuerAddress::read(&layout.issuer())?
     {
         if life.is_some() || !more.is_empty() {
             let hint = "the issuer gives what the certificate had; --san and --ttl work beside the \
-                        authorities, or make a request (etcd cert csr)";
-            return Err(Refusal::Misuse(hint.to_owned()));
+                        CAs, or make a request (etcd cert csr)";
+            return Err(CommandError::Usage(hint.to_owned()));
         }
-        return by_issuer(&layout, known, leaves, words, context);
+        return by_issuer(&layout, known, leaves, args, context);
     }
     let pki = Pki::open(layout, context.now)?;
-    let forced = words.on("force") || !more.is_empty();
+    let forced = args.on(&FORCE) || !more.is_empty();
     let mut report = Report::default();
     let mut steps = Vec::new();
     let mut skipped = Vec::new();
     for (stem, files) in leaves {
-        let done = check_held(&pki, &files, forced);
-        let done = done.and_then(|()| why(&files, context, forced)).and_then(|why| match why {
-            Why::NotYet { left } => Ok(vec![Step {
+        let done = check_not_revoked(&pki, &files, forced);
+        let done = done.and_then(|()| due(&files, context, forced)).and_then(|due| match due {
+            Due::NotYet { left } => Ok(vec![Step {
                 path: files.certificate.clone(),
                 action: Action::Kept,
-                what: format!("to be renewed in {}", span(left)),
+                what: format!("to be renewed in {}", short_duration(left)),
             }]),
-            Why::Now => pki.renew(&files, &more, life),
+            Due::Now => pki.renew(&files, &more, life),
         });
         match done {
             Ok(done) => steps.extend(done),
-            // A certificate of another authority, or one that cannot be read, does not stop the renewal of
-            // the others.
-            Err(CertError::Content { what, detail }) if words.rest.is_empty() => {
+            // A certificate that is unreadable or from another CA does not stop the renewal of the
+            // others.
+            Err(CertError::Content { what, detail }) if args.rest.is_empty() => {
                 report.warn(format!("{what}: {detail}"));
                 skipped.push(stem);
             }
@@ -105,11 +109,11 @@ fn renew(layout: Layout, words: &Words, context: &Context) -> Result<Report, Ref
     Ok(report)
 }
 
-/// Refuses a certificate that was revoked, unless another is asked for expressly.
-fn check_held(pki: &Pki, files: &Files, forced: bool) -> Result<(), CertError> {
+/// Rejects a revoked certificate, unless `forced`.
+fn check_not_revoked(pki: &Pki, files: &Files, forced: bool) -> Result<(), CertError> {
     let found = context::certificates(&files.certificate)?;
     match found.first() {
-        Some(facts) if !forced && pki.is_revoked(facts)? => Err(CertError::Content {
+        Some(info) if !forced && pki.is_revoked(info)? => Err(CertError::Content {
             what: files.certificate.display().to_string(),
             detail: "it was revoked; --force makes another with a new key, for its rightful owner"
                 .to_owned(),
@@ -118,21 +122,21 @@ fn check_held(pki: &Pki, files: &Files, forced: bool) -> Result<(), CertError> {
     }
 }
 
-/// On a machine without authorities: takes over the issuer's trusted authorities, then has it renew what is
-/// due.
+/// Renewal on a machine without CA keys: updates the trusted CAs from the issuer, then has it renew
+/// what is due.
 fn by_issuer(
     layout: &Layout,
-    known: Known,
+    known: IssuerAddress,
     leaves: Vec<(String, Files)>,
-    words: &Words,
+    args: &Args,
     context: &Context,
-) -> Result<Report, Refusal> {
+) -> Result<Report, CommandError> {
     let (mut report, mut steps, mut skipped) = (Report::default(), Vec::new(), Vec::new());
     context::block_on(async {
-        let following = Following { layout: layout.clone(), pairs: Vec::new(), member: 0 };
-        // A machine without a recorded generation is sent everything: a client has no file that names the
-        // signing authority.
-        let trust = following.ask(&known, 0).await?;
+        let updater = TrustUpdater { layout: layout.clone(), pairs: Vec::new(), member: 0 };
+        // Poll the issuer as if no trusted CAs were known (version 0), so that it sends them all: a
+        // client machine has no local file that says which CA currently signs certificates.
+        let trust = updater.poll(&known, 0).await?;
         let newer = trust.as_ref().filter(|trust| trust.generation != known.generation);
         if let Some(trust) = newer {
             take_trust(layout, &known, trust)?;
@@ -144,23 +148,24 @@ fn by_issuer(
             None => Default::default(),
         };
         steps.push(Step { path: layout.root(), action, what });
-        let known = Known::read(&layout.issuer())?.unwrap_or(known);
+        let known = IssuerAddress::read(&layout.issuer())?.unwrap_or(known);
         for (stem, files) in leaves {
-            // A server has the files that tell who signs now.
+            // Only clients need the signing CA from the issuer; a server finds it in its local CA
+            // files.
             let signs = stem.starts_with("clients/").then_some(&*signs);
             let revoked = refuse_revoked(&files, &lists);
             if revoked.is_err() {
                 report.code = 1;
             }
             let done = match revoked {
-                Ok(()) => ask(&known, &files, signs, words.on("force"), context).await,
+                Ok(()) => renew_by_issuer(&known, &files, signs, args.on(&FORCE), context).await,
                 Err(error) => Err(error.into()),
             };
             match done {
                 Ok(step) => steps.push(step),
-                // As beside the authorities, one that cannot be renewed stops no other.
-                Err(AskError::Certs(CertError::Content { what, detail }))
-                    if words.rest.is_empty() =>
+                // A certificate that cannot be renewed does not stop the renewal of the others.
+                Err(IssuerError::Certs(CertError::Content { what, detail }))
+                    if args.rest.is_empty() =>
                 {
                     report.warn(format!("{what}: {detail}"));
                     skipped.push(stem);
@@ -168,7 +173,7 @@ fn by_issuer(
                 Err(error) => return Err(error.into()),
             }
         }
-        Ok::<_, Refusal>(())
+        Ok::<_, CommandError>(())
     })??;
     report.set("skipped", json!(skipped));
     if report_steps(&steps, &mut report) {
@@ -177,7 +182,7 @@ fn by_issuer(
     Ok(report)
 }
 
-/// What the authorities have taken back.
+/// The CRLs in the issuer's trust bundle.
 fn lists(trust: &Trust) -> Result<Vec<RevocationList>, CertError> {
     let mut lists = Vec::new();
     for text in [&trust.client_revocations, &trust.peer_revocations] {
@@ -188,39 +193,42 @@ fn lists(trust: &Trust) -> Result<Vec<RevocationList>, CertError> {
     Ok(lists)
 }
 
-/// Refuses a certificate that one of the lists names: the issuer renews none.
+/// Rejects a certificate that is on one of the CRLs; the issuer would refuse to renew it.
 fn refuse_revoked(files: &Files, lists: &[RevocationList]) -> Result<(), CertError> {
     let found = context::certificates(&files.certificate)?;
-    let is_named = |facts: &Facts| lists.iter().any(|list| list.names(&facts.serial));
+    let is_named = |info: &CertificateInfo| lists.iter().any(|list| list.names(&info.serial));
     if !found.first().is_some_and(is_named) {
         return Ok(());
     }
     let (what, detail) = (
         files.certificate.display().to_string(),
-        "it was revoked; a new token brings another: `etcd cert token create` beside the authorities, then \
+        "it was revoked; a new token brings another: `etcd cert token create` beside the CAs, then \
          `etcd cert join TOKEN --force` here"
             .to_owned(),
     );
     Err(CertError::Content { what, detail })
 }
 
-/// Has the issuer renew a pair that is due, or is of another authority than the first one of `signs`, PEM.
-async fn ask(
-    known: &Known,
+/// Has the issuer renew a certificate that is due, or that was not issued by the first CA in the
+/// PEM bundle `signs`.
+async fn renew_by_issuer(
+    known: &IssuerAddress,
     files: &Files,
     signs: Option<&str>,
     forced: bool,
     context: &Context,
-) -> Result<Step, AskError> {
+) -> Result<Step, IssuerError> {
     let path = files.certificate.clone();
-    let left_behind = signs.map(|signs| is_left(files, signs)).transpose()?.unwrap_or_default();
-    if let Why::NotYet { left } = why(files, context, forced || left_behind)? {
-        let what = format!("to be renewed in {}", span(left));
+    let left_behind =
+        signs.map(|signs| is_from_old_ca(files, signs)).transpose()?.unwrap_or_default();
+    if let Due::NotYet { left } = due(files, context, forced || left_behind)? {
+        let what = format!("to be renewed in {}", short_duration(left));
         return Ok(Step { path, action: Action::Kept, what });
     }
     if let Err(error) = renew_pair(known, files).await {
-        // That is about this certificate, not about the issuer.
-        let refused = matches!(error, AskError::Refused(_));
+        // A refusal concerns only this certificate, so it is reported like a bad file and the
+        // others are still tried.
+        let refused = matches!(error, IssuerError::Refused(_));
         let (what, detail) = (path.display().to_string(), error.to_string());
         return Err(if refused { CertError::Content { what, detail }.into() } else { error });
     }
@@ -228,7 +236,7 @@ async fn ask(
     Ok(Step { path, action: Action::Replaced, what })
 }
 
-/// What to do when something was renewed.
+/// The advice that `etcd cert renew` prints after renewing certificates.
 fn after_renewal(layout: &Layout, steps: &[Step]) -> Vec<String> {
     let changed = steps.iter().filter(|step| step.action != Action::Kept);
     let renewed = changed.filter(|step| step.path.starts_with(layout.clients_dir()));
@@ -246,7 +254,7 @@ fn after_renewal(layout: &Layout, steps: &[Step]) -> Vec<String> {
     )]
 }
 
-/// Tells what was done, and whether anything was.
+/// Adds what was done to each certificate file to the report; returns whether any changed.
 fn report_steps(steps: &[Step], report: &mut Report) -> bool {
     report.steps(steps);
     let changed = steps.iter().any(|step| step.action != Action::Kept);
@@ -256,58 +264,59 @@ fn report_steps(steps: &[Step], report: &mut Report) -> bool {
     changed
 }
 
-/// Whether a certificate is of another authority than the first one of `signs`, PEM.
-fn is_left(files: &Files, signs: &str) -> Result<bool, CertError> {
-    let (facts, signs) = (context::certificates(&files.certificate)?, Facts::from_pem("", signs)?);
-    let (Some(facts), Some(signs)) = (facts.first(), signs.first()) else { return Ok(false) };
-    Ok(!facts.names_issuer(signs))
+/// Whether a certificate was not issued by the first CA in the PEM bundle `signs`.
+fn is_from_old_ca(files: &Files, signs: &str) -> Result<bool, CertError> {
+    let (info, signs) =
+        (context::certificates(&files.certificate)?, CertificateInfo::from_pem("", signs)?);
+    let (Some(info), Some(signs)) = (info.first(), signs.first()) else { return Ok(false) };
+    Ok(!info.names_issuer(signs))
 }
 
-/// The pairs the words name: all, or those whose path or name is given.
-fn selected(layout: &Layout, words: &Words) -> Result<Vec<(String, Files)>, Refusal> {
+/// The certificates that the arguments name, by path or name; all of them without arguments.
+fn selected(layout: &Layout, args: &Args) -> Result<Vec<(String, Files)>, CommandError> {
     let all = layout.leaves();
-    if words.rest.is_empty() {
+    if args.rest.is_empty() {
         return Ok(all);
     }
-    if words.on("all") {
-        return Err(Refusal::Misuse("give names or --all, not both".to_owned()));
+    if args.on(&ALL) {
+        return Err(CommandError::Usage("give names or --all, not both".to_owned()));
     }
-    for name in &words.rest {
+    for name in &args.rest {
         if !all.iter().any(|(stem, _)| is_called(stem, name)) {
             let known: Vec<&str> = all.iter().map(|(stem, _)| stem.as_str()).collect();
-            return Err(Refusal::Failed(format!(
+            return Err(CommandError::Failed(format!(
                 "there is no certificate {name:?} in {}; there are {}",
                 layout.dir().display(),
                 known.join(", ")
             )));
         }
     }
-    let wanted = |stem: &str| words.rest.iter().any(|name| is_called(stem, name));
+    let wanted = |stem: &str| args.rest.iter().any(|name| is_called(stem, name));
     Ok(all.into_iter().filter(|(stem, _)| wanted(stem)).collect())
 }
 
 fn is_called(stem: &str, name: &str) -> bool {
-    let (folder, rest) = stem.split_once('/').unwrap_or(("", stem));
+    let (dir, rest) = stem.split_once('/').unwrap_or(("", stem));
     let node = rest.split('/').next().unwrap_or_default();
     stem == name
-        || (folder == "clients" && rest == name)
-        || (folder == "nodes" && (node == name || rest == name))
+        || (dir == "clients" && rest == name)
+        || (dir == "nodes" && (node == name || rest == name))
 }
 
-enum Why {
+enum Due {
     Now,
     NotYet { left: i64 },
 }
 
-fn why(files: &Files, context: &Context, forced: bool) -> Result<Why, CertError> {
-    let facts = context::certificates(&files.certificate)?;
-    let Some(facts) = facts.first().filter(|_| !forced) else { return Ok(Why::Now) };
+fn due(files: &Files, context: &Context, forced: bool) -> Result<Due, CertError> {
+    let info = context::certificates(&files.certificate)?;
+    let Some(info) = info.first().filter(|_| !forced) else { return Ok(Due::Now) };
     let key = Key::read(&files.key).ok().flatten();
     let now = context.seconds();
-    // A pair that does not fit is what an interrupted renewal leaves.
-    let fits = key.is_some_and(|key| key.public() == facts.public_key);
-    let good = fits && !facts.is_due(now) && !is_of_other(files, facts);
-    Ok(if good { Why::NotYet { left: facts.due_at() - now } } else { Why::Now })
+    // An interrupted renewal leaves a key that does not match its certificate.
+    let fits = key.is_some_and(|key| key.public() == info.public_key);
+    let good = fits && !info.is_due(now) && !is_from_other_ca(files, info);
+    Ok(if good { Due::NotYet { left: info.due_at() - now } } else { Due::Now })
 }
 
 #[cfg(test)]
@@ -321,45 +330,46 @@ mod tests {
     const NOW: Duration = Duration::from_secs(1_800_000_000);
     const DAY: Duration = Duration::from_secs(86_400);
 
-    /// A directory with authorities and a server's certificate that were made at this moment.
+    /// A directory with CAs and a server certificate, all issued at `now`.
     fn made_at(now: Duration) -> tempfile::TempDir {
         let dir = tempfile::tempdir().unwrap();
         let pki = Pki::create(Layout::of(dir.path()), None, now).unwrap();
-        let Lifetimes { authority, leaf } = Lifetimes::default();
-        pki.ensure_authorities(authority, false).unwrap();
+        let Lifetimes { ca, leaf } = Lifetimes::default();
+        pki.ensure_cas(ca, false).unwrap();
         let (common_name, validity) = ("db1".to_owned(), pki.validity(leaf));
         let leaf = Leaf { common_name, hosts: Vec::new(), purpose: Purpose::Server, validity };
         pki.ensure_leaf(&pki.layout().pair(Purpose::Server, ""), &leaf, false).unwrap();
         dir
     }
 
-    /// Whether `etcd cert renew` changes anything with this ETCD_PKI_DIR.
-    fn renews(words: &[&str], variable: &str, now: Duration) -> Result<bool, Refusal> {
-        let words: Vec<String> = words.iter().map(ToString::to_string).collect();
-        let words = COMMAND.read(&words).unwrap();
+    /// Runs `etcd cert renew` with ETCD_PKI_DIR set to `variable`; returns whether files changed.
+    fn renews(args: &[&str], variable: &str, now: Duration) -> Result<bool, CommandError> {
+        let args: Vec<std::ffi::OsString> = args.iter().map(Into::into).collect();
+        let args = COMMAND.parse(&args).unwrap();
         let env = vec![("ETCD_PKI_DIR".to_owned(), variable.to_owned())];
-        let report = run(&words, &Context { now, env })?;
-        let told = report.finish(Output::Json).stdout;
-        let told: serde_json::Value = serde_json::from_str(&told).unwrap();
-        Ok(told["changed"].as_bool().unwrap())
+        let report = run(&args, &Context { now, env })?;
+        let output = report.finish(Output::Json).stdout;
+        let output: serde_json::Value = serde_json::from_str(&output).unwrap();
+        Ok(output["changed"].as_bool().unwrap())
     }
 
     #[test]
-    fn the_timer_renews_where_the_settings_of_the_service_lead() {
+    fn if_needed_renews_in_the_directory_of_the_service() {
         let (dir, empty) = (made_at(NOW), tempfile::tempdir().unwrap());
         let [dir, empty] = [&dir, &empty].map(|dir| dir.path().to_str().unwrap());
         let late = NOW + 80 * DAY;
         assert!(!renews(&["--if-needed"], dir, NOW).unwrap());
         assert!(renews(&["--if-needed"], dir, late).unwrap());
         assert!(!renews(&["--if-needed"], empty, late).unwrap());
-        // The flag counts; a command typed by hand says that there is nothing to renew.
+        // `--pki-dir` overrides the variable. Without `--if-needed`, a directory without CAs is an
+        // error.
         assert!(renews(&["--if-needed", "--force", "--pki-dir", dir], empty, late).unwrap());
         let refused = renews(&["--pki-dir", empty], dir, late).unwrap_err();
-        assert!(matches!(refused, Refusal::Failed(why) if why.contains("etcd cert init")));
+        assert!(matches!(refused, CommandError::Failed(due) if due.contains("etcd cert init")));
     }
 
     #[test]
-    fn what_was_made_while_the_clock_was_ahead_is_due() {
+    fn a_certificate_that_is_not_valid_yet_is_due() {
         let dir = made_at(NOW + 10 * DAY);
         assert!(renews(&["--pki-dir", dir.path().to_str().unwrap()], "", NOW).unwrap());
     }

@@ -1,25 +1,24 @@
-//! `etcd cert revoke`: a certificate is good no more.
+//! `etcd cert revoke`: puts certificates on a CRL.
 
 use std::path::Path;
 
 use serde_json::{Value, json};
 
-use crate::certs::{Action, Facts, Pki, Purpose, Side, Step};
-use crate::cli::cert::args::Words;
-use crate::cli::cert::command::Command;
-use crate::cli::cert::context::{self, Context, moment};
-use crate::cli::cert::report::{Refusal, Report};
+use crate::certs::{Action, CertificateInfo, Pki, Purpose, Side, Step};
+use crate::cli::cert::command::{Args, Command};
+use crate::cli::cert::context::{self, Context, timestamp};
+use crate::cli::cert::report::{CommandError, Report};
 use crate::types::hex::hex;
 
 pub(in crate::cli::cert) const COMMAND: Command = Command {
     name: "revoke",
-    words: " SERIAL|NAME|FILE",
+    usage: " SERIAL|NAME|FILE",
     about: "Revokes certificates",
-    text: "\
-Puts one certificate, or all of a name, on the revocation list of their authority, or of its successor:
-client.crl (--client-crl-file) or peer.crl (--peer-crl-file). A server that was told of the list
-reads it again when it changes, ends what is open under the certificate, and passes the list on to
-the other members of its cluster.",
+    description: "\
+Puts one certificate, or all of a name, on the revocation list of their CA, or of its successor:
+client.crl (--client-crl-file) or peer.crl (--peer-crl-file). A server that uses the list rereads it
+when it changes, closes the connections of the certificate, and passes the list on to the other
+members of its cluster.",
     example: "  etcd cert revoke backup
   etcd cert revoke 59165c9df9e88ebbfc37f119df1acf27",
     flags: &[],
@@ -27,38 +26,38 @@ the other members of its cluster.",
     run,
 };
 
-pub(in crate::cli::cert) fn run(words: &Words, context: &Context) -> Result<Report, Refusal> {
-    let [which] = words.rest.as_slice() else {
+pub(in crate::cli::cert) fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
+    let [which] = args.rest.as_slice() else {
         let hint = "say which: etcd cert revoke SERIAL|NAME|FILE";
-        return Err(Refusal::Misuse(hint.to_owned()));
+        return Err(CommandError::Usage(hint.to_owned()));
     };
-    let pki = Pki::open(context::layout(words)?, context.now)?;
+    let pki = Pki::open(context::layout(args)?, context.now)?;
     let found = find(&pki, which)?;
     let mut report = Report::default();
     let mut steps = Vec::new();
     for side in Side::ALL {
-        // Of an authority that is gone: members and clients may have been shown it.
-        let of_side = |(facts, purpose): &(Facts, Option<Purpose>)| {
-            purpose.is_none_or(|purpose| purpose.side() == side).then(|| facts.clone())
+        // A certificate of a replaced CA has no known purpose: list it on the client and peer CRLs.
+        let of_side = |(info, purpose): &(CertificateInfo, Option<Purpose>)| {
+            purpose.is_none_or(|purpose| purpose.side() == side).then(|| info.clone())
         };
-        let certificates: Vec<Facts> = found.iter().filter_map(of_side).collect();
+        let certificates: Vec<CertificateInfo> = found.iter().filter_map(of_side).collect();
         if !certificates.is_empty() {
             steps.extend(pki.revoke(side, &certificates)?);
         }
     }
-    for (facts, purpose) in &found {
+    for (info, purpose) in &found {
         report.say(format!(
             "revoked   {}  {} {:?}, until {}",
-            hex(&facts.serial),
-            purpose.map_or("certificate of an authority that was replaced, for", Purpose::describe),
-            facts.name(),
-            moment(facts.not_after)
+            hex(&info.serial),
+            purpose.map_or("certificate of a CA that was replaced, for", Purpose::describe),
+            info.name(),
+            timestamp(info.not_after)
         ));
     }
-    let list = |(facts, purpose): &(Facts, Option<Purpose>)| {
+    let list = |(info, purpose): &(CertificateInfo, Option<Purpose>)| {
         json!({
-            "serial": hex(&facts.serial),
-            "name": facts.name(),
+            "serial": hex(&info.serial),
+            "name": info.name(),
             "side": purpose.map_or("both", |purpose| purpose.side().as_str()),
         })
     };
@@ -69,40 +68,41 @@ pub(in crate::cli::cert) fn run(words: &Words, context: &Context) -> Result<Repo
     Ok(report)
 }
 
-/// Certificates with that serial number, or in that file, or of that name; none of their purposes is known any more
-/// once their authority is gone. Those that are over count too: connections that were opened with them live on.
-fn find(pki: &Pki, which: &str) -> Result<Vec<(Facts, Option<Purpose>)>, Refusal> {
+/// Finds certificates by serial number, file or name. The purpose is `None` if their CA has been
+/// replaced. Expired certificates are included, because connections opened with them may still be
+/// alive.
+fn find(pki: &Pki, which: &str) -> Result<Vec<(CertificateInfo, Option<Purpose>)>, CommandError> {
     let mut known = pki.issued()?;
     for (_, files) in pki.layout().leaves() {
-        // A file that cannot be read does not prevent a revocation.
-        let facts = context::certificates(&files.certificate).unwrap_or_default();
-        known.extend(facts.into_iter().next().filter(|facts| !known.contains(facts)));
+        // Skip an unreadable certificate file, so that it does not prevent a revocation.
+        let info = context::certificates(&files.certificate).unwrap_or_default();
+        known.extend(info.into_iter().next().filter(|info| !known.contains(info)));
     }
     let serial = which.replace(':', "").to_ascii_lowercase();
-    let is_serial = known.iter().any(|facts| hex(&facts.serial) == serial);
+    let is_serial = known.iter().any(|info| hex(&info.serial) == serial);
     let (found, one_is_meant) = if is_serial {
-        known.retain(|facts| hex(&facts.serial) == serial);
+        known.retain(|info| hex(&info.serial) == serial);
         (known, true)
     } else if Path::new(which).is_file() {
         (context::certificates(Path::new(which))?.into_iter().take(1).collect(), true)
     } else {
-        known.retain(|facts| facts.name() == which);
+        known.retain(|info| info.name() == which);
         (known, false)
     };
     let mut signed_here = Vec::new();
-    for facts in found {
-        let purpose = pki.purpose(&facts)?;
-        if purpose.is_some() || pki.has_signed(&facts)? {
-            signed_here.push((facts, purpose));
+    for info in found {
+        let purpose = pki.purpose(&info)?;
+        if purpose.is_some() || pki.has_signed(&info)? {
+            signed_here.push((info, purpose));
         } else if one_is_meant {
-            let issuer = &facts.issuer;
-            return Err(Refusal::Failed(format!(
-                "{which}: issued by {issuer:?}, which is no authority here; revoke it there"
+            let issuer = &info.issuer;
+            return Err(CommandError::Failed(format!(
+                "{which}: issued by {issuer:?}, which is no CA here; revoke it there"
             )));
         }
     }
     if signed_here.is_empty() {
-        return Err(Refusal::Failed(format!(
+        return Err(CommandError::Failed(format!(
             "no certificate with the name or serial number {which:?} was signed here; `etcd cert \
              status` lists those on this machine, and a file may be given as well"
         )));
@@ -136,17 +136,17 @@ mod tests {
     use crate::certs::{Layout, Leaf, Lifetimes};
 
     #[test]
-    fn certificates_are_found_by_name_and_number_though_their_authority_is_gone() {
+    fn certificates_of_a_replaced_ca_are_found_by_name_and_serial() {
         let (dir, now) = (tempfile::tempdir().unwrap(), Duration::from_secs(1_800_000_000));
         let pki = Pki::create(Layout::of(dir.path()), None, now).unwrap();
         let lives = Lifetimes::default();
-        pki.ensure_authorities(lives.authority, false).unwrap();
+        pki.ensure_cas(lives.ca, false).unwrap();
         let files = pki.layout().pair(Purpose::Client, "app");
         let (common_name, validity) = ("app".to_owned(), pki.validity(lives.leaf));
         let leaf = Leaf { common_name, hosts: Vec::new(), purpose: Purpose::Client, validity };
         pki.ensure_leaf(&files, &leaf, false).unwrap();
         let old = context::certificates(&files.certificate).unwrap().remove(0);
-        pki.start_rotation(lives.authority).unwrap();
+        pki.start_rotation(lives.ca).unwrap();
         pki.sign_with(true).unwrap();
         pki.renew(&files, &[], None).unwrap();
         pki.end_rotation().unwrap();

@@ -1,112 +1,111 @@
-//! `etcd cert serve`: the issuer, beside the authorities.
+//! `etcd cert serve`: runs the issuer on the machine that has the CA keys.
 
 use std::net::IpAddr;
 
+use crate::args::flags;
 use crate::certs::Layout;
-use crate::cli::cert::args::Words;
-use crate::cli::cert::command::{Command, flag};
+use crate::cli::cert::command::{Args, Command, ENDPOINTS};
 use crate::cli::cert::context::{self, Context, dir_flag};
-use crate::cli::cert::report::{Refusal, Report};
-use crate::enrol::{Issuer, PORT, Parts};
+use crate::cli::cert::report::{CommandError, Report};
+use crate::issuer::{Issuer, IssuerOptions, PORT};
 use crate::systemd::Notifier;
 use crate::tasks::{Signal, Signals, Supervisor};
 use crate::telemetry::logging;
 use crate::types::url::Url;
 
+flags! { FLAGS + [ENDPOINTS];
+    LISTEN: String = "listen",
+        "Where to listen; https://0.0.0.0:2382 if not given.", placeholder("URL,…");
+    SAN: Vec<String> = "san",
+        "More SANs for the issuer's own certificate.", placeholder("NAME,…");
+    TTL: String = "ttl", "Validity of the certificates it signs for tokens.", placeholder("90d");
+}
+
 pub(in crate::cli::cert) const COMMAND: Command = Command {
     name: "serve",
-    words: "",
+    usage: "",
     about: "Runs the issuer, which signs certificates for joining and renewing machines",
-    text: "\
-Runs beside the authorities, as the user whose directory that is, until it is told to stop. It signs
-for whoever shows a token (`etcd cert token create`), registers new members in the cluster as learners
-and makes voters of them once they have caught up, and signs new keys for servers whose certificates
-have passed two thirds of their life. Every signature is a line in its log. It is a process of its own
-so that no key of an authority is in one that serves clients.",
+    description: "\
+Runs until it is stopped, on the machine with the CA keys and as the owner of their directory. It signs
+certificates for holders of a token (`etcd cert token create`), adds new members to the cluster as
+learners and promotes them once they have caught up, and renews the certificates of servers after two
+thirds of their validity. Every signature is logged. It is a separate process so that no CA key is in
+a process that serves clients.",
     example: "  etcd cert serve --endpoints https://10.0.0.5:2379",
-    flags: &[
-        flag("listen", "URL,…", "Where to listen; https://0.0.0.0:2382 if not given."),
-        flag("endpoints", "URL,…", "The cluster; https://127.0.0.1:2379 if not given."),
-        flag("san", "NAME,…", "More names it is reached by, for tools that look at them."),
-        flag("ttl", "90d", "Validity of the certificates it signs for tokens."),
-    ],
+    flags: FLAGS,
     takes_server_flags: false,
     run,
 };
 
-/// How long calls under way get to end.
-const GRACE: std::time::Duration = std::time::Duration::from_secs(5);
+/// How long calls in flight may take to finish at shutdown.
+const SHUTDOWN_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(5);
 
-pub(in crate::cli::cert) fn run(words: &Words, _context: &Context) -> Result<Report, Refusal> {
-    if let Some(word) = words.rest.first() {
-        return Err(Refusal::Misuse(format!("{word:?} is one word too many")));
+pub(in crate::cli::cert) fn run(args: &Args, _context: &Context) -> Result<Report, CommandError> {
+    if let Some(word) = args.rest.first() {
+        return Err(CommandError::Usage(format!("{word:?} is one word too many")));
     }
-    let layout = context::layout(words)?;
-    let parts = parts(words, layout.clone())?;
-    let failed = |text: String| Refusal::Failed(text);
-    // Files made here are readable by their owner only.
+    let layout = context::layout(args)?;
+    let options = options(args, layout.clone())?;
+    let failed = |text: String| CommandError::Failed(text);
+    // With this umask, files that the issuer service creates are readable only by their owner.
     let _inherited = rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o077));
     let log = logging::init(&logging::Options::default());
     let log = log.map_err(|error| failed(error.to_string()))?;
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
     let runtime = runtime.map_err(|error| failed(format!("cannot start the runtime: {error}")))?;
-    let served = runtime.block_on(serve(parts, &layout));
+    let served = runtime.block_on(serve(options, &layout));
     log.flush();
     served?;
     Ok(Report::default())
 }
 
-fn parts(words: &Words, layout: Layout) -> Result<Parts, Refusal> {
-    let listen =
-        words.get("listen").map_or_else(|| format!("https://0.0.0.0:{PORT}"), str::to_owned);
-    let listen =
-        Url::parse_list(&listen).map_err(|error| Refusal::Misuse(format!("--listen: {error}")))?;
-    let mut endpoints = words.list("endpoints");
-    if endpoints.is_empty() {
-        endpoints.push("https://127.0.0.1:2379".to_owned());
-    }
-    let mut hosts = context::sans(words)?;
+fn options(args: &Args, layout: Layout) -> Result<IssuerOptions, CommandError> {
+    let listen = args.get(&LISTEN).map_or_else(|| format!("https://0.0.0.0:{PORT}"), str::to_owned);
+    let listen = Url::parse_list(&listen)
+        .map_err(|error| CommandError::Usage(format!("--listen: {error}")))?;
+    let endpoints = args.list(&ENDPOINTS);
+    let mut hosts = context::sans(args, &SAN)?;
     let reached = listen.iter().map(Url::host).filter(|host| !is_everywhere(host));
     hosts.extend(reached.map(str::to_owned));
-    Ok(Parts { layout, listen, endpoints, life: context::leaf_life(words)?, hosts })
+    Ok(IssuerOptions { layout, listen, endpoints, life: context::leaf_ttl(args, &TTL)?, hosts })
 }
 
 fn is_everywhere(host: &str) -> bool {
     host.is_empty() || host.parse::<IpAddr>().is_ok_and(|address| address.is_unspecified())
 }
 
-async fn serve(parts: Parts, layout: &Layout) -> Result<(), Refusal> {
-    let failed = |text: String| Refusal::Failed(text);
+async fn serve(options: IssuerOptions, layout: &Layout) -> Result<(), CommandError> {
+    let failed = |text: String| CommandError::Failed(text);
     let mut signals =
         Signals::listen().map_err(|error| failed(format!("cannot listen for signals: {error}")))?;
     let (supervisor, notifier) = (Supervisor::new(), Notifier::from_env());
-    let started = Issuer::start(parts, &supervisor).await;
+    let started = Issuer::start(options, &supervisor).await;
     let issuer = started.map_err(|error| failed(error.to_string()))?;
     for url in issuer.urls() {
         let next = format!("etcd cert token create --role member --name NAME{}", dir_flag(layout));
         tracing::info!(address = %url, next, "serving certificates");
     }
     notifier.ready("serving certificates");
-    let fault = loop {
+    let fatal = loop {
         tokio::select! {
             signal = signals.next() => match signal {
-                // Everything on disk is read anew with every call already.
+                // SIGHUP has nothing to do, since the issuer rereads its files for every call.
                 Signal::Reload => tracing::info!("nothing to reload: files are read when needed"),
                 signal => {
                     tracing::info!(signal = signal.name(), "received signal; shutting down");
                     break None;
                 }
             },
-            fault = supervisor.failed() => break Some(fault),
+            fatal = supervisor.failed() => break Some(fatal),
         }
     };
     notifier.stopping("stopping");
-    let overrun = supervisor.shutdown(GRACE).await;
+    let overrun = supervisor.shutdown(SHUTDOWN_TIMEOUT).await;
     if !overrun.is_empty() {
         tracing::warn!(tasks = ?overrun, "tasks did not stop within their deadline");
     }
-    match fault {
-        Some(fault) => Err(failed(format!("the issuer cannot go on: {fault}"))),
+    match fatal {
+        Some(fatal) => Err(failed(format!("the issuer cannot go on: {fatal}"))),
         None => Ok(()),
     }
 }

@@ -1,71 +1,75 @@
-//! `etcd cert status`: what there is, until when, and what is wrong with it.
+//! `etcd cert status`: lists certificates with their expiry and problems.
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use serde_json::{Value, json};
 
-use crate::certs::{CertError, Facts, Files, Layout, RevocationList, Side, read};
-use crate::cli::cert::args::Words;
-use crate::cli::cert::command::{Command, TIMEOUT, flag};
-use crate::cli::cert::context::{self, Context, moment, span};
-use crate::cli::cert::handshake::{self, Look, Looking, load_pair};
-use crate::cli::cert::report::{Refusal, Report};
-use crate::transport::{ChainFault, TlsError, verify_chain};
+use crate::args::flags;
+use crate::certs::{CertError, CertificateInfo, Files, Layout, RevocationList, Side, read};
+use crate::cli::cert::command::{Args, Command, TIMEOUT};
+use crate::cli::cert::context::{self, Context, short_duration, timestamp};
+use crate::cli::cert::handshake::{self, Probe, Prober, load_pair};
+use crate::cli::cert::report::{CommandError, Report};
+use crate::transport::{ChainError, TlsError, verify_chain};
 use crate::types::hex::hex;
+
+flags! { FLAGS + [TIMEOUT];
+    ENDPOINTS: Vec<String> = "endpoints",
+        "Check these servers instead of files.", placeholder("URL,…");
+}
 
 pub(in crate::cli::cert) const COMMAND: Command = Command {
     name: "status",
-    words: " [FILE…]",
+    usage: " [FILE…]",
     about: "Shows certificates, when they expire, and what is wrong with them",
-    text: "\
-Looks at every certificate and revocation list of the directory; or at the files named; or, with
---endpoints, at what servers show in a handshake, for which no certificate of one's own is needed.
-`renew` means that two thirds of its life are over. Exit code: 0 all is well, 1 something needs
+    description: "\
+Lists every certificate and revocation list of the directory; or the files named; or, with
+--endpoints, the certificates that servers present, for which no client certificate is needed.
+`renew` means that two thirds of the validity are over. Exit code: 0 all is well, 1 something needs
 attention, 2 something has expired.",
     example: "  etcd cert status
   etcd cert status --endpoints https://db1:2379,https://db2:2379 --output json",
-    flags: &[flag("endpoints", "URL,…", "Look at these servers instead of files."), TIMEOUT],
+    flags: FLAGS,
     takes_server_flags: false,
     run,
 };
 
-/// Exit code when something should be looked at, and when something is over.
+/// Exit codes of `etcd cert status`: a certificate needs attention, or has expired.
 const WARN: i32 = 1;
 const EXPIRED: i32 = 2;
 
-/// One line of the table.
 struct Row {
     file: String,
     role: &'static str,
-    facts: Option<Facts>,
-    /// Of a revocation list, when a newer one is to be expected, Unix seconds.
+    info: Option<CertificateInfo>,
+    /// A CRL's `nextUpdate`, in Unix seconds.
     next_update: Option<i64>,
     state: String,
     code: i32,
 }
 
 impl Row {
-    /// Something of which nothing is known but what is wrong.
+    /// A row for a file or server whose certificate could not be read.
     fn without(file: String, role: &'static str, state: String) -> Self {
-        Self { file, role, facts: None, next_update: None, state, code: WARN }
+        Self { file, role, info: None, next_update: None, state, code: WARN }
     }
 
-    /// Says one more thing that is wrong.
+    /// Adds a certificate's problem to its row of the status table, and raises the exit code.
     fn add(&mut self, (state, code): (String, i32)) {
         self.code = self.code.max(code);
         self.state = if self.state == "ok" { state } else { format!("{}; {state}", self.state) };
     }
 }
 
-pub(in crate::cli::cert) fn run(words: &Words, context: &Context) -> Result<Report, Refusal> {
-    let endpoints = words.list("endpoints");
+pub(in crate::cli::cert) fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
+    let endpoints = args.list(&ENDPOINTS);
     let rows = if !endpoints.is_empty() {
-        of_servers(&endpoints, words, context)?
-    } else if words.rest.is_empty() {
-        of_directory(&context::layout(words)?, context)?
+        of_servers(&endpoints, args, context)?
+    } else if args.rest.is_empty() {
+        of_directory(&context::layout(args)?, context)?
     } else {
-        of_files(&words.rest, context)
+        of_files(&args.rest, context)
     };
     Ok(table(&rows, context))
 }
@@ -85,64 +89,64 @@ fn table(rows: &[Row], context: &Context) -> Report {
 }
 
 fn cells(row: &Row, context: &Context) -> [String; 8] {
-    let Some(facts) = &row.facts else {
+    let Some(info) = &row.info else {
         let dash = || "-".to_owned();
         let (file, role) = (row.file.clone(), row.role.to_owned());
-        let ends = row.next_update.map_or_else(dash, moment);
-        let left = row.next_update.map(|next| span(next - context.seconds()));
+        let ends = row.next_update.map_or_else(dash, timestamp);
+        let left = row.next_update.map(|next| short_duration(next - context.seconds()));
         let left = left.unwrap_or_else(dash);
         return [file, role, dash(), dash(), dash(), ends, left, row.state.clone()];
     };
-    let sans = if facts.hosts.is_empty() { "-".to_owned() } else { facts.hosts.join(",") };
+    let sans = if info.hosts.is_empty() { "-".to_owned() } else { info.hosts.join(",") };
     [
         row.file.clone(),
         row.role.to_owned(),
-        facts.common_name.clone(),
+        info.common_name.clone(),
         sans,
-        facts.issuer_name.clone(),
-        moment(facts.not_after),
-        span(facts.not_after - context.seconds()),
+        info.issuer_name.clone(),
+        timestamp(info.not_after),
+        short_duration(info.not_after - context.seconds()),
         row.state.clone(),
     ]
 }
 
 fn entry(row: &Row, context: &Context) -> Value {
-    let Some(facts) = &row.facts else {
+    let Some(info) = &row.info else {
         let (role, next) = (row.role, row.next_update);
         return json!({ "file": row.file, "role": role, "next_update": next, "state": row.state });
     };
     json!({
         "file": row.file,
         "role": row.role,
-        "subject": facts.subject,
-        "sans": facts.hosts,
-        "issuer": facts.issuer,
-        "serial": hex(&facts.serial),
-        "not_before": facts.not_before,
-        "not_after": facts.not_after,
-        "left_seconds": facts.not_after - context.seconds(),
+        "subject": info.subject,
+        "sans": info.hosts,
+        "issuer": info.issuer,
+        "serial": hex(&info.serial),
+        "not_before": info.not_before,
+        "not_after": info.not_after,
+        "left_seconds": info.not_after - context.seconds(),
         "state": row.state,
     })
 }
 
-/// What its dates say.
-fn dates(facts: &Facts, context: &Context) -> (String, i32) {
+/// The state and exit code that follow from a certificate's validity period.
+fn dates(info: &CertificateInfo, context: &Context) -> (String, i32) {
     let now = context.seconds();
-    if now > facts.not_after {
+    if now > info.not_after {
         ("expired".to_owned(), EXPIRED)
-    } else if now < facts.not_before {
+    } else if now < info.not_before {
         ("not valid yet: compare the clocks".to_owned(), WARN)
-    } else if now >= facts.due_at() {
+    } else if now >= info.due_at() {
         ("renew".to_owned(), WARN)
     } else {
         ("ok".to_owned(), 0)
     }
 }
 
-/// The role by the uses that the certificate allows, for files in no known place.
-fn role(facts: &Facts) -> &'static str {
-    match (facts.is_ca, facts.serves, facts.connects) {
-        (true, ..) if facts.is_root() => "root",
+/// A certificate's role, judged by its basic constraints and extended key usage.
+fn role(info: &CertificateInfo) -> &'static str {
+    match (info.is_ca, info.serves, info.connects) {
+        (true, ..) if info.is_root() => "root",
         (true, ..) => "authority",
         (_, true, true) => "peer",
         (_, true, false) => "server",
@@ -151,20 +155,21 @@ fn role(facts: &Facts) -> &'static str {
     }
 }
 
-fn row(file: String, facts: Facts, context: &Context) -> Row {
-    let ((state, code), role) = (dates(&facts, context), role(&facts));
-    Row { file, role, facts: Some(facts), next_update: None, state, code }
+fn row(file: String, info: CertificateInfo, context: &Context) -> Row {
+    let ((state, code), role) = (dates(&info, context), role(&info));
+    Row { file, role, info: Some(info), next_update: None, state, code }
 }
 
-/// The certificates in a file; one that cannot be read hides none of the others.
-fn rows_of(path: &Path, shown: &str, role: &'static str, context: &Context) -> Vec<Row> {
+/// One row per certificate in a file. An unreadable file gets an error row instead of failing the
+/// command.
+fn rows_of(path: &Path, label: &str, role: &'static str, context: &Context) -> Vec<Row> {
     match context::certificates(path) {
-        Ok(found) => found.into_iter().map(|one| row(shown.to_owned(), one, context)).collect(),
-        // The file has a column of its own.
+        Ok(found) => found.into_iter().map(|one| row(label.to_owned(), one, context)).collect(),
+        // Leave the path out of the message: the table has a column for it.
         Err(CertError::Content { detail, .. }) => {
-            vec![Row::without(shown.to_owned(), role, detail)]
+            vec![Row::without(label.to_owned(), role, detail)]
         }
-        Err(error) => vec![Row::without(shown.to_owned(), role, error.to_string())],
+        Err(error) => vec![Row::without(label.to_owned(), role, error.to_string())],
     }
 }
 
@@ -172,26 +177,30 @@ fn of_files(files: &[String], context: &Context) -> Vec<Row> {
     files.iter().flat_map(|file| rows_of(Path::new(file), file, "-", context)).collect()
 }
 
-fn of_servers(endpoints: &[String], words: &Words, context: &Context) -> Result<Vec<Row>, Refusal> {
-    let (looking, root) = (Looking::unknown(words)?, context::layout(words)?.root());
+fn of_servers(
+    endpoints: &[String],
+    args: &Args,
+    context: &Context,
+) -> Result<Vec<Row>, CommandError> {
+    let (prober, root) = (Prober::anonymous(args)?, context::layout(args)?.root());
     let mut rows = Vec::new();
     for endpoint in endpoints {
         let url = handshake::url(endpoint)?;
         let without = |state: String| Row::without(url.to_string(), "-", state);
-        match looking.look(&url, url.host())? {
-            Look::Unreachable(error) => rows.push(without(handshake::explain(&error, &url).0)),
-            Look::Seen(seen) if seen.chain.is_empty() => {
+        match prober.probe(&url, url.host())? {
+            Probe::Unreachable(error) => rows.push(without(handshake::explain(&error, &url).0)),
+            Probe::Reached(probe) if probe.chain.is_empty() => {
                 rows.push(without(
-                    "showed no certificate; `etcd cert verify` tells why".to_owned(),
+                    "showed no certificate; `etcd cert verify` explains why".to_owned(),
                 ));
             }
-            Look::Seen(seen) => {
-                let chain = handshake::facts(&seen, &url)?;
+            Probe::Reached(probe) => {
+                let chain = handshake::chain(&probe, &url)?;
                 let mut other = foreign(&chain, &[&root]);
-                for facts in chain {
-                    let mut row = row(url.to_string(), facts, context);
-                    // Said once, of the server's own.
-                    other.take().into_iter().for_each(|flaw| row.add(flaw));
+                for info in chain {
+                    let mut row = row(url.to_string(), info, context);
+                    // An unknown CA is reported only in the row of the leaf certificate.
+                    other.take().into_iter().for_each(|problem| row.add(problem));
                     rows.push(row);
                 }
             }
@@ -200,13 +209,13 @@ fn of_servers(endpoints: &[String], words: &Words, context: &Context) -> Result<
     Ok(rows)
 }
 
-fn of_directory(layout: &Layout, context: &Context) -> Result<Vec<Row>, Refusal> {
+fn of_directory(layout: &Layout, context: &Context) -> Result<Vec<Row>, CommandError> {
     let mut rows = Vec::new();
     let mut lists = Vec::new();
-    let shown = |path: &Path| path.strip_prefix(layout.dir()).unwrap_or(path).display().to_string();
-    for path in [layout.root(), layout.authority(Side::Client), layout.authority(Side::Peer)] {
+    let label = |path: &Path| path.strip_prefix(layout.dir()).unwrap_or(path).display().to_string();
+    for path in [layout.root(), layout.ca(Side::Client), layout.ca(Side::Peer)] {
         if path.is_file() {
-            rows.extend(rows_of(&path, &shown(&path), "authority", context));
+            rows.extend(rows_of(&path, &label(&path), "authority", context));
         }
     }
     for side in Side::ALL {
@@ -214,31 +223,31 @@ fn of_directory(layout: &Layout, context: &Context) -> Result<Vec<Row>, Refusal>
         if let Some(text) = read(&path)? {
             match RevocationList::all_from_pem(&path.display().to_string(), text.as_bytes()) {
                 Ok(found) => {
-                    rows.extend(found.iter().map(|list| of_list(shown(&path), list, context)));
+                    rows.extend(found.iter().map(|list| of_list(label(&path), list, context)));
                     lists.extend(found);
                 }
-                Err(why) => rows.push(Row::without(shown(&path), "revoked", why.to_string())),
+                Err(why) => rows.push(Row::without(label(&path), "revoked", why.to_string())),
             }
         }
     }
     for (_, files) in layout.leaves() {
         let path = &files.certificate;
-        // What follows is the authority's.
-        let Some(mut found) = rows_of(path, &shown(path), "-", context).into_iter().next() else {
+        // Only the leaf gets a row; the rest of the file is its CA chain.
+        let Some(mut found) = rows_of(path, &label(path), "-", context).into_iter().next() else {
             continue;
         };
         let chain = context::certificates(path).unwrap_or_default();
-        let signers = Side::ALL.map(|side| layout.authority(side));
-        let flaws = [
-            flaw(&found, &files, &lists),
+        let signers = Side::ALL.map(|side| layout.ca(side));
+        let problems = [
+            problem(&found, &files, &lists),
             foreign(&chain, &[&signers[0], &signers[1], &layout.root()]),
         ];
-        flaws.into_iter().flatten().for_each(|flaw| found.add(flaw));
+        problems.into_iter().flatten().for_each(|problem| found.add(problem));
         rows.push(found);
     }
     if rows.is_empty() {
         let dir = layout.dir().display();
-        return Err(Refusal::Failed(format!(
+        return Err(CommandError::Failed(format!(
             "there are no certificates in {dir}; `etcd cert init` makes them, --pki-dir names \
              another directory"
         )));
@@ -254,31 +263,31 @@ fn of_list(file: String, list: &RevocationList, context: &Context) -> Row {
     } else {
         (format!("{count} revoked"), 0)
     };
-    Row { file, role: "revoked", facts: None, next_update: list.next_update, state, code }
+    Row { file, role: "revoked", info: None, next_update: list.next_update, state, code }
 }
 
-/// Whether none of the authorities in these files leads to a certificate, as far as there are any: clients
-/// that trust only these refuse it.
-fn foreign(chain: &[Facts], authorities: &[&Path]) -> Option<(String, i32)> {
+/// Reports a certificate chain that leads to no CA in `ca_files`; missing files are skipped.
+/// Clients that trust only these CAs would refuse the chain.
+fn foreign(chain: &[CertificateInfo], ca_files: &[&Path]) -> Option<(String, i32)> {
     let leaf = chain.first()?;
-    let ders: Vec<Vec<u8>> = chain.iter().map(|facts| facts.der.clone()).collect();
-    // At a moment at which all are valid: expired ones are reported separately.
-    let moment = chain.iter().map(|facts| facts.not_before).max()?;
-    let there = authorities.iter().filter(|path| path.is_file());
-    let found = there.map(|path| verify_chain(&ders, path, !leaf.serves, moment));
+    let ders: Vec<Vec<u8>> = chain.iter().map(|info| info.der.clone()).collect();
+    // Verify at a time when the whole chain is valid: expiry is reported separately.
+    let timestamp = chain.iter().map(|info| info.not_before).max()?;
+    let existing = ca_files.iter().filter(|path| path.is_file());
+    let found = existing.map(|path| verify_chain(&ders, path, !leaf.serves, timestamp));
     let found: Vec<_> = found.collect();
-    let unknown = |one: &Result<(), ChainFault>| *one == Err(ChainFault::UnknownIssuer);
+    let unknown = |one: &Result<(), ChainError>| *one == Err(ChainError::UnknownIssuer);
     (!found.is_empty() && found.iter().all(unknown)).then(|| {
-        let dir = authorities.first().and_then(|path| path.parent()).unwrap_or(Path::new("."));
+        let dir = ca_files.first().and_then(|path| path.parent()).unwrap_or(Path::new("."));
         let issuer = &leaf.issuer_name;
-        (format!("of {issuer:?}, which is no authority in {}", dir.display()), WARN)
+        (format!("of {issuer:?}, which is no CA in {}", dir.display()), WARN)
     })
 }
 
-/// What is wrong with a leaf beyond its dates.
-fn flaw(row: &Row, files: &Files, lists: &[RevocationList]) -> Option<(String, i32)> {
-    let (facts, Files { certificate, key }) = (row.facts.as_ref()?, files);
-    if lists.iter().any(|list| list.names(&facts.serial)) {
+/// A problem of a leaf certificate other than its dates: revocation, or its key file.
+fn problem(row: &Row, files: &Files, lists: &[RevocationList]) -> Option<(String, i32)> {
+    let (info, Files { certificate, key }) = (row.info.as_ref()?, files);
+    if lists.iter().any(|list| list.names(&info.serial)) {
         return Some(("revoked".to_owned(), WARN));
     }
     let mode = match std::fs::metadata(key) {
@@ -295,7 +304,7 @@ fn flaw(row: &Row, files: &Files, lists: &[RevocationList]) -> Option<(String, i
         Err(TlsError::KeyMismatch { .. }) => {
             Some(("its key belongs to another certificate: renew".to_owned(), WARN))
         }
-        // A key this user may not read is no fault of the pair.
+        // A key that this user may not read is not a problem of the certificate.
         Err(TlsError::Read { .. }) | Ok(_) => None,
         Err(why) => Some((why.to_string(), WARN)),
     }

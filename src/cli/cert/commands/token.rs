@@ -1,25 +1,36 @@
-//! `etcd cert token`: who may join.
+//! `etcd cert token`: creates, lists and revokes join tokens.
 
 use std::time::Duration;
 
 use serde_json::json;
 use zeroize::Zeroizing;
 
+use crate::args::{Flag, flags};
 use crate::certs::{Pki, check_name, full_name, host_name};
-use crate::cli::cert::args::Words;
-use crate::cli::cert::command::{Command, flag};
-use crate::cli::cert::context::{self, Context, dir_flag, moment, span};
-use crate::cli::cert::report::{Refusal, Report};
-use crate::enrol::{PORT, Record, Role, Token, Tokens};
+use crate::cli::cert::command::{Args, Command};
+use crate::cli::cert::context::{self, Context, dir_flag, short_duration, timestamp};
+use crate::cli::cert::report::{CommandError, Report};
+use crate::issuer::{PORT, Record, Role, Token, Tokens};
 use crate::transport::{TlsError, random, sha256};
 use crate::types::go_formats;
 use crate::types::hex::hex;
 
+flags! { FLAGS;
+    ROLE: String = "role", "What the machine is to be.", placeholder("member|client");
+    NAME: String = "name", "The name in its certificates, and of the member.", placeholder("NAME");
+    TTL: String = "ttl", "How long the token is valid.", placeholder("30m");
+    USES: String = "uses", "How many clients may use it; a member's is for one.", placeholder("1");
+    ISSUER: Vec<String> = "issuer",
+        "Where the issuer is reached; this machine's name, port 2382.", placeholder("URL,…");
+    SAN: Vec<String> = "san",
+        "The only names a member's certificates may carry beside NAME.", placeholder("NAME,…");
+}
+
 pub(in crate::cli::cert) const COMMAND: Command = Command {
     name: "token",
-    words: " create|list|revoke ID",
+    usage: " create|list|revoke ID",
     about: "Manages tokens that let machines join",
-    text: "\
+    description: "\
 A token allows one machine (or --uses clients) to have its key certified by the issuer for NAME. The
 string holds where the issuer is, the pin of the root by which it is known, and a secret of which only
 a hash is kept here. It goes to standard output, what to do with it to standard error.",
@@ -27,55 +38,48 @@ a hash is kept here. It goes to standard output, what to do with it to standard 
   etcd cert token create --role client --name backup --ttl 1d
   etcd cert token list
   etcd cert token revoke 59165c9df9e88ebb",
-    flags: &[
-        flag("role", "member|client", "What the machine is to be."),
-        flag("name", "NAME", "The name in its certificates, and of the member."),
-        flag("ttl", "30m", "How long the token is valid."),
-        flag("uses", "1", "How many clients may use it; a member's is for one."),
-        flag("issuer", "URL,…", "Where the issuer is reached; this machine's name, port 2382."),
-        flag("san", "NAME,…", "The only names a member's certificates may carry beside NAME."),
-    ],
+    flags: FLAGS,
     takes_server_flags: false,
     run,
 };
 
-/// How long a token is good for unless `--ttl` says otherwise.
-const LIFE: Duration = Duration::from_secs(30 * 60);
-/// Certificates one token may bring.
-const MOST_USES: u32 = 1000;
+const DEFAULT_TTL: Duration = Duration::from_secs(30 * 60);
+/// Upper limit of `--uses`.
+const MAX_USES: u32 = 1000;
 
-impl From<TlsError> for Refusal {
+impl From<TlsError> for CommandError {
     fn from(error: TlsError) -> Self {
         Self::Failed(error.to_string())
     }
 }
 
-pub(in crate::cli::cert) fn run(words: &Words, context: &Context) -> Result<Report, Refusal> {
-    match words.rest.iter().map(String::as_str).collect::<Vec<_>>().as_slice() {
-        ["create"] => create(words, context),
-        ["list"] => list(words, context),
-        ["revoke", id] => revoke(words, context, id),
+pub(in crate::cli::cert) fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
+    match args.rest.iter().map(String::as_str).collect::<Vec<_>>().as_slice() {
+        ["create"] => create(args, context),
+        ["list"] => list(args, context),
+        ["revoke", id] => revoke(args, context, id),
         _ => {
             let hint = "say what to do: etcd cert token create|list|revoke ID";
-            Err(Refusal::Misuse(hint.to_owned()))
+            Err(CommandError::Usage(hint.to_owned()))
         }
     }
 }
 
-fn create(words: &Words, context: &Context) -> Result<Report, Refusal> {
-    let needed =
-        |name: &str| words.get(name).ok_or_else(|| Refusal::Misuse(format!("--{name} is needed")));
-    let role = needed("role")?;
+fn create(args: &Args, context: &Context) -> Result<Report, CommandError> {
+    let needed = |flag: &Flag<String>| {
+        args.get(flag).ok_or_else(|| CommandError::Usage(format!("--{} is needed", flag.name)))
+    };
+    let role = needed(&ROLE)?;
     let role = Role::parse(role)
-        .ok_or_else(|| Refusal::Misuse(format!("--role is member or client, not {role:?}")))?;
-    let name = needed("name")?.to_owned();
+        .ok_or_else(|| CommandError::Usage(format!("--role is member or client, not {role:?}")))?;
+    let name = needed(&NAME)?.to_owned();
     check_name(&name)?;
-    let life = words.life("ttl").map_err(Refusal::Misuse)?.unwrap_or(LIFE);
-    let uses = uses(words, role)?;
-    // This machine by its name, unless another is said.
+    let life = args.ttl(&TTL)?.unwrap_or(DEFAULT_TTL);
+    let uses = uses(args, role)?;
+    // Without `--issuer`, a join token names an issuer URL with this machine's host name.
     let own = full_name().or_else(host_name).unwrap_or_else(|| "localhost".to_owned());
-    let issuers = context::issuers(words, format!("https://{own}:{PORT}"))?;
-    let pki = Pki::open(context::layout(words)?, context.now)?;
+    let issuers = context::issuers(args.list(&ISSUER), format!("https://{own}:{PORT}"))?;
+    let pki = Pki::open(context::layout(args)?, context.now)?;
     let root = context::pin(pki.layout())?;
     let (id, secret) = (hex(&random::<8>()?), Zeroizing::new(random::<32>()?.to_vec()));
     let expires = context.now.saturating_add(life).as_secs();
@@ -84,7 +88,7 @@ fn create(words: &Words, context: &Context) -> Result<Report, Refusal> {
         secret_sha256: hex(&sha256(&secret)),
         role,
         name: name.clone(),
-        hosts: context::sans(words)?,
+        hosts: context::sans(args, &SAN)?,
         expires,
         uses_left: uses,
         keys: Vec::new(),
@@ -106,12 +110,12 @@ fn create(words: &Words, context: &Context) -> Result<Report, Refusal> {
     report.set("expires", expires.into());
     let urls: Vec<String> = issuers.iter().map(ToString::to_string).collect();
     report.set("issuers", urls.clone().into());
-    // Beside the token on standard output, which may go into a variable.
+    // Notes go to standard error, so that standard output holds only the token.
     report.note(format!(
         "token {id} for {} {:?}, until {}; it is a secret, and it is not kept here",
         role.as_str(),
         record.name,
-        moment(expires.cast_signed())
+        timestamp(expires.cast_signed())
     ));
     report.note_next(&[
         format!("on the new machine:  etcd cert join {text}"),
@@ -124,21 +128,21 @@ fn create(words: &Words, context: &Context) -> Result<Report, Refusal> {
     Ok(report)
 }
 
-fn uses(words: &Words, role: Role) -> Result<u32, Refusal> {
-    let Some(text) = words.get("uses") else { return Ok(1) };
+fn uses(args: &Args, role: Role) -> Result<u32, CommandError> {
+    let Some(text) = args.get(&USES) else { return Ok(1) };
     let uses = go_formats::parse_uint(text, 0).ok().and_then(|uses| u32::try_from(uses).ok());
-    let uses = uses.filter(|uses| (1..=MOST_USES).contains(uses));
-    let uses =
-        uses.ok_or_else(|| Refusal::Misuse(format!("--uses is 1 to {MOST_USES}, not {text:?}")))?;
+    let uses = uses.filter(|uses| (1..=MAX_USES).contains(uses));
+    let uses = uses
+        .ok_or_else(|| CommandError::Usage(format!("--uses is 1 to {MAX_USES}, not {text:?}")))?;
     if role == Role::Member && uses > 1 {
         let hint = "a member has a name of its own, so its token has one use; make one for each";
-        return Err(Refusal::Misuse(hint.to_owned()));
+        return Err(CommandError::Usage(hint.to_owned()));
     }
     Ok(uses)
 }
 
-fn list(words: &Words, context: &Context) -> Result<Report, Refusal> {
-    let pki = Pki::open(context::layout(words)?, context.now)?;
+fn list(args: &Args, context: &Context) -> Result<Report, CommandError> {
+    let pki = Pki::open(context::layout(args)?, context.now)?;
     let records = Tokens::beside(&pki.layout().ca_dir()).all()?;
     let mut report = Report::default();
     let mut lines =
@@ -150,8 +154,8 @@ fn list(words: &Words, context: &Context) -> Result<Report, Refusal> {
             record.role.as_str().to_owned(),
             record.name.clone(),
             record.uses_left.to_string(),
-            moment(record.expires.cast_signed()),
-            span(left),
+            timestamp(record.expires.cast_signed()),
+            short_duration(left),
             record.state(context.now).to_owned(),
         ]);
     }
@@ -171,11 +175,11 @@ fn list(words: &Words, context: &Context) -> Result<Report, Refusal> {
     Ok(report)
 }
 
-fn revoke(words: &Words, context: &Context, id: &str) -> Result<Report, Refusal> {
-    let pki = Pki::open(context::layout(words)?, context.now)?;
+fn revoke(args: &Args, context: &Context, id: &str) -> Result<Report, CommandError> {
+    let pki = Pki::open(context::layout(args)?, context.now)?;
     let tokens = Tokens::beside(&pki.layout().ca_dir());
     let Some(mut record) = tokens.find(id)? else {
-        return Err(Refusal::Failed(format!(
+        return Err(CommandError::Failed(format!(
             "there is no token {id:?}; `etcd cert token list` shows all"
         )));
     };
@@ -186,7 +190,8 @@ fn revoke(words: &Words, context: &Context, id: &str) -> Result<Report, Refusal>
     if record.revoked {
         report.say(format!("kept      {whose} was revoked already"));
     } else {
-        // It is kept for a while, so that the command may be repeated and people see what it was.
+        // A revoked join token's record is marked, not deleted, so that revoking can be repeated
+        // and `token list` still shows it.
         record.revoked = true;
         tokens.write(&pki, &record)?;
         report.say(format!("revoked   {whose}"));

@@ -1,151 +1,160 @@
-//! `etcd cert verify`: why does it not connect?
+//! `etcd cert verify`: diagnoses why a TLS connection fails.
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-use crate::certs::{Facts, Layout, Purpose, RevocationList, Side, read};
-use crate::cli::cert::args::Words;
+use crate::args::flags;
+use crate::certs::{CertificateInfo, Layout, Purpose, RevocationList, Side, read};
 use crate::cli::cert::checks::Checks;
-use crate::cli::cert::command::{CACERT, Command, TIMEOUT, flag, switch};
-use crate::cli::cert::context::{self, Context, dir_flag, moment, span};
-use crate::cli::cert::handshake::{self, Look, Looking, load_pair};
-use crate::cli::cert::report::{Refusal, Report};
-use crate::transport::{ChainFault, HandshakeFault, Seen, TlsError, verify_chain};
+use crate::cli::cert::command::{Args, CACERT, Command, TIMEOUT};
+use crate::cli::cert::context::{self, Context, dir_flag, short_duration, timestamp};
+use crate::cli::cert::handshake::{self, Probe, Prober, load_pair};
+use crate::cli::cert::report::{CommandError, Report};
+use crate::transport::{ChainError, HandshakeFailure, ProbeResult, TlsError, verify_chain};
 use crate::types::hex::hex;
 use crate::types::url::Url;
 
+flags! { FLAGS + [CACERT, TIMEOUT];
+    PAIR: bool = "pair", "Check a certificate and a key instead of a server.";
+    CERT: String = "cert",
+        "The certificate to show; clients/admin.crt if not given.", placeholder("FILE");
+    KEY: String = "key", "Its key.", placeholder("FILE");
+    SERVER_NAME: String = "server-name",
+        "The name for SNI and verification, if not the one in the URL.", placeholder("NAME");
+}
+
 pub(in crate::cli::cert) const COMMAND: Command = Command {
     name: "verify",
-    words: " URL | --pair CERT KEY",
+    usage: " URL | --pair CERT KEY",
     about: "Checks a TLS connection step by step and explains what fails",
-    text: "\
-With a URL: connects, makes a handshake, and tells for each step whether it is as it should be and
-how to mend it: whether the server is reached, speaks TLS, shows a chain that leads to --cacert, is
-within its dates, may serve, has the name that was asked for, and takes our certificate.
+    description: "\
+With a URL: connects, makes a handshake, and reports for each step whether it passed and how to fix it:
+whether the server is reachable, speaks TLS, presents a chain that leads to --cacert, is within its
+dates, has serverAuth, has the requested name, and accepts our certificate.
 With --pair: whether a key belongs to its certificate, who can read it, dates, chain and purpose.
 Exit code: 0 when all is well, 1 when not.",
     example: "  etcd cert verify https://db1:2379
   etcd cert verify --pair /etc/etcd/pki/server.crt /etc/etcd/pki/server.key",
-    flags: &[
-        switch("pair", "Look at a certificate and a key instead of a server."),
-        CACERT,
-        flag("cert", "FILE", "The certificate to show; clients/admin.crt if not given."),
-        flag("key", "FILE", "Its key."),
-        flag("server-name", "NAME", "The name to ask for, if not the one in the URL."),
-        TIMEOUT,
-    ],
+    flags: FLAGS,
     takes_server_flags: false,
     run,
 };
 
-pub(in crate::cli::cert) fn run(words: &Words, context: &Context) -> Result<Report, Refusal> {
-    match (words.on("pair"), words.rest.as_slice()) {
-        (true, [certificate, key]) => pair(Path::new(certificate), Path::new(key), words, context),
-        (false, [url]) => server(url, words, context),
+pub(in crate::cli::cert) fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
+    match (args.on(&PAIR), args.rest.as_slice()) {
+        (true, [certificate, key]) => pair(Path::new(certificate), Path::new(key), args, context),
+        (false, [url]) => server(url, args, context),
         _ => {
             let hint = "say what: etcd cert verify URL, or etcd cert verify --pair CERT KEY";
-            Err(Refusal::Misuse(hint.to_owned()))
+            Err(CommandError::Usage(hint.to_owned()))
         }
     }
 }
 
-fn server(word: &str, words: &Words, context: &Context) -> Result<Report, Refusal> {
+fn server(word: &str, args: &Args, context: &Context) -> Result<Report, CommandError> {
     let url = handshake::url(word)?;
-    let name = words.get("server-name").unwrap_or(url.host()).to_owned();
-    let layout = context::layout(words)?;
+    let name = args.get(&SERVER_NAME).unwrap_or(url.host()).to_owned();
+    let layout = context::layout(args)?;
     let usual = layout.pair(Purpose::Client, "admin");
     let usual = (usual.certificate.is_file() && std::fs::File::open(&usual.key).is_ok())
         .then_some((usual.certificate.as_path(), usual.key.as_path()));
-    let looking = Looking::with(words, usual)?;
+    let prober = Prober::with(args, [args.get(&CERT), args.get(&KEY)], usual)?;
     let mut checks = Checks::default();
-    match looking.look(&url, &name)? {
-        Look::Unreachable(error) => {
+    match prober.probe(&url, &name)? {
+        Probe::Unreachable(error) => {
             let (detail, fix) = handshake::explain(&error, &url);
             checks.bad("reachable", detail, &fix);
         }
-        Look::Seen(seen) => {
+        Probe::Reached(probe) => {
             checks.good("reachable", format!("{} takes connections", url.authority));
-            protocol(&seen, &url, &mut checks);
-            let chain = handshake::facts(&seen, &url)?;
+            protocol(&probe, &url, &mut checks);
+            let chain = handshake::chain(&probe, &url)?;
             if let Some(leaf) = chain.first() {
                 trust(
-                    &seen.chain,
+                    &probe.chain,
                     &chain,
-                    handshake::cacert(words)?.as_deref(),
+                    handshake::cacert(args)?.as_deref(),
                     false,
                     &mut checks,
                 );
                 dates(&chain, context, &mut checks);
                 serving(leaf, &name, &mut checks);
-                client(&seen, &looking, &layout, context, &mut checks);
+                client(&probe, &prober, &layout, context, &mut checks);
             }
         }
     }
     Ok(checks.report())
 }
 
-/// Whether TLS is spoken at all, and which.
-fn protocol(seen: &Seen, url: &Url, checks: &mut Checks) {
-    let shook = !seen.chain.is_empty();
-    match &seen.fault {
-        Some(HandshakeFault::Plaintext) => checks.bad(
+/// Checks that the server speaks TLS, and reports version, cipher suite and ALPN protocol.
+fn protocol(probe: &ProbeResult, url: &Url, checks: &mut Checks) {
+    let shook = !probe.chain.is_empty();
+    match &probe.fault {
+        Some(HandshakeFailure::Plaintext) => checks.bad(
             "protocol",
             "the server speaks plaintext on this port",
             "use http:// in the endpoint, or https:// in the server's listen URL with --cert-file and \
              --key-file",
         ),
-        Some(HandshakeFault::Incompatible(why)) => checks.bad(
+        Some(HandshakeFailure::Incompatible(why)) => checks.bad(
             "protocol",
             format!("no version or cipher suite in common ({why}); TLS 1.2 and 1.3 were offered"),
             "compare --tls-min-version, --tls-max-version and --cipher-suites of the server",
         ),
-        Some(HandshakeFault::Silent) if !shook => checks.bad(
+        Some(HandshakeFailure::Silent) if !shook => checks.bad(
             "protocol",
             "the server takes the connection and says nothing",
-            "something else may listen there, or the server is stuck: look at its log",
+            "something else may listen there, or the server is stuck: check its log",
         ),
-        Some(HandshakeFault::Closed) if !shook => checks.bad(
+        Some(HandshakeFailure::Closed) if !shook => checks.bad(
             "protocol",
             "the server ends the connection before it shows a certificate",
-            "it may speak plaintext (http://), or be no etcd: look at its log",
+            "it may speak plaintext (http://), or be no etcd: check its log",
         ),
-        Some(HandshakeFault::Other(why)) if !shook => checks.bad(
+        Some(HandshakeFailure::Other(why)) if !shook => checks.bad(
             "protocol",
             why.clone(),
-            "look at the server's log: it says why it refused",
+            "check the server's log: it says why it refused",
         ),
-        _ if !handshake::asks_for_tls(url) => checks.bad(
+        _ if !handshake::is_https(url) => checks.bad(
             "protocol",
             "the URL says http and the server speaks TLS",
             "use https:// in the endpoint",
         ),
         _ => {
-            let version = seen.version.unwrap_or("TLS");
-            let suite = seen.suite.as_deref().unwrap_or("suite not known");
-            let inside = seen.inside.as_deref().unwrap_or("nothing agreed on inside");
+            let version = probe.version.unwrap_or("TLS");
+            let suite = probe.suite.as_deref().unwrap_or("suite not known");
+            let inside = probe.alpn.as_deref().unwrap_or("nothing agreed on inside");
             checks.good("protocol", format!("{version}, {suite}, {inside}"));
         }
     }
 }
 
-/// Whether the chain leads to a trusted authority, ignoring dates.
-fn trust(chain: &[Vec<u8>], facts: &[Facts], ca: Option<&Path>, client: bool, checks: &mut Checks) {
-    let Some(leaf) = facts.first() else { return };
+/// Checks that the chain leads to a trusted CA, ignoring dates.
+fn trust(
+    chain: &[Vec<u8>],
+    info: &[CertificateInfo],
+    ca: Option<&Path>,
+    client: bool,
+    checks: &mut Checks,
+) {
+    let Some(leaf) = info.first() else { return };
     let links: Vec<String> =
-        facts.iter().map(|one| format!("{:?} by {:?}", one.common_name, one.issuer_name)).collect();
+        info.iter().map(|one| format!("{:?} by {:?}", one.common_name, one.issuer_name)).collect();
     let links = links.join(", ");
     let Some(ca) = ca else {
         checks.skipped("chain", format!("{links}; --cacert names whom to trust"));
         return;
     };
-    // A moment at which all of them are valid, so that only the check of dates reports expired ones.
-    let moment = facts.iter().map(|one| one.not_before).max().unwrap_or_default();
-    match verify_chain(chain, ca, client, moment) {
+    // Verify at a time when the whole chain is valid, so that only the `dates` check reports
+    // expiry.
+    let timestamp = info.iter().map(|one| one.not_before).max().unwrap_or_default();
+    match verify_chain(chain, ca, client, timestamp) {
         Ok(()) => checks.good("chain", format!("{links}; trusted by {}", ca.display())),
-        Err(ChainFault::UnknownIssuer) => {
+        Err(ChainError::UnknownIssuer) => {
             let trusted = context::certificates(ca).unwrap_or_default();
             let trusted: Vec<&str> = trusted.iter().map(|one| one.subject.as_str()).collect();
-            let last = facts.last().unwrap_or(leaf);
+            let last = info.last().unwrap_or(leaf);
             let detail = format!(
                 "{links}; the last one's issuer is {:?} and {} holds {}",
                 last.issuer,
@@ -156,39 +165,43 @@ fn trust(chain: &[Vec<u8>], facts: &[Facts], ca: Option<&Path>, client: bool, ch
                        does not show its issuer's certificate: append it to --cert-file";
             checks.bad("chain", detail, fix);
         }
-        // These have their own checks.
-        Err(ChainFault::Purpose) => {
+        // A certificate's key usage and dates have checks of their own, apart from the chain's.
+        Err(ChainError::Purpose) => {
             checks.skipped("chain", format!("{links}; not for this purpose, see below"));
         }
-        Err(ChainFault::Dates) => {
+        Err(ChainError::Dates) => {
             checks.skipped("chain", format!("{links}; never valid at one time, see below"));
         }
-        Err(ChainFault::Other(why)) => {
+        Err(ChainError::Other(why)) => {
             checks.bad("chain", format!("{links}: {why}"), "issue the certificate anew");
         }
     }
 }
 
-fn dates(chain: &[Facts], context: &Context, checks: &mut Checks) {
+fn dates(chain: &[CertificateInfo], context: &Context, checks: &mut Checks) {
     let now = context.seconds();
-    for facts in chain {
-        let (name, until) = (&facts.common_name, moment(facts.not_after));
-        let left = facts.not_after - now;
+    for info in chain {
+        let (name, until) = (&info.common_name, timestamp(info.not_after));
+        let left = info.not_after - now;
         if left < 0 {
-            let detail = format!("{name:?} expired {} ago, at {until}", span(-left));
-            checks.bad("dates", detail, "etcd cert renew, or have its authority issue a new one");
-        } else if now < facts.not_before {
-            let from = moment(facts.not_before);
-            let detail = format!("{name:?} is not valid before {from}; here it is {}", moment(now));
+            let detail = format!("{name:?} expired {} ago, at {until}", short_duration(-left));
+            checks.bad("dates", detail, "etcd cert renew, or have its CA issue a new one");
+        } else if now < info.not_before {
+            let from = timestamp(info.not_before);
+            let detail =
+                format!("{name:?} is not valid before {from}; here it is {}", timestamp(now));
             checks.bad("dates", detail, "set the clock of one of the machines right");
         } else {
-            checks.good("dates", format!("{name:?} is valid until {until} ({})", span(left)));
+            checks.good(
+                "dates",
+                format!("{name:?} is valid until {until} ({})", short_duration(left)),
+            );
         }
     }
 }
 
-/// Whether the certificate is one to serve with, under this name.
-fn serving(leaf: &Facts, name: &str, checks: &mut Checks) {
+/// Checks that the certificate has `serverAuth` and a SAN for `name`.
+fn serving(leaf: &CertificateInfo, name: &str, checks: &mut Checks) {
     if leaf.serves {
         checks.good("purpose", "it may serve (serverAuth)");
     } else {
@@ -204,63 +217,74 @@ fn serving(leaf: &Facts, name: &str, checks: &mut Checks) {
     } else {
         checks.bad(
             "name",
-            format!("asked for: {name}; the certificate is valid for: {hosts}"),
+            format!("requested: {name}; the certificate is valid for: {hosts}"),
             &format!("use one of its names, or etcd cert renew server --san {name} on the server"),
         );
     }
 }
 
-/// What the server makes of us.
-fn client(seen: &Seen, looking: &Looking, layout: &Layout, context: &Context, checks: &mut Checks) {
-    let (name, shows) = ("client", looking.shows());
-    match (&seen.fault, seen.asks_for_certificate) {
-        (Some(HandshakeFault::Certificate(why)), _) if !shows => checks.bad(
+/// Checks whether the server accepted our client certificate.
+fn client(
+    probe: &ProbeResult,
+    prober: &Prober,
+    layout: &Layout,
+    context: &Context,
+    checks: &mut Checks,
+) {
+    let (name, has_certificate) = ("client", prober.has_certificate());
+    match (&probe.fault, probe.requests_certificate) {
+        (Some(HandshakeFailure::Certificate(why)), _) if !has_certificate => checks.bad(
             name,
             format!("the server demands a client certificate and got none ({why})"),
             "give one: --cert and --key",
         ),
-        (Some(HandshakeFault::Certificate(why)), _) => {
-            let (reason, fix) = why_refused(why, &looking.shown(), &seen.takes, layout, context);
+        (Some(HandshakeFailure::Certificate(why)), _) => {
+            let (reason, fix) =
+                refusal_reason(why, &prober.certificates(), &probe.accepted_cas, layout, context);
             let detail = format!("the server refuses the client certificate ({why}): {reason}");
             checks.bad(name, detail, &fix);
         }
         (Some(fault), true) => checks.bad(
             name,
-            format!("the server asked for a certificate and then ended the connection ({fault:?})"),
+            format!("the server requested a certificate and then ended the connection ({fault:?})"),
             "the server's log has the reason in a line `rejected connection`",
         ),
         (Some(fault), false) => checks.bad(
             name,
             format!("the connection did not live after the handshake ({fault:?})"),
-            "look at the server's log",
+            "check the server's log",
         ),
-        (None, true) if shows => checks.good(name, "the server took the client certificate"),
-        (None, true) => checks.good(name, "the server asks for a certificate and goes on without"),
-        (None, false) => checks.good(name, "the server asks for no client certificate"),
+        (None, true) if has_certificate => {
+            checks.good(name, "the server took the client certificate")
+        }
+        (None, true) => {
+            checks.good(name, "the server requests a certificate but does not require one")
+        }
+        (None, false) => checks.good(name, "the server requests no client certificate"),
     }
 }
 
-/// Why a server refuses what was shown, as far as its word (an alert of TLS), the authorities it takes certificates
-/// of, the certificate and the lists of this directory tell; and what to do.
-fn why_refused(
+/// Works out why a server refused the client certificate, from its TLS alert, the CAs that it
+/// accepts, the certificate itself and the local CRLs. Returns the reason and the fix.
+fn refusal_reason(
     alert: &str,
-    shown: &[Facts],
+    presented: &[CertificateInfo],
     takes: &[String],
     layout: &Layout,
     context: &Context,
 ) -> (String, String) {
     let now = context.seconds();
-    let Some(leaf) = shown.first() else {
+    let Some(leaf) = presented.first() else {
         return ("it cannot be read here".to_owned(), "name another: --cert and --key".to_owned());
     };
     let (name, issuer) = (&leaf.common_name, &leaf.issuer);
     let another = format!("etcd cert issue client {name} --force{}", dir_flag(layout));
     if leaf.not_after < now {
-        let text = format!("{name:?} expired at {}", moment(leaf.not_after));
+        let text = format!("{name:?} expired at {}", timestamp(leaf.not_after));
         return (text, format!("etcd cert renew, or {another}"));
     }
     if now < leaf.not_before {
-        let text = format!("{name:?} is not valid before {}", moment(leaf.not_before));
+        let text = format!("{name:?} is not valid before {}", timestamp(leaf.not_before));
         return (text, "set the clock of one of the machines right".to_owned());
     }
     if !leaf.connects {
@@ -268,10 +292,10 @@ fn why_refused(
             format!("{name:?} is not for clients: it was made for a server, or lacks clientAuth");
         return (text, format!("show a client's certificate: {another}"));
     }
-    let is_taken = |facts: &Facts| takes.contains(&facts.issuer);
-    if !takes.is_empty() && !shown.iter().any(is_taken) {
+    let is_taken = |info: &CertificateInfo| takes.contains(&info.issuer);
+    if !takes.is_empty() && !presented.iter().any(is_taken) {
         let text = format!("it was issued by {issuer:?}, and the server takes those of {takes:?}");
-        let fix = "show a certificate of such an authority, or add the other one to the server's \
+        let fix = "show a certificate of such a CA, or add the other one to the server's \
                    --trusted-ca-file";
         return (text, fix.to_owned());
     }
@@ -291,9 +315,9 @@ fn why_refused(
         ),
         "UnknownCA" => (
             format!(
-                "an authority of the same name as its issuer, {issuer:?}, is trusted, and did not sign it"
+                "a CA of the same name as its issuer, {issuer:?}, is trusted, and did not sign it"
             ),
-            format!("the authorities were made anew meanwhile: {another}"),
+            format!("the CAs were made anew meanwhile: {another}"),
         ),
         _ => (
             "nothing is wrong with it as far as can be seen here".to_owned(),
@@ -305,9 +329,9 @@ fn why_refused(
 fn pair(
     certificate: &Path,
     key: &Path,
-    words: &Words,
+    args: &Args,
     context: &Context,
-) -> Result<Report, Refusal> {
+) -> Result<Report, CommandError> {
     let mut checks = Checks::default();
     let chain = context::certificates(certificate);
     let chain = match chain {
@@ -325,19 +349,19 @@ fn pair(
     private_key(certificate, key, &mut checks);
     if let Some(leaf) = chain.first() {
         dates(&chain, context, &mut checks);
-        let ca = match words.get("cacert") {
+        let ca = match args.get(&CACERT) {
             None => nearby_root(certificate),
             Some(path) => Some(context::absolute(path)?),
         };
-        let ders: Vec<Vec<u8>> = chain.iter().map(|facts| facts.der.clone()).collect();
+        let ders: Vec<Vec<u8>> = chain.iter().map(|info| info.der.clone()).collect();
         trust(&ders, &chain, ca.as_deref(), !leaf.serves, &mut checks);
         use_of(leaf, &mut checks);
     }
     Ok(checks.report())
 }
 
-/// The certificate's purposes and names.
-fn use_of(leaf: &Facts, checks: &mut Checks) {
+/// Checks the certificate's extended key usage and SANs.
+fn use_of(leaf: &CertificateInfo, checks: &mut Checks) {
     let may = match (leaf.serves, leaf.connects) {
         (true, true) => "it may serve and connect: a member's",
         (true, false) => "it may serve (serverAuth)",
@@ -355,18 +379,18 @@ fn use_of(leaf: &Facts, checks: &mut Checks) {
         (true, true) => checks.bad(
             "name",
             "it is valid for no host name and no address",
-            "have it issued with subject alternative names: clients look at nothing else",
+            "have it issued with subject alternative names: clients ignore the common name",
         ),
         (_, true) => checks.good("name", format!("it is {:?}", leaf.common_name)),
         (_, false) => checks.good("name", format!("it is valid for {hosts}")),
     }
 }
 
-/// Whether a server could use the pair, and who else could.
+/// Checks that the key matches the certificate, and that only its owner can read it.
 fn private_key(certificate: &Path, path: &Path, checks: &mut Checks) {
-    let shown = path.display();
+    let presented = path.display();
     match load_pair(certificate, path) {
-        Ok(_) => checks.good("key", format!("{shown} belongs to the certificate")),
+        Ok(_) => checks.good("key", format!("{presented} belongs to the certificate")),
         Err(why @ TlsError::KeyMismatch { .. }) => checks.bad(
             "key",
             why.to_string(),
@@ -385,14 +409,14 @@ fn private_key(certificate: &Path, path: &Path, checks: &mut Checks) {
     if mode & 0o077 == 0 {
         checks.good("mode", format!("{mode:04o}: for its owner only"));
     } else {
-        let fix = format!("chmod 600 {shown}");
+        let fix = format!("chmod 600 {presented}");
         checks.bad("mode", format!("{mode:04o}: others can read the key or change it"), &fix);
     }
 }
 
-/// The root in the directory of the certificate or the one above it.
+/// Finds `ca.crt` in the certificate's directory or up to two levels above it.
 fn nearby_root(certificate: &Path) -> Option<PathBuf> {
     let absolute = std::path::absolute(certificate).ok()?;
-    let places = absolute.ancestors().skip(1).take(3);
-    places.map(|dir| Layout::of(dir).root()).find(|root| root.is_file())
+    let dirs = absolute.ancestors().skip(1).take(3);
+    dirs.map(|dir| Layout::of(dir).root()).find(|root| root.is_file())
 }

@@ -2,15 +2,14 @@
 
 use bytes::Bytes;
 
+use crate::args::{Parsed, flags};
 use crate::cli::command::Command;
 use crate::cli::command::failure::Failure;
-use crate::cli::command::flags::{Flag, Kind, Parsed};
-use crate::cli::command::output::show;
 use crate::cli::ctl::commands::command;
-use crate::cli::ctl::commands::key_range::bytes;
-use crate::cli::ctl::concurrency::session::{Claim, SESSION_TTL, failed};
+use crate::cli::ctl::commands::kv::key_range::bytes;
+use crate::cli::ctl::concurrency::session::{LeaseSession, SESSION_TTL, failed};
 use crate::cli::ctl::concurrency::waiters::{first_event, oldest, prefix, revision};
-use crate::cli::ctl::print::{Answer, Look, render};
+use crate::cli::ctl::print::KvResponse;
 use crate::cli::ctl::session::{Environment, Session, block_on};
 use crate::proto::etcdserverpb::{RangeResponse, ResponseHeader, WatchCreateRequest};
 use crate::proto::mvccpb::KeyValue;
@@ -18,13 +17,9 @@ use crate::proto::mvccpb::event::EventType;
 use crate::tasks::Signals;
 use crate::types::range::prefix_end;
 
-static FLAGS: &[Flag] = &[Flag {
-    name: "listen",
-    short: Some('l'),
-    kind: Kind::Switch,
-    default: "false",
-    help: "observation mode: prints each leader",
-}];
+flags! { FLAGS;
+    LISTEN: bool = "listen", "observation mode: prints each leader", short('l');
+}
 
 pub(in crate::cli::ctl) static COMMAND: Command = Command {
     flags: FLAGS,
@@ -40,14 +35,13 @@ pub(in crate::cli::ctl) static COMMAND: Command = Command {
 };
 
 async fn elect(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failure> {
-    let listen = parsed.values.on("listen");
+    let listen = parsed.values.get(&LISTEN);
     match parsed.arguments.as_slice() {
         [_] if !listen => Err(Failure::bad_args("no proposal argument but -l not set")),
         [_, _] if listen => Err(Failure::bad_args("proposal given but -l is set")),
         [name] => {
             let name = bytes(name);
-            let session = Session::open(&mut parsed.values, environment).await?;
-            let session = session.unhurried(&parsed.values);
+            let session = Session::open_without_timeout(&mut parsed.values, environment).await?;
             let mut signals = Signals::listen_to_stops()
                 .map_err(|error| failed(format!("cannot listen to signals: {error}")))?;
             tokio::select! {
@@ -58,9 +52,10 @@ async fn elect(parsed: &mut Parsed, environment: &Environment) -> Result<(), Fai
         [name, proposal] => {
             let (name, proposal) = (bytes(name), bytes(proposal));
             let expired = "elect: session expired";
-            let mut claim = Claim::begin(parsed, environment, SESSION_TTL, expired).await?;
-            let outcome = lead(&mut claim, &name, proposal).await;
-            claim.end(outcome).await
+            let mut lease_session =
+                LeaseSession::begin(parsed, environment, SESSION_TTL, expired).await?;
+            let outcome = lead(&mut lease_session, &name, proposal).await;
+            lease_session.end(outcome).await
         }
         _ => {
             let text = "elect takes one election name argument and an optional proposal argument";
@@ -69,10 +64,14 @@ async fn elect(parsed: &mut Parsed, environment: &Environment) -> Result<(), Fai
     }
 }
 
-async fn lead(claim: &mut Claim, name: &[u8], proposal: Bytes) -> Result<(), Failure> {
-    let place = claim.wait_for(name, proposal).await?;
-    claim.print(&place, "elect: session expired").await?;
-    claim.hold().await
+async fn lead(
+    lease_session: &mut LeaseSession,
+    name: &[u8],
+    proposal: Bytes,
+) -> Result<(), Failure> {
+    let held = lease_session.wait_for(name, proposal).await?;
+    lease_session.print(&held, "elect: session expired").await?;
+    lease_session.hold().await
 }
 
 /// Prints each leader, and each new proposal of a leader.
@@ -80,9 +79,9 @@ async fn observe(session: &Session, name: &[u8]) -> Result<(), Failure> {
     let prefix = prefix(name);
     let client = &session.client;
     loop {
-        let answer = session.ask(client.kv().range(oldest(&prefix))).await?;
-        let now = answer.header.unwrap_or_default();
-        let (mut header, mut leader) = match answer.kvs.into_iter().next() {
+        let response = session.request(client.kv().range(oldest(&prefix))).await?;
+        let now = response.header.unwrap_or_default();
+        let (mut header, mut leader) = match response.kvs.into_iter().next() {
             Some(leader) => (now, leader),
             None => match first_put(session, &prefix, now.revision).await? {
                 Some(elected) => elected,
@@ -100,7 +99,8 @@ async fn observe(session: &Session, name: &[u8]) -> Result<(), Failure> {
             let Some((seen, event)) = next else { break };
             match (event.r#type(), event.kv) {
                 (EventType::Put, Some(kv)) => {
-                    // The header may tell of later changes, which are still to come.
+                    // Use the event's revision: the header's may include later changes that are not
+                    // delivered yet.
                     header = ResponseHeader { revision: kv.mod_revision, ..seen };
                     leader = kv;
                 }
@@ -110,7 +110,6 @@ async fn observe(session: &Session, name: &[u8]) -> Result<(), Failure> {
     }
 }
 
-/// Waits for the first to come after a revision.
 async fn first_put(
     session: &Session,
     prefix: &Bytes,
@@ -132,7 +131,6 @@ async fn first_put(
 
 fn print(session: &Session, header: ResponseHeader, leader: &KeyValue) -> Result<(), Failure> {
     let kvs = vec![leader.clone()];
-    let answer = RangeResponse { header: Some(header), kvs, ..RangeResponse::default() };
-    let look = Look { hex: session.hex, value_only: false };
-    show(&render(session.format, look, &Answer::Get(&answer))?)
+    let response = RangeResponse { header: Some(header), kvs, ..RangeResponse::default() };
+    session.print(&KvResponse::Get(&response))
 }

@@ -1,14 +1,15 @@
-//! How a command ended that was run for the user, in the words of Go.
+//! Error texts for child processes of `lock` and `watch`, worded as by Go's `os/exec`.
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::process::ExitStatusExt;
 use std::process::ExitStatus;
 
-use crate::types::go_formats::{self, io_error};
+use crate::types::go_formats;
+use crate::types::go_formats::io_error;
 
-/// Why it could not be started.
-pub(in crate::cli::ctl) fn start_fault(program: &OsStr, error: &std::io::Error) -> String {
+/// The error text for a program that could not be started.
+pub(in crate::cli::ctl) fn start_error(program: &OsStr, error: &std::io::Error) -> String {
     let name = program.to_string_lossy();
     if name.contains('/') {
         format!("fork/exec {name}: {}", io_error(error))
@@ -18,8 +19,8 @@ pub(in crate::cli::ctl) fn start_fault(program: &OsStr, error: &std::io::Error) 
     }
 }
 
-/// What was wrong with its end; `None` if nothing was.
-pub(in crate::cli::ctl) fn end_fault(status: ExitStatus) -> Option<String> {
+/// The error text for an exit status; `None` for success.
+pub(in crate::cli::ctl) fn exit_error(status: ExitStatus) -> Option<String> {
     let Some(signal) = status.signal() else {
         return status.code().filter(|code| *code != 0).map(|code| format!("exit status {code}"));
     };
@@ -29,12 +30,11 @@ pub(in crate::cli::ctl) fn end_fault(status: ExitStatus) -> Option<String> {
     Some(format!("signal: {name}{dumped}"))
 }
 
-/// The code to end with in its place: Go takes an end by a signal for -1.
+/// The exit code to pass on. Go reports death by a signal as -1, which becomes 255.
 pub(in crate::cli::ctl) fn code(status: ExitStatus) -> u8 {
     status.code().and_then(|code| u8::try_from(code).ok()).unwrap_or(u8::MAX)
 }
 
-/// Names of signals on Linux.
 const SIGNALS: &[(i32, &str)] = &[
     (1, "hangup"),
     (2, "interrupt"),
@@ -46,7 +46,7 @@ const SIGNALS: &[(i32, &str)] = &[
     (8, "floating point exception"),
     (9, "killed"),
     (10, "user defined signal 1"),
-    (11, "segmentation fault"),
+    (11, "segmentation error"),
     (12, "user defined signal 2"),
     (13, "broken pipe"),
     (14, "alarm clock"),
@@ -58,19 +58,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ends_are_told_as_go_tells_them() {
+    fn child_exits_are_described_as_by_go() {
         let ended = |raw| ExitStatus::from_raw(raw);
-        assert_eq!(end_fault(ended(0)), None);
-        assert_eq!(end_fault(ended(3 << 8)), Some("exit status 3".into()));
-        assert_eq!(end_fault(ended(9)), Some("signal: killed".into()));
+        assert_eq!(exit_error(ended(0)), None);
+        assert_eq!(exit_error(ended(3 << 8)), Some("exit status 3".into()));
+        assert_eq!(exit_error(ended(9)), Some("signal: killed".into()));
         assert_eq!(
-            end_fault(ended(11 | 0x80)),
-            Some("signal: segmentation fault (core dumped)".into())
+            exit_error(ended(11 | 0x80)),
+            Some("signal: segmentation error (core dumped)".into())
         );
-        assert_eq!(end_fault(ended(40)), Some("signal: signal 40".into()));
+        assert_eq!(exit_error(ended(40)), Some("signal: signal 40".into()));
         assert_eq!((code(ended(3 << 8)), code(ended(9))), (3, 255));
         let missing = std::io::Error::from(std::io::ErrorKind::NotFound);
-        let fault = start_fault(OsStr::new("/no/x"), &missing);
-        assert_eq!(fault, "fork/exec /no/x: no such file or directory");
+        let error = start_error(OsStr::new("/no/x"), &missing);
+        assert_eq!(error, "fork/exec /no/x: no such file or directory");
     }
 }

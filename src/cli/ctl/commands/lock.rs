@@ -1,29 +1,27 @@
-//! `lock`: a lock held until a signal comes or as long as a command runs.
+//! `lock`: holds a lock until a signal arrives, or while a command runs.
 
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
-use std::process::{self, ExitStatus, Stdio};
+use std::process;
+use std::process::{ExitStatus, Stdio};
 
 use bytes::Bytes;
 use rustix::process::{Pid, Signal as Raw, kill_process};
 
+use crate::args::{Parsed, flags};
 use crate::cli::command::Command;
 use crate::cli::command::failure::{Exit, Failure};
-use crate::cli::command::flags::{Flag, Kind, Parsed};
-use crate::cli::ctl::commands::key_range::bytes;
+use crate::cli::ctl::commands::kv::key_range::bytes;
 use crate::cli::ctl::commands::{command, exec_command};
-use crate::cli::ctl::concurrency::session::{Claim, SESSION_TTL, failed};
-use crate::cli::ctl::concurrency::waiters::Place;
+use crate::cli::ctl::concurrency::session::{LeaseSession, SESSION_TTL, failed};
+use crate::cli::ctl::concurrency::waiters::HeldKey;
 use crate::cli::ctl::session::{Environment, block_on};
 use crate::tasks::Signal;
 
-static FLAGS: &[Flag] = &[Flag {
-    name: "ttl",
-    short: None,
-    kind: Kind::Number,
-    default: "10",
-    help: "timeout of the session: seconds until the lock of a dead client is free",
-}];
+flags! { FLAGS;
+    TTL: i64 = "ttl",
+        "timeout of the session: seconds until the lock of a dead client is free", default("10");
+}
 
 pub(in crate::cli::ctl) static COMMAND: Command = Command {
     flags: FLAGS,
@@ -42,41 +40,46 @@ async fn lock(parsed: &mut Parsed, environment: &Environment) -> Result<(), Fail
         return Err(Failure::bad_args(text));
     };
     let (name, command) = (bytes(name), command.to_vec());
-    let ttl = match parsed.values.number("ttl") {
+    let ttl = match parsed.values.get(&TTL) {
         ttl if ttl > 0 => ttl,
         _ => SESSION_TTL,
     };
-    let mut claim = Claim::begin(parsed, environment, ttl, "session expired").await?;
-    let outcome = locked(&mut claim, &name, &command).await;
-    claim.end(outcome).await
+    let mut lease_session =
+        LeaseSession::begin(parsed, environment, ttl, "session expired").await?;
+    let outcome = locked(&mut lease_session, &name, &command).await;
+    lease_session.end(outcome).await
 }
 
-async fn locked(claim: &mut Claim, name: &[u8], command: &[OsString]) -> Result<(), Failure> {
-    let place = claim.wait_for(name, Bytes::new()).await?;
+async fn locked(
+    lease_session: &mut LeaseSession,
+    name: &[u8],
+    command: &[OsString],
+) -> Result<(), Failure> {
+    let held = lease_session.wait_for(name, Bytes::new()).await?;
     if let [program, arguments @ ..] = command {
-        return run(claim, &place, program, arguments).await;
+        return run(lease_session, &held, program, arguments).await;
     }
-    claim.print(&place, "lock lost on init").await?;
-    claim.hold().await
+    lease_session.print(&held, "lock lost on init").await?;
+    lease_session.hold().await
 }
 
-/// Runs a command to its end. The lock is held as long as it runs, so a request to stop does not end us
-/// first: SIGTERM is passed on, and an interrupt from the terminal reached the command anyway. SIGHUP ends
-/// us unless `nohup` started us; the lock then goes when its lease ends.
+/// Runs a command under the lock. Signals must not release the lock before the command exits:
+/// SIGTERM is forwarded to it, and a terminal's SIGINT reaches it directly. SIGHUP kills `etcdctl`
+/// unless it runs under `nohup`; the lock is then released when its lease expires.
 async fn run(
-    claim: &mut Claim,
-    place: &Place,
+    lease_session: &mut LeaseSession,
+    held: &HeldKey,
     program: &OsStr,
     arguments: &[OsString],
 ) -> Result<(), Failure> {
     let started = process::Command::new(program)
         .args(arguments)
-        .env("ETCD_LOCK_KEY", OsStr::from_bytes(&place.key))
-        .env("ETCD_LOCK_REV", place.revision.to_string())
+        .env("ETCD_LOCK_KEY", OsStr::from_bytes(&held.key))
+        .env("ETCD_LOCK_REV", held.revision.to_string())
         .stdin(Stdio::null())
         .spawn();
     let mut running =
-        started.map_err(|error| failed(exec_command::start_fault(program, &error)))?;
+        started.map_err(|error| failed(exec_command::start_error(program, &error)))?;
     let pid = i32::try_from(running.id()).ok().and_then(Pid::from_raw);
     let mut waiting = tokio::task::spawn_blocking(move || running.wait());
     let status: ExitStatus = loop {
@@ -85,9 +88,9 @@ async fn run(
                 let status = ended.map_err(|error| failed(error.to_string()))?;
                 break status.map_err(|error| failed(error.to_string()))?;
             }
-            signal = claim.next() => match (signal, pid) {
+            signal = lease_session.next() => match (signal, pid) {
                 (Some(Signal::Terminate), Some(pid)) => {
-                    // It may have ended this very moment.
+                    // Signalling fails if the child has just exited.
                     let _ = kill_process(pid, Raw::TERM);
                 }
                 (Some(_), _) => {}
@@ -95,8 +98,8 @@ async fn run(
             },
         }
     };
-    match exec_command::end_fault(status) {
+    match exec_command::exit_error(status) {
         None => Ok(()),
-        Some(fault) => Err(Failure::new(Exit::Child(exec_command::code(status)), fault)),
+        Some(error) => Err(Failure::new(Exit::Child(exec_command::code(status)), error)),
     }
 }

@@ -1,17 +1,17 @@
-//! Manual pages, written from the table of commands and from the daemon's help.
+//! `man`: generates manual pages from the command tables and the server's help.
 
 use std::ffi::OsString;
 use std::fmt::Write as _;
 use std::path::Path;
 
+use crate::args::{Kind, Spec};
 use crate::cli::command::failure::{Exit, Failure};
-use crate::cli::command::flags::{Flag, Kind};
 use crate::cli::command::output::show_help;
 use crate::cli::command::{Command, Tool};
 use crate::cli::ctl::ETCDCTL;
 use crate::cli::ctl::commands::command;
 use crate::cli::utl::ETCDUTL;
-use crate::types::version;
+use crate::types::version::Level;
 
 pub(in crate::cli::ctl) static COMMAND: Command = Command {
     hidden: true,
@@ -22,19 +22,19 @@ pub(in crate::cli::ctl) static COMMAND: Command = Command {
     ..command("man", "[folder] [flags]", "Writes manual pages")
 };
 
-/// Writes them into the folder given, or the tool's own to standard output.
+/// Writes all manual pages into the given directory, or that of `etcdctl` to standard output.
 fn man(arguments: &[OsString]) -> Result<(), Failure> {
     match arguments {
         [] => show_help(&page(&ETCDCTL)),
-        [folder] => {
-            let folder = Path::new(folder);
+        [dir] => {
+            let dir = Path::new(dir);
             let pages = [
                 ("etcd.1", plain("etcd", "distributed key-value store", &crate::config::help())),
                 ("etcdctl.1", page(&ETCDCTL)),
                 ("etcdutl.1", page(&ETCDUTL)),
             ];
             for (name, page) in pages {
-                let path = folder.join(name);
+                let path = dir.join(name);
                 std::fs::write(&path, page).map_err(|error| {
                     let text = format!("cannot write {}: {error}", path.display());
                     Failure::new(Exit::Error, text)
@@ -46,7 +46,7 @@ fn man(arguments: &[OsString]) -> Result<(), Failure> {
     }
 }
 
-/// A text that roff leaves alone.
+/// Escapes text for roff.
 fn escape(text: &str) -> String {
     let text = text.replace('\\', "\\e").replace('-', "\\-");
     let guarded = |line: &str| {
@@ -56,14 +56,14 @@ fn escape(text: &str) -> String {
 }
 
 fn head(name: &str, about: &str) -> String {
-    let (upper, release) = (name.to_uppercase(), version::ETCD_API);
+    let (upper, release) = (name.to_uppercase(), Level::default().release());
     format!(
         ".TH {upper} 1 \"\" \"etcd {release}\" \"User Commands\"\n.SH NAME\n{name} \\- {}\n",
         escape(about)
     )
 }
 
-/// What is said first about `etcdctl`.
+/// The DESCRIPTION section of `etcdctl(1)`.
 const CTL: &str = "Reads and changes the keys of an etcd cluster, and manages the cluster. Flags may stand anywhere; two \
          dashes end them. Names of commands may be shortened as long as they are unique. Each global flag can also come \
          from a variable (--write-out is ETCDCTL_WRITE_OUT) or from a line of ~/.config/etcdctl/config.yml or \
@@ -71,14 +71,14 @@ const CTL: &str = "Reads and changes the keys of an etcd cluster, and manages th
          the servers are and how to reach them, and the key of the client admin in /etc/etcd/pki may be read, the server \
          of this machine is reached with it.\n";
 
-/// And about `etcdutl`.
+/// The DESCRIPTION section of `etcdutl(1)`.
 const UTL: &str = "Works offline: on snapshots, on data directories of the Go etcd, and on those of this etcd while no \
          member uses them. Names of commands may be shortened as long as they are unique.\n";
 
 fn page(tool: &Tool) -> String {
     let name = tool.name;
-    let asks_servers = name == ETCDCTL.name;
-    let (about, description, other) = if asks_servers {
+    let is_etcdctl = name == ETCDCTL.name;
+    let (about, description, other) = if is_etcdctl {
         ("Command line client for etcd", CTL, ETCDUTL.name)
     } else {
         ("offline administration of etcd", UTL, ETCDCTL.name)
@@ -95,7 +95,7 @@ fn page(tool: &Tool) -> String {
         section(&mut out, command);
     }
     out.push_str(".SH GLOBAL FLAGS\n");
-    flags(&mut out, &tool.global.iter().collect::<Vec<_>>());
+    flags(&mut out, tool.global);
     out.push_str(".SH EXIT STATUS\n");
     for (code, meaning) in [
         ("0", "success"),
@@ -107,7 +107,7 @@ fn page(tool: &Tool) -> String {
         ("128", "invalid arguments"),
         ("141", "the reader of standard output is gone"),
     ] {
-        if !asks_servers && ["2", "3", "5"].contains(&code) {
+        if !is_etcdctl && ["2", "3", "5"].contains(&code) {
             continue;
         }
         let _ = writeln!(out, ".TP\n{code}\n{meaning}");
@@ -117,7 +117,6 @@ fn page(tool: &Tool) -> String {
 }
 
 fn section(out: &mut String, command: &Command) {
-    // Writing to a string cannot fail, here and below.
     let tool = command.tool.name;
     let _ = writeln!(
         out,
@@ -134,7 +133,7 @@ fn section(out: &mut String, command: &Command) {
     if !command.description.is_empty() {
         let _ = writeln!(out, ".PP\n{}", paragraphs(command.description));
     }
-    let mut own: Vec<&Flag> = command.flags.iter().collect();
+    let mut own: Vec<Spec> = command.flags.to_vec();
     own.extend(command.parent().map_or(&[][..], |parent| parent.inherited));
     flags(out, &own);
     if !command.example.is_empty() {
@@ -144,7 +143,7 @@ fn section(out: &mut String, command: &Command) {
     }
 }
 
-/// Text with indented lines, which stay as they are.
+/// Converts a description to roff. Lines indented by four spaces become literal blocks.
 fn paragraphs(text: &str) -> String {
     let mut out = Vec::new();
     for line in text.lines() {
@@ -157,23 +156,23 @@ fn paragraphs(text: &str) -> String {
     out.join("\n")
 }
 
-fn flags(out: &mut String, flags: &[&Flag]) {
+fn flags(out: &mut String, flags: &[Spec]) {
     let mut flags = flags.to_vec();
     flags.sort_by_key(|flag| flag.name);
     for flag in flags {
         let short = flag.short.map(|letter| format!("\\-{letter}, ")).unwrap_or_default();
         let value = match flag.kind {
-            Kind::Switch if flag.default == "false" => String::new(),
-            Kind::Switch | Kind::Number | Kind::Count | Kind::Span => format!("={}", flag.default),
-            Kind::Text | Kind::List => format!("=\"{}\"", flag.default),
+            Kind::Bool if flag.default == "false" => String::new(),
+            Kind::Bool | Kind::Int | Kind::Uint | Kind::Duration => format!("={}", flag.default),
+            Kind::String | Kind::List => format!("=\"{}\"", flag.default),
         };
         let (name, value) = (escape(flag.name), escape(&value));
         let _ = writeln!(out, ".TP\n{short}\\-\\-{name}{value}\n{}", escape(flag.help));
     }
 }
 
-/// A page from a help text: lines that end with a colon are titles, indented lines are flags or
-/// commands, more indented ones say what they do.
+/// Converts a help text to a manual page. Lines that end with a colon are headings, slightly
+/// indented lines are flags or commands, and further indented lines describe them.
 fn plain(name: &str, about: &str, text: &str) -> String {
     let mut out = head(name, about);
     out.push_str(".SH DESCRIPTION\n");
@@ -194,7 +193,7 @@ fn plain(name: &str, about: &str, text: &str) -> String {
             }
         }
     }
-    // A term without a text would swallow what follows it.
+    // Remove empty lines: roff's `.TP` with an empty body would swallow the next entry.
     out.replace("\n\n", "\n")
 }
 

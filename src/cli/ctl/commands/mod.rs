@@ -1,51 +1,43 @@
-//! The commands: each is a file with its flags, its help and its code, and a row of [`COMMANDS`].
+//! The commands of API version 3. Each is defined with its flags and help, and listed in
+//! [`COMMANDS`].
 
 mod alarm;
 mod auth;
 mod check;
-mod compaction;
-mod completion;
 mod defrag;
-mod del;
 mod downgrade;
 mod elect;
 mod endpoint;
 pub(super) mod exec_command;
-mod follow;
-mod freeze;
-mod get;
 mod help;
-pub(super) mod interactive_words;
-mod key_range;
+pub(super) mod kv;
 mod lease;
 mod lock;
-mod make_mirror;
 mod man;
 mod member;
+mod migration;
 mod move_leader;
-mod options;
-mod put;
 mod role;
 mod snapshot;
-pub(super) mod txn;
 mod user;
-mod version;
 mod watch;
 
 use super::ETCDCTL;
+use crate::args::Parsed;
 use crate::cli::command::Command;
+use crate::cli::command::failure::Failure;
 
-/// All there is, in the order of the original.
+/// All commands and command groups, in the Go `etcdctl`'s order, which "did you mean" hints follow.
 pub(super) static COMMANDS: &[&Command] = &[
     &ROOT,
-    &get::COMMAND,
-    &put::COMMAND,
-    &del::COMMAND,
-    &txn::COMMAND,
-    &compaction::COMMAND,
+    &kv::get::COMMAND,
+    &kv::put::COMMAND,
+    &kv::del::COMMAND,
+    &kv::txn::COMMAND,
+    &kv::compaction::COMMAND,
     &alarm::GROUP,
-    &alarm::list::COMMAND,
-    &alarm::disarm::COMMAND,
+    &alarm::LIST,
+    &alarm::DISARM,
     &defrag::COMMAND,
     &endpoint::GROUP,
     &endpoint::health::COMMAND,
@@ -53,62 +45,62 @@ pub(super) static COMMANDS: &[&Command] = &[
     &endpoint::hashkv::COMMAND,
     &move_leader::COMMAND,
     &watch::COMMAND,
-    &version::COMMAND,
+    &help::VERSION,
     &lease::GROUP,
-    &lease::grant::COMMAND,
-    &lease::revoke::COMMAND,
-    &lease::timetolive::COMMAND,
-    &lease::list::COMMAND,
-    &lease::keep_alive::COMMAND,
+    &lease::GRANT,
+    &lease::REVOKE,
+    &lease::TIMETOLIVE,
+    &lease::LIST,
+    &lease::KEEP_ALIVE,
     &member::GROUP,
-    &member::add::COMMAND,
-    &member::remove::COMMAND,
-    &member::update::COMMAND,
-    &member::list::COMMAND,
-    &member::promote::COMMAND,
-    &member::replace::COMMAND,
+    &member::ADD,
+    &member::REMOVE,
+    &member::UPDATE,
+    &member::LIST,
+    &member::PROMOTE,
+    &member::REPLACE,
     &snapshot::GROUP,
     &snapshot::save::COMMAND,
-    &snapshot::restore::COMMAND,
-    &snapshot::status::COMMAND,
-    &make_mirror::COMMAND,
-    &follow::COMMAND,
-    &freeze::COMMAND,
+    &snapshot::RESTORE,
+    &snapshot::STATUS,
+    &migration::make_mirror::COMMAND,
+    &migration::follow::COMMAND,
+    &migration::freeze::COMMAND,
     &lock::COMMAND,
     &elect::COMMAND,
     &auth::GROUP,
-    &auth::enable::COMMAND,
-    &auth::disable::COMMAND,
-    &auth::status::COMMAND,
+    &auth::ENABLE,
+    &auth::DISABLE,
+    &auth::STATUS,
     &user::GROUP,
-    &user::add::COMMAND,
-    &user::delete::COMMAND,
-    &user::get::COMMAND,
-    &user::list::COMMAND,
-    &user::passwd::COMMAND,
-    &user::grant_role::COMMAND,
-    &user::revoke_role::COMMAND,
+    &user::ADD,
+    &user::DELETE,
+    &user::GET,
+    &user::LIST,
+    &user::PASSWD,
+    &user::GRANT_ROLE,
+    &user::REVOKE_ROLE,
     &role::GROUP,
-    &role::add::COMMAND,
-    &role::delete::COMMAND,
-    &role::get::COMMAND,
-    &role::list::COMMAND,
-    &role::grant_permission::COMMAND,
-    &role::revoke_permission::COMMAND,
+    &role::ADD,
+    &role::DELETE,
+    &role::GET,
+    &role::LIST,
+    &role::GRANT_PERMISSION,
+    &role::REVOKE_PERMISSION,
     &check::GROUP,
     &check::perf::COMMAND,
     &check::datascale::COMMAND,
-    &completion::GROUP,
-    &completion::BASH,
-    &completion::ZSH,
-    &completion::FISH,
-    &completion::POWERSHELL,
+    &help::COMPLETION,
+    &help::BASH,
+    &help::ZSH,
+    &help::FISH,
+    &help::POWERSHELL,
     &downgrade::GROUP,
-    &downgrade::validate::COMMAND,
-    &downgrade::enable::COMMAND,
-    &downgrade::cancel::COMMAND,
-    &options::COMMAND,
-    &help::COMMAND,
+    &downgrade::VALIDATE,
+    &downgrade::ENABLE,
+    &downgrade::CANCEL,
+    &help::OPTIONS,
+    &help::HELP,
     &man::COMMAND,
 ];
 
@@ -116,6 +108,16 @@ static ROOT: Command = command("", "[flags]", "Command line client for etcd");
 
 const fn command(path: &'static str, usage: &'static str, about: &'static str) -> Command {
     Command::new(&ETCDCTL, path, usage, about)
+}
+
+/// The positional arguments as text.
+pub(super) fn texts(parsed: &Parsed) -> Vec<String> {
+    parsed.arguments.iter().map(|word| word.to_string_lossy().into_owned()).collect()
+}
+
+/// The positional arguments if there are exactly `N`; otherwise fails with the text `error`.
+fn exactly<const N: usize>(parsed: &Parsed, error: &str) -> Result<[String; N], Failure> {
+    texts(parsed).try_into().map_err(|_| Failure::bad_args(error))
 }
 
 #[cfg(test)]
@@ -126,7 +128,7 @@ mod tests {
     #[test]
     fn every_command_is_explained_with_an_example() {
         for command in ETCDCTL.commands.iter().chain(ETCDUTL.commands) {
-            // Groups show their commands.
+            // The help of a command group lists its subcommands instead of an example.
             let shown = match command.run {
                 None => !command.children().is_empty(),
                 Some(_) => !command.example.is_empty(),

@@ -1,8 +1,8 @@
-//! `move-leader`.
+//! `etcdctl move-leader`: transfers leadership to another member.
 
+use crate::args::Parsed;
 use crate::cli::command::Command;
 use crate::cli::command::failure::{Exit, Failure, describe};
-use crate::cli::command::flags::Parsed;
 use crate::cli::command::output::show;
 use crate::cli::ctl::commands::command;
 use crate::cli::ctl::print::Format;
@@ -38,13 +38,13 @@ async fn move_leader(parsed: &mut Parsed, environment: &Environment) -> Result<(
             continue;
         }
         let request = MoveLeaderRequest { target_id };
-        let answer = session.call(&client, client.maintenance().move_leader(request)).await;
-        answer.map_err(|status| refused(&status))?;
-        return match session.format {
+        let response = session.call(&client, client.maintenance().move_leader(request)).await;
+        response.map_err(|status| refused(&status))?;
+        return match session.output.format {
             Format::Simple => {
                 show(format!("Leadership transferred from {id:x} to {target_id:x}\n").as_bytes())
             }
-            // Its header is left out: scripts know the empty object.
+            // etcd's MoveLeader response has no header, and scripts expect the empty object.
             Format::Json => show(b"{}\n"),
             Format::Protobuf => Ok(()),
             Format::Fields => Err(Failure::unsupported("fields")),

@@ -1,4 +1,4 @@
-//! Locks and elections, by the keys and leases that etcd's concurrency library uses.
+//! Locks and elections, with the same keys and leases as etcd's Go package `concurrency`.
 
 pub(super) mod lease_keep_alive;
 pub(super) mod session;

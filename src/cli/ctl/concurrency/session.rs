@@ -1,59 +1,58 @@
-//! Something held under a lease until a signal comes: a lock or a leadership.
+//! The lease under which `lock` and `elect` hold their key.
 
 use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::task::JoinSet;
 
+use crate::args::Parsed;
 use crate::cli::command::failure::{Exit, Failure, describe};
-use crate::cli::command::flags::Parsed;
-use crate::cli::command::output::show;
-use crate::cli::ctl::concurrency::lease_keep_alive::Keeper;
-use crate::cli::ctl::concurrency::waiters::{Place, line_up};
-use crate::cli::ctl::print::{Answer, Look, render};
+use crate::cli::ctl::concurrency::lease_keep_alive::LeaseKeeper;
+use crate::cli::ctl::concurrency::waiters::{HeldKey, wait_in_queue};
+use crate::cli::ctl::global_flags::COMMAND_TIMEOUT;
+use crate::cli::ctl::print::KvResponse;
 use crate::cli::ctl::session::{Environment, Session};
 use crate::proto::etcdserverpb::{LeaseGrantRequest, LeaseRevokeRequest, RangeRequest};
 use crate::tasks::{Signal, Signals};
 
-/// Time of the lease when the flag asks for none, in seconds.
+/// The default TTL of a session's lease, in seconds.
 pub(in crate::cli::ctl) const SESSION_TTL: i64 = 60;
 
-/// A lease that is kept alive meanwhile, and the signals that end it.
-pub(in crate::cli::ctl) struct Claim {
+/// A lease that is renewed in the background, and the signals that end its use.
+pub(in crate::cli::ctl) struct LeaseSession {
     session: Session,
     lease: i64,
-    /// Its one task ends when the lease is gone.
+    /// The renewal task, which ends when the lease is lost.
     keeping: JoinSet<()>,
     lost: bool,
     signals: Signals,
-    /// What is said when the lease is gone.
+    /// The error text for a lost lease.
     expired: &'static str,
-    /// Time to give it back.
     limit: Duration,
 }
 
-impl Claim {
-    /// Opens a session and grants a lease of so many seconds.
+impl LeaseSession {
+    /// Connects and grants a lease of `ttl` seconds.
     pub(in crate::cli::ctl) async fn begin(
         parsed: &mut Parsed,
         environment: &Environment,
         ttl: i64,
         expired: &'static str,
     ) -> Result<Self, Failure> {
-        let session = Session::open(&mut parsed.values, environment).await?;
-        let session = session.unhurried(&parsed.values);
-        let limit = parsed.values.span("command-timeout");
+        let session = Session::open_without_timeout(&mut parsed.values, environment).await?;
+        let limit = parsed.values.get(&COMMAND_TIMEOUT);
         let mut signals = Signals::listen_to_stops()
             .map_err(|error| failed(format!("cannot listen to signals: {error}")))?;
         let request = LeaseGrantRequest { ttl, id: 0 };
         let mut leases = session.client.lease();
         let granted = tokio::select! {
-            granted = session.ask(leases.lease_grant(request)) => granted?,
+            granted = session.request(leases.lease_grant(request)) => granted?,
             _ = signals.next() => return Err(interrupted()),
         };
         let time = Duration::from_secs(granted.ttl.unsigned_abs());
-        let mut keeper = Keeper::new(session.client.clone(), granted.id, time);
-        // Only a renewal shows how long the lease has left: the response to the grant may have been slow.
+        let mut keeper = LeaseKeeper::new(session.client.clone(), granted.id, time);
+        // Renew once before using the lease: if the grant's response was slow, it may have expired
+        // already.
         tokio::select! {
             renewed = keeper.next() => renewed.ok().flatten().ok_or_else(|| failed(expired))?,
             _ = signals.next() => return Err(interrupted()),
@@ -63,15 +62,15 @@ impl Claim {
         Ok(Self { session, lease: granted.id, keeping, lost: false, signals, expired, limit })
     }
 
-    /// Lines up for a name and waits until its turn has come.
+    /// Joins the queue for the lock or election `name`, and waits until this client is first.
     pub(in crate::cli::ctl) async fn wait_for(
         &mut self,
         name: &[u8],
         value: Bytes,
-    ) -> Result<Place, Failure> {
+    ) -> Result<HeldKey, Failure> {
         tokio::select! {
-            place = line_up(&self.session, name, value, self.lease) => {
-                place?.ok_or_else(|| failed(self.expired))
+            held = wait_in_queue(&self.session, name, value, self.lease) => {
+                held?.ok_or_else(|| failed(self.expired))
             }
             _ = self.keeping.join_next() => {
                 self.lost = true;
@@ -81,23 +80,21 @@ impl Claim {
         }
     }
 
-    /// Prints the key of a place; `gone` is said if there is none.
+    /// Prints the key held for a lock or election, or fails with `gone` if it no longer exists.
     pub(in crate::cli::ctl) async fn print(
         &self,
-        place: &Place,
+        held: &HeldKey,
         gone: &str,
     ) -> Result<(), Failure> {
         let session = &self.session;
-        let request = RangeRequest { key: place.key.clone(), ..RangeRequest::default() };
-        let answer = session.ask(session.client.kv().range(request)).await?;
-        if answer.kvs.is_empty() {
+        let request = RangeRequest { key: held.key.clone(), ..RangeRequest::default() };
+        let response = session.request(session.client.kv().range(request)).await?;
+        if response.kvs.is_empty() {
             return Err(failed(gone));
         }
-        let look = Look { hex: session.hex, value_only: false };
-        show(&render(session.format, look, &Answer::Get(&answer))?)
+        session.print(&KvResponse::Get(&response))
     }
 
-    /// Waits for a signal.
     pub(in crate::cli::ctl) async fn hold(&mut self) -> Result<(), Failure> {
         match self.next().await {
             Some(_) => Ok(()),
@@ -105,7 +102,7 @@ impl Claim {
         }
     }
 
-    /// The next signal, or once `None` when the lease is gone.
+    /// Waits for the next signal. Returns `None`, once, when the lease is lost.
     pub(in crate::cli::ctl) async fn next(&mut self) -> Option<Signal> {
         if self.lost {
             return Some(self.signals.next().await);
@@ -119,7 +116,8 @@ impl Claim {
         }
     }
 
-    /// Gives back what was held, however it went: with the lease its key goes.
+    /// Revokes the lease, which deletes its key, and returns `outcome` or else the revocation's
+    /// error.
     pub(in crate::cli::ctl) async fn end(
         mut self,
         outcome: Result<(), Failure>,
@@ -133,7 +131,7 @@ impl Claim {
         let revoked = async { client.lease().lease_revoke(request).await };
         let ended = match tokio::time::timeout(self.limit, revoked).await {
             Ok(Ok(_)) => Ok(()),
-            // It expired a moment ago, which comes to the same.
+            // The lease has just expired, so the lock or election key is gone too.
             Ok(Err(status)) if status.code() == tonic::Code::NotFound => Ok(()),
             Ok(Err(status)) => Err(failed(describe(&status))),
             Err(_) => Err(failed("context deadline exceeded")),
@@ -146,7 +144,7 @@ pub(in crate::cli::ctl) fn failed(message: impl Into<String>) -> Failure {
     Failure::new(Exit::Error, message)
 }
 
-/// Stopped before its turn came.
+/// The error for a signal that arrives before the lock or the leadership is acquired.
 fn interrupted() -> Failure {
     failed("context canceled")
 }

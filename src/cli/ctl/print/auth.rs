@@ -1,15 +1,16 @@
-//! Users, roles and the answers that say only that something was done.
+//! Output of the `auth`, `user` and `role` commands.
 
 use std::fmt::Write;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
 use prost::Message;
 
 use crate::cli::command::failure::Failure;
-use crate::cli::ctl::print::Format;
-use crate::cli::ctl::print::fields::{self, field};
-use crate::cli::ctl::print::json::{self, Object, Switch, array, text};
+use crate::cli::ctl::print::fields::field;
+use crate::cli::ctl::print::json::{Object, Switch, array, text};
+use crate::cli::ctl::print::{Format, Output, fields, json};
 use crate::proto::authpb::Permission;
 use crate::proto::authpb::permission::Type;
 use crate::proto::etcdserverpb::{
@@ -18,26 +19,27 @@ use crate::proto::etcdserverpb::{
 };
 use crate::types::go_formats::quote;
 use crate::types::range::{UNBOUNDED, prefix_end};
+use crate::types::version::Level;
 
 type Text = Result<Vec<u8>, Failure>;
 
-/// An answer that is only a header, and the sentence that goes with it.
+/// Formats a response that has only a header. The simple format prints `sentence` instead.
 pub(in crate::cli::ctl) fn done<M: Message>(
-    format: Format,
-    answer: &M,
+    output: Output,
+    response: &M,
     header: Option<&ResponseHeader>,
     sentence: &str,
 ) -> Text {
-    match format {
+    match output.format {
         Format::Simple => Ok(format!("{sentence}\n").into_bytes()),
         Format::Json => Ok((with_header(header).end() + "\n").into_bytes()),
         Format::Fields => {
             let mut out = String::new();
-            fields::header(&mut out, header);
+            fields::header(&mut out, output, header);
             Ok(out.into_bytes())
         }
         Format::Table => Err(Failure::unsupported("table")),
-        Format::Protobuf => Ok(answer.encode_to_vec()),
+        Format::Protobuf => Ok(response.encode_to_vec()),
     }
 }
 
@@ -54,86 +56,104 @@ fn one_per_line(items: &[String]) -> Vec<u8> {
     items.iter().map(|item| format!("{item}\n")).collect::<String>().into_bytes()
 }
 
-pub(in crate::cli::ctl) fn status(format: Format, answer: &AuthStatusResponse) -> Text {
-    match format {
+pub(in crate::cli::ctl) fn status(output: Output, response: &AuthStatusResponse) -> Text {
+    match output.format {
         Format::Simple => Ok(format!(
             "Authentication Status: {}\nAuthRevision: {}\n",
-            answer.enabled, answer.auth_revision
+            response.enabled, response.auth_revision
         )
         .into_bytes()),
         Format::Json => {
-            let object = with_header(answer.header.as_ref())
-                .number("enabled", Switch(answer.enabled))
-                .number("authRevision", answer.auth_revision);
+            let object = with_header(response.header.as_ref())
+                .number("enabled", Switch(response.enabled))
+                .number("authRevision", response.auth_revision);
             Ok((object.end() + "\n").into_bytes())
         }
-        Format::Protobuf => Ok(answer.encode_to_vec()),
+        Format::Protobuf => Ok(response.encode_to_vec()),
         Format::Fields => Err(Failure::unsupported("fields")),
         Format::Table => Err(Failure::unsupported("table")),
     }
 }
 
-pub(in crate::cli::ctl) fn user(format: Format, name: &str, answer: &AuthUserGetResponse) -> Text {
-    match format {
+pub(in crate::cli::ctl) fn user(
+    output: Output,
+    name: &str,
+    response: &AuthUserGetResponse,
+) -> Text {
+    match output.format {
         Format::Simple => {
-            let roles: String = answer.roles.iter().map(|role| format!(" {role}")).collect();
+            let roles: String = response.roles.iter().map(|role| format!(" {role}")).collect();
             Ok(format!("User: {name}\nRoles:{roles}\n").into_bytes())
         }
-        Format::Json => Ok(names(with_header(answer.header.as_ref()), "roles", &answer.roles)),
-        Format::Protobuf => Ok(answer.encode_to_vec()),
+        Format::Json => Ok(names(with_header(response.header.as_ref()), "roles", &response.roles)),
+        Format::Protobuf => Ok(response.encode_to_vec()),
         Format::Fields => Err(Failure::unsupported("fields")),
         Format::Table => Err(Failure::unsupported("table")),
     }
 }
 
-pub(in crate::cli::ctl) fn users(format: Format, answer: &AuthUserListResponse) -> Text {
-    match format {
-        Format::Simple => Ok(one_per_line(&answer.users)),
-        Format::Json => Ok(names(with_header(answer.header.as_ref()), "users", &answer.users)),
-        Format::Protobuf => Ok(answer.encode_to_vec()),
+pub(in crate::cli::ctl) fn users(output: Output, response: &AuthUserListResponse) -> Text {
+    match output.format {
+        Format::Simple => Ok(one_per_line(&response.users)),
+        Format::Json => Ok(names(with_header(response.header.as_ref()), "users", &response.users)),
+        Format::Protobuf => Ok(response.encode_to_vec()),
         Format::Fields => Err(Failure::unsupported("fields")),
         Format::Table => Err(Failure::unsupported("table")),
     }
 }
 
-pub(in crate::cli::ctl) fn roles(format: Format, answer: &AuthRoleListResponse) -> Text {
-    match format {
-        Format::Simple => Ok(one_per_line(&answer.roles)),
-        Format::Json => Ok(names(with_header(answer.header.as_ref()), "roles", &answer.roles)),
+pub(in crate::cli::ctl) fn roles(output: Output, response: &AuthRoleListResponse) -> Text {
+    match output.format {
+        Format::Simple => Ok(one_per_line(&response.roles)),
+        Format::Json => Ok(names(with_header(response.header.as_ref()), "roles", &response.roles)),
         Format::Fields => {
             let mut out = String::new();
-            fields::header(&mut out, answer.header.as_ref());
-            let roles = answer.roles.iter().map(|role| format!(" {}", quote(role.as_bytes())));
-            // Writing to a string cannot fail.
+            fields::header(&mut out, output, response.header.as_ref());
+            let roles = response.roles.iter().map(|role| format!(" {}", quote(role.as_bytes())));
             let _ = writeln!(out, "\"Roles\" :{}", roles.collect::<String>());
             Ok(out.into_bytes())
         }
-        Format::Protobuf => Ok(answer.encode_to_vec()),
+        Format::Protobuf => Ok(response.encode_to_vec()),
         Format::Table => Err(Failure::unsupported("table")),
     }
 }
 
-pub(in crate::cli::ctl) fn role(format: Format, name: &str, answer: &AuthRoleGetResponse) -> Text {
-    match format {
-        Format::Simple => Ok(simple_role(name, &answer.perm)),
+pub(in crate::cli::ctl) fn role(
+    output: Output,
+    name: &str,
+    response: &AuthRoleGetResponse,
+) -> Text {
+    match output.format {
+        // The role `root` may access everything, whatever its permissions; etcd 3.7 prints that.
+        Format::Simple
+            if output.level == Level::V3_7 && name == "root" && response.perm.is_empty() =>
+        {
+            let everything = Permission {
+                perm_type: Type::Readwrite.into(),
+                key: Bytes::new(),
+                range_end: Bytes::from_static(UNBOUNDED),
+            };
+            Ok(simple_role(name, &[everything]))
+        }
+        Format::Simple => Ok(simple_role(name, &response.perm)),
         Format::Json => {
-            let list = array(answer.perm.iter().map(permission));
-            let object = with_header(answer.header.as_ref());
-            let object = object.unless_empty("perm", list, answer.perm.is_empty());
+            let list = array(response.perm.iter().map(permission));
+            let object = with_header(response.header.as_ref());
+            let object = object.unless_empty("perm", list, response.perm.is_empty());
             Ok((object.end() + "\n").into_bytes())
         }
         Format::Fields => {
             let mut out = String::new();
-            fields::header(&mut out, answer.header.as_ref());
-            for one in &answer.perm {
-                // Two blanks: scripts know them.
+            fields::header(&mut out, output, response.header.as_ref());
+            for one in &response.perm {
+                // etcd prints two spaces after the colon of `PermType`.
                 field(&mut out, "PermType", format!(" {}", one.perm_type().as_str_name()));
                 field(&mut out, "Key", quote(&one.key));
                 field(&mut out, "RangeEnd", quote(&one.range_end));
             }
             Ok(out.into_bytes())
         }
-        Format::Protobuf => Ok(answer.encode_to_vec()),
+        Format::Protobuf => Ok(response.encode_to_vec()),
         Format::Table => Err(Failure::unsupported("table")),
     }
 }
@@ -173,14 +193,14 @@ fn push_range(out: &mut Vec<u8>, key: &[u8], end: &[u8]) {
 }
 
 fn push_interval(out: &mut Vec<u8>, key: &[u8], end: &[u8]) {
-    // An open end has no bracket in the original, and scripts may look for it so.
+    // etcd prints no closing parenthesis after an open-ended key range; scripts may match that.
     let (end, bracket) =
         if end == UNBOUNDED { (&b"<open ended>"[..], &b""[..]) } else { (end, &b")"[..]) };
     out.extend_from_slice(&[b"[", key, b", ", end, bracket].concat());
 }
 
-/// What is said about a permission that was taken.
-pub(in crate::cli::ctl) fn taken(role: &str, key: &[u8], end: &[u8]) -> String {
+/// The sentence that confirms `role revoke-permission`.
+pub(in crate::cli::ctl) fn revoked_sentence(role: &str, key: &[u8], end: &[u8]) -> String {
     let mut range = Vec::new();
     if end.is_empty() {
         range.extend_from_slice(&[b"key ", key].concat());
@@ -196,7 +216,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ranges_read_as_the_original_writes_them() {
+    fn permission_ranges_print_as_in_etcdctl() {
         let permission = |kind: Type, key: &'static str, end: &'static str| Permission {
             perm_type: kind.into(),
             key: key.into(),
@@ -212,9 +232,9 @@ mod tests {
         let expected = "Role r1\nKV Read:\n\t[a, z)\n\tfoo\n\t[k, <open ended>\nKV Write:\n\tfoo\n\t[pre, \
                         prf) (prefix pre)\n";
         assert_eq!(text, expected);
-        assert_eq!(taken("r", b"k", b""), "Permission of key k is revoked from role r");
+        assert_eq!(revoked_sentence("r", b"k", b""), "Permission of key k is revoked from role r");
         assert_eq!(
-            taken("r", b"k", b"\0"),
+            revoked_sentence("r", b"k", b"\0"),
             "Permission of range [k, <open ended> is revoked from role r"
         );
     }

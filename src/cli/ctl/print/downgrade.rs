@@ -1,26 +1,27 @@
-//! Steps of a downgrade.
+//! Output of the `downgrade` commands.
 
 use prost::Message;
 
-use super::Format;
-use super::json::{self, Object, text};
+use super::json::{Object, text};
+use super::{Format, json};
 use crate::cli::command::failure::Failure;
+use crate::cli::ctl::print::Output;
 use crate::proto::etcdserverpb::DowngradeResponse;
 
 pub(in crate::cli::ctl) fn downgrade(
-    format: Format,
-    answer: &DowngradeResponse,
+    output: Output,
+    response: &DowngradeResponse,
     sentence: &str,
 ) -> Result<Vec<u8>, Failure> {
-    match format {
+    match output.format {
         Format::Simple => Ok(format!("{sentence}\n").into_bytes()),
         Format::Json => {
             let object = Object::default()
-                .always("header", json::header(answer.header.as_ref()))
-                .unless_empty("version", text(&answer.version), answer.version.is_empty());
+                .always("header", json::header(response.header.as_ref()))
+                .unless_empty("version", text(&response.version), response.version.is_empty());
             Ok((object.end() + "\n").into_bytes())
         }
-        Format::Protobuf => Ok(answer.encode_to_vec()),
+        Format::Protobuf => Ok(response.encode_to_vec()),
         Format::Fields => Err(Failure::unsupported("fields")),
         Format::Table => Err(Failure::unsupported("table")),
     }

@@ -1,66 +1,81 @@
-//! One `"Name" : value` per line.
+//! The `fields` output format: one `"Name" : value` per line.
 
 use std::fmt::{Display, Write};
 
-use crate::cli::ctl::print::{Answer, Health, header_of};
+use crate::cli::ctl::print::{Health, KvResponse, Output, header_of};
 use crate::proto::etcdserverpb::ResponseHeader;
 use crate::proto::mvccpb::KeyValue;
-use crate::types::go_formats::quote;
+use crate::types::go_formats::{hex_id, quote};
+use crate::types::version::Level;
 
-pub(in crate::cli::ctl) fn render(answer: &Answer<'_>) -> String {
+pub(in crate::cli::ctl) fn render(output: Output, response: &KvResponse<'_>) -> String {
     let mut out = String::new();
-    match answer {
-        Answer::Get(answer) => {
-            header(&mut out, answer.header.as_ref());
-            answer.kvs.iter().for_each(|kv| pair(&mut out, "", kv));
-            field(&mut out, "More", answer.more);
-            field(&mut out, "Count", answer.count);
+    match response {
+        KvResponse::Get(response) => {
+            header(&mut out, output, response.header.as_ref());
+            response.kvs.iter().for_each(|kv| pair(&mut out, output, "", kv));
+            field(&mut out, "More", response.more);
+            field(&mut out, "Count", response.count);
         }
-        Answer::Put(answer) => {
-            header(&mut out, answer.header.as_ref());
-            answer.prev_kv.iter().for_each(|kv| pair(&mut out, "Prev", kv));
+        KvResponse::Put(response) => {
+            header(&mut out, output, response.header.as_ref());
+            response.prev_kv.iter().for_each(|kv| pair(&mut out, output, "Prev", kv));
         }
-        Answer::Del(answer) => {
-            header(&mut out, answer.header.as_ref());
-            field(&mut out, "Deleted", answer.deleted);
-            answer.prev_kvs.iter().for_each(|kv| pair(&mut out, "Prev", kv));
+        KvResponse::Del(response) => {
+            header(&mut out, output, response.header.as_ref());
+            field(&mut out, "Deleted", response.deleted);
+            response.prev_kvs.iter().for_each(|kv| pair(&mut out, output, "Prev", kv));
         }
-        Answer::Txn(answer) => {
-            header(&mut out, answer.header.as_ref());
-            field(&mut out, "Succeeded", answer.succeeded);
-            Answer::inner(answer).for_each(|inner| out.push_str(&render(&inner)));
+        KvResponse::Txn(response) => {
+            header(&mut out, output, response.header.as_ref());
+            field(&mut out, "Succeeded", response.succeeded);
+            KvResponse::inner(response).for_each(|inner| out.push_str(&render(output, &inner)));
         }
-        Answer::Watch(answer) => {
-            header(&mut out, answer.header.as_ref());
-            for event in &answer.events {
+        KvResponse::Watch(response) => {
+            header(&mut out, output, response.header.as_ref());
+            for event in &response.events {
                 field(&mut out, "Type", event.r#type().as_str_name());
-                event.prev_kv.iter().for_each(|kv| pair(&mut out, "Prev", kv));
-                event.kv.iter().for_each(|kv| pair(&mut out, "", kv));
+                event.prev_kv.iter().for_each(|kv| pair(&mut out, output, "Prev", kv));
+                event.kv.iter().for_each(|kv| pair(&mut out, output, "", kv));
             }
         }
     }
     out
 }
 
-pub(in crate::cli::ctl) fn header(out: &mut String, header: Option<&ResponseHeader>) {
+pub(in crate::cli::ctl) fn header(
+    out: &mut String,
+    output: Output,
+    header: Option<&ResponseHeader>,
+) {
     let header = header_of(header);
-    field(out, "ClusterID", header.cluster_id);
-    field(out, "MemberID", header.member_id);
-    field(out, "Revision", header.revision);
+    field(out, "ClusterID", id(output, header.cluster_id));
+    field(out, "MemberID", id(output, header.member_id));
+    if header.revision > 0 || output.level == Level::V3_5 {
+        field(out, "Revision", header.revision);
+    }
     field(out, "RaftTerm", header.raft_term);
 }
 
-fn pair(out: &mut String, prefix: &str, kv: &KeyValue) {
+/// Formats a cluster or member ID.
+pub(super) fn id(output: Output, id: u64) -> String {
+    if output.has_hex_ids() { format!("{id:x}") } else { id.to_string() }
+}
+
+pub(super) fn lease_id(output: Output, id: i64) -> String {
+    if output.has_hex_ids() { hex_id(id) } else { id.to_string() }
+}
+
+fn pair(out: &mut String, output: Output, prefix: &str, kv: &KeyValue) {
     field(out, &format!("{prefix}Key"), quote(&kv.key));
     field(out, &format!("{prefix}CreateRevision"), kv.create_revision);
     field(out, &format!("{prefix}ModRevision"), kv.mod_revision);
     field(out, &format!("{prefix}Version"), kv.version);
     field(out, &format!("{prefix}Value"), quote(&kv.value));
-    field(out, &format!("{prefix}Lease"), kv.lease);
+    field(out, &format!("{prefix}Lease"), lease_id(output, kv.lease));
 }
 
 pub(in crate::cli) fn field(out: &mut String, name: &str, value: impl Display) {
-    // Writing to a string cannot fail.
     let _ = writeln!(out, "\"{name}\" : {value}");
 }
 

@@ -1,15 +1,17 @@
-//! One line of JSON with the names and the order of Go's structures; what is zero is left out.
+//! The `json` output format: one line, with the field names, order and `omitempty` of etcd's Go
+//! structs.
 
 use std::fmt::Display;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
-use crate::cli::ctl::print::{Answer, Health, header_of};
+use crate::cli::ctl::print::{Health, KvResponse, header_of};
 use crate::proto::etcdserverpb::ResponseHeader;
 use crate::proto::mvccpb::{Event, KeyValue};
+use crate::types::version::Level;
 
-/// A JSON object under construction. Order matters, so the library's sorted map will not do.
+/// A JSON object that keeps its fields in insertion order, unlike `serde_json::Map`.
 #[derive(Default)]
 pub(in crate::cli::ctl) struct Object(Vec<String>);
 
@@ -51,58 +53,67 @@ impl Object {
     }
 }
 
-pub(in crate::cli::ctl) fn render(answer: &Answer<'_>) -> String {
-    object(answer) + "\n"
+pub(in crate::cli::ctl) fn render(level: Level, response: &KvResponse<'_>) -> String {
+    object(level, response).end() + "\n"
 }
 
-fn object(answer: &Answer<'_>) -> String {
-    let object = match answer {
-        Answer::Get(answer) => Object::default()
-            .always("header", header(answer.header.as_ref()))
-            .list("kvs", &answer.kvs)
-            .number("more", Switch(answer.more))
-            .number("count", answer.count),
-        Answer::Put(answer) => {
-            let object = Object::default().always("header", header(answer.header.as_ref()));
-            match &answer.prev_kv {
+fn object(level: Level, response: &KvResponse<'_>) -> Object {
+    match response {
+        KvResponse::Get(response) => Object::default()
+            .always("header", header(response.header.as_ref()))
+            .list("kvs", &response.kvs)
+            .number("more", Switch(response.more))
+            .number("count", response.count),
+        KvResponse::Put(response) => {
+            let object = Object::default().always("header", header(response.header.as_ref()));
+            match &response.prev_kv {
                 Some(kv) => object.always("prev_kv", pair(kv)),
                 None => object,
             }
         }
-        Answer::Del(answer) => Object::default()
-            .always("header", header(answer.header.as_ref()))
-            .number("deleted", answer.deleted)
-            .list("prev_kvs", &answer.prev_kvs),
-        Answer::Txn(answer) => {
-            let responses = array(Answer::inner(answer).map(|inner| response(&inner)));
+        KvResponse::Del(response) => Object::default()
+            .always("header", header(response.header.as_ref()))
+            .number("deleted", response.deleted)
+            .list("prev_kvs", &response.prev_kvs),
+        KvResponse::Txn(response) => {
+            let responses =
+                array(KvResponse::inner(response).map(|inner| response_op(level, &inner)));
             Object::default()
-                .always("header", header(answer.header.as_ref()))
-                .number("succeeded", Switch(answer.succeeded))
-                .unless_empty("responses", responses, answer.responses.is_empty())
+                .always("header", header(response.header.as_ref()))
+                .number("succeeded", Switch(response.succeeded))
+                .unless_empty("responses", responses, response.responses.is_empty())
         }
-        Answer::Watch(answer) => Object::default()
-            .always("Header", header(answer.header.as_ref()))
-            .always("Events", array(answer.events.iter().map(event)))
-            .always("CompactRevision", answer.compact_revision)
-            .always("Canceled", answer.canceled)
-            .always("Created", answer.created),
-    };
-    object.end()
+        KvResponse::Watch(response) => {
+            // The client of etcd 3.7 passes on a nil slice if there are no events.
+            let events = if level == Level::V3_7 && response.events.is_empty() {
+                "null".to_owned()
+            } else {
+                array(response.events.iter().map(event))
+            };
+            Object::default()
+                .always("Header", header(response.header.as_ref()))
+                .always("Events", events)
+                .always("CompactRevision", response.compact_revision)
+                .always("Canceled", response.canceled)
+                .always("Created", response.created)
+                .unless_empty("CancelReason", text(&response.cancel_reason), level == Level::V3_5)
+        }
+    }
 }
 
-/// An answer inside that of a transaction, under the name of its kind.
-fn response(answer: &Answer<'_>) -> String {
-    let kind = match answer {
-        Answer::Get(_) => "response_range",
-        Answer::Put(_) => "response_put",
-        Answer::Del(_) => "response_delete_range",
-        Answer::Txn(_) | Answer::Watch(_) => "response_txn",
+/// One entry of a transaction's `responses`, wrapped as Go encodes a protobuf `oneof`.
+fn response_op(level: Level, response: &KvResponse<'_>) -> String {
+    let kind = match response {
+        KvResponse::Get(_) => "response_range",
+        KvResponse::Put(_) => "response_put",
+        KvResponse::Del(_) => "response_delete_range",
+        KvResponse::Txn(_) | KvResponse::Watch(_) => "response_txn",
     };
-    let inner = Object::default().always(kind, object(answer)).end();
+    let inner = Object::default().always(kind, object(level, response).end()).end();
     Object::default().always("Response", inner).end()
 }
 
-/// A truth value that is left out when it is false.
+/// A boolean JSON field that is omitted when false, as with Go's `omitempty`.
 #[derive(Default, PartialEq)]
 pub(in crate::cli::ctl) struct Switch(pub(in crate::cli::ctl) bool);
 
@@ -116,7 +127,7 @@ pub(in crate::cli::ctl) fn header(header: Option<&ResponseHeader>) -> String {
     header_object(header).end()
 }
 
-/// A header to which what it heads is added, as the structures of etcd's client embed it.
+/// A `ResponseHeader` as a JSON object that takes more fields, for Go structs that embed it.
 pub(in crate::cli::ctl) fn header_object(header: Option<&ResponseHeader>) -> Object {
     let header = header_of(header);
     Object::default()
@@ -152,12 +163,12 @@ pub(in crate::cli::ctl) fn array(items: impl Iterator<Item = String>) -> String 
     format!("[{}]", items.collect::<Vec<_>>().join(","))
 }
 
-/// Bytes in quotes.
+/// Bytes as a base64 JSON string.
 pub(in crate::cli::ctl) fn bytes(value: &[u8]) -> String {
     format!("\"{}\"", STANDARD.encode(value))
 }
 
-/// A text as Go's encoder writes it, which also hides what HTML would read as markup.
+/// A JSON string as Go's `encoding/json` writes it, with `<`, `>` and `&` escaped.
 pub(in crate::cli::ctl) fn text(value: &str) -> String {
     let quoted = serde_json::Value::from(value).to_string();
     quoted.replace('<', "\\u003c").replace('>', "\\u003e").replace('&', "\\u0026")

@@ -1,18 +1,18 @@
-//! The list of members, and what happened to one.
+//! Output of the `member` commands.
 
 use prost::Message;
 
 use crate::cli::command::failure::Failure;
-use crate::cli::ctl::print::fields::{self, field};
-use crate::cli::ctl::print::json::{self, Object, Switch, array, text};
-use crate::cli::ctl::print::{Format, header_of, table};
+use crate::cli::ctl::print::fields::field;
+use crate::cli::ctl::print::json::{Object, Switch, array, text};
+use crate::cli::ctl::print::{Format, Output, fields, header_of, table};
 use crate::proto::etcdserverpb::{Member, MemberListResponse, ResponseHeader};
 use crate::types::go_formats::quote;
+use crate::types::version::Level;
 
-/// What happened to a member: the answer in the forms that carry all of it, a sentence in the form
-/// for people.
+/// The response to a membership change, and the sentence that the simple format prints for it.
 pub(in crate::cli::ctl) struct Change<'a, M> {
-    pub(in crate::cli::ctl) answer: &'a M,
+    pub(in crate::cli::ctl) response: &'a M,
     pub(in crate::cli::ctl) header: Option<&'a ResponseHeader>,
     pub(in crate::cli::ctl) member: Option<&'a Member>,
     pub(in crate::cli::ctl) members: &'a [Member],
@@ -20,48 +20,32 @@ pub(in crate::cli::ctl) struct Change<'a, M> {
 }
 
 pub(in crate::cli::ctl) fn change<M: Message>(
-    format: Format,
+    output: Output,
     change: &Change<'_, M>,
 ) -> Result<Vec<u8>, Failure> {
-    match format {
+    match output.format {
         Format::Simple => Ok(change.sentence.clone().into_bytes()),
-        Format::Json => {
-            let mut object = Object::default().always("header", json::header(change.header));
-            if let Some(new) = change.member {
-                object = object.always("member", member(new));
-            }
-            let members = array(change.members.iter().map(member));
-            let object = object.unless_empty("members", members, change.members.is_empty());
-            Ok((object.end() + "\n").into_bytes())
-        }
-        Format::Protobuf => Ok(change.answer.encode_to_vec()),
+        Format::Json => Ok(members_json(output, change.header, change.member, change.members)),
+        Format::Protobuf => Ok(change.response.encode_to_vec()),
         Format::Fields => Err(Failure::unsupported("fields")),
         Format::Table => Err(Failure::unsupported("table")),
     }
 }
 
-pub(in crate::cli::ctl) fn members(
-    format: Format,
-    hex: bool,
-    answer: &MemberListResponse,
-) -> Vec<u8> {
-    let rows = || answer.members.iter().map(row);
-    match format {
+pub(in crate::cli::ctl) fn members(output: Output, response: &MemberListResponse) -> Vec<u8> {
+    let rows = || response.members.iter().map(row);
+    match output.format {
         Format::Simple => rows().map(|row| row.join(", ") + "\n").collect::<String>().into_bytes(),
-        Format::Json if hex => (hex_members(answer) + "\n").into_bytes(),
-        Format::Json => {
-            let list = array(answer.members.iter().map(member));
-            let object = Object::default()
-                .always("header", json::header(answer.header.as_ref()))
-                .unless_empty("members", list, answer.members.is_empty());
-            (object.end() + "\n").into_bytes()
+        Format::Json if output.hex && output.level == Level::V3_5 => {
+            (hex_members(response) + "\n").into_bytes()
         }
-        Format::Fields => member_fields(answer).into_bytes(),
+        Format::Json => members_json(output, response.header.as_ref(), None, &response.members),
+        Format::Fields => member_fields(output, response).into_bytes(),
         Format::Table => {
             let headers = ["ID", "Status", "Name", "Peer Addrs", "Client Addrs", "Is Learner"];
-            table::draw(&headers, &rows().collect::<Vec<_>>()).into_bytes()
+            table::draw(output.level, &headers, &rows().collect::<Vec<_>>()).into_bytes()
         }
-        Format::Protobuf => answer.encode_to_vec(),
+        Format::Protobuf => response.encode_to_vec(),
     }
 }
 
@@ -81,9 +65,34 @@ pub(in crate::cli::ctl) fn texts(items: &[String]) -> String {
     array(items.iter().map(|item| text(item)))
 }
 
-fn member(member: &Member) -> String {
+/// The JSON of a Cluster service response. `added` is the new member of `member add`.
+fn members_json(
+    output: Output,
+    header: Option<&ResponseHeader>,
+    added: Option<&Member>,
+    members: &[Member],
+) -> Vec<u8> {
+    let header = header_of(header);
+    let header = Object::default()
+        .unless_empty("cluster_id", json_id(output, header.cluster_id), header.cluster_id == 0)
+        .unless_empty("member_id", json_id(output, header.member_id), header.member_id == 0)
+        .number("revision", header.revision)
+        .number("raft_term", header.raft_term);
+    let mut object = Object::default().always("header", header.end());
+    if let Some(added) = added {
+        object = object.always("member", member(output, added));
+    }
+    let list = array(members.iter().map(|one| member(output, one)));
+    (object.unless_empty("members", list, members.is_empty()).end() + "\n").into_bytes()
+}
+
+fn json_id(output: Output, id: u64) -> String {
+    if output.has_hex_ids() { format!("\"{id:x}\"") } else { id.to_string() }
+}
+
+fn member(output: Output, member: &Member) -> String {
     Object::default()
-        .number("ID", member.id)
+        .unless_empty("ID", json_id(output, member.id), member.id == 0)
         .unless_empty("name", text(&member.name), member.name.is_empty())
         .unless_empty("peerURLs", texts(&member.peer_ur_ls), member.peer_ur_ls.is_empty())
         .unless_empty("clientURLs", texts(&member.client_ur_ls), member.client_ur_ls.is_empty())
@@ -91,12 +100,11 @@ fn member(member: &Member) -> String {
         .end()
 }
 
-/// The list with ids in hex, whose last name the original spells like this; learners look like
-/// voters in it.
-fn hex_members(answer: &MemberListResponse) -> String {
-    let header = header_of(answer.header.as_ref());
+/// `member list --hex -w json` of etcd 3.5, which spells `clientURLS` so and omits `isLearner`.
+fn hex_members(response: &MemberListResponse) -> String {
+    let header = header_of(response.header.as_ref());
     let id = |id: u64| format!("\"{id:x}\"");
-    // Nothing is not an empty list to Go.
+    // Go's `encoding/json` writes a nil slice as `null`.
     let texts = |items: &[String]| if items.is_empty() { "null".to_owned() } else { texts(items) };
     let one = |member: &Member| {
         Object::default()
@@ -112,15 +120,15 @@ fn hex_members(answer: &MemberListResponse) -> String {
         .always("raft_term", header.raft_term);
     Object::default()
         .always("header", header.end())
-        .always("members", array(answer.members.iter().map(one)))
+        .always("members", array(response.members.iter().map(one)))
         .end()
 }
 
-fn member_fields(answer: &MemberListResponse) -> String {
+fn member_fields(output: Output, response: &MemberListResponse) -> String {
     let mut out = String::new();
-    fields::header(&mut out, answer.header.as_ref());
-    for member in &answer.members {
-        field(&mut out, "ID", member.id);
+    fields::header(&mut out, output, response.header.as_ref());
+    for member in &response.members {
+        field(&mut out, "ID", fields::id(output, member.id));
         field(&mut out, "Name", quote(member.name.as_bytes()));
         member.peer_ur_ls.iter().for_each(|url| field(&mut out, "PeerURL", quote(url.as_bytes())));
         let urls = member.client_ur_ls.iter();

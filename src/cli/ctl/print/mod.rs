@@ -1,4 +1,4 @@
-//! Answers as text, in the forms of `--write-out`.
+//! Formats responses in the output formats of `--write-out`.
 
 pub(in crate::cli::ctl) mod alarms;
 pub(in crate::cli::ctl) mod auth;
@@ -19,8 +19,8 @@ use crate::proto::etcdserverpb::response_op::Response;
 use crate::proto::etcdserverpb::{
     DeleteRangeResponse, PutResponse, RangeResponse, ResponseHeader, TxnResponse, WatchResponse,
 };
+use crate::types::version::Level;
 
-/// The forms.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::cli) enum Format {
     Simple,
@@ -43,16 +43,31 @@ impl Format {
     }
 }
 
-/// What is printed of a key.
-#[derive(Clone, Copy, Debug, Default)]
-pub(in crate::cli::ctl) struct Look {
-    /// Keys and values as hex escapes.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::cli::ctl) struct Output {
+    pub(in crate::cli::ctl) format: Format,
+    /// The etcdctl release whose output layout is used, whatever the server's version.
+    pub(in crate::cli::ctl) level: Level,
+    /// Print keys and values as `\xNN` escapes.
     pub(in crate::cli::ctl) hex: bool,
-    /// No keys.
+    /// Print values without their keys.
     pub(in crate::cli::ctl) value_only: bool,
 }
 
-/// How one server does.
+impl Output {
+    /// Whether IDs are hexadecimal in the `fields` and `json` formats, as with `--hex` in etcd 3.7.
+    fn has_hex_ids(self) -> bool {
+        self.hex && self.level == Level::V3_7
+    }
+}
+
+impl From<Format> for Output {
+    fn from(format: Format) -> Self {
+        Self { format, level: Level::V3_5, hex: false, value_only: false }
+    }
+}
+
+/// One endpoint's result in `endpoint health`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::cli::ctl) struct Health {
     pub(in crate::cli::ctl) endpoint: String,
@@ -61,8 +76,7 @@ pub(in crate::cli::ctl) struct Health {
     pub(in crate::cli::ctl) error: String,
 }
 
-/// An answer to print.
-pub(in crate::cli::ctl) enum Answer<'a> {
+pub(in crate::cli::ctl) enum KvResponse<'a> {
     Get(&'a RangeResponse),
     Put(&'a PutResponse),
     Del(&'a DeleteRangeResponse),
@@ -70,57 +84,54 @@ pub(in crate::cli::ctl) enum Answer<'a> {
     Watch(&'a WatchResponse),
 }
 
-impl<'a> Answer<'a> {
-    /// The answers inside a transaction's.
-    fn inner(answer: &'a TxnResponse) -> impl Iterator<Item = Self> {
-        answer.responses.iter().filter_map(|one| {
+impl<'a> KvResponse<'a> {
+    /// The responses nested in a transaction's response.
+    fn inner(response: &'a TxnResponse) -> impl Iterator<Item = Self> {
+        response.responses.iter().filter_map(|one| {
             Some(match one.response.as_ref()? {
-                Response::ResponseRange(answer) => Self::Get(answer),
-                Response::ResponsePut(answer) => Self::Put(answer),
-                Response::ResponseDeleteRange(answer) => Self::Del(answer),
-                Response::ResponseTxn(answer) => Self::Txn(answer),
+                Response::ResponseRange(response) => Self::Get(response),
+                Response::ResponsePut(response) => Self::Put(response),
+                Response::ResponseDeleteRange(response) => Self::Del(response),
+                Response::ResponseTxn(response) => Self::Txn(response),
             })
         })
     }
 }
 
-/// The text of an answer.
 pub(in crate::cli::ctl) fn render(
-    format: Format,
-    look: Look,
-    answer: &Answer<'_>,
+    output: Output,
+    response: &KvResponse<'_>,
 ) -> Result<Vec<u8>, Failure> {
-    match format {
-        Format::Simple => Ok(simple::render(look, answer)),
-        Format::Json => Ok(json::render(answer).into_bytes()),
-        Format::Fields => Ok(fields::render(answer).into_bytes()),
+    match output.format {
+        Format::Simple => Ok(simple::render(output, response)),
+        Format::Json => Ok(json::render(output.level, response).into_bytes()),
+        Format::Fields => Ok(fields::render(output, response).into_bytes()),
         Format::Table => Err(Failure::unsupported("table")),
-        Format::Protobuf => Ok(match answer {
-            Answer::Get(answer) => answer.encode_to_vec(),
-            Answer::Put(answer) => answer.encode_to_vec(),
-            Answer::Del(answer) => answer.encode_to_vec(),
-            Answer::Txn(answer) => answer.encode_to_vec(),
-            Answer::Watch(answer) => {
-                // What the library hands on: the numbering of watches is its own affair.
-                let mut answer = WatchResponse::clone(answer);
-                (answer.watch_id, answer.fragment) = (0, false);
-                answer.cancel_reason.clear();
-                answer.encode_to_vec()
+        Format::Protobuf => Ok(match response {
+            KvResponse::Get(response) => response.encode_to_vec(),
+            KvResponse::Put(response) => response.encode_to_vec(),
+            KvResponse::Del(response) => response.encode_to_vec(),
+            KvResponse::Txn(response) => response.encode_to_vec(),
+            KvResponse::Watch(response) => {
+                // etcd's client does not print a watch's ID, fragment flag or cancel reason.
+                let mut response = WatchResponse::clone(response);
+                (response.watch_id, response.fragment) = (0, false);
+                response.cancel_reason.clear();
+                response.encode_to_vec()
             }
         }),
     }
 }
 
-/// The text of the state of all servers, for standard output.
 pub(in crate::cli::ctl) fn render_health(
-    format: Format,
+    output: Output,
     all: &[Health],
 ) -> Result<String, Failure> {
-    match format {
+    match output.format {
         Format::Simple => Ok(simple::health(all)),
         Format::Json => Ok(json::health(all)),
         Format::Fields => Ok(fields::health(all)),
-        Format::Table => Ok(table::health(all)),
+        Format::Table => Ok(table::health(output.level, all)),
         Format::Protobuf => Err(Failure::unsupported("protobuf")),
     }
 }

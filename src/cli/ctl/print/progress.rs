@@ -1,31 +1,28 @@
-//! How far long work has come, for people at a terminal; silent when standard error is a file or a
-//! pipe.
+//! A progress line on standard error, shown only if that is a terminal.
 
 use std::io::{IsTerminal, Write};
 use std::time::{Duration, Instant};
 
-use crate::types::clock::Clock;
-
-/// Pause between two looks at the same line.
+/// Minimum interval between redraws of the progress line.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// One line that is written over and over.
+/// A terminal line that is overwritten with each update, and cleared on drop.
 #[derive(Debug)]
 pub(in crate::cli::ctl) struct Progress {
-    shown: bool,
+    is_terminal: bool,
     last: Option<Instant>,
     dirty: bool,
 }
 
 impl Progress {
     pub(in crate::cli::ctl) fn new() -> Self {
-        Self { shown: std::io::stderr().is_terminal(), last: None, dirty: false }
+        Self { is_terminal: std::io::stderr().is_terminal(), last: None, dirty: false }
     }
 
-    /// Shows a text in the place of the last one, unless that was a moment ago.
-    pub(in crate::cli::ctl) fn tell(&mut self, text: impl FnOnce() -> String) {
-        let now = Clock.now();
-        if !self.shown || self.last.is_some_and(|last| now.duration_since(last) < PAUSE) {
+    /// Redraws the line, unless it was drawn less than [`PAUSE`] ago.
+    pub(in crate::cli::ctl) fn update(&mut self, text: impl FnOnce() -> String) {
+        let now = Instant::now();
+        if !self.is_terminal || self.last.is_some_and(|last| now.duration_since(last) < PAUSE) {
             return;
         }
         (self.last, self.dirty) = (Some(now), true);
@@ -34,7 +31,7 @@ impl Progress {
 
     fn write(&self, text: &str) {
         let mut out = std::io::stderr().lock();
-        // A terminal that has gone needs no progress.
+        // Write errors are ignored: progress does not matter if the terminal is gone.
         let _ = write!(out, "\r\x1b[K{text}").and_then(|()| out.flush());
     }
 }

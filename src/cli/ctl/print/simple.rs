@@ -1,31 +1,31 @@
-//! One thing per line, for people and shell scripts.
+//! The `simple` output format: one item per line.
 
-use crate::cli::ctl::print::{Answer, Health, Look};
+use crate::cli::ctl::print::{Health, KvResponse, Output};
 use crate::proto::mvccpb::KeyValue;
 
-pub(in crate::cli::ctl) fn render(look: Look, answer: &Answer<'_>) -> Vec<u8> {
+pub(in crate::cli::ctl) fn render(output: Output, response: &KvResponse<'_>) -> Vec<u8> {
     let mut out = Vec::new();
-    // Only a get can leave the keys out.
-    let whole = Look { value_only: false, ..look };
-    match answer {
-        Answer::Get(answer) => answer.kvs.iter().for_each(|kv| pair(&mut out, look, kv)),
-        Answer::Put(answer) => {
+    // `--print-value-only` applies to `get` alone.
+    let whole = Output { value_only: false, ..output };
+    match response {
+        KvResponse::Get(response) => response.kvs.iter().for_each(|kv| pair(&mut out, output, kv)),
+        KvResponse::Put(response) => {
             line(&mut out, b"OK");
-            answer.prev_kv.iter().for_each(|kv| pair(&mut out, whole, kv));
+            response.prev_kv.iter().for_each(|kv| pair(&mut out, whole, kv));
         }
-        Answer::Del(answer) => {
-            line(&mut out, answer.deleted.to_string().as_bytes());
-            answer.prev_kvs.iter().for_each(|kv| pair(&mut out, whole, kv));
+        KvResponse::Del(response) => {
+            line(&mut out, response.deleted.to_string().as_bytes());
+            response.prev_kvs.iter().for_each(|kv| pair(&mut out, whole, kv));
         }
-        Answer::Txn(answer) => {
-            line(&mut out, if answer.succeeded { b"SUCCESS" } else { b"FAILURE" });
-            for inner in Answer::inner(answer) {
+        KvResponse::Txn(response) => {
+            line(&mut out, if response.succeeded { b"SUCCESS" } else { b"FAILURE" });
+            for inner in KvResponse::inner(response) {
                 out.push(b'\n');
                 out.extend(render(whole, &inner));
             }
         }
-        Answer::Watch(answer) => {
-            for event in &answer.events {
+        KvResponse::Watch(response) => {
+            for event in &response.events {
                 line(&mut out, event.r#type().as_str_name().as_bytes());
                 event.prev_kv.iter().for_each(|kv| pair(&mut out, whole, kv));
                 event.kv.iter().for_each(|kv| pair(&mut out, whole, kv));
@@ -35,10 +35,11 @@ pub(in crate::cli::ctl) fn render(look: Look, answer: &Answer<'_>) -> Vec<u8> {
     out
 }
 
-fn pair(out: &mut Vec<u8>, look: Look, kv: &KeyValue) {
-    for part in [Some(&kv.key).filter(|_| !look.value_only), Some(&kv.value)].into_iter().flatten()
+fn pair(out: &mut Vec<u8>, output: Output, kv: &KeyValue) {
+    for part in
+        [Some(&kv.key).filter(|_| !output.value_only), Some(&kv.value)].into_iter().flatten()
     {
-        if look.hex {
+        if output.hex {
             let text: String = part.iter().map(|byte| format!("\\x{byte:02x}")).collect();
             line(out, text.as_bytes());
         } else {
@@ -52,7 +53,7 @@ fn line(out: &mut Vec<u8>, text: &[u8]) {
     out.push(b'\n');
 }
 
-/// Healthy servers only: the others are reported on standard error.
+/// Prints healthy endpoints only; the command reports the others on standard error.
 pub(in crate::cli::ctl) fn health(all: &[Health]) -> String {
     all.iter()
         .filter(|one| one.healthy)

@@ -1,4 +1,4 @@
-//! The forms, compared with what the original printed for the same answers.
+//! Compares the output formats with what etcd's `etcdctl` printed for the same responses.
 
 use super::*;
 use crate::proto::mvccpb::{Event, KeyValue};
@@ -17,15 +17,15 @@ fn pair(key: &'static str, value: &'static str) -> KeyValue {
     }
 }
 
-fn text(format: Format, answer: &Answer<'_>) -> String {
-    String::from_utf8(render(format, Look::default(), answer).unwrap()).unwrap()
+fn text(format: Format, response: &KvResponse<'_>) -> String {
+    String::from_utf8(render(format.into(), response).unwrap()).unwrap()
 }
 
 #[test]
-fn a_range_in_every_form() {
+fn a_range_prints_in_every_format() {
     let kvs = vec![pair("foo", "bar2")];
-    let answer = RangeResponse { header: Some(HEADER), kvs, more: false, count: 1 };
-    let get = Answer::Get(&answer);
+    let response = RangeResponse { header: Some(HEADER), kvs, more: false, count: 1 };
+    let get = KvResponse::Get(&response);
     assert_eq!(text(Format::Simple, &get), "foo\nbar2\n");
     let json = "{\"header\":{\"cluster_id\":12,\"member_id\":13,\"revision\":15,\"raft_term\":2},\
                 \"kvs\":[{\"key\":\"Zm9v\",\"create_revision\":14,\"mod_revision\":14,\"version\":1,\
@@ -34,23 +34,24 @@ fn a_range_in_every_form() {
     let fields = text(Format::Fields, &get);
     assert!(fields.starts_with("\"ClusterID\" : 12\n\"MemberID\" : 13\n"), "{fields}");
     assert!(fields.ends_with("\"Lease\" : 0\n\"More\" : false\n\"Count\" : 1\n"), "{fields}");
-    let hex = render(Format::Simple, Look { hex: true, value_only: true }, &get).unwrap();
+    let hex =
+        render(Output { hex: true, value_only: true, ..Format::Simple.into() }, &get).unwrap();
     assert_eq!(hex, b"\\x62\\x61\\x72\\x32\n");
-    assert_eq!(render(Format::Protobuf, Look::default(), &get).unwrap(), answer.encode_to_vec());
-    assert_eq!(render(Format::Table, Look::default(), &get).unwrap_err().exit, Exit::BadFeature);
+    assert_eq!(render(Format::Protobuf.into(), &get).unwrap(), response.encode_to_vec());
+    assert_eq!(render(Format::Table.into(), &get).unwrap_err().exit, Exit::BadFeature);
 }
 
 #[test]
 fn events_show_what_was_there_before() {
     let deleted = KeyValue { key: "w1".into(), mod_revision: 15, ..KeyValue::default() };
     let event = Event { r#type: 1, kv: Some(deleted), prev_kv: Some(pair("w1", "a")) };
-    let answer = WatchResponse {
+    let response = WatchResponse {
         header: Some(HEADER),
         watch_id: 7,
         events: vec![event],
         ..WatchResponse::default()
     };
-    let watch = Answer::Watch(&answer);
+    let watch = KvResponse::Watch(&response);
     assert_eq!(text(Format::Simple, &watch), "DELETE\nw1\na\nw1\n\n");
     let json = text(Format::Json, &watch);
     let tail = "\"Events\":[{\"type\":1,\"kv\":{\"key\":\"dzE=\",\"mod_revision\":15},\"prev_kv\":{\"key\":\
@@ -61,7 +62,7 @@ fn events_show_what_was_there_before() {
 }
 
 #[test]
-fn health_in_every_form() {
+fn health_prints_in_every_format() {
     let up = Health {
         endpoint: "127.0.0.1:24379".into(),
         healthy: true,
@@ -83,13 +84,13 @@ fn health_in_every_form() {
 |     127.0.0.1:1 |  false | 1.000439092s | context deadline exceeded |
 +-----------------+--------+--------------+---------------------------+
 ";
-    assert_eq!(render_health(Format::Table, &all).unwrap(), table);
-    let json = render_health(Format::Json, &all).unwrap();
+    assert_eq!(render_health(Format::Table.into(), &all).unwrap(), table);
+    let json = render_health(Format::Json.into(), &all).unwrap();
     assert!(json.starts_with("[{\"endpoint\":\"127.0.0.1:24379\",\"health\":true,"), "{json}");
     assert!(json.ends_with("\"error\":\"context deadline exceeded\"}]\n"), "{json}");
-    let simple = render_health(Format::Simple, &all).unwrap();
+    let simple = render_health(Format::Simple.into(), &all).unwrap();
     let line = "127.0.0.1:24379 is healthy: successfully committed proposal: took = 3.894378ms\n";
     assert_eq!(simple, line);
-    assert!(render_health(Format::Fields, &all).unwrap().ends_with("deadline exceeded\n\n"));
-    assert!(render_health(Format::Protobuf, &all).is_err());
+    assert!(render_health(Format::Fields.into(), &all).unwrap().ends_with("deadline exceeded\n\n"));
+    assert!(render_health(Format::Protobuf.into(), &all).is_err());
 }

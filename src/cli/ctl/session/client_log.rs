@@ -1,10 +1,9 @@
-//! Lines of a log on standard error, in the layout of etcd's client library.
+//! JSON log lines on standard error, in the format of etcd's Go client.
 
-use crate::types::clock::Clock;
+use crate::types::clock::unix_time;
 
-/// Writes a line in the layout of etcd's logs on standard error.
 pub(in crate::cli::ctl) fn log(level: &str, fields: &[(&str, &str)]) {
-    let now = Clock.unix();
+    let now = unix_time();
     let moment = time::OffsetDateTime::UNIX_EPOCH + now;
     let layout = time::macros::format_description!(
         "[year]-[month]-[day]T[hour]:[minute]:[second].[subsecond digits:6]Z"

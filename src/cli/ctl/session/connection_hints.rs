@@ -1,5 +1,5 @@
-//! What to do about servers that cannot be reached: a line for each on standard error, beside the
-//! original's messages, which tell the time that passed and not the reason.
+//! Prints a `hint:` line with cause and remedy for each unreachable endpoint. etcd's own error text
+//! says only that the deadline was exceeded.
 
 use std::io::ErrorKind;
 use std::time::Duration;
@@ -9,13 +9,13 @@ use tokio::net::TcpStream;
 use tonic::{Code, Status};
 
 use crate::client::{Client, Endpoint, Failed};
-use crate::transport::{DialError, Distrust, HandshakeFault, probe, speaks_plaintext};
+use crate::transport::{DialError, HandshakeFailure, VerifyFailure, probe, speaks_plaintext};
 
-/// How long a server may take to show which protocol it speaks.
-const PATIENCE: Duration = Duration::from_millis(500);
+/// Timeout for probing whether a server speaks TLS or plaintext.
+const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Writes what is known about the endpoints of a call that failed without a word from a server.
-pub(in crate::cli::ctl) async fn give(client: &Client, status: &Status) {
+/// Prints the hints if `status` is a transport failure rather than an error from a server.
+pub(in crate::cli::ctl) async fn print_hints(client: &Client, status: &Status) {
     let silent = [Code::DeadlineExceeded, Code::Unavailable, Code::Unknown, Code::Internal];
     if !silent.contains(&status.code()) || status.message().starts_with("etcdserver: ") {
         return;
@@ -26,17 +26,17 @@ pub(in crate::cli::ctl) async fn give(client: &Client, status: &Status) {
     }
 }
 
-async fn of_failure(failed: &Failed, shows: bool) -> (String, String) {
+async fn of_failure(failed: &Failed, has_certificate: bool) -> (String, String) {
     let Some(error) = &failed.error else {
-        return told(
-            "no answer within the dial timeout",
-            "look at firewalls on the way, and whether the machine is up",
+        return hint(
+            "no response within the dial timeout",
+            "check firewalls on the way, and whether the machine is up",
         );
     };
     match error.handshake() {
-        Some(HandshakeFault::Closed) if is_plaintext(&failed.endpoint).await => plaintext(),
-        Some(fault) => of_handshake(fault, shows),
-        None if matches!(**error, DialError::Greeting { .. })
+        Some(HandshakeFailure::Closed) if is_plaintext(&failed.endpoint).await => plaintext(),
+        Some(error) => of_handshake(error, has_certificate),
+        None if matches!(**error, DialError::NotHttp2 { .. })
             && speaks_tls(&failed.endpoint).await =>
         {
             encrypted()
@@ -45,112 +45,113 @@ async fn of_failure(failed: &Failed, shows: bool) -> (String, String) {
     }
 }
 
-fn told(reason: &str, advice: &str) -> (String, String) {
+fn hint(reason: &str, advice: &str) -> (String, String) {
     (reason.to_owned(), advice.to_owned())
 }
 
 fn of_connection(error: &DialError) -> (String, String) {
     match error {
-        DialError::Connect { source, .. } if source.kind() == ErrorKind::ConnectionRefused => told(
+        DialError::Connect { source, .. } if source.kind() == ErrorKind::ConnectionRefused => hint(
             "nothing listens there",
             "start the server, or compare the endpoint with its --listen-client-urls",
         ),
         DialError::Connect { source, .. } => {
             (source.to_string(), "compare the endpoint with the server's address".to_owned())
         }
-        DialError::Greeting { .. } => {
-            told("what answers there is no etcd", "compare the endpoint's port with the server's")
+        DialError::NotHttp2 { .. } => {
+            hint("what responds there is not etcd", "compare the endpoint's port with the server's")
         }
         other => (other.to_string(), "name the server by its DNS name or address".to_owned()),
     }
 }
 
 fn encrypted() -> (String, String) {
-    told(
+    hint(
         "the server expects TLS, and the endpoint is plaintext",
-        "write https:// in the endpoint, and give the server's authority with --cacert",
+        "write https:// in the endpoint, and give the server's CA with --cacert",
     )
 }
 
 fn plaintext() -> (String, String) {
-    told("the server speaks plaintext on this port", "write http:// in the endpoint")
+    hint("the server speaks plaintext on this port", "write http:// in the endpoint")
 }
 
-fn of_handshake(fault: HandshakeFault, shows: bool) -> (String, String) {
-    match fault {
-        HandshakeFault::Plaintext => plaintext(),
-        HandshakeFault::Untrusted(why) => of_distrust(why),
-        HandshakeFault::Certificate(_) if !shows => {
-            told("the server demands a client certificate", "give one with --cert and --key")
+fn of_handshake(error: HandshakeFailure, has_certificate: bool) -> (String, String) {
+    match error {
+        HandshakeFailure::Plaintext => plaintext(),
+        HandshakeFailure::Untrusted(why) => of_distrust(why),
+        HandshakeFailure::Certificate(_) if !has_certificate => {
+            hint("the server demands a client certificate", "give one with --cert and --key")
         }
-        HandshakeFault::Certificate(word) => of_alert(&word),
-        HandshakeFault::Incompatible(word) => (
+        HandshakeFailure::Certificate(word) => of_alert(&word),
+        HandshakeFailure::Incompatible(word) => (
             format!("no protocol version, cipher suite or kind of certificate in common ({word})"),
             "compare the server's --tls-min-version and --cipher-suites, and its certificate's kind".to_owned(),
         ),
-        HandshakeFault::Closed => told(
+        HandshakeFailure::Closed => hint(
             "the server ends the connection during the handshake",
             "its log says why; if it knows only plaintext, write http:// in the endpoint",
         ),
-        HandshakeFault::Silent => told(
+        HandshakeFailure::Silent => hint(
             "the server says nothing during the handshake",
             "something else may listen there: compare the port",
         ),
-        HandshakeFault::Other(why) => (why, "its log says why".to_owned()),
+        HandshakeFailure::Other(why) => (why, "its log says why".to_owned()),
     }
 }
 
-fn of_distrust(why: Distrust) -> (String, String) {
+fn of_distrust(why: VerifyFailure) -> (String, String) {
     match why {
-        Distrust::UnknownIssuer => told(
-            "its certificate is of an authority that is not trusted here",
-            "give the authority's certificate with --cacert (from `etcd cert init`: ca.crt)",
+        VerifyFailure::UnknownIssuer => hint(
+            "its certificate is from a CA that is not trusted here",
+            "give the CA's certificate with --cacert (from `etcd cert init`: ca.crt)",
         ),
-        Distrust::Expired => told(
+        VerifyFailure::Expired => hint(
             "its certificate has expired",
-            "renew it on the server (`etcd cert renew`), or look at this machine's clock",
+            "renew it on the server (`etcd cert renew`), or check this machine's clock",
         ),
-        Distrust::NotYetValid => told(
+        VerifyFailure::NotYetValid => hint(
             "its certificate is not valid yet",
-            "look at the clocks of both machines",
+            "check the clocks of both machines",
         ),
-        Distrust::Name(names) if names.is_empty() => told(
+        VerifyFailure::Name(names) if names.is_empty() => hint(
             "its certificate is for another name",
             "name the server as its certificate does",
         ),
-        Distrust::Name(names) => (
+        VerifyFailure::Name(names) => (
             format!("its certificate is for {}", names.join(", ")),
             "name the server so, or issue a certificate with this name (`etcd cert renew server --san`)"
                 .to_owned(),
         ),
-        Distrust::Revoked => {
-            told("its certificate was revoked", "issue a new one for the server (`etcd cert issue`)")
+        VerifyFailure::Revoked => {
+            hint("its certificate was revoked", "issue a new one for the server (`etcd cert issue`)")
         }
-        Distrust::Other(why) => (why, "`etcd cert verify` looks at it in detail".to_owned()),
+        VerifyFailure::Other(why) => (why, "`etcd cert verify` checks it in detail".to_owned()),
     }
 }
 
-/// What the server's alert says about the certificate shown to it.
+/// The hint for a TLS alert with which the server rejected our client certificate.
 fn of_alert(word: &str) -> (String, String) {
     match word {
-        "UnknownCA" | "CertificateUnknown" => told(
-            "the server does not trust the authority of --cert",
-            "have a client certificate issued by the cluster's authority (`etcd cert issue`)",
+        "UnknownCA" | "CertificateUnknown" => hint(
+            "the server does not trust the CA of --cert",
+            "have a client certificate issued by the cluster's CA (`etcd cert issue`)",
         ),
-        "CertificateExpired" => told(
+        "CertificateExpired" => hint(
             "the certificate in --cert has expired",
-            "renew it (`etcd cert renew`), or look at the clocks of both machines",
+            "renew it (`etcd cert renew`), or check the clocks of both machines",
         ),
-        "CertificateRevoked" => {
-            told("the certificate in --cert was revoked", "have a new one issued (`etcd cert issue`)")
-        }
-        "CertificateRequired" => told(
-            "the server demands a client certificate of an authority it names, and --cert is of another",
-            "have one issued by the cluster's authority (`etcd cert issue`)",
+        "CertificateRevoked" => hint(
+            "the certificate in --cert was revoked",
+            "have a new one issued (`etcd cert issue`)",
+        ),
+        "CertificateRequired" => hint(
+            "the server demands a client certificate from a CA that it names, and --cert is from another",
+            "have one issued by the cluster's CA (`etcd cert issue`)",
         ),
         other => (
             format!("the server refuses the certificate in --cert ({other})"),
-            "its log says why: it may have expired, or be of an authority the server does not trust"
+            "its log says why: it may have expired, or be from a CA the server does not trust"
                 .to_owned(),
         ),
     }
@@ -161,12 +162,12 @@ async fn connect(endpoint: &Endpoint) -> Option<TcpStream> {
         return None;
     }
     let connecting = TcpStream::connect(&endpoint.url.authority);
-    tokio::time::timeout(PATIENCE, connecting).await.ok()?.ok()
+    tokio::time::timeout(PROBE_TIMEOUT, connecting).await.ok()?.ok()
 }
 
 async fn is_plaintext(endpoint: &Endpoint) -> bool {
     match connect(endpoint).await {
-        Some(stream) => speaks_plaintext(stream, PATIENCE).await,
+        Some(stream) => speaks_plaintext(stream, PROBE_TIMEOUT).await,
         None => false,
     }
 }
@@ -174,6 +175,6 @@ async fn is_plaintext(endpoint: &Endpoint) -> bool {
 async fn speaks_tls(endpoint: &Endpoint) -> bool {
     let Ok(name) = ServerName::try_from(endpoint.url.host().to_owned()) else { return false };
     let Some(stream) = connect(endpoint).await else { return false };
-    let seen = probe(stream, name, None, PATIENCE).await;
-    seen.is_ok_and(|seen| !seen.chain.is_empty())
+    let handshake = probe(stream, name, None, PROBE_TIMEOUT).await;
+    handshake.is_ok_and(|handshake| !handshake.chain.is_empty())
 }

@@ -1,4 +1,4 @@
-//! What every command that talks to servers begins with: its settings, and a client.
+//! The settings and the client of a command that talks to servers.
 
 pub(in crate::cli::ctl) mod client_log;
 mod connection_hints;
@@ -13,37 +13,44 @@ use std::time::Duration;
 use http::HeaderValue;
 use tonic::{Response, Status};
 
-pub(in crate::cli) use srv_endpoints::discover;
-
-use crate::api::status::as_go_prints;
-pub(in crate::cli::ctl) use crate::cli::command::Environment;
+use crate::api::errors::as_go_prints;
+use crate::args::{Flag, Values};
 use crate::cli::command::failure::{Exit, Failure, describe};
-use crate::cli::command::flags::Values;
-use crate::cli::ctl::print::Format;
+use crate::cli::command::output::show;
+use crate::cli::ctl::global_flags::{
+    AUTH_JWT_TOKEN, CACERT, CERT, COMMAND_TIMEOUT, DEBUG, DIAL_TIMEOUT, DISCOVERY_SRV,
+    DISCOVERY_SRV_NAME, ENDPOINTS, HEX, INSECURE_DISCOVERY, INSECURE_SKIP_TLS_VERIFY,
+    INSECURE_TRANSPORT, KEEPALIVE_TIME, KEEPALIVE_TIMEOUT, KEY, MAX_RECV_BYTES, MAX_REQUEST_BYTES,
+    PASSWORD, USER, WRITE_OUT, level,
+};
+use crate::cli::ctl::print::{Format, KvResponse, Output, render};
 use crate::cli::ctl::session::client_log::log;
 use crate::cli::ctl::session::settings::Settings;
 use crate::client::{Client, ClientError, Options, parse_endpoints};
 use crate::config::Tls;
 use crate::transport::TlsError;
 use crate::types::go_formats::io_error;
+use crate::types::version::Level;
 
-/// Largest message sent unless the user sets another limit, as etcd's client has it.
-const MAX_REQUEST_BYTES: usize = 2 << 20;
-/// gRPC for Go does not ping more often, whatever the flag says.
-const SHORTEST_KEEPALIVE: Duration = Duration::from_secs(10);
+pub(in crate::cli) use srv_endpoints::discover;
 
-/// Settings and a client.
+pub(in crate::cli::ctl) use crate::cli::command::Environment;
+
+/// The default of `--max-request-bytes`, as in etcd's client.
+const DEFAULT_MAX_REQUEST_BYTES: usize = 2 << 20;
+/// grpc-go raises shorter keepalive intervals to this minimum.
+const MIN_KEEPALIVE_TIME: Duration = Duration::from_secs(10);
+
 pub(in crate::cli::ctl) struct Session {
     pub(in crate::cli::ctl) client: Client,
-    pub(in crate::cli::ctl) format: Format,
-    pub(in crate::cli::ctl) hex: bool,
+    pub(in crate::cli::ctl) output: Output,
     options: Options,
     timeout: Duration,
     max_request_bytes: usize,
 }
 
 impl Session {
-    /// Reads the settings and makes a client that has logged in, if there is a name to do it with.
+    /// Resolves the settings, creates a client and, if a user is given, logs in.
     pub(in crate::cli::ctl) async fn open(
         values: &mut Values,
         environment: &Environment,
@@ -53,18 +60,23 @@ impl Session {
         Ok(session)
     }
 
-    /// Reads the settings and makes a client, which dials at its first call.
+    /// Resolves the settings and creates a client without logging in. It dials at its first call.
     pub(in crate::cli::ctl) async fn prepare(
         values: &mut Values,
         environment: &Environment,
     ) -> Result<Self, Failure> {
         let settings = Settings::resolve(values, environment, Path::new("/"))?;
-        if values.on("debug") {
+        if values.get(&DEBUG) {
             settings.show(values).iter().for_each(|line| eprintln!("{line}"));
         }
-        let format = Format::parse(values.text("write-out"))?;
+        let format = Format::parse(values.text(&WRITE_OUT))?;
         let mut options = options(values)?;
-        if let Some(found) = discover(values).await? {
+        let discovered = discover(
+            values.text(&DISCOVERY_SRV),
+            values.text(&DISCOVERY_SRV_NAME),
+            values.get(&INSECURE_DISCOVERY),
+        );
+        if let Some(found) = discovered.await? {
             options.endpoints = found.endpoints;
             options.tls = options.tls.or(found.server_name.is_some().then(Tls::default));
             options.server_name = found.server_name;
@@ -73,32 +85,39 @@ impl Session {
         for error in skipped {
             log("warn", &[("msg", "skipped an endpoint"), ("error", &error.to_string())]);
         }
-        let client = Client::lazy(&usable).map_err(|error| refuse(&error))?;
-        let timeout = values.span("command-timeout");
-        let hex = values.on("hex");
-        let max_request_bytes = limit(values, "max-request-bytes", MAX_REQUEST_BYTES);
-        Ok(Self { client, format, hex, options, timeout, max_request_bytes })
+        let client = Client::lazy(&usable).map_err(|error| client_failure(&error))?;
+        let timeout = values.get(&COMMAND_TIMEOUT);
+        let output = Output { level: level(values), hex: values.get(&HEX), ..format.into() };
+        let max_request_bytes = limit(values, &MAX_REQUEST_BYTES, DEFAULT_MAX_REQUEST_BYTES);
+        Ok(Self { client, output, options, timeout, max_request_bytes })
     }
 
-    /// Lets calls take as long as they take, unless the user set a limit.
-    pub(in crate::cli::ctl) fn unhurried(mut self, values: &Values) -> Self {
-        if !values.is_given("command-timeout") {
-            self.timeout = Duration::MAX;
-        }
-        self
+    /// Like [`Self::open`], but calls have no timeout unless `--command-timeout` is given explicitly.
+    pub(in crate::cli::ctl) async fn open_without_timeout(
+        values: &mut Values,
+        environment: &Environment,
+    ) -> Result<Self, Failure> {
+        let session = Self::open(values, environment).await?;
+        let timeout =
+            if values.is_given(&COMMAND_TIMEOUT) { session.timeout } else { Duration::MAX };
+        Ok(Self { timeout, ..session })
     }
 
-    /// How the servers are reached.
+    /// Prints a response in the format of `--write-out`.
+    pub(in crate::cli::ctl) fn print(&self, response: &KvResponse<'_>) -> Result<(), Failure> {
+        show(&render(self.output, response)?)
+    }
+
     pub(in crate::cli::ctl) fn options(&self) -> &Options {
         &self.options
     }
 
-    /// A client of this endpoint alone, with the same settings and token.
+    /// A client for one endpoint, with this session's settings and auth token.
     pub(in crate::cli::ctl) fn at(&self, endpoint: &str) -> Result<Client, Failure> {
         Ok(self.alone(endpoint)?.with_token_of(&self.client))
     }
 
-    /// A client of this endpoint alone that has logged in there, if there is a name to do it with.
+    /// A client for one endpoint, logged in at that endpoint if a user is given.
     pub(in crate::cli::ctl) async fn log_in_at(&self, endpoint: &str) -> Result<Client, Failure> {
         let client = self.alone(endpoint)?;
         log_in(&client, self.options.dial_timeout).await?;
@@ -108,12 +127,13 @@ impl Session {
     fn alone(&self, endpoint: &str) -> Result<Client, Failure> {
         let endpoints = vec![endpoint.to_owned()];
         let options = Options { endpoints, ..self.options.clone() };
-        Client::lazy(&options).map_err(|error| refuse(&error))
+        Client::lazy(&options).map_err(|error| client_failure(&error))
     }
 
-    /// Another connection of the same kind.
-    pub(in crate::cli::ctl) fn again(&self) -> Result<Client, Failure> {
-        let client = Client::lazy(&usable(&self.options).0).map_err(|error| refuse(&error))?;
+    /// A client with its own connection to the same endpoints, and this session's auth token.
+    pub(in crate::cli::ctl) fn new_connection(&self) -> Result<Client, Failure> {
+        let client =
+            Client::lazy(&usable(&self.options).0).map_err(|error| client_failure(&error))?;
         Ok(client.with_token_of(&self.client))
     }
 
@@ -122,7 +142,7 @@ impl Session {
         &self.options.endpoints
     }
 
-    /// Makes one call within the command timeout.
+    /// Makes one call within the command timeout. A failure is logged, with connection hints.
     pub(in crate::cli::ctl) async fn call<T>(
         &self,
         client: &Client,
@@ -134,12 +154,12 @@ impl Session {
         };
         if let Err(status) = &result {
             log_failed_call(client, status);
-            connection_hints::give(client, status).await;
+            connection_hints::print_hints(client, status).await;
         }
         result
     }
 
-    /// Gives something longer than one call the time of a command.
+    /// Runs `work`, which may make several calls, within the command timeout.
     pub(in crate::cli::ctl) async fn within<T>(
         &self,
         work: impl Future<Output = T>,
@@ -148,8 +168,8 @@ impl Session {
         ended.map_err(|_| Failure::new(Exit::Interrupted, "context deadline exceeded"))
     }
 
-    /// As [`Self::call`] with the first client; a failure ends the command.
-    pub(in crate::cli::ctl) async fn ask<T>(
+    /// Like [`Self::call`] on the session's client, with errors converted to a [`Failure`].
+    pub(in crate::cli::ctl) async fn request<T>(
         &self,
         call: impl Future<Output = Result<Response<T>, Status>>,
     ) -> Result<T, Failure> {
@@ -157,23 +177,23 @@ impl Session {
         result.map_err(|status| Failure::new(Exit::Error, describe(&status)))
     }
 
-    /// Refuses a request that servers would not take, before it is sent.
+    /// Rejects a request larger than `--max-request-bytes`, with grpc-go's error text.
     pub(in crate::cli::ctl) fn check_size(
         &self,
         request: &impl prost::Message,
     ) -> Result<(), Failure> {
-        let (bytes, most) = (request.encoded_len(), self.max_request_bytes);
-        if bytes <= most {
+        let (bytes, max) = (request.encoded_len(), self.max_request_bytes);
+        if bytes <= max {
             return Ok(());
         }
-        let text = format!("trying to send message larger than max ({bytes} vs. {most})");
+        let text = format!("trying to send message larger than max ({bytes} vs. {max})");
         let status = Status::resource_exhausted(text);
         log_failed_call(&self.client, &status);
         Err(Failure::new(Exit::Error, describe(&status)))
     }
 }
 
-/// Runs a command that asks servers.
+/// Runs an async command on a single-threaded tokio runtime.
 pub(in crate::cli::ctl) fn block_on(
     command: impl Future<Output = Result<(), Failure>>,
 ) -> Result<(), Failure> {
@@ -181,13 +201,13 @@ pub(in crate::cli::ctl) fn block_on(
     let runtime = runtime
         .map_err(|error| Failure::new(Exit::Error, format!("cannot start the runtime: {error}")))?;
     let ended = runtime.block_on(command);
-    // A thread may still read standard input; the process does not wait for it.
+    // Do not wait for blocking threads: one may still be reading standard input.
     runtime.shutdown_background();
     ended
 }
 
-/// The options without endpoints that cannot be understood, and what is wrong with those. As in etcd's tool, one good
-/// endpoint is enough; without any, all stay so that the client refuses them.
+/// Removes malformed endpoints from the options and returns their errors. As in etcd, one valid
+/// endpoint is enough; if there is none, all are kept so that creating the client fails.
 fn usable(options: &Options) -> (Options, Vec<ClientError>) {
     let (mut usable, mut skipped) = (options.clone(), Vec::new());
     usable.endpoints.retain(|endpoint| {
@@ -197,13 +217,13 @@ fn usable(options: &Options) -> (Options, Vec<ClientError>) {
     if usable.endpoints.is_empty() { (options.clone(), Vec::new()) } else { (usable, skipped) }
 }
 
-/// A limit in bytes; nothing, or nonsense, is the usual one.
-fn limit(values: &Values, name: &str, usual: usize) -> usize {
-    usize::try_from(values.number(name)).ok().filter(|limit| *limit > 0).unwrap_or(usual)
+/// A size limit from a flag; zero and negative values select the default.
+fn limit(values: &Values, flag: &Flag<i64>, default: usize) -> usize {
+    usize::try_from(values.get(flag)).ok().filter(|limit| *limit > 0).unwrap_or(default)
 }
 
 fn token(values: &Values) -> Result<Option<HeaderValue>, Failure> {
-    let text = values.text("auth-jwt-token");
+    let text = values.text(&AUTH_JWT_TOKEN);
     if text.is_empty() {
         return Ok(None);
     }
@@ -212,32 +232,34 @@ fn token(values: &Values) -> Result<Option<HeaderValue>, Failure> {
 }
 
 fn options(values: &Values) -> Result<Options, Failure> {
-    for name in ["cert", "key", "cacert"] {
-        if values.is_given(name) && values.text(name).is_empty() {
-            let text = format!("empty string is passed to --{name} option");
+    for flag in [CERT, KEY, CACERT] {
+        if values.given(&flag) == Some("") {
+            let text = format!("empty string is passed to --{} option", flag.name);
             return Err(Failure::bad_args(text));
         }
     }
-    let file = |name| Some(values.text(name)).filter(|path| !path.is_empty()).map(PathBuf::from);
+    let file = |flag| values.non_empty(flag).map(PathBuf::from);
     let tls = Tls {
-        cert_file: file("cert"),
-        key_file: file("key"),
-        trusted_ca_file: file("cacert"),
+        cert_file: file(&CERT),
+        key_file: file(&KEY),
+        trusted_ca_file: file(&CACERT),
         ..Tls::default()
     };
-    let wanted = tls != Tls::default() || !values.on("insecure-transport");
+    // In etcdctl 3.7, `--insecure-skip-tls-verify` alone selects TLS for endpoints without a scheme.
+    let skips = level(values) == Level::V3_7 && values.get(&INSECURE_SKIP_TLS_VERIFY);
+    let wanted = tls != Tls::default() || skips || !values.get(&INSECURE_TRANSPORT);
     Ok(Options {
-        endpoints: values.list("endpoints"),
+        endpoints: values.get(&ENDPOINTS),
         tls: wanted.then_some(tls),
-        insecure_skip_verify: values.on("insecure-skip-tls-verify"),
+        insecure_skip_verify: values.get(&INSECURE_SKIP_TLS_VERIFY),
         server_name: None,
-        dial_timeout: values.span("dial-timeout"),
-        keepalive_time: values.span("keepalive-time").max(SHORTEST_KEEPALIVE),
-        keepalive_timeout: values.span("keepalive-timeout"),
+        dial_timeout: values.get(&DIAL_TIMEOUT),
+        keepalive_time: values.get(&KEEPALIVE_TIME).max(MIN_KEEPALIVE_TIME),
+        keepalive_timeout: values.get(&KEEPALIVE_TIMEOUT),
         keepalive_idle: false,
-        user: credentials(values.text("user"), values.text("password"))?,
+        user: credentials(values.text(&USER), values.text(&PASSWORD))?,
         token: token(values)?,
-        max_answer_bytes: limit(values, "max-recv-bytes", Options::MAX_ANSWER_BYTES),
+        max_answer_bytes: limit(values, &MAX_RECV_BYTES, Options::MAX_ANSWER_BYTES),
         stream_window: Options::STREAM_WINDOW,
         require_leader: false,
         wait_for_ready: true,
@@ -245,8 +267,8 @@ fn options(values: &Values) -> Result<Options, Failure> {
     })
 }
 
-/// Name and password from their two flags; asks for the password when neither holds it. An empty name is no
-/// user, and without a password no token is requested.
+/// The user name and password from their two flags. Prompts if neither holds a password. `None` if
+/// the name or the password is empty, in which case etcd does not log in either.
 pub(in crate::cli::ctl) fn credentials(
     user: &str,
     password: &str,
@@ -256,44 +278,43 @@ pub(in crate::cli::ctl) fn credentials(
     }
     let (name, password) = match (password, user.split_once(':')) {
         ("", Some((name, password))) => (name, password.to_owned()),
-        ("", None) => (user, ask_secret("Password: ")?),
+        ("", None) => (user, prompt_password("Password: ")?),
         (password, _) => (user, password.to_owned()),
     };
     let complete = !name.is_empty() && !password.is_empty();
     Ok(complete.then(|| (name.to_owned(), password)))
 }
 
-/// Asks for a secret on the terminal without showing what is typed.
-pub(in crate::cli::ctl) fn ask_secret(prompt: &str) -> Result<String, Failure> {
-    let fault = |error: std::io::Error| {
+/// Prompts for a password, with the terminal's echo turned off.
+pub(in crate::cli::ctl) fn prompt_password(prompt: &str) -> Result<String, Failure> {
+    let to_failure = |error: std::io::Error| {
         Failure::bad_args(format!("cannot read the password: {error}; give it with --password"))
     };
-    // The terminal's own tool, so that no terminal library is needed; without a terminal there is
-    // nothing to hide.
+    // `stty` switches the terminal's echo, which avoids a dependency on a terminal crate.
     let terminal = std::io::stdin().is_terminal();
     let echo = |mode: &str| {
         if terminal {
-            // Without the tool the password shows, which is no reason to refuse it.
+            // Without `stty` the password is echoed, but can still be read.
             let _ = std::process::Command::new("stty").arg(mode).status();
         }
     };
-    // Before the question, so that a quick answer is not echoed either.
+    // Turn the echo off before the prompt, so that input typed right after it is hidden too.
     echo("-echo");
     let mut out = std::io::stdout();
-    out.write_all(prompt.as_bytes()).and_then(|()| out.flush()).map_err(fault)?;
+    out.write_all(prompt.as_bytes()).and_then(|()| out.flush()).map_err(to_failure)?;
     let mut line = String::new();
     let read = std::io::stdin().lock().read_line(&mut line);
     echo("echo");
     println!();
-    read.map_err(fault)?;
+    read.map_err(to_failure)?;
     Ok(line.trim_end_matches(['\r', '\n']).to_owned())
 }
 
-/// Logs in, if there is a name to do it with.
+/// Logs in within `limit`, if the client has a user.
 pub(in crate::cli::ctl) async fn log_in(client: &Client, limit: Duration) -> Result<(), Failure> {
     let status = match tokio::time::timeout(limit, client.log_in()).await {
         Ok(Ok(needless)) => {
-            // The name has no effect, which the user may not know.
+            // Authentication is disabled on the server; warn that `--user` has no effect.
             needless.iter().for_each(|status| log_failed_call(client, status));
             return Ok(());
         }
@@ -301,11 +322,11 @@ pub(in crate::cli::ctl) async fn log_in(client: &Client, limit: Duration) -> Res
         Err(_) => Status::deadline_exceeded("context deadline exceeded"),
     };
     log_failed_call(client, &status);
-    connection_hints::give(client, &status).await;
+    connection_hints::print_hints(client, &status).await;
     Err(Failure::new(Exit::BadConnection, describe(&status)))
 }
 
-pub(in crate::cli::ctl) fn refuse(error: &ClientError) -> Failure {
+pub(in crate::cli::ctl) fn client_failure(error: &ClientError) -> Failure {
     match error {
         ClientError::NoEndpoints => {
             Failure::new(Exit::BadConnection, "etcdclient: no available endpoints")
@@ -322,8 +343,8 @@ pub(in crate::cli::ctl) fn refuse(error: &ClientError) -> Failure {
     }
 }
 
-/// The line etcd's client library writes for each failed call. With it goes the reason why no server
-/// answered, which the error itself does not tell.
+/// Logs a failed call as etcd's Go client does. For a timeout the last dial error is added, because
+/// the status does not say why no server responded.
 pub(in crate::cli::ctl) fn log_failed_call(client: &Client, status: &Status) {
     let mut text = as_go_prints(status);
     if status.code() == tonic::Code::DeadlineExceeded

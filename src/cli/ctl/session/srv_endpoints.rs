@@ -3,36 +3,35 @@
 use std::path::Path;
 
 use crate::cli::command::failure::{Exit, Failure};
-use crate::cli::command::flags::Values;
 use crate::client::{Resolver, Service};
 
-/// What was found.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(in crate::cli) struct Found {
+pub(in crate::cli) struct Discovered {
     pub(in crate::cli) endpoints: Vec<String>,
-    /// The name servers must have a certificate for; none if it is the one in their address.
+    /// The name to verify in server certificates; `None` for the host of each endpoint.
     pub(in crate::cli) server_name: Option<String>,
 }
 
-/// Asks for the endpoints, if a domain is given.
-///
-/// # Errors
-/// If neither service has records, or only such as `--insecure-discovery=false` forbids.
-pub(in crate::cli) async fn discover(values: &Values) -> Result<Option<Found>, Failure> {
-    let domain = values.text("discovery-srv");
+/// Looks up the client endpoints of `domain`; `None` if it is empty. Fails if there are no SRV
+/// records, or only plaintext ones and those are not allowed.
+pub(in crate::cli) async fn discover(
+    domain: &str,
+    service_name: &str,
+    allow_plaintext: bool,
+) -> Result<Option<Discovered>, Failure> {
     if domain.is_empty() {
         return Ok(None);
     }
     let resolver = Resolver::read(Path::new("/etc/resolv.conf"));
-    let suffix = values.text("discovery-srv-name");
-    let found = resolver.of_domain("etcd-client", domain, suffix).await;
+
+    let found = resolver.of_domain("etcd-client", domain, service_name).await;
     let found = found.map_err(|[secure, plain]| {
         Failure::new(Exit::Error, format!("dns lookup errors: {secure} and {plain}"))
     })?;
-    choose(domain, &found, values.on("insecure-discovery")).map(Some)
+    choose(domain, &found, allow_plaintext).map(Some)
 }
 
-fn choose(domain: &str, found: &[Vec<Service>; 2], plaintext: bool) -> Result<Found, Failure> {
+fn choose(domain: &str, found: &[Vec<Service>; 2], plaintext: bool) -> Result<Discovered, Failure> {
     let [secure, plain] = found;
     let urls = |scheme: &str, services: &[Service]| {
         let url = |one: &Service| format!("{scheme}://{}:{}", one.host, one.port);
@@ -41,17 +40,17 @@ fn choose(domain: &str, found: &[Vec<Service>; 2], plaintext: bool) -> Result<Fo
     let (mut endpoints, plain) = (urls("https", secure), urls("http", plain));
     if plaintext {
         endpoints.extend(plain);
-        return Ok(Found { endpoints, server_name: None });
+        return Ok(Discovered { endpoints, server_name: None });
     }
     for endpoint in plain {
         eprintln!("ignoring discovered insecure endpoint \"{endpoint}\"");
     }
     if endpoints.is_empty() {
-        // The original goes on with --endpoints, which as a rule is plaintext on this machine.
+        // Without SRV records for TLS, etcd falls back to `--endpoints`: often local plaintext.
         let text = format!("{domain} has no SRV records of endpoints with TLS");
         return Err(Failure::new(Exit::Error, text));
     }
-    Ok(Found { endpoints, server_name: Some(domain.to_owned()) })
+    Ok(Discovered { endpoints, server_name: Some(domain.to_owned()) })
 }
 
 #[cfg(test)]

@@ -1,26 +1,26 @@
 //! `backup`.
 
 use super::command;
+use crate::args::{Flag, Parsed};
 use crate::backup::live_copy;
+use crate::cli::command::Command;
 use crate::cli::command::failure::{Exit, Failure};
-use crate::cli::command::flags::Parsed;
-use crate::cli::command::{Command, switch, text};
 use crate::cli::utl::data_dir::{DATA_DIR, WAL_DIR, directory, path};
-use crate::cli::utl::offline::perform;
+use crate::cli::utl::offline::with_private_umask;
+
+const BACKUP_DIR: Flag<String> = Flag::new("backup-dir", "directory to copy to (required)");
+const BACKUP_WAL_DIR: Flag<String> =
+    Flag::new("backup-wal-dir", "directory to copy the WAL to, if it is a separate one");
+const WITH_V3: Flag<bool> =
+    Flag::new("with-v3", "accepted for scripts: the keys of both versions are always copied");
 
 pub(super) static COMMAND: Command = Command {
-    flags: &[
-        text("backup-dir", "", "directory to copy to (required)"),
-        text("backup-wal-dir", "", "directory to copy the WAL to, if it is a separate one"),
-        DATA_DIR,
-        WAL_DIR,
-        switch("with-v3", "accepted for scripts: the keys of both versions are always copied"),
-    ],
-    required: &["backup-dir", "data-dir"],
+    flags: &[BACKUP_DIR.spec, BACKUP_WAL_DIR.spec, DATA_DIR.spec, WAL_DIR.spec, WITH_V3.spec],
+    required: &[BACKUP_DIR.spec, DATA_DIR.spec],
     description: "The member may be running. The copy is that same member: start it with --force-new-cluster.",
     run: Some(|command, parsed, _| {
         command.check(parsed).map_err(|why| Failure::new(Exit::Error, why))?;
-        perform(backup, parsed)
+        with_private_umask(backup, parsed)
     }),
     ..command(
         "backup",
@@ -32,7 +32,7 @@ pub(super) static COMMAND: Command = Command {
 fn backup(parsed: &Parsed) -> Result<(), Failure> {
     let (data_dir, wal_dir) = directory(parsed);
     let (target, target_wal) =
-        (path(parsed, "backup-dir").unwrap_or_default(), path(parsed, "backup-wal-dir"));
+        (path(parsed, &BACKUP_DIR).unwrap_or_default(), path(parsed, &BACKUP_WAL_DIR));
     let copied = live_copy::copy((&data_dir, wal_dir.as_deref()), (&target, target_wal.as_deref()));
     copied.map_err(|error| Failure::new(Exit::Error, error.to_string()))
 }

@@ -1,4 +1,5 @@
-//! Requests of version 2: sent to one endpoint after the other until one responds. Errors read as those of etcd's client.
+//! The HTTP client of API version 2. It tries endpoints in turn, and words errors as etcd's Go
+//! client does.
 
 use std::cell::{Cell, OnceCell};
 use std::fmt;
@@ -11,29 +12,31 @@ use rustls::ClientConfig;
 use serde::Deserialize;
 use tokio::time::{sleep, timeout};
 
+use super::settings::{
+    DEBUG, DISCOVERY_SRV, DISCOVERY_SRV_NAME, INSECURE_DISCOVERY, NO_SYNC, TIMEOUT, TOTAL_TIMEOUT,
+};
 use super::{failure, plain_failure, settings};
+use crate::args::Values;
 use crate::cli::command::Environment;
 use crate::cli::command::failure::{Exit, Failure};
-use crate::cli::command::flags::Values;
 use crate::cli::ctl::session::discover;
-use crate::client::request_http1;
 use crate::config::Tls;
-use crate::transport::{DialError, dial_as};
+use crate::transport::{DialError, dial_as, http_client};
 use crate::types::url::Url;
 
-/// Bytes of a response; a recursive listing holds a whole store.
+/// The limit for a response is high because a recursive listing holds the whole store.
 const MAX_RESPONSE_BYTES: usize = 2 << 30;
 
 pub(super) type Response = http::Response<Vec<u8>>;
 
-/// A request without its endpoint.
+/// An HTTP request of API version 2, not yet bound to an endpoint.
 pub(super) struct Request {
     pub(super) method: Method,
-    /// Path and query.
+    /// The path and query of the request's URL.
     pub(super) target: String,
-    /// Content type and content.
+    /// The content type and text of the request's body.
     pub(super) body: Option<(&'static str, String)>,
-    /// Whether another endpoint may get it after one that may have carried it out.
+    /// Whether the request may be retried on another endpoint after one may have executed it.
     pub(super) is_repeatable: bool,
 }
 
@@ -43,26 +46,25 @@ impl Request {
     }
 }
 
-/// Why a request failed.
 #[derive(Debug)]
 pub(super) enum Error {
     /// No connection was made, so nothing was sent.
     Unreachable(String),
-    /// `--total-timeout` is over.
+    /// `--total-timeout` has expired.
     Deadline,
-    /// Each endpoint failed.
+    /// Every endpoint failed, each with one of these errors.
     Cluster(Vec<Self>),
     Other(String),
 }
 
 impl Error {
-    /// An error by a status that the request does not expect, with the reason if the server gave one.
+    /// The error for an unexpected HTTP status, with the server's reason if it gave one.
     pub(super) fn unexpected(response: &Response) -> Self {
         let status = response.status().as_u16();
         Self::Other(format!("unexpected status code {status}{}", hint(response)))
     }
 
-    /// The failure of a command that prints errors behind `Error:`.
+    /// Converts to a failure that is printed after `Error:`, listing each endpoint's error.
     pub(super) fn into_failure(self, exit: Exit) -> Failure {
         let Self::Cluster(errors) = &self else { return failure(exit, self) };
         let details =
@@ -93,7 +95,6 @@ impl fmt::Display for Error {
     }
 }
 
-/// The body of a refusal.
 #[derive(Deserialize)]
 pub(super) struct Refusal {
     #[serde(default, rename = "errorCode")]
@@ -105,7 +106,8 @@ pub(super) struct Refusal {
     pub(super) index: u64,
 }
 
-/// A line with the reason for a response that etcd's client reports by its status alone.
+/// A `hint:` line with the server's reason, for responses of which etcd's client reports only the
+/// status.
 pub(super) fn hint(response: &Response) -> String {
     match serde_json::from_slice::<Refusal>(response.body()) {
         Ok(Refusal { message, cause, .. }) if cause.is_empty() => format!("\nhint: {message}"),
@@ -127,7 +129,7 @@ pub(super) struct Member {
     pub(super) client_urls: Vec<String>,
 }
 
-/// The JSON of a response that must have this status.
+/// Decodes the JSON body of a response, which must have this status.
 pub(super) fn decode<'a, T: Deserialize<'a>>(
     response: &'a Response,
     status: StatusCode,
@@ -143,7 +145,7 @@ pub(super) struct Client {
     /// The endpoint that responded last, and is tried first.
     pinned: Cell<usize>,
     tls_files: Tls,
-    /// Made when it is needed: reading the system's CAs takes longer than a request.
+    /// Built on first use, because loading the system's CA bundle takes longer than a request.
     tls: OnceCell<Result<Arc<ClientConfig>, String>>,
     server_name: Option<String>,
     authorization: Option<String>,
@@ -153,13 +155,18 @@ pub(super) struct Client {
 }
 
 impl Client {
-    /// A client of the endpoints as they were given.
+    /// Creates a v2 API client of the configured endpoints, not yet synced with the member list.
     pub(super) async fn new(
         values: &mut Values,
         environment: &Environment,
     ) -> Result<Self, Failure> {
         settings::read_variables(values, environment);
-        let (endpoints, server_name) = match discover(values).await? {
+        let discovered = discover(
+            values.text(&DISCOVERY_SRV),
+            values.text(&DISCOVERY_SRV_NAME),
+            values.get(&INSECURE_DISCOVERY),
+        );
+        let (endpoints, server_name) = match discovered.await? {
             Some(found) => (found.endpoints, found.server_name),
             None => (settings::endpoints(values), None),
         };
@@ -177,9 +184,9 @@ impl Client {
             tls: OnceCell::new(),
             server_name,
             authorization: settings::authorization(values)?,
-            header_timeout: values.span("timeout"),
-            total_timeout: values.span("total-timeout"),
-            debug: values.on("debug"),
+            header_timeout: values.get(&TIMEOUT),
+            total_timeout: values.get(&TOTAL_TIMEOUT),
+            debug: values.get(&DEBUG),
         };
         if client.tls_files != Tls::default() {
             client.tls().map_err(plain_failure)?;
@@ -197,13 +204,14 @@ impl Client {
         environment: &Environment,
     ) -> Result<Self, Failure> {
         let mut client = Self::new(values, environment).await?;
-        if !values.on("no-sync") {
+        if !values.get(&NO_SYNC) {
             match client.members().await {
                 Ok(members) => client.use_urls_of(members)?,
                 Err(error) if error.is_of_connection() => {
                     return Err(error.into_failure(Exit::BadConnection));
                 }
-                // The request itself meets the error again, or works without the list.
+                // Ignore other errors of fetching the member list: the actual request reports them,
+                // or works without the list.
                 Err(_) => {}
             }
         }
@@ -213,7 +221,8 @@ impl Client {
         Ok(client)
     }
 
-    /// The member that responded stays the first, so that a script reads what it wrote.
+    /// Switches to the members' client URLs. The member that just responded stays first, so that a
+    /// script reads its own writes.
     fn use_urls_of(&mut self, members: Vec<Member>) -> Result<(), Failure> {
         let urls: Vec<String> = members.into_iter().flat_map(|member| member.client_urls).collect();
         if urls.is_empty() {
@@ -240,7 +249,7 @@ impl Client {
         timeout(self.total_timeout, self.poll(request)).await.unwrap_or(Err(Error::Deadline))
     }
 
-    /// Sends a request whose response may take any time once it has begun.
+    /// Sends a request without `--total-timeout`; only the response headers must arrive in time.
     pub(super) async fn poll(&self, request: &Request) -> Result<Response, Error> {
         let mut errors = Vec::new();
         let endpoints = self.endpoints.iter().enumerate().cycle().skip(self.pinned.get());
@@ -281,8 +290,9 @@ impl Client {
                 DialError::Connect { .. } => Error::Unreachable(error.to_string()),
                 _ => Error::Other(error.to_string()),
             })?;
-            let on_headers = || has_begun.set(true);
-            request_http1(connection, request, MAX_RESPONSE_BYTES, on_headers)
+            let response = http_client::send(connection, request).await;
+            has_begun.set(true);
+            http_client::read_body(response.map_err(Error::Other)?, MAX_RESPONSE_BYTES)
                 .await
                 .map_err(Error::Other)
         };
@@ -333,7 +343,8 @@ fn server_error(endpoint: &str, response: &Response) -> Error {
     Error::Other(format!("client: etcd member {endpoint} {what}{}", hint(response)))
 }
 
-/// The server of an endpoint, whose port may be left out, and the path under which it serves, as behind a proxy.
+/// Splits an endpoint into its server URL, whose port is optional, and a path prefix, as used
+/// behind a reverse proxy.
 fn split(endpoint: &str) -> Result<(Url, &str), String> {
     let (scheme, rest) = endpoint.split_once("://").unwrap_or_default();
     let (server, prefix) = match rest.find('/').filter(|_| !scheme.starts_with("unix")) {

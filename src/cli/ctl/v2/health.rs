@@ -5,19 +5,22 @@ use std::time::Duration;
 use serde_json::Value;
 
 use super::client::{Client, Member, Request};
-use super::{SERVER_ERROR, UNHEALTHY, command, print_line, short_switch, until_interrupted};
+use super::{SERVER_ERROR, UNHEALTHY, command, print_line, until_interrupted};
+use crate::args::{Flag, Parsed};
 use crate::cli::command::failure::Failure;
-use crate::cli::command::flags::Parsed;
 use crate::cli::command::{Command, Environment};
 use crate::cli::ctl::session::block_on;
 
-/// Between the checks of `--forever`.
+/// Interval between the checks of `--forever`.
 const INTERVAL: Duration = Duration::from_secs(10);
-/// Longer than a member without a quorum takes to say so.
+/// Timeout for `/health`; longer than a member without a quorum takes to report that.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
+const FOREVER: Flag<bool> =
+    Flag::new("forever", "check every 10 seconds until interrupted").short('f');
+
 pub(super) static COMMAND: Command = Command {
-    flags: &[short_switch("forever", 'f', "check every 10 seconds until interrupted")],
+    flags: &[FOREVER.spec],
     description: "Exits with 5 unless all members are healthy.",
     run: Some(|_, parsed, environment| block_on(cluster_health(parsed, environment))),
     ..command("cluster-health", "[flags]", "Checks the health of every member")
@@ -32,7 +35,7 @@ async fn cluster_health(parsed: &mut Parsed, environment: &Environment) -> Resul
             return Err(error.into_failure(SERVER_ERROR));
         }
     };
-    if !parsed.values.on("forever") {
+    if !parsed.values.get(&FOREVER) {
         return check_all(&client, &members).await?.then_some(()).ok_or(Failure::silent(UNHEALTHY));
     }
     until_interrupted(async {
@@ -84,6 +87,6 @@ async fn is_healthy(client: &Client, url: &str) -> Result<bool, String> {
     let response = client.send_to(url, &Request::get("/health"), TIMEOUT).await;
     let response = response.map_err(|error| format!("Get \"{url}/health\": {error}"))?;
     let body: Value = serde_json::from_slice(response.body()).map_err(|error| error.to_string())?;
-    // etcd 3.3.0 sends a boolean, all others a string.
+    // In `/health`, etcd 3.3.0 sends `health` as a boolean, all other releases as a string.
     Ok(body.get("health").is_some_and(|health| health == "true" || health == true))
 }

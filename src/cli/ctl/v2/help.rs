@@ -1,7 +1,8 @@
-//! The help of the commands of version 2.
+//! The help of the `etcdctl` commands for the v2 API.
 
 use super::args::flags_of;
-use crate::cli::command::{Command, go_flags};
+use crate::args::help::flag_table;
+use crate::cli::command::Command;
 
 pub(super) fn render(command: &Command) -> String {
     let Command { path, usage, about, description, .. } = command;
@@ -15,6 +16,7 @@ pub(super) fn render(command: &Command) -> String {
         text += "\nCommands:\n";
         text.extend(children.iter().map(|child| format!("  {:<16}{}\n", child.path, child.about)));
     }
+    let name = if path.is_empty() { "etcdctl" } else { command.name() };
     let title = if path.is_empty() { "Global flags" } else { "Flags" };
-    format!("{text}\n{title}:\n{}", go_flags::table(&flags_of(command)))
+    format!("{text}\n{title}:\n{}", flag_table(&flags_of(command), name))
 }

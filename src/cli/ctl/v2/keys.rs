@@ -7,60 +7,63 @@ use http::Method;
 
 use super::client::{Client, Request};
 use super::response::{Event, Node};
-use super::{SERVER_ERROR, command, failure, plain_failure, print_line, short_switch};
+use super::settings::OUTPUT;
+use super::{SERVER_ERROR, command, failure, plain_failure, print_line};
+use crate::args::{Flag, Parsed, Spec, Values};
 use crate::cli::command::failure::{Exit, Failure};
-use crate::cli::command::flags::{Flag, Parsed, Values};
-use crate::cli::command::{Command, Environment, Run, number, switch, text};
+use crate::cli::command::{Command, Environment, Run};
 use crate::cli::ctl::session::block_on;
 
-const SORT: Flag = switch("sort", "sort by key");
-const QUORUM: Flag =
-    short_switch("quorum", 'q', "have a quorum confirm that the result is current");
-const TTL: Flag = number("ttl", "seconds after which it is removed; 0 is never");
+const SORT: Flag<bool> = Flag::new("sort", "sort by key");
+const QUORUM: Flag<bool> =
+    Flag::new("quorum", "have a quorum confirm that the result is current").short('q');
+const TTL: Flag<i64> = Flag::new("ttl", "seconds after which it is removed; 0 is never");
+const LIST_RECURSIVE: Flag<bool> =
+    Flag::new("recursive", "list the directories within it too").short('r');
+const SLASH: Flag<bool> = Flag::new("p", "print a slash after directories");
 const FROM_STDIN: &str = "Without VALUE, standard input is the value.";
 
-/// The query parameters that flags stand for.
-const PARAMETERS: [(&str, &str); 8] = [
-    ("dir", "dir"),
-    ("quorum", "quorum"),
-    ("recursive", "recursive"),
-    ("sort", "sorted"),
-    ("swap-with-index", "prevIndex"),
-    ("swap-with-value", "prevValue"),
-    ("with-index", "prevIndex"),
-    ("with-value", "prevValue"),
+/// Maps flags to the query parameters that they set.
+const PARAMETERS: [(Spec, &str); 8] = [
+    (DIR.spec, "dir"),
+    (QUORUM.spec, "quorum"),
+    (RECURSIVE.spec, "recursive"),
+    (SORT.spec, "sorted"),
+    (SWAP_WITH_INDEX.spec, "prevIndex"),
+    (SWAP_WITH_VALUE.spec, "prevValue"),
+    (WITH_INDEX.spec, "prevIndex"),
+    (WITH_VALUE.spec, "prevValue"),
 ];
 
 pub(super) static GET: Command = Command {
-    flags: &[QUORUM, SORT],
+    flags: &[QUORUM.spec, SORT.spec],
     run: Some(|command, parsed, environment| block_on(get(command, parsed, environment))),
     ..command("get", "[flags] KEY", "Prints the value of a key")
 };
 
 pub(super) static LS: Command = Command {
-    flags: &[
-        switch("p", "print a slash behind directories"),
-        QUORUM,
-        short_switch("recursive", 'r', "list the directories within it too"),
-        SORT,
-    ],
+    flags: &[SLASH.spec, QUORUM.spec, LIST_RECURSIVE.spec, SORT.spec],
     run: Some(|command, parsed, environment| block_on(list(command, parsed, environment))),
     ..command("ls", "[flags] [KEY]", "Lists a directory")
 };
 
+const SWAP_WITH_INDEX: Flag<i64> =
+    Flag::new("swap-with-index", "only if the key was last changed at this index");
+const SWAP_WITH_VALUE: Flag<String> =
+    Flag::new("swap-with-value", "only if the key has this value");
+
 pub(super) static SET: Command = Command {
-    flags: &[
-        number("swap-with-index", "only if the key was last changed at this index"),
-        text("swap-with-value", "", "only if the key has this value"),
-        TTL,
-    ],
+    flags: &[SWAP_WITH_INDEX.spec, SWAP_WITH_VALUE.spec, TTL.spec],
     description: FROM_STDIN,
     run: Some(|command, parsed, environment| block_on(put(command, parsed, environment, None))),
     ..command("set", "[flags] KEY [VALUE]", "Sets the value of a key")
 };
 
+const IN_ORDER: Flag<bool> =
+    Flag::new("in-order", "make the next numbered key in the directory KEY");
+
 pub(super) static MK: Command = Command {
-    flags: &[switch("in-order", "make the next numbered key in the directory KEY"), TTL],
+    flags: &[IN_ORDER.spec, TTL.spec],
     description: FROM_STDIN,
     run: Some(|command, parsed, environment| {
         block_on(put(command, parsed, environment, Some(false)))
@@ -69,7 +72,7 @@ pub(super) static MK: Command = Command {
 };
 
 pub(super) static UPDATE: Command = Command {
-    flags: &[TTL],
+    flags: &[TTL.spec],
     description: FROM_STDIN,
     run: Some(|command, parsed, environment| {
         block_on(put(command, parsed, environment, Some(true)))
@@ -78,32 +81,34 @@ pub(super) static UPDATE: Command = Command {
 };
 
 pub(super) static SETDIR: Command = Command {
-    flags: &[TTL],
+    flags: &[TTL.spec],
     run: Some(|_, parsed, environment| block_on(put_dir(parsed, environment, None))),
-    ..command("setdir", "[flags] KEY", "Makes a directory, also in the place of a key")
+    ..command("setdir", "[flags] KEY", "Makes a directory, also if that replaces a key")
 };
 
 pub(super) static MKDIR: Command = Command {
-    flags: &[TTL],
+    flags: &[TTL.spec],
     run: Some(|_, parsed, environment| block_on(put_dir(parsed, environment, Some(false)))),
     ..command("mkdir", "[flags] KEY", "Makes a directory that does not exist yet")
 };
 
 pub(super) static UPDATEDIR: Command = Command {
-    flags: &[TTL],
+    flags: &[TTL.spec],
     run: Some(|_, parsed, environment| block_on(put_dir(parsed, environment, Some(true)))),
     ..command("updatedir", "[flags] KEY", "Sets the TTL of a directory that exists")
 };
 
 const REMOVE: Run = |command, parsed, environment| block_on(remove(command, parsed, environment));
 
+const DIR: Flag<bool> = Flag::new("dir", "remove an empty directory too");
+const RECURSIVE: Flag<bool> =
+    Flag::new("recursive", "remove a directory with all that is in it").short('r');
+const WITH_INDEX: Flag<i64> =
+    Flag::new("with-index", "only if the key was last changed at this index");
+const WITH_VALUE: Flag<String> = Flag::new("with-value", "only if the key has this value");
+
 pub(super) static RM: Command = Command {
-    flags: &[
-        switch("dir", "remove an empty directory too"),
-        short_switch("recursive", 'r', "remove a directory with all that is in it"),
-        number("with-index", "only if the key was last changed at this index"),
-        text("with-value", "", "only if the key has this value"),
-    ],
+    flags: &[DIR.spec, RECURSIVE.spec, WITH_INDEX.spec, WITH_VALUE.spec],
     run: Some(REMOVE),
     ..command("rm", "[flags] KEY", "Removes a key or a directory")
 };
@@ -133,13 +138,13 @@ async fn list(
     let client = Client::connect(&mut parsed.values, environment).await?;
     let target = target(key(parsed).unwrap_or_default(), &query(command, &parsed.values));
     let event = send(&client, &Request::get(target)).await?;
-    if parsed.values.text("output") != "simple" {
+    if parsed.values.text(&OUTPUT) != "simple" {
         return event.print(&parsed.values);
     }
     if !event.node.dir {
         return print_line(&event.node.key);
     }
-    print_below(&event.node, if parsed.values.on("p") { "/" } else { "" })
+    print_below(&event.node, if parsed.values.get(&SLASH) { "/" } else { "" })
 }
 
 fn print_below(directory: &Node, slash: &str) -> Result<(), Failure> {
@@ -149,7 +154,7 @@ fn print_below(directory: &Node, slash: &str) -> Result<(), Failure> {
     })
 }
 
-/// Writes a value. `exists` is what must hold of the key before.
+/// Writes a value. `exists` becomes the `prevExist` condition.
 async fn put(
     command: &Command,
     parsed: &mut Parsed,
@@ -159,7 +164,7 @@ async fn put(
     let client = Client::connect(&mut parsed.values, environment).await?;
     let (key, values) = (key(parsed)?, &parsed.values);
     let form = vec![format!("value={}", escape(&value(parsed)?))];
-    let request = if values.on("in-order") {
+    let request = if values.declares(&IN_ORDER) && values.get(&IN_ORDER) {
         let request = write(key, Vec::new(), form, values, None);
         Request { method: Method::POST, is_repeatable: false, ..request }
     } else {
@@ -177,7 +182,7 @@ async fn put_dir(
     let request =
         write(key(parsed)?, vec!["dir=true".to_owned()], Vec::new(), &parsed.values, exists);
     let event = send(&client, &request).await?;
-    if parsed.values.text("output") == "simple" { Ok(()) } else { event.print(&parsed.values) }
+    if parsed.values.text(&OUTPUT) == "simple" { Ok(()) } else { event.print(&parsed.values) }
 }
 
 async fn remove(
@@ -191,7 +196,7 @@ async fn remove(
     let request = Request::get(target(key(parsed)?, &query));
     let event =
         send(&client, &Request { method: Method::DELETE, is_repeatable: false, ..request }).await?;
-    let is_silent = event.node.dir && parsed.values.text("output") == "simple";
+    let is_silent = event.node.dir && parsed.values.text(&OUTPUT) == "simple";
     if is_silent { Ok(()) } else { event.print(&parsed.values) }
 }
 
@@ -203,7 +208,7 @@ fn write(
     exists: Option<bool>,
 ) -> Request {
     query.extend(exists.map(|exists| format!("prevExist={exists}")));
-    form.extend(Some(values.number("ttl")).filter(|ttl| *ttl > 0).map(|ttl| format!("ttl={ttl}")));
+    form.extend(Some(values.get(&TTL)).filter(|ttl| *ttl > 0).map(|ttl| format!("ttl={ttl}")));
     Request {
         method: Method::PUT,
         target: target(key, &query),
@@ -233,12 +238,12 @@ fn value(parsed: &Parsed) -> Result<Vec<u8>, Failure> {
     }
 }
 
-/// The parameters for those flags of a command that differ from their defaults.
+/// The URL query parameters for those flags of a command that differ from their defaults.
 pub(super) fn query(command: &Command, values: &Values) -> Vec<String> {
-    let changed = command.flags.iter().filter(|flag| values.text(flag.name) != flag.default);
-    let parameter = |flag: &Flag| {
-        let (_, parameter) = PARAMETERS.iter().find(|(name, _)| *name == flag.name)?;
-        Some(format!("{parameter}={}", escape(values.text(flag.name).as_bytes())))
+    let changed = command.flags.iter().filter(|flag| values.text(flag) != flag.default);
+    let parameter = |flag: &Spec| {
+        let (_, parameter) = PARAMETERS.iter().find(|(known, _)| known.name == flag.name)?;
+        Some(format!("{parameter}={}", escape(values.text(flag).as_bytes())))
     };
     changed.filter_map(parameter).collect()
 }

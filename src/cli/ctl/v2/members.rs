@@ -4,10 +4,11 @@ use http::{Method, StatusCode};
 use serde_json::json;
 
 use super::client::{Client, Error, Member, Refusal, Request, Response, decode};
-use super::{command, plain_failure, print_line, words};
+use super::{command, plain_failure, print_line};
+use crate::args::Parsed;
 use crate::cli::command::failure::Failure;
-use crate::cli::command::flags::Parsed;
 use crate::cli::command::{Command, Environment};
+use crate::cli::ctl::commands::texts;
 use crate::cli::ctl::session::block_on;
 use crate::types::go_formats::quote;
 use crate::types::url::Url;
@@ -61,7 +62,7 @@ async fn list(parsed: &mut Parsed, environment: &Environment) -> Result<(), Fail
 }
 
 async fn add(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failure> {
-    let Ok([name, url]) = <[String; 2]>::try_from(words(parsed)) else {
+    let Ok([name, url]) = <[String; 2]>::try_from(texts(parsed)) else {
         return Err(plain_failure("Provide a name and a single member peerURL"));
     };
     let client = Client::connect(&mut parsed.values, environment).await?;
@@ -80,7 +81,7 @@ async fn add(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failu
 }
 
 async fn update(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failure> {
-    let Ok([id, urls]) = <[String; 2]>::try_from(words(parsed)) else {
+    let Ok([id, urls]) = <[String; 2]>::try_from(texts(parsed)) else {
         return Err(plain_failure("Provide an ID and a list of comma separated peer URLs"));
     };
     let client = Client::connect(&mut parsed.values, environment).await?;
@@ -91,7 +92,7 @@ async fn update(parsed: &mut Parsed, environment: &Environment) -> Result<(), Fa
     print_line(format!("Updated member with ID {id} in cluster"))
 }
 
-/// Sends peer URLs. An unknown member, and a URL that another has, end the command with the server's message.
+/// Sends peer URLs to the v2 members API; fails on an unknown member or a URL that is in use.
 async fn send_urls(
     client: &Client,
     method: Method,
@@ -112,7 +113,7 @@ async fn send_urls(
 }
 
 async fn remove(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failure> {
-    let Ok([id]) = <[String; 1]>::try_from(words(parsed)) else {
+    let Ok([id]) = <[String; 1]>::try_from(texts(parsed)) else {
         return Err(plain_failure("Provide a single member ID"));
     };
     let client = Client::connect(&mut parsed.values, environment).await?;

@@ -14,18 +14,18 @@ mod watch;
 use std::ffi::OsString;
 use std::fmt::Display;
 
+use crate::args::HELP;
 use crate::cli::command::failure::{Exit, Failure};
-use crate::cli::command::flags::{Flag, Kind, Parsed};
 use crate::cli::command::output::{show, show_help};
 use crate::cli::command::{Command, Environment, Tool};
-use crate::types::version::ETCD_API;
+use crate::types::version::Level;
 
-/// Version 2 gives these codes other meanings than version 3.
+/// Exit codes that mean something else in API version 2 than in version 3.
 const NO_SUCH_COMMAND: Exit = Exit::InvalidInput;
 const SERVER_ERROR: Exit = Exit::BadFeature;
 const UNHEALTHY: Exit = Exit::Interrupted;
 
-/// The commands for the users of version 2, which members do not serve.
+/// Commands for the authentication of API version 2, which our server does not serve.
 const UNSERVED: [&str; 3] = ["auth", "role", "user"];
 
 static ETCDCTL: Tool = Tool {
@@ -53,8 +53,8 @@ static ETCDCTL: Tool = Tool {
         &watch::WATCH,
     ],
     global: settings::GLOBAL,
-    help: help::render,
-    show_usage: |command| show_help(&help::render(command)),
+    help: |command, _| help::render(command),
+    show_usage: |command, _| show_help(&help::render(command)),
     hint: |word| {
         UNSERVED.contains(&word).then_some(
             "users and roles of API version 2 are not served; those of version 3 are: unset ETCDCTL_API",
@@ -68,29 +68,26 @@ const fn command(path: &'static str, usage: &'static str, about: &'static str) -
     Command::new(&ETCDCTL, path, usage, about)
 }
 
-const fn short_switch(name: &'static str, short: char, help: &'static str) -> Flag {
-    Flag { name, short: Some(short), kind: Kind::Switch, default: "false", help }
-}
-
 /// Runs one command line, without the program's name.
 pub(super) fn run(arguments: &[OsString], environment: &Environment) -> Result<(), Failure> {
     let mut line = args::Line::new(arguments);
     let (mut command, mut wants_help) = (&ROOT, false);
     while command.run.is_none() {
         let word = line.next_command(command).map_err(|why| misuse(command, &why))?;
-        if line.is_on("version") {
-            return show_help(&format!("etcdctl version: {ETCD_API}\nAPI version: 2\n"));
+        if line.values.get(&args::VERSION) {
+            let release = Level::V3_5.release();
+            return show_help(&format!("etcdctl version: {release}\nAPI version: 2\n"));
         }
-        match word.as_deref().filter(|_| !line.is_on("help")) {
-            None => return (ETCDCTL.show_usage)(command),
+        match word.as_deref().filter(|_| !line.values.get(&HELP)) {
+            None => return show_help(&help::render(command)),
             Some("help" | "h") => wants_help = true,
             Some(word) => command = subcommand(command, word)?,
         }
     }
     let mut parsed = line.finish(command).map_err(|why| misuse(command, &why))?;
-    match command.run.filter(|_| !wants_help && !parsed.values.on("help")) {
+    match command.run.filter(|_| !wants_help && !parsed.values.get(&HELP)) {
         Some(run) => run(command, &mut parsed, environment),
-        None => (ETCDCTL.show_usage)(command),
+        None => show_help(&help::render(command)),
     }
 }
 
@@ -110,12 +107,12 @@ fn misuse(command: &Command, why: &str) -> Failure {
     shown.err().unwrap_or_else(|| plain_failure(why))
 }
 
-/// A failure that is printed behind `Error:` and two blanks.
+/// A failure that is printed after `Error:` and two spaces.
 fn failure(exit: Exit, why: impl Display) -> Failure {
     Failure::new(exit, format!(" {why}"))
 }
 
-/// Prints a failure without `Error:`, and ends with code 1.
+/// Prints an error without the `Error:` prefix, and exits with code 1.
 fn plain_failure(why: impl Display) -> Failure {
     eprintln!("{why}");
     Failure::silent(Exit::Error)
@@ -125,12 +122,7 @@ fn print_line(line: impl Display) -> Result<(), Failure> {
     show(format!("{line}\n").as_bytes())
 }
 
-/// The arguments of a command as text.
-fn words(parsed: &Parsed) -> Vec<String> {
-    parsed.arguments.iter().map(|word| word.to_string_lossy().into_owned()).collect()
-}
-
-/// Runs what goes on until SIGINT, which is a good end.
+/// Runs `work` until it ends or SIGINT arrives, which counts as success.
 async fn until_interrupted(work: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
     tokio::select! {
         biased;

@@ -3,8 +3,9 @@
 use serde::{Deserialize, Serialize};
 
 use super::client::{Error, Refusal, Response, hint};
+use super::settings::OUTPUT;
+use crate::args::Values;
 use crate::cli::command::failure::Failure;
-use crate::cli::command::flags::Values;
 use crate::cli::command::output::show;
 
 /// A key or a directory. The fields are in the order in which `-o json` prints them.
@@ -30,7 +31,7 @@ pub(super) struct Event {
     pub(super) action: String,
     pub(super) node: Node,
     prev_node: Option<Node>,
-    /// The index of the store.
+    /// The store's index, from the `X-Etcd-Index` header.
     #[serde(skip)]
     index: u64,
 }
@@ -54,13 +55,12 @@ impl Event {
         Ok(Self { index: index.unwrap_or_default(), ..event })
     }
 
-    /// Prints it in the format of `--output`.
     pub(super) fn print(&self, values: &Values) -> Result<(), Failure> {
         let Node { key, value, created_index, modified_index, ttl, .. } = &self.node;
         let previous =
             self.prev_node.as_ref().map(|node| format!("PrevNode.Value: {}\n", node.value));
         let (previous, is_deleted) = (previous.unwrap_or_default(), self.action == "delete");
-        let text = match values.text("output") {
+        let text = match values.text(&OUTPUT) {
             "simple" if is_deleted => previous,
             "simple" => format!("{value}\n"),
             "extended" => {
@@ -80,7 +80,7 @@ impl Event {
         show(text.as_bytes())
     }
 
-    /// With the characters escaped that Go's encoder escapes.
+    /// The event as JSON, with the characters escaped that Go's `encoding/json` escapes.
     fn json(&self) -> String {
         let json = serde_json::to_string(self).unwrap_or_default();
         let escape =

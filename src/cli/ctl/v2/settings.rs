@@ -2,14 +2,15 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use rustls::ClientConfig;
 
+use crate::args::{Kind, Values, flags};
+use crate::cli::command::Environment;
 use crate::cli::command::failure::Failure;
-use crate::cli::command::flags::{Flag, Kind, Values};
-use crate::cli::command::{Environment, span, switch, text};
 use crate::cli::ctl::session::credentials;
 use crate::config::{Tls, TlsLimits};
 use crate::transport::{Material, TlsError};
@@ -17,59 +18,52 @@ use crate::types::go_formats::io_error;
 
 const DEFAULT_ENDPOINTS: &str = "http://127.0.0.1:2379,http://127.0.0.1:4001";
 
-const fn short_text(name: &'static str, short: char, help: &'static str) -> Flag {
-    Flag { name, short: Some(short), kind: Kind::Text, default: "", help }
+flags! { pub(super) GLOBAL;
+    CA_FILE: String = "ca-file", "verify certificates of servers with this CA bundle";
+    CERT_FILE: String = "cert-file", "TLS certificate of this client";
+    DEBUG: bool = "debug", "print the endpoints, and each request as a curl command";
+    DISCOVERY_SRV: String = "discovery-srv",
+        "domain name to query for SRV records of the endpoints", short('D');
+    DISCOVERY_SRV_NAME: String = "discovery-srv-name", "service name to query with --discovery-srv";
+    ENDPOINT: String = "endpoint", "older name of --endpoints";
+    ENDPOINTS: String = "endpoints",
+        "URLs of members, separated by commas; without any, ports 2379 and 4001 of 127.0.0.1";
+    INSECURE_DISCOVERY: bool = "insecure-discovery", "accept SRV records of endpoints without TLS";
+    KEY_FILE: String = "key-file", "private key of --cert-file";
+    NO_SYNC: bool = "no-sync",
+        "use the endpoints as given, not the URLs that the members advertise";
+    OUTPUT: String = "output",
+        "output format: simple, extended or json", default("simple"), short('o');
+    PEERS: String = "peers", "older name of --endpoints", short('C');
+    TIMEOUT: Duration = "timeout", "time for one member to begin its response", default("2s");
+    TOTAL_TIMEOUT: Duration = "total-timeout",
+        "time for a request to all members, except a watch", default("5s");
+    USERNAME: String = "username",
+        "username[:password] at a Go etcd; prompts for a password that is left out", short('u');
 }
 
-pub(super) static GLOBAL: &[Flag] = &[
-    text("ca-file", "", "verify certificates of servers with this CA bundle"),
-    text("cert-file", "", "TLS certificate of this client"),
-    switch("debug", "print the endpoints, and each request as a curl command"),
-    short_text("discovery-srv", 'D', "domain name to query for SRV records of the endpoints"),
-    text("discovery-srv-name", "", "service name to query with --discovery-srv"),
-    text("endpoint", "", "older name of --endpoints"),
-    text(
-        "endpoints",
-        "",
-        "URLs of members, separated by commas; without any, ports 2379 and 4001 of 127.0.0.1",
-    ),
-    switch("insecure-discovery", "accept SRV records of endpoints without TLS"),
-    text("key-file", "", "private key of --cert-file"),
-    switch("no-sync", "use the endpoints as given, not the URLs that the members advertise"),
-    Flag {
-        default: "simple",
-        ..short_text("output", 'o', "output format: simple, extended or json")
-    },
-    short_text("peers", 'C', "older name of --endpoints"),
-    span("timeout", "2s", "time for one member to begin its response"),
-    span("total-timeout", "5s", "time for a request to all members, except a watch"),
-    short_text(
-        "username",
-        'u',
-        "username[:password] at a Go etcd; prompts for a password that is left out",
-    ),
-];
-
-/// Fills in flags from their variables, `--ca-file` from `ETCDCTL_CA_FILE`. etcd reads none for the flags left out here.
+/// Fills unset flags from their variables, such as `--ca-file` from `ETCDCTL_CA_FILE`. Some flags
+/// have no variable in etcd.
 pub(super) fn read_variables(values: &mut Values, environment: &Environment) {
-    let has_none = ["debug", "no-sync", "output", "timeout", "total-timeout"];
+    let has_none = [DEBUG.name, NO_SYNC.name, OUTPUT.name, TIMEOUT.name, TOTAL_TIMEOUT.name];
     for flag in GLOBAL.iter().filter(|flag| !has_none.contains(&flag.name)) {
         let name = format!("ETCDCTL_{}", flag.name.to_uppercase().replace('-', "_"));
         let Some(value) = environment.get(&name).filter(|value| !value.is_empty()) else {
             continue;
         };
-        if flag.kind == Kind::Switch {
-            // Whatever its value, as in etcd.
+        if flag.kind == Kind::Bool {
+            // As in etcd, any non-empty value turns a boolean flag on.
             values.put(flag, "true".to_owned());
-        } else if values.text(flag.name).is_empty() {
+        } else if values.text(flag).is_empty() {
             values.put(flag, value.clone());
         }
     }
 }
 
-/// The endpoints by the newest of their three flags that has any. Those without a scheme use TLS if a file for it is named.
+/// The endpoints from `--endpoints`, `--endpoint` or `--peers`, in that order. Those without a
+/// scheme get `https` if a TLS file is given.
 pub(super) fn endpoints(values: &Values) -> Vec<String> {
-    let given = ["endpoints", "endpoint", "peers"].map(|name| values.text(name));
+    let given = [ENDPOINTS, ENDPOINT, PEERS].map(|flag| values.text(&flag));
     let list = given.into_iter().find(|list| !list.is_empty()).unwrap_or(DEFAULT_ENDPOINTS);
     let scheme = if tls_files(values) == Tls::default() { "http" } else { "https" };
     let items = list.split(',').map(str::trim).filter(|item| !item.is_empty());
@@ -83,11 +77,11 @@ pub(super) fn endpoints(values: &Values) -> Vec<String> {
 }
 
 pub(super) fn tls_files(values: &Values) -> Tls {
-    let file = |name| Some(values.text(name)).filter(|path| !path.is_empty()).map(PathBuf::from);
+    let file = |flag| values.non_empty(flag).map(PathBuf::from);
     Tls {
-        cert_file: file("cert-file"),
-        key_file: file("key-file"),
-        trusted_ca_file: file("ca-file"),
+        cert_file: file(&CERT_FILE),
+        key_file: file(&KEY_FILE),
+        trusted_ca_file: file(&CA_FILE),
         ..Tls::default()
     }
 }
@@ -109,9 +103,8 @@ pub(super) fn tls(files: &Tls) -> Result<Arc<ClientConfig>, String> {
     Ok(Arc::new(config))
 }
 
-/// The header `Authorization`, if there is a user.
 pub(super) fn authorization(values: &Values) -> Result<Option<String>, Failure> {
-    let user = credentials(values.text("username"), "")?;
+    let user = credentials(values.text(&USERNAME), "")?;
     Ok(user
         .map(|(name, password)| format!("Basic {}", STANDARD.encode(format!("{name}:{password}")))))
 }

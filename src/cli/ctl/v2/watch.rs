@@ -2,25 +2,26 @@
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
-use std::process::{self, Child, Stdio};
+use std::process;
+use std::process::{Child, Stdio};
 
 use super::client::{Client, Request};
 use super::response::Event;
-use super::{
-    SERVER_ERROR, command, failure, keys, plain_failure, print_line, short_switch,
-    until_interrupted,
-};
+use super::{SERVER_ERROR, command, failure, keys, plain_failure, print_line, until_interrupted};
+use crate::args::{Flag, Parsed, Values};
 use crate::cli::command::failure::{Exit, Failure};
-use crate::cli::command::flags::{Flag, Parsed, Values};
-use crate::cli::command::{Command, Environment, number};
-use crate::cli::ctl::commands::exec_command::start_fault;
+use crate::cli::command::{Command, Environment};
+use crate::cli::ctl::commands::exec_command::start_error;
 use crate::cli::ctl::session::block_on;
 
-const AFTER_INDEX: Flag = number("after-index", "begin with the first change after this index");
-const RECURSIVE: Flag = short_switch("recursive", 'r', "watch all keys below KEY too");
+const AFTER_INDEX: Flag<i64> =
+    Flag::new("after-index", "begin with the first change after this index");
+const RECURSIVE: Flag<bool> = Flag::new("recursive", "watch all keys below KEY too").short('r');
+
+const FOREVER: Flag<bool> = Flag::new("forever", "go on until interrupted").short('f');
 
 pub(super) static WATCH: Command = Command {
-    flags: &[AFTER_INDEX, short_switch("forever", 'f', "go on until interrupted"), RECURSIVE],
+    flags: &[AFTER_INDEX.spec, FOREVER.spec, RECURSIVE.spec],
     run: Some(|command, parsed, environment| {
         block_on(until_interrupted(watch(command, parsed, environment)))
     }),
@@ -28,7 +29,7 @@ pub(super) static WATCH: Command = Command {
 };
 
 pub(super) static EXEC_WATCH: Command = Command {
-    flags: &[AFTER_INDEX, RECURSIVE],
+    flags: &[AFTER_INDEX.spec, RECURSIVE.spec],
     description: "The command finds the change in ETCD_WATCH_ACTION, ETCD_WATCH_KEY, ETCD_WATCH_VALUE and\n\
                   ETCD_WATCH_MODIFIED_INDEX.",
     run: Some(|command, parsed, environment| {
@@ -41,18 +42,18 @@ pub(super) static EXEC_WATCH: Command = Command {
     )
 };
 
-/// Long polls, each of which begins behind the change that ended the last.
+/// A series of long polls, each starting after the event that ended the previous one.
 struct Watcher<'a> {
     client: Client,
     key: &'a [u8],
     query: Vec<String>,
-    /// Zero for the next change from now on.
+    /// The `waitIndex` of the next poll; zero waits for the next change.
     next_index: u64,
 }
 
 impl<'a> Watcher<'a> {
     fn new(client: Client, key: &'a [u8], command: &Command, values: &Values) -> Self {
-        let after = u64::try_from(values.number("after-index")).ok().filter(|index| *index > 0);
+        let after = u64::try_from(values.get(&AFTER_INDEX)).ok().filter(|index| *index > 0);
         Self {
             client,
             key,
@@ -67,7 +68,7 @@ impl<'a> Watcher<'a> {
         let request = Request::get(keys::target(self.key, &query));
         let event = loop {
             match self.client.poll(&request).await {
-                // The server ended the poll without a change.
+                // The server ended the watch's long poll without an event.
                 Ok(response) if response.status().is_success() && response.body().is_empty() => {}
                 polled => break polled.and_then(|response| Event::decode(&response)),
             }
@@ -91,11 +92,11 @@ async fn watch(
         if event.node.dir {
             continue;
         }
-        if values.on("recursive") {
+        if values.get(&RECURSIVE) {
             print_line(format!("[{}] {}", event.action, event.node.key))?;
         }
         event.print(values)?;
-        if !values.on("forever") {
+        if !values.get(&FOREVER) {
             return Ok(());
         }
     }
@@ -109,7 +110,7 @@ async fn exec_watch(
     let client = Client::connect(&mut parsed.values, environment).await?;
     let (key, program, arguments) = match (parsed.before_dashes, parsed.arguments.as_slice()) {
         (Some(1..), [key, program, arguments @ ..]) => (key, program, arguments),
-        // Without `--` behind the key, etcd takes the last word for it.
+        // Without `--` after the key, etcd's `exec-watch` takes the last argument as the key.
         (_, [program, arguments @ .., key]) => (key, program, arguments),
         _ => return Err(failure(Exit::BadArgs, "key and command to exec required")),
     };
@@ -129,7 +130,7 @@ async fn exec_watch(
 fn spawn(program: &OsString, arguments: &[OsString], event: &Event) -> Result<Child, Failure> {
     let spawned = process::Command::new(program)
         .args(arguments)
-        // As in etcd: an etcdctl within the command speaks version 3 unless it is told otherwise.
+        // As in etcd, an `etcdctl` that `exec-watch` runs defaults to API version 3 again.
         .env_remove("ETCDCTL_API")
         .env("ETCD_WATCH_ACTION", &event.action)
         .env("ETCD_WATCH_MODIFIED_INDEX", event.node.modified_index.to_string())
@@ -137,5 +138,5 @@ fn spawn(program: &OsString, arguments: &[OsString], event: &Event) -> Result<Ch
         .env("ETCD_WATCH_VALUE", &event.node.value)
         .stdin(Stdio::null())
         .spawn();
-    spawned.map_err(|error| plain_failure(start_fault(program, &error)))
+    spawned.map_err(|error| plain_failure(start_error(program, &error)))
 }

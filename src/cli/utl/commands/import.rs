@@ -1,42 +1,35 @@
-//! `import`.
+//! `etcdutl import`: converts a data directory of the Go etcd.
 
 use std::path::{Path, PathBuf};
 
-use crate::backup::go_directory::rank;
+use crate::args::{Flag, Parsed, flags};
+use crate::backup::go::directory::rank;
 use crate::backup::import::{self, Old};
 use crate::cli::command::failure::{Exit, Failure};
-use crate::cli::command::flags::{Flag, Kind, Parsed};
-use crate::cli::command::{Arguments, Command, switch, text};
+use crate::cli::command::{Arguments, Command};
 use crate::cli::utl::commands::command;
 use crate::cli::utl::data_dir::path;
-use crate::cli::utl::offline::{perform, print_carried, refused, stop};
+use crate::cli::utl::offline::{backup_failure, interrupt_flag, print_carried, with_private_umask};
 use crate::storage::new_data_dir::NewDataDir;
 
-static FLAGS: &[Flag] = &[
-    text("data-dir", "", "new data directory (required)"),
-    switch("drop-v2", "leave keys, users and roles of API version 2 behind"),
-    switch("drop-v2-auth", "leave users and roles of API version 2 behind instead of refusing"),
-    Flag {
-        kind: Kind::List,
-        ..text("from", "", "data directories of the Go etcd, which are only read (required)")
-    },
-    Flag {
-        kind: Kind::List,
-        ..text("from-wal-dir", "", "WAL directory of each, if it is not in the data directory")
-    },
-    text(
-        "name",
-        "",
-        "member that the new directory is for, by name or id, if the cluster has several",
-    ),
-    text("wal-dir", "", "new WAL directory (DATA-DIR/member/wal if not given)"),
-];
+flags! { FLAGS;
+    DATA_DIR: String = "data-dir", "new data directory (required)";
+    DROP_V2: bool = "drop-v2", "leave keys, users and roles of API version 2 behind";
+    DROP_V2_AUTH: bool = "drop-v2-auth",
+        "leave users and roles of API version 2 behind instead of refusing";
+    FROM: Vec<String> = "from", "data directories of the Go etcd, which are only read (required)";
+    FROM_WAL_DIR: Vec<String> = "from-wal-dir",
+        "WAL directory of each, if it is not in the data directory";
+    NAME: String = "name",
+        "member that the new directory is for, by name or id, if the cluster has several";
+    WAL_DIR: String = "wal-dir", "new WAL directory (DATA-DIR/member/wal if not given)";
+}
 
 pub(in crate::cli::utl) static COMMAND: Command = Command {
     flags: FLAGS,
-    required: &["data-dir", "from"],
+    required: &[DATA_DIR.spec, FROM.spec],
     arguments: Arguments::None,
-    run: Some(|_, parsed, _| perform(import, parsed)),
+    run: Some(|_, parsed, _| with_private_umask(import, parsed)),
     description: "Makes a new data directory from that of a stopped member of the Go etcd, 3.3 to 3.7:\n\
                   with the same history, leases, users, keys of API version 2, member ID and cluster ID.\n\
                   The old one stays as it is.\n\n\
@@ -49,15 +42,15 @@ pub(in crate::cli::utl) static COMMAND: Command = Command {
 
 fn import(parsed: &Parsed) -> Result<(), Failure> {
     let (from, from_wal) = source(parsed)?;
-    let (data_dir, wal) = (path(parsed, "data-dir").unwrap_or_default(), path(parsed, "wal-dir"));
-    let name = Some(parsed.values.text("name")).filter(|name| !name.is_empty());
-    let stop = stop()?;
+    let (data_dir, wal) = (path(parsed, &DATA_DIR).unwrap_or_default(), path(parsed, &WAL_DIR));
+    let name = parsed.values.non_empty(&NAME);
+    let stop = interrupt_flag()?;
     let new = NewDataDir::begin(&data_dir, wal.as_deref());
     let new = new.map_err(|error| Failure::new(Exit::Error, error.to_string()))?;
-    let (drop_v2, drop_v2_auth) = (parsed.values.on("drop-v2"), parsed.values.on("drop-v2-auth"));
+    let (drop_v2, drop_v2_auth) = (parsed.values.get(&DROP_V2), parsed.values.get(&DROP_V2_AUTH));
     let old =
         Old { data_dir: &from, wal_dir: from_wal.as_deref(), member: name, drop_v2, drop_v2_auth };
-    let imported = import::import(old, new, &stop).map_err(refused)?;
+    let imported = import::import(old, new, &stop).map_err(backup_failure)?;
     if !imported.dropped.is_empty() {
         eprintln!("left behind: {}", imported.dropped);
     }
@@ -79,9 +72,10 @@ fn import(parsed: &Parsed) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The data directory to import, and the folder of its log if that lies elsewhere.
+/// The data directory to import and its separate WAL directory, if any. Of several, the one with
+/// the most advanced log.
 fn source(parsed: &Parsed) -> Result<(PathBuf, Option<PathBuf>), Failure> {
-    let (from, wals) = (paths(parsed, "from"), paths(parsed, "from-wal-dir"));
+    let (from, wals) = (paths(parsed, &FROM), paths(parsed, &FROM_WAL_DIR));
     if !wals.is_empty() && wals.len() != from.len() {
         return Err(Failure::bad_args("--from-wal-dir needs one directory for each of --from"));
     }
@@ -89,9 +83,9 @@ fn source(parsed: &Parsed) -> Result<(PathBuf, Option<PathBuf>), Failure> {
     let all: Vec<_> = from.iter().enumerate().map(|(n, dir)| (dir.as_path(), wal(n))).collect();
     let mut chosen = all.first().copied();
     if all.len() > 1 {
-        let ends = rank(&all).map_err(refused)?;
-        for (place, end) in ends.iter().enumerate() {
-            let verdict = if place == 0 { "the most advanced, imported" } else { "not needed" };
+        let ends = rank(&all).map_err(backup_failure)?;
+        for (position, end) in ends.iter().enumerate() {
+            let verdict = if position == 0 { "the most advanced, imported" } else { "not needed" };
             let (path, member, index, term) =
                 (end.data_dir.display(), end.member, end.index, end.term);
             eprintln!("{path} of member {member} ends at entry {index} of term {term}: {verdict}");
@@ -102,10 +96,10 @@ fn source(parsed: &Parsed) -> Result<(PathBuf, Option<PathBuf>), Failure> {
     Ok((data_dir.to_path_buf(), wal_dir.map(Path::to_path_buf)))
 }
 
-/// The directories of a list. One that exists may have commas in its name.
-fn paths(parsed: &Parsed, flag: &str) -> Vec<PathBuf> {
+/// Splits a list of directories. A value that is itself an existing directory may contain commas.
+fn paths(parsed: &Parsed, flag: &Flag<Vec<String>>) -> Vec<PathBuf> {
     match path(parsed, flag).filter(|whole| whole.is_dir()) {
         Some(whole) => vec![whole],
-        None => parsed.values.list(flag).into_iter().map(PathBuf::from).collect(),
+        None => parsed.values.get(flag).into_iter().map(PathBuf::from).collect(),
     }
 }

@@ -1,54 +1,82 @@
-//! The commands: each is a file with its flags, its help and its code, and a row of [`COMMANDS`].
+//! The command table of `etcdutl`, and the commands that need no file.
 
-mod backup;
-mod check;
-mod completion;
-pub(in crate::cli) mod defrag;
-mod hashkv;
-mod help;
 mod import;
-mod migrate;
-pub(in crate::cli) mod snapshot;
-mod version;
+pub(super) mod snapshot;
+pub(super) mod stopped_member;
+mod wal;
 
 use super::ETCDUTL;
-use crate::cli::command::Command;
-use crate::cli::command::flags::{Flag, Kind};
+use super::global_flags::{WRITE_OUT, level};
+use crate::cli::command::completion::{Shell, script};
+use crate::cli::command::dispatch::explain;
+use crate::cli::command::output::show_help;
+use crate::cli::command::{Arguments, Command};
 
-/// Flags of every command.
-pub(super) static GLOBAL: &[Flag] = &[Flag {
-    name: "write-out",
-    short: Some('w'),
-    kind: Kind::Text,
-    default: "simple",
-    help: "output format: fields, json, protobuf, simple or table",
-}];
-
-/// All there is, in the order of the original.
+/// The commands of `etcdutl` in alphabetical order, which is how the help lists them.
 pub(super) static COMMANDS: &[&Command] = &[
     &ROOT,
-    &backup::COMMAND,
-    &check::GROUP,
-    &check::v2_store::COMMAND,
-    &completion::GROUP,
-    &completion::BASH,
-    &completion::FISH,
-    &completion::POWERSHELL,
-    &completion::ZSH,
-    &defrag::COMMAND,
-    &hashkv::COMMAND,
-    &help::COMMAND,
+    &stopped_member::BACKUP,
+    &stopped_member::CHECK,
+    &stopped_member::CHECK_V2_STORE,
+    &COMPLETION,
+    &BASH,
+    &FISH,
+    &POWERSHELL,
+    &ZSH,
+    &stopped_member::DEFRAG,
+    &snapshot::HASHKV,
+    &HELP,
     &import::COMMAND,
-    &migrate::COMMAND,
+    &stopped_member::MIGRATE,
     &snapshot::GROUP,
-    &snapshot::restore::COMMAND,
-    &snapshot::save::COMMAND,
-    &snapshot::status::COMMAND,
-    &version::COMMAND,
+    &snapshot::RESTORE,
+    &snapshot::SAVE,
+    &snapshot::STATUS,
+    &VERSION,
+    &wal::GROUP,
+    &wal::DUMP,
+    &wal::VERIFY,
 ];
-
-static ROOT: Command = command("", "[command]", "Works on data directories and snapshots of etcd");
 
 const fn command(path: &'static str, usage: &'static str, about: &'static str) -> Command {
     Command::new(&ETCDUTL, path, usage, about)
 }
+
+static ROOT: Command = command("", "[command]", "Works on data directories and snapshots of etcd");
+
+static HELP: Command = Command {
+    run: Some(|command, parsed, _| explain(command.tool, level(parsed), &parsed.arguments)),
+    example: "help snapshot restore",
+    ..command("help", "[command]", "Shows the help of a command")
+};
+
+static VERSION: Command = Command {
+    run: Some(|_, parsed, _| {
+        let level = level(parsed);
+        show_help(&format!("etcdutl version: {}\nAPI version: {level}\n", level.release()))
+    }),
+    example: "version",
+    ..command("version", "[flags]", "Prints the version")
+};
+
+static COMPLETION: Command = Command {
+    arguments: Arguments::Subcommand,
+    ..command("completion", "[command]", "Generates completion scripts for shells")
+};
+
+static BASH: Command = Command {
+    example: "completion bash > /etc/bash_completion.d/etcdutl",
+    ..script(&ETCDUTL, Shell::Bash)
+};
+
+static FISH: Command = Command {
+    example: "completion fish > ~/.config/fish/completions/etcdutl.fish",
+    ..script(&ETCDUTL, Shell::Fish)
+};
+
+static POWERSHELL: Command = script(&ETCDUTL, Shell::Pwsh);
+
+static ZSH: Command = Command {
+    example: "completion zsh > /usr/share/zsh/site-functions/_etcdutl",
+    ..script(&ETCDUTL, Shell::Zsh)
+};

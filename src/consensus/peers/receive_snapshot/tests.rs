@@ -1,4 +1,4 @@
-//! What becomes of states whose transfer does not end as it should.
+//! Tests of snapshot transfers that are interrupted.
 
 use std::future::ready;
 
@@ -9,7 +9,7 @@ use tonic::Request;
 
 use super::*;
 use crate::consensus::peers::admission;
-use crate::consensus::{Beginning, Node, Parts, PeerIdentity, Settings};
+use crate::consensus::{Bootstrap, Node, Parts, PeerIdentity, Settings};
 use crate::proto::peer::raft_client::RaftClient;
 use crate::proto::peer::snapshot_answer::Answer;
 use crate::proto::peer::snapshot_piece::Part;
@@ -23,32 +23,37 @@ use crate::types::ids::ClusterId;
 
 const LONG: Duration = Duration::from_secs(20);
 
-fn place_for_states(dir: &TempDir) -> (DataDir, Intake) {
+fn snapshot_inbox(dir: &TempDir) -> (DataDir, SnapshotInbox) {
     let mut data = DataDir::open(dir.path(), None).unwrap();
     data.mark_started(b"test").unwrap();
-    let intake = Intake { generations: data.generations(), engine: engine::Options::default() };
+    let intake =
+        SnapshotInbox { generations: data.generations(), engine: engine::Options::default() };
     (data, intake)
 }
 
-/// How many states there are on disk, the valid one included.
+/// The number of state directories on disk, including the live one.
 fn states(data: &DataDir) -> usize {
     let valid = data.state();
     let entries = std::fs::read_dir(valid.parent().unwrap()).unwrap();
     entries.filter(|entry| entry.as_ref().unwrap().path().is_dir()).count()
 }
 
-/// Starts a member that joins, and returns its state, which is empty.
-async fn start(data: &DataDir, intake: Intake, supervisor: &Supervisor) -> (Node, Vec<Bytes>) {
+/// Starts a joining member, and returns it with the snapshot chunks of its empty state.
+async fn start(
+    data: &DataDir,
+    intake: SnapshotInbox,
+    supervisor: &Supervisor,
+) -> (Node, Vec<Bytes>) {
     let options = WalOptions { segment_bytes: 1 << 20, ..WalOptions::default() };
     let (wal, recovered) = Wal::open(&data.wal(), options).unwrap();
     let engine = Engine::open(&data.state(), &intake.engine).unwrap();
     let registry = Registry::new();
     let options = Options { intake: Some(intake), ..Options::default() };
     let (machine, reader) = Machine::open(engine, &options, &registry).unwrap();
-    let state = machine.image().unwrap().pieces(0).map(Result::unwrap).collect();
+    let state = machine.image().unwrap().chunks(0).map(Result::unwrap).collect();
     let parts = Parts {
         identity: PeerIdentity::new(ClusterId(7), MemberId(1), None, LONG),
-        beginning: Beginning::Join,
+        bootstrap: Bootstrap::Join,
         wal,
         recovered,
         machine,
@@ -56,15 +61,14 @@ async fn start(data: &DataDir, intake: Intake, supervisor: &Supervisor) -> (Node
         settings: Settings::default(),
         supervisor: supervisor.clone(),
         registry,
-        clock: Clock,
     };
     (Node::start(parts).await.unwrap(), state)
 }
 
-/// What a member answers to a leader that makes a connection, sends so much and ends it.
-async fn send(node: &Node, vote: Vote, transfer: u64, pieces: &[Bytes]) -> Vec<Answer> {
+/// Opens a snapshot stream as a leader would, sends `chunks`, closes it, and returns the responses.
+async fn send(node: &Node, vote: Vote, transfer: u64, chunks: &[Bytes]) -> Vec<Answer> {
     let head = Part::Head(SnapshotHead { vote: Some(wire::from_vote(&vote)), transfer });
-    let parts = [head].into_iter().chain(pieces.iter().cloned().map(Part::Piece));
+    let parts = [head].into_iter().chain(chunks.iter().cloned().map(Part::Piece));
     let messages: Vec<_> = parts.map(|part| SnapshotPiece { part: Some(part) }).collect();
     let mut request = Request::new(stream::iter(messages));
     for (name, value) in [
@@ -75,38 +79,39 @@ async fn send(node: &Node, vote: Vote, transfer: u64, pieces: &[Bytes]) -> Vec<A
     ] {
         request.metadata_mut().insert(name, value.parse().unwrap());
     }
-    let answers = RaftClient::new(node.peers().server()).snapshot(request).await.unwrap();
-    let told = answers.into_inner().filter_map(|told| ready(told.ok().and_then(|it| it.answer)));
-    told.collect().await
+    let responses = RaftClient::new(node.peers().server()).snapshot(request).await.unwrap();
+    let result =
+        responses.into_inner().filter_map(|result| ready(result.ok().and_then(|it| it.answer)));
+    result.collect().await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_state_need_not_come_again_when_only_the_answer_was_lost() {
+async fn a_snapshot_is_not_resent_when_only_the_response_was_lost() {
     let dir = tempfile::tempdir().unwrap();
-    let (data, intake) = place_for_states(&dir);
+    let (data, intake) = snapshot_inbox(&dir);
     let supervisor = Supervisor::new();
     let (node, state) = start(&data, intake, &supervisor).await;
     let vote = Vote::new_committed(1, 2);
     let taken = Answer::Vote(wire::from_vote(&vote));
     assert_eq!(send(&node, vote, 5, &state).await, [Answer::Wanted(0), taken]);
     assert_eq!(states(&data), 1, "consensus had no use for an empty one");
-    assert_eq!(send(&node, vote, 5, &[]).await, [Answer::Wanted(BEYOND), taken]);
+    assert_eq!(send(&node, vote, 5, &[]).await, [Answer::Wanted(ALL_RECEIVED), taken]);
     assert_eq!(send(&node, vote, 6, &[]).await, [Answer::Wanted(0)]);
     assert_eq!(states(&data), 2, "the rest of it may come");
-    // A receiver that waits for more chunks does not delay the stop.
+    // A snapshot receiver that waits for more chunks does not delay the member's shutdown.
     assert_eq!(supervisor.shutdown(LONG).await, Vec::<String>::new());
 }
 
 #[tokio::test]
-async fn a_part_of_a_state_goes_when_nobody_brings_the_rest() {
+async fn a_partial_snapshot_is_deleted_when_the_sender_does_not_resume() {
     let dir = tempfile::tempdir().unwrap();
-    let (data, intake) = place_for_states(&dir);
-    let place = Place::default();
-    let (older, newest) = (place.begin(), place.begin());
+    let (data, intake) = snapshot_inbox(&dir);
+    let slot = TransferSlot::default();
+    let (older, newest) = (slot.begin(), slot.begin());
     let receiver = Receiver::create(&intake).unwrap();
-    place.latest.lock().await.arriving = Some(Arriving { transfer: 1, receiver });
-    place.clear(older, LONG).await;
+    slot.latest.lock().await.partial = Some(Partial { transfer: 1, receiver });
+    slot.clear(older, LONG).await;
     assert_eq!(states(&data), 2, "another connection has come");
-    place.clear(newest, Duration::ZERO).await;
+    slot.clear(newest, Duration::ZERO).await;
     assert_eq!(states(&data), 1);
 }

@@ -1,37 +1,34 @@
-//! How far the log is safely on disk.
+//! Tracks how far the Raft log is synced to disk.
 
 use std::io;
 use std::sync::Arc;
 
 use tokio::sync::watch;
 
-/// Tells which entries a crash cannot take away any more. Clones share it.
+/// The synced end of the Raft log. Clones share it.
 #[derive(Clone)]
 pub(crate) struct OnDisk {
-    /// The index behind the newest such entry; none once the log has failed.
+    /// The index after the last synced entry; `None` once the WAL has failed.
     end: Arc<watch::Sender<Option<u64>>>,
 }
 
 impl OnDisk {
-    /// Everything before `end` is there.
+    /// Creates a tracker for which all Raft log entries before index `end` are synced to disk.
     pub(super) fn before(end: u64) -> Self {
         Self { end: Arc::new(watch::Sender::new(Some(end))) }
     }
 
-    /// Everything before `end` was written, or could not be. Called in the order of the writes.
+    /// Records the result of syncing the entries before `end`. Must be called in write order.
     pub(super) fn written(&self, end: u64, result: &io::Result<()>) {
         self.end.send_replace(result.is_ok().then_some(end));
     }
 
-    /// Everything from `end` on was removed.
+    /// Records that the Raft log entries from index `end` on were truncated.
     pub(super) fn truncated(&self, end: u64) {
         self.end.send_modify(|known| *known = known.map(|known| known.min(end)));
     }
 
-    /// Waits until the entry at `index` is there.
-    ///
-    /// # Errors
-    /// When the log has failed.
+    /// Waits until the entry at `index` is synced. Fails if the WAL has failed.
     pub(crate) async fn holds(&self, index: u64) -> io::Result<()> {
         let reached = |end: &Option<u64>| end.is_none_or(|end| end > index);
         let mut end = self.end.subscribe();

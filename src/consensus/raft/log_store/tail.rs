@@ -7,21 +7,21 @@ use openraft::EntryPayload;
 
 use crate::consensus::raft::types::LogEntry;
 
-/// Bytes of decoded entries kept: what may wait between append and apply, twice over.
+/// Maximum bytes of cached entries: twice what can wait between append and apply.
 const TAIL_BYTES: usize = 16 * 1024 * 1024;
-/// Committed entries stay for followers that lag a little, while they are within either of these. An entry takes about
-/// three times its bytes in memory.
+/// Committed entries stay cached for slightly lagging followers while within either of these
+/// limits. A decoded entry takes about three times its encoded size.
 const COMMITTED_BYTES: usize = 512 << 10;
 const COMMITTED_ENTRIES: u64 = 16;
-/// Entries of no more use that are freed for each new one. To free all at once takes tens of milliseconds.
+/// Obsolete cached Raft entries freed per append. Freeing all at once takes tens of milliseconds.
 const FREED: usize = 4;
 
-/// The newest entries, decoded, without gaps.
+/// A cache of the newest Raft log entries, decoded and without gaps.
 #[derive(Debug, Default)]
 pub(super) struct Tail {
     entries: VecDeque<LogEntry>,
     bytes: usize,
-    /// The first index that is not purged.
+    /// The first Raft log index that is not purged.
     first: u64,
     pub(super) committed: u64,
 }
@@ -51,7 +51,7 @@ impl Tail {
             || (index + COMMITTED_ENTRIES < self.committed && self.bytes > COMMITTED_BYTES)
     }
 
-    /// The entries of `range`, or `None` if some are not here.
+    /// The entries of `range`, or `None` unless all of them are cached.
     pub(super) fn get(&self, range: &Range<u64>) -> Option<Vec<LogEntry>> {
         if range.start < self.first {
             return None;
@@ -70,7 +70,7 @@ impl Tail {
         }
     }
 
-    /// The entries up to this one are freed bit by bit, as others come.
+    /// Marks the entries up to `upto` as purged; later appends free them gradually.
     pub(super) fn purge(&mut self, upto: u64) {
         self.first = upto + 1;
     }
@@ -82,7 +82,7 @@ impl Tail {
     }
 }
 
-/// Bytes an entry holds, roughly; never zero, so that small entries are bounded too.
+/// The approximate bytes of a cached Raft entry; never zero, so that empty entries count too.
 pub(super) fn size(entry: &LogEntry) -> usize {
     let own = size_of::<LogEntry>();
     match &entry.payload {
@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn the_tail_answers_only_for_what_it_holds() {
+    fn the_tail_returns_only_ranges_that_it_holds_completely() {
         let mut tail = Tail::default();
         for index in 5..10 {
             tail.push(blank(index));
@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_purged_is_freed_bit_by_bit() {
+    fn purged_entries_are_freed_gradually() {
         let mut tail = Tail::default();
         (0..100).for_each(|index| tail.push(blank(index)));
         tail.purge(89);

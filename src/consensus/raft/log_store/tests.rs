@@ -1,4 +1,4 @@
-//! Openraft's own suite for log stores, beside a state machine that lives in memory.
+//! Runs openraft's test suite for log stores, with an in-memory state machine.
 
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::testing::log::{StoreBuilder, Suite};
@@ -12,7 +12,7 @@ use futures::{Stream, TryStreamExt};
 
 type Meta = SnapshotMetaOf<TypeConfig>;
 
-/// Remembers what was applied last.
+/// A state machine that only records the last applied log ID and membership.
 #[derive(Clone, Default)]
 struct Memory {
     applied: Option<LogId>,
@@ -93,9 +93,9 @@ async fn openrafts_suite_passes() {
     Suite::test_all(Builder).await.unwrap();
 }
 
-/// A member had taken a change from a leader that failed; others went on without it, and sent their state.
+/// A follower appended a membership entry that never committed, and then received a snapshot.
 #[tokio::test]
-async fn a_change_of_members_that_a_received_state_replaced_does_not_count() {
+async fn a_membership_entry_superseded_by_a_snapshot_is_forgotten() {
     let dir = tempfile::tempdir().unwrap();
     let mut log = dir_with_log(&dir);
     let newest = log.newest();

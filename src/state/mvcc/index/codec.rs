@@ -1,5 +1,5 @@
-//! Keys and their records as bytes: small numbers take one byte, a key only what it does not share
-//! with the one before it.
+//! Encoding of index entries in checkpoints: varints, and keys prefix-compressed against the
+//! previous key.
 
 use super::KeyMeta;
 use super::key_entry::{Slot, Write};
@@ -7,7 +7,7 @@ use super::key_history::Record;
 use super::keys::shared;
 use crate::types::revision::Revision;
 
-fn put_number(out: &mut Vec<u8>, mut number: u64) {
+pub(super) fn put_number(out: &mut Vec<u8>, mut number: u64) {
     while number >= 0x80 {
         out.push((number & 0x7f) as u8 | 0x80);
         number >>= 7;
@@ -15,19 +15,61 @@ fn put_number(out: &mut Vec<u8>, mut number: u64) {
     out.push(number as u8);
 }
 
-/// Small numbers of either sign become small numbers without one.
+/// Appends a zigzag-encoded varint, so that small negative numbers stay short.
 fn put_signed(out: &mut Vec<u8>, number: i64) {
     put_number(out, ((number << 1) ^ (number >> 63)).cast_unsigned());
 }
 
-/// Appends a key, written as its difference to `last`, and everything known about it.
-pub(super) fn put_entry(out: &mut Vec<u8>, last: &[u8], key: &[u8], slot: &Slot) {
+/// What a checkpoint holds for one key. Its buffers are reused from key to key.
+#[derive(Debug, Default)]
+pub(super) struct Entry {
+    pub(super) key: Vec<u8>,
+    /// The key's records, oldest first.
+    pub(super) records: Vec<Record>,
+    /// The key's state after the last of `records`; `None` if that is a tombstone.
+    pub(super) meta: Option<KeyMeta>,
+}
+
+impl Entry {
+    pub(super) fn set(&mut self, other: &Self) {
+        self.key.clone_from(&other.key);
+        self.records.clone_from(&other.records);
+        self.meta = other.meta;
+    }
+
+    /// Takes the records of `slot` above main revision `above`.
+    pub(super) fn set_from_slot(&mut self, key: &[u8], slot: &Slot, above: i64) {
+        key.clone_into(&mut self.key);
+        self.records.clear();
+        self.records.extend(slot.newest_first().take_while(|record| record.main > above));
+        self.records.reverse();
+        self.meta = slot.meta();
+    }
+
+    /// Adds a later entry of the same key. Returns `false` if its records are not newer.
+    pub(super) fn append(&mut self, later: &Self) -> bool {
+        let revision = |record: &Record| record.revision();
+        let is_newer = self.records.last().map(revision) < later.records.first().map(revision);
+        self.records.extend_from_slice(&later.records);
+        self.meta = later.meta;
+        is_newer
+    }
+
+    /// The key's slot in the index; `None` if it has no records.
+    pub(super) fn slot(&self) -> Option<Slot> {
+        let (newest, past) = self.records.split_last()?;
+        let write = self.meta.map_or(Write::Delete(newest.revision()), Write::Restore);
+        Some(Slot::with_past(write, past.to_vec()))
+    }
+}
+
+/// Appends an entry: its key, prefix-compressed against `last`, then its records and metadata.
+pub(super) fn put_entry(out: &mut Vec<u8>, last: &[u8], entry: &Entry) {
+    let Entry { key, records, meta } = entry;
     let common = shared(last, key);
     put_number(out, common as u64);
     put_number(out, (key.len() - common) as u64);
     out.extend_from_slice(&key[common..]);
-    let mut records: Vec<Record> = slot.newest_first().collect();
-    records.reverse();
     put_number(out, records.len() as u64);
     let mut before = 0;
     for record in records {
@@ -35,14 +77,14 @@ pub(super) fn put_entry(out: &mut Vec<u8>, last: &[u8], key: &[u8], slot: &Slot)
         put_number(out, (u64::from(record.sub) << 1) | u64::from(record.tombstone));
         before = record.main;
     }
-    if let Some(meta) = slot.meta() {
+    if let Some(meta) = meta {
         put_signed(out, before.wrapping_sub(meta.create));
         put_signed(out, meta.version);
         put_signed(out, meta.lease);
     }
 }
 
-/// Bytes still to be read. Every read is checked: they may be damaged.
+/// A bounds-checked cursor over checkpoint bytes, which may be corrupt.
 #[derive(Debug)]
 pub(super) struct Reader<'a>(&'a [u8]);
 
@@ -61,7 +103,7 @@ impl<'a> Reader<'a> {
         Some(taken)
     }
 
-    fn number(&mut self) -> Option<u64> {
+    pub(super) fn number(&mut self) -> Option<u64> {
         let mut number = 0;
         for shift in (0..64).step_by(7) {
             let (byte, rest) = self.0.split_first()?;
@@ -83,36 +125,32 @@ impl<'a> Reader<'a> {
         Some((number >> 1).cast_signed() ^ -(number & 1).cast_signed())
     }
 
-    /// Reads what [`put_entry`] wrote; `key` holds the last key before and this one after. `None`
-    /// when the bytes are not such an entry.
-    pub(super) fn entry(&mut self, key: &mut Vec<u8>) -> Option<Slot> {
+    /// Decodes what [`put_entry`] wrote into `entry`, which must hold the previous key. Returns
+    /// `None` if the bytes are malformed.
+    pub(super) fn entry(&mut self, entry: &mut Entry) -> Option<()> {
+        let Entry { key, records, meta } = entry;
         let common = usize::try_from(self.number()?).ok().filter(|common| *common <= key.len())?;
         let length = self.number()?;
         let rest = self.bytes(length)?;
         key.truncate(common);
         key.extend_from_slice(rest);
-        let mut records = self.records()?;
-        let newest = records.pop()?;
-        records.shrink_to_fit();
-        let write = if newest.tombstone {
-            Write::Delete(newest.revision())
-        } else {
-            let create = newest.main.wrapping_sub(self.signed()?);
-            let meta = KeyMeta {
-                create,
-                modified: newest.revision(),
+        self.records(records)?;
+        let newest = records.last()?;
+        *meta = match newest.value() {
+            None => None,
+            Some(modified) => Some(KeyMeta {
+                create: modified.main.wrapping_sub(self.signed()?),
+                modified,
                 version: self.signed().filter(|version| *version > 0)?,
                 lease: self.signed()?,
-            };
-            Write::Restore(meta)
+            }),
         };
-        Some(Slot::with_past(write, records))
+        Some(())
     }
 
-    fn records(&mut self) -> Option<Vec<Record>> {
-        let count = usize::try_from(self.number()?).ok()?;
-        // A record takes two bytes at least; a wrong count must not allocate for what is not there.
-        let mut records = Vec::with_capacity(count.min(self.remaining() / 2));
+    fn records(&mut self, records: &mut Vec<Record>) -> Option<()> {
+        let count = self.number()?;
+        records.clear();
         let mut last = Revision::new(0, -1);
         for _ in 0..count {
             let main = last.main.wrapping_add(self.signed()?);
@@ -124,7 +162,7 @@ impl<'a> Reader<'a> {
             records.push(Record::new(at, packed & 1 == 1));
             last = at;
         }
-        Some(records)
+        Some(())
     }
 }
 
@@ -148,16 +186,19 @@ mod tests {
         let mut slot = Slot::new(Write::Put { at: at(1 << 33), lease: -5 });
         slot.write(Write::Delete(at(1 << 34)));
         slot.write(Write::Put { at: at(1 << 35), lease: 9 });
-        let mut out = Vec::new();
-        put_entry(&mut out, b"/a/b", b"/a/c/d", &slot);
-        let mut key = b"/a/b".to_vec();
-        let back = Reader::new(&out).entry(&mut key).unwrap();
-        assert_eq!((key.as_slice(), back.meta()), (&b"/a/c/d"[..], slot.meta()));
+        let (mut out, mut entry) = (Vec::new(), Entry::default());
+        entry.set_from_slot(b"/a/c/d", &slot, 0);
+        put_entry(&mut out, b"/a/b", &entry);
+        let after = |key: &[u8]| Entry { key: key.to_vec(), ..Entry::default() };
+        let mut entry = after(b"/a/b");
+        Reader::new(&out).entry(&mut entry).unwrap();
+        let back = entry.slot().unwrap();
+        assert_eq!((entry.key.as_slice(), back.meta()), (&b"/a/c/d"[..], slot.meta()));
         assert!(back.newest_first().eq(slot.newest_first()));
         for cut in 0..out.len() {
-            assert!(Reader::new(&out[..cut]).entry(&mut b"/a/b".to_vec()).is_none(), "{cut}");
+            assert!(Reader::new(&out[..cut]).entry(&mut after(b"/a/b")).is_none(), "{cut}");
         }
-        // Shares more with the key before it than that key has.
-        assert!(Reader::new(&out).entry(&mut b"/".to_vec()).is_none());
+        // Decoding fails if the prefix shared with the previous key is longer than that key.
+        assert!(Reader::new(&out).entry(&mut after(b"/")).is_none());
     }
 }

@@ -1,26 +1,25 @@
-//! Compaction: leaf by leaf, in the order of keys, so that it can stop anywhere and go on later.
+//! Compacts the index leaf by leaf in key order, so that it can pause anywhere and resume.
 
+use std::borrow::Cow;
 use std::ops::Range;
 use std::sync::Arc;
 
 use super::compacted_records::Dropped;
 use super::keys::Keys;
 use super::node::{Child, Inner, Leaf, Limits, Node};
-use super::shared_leaf::Patched;
+use super::shared_leaf::SharedLeaf;
 use crate::types::range::KeyRange;
 
-/// One step of a compaction.
 #[derive(Debug)]
 pub(super) struct Sweep {
     at: i64,
-    /// The keys that are compacted.
     range: KeyRange,
     limits: Limits,
-    /// Records given up.
+    /// Records removed from the key index in this compaction step.
     pub(super) dropped: Dropped,
-    /// Keys without any record left, which are gone.
+    /// Number of keys that compaction removed from the index because they have no record left.
     pub(super) keys: u64,
-    /// Their lengths.
+    /// Total bytes of the keys that this compaction step removed from the index.
     pub(super) key_bytes: u64,
 }
 
@@ -29,7 +28,7 @@ impl Sweep {
         Self { at, range, limits, dropped: Dropped::default(), keys: 0, key_bytes: 0 }
     }
 
-    /// The slots of a leaf that lie in the range.
+    /// The positions of a B-tree leaf's keys that lie in the range being compacted.
     fn slots(&self, keys: &Keys) -> Range<usize> {
         let end = match &self.range {
             KeyRange::Single(key) => keys.up_to(key),
@@ -39,7 +38,7 @@ impl Sweep {
         keys.below(self.range.start())..end
     }
 
-    /// Sweeps the leaf that `key` would be in. Returns the key its right neighbour begins at.
+    /// Compacts the index leaf that would hold `key`. Returns the first key of the next leaf.
     pub(super) fn leaf_of(&mut self, root: &mut Arc<Node>, key: &[u8]) -> Option<Vec<u8>> {
         let (stale, upper) = self.probe(root, key);
         if stale {
@@ -49,7 +48,8 @@ impl Sweep {
         upper
     }
 
-    /// Looks before it touches: a leaf with nothing to drop is not copied.
+    /// Checks read-only whether the leaf of `key` has records to compact, to avoid copying it for
+    /// nothing. Also returns the leaf's upper key bound.
     fn probe(&self, mut node: &Arc<Node>, key: &[u8]) -> (bool, Option<Vec<u8>>) {
         let mut upper = None;
         loop {
@@ -75,7 +75,7 @@ impl Sweep {
             Node::Leaf(leaf) => self.leaf(leaf.whole()),
             Node::Inner(inner) => {
                 let at = inner.child_of(key);
-                // Live keys stay live: the counts on the way need no change.
+                // Compaction removes no live key, so the live counts of inner nodes stay valid.
                 if let Some(child) = inner.children.get_mut(at) {
                     self.node(&mut child.node, key);
                     tidy(inner, at, &self.limits);
@@ -97,7 +97,7 @@ impl Sweep {
     }
 }
 
-/// A root with a single child is one level too many.
+/// Removes root nodes that have only one child.
 fn flatten(root: &mut Arc<Node>) {
     while let Node::Inner(inner) = &**root {
         *root = match inner.children.as_slice() {
@@ -108,11 +108,11 @@ fn flatten(root: &mut Arc<Node>) {
     }
 }
 
-/// Removes a child that has become empty, or joins it with a neighbour when it is under a quarter
-/// full.
+/// Removes a B-tree node's child that has become empty, or merges it with a neighbour when it is
+/// under a quarter full.
 fn tidy(inner: &mut Inner, at: usize, limits: &Limits) {
     let child = &inner.children[at];
-    let limit = if matches!(*child.node, Node::Leaf(_)) { limits.leaf } else { limits.fan };
+    let limit = if matches!(*child.node, Node::Leaf(_)) { limits.leaf } else { limits.fanout };
     let width = child.node.width();
     if width == 0 {
         inner.children.remove(at);
@@ -124,7 +124,7 @@ fn tidy(inner: &mut Inner, at: usize, limits: &Limits) {
     }
 }
 
-/// Joins two neighbours, if the result leaves room to grow.
+/// Merges two sibling nodes if the result is at most three quarters full.
 fn join(inner: &mut Inner, left: usize, limits: &Limits) -> bool {
     let [low, high] = match inner.children.get(left..left + 2) {
         Some([low, high]) => [low, high],
@@ -149,13 +149,13 @@ fn has_room(count: usize, limit: usize) -> bool {
     count <= limit - limit / 4
 }
 
-fn join_leaves(low: &Patched, high: &Patched, limits: &Limits) -> Option<Leaf> {
+fn join_leaves(low: &SharedLeaf, high: &SharedLeaf, limits: &Limits) -> Option<Leaf> {
     let parts = [(low.keys(), 0..low.len()), (high.keys(), 0..high.len())];
     let fits = has_room(low.len() + high.len(), limits.leaf)
         && has_room(Keys::gathered(&parts), limits.bytes);
     fits.then(|| {
         let slots = low.slots(0..low.len()).chain(high.slots(0..high.len()));
-        Leaf { keys: Keys::gather(&parts), slots: slots.cloned().collect() }
+        Leaf { keys: Keys::gather(&parts), slots: slots.map(Cow::into_owned).collect() }
     })
 }
 
@@ -167,7 +167,7 @@ fn join_inner(low: &Inner, high: &Inner, between: &[u8], limits: &Limits) -> Opt
         (&middle, 0..1),
         (&high.separators, 0..high.separators.len()),
     ];
-    let fits = has_room(low.children.len() + high.children.len(), limits.fan)
+    let fits = has_room(low.children.len() + high.children.len(), limits.fanout)
         && has_room(Keys::gathered(&parts), limits.bytes);
     fits.then(|| Inner {
         separators: Keys::gather(&parts),

@@ -1,17 +1,16 @@
-//! What a compaction gave up, handed out in pieces.
+//! The records that a compaction dropped from the index, yielded in chunks.
 
 use super::key_history::{History, Record};
 use crate::types::revision::Revision;
 
-/// Records up to which a history is copied as soon as it is given up. Longer ones stay as they are until their
-/// turn comes: a
-/// key that was written millions of times must not take that memory twice.
+/// Max compacted revisions of one key that are copied out of the key index. Longer histories are
+/// shared until deleted, so that a key with millions of versions does not need its memory twice.
 const SHORT: usize = if cfg!(test) { 4 } else { 1024 };
-/// Records of a longer one in a piece.
-const PIECE: usize = if cfg!(test) { 3 } else { 4096 };
+/// Records per chunk when a long history is yielded.
+const CHUNK_RECORDS: usize = if cfg!(test) { 3 } else { 4096 };
 
-/// Records that can no longer be read, and whether each is a tombstone. Comes in pieces, those of one key
-/// from the oldest on: after an interruption no old value may look like the newest.
+/// Compacted records with their tombstone flags. Each key's records are yielded oldest first, so
+/// that an interrupted deletion never leaves an old value as the newest.
 #[derive(Clone, Debug, Default)]
 pub struct Dropped {
     records: Vec<(Revision, bool)>,
@@ -33,13 +32,12 @@ impl Dropped {
         }
     }
 
-    /// How many were copied already; long histories are not.
+    /// Number of compacted records copied out of the key index; long histories are shared instead.
     pub(super) fn gathered(&self) -> usize {
         self.records.len()
     }
 
-    /// How many there are.
-    pub(super) fn len(&self) -> usize {
+    pub(in crate::state) fn len(&self) -> usize {
         self.records.len() + self.long.iter().map(History::len).sum::<usize>()
     }
 }
@@ -49,13 +47,14 @@ impl Iterator for Dropped {
 
     fn next(&mut self) -> Option<Self::Item> {
         while let Some(history) = self.long.last_mut() {
-            if let Some(records) = history.pop(PIECE) {
-                let told = |record: Record| (record.revision(), record.tombstone);
-                return Some(records.into_iter().map(told).collect());
+            if let Some(records) = history.pop(CHUNK_RECORDS) {
+                let entry = |record: Record| (record.revision(), record.tombstone);
+                return Some(records.into_iter().map(entry).collect());
             }
             self.long.pop();
         }
-        // What is newer than a long history is here.
+        // Yield the compacted records copied from the key index last: they may be newer than those
+        // in a long history of the same key, which was shared instead of copied.
         let records = std::mem::take(&mut self.records);
         (!records.is_empty()).then_some(records)
     }
@@ -66,23 +65,23 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use crate::state::mvcc::index::key_history::Past;
+    use crate::state::mvcc::index::key_history::HistoryChunk;
 
     #[test]
-    fn a_long_history_comes_in_pieces_from_the_oldest_record_on() {
+    fn a_long_history_is_dropped_in_chunks_oldest_first() {
         let mut past = None;
         for main in 0..10_000 {
-            Past::push(&mut past, Record::new(Revision::new(main, 0), main % 7 == 0));
+            HistoryChunk::push(&mut past, Record::new(Revision::new(main, 0), main % 7 == 0));
         }
-        let past: Arc<Past> = past.unwrap();
+        let past: Arc<HistoryChunk> = past.unwrap();
         let mut dropped = Dropped::default();
         dropped.extend(History::of(past));
         assert_eq!((dropped.gathered(), dropped.len()), (0, 10_000));
         let mut all = Vec::new();
         dropped.push(Record::new(Revision::new(10_000, 0), false));
-        for piece in dropped {
-            assert!((1..=PIECE).contains(&piece.len()));
-            all.extend(piece);
+        for chunk in dropped {
+            assert!((1..=CHUNK_RECORDS).contains(&chunk.len()));
+            all.extend(chunk);
         }
         let expected: Vec<_> =
             (0..=10_000).map(|main| (Revision::new(main, 0), main % 7 == 0)).collect();

@@ -4,21 +4,24 @@ use std::sync::Arc;
 
 use super::KeyMeta;
 use super::compacted_records::Dropped;
-use super::key_history::{History, Past, Record};
+use super::key_history::{History, HistoryChunk, Record};
 use crate::types::revision::Revision;
 
-/// A change to one key.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Write {
-    /// A put whose outcome follows from what the key was.
-    Put { at: Revision, lease: i64 },
-    /// A put whose outcome is known.
+    /// A new put; create revision and version follow from the key's current state.
+    Put {
+        at: Revision,
+        lease: i64,
+    },
+    /// A put replayed from storage, whose metadata is already known.
     Restore(KeyMeta),
-    /// A deletion.
     Delete(Revision),
 }
 
-/// Forty bytes per key. A key whose newest record is a tombstone has version zero.
+/// The index entry of one key, 40 bytes. Version zero means that its newest record is a tombstone.
+/// Then `create` and `lease` hold main and sub revision of the put before it, which spares a deleted
+/// key the allocations of a history; `create` is zero if that put is in `past` or gone.
 #[derive(Clone, Debug)]
 pub(super) struct Slot {
     create: i64,
@@ -26,26 +29,28 @@ pub(super) struct Slot {
     lease: i64,
     sub: u32,
     version: u32,
-    past: Option<Arc<Past>>,
+    past: Option<Arc<HistoryChunk>>,
 }
 
-/// Stands for every version that does not fit; [`Past::version`] holds the real one.
-const WIDE: u32 = u32::MAX;
+/// Marks a key version that exceeds 32 bits; [`HistoryChunk::version`] holds the real one.
+const VERSION_OVERFLOW: u32 = u32::MAX;
 
 impl Slot {
-    /// A key that was not there before.
+    /// Creates the entry for a key's first record.
     pub(super) fn new(write: Write) -> Self {
         let mut slot = Self { create: 0, main: 0, lease: 0, sub: 0, version: 0, past: None };
         slot.set(write);
         slot
     }
 
-    /// A key read back with its whole history, ascending, of which `meta` or a tombstone is the
-    /// newest.
-    pub(super) fn with_past(newest: Write, past: Vec<Record>) -> Self {
+    /// Creates a key's index entry from its newest MVCC record and the older ones, oldest first.
+    pub(super) fn with_past(newest: Write, mut past: Vec<Record>) -> Self {
         let mut slot = Self::new(newest);
+        if !slot.is_live() && past.last().is_some_and(|put| slot.keep_inline(*put)) {
+            past.pop();
+        }
         let version = slot.past.as_ref().map_or(0, |past| past.version);
-        slot.past = Past::from_records(past, version);
+        slot.past = HistoryChunk::from_records(past, version);
         slot
     }
 
@@ -53,18 +58,33 @@ impl Slot {
         self.version != 0
     }
 
-    fn newest(&self) -> Record {
+    pub(super) fn newest(&self) -> Record {
         Record { main: self.main, sub: self.sub, tombstone: !self.is_live() }
+    }
+
+    /// The put that the newest record deleted, if it is held inline.
+    fn deleted_put(&self) -> Option<Record> {
+        let is_inline = !self.is_live() && self.create != 0;
+        is_inline.then(|| Record::new(Revision::new(self.create, self.lease), false))
+    }
+
+    /// Stores the record before the newest inline, if that is possible.
+    fn keep_inline(&mut self, before: Record) -> bool {
+        let fits = !self.is_live() && !before.tombstone && before.main != 0;
+        if fits {
+            (self.create, self.lease) = (before.main, i64::from(before.sub));
+        }
+        fits
     }
 
     fn version(&self) -> i64 {
         match (&self.past, self.version) {
-            (Some(past), WIDE) => past.version,
+            (Some(past), VERSION_OVERFLOW) => past.version,
             (_, narrow) => i64::from(narrow),
         }
     }
 
-    /// The key's state, if it is live.
+    /// The key's revisions, version and lease; `None` if the key is deleted.
     pub(super) fn meta(&self) -> Option<KeyMeta> {
         self.is_live().then(|| KeyMeta {
             create: self.create,
@@ -76,26 +96,34 @@ impl Slot {
 
     /// The record that held the key's value at a main revision.
     pub(super) fn at(&self, rev: i64) -> Option<Revision> {
-        let record = if self.main <= rev { self.newest() } else { self.past.as_ref()?.at(rev)? };
-        record.value()
+        if self.main <= rev {
+            return self.newest().value();
+        }
+        let inline = self.deleted_put().filter(|put| put.main <= rev);
+        inline.or_else(|| self.past.as_ref()?.at(rev))?.value()
     }
 
-    /// How many records the key has.
     pub(super) fn records(&self) -> usize {
-        1 + self.past.as_ref().map_or(0, |past| past.len())
+        1 + usize::from(self.deleted_put().is_some())
+            + self.past.as_ref().map_or(0, |past| past.len())
     }
 
-    /// Every record, newest first.
+    /// All MVCC records of the key, newest first.
     pub(super) fn newest_first(&self) -> impl Iterator<Item = Record> + '_ {
         let past = self.past.iter().flat_map(|past| past.newest_first());
-        std::iter::once(self.newest()).chain(past)
+        std::iter::once(self.newest()).chain(self.deleted_put()).chain(past)
     }
 
-    /// Records a change to a key that has records already.
+    /// Appends a put or tombstone to the MVCC history of a key that is already in the index.
     pub(super) fn write(&mut self, write: Write) {
         let newest = self.newest();
-        Past::push(&mut self.past, newest);
+        if let Some(put) = self.deleted_put() {
+            HistoryChunk::push(&mut self.past, put);
+        }
         self.set(write);
+        if !self.keep_inline(newest) {
+            HistoryChunk::push(&mut self.past, newest);
+        }
     }
 
     fn set(&mut self, write: Write) {
@@ -106,20 +134,20 @@ impl Slot {
                 let version = before.map_or(0, |before| before.version).saturating_add(1);
                 (KeyMeta { create, modified: at, version, lease }, version)
             }
-            // A record with a version below one comes from elsewhere; the key is live all the same.
+            // An imported record may have a version below one; the key must still count as live.
             Write::Restore(meta) => (meta, meta.version.max(1)),
             Write::Delete(at) => (KeyMeta { modified: at, ..KeyMeta::default() }, 0),
         };
         let newest = Record::new(meta.modified, version == 0);
         (self.create, self.lease) = (meta.create, meta.lease);
         (self.main, self.sub) = (newest.main, newest.sub);
-        self.version = u32::try_from(version).unwrap_or(WIDE);
-        if self.version == WIDE {
+        self.version = u32::try_from(version).unwrap_or(VERSION_OVERFLOW);
+        if self.version == VERSION_OVERFLOW {
             Arc::make_mut(self.past.get_or_insert_default()).version = version;
         }
     }
 
-    /// Whether a compaction at main revision `at` changes anything here.
+    /// Whether a compaction at main revision `at` would drop any record of this key.
     pub(super) fn is_stale(&self, at: i64) -> bool {
         let mut older = self.newest_first().skip_while(|record| record.main > at);
         match older.next() {
@@ -128,21 +156,27 @@ impl Slot {
         }
     }
 
-    /// Drops what a compaction at main revision `at` drops. Says whether anything is left.
+    /// Moves this key's MVCC records that a compaction at revision `at` removes into `dropped`.
+    /// Returns whether any record is left.
     pub(super) fn compact(&mut self, at: i64, dropped: &mut Dropped) -> bool {
         let (newest, version) = (self.newest(), self.version());
+        let inline = self.deleted_put();
         let past = self.past.take();
         let (kept, gone) = match past {
-            Some(past) if newest.main > at => past.split(at),
+            Some(past) if inline.unwrap_or(newest).main > at => past.split(at),
             past => (Vec::new(), past.map(History::of)),
         };
         gone.into_iter().for_each(|gone| dropped.extend(gone));
+        if let Some(put) = inline.filter(|_| newest.main <= at) {
+            dropped.push(put);
+            (self.create, self.lease) = (0, 0);
+        }
         if newest.main <= at && !newest.stays(at) {
             dropped.push(newest);
             return false;
         }
-        let version = if self.version == WIDE { version } else { 0 };
-        self.past = Past::from_records(kept, version);
+        let version = if self.version == VERSION_OVERFLOW { version } else { 0 };
+        self.past = HistoryChunk::from_records(kept, version);
         true
     }
 }

@@ -1,15 +1,14 @@
-//! The older records of one key, newest chunk first.
+//! The older records of one key, as a linked list of chunks, newest first.
 //!
-//! A key under constant writing would be copied whole with every batch if its history were one
-//! vector. It is a chain: the newest chunk is small and copied cheaply, full chunks are merged into
-//! ever larger ones, so that a chain stays short however long the history grows.
+//! With one vector, a frequently written key would have its whole history copied in every batch.
+//! Here only the small newest chunk is copied, and full chunks are merged into larger ones to keep
+//! the list short.
 
 use std::ops::Range;
 use std::sync::Arc;
 
 use crate::types::revision::Revision;
 
-/// One record of a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Record {
     pub(super) main: i64,
@@ -19,7 +18,7 @@ pub(super) struct Record {
 
 impl Record {
     pub(super) fn new(at: Revision, tombstone: bool) -> Self {
-        // Four thousand million changes of one transaction would not fit into memory.
+        // A sub revision fits in `u32`: 2^32 changes in one transaction would not fit in memory.
         Self { main: at.main, sub: u32::try_from(at.sub).unwrap_or(u32::MAX), tombstone }
     }
 
@@ -27,38 +26,39 @@ impl Record {
         Revision::new(self.main, i64::from(self.sub))
     }
 
-    /// Whether a compaction at main revision `at` leaves it, of all that are no newer the newest. A
-    /// tombstone exactly at the compacted revision stays: a watch may start there.
+    /// Whether a compaction at `at` keeps this record, given that it is the key's newest at or
+    /// below `at`. A tombstone exactly at `at` is kept, because a watch may start there.
     pub(super) fn stays(self, at: i64) -> bool {
         !self.tombstone || self.main == at
     }
 
-    /// Its revision, unless it deleted the key.
+    /// The record's revision, or `None` for a tombstone.
     pub(super) fn value(self) -> Option<Revision> {
         (!self.tombstone).then(|| self.revision())
     }
 }
 
-/// Records a chunk takes before the next one is begun.
+/// Records in the newest history chunk before a new one is started.
 const CHUNK: usize = 16;
-/// Records beyond which chunks are not merged any more: bounds the copying of a single write.
+/// Maximum size of a merged history chunk, which bounds the copying that one write can cause.
 const MERGED: usize = 4096;
 
-/// A chunk of records, ascending, and those before it.
+/// A chunk of a key's records in ascending order, linked to the older chunks.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Past {
+pub(super) struct HistoryChunk {
     records: Vec<Record>,
     older: Option<Arc<Self>>,
-    /// The key's version when it does not fit into its slot; only read from the newest chunk.
+    /// The key's version if it exceeds the index entry's 32 bits; only read from the newest chunk.
     pub(super) version: i64,
 }
 
-impl Past {
-    /// Adds a record, the newest of the chain.
+impl HistoryChunk {
+    /// Appends a record that is newer than all others in the history.
     pub(super) fn push(past: &mut Option<Arc<Self>>, record: Record) {
         let version = past.as_ref().map_or(0, |past| past.version);
         if let Some(chunk) = past.as_mut().filter(|chunk| chunk.records.len() < CHUNK) {
-            // Readers nearly always share it. A copy that is pushed to would be allocated twice, and twice as large.
+            // Copy the history chunk at its exact size: readers nearly always share it, and
+            // clone-then-push would allocate twice.
             let records = [chunk.records.as_slice(), &[record]].concat();
             *chunk = Arc::new(Self { records, older: chunk.older.clone(), version });
             return;
@@ -79,7 +79,7 @@ impl Past {
         chunk
     }
 
-    /// A chain of these records, ascending; `None` when there is nothing to remember.
+    /// Builds a one-chunk history from ascending records; `None` if there is nothing to store.
     pub(super) fn from_records(records: Vec<Record>, version: i64) -> Option<Arc<Self>> {
         (!records.is_empty() || version != 0)
             .then(|| Arc::new(Self { records, older: None, version }))
@@ -90,18 +90,17 @@ impl Past {
             .map(|chunk| chunk.records.as_slice())
     }
 
-    /// Every record, newest first.
+    /// All records in the key's history, newest first.
     pub(super) fn newest_first(&self) -> impl Iterator<Item = Record> + '_ {
         self.chunks().flat_map(|records| records.iter().rev().copied())
     }
 
-    /// How many records there are.
     pub(super) fn len(&self) -> usize {
         self.chunks().map(<[Record]>::len).sum()
     }
 
-    /// What a compaction at main revision `at` keeps of these, ascending, and what it drops, if the key
-    /// has changed since.
+    /// Splits the history for a compaction at `at` into kept records, ascending, and dropped ones.
+    /// The key must have a record newer than `at`.
     pub(super) fn split(self: &Arc<Self>, at: i64) -> (Vec<Record>, Option<History>) {
         let (mut kept, mut next) = (Vec::new(), Some(self));
         let mut gone = None;
@@ -130,8 +129,8 @@ impl Past {
     }
 }
 
-impl Drop for Past {
-    /// Link by link: a long chain that dropped itself recursively would overflow the stack.
+impl Drop for HistoryChunk {
+    /// Frees the list iteratively, because recursion could overflow the stack.
     fn drop(&mut self) {
         let mut next = self.older.take();
         while let Some(mut chunk) = next.and_then(Arc::into_inner) {
@@ -140,22 +139,21 @@ impl Drop for Past {
     }
 }
 
-/// The records of a chain up to a place in it, oldest first.
+/// A cursor over the oldest records of a key's history, oldest first.
 #[derive(Clone, Debug)]
 pub(super) struct History {
-    /// The chunks, newest first, and which of their records are left.
-    chunks: Vec<(Arc<Past>, Range<usize>)>,
+    /// The chunks of a key's history, newest first, each with the range of records not yet yielded.
+    chunks: Vec<(Arc<HistoryChunk>, Range<usize>)>,
 }
 
 impl History {
-    /// Every record of a chain.
-    pub(super) fn of(newest: Arc<Past>) -> Self {
+    pub(super) fn of(newest: Arc<HistoryChunk>) -> Self {
         let all = newest.records.len();
         Self::up_to(newest, all)
     }
 
-    /// So many records of the newest chunk, and all of the others.
-    fn up_to(newest: Arc<Past>, records: usize) -> Self {
+    /// A cursor over the first `records` records of the newest history chunk, and all older chunks.
+    fn up_to(newest: Arc<HistoryChunk>, records: usize) -> Self {
         let older = std::iter::successors(newest.older.clone(), |chunk| chunk.older.clone());
         let mut chunks: Vec<_> =
             older.map(|chunk| (Arc::clone(&chunk), 0..chunk.records.len())).collect();
@@ -163,20 +161,19 @@ impl History {
         Self { chunks }
     }
 
-    /// How many there are.
     pub(super) fn len(&self) -> usize {
         self.chunks.iter().map(|(_, left)| left.len()).sum()
     }
 
-    /// Takes some of the oldest, at most `most` and at least one, unless there are none left.
-    pub(super) fn pop(&mut self, most: usize) -> Option<Vec<Record>> {
+    /// Removes and returns up to `max` of the oldest records; `None` when none are left.
+    pub(super) fn pop(&mut self, max: usize) -> Option<Vec<Record>> {
         loop {
             let (chunk, left) = self.chunks.last_mut()?;
             if left.start >= left.end {
                 self.chunks.pop();
                 continue;
             }
-            let end = left.end.min(left.start + most);
+            let end = left.end.min(left.start + max);
             let records = chunk.records.get(left.start..end)?.to_vec();
             left.start = end;
             return Some(records);
@@ -192,11 +189,11 @@ mod tests {
     fn a_long_history_is_searched_in_few_chunks_and_copied_in_small_ones() {
         let mut past = None;
         for main in 0..100_000 {
-            Past::push(&mut past, Record::new(Revision::new(main * 2, 0), false));
+            HistoryChunk::push(&mut past, Record::new(Revision::new(main * 2, 0), false));
             if main % 1000 == 0 {
-                // A reader's copy keeps what it saw.
+                // A reader's clone of the key history must not see later pushes.
                 let held = past.clone().unwrap();
-                Past::push(&mut past, Record::new(Revision::new(main * 2 + 1, 0), true));
+                HistoryChunk::push(&mut past, Record::new(Revision::new(main * 2 + 1, 0), true));
                 assert_eq!(held.newest_first().next().unwrap().main, main * 2);
             }
         }
@@ -212,9 +209,9 @@ mod tests {
 
     #[test]
     fn a_chain_of_any_length_is_freed_without_recursion() {
-        let mut past: Option<Arc<Past>> = None;
+        let mut past: Option<Arc<HistoryChunk>> = None;
         for _ in 0..1_000_000 {
-            past = Some(Arc::new(Past { records: Vec::new(), older: past, version: 0 }));
+            past = Some(Arc::new(HistoryChunk { records: Vec::new(), older: past, version: 0 }));
         }
         drop(past);
     }

@@ -1,16 +1,16 @@
-//! Sorted keys packed into one buffer: the shared prefix once, then what each key adds to it.
+//! Sorted keys of one B-tree node, prefix-compressed into a single buffer.
 
 use std::ops::Range;
 
-/// Where a key ends in the buffer, with the first bytes of what it adds: most searches are decided
-/// by the heads, which lie side by side, without touching the keys themselves.
+/// A key's end offset in the buffer, and the first four bytes of its suffix. These heads are
+/// contiguous in memory and decide most comparisons without reading the keys.
 #[derive(Clone, Copy, Debug, Default)]
 struct Mark {
     head: u32,
     end: u32,
 }
 
-/// Keys in ascending order, each one different.
+/// The distinct keys of one B-tree node, in ascending order.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Keys {
     bytes: Vec<u8>,
@@ -18,7 +18,8 @@ pub(super) struct Keys {
     prefix: u32,
 }
 
-/// Room left when a buffer grows: nodes are many and small, doubling would waste a third of them.
+/// Spare entries reserved when a node's buffer grows. Nodes are many and small, so doubling would
+/// waste a third of the memory.
 const SLACK: usize = 4;
 
 /// How many leading bytes two keys share.
@@ -35,23 +36,39 @@ fn head(suffix: &[u8]) -> u32 {
     u32::from_be_bytes(first)
 }
 
-/// Positions fit: a node is split at a few ten thousand bytes, unless it is one key, and a key
-/// arrives in one message.
+/// Buffer offsets fit in 32 bits: a node splits at some tens of kilobytes unless it holds one key,
+/// whose size the request limit bounds.
 const fn position(at: usize) -> u32 {
     at as u32
 }
 
 impl Keys {
-    pub(super) fn with_capacity(keys: usize) -> Self {
+    fn with_capacity(keys: usize) -> Self {
         Self { marks: Vec::with_capacity(keys), ..Self::default() }
+    }
+
+    /// Packs ascending keys that lie end to end in `keys`, given where each ends and how many
+    /// leading bytes all of them share.
+    pub(super) fn from_sorted(keys: &[u8], ends: &[usize], common: usize) -> Self {
+        let mut packed = Self { prefix: position(common), ..Self::with_capacity(ends.len()) };
+        packed.bytes.reserve_exact(keys.len() + common - common * ends.len());
+        packed.bytes.extend_from_slice(&keys[..common]);
+        let mut start = 0;
+        for end in ends {
+            let suffix = &keys[start + common..*end];
+            packed.bytes.extend_from_slice(suffix);
+            packed.marks.push(Mark { head: head(suffix), end: position(packed.bytes.len()) });
+            start = *end;
+        }
+        packed
     }
 
     pub(super) fn len(&self) -> usize {
         self.marks.len()
     }
 
-    /// Bytes held beside the prefix. These, splitting can make fewer.
-    pub(super) fn spread(&self) -> usize {
+    /// Total bytes of the keys without their common prefix, which splitting the node can shrink.
+    pub(super) fn suffix_bytes(&self) -> usize {
         self.bytes.len() - self.prefix as usize
     }
 
@@ -63,17 +80,14 @@ impl Keys {
         at.checked_sub(1).map_or(self.prefix, |before| self.marks[before].end) as usize
     }
 
-    /// What the key adds to the prefix.
     pub(super) fn suffix(&self, at: usize) -> &[u8] {
         &self.bytes[self.start(at)..self.marks[at].end as usize]
     }
 
-    /// The whole key.
     pub(super) fn key(&self, at: usize) -> Vec<u8> {
         [self.prefix(), self.suffix(at)].concat()
     }
 
-    /// Length of the whole key.
     pub(super) fn key_len(&self, at: usize) -> usize {
         self.prefix as usize + self.suffix(at).len()
     }
@@ -98,24 +112,22 @@ impl Keys {
         Err(low)
     }
 
-    /// How many keys are below `key`.
     pub(super) fn below(&self, key: &[u8]) -> usize {
         self.search(key).unwrap_or_else(|at| at)
     }
 
-    /// How many keys are at or below `key`.
     pub(super) fn up_to(&self, key: &[u8]) -> usize {
         self.search(key).map_or_else(|at| at, |at| at + 1)
     }
 
-    /// Bytes held beside the prefix if `key` were added: one that does not share the prefix makes
-    /// every other longer.
-    pub(super) fn spread_with(&self, key: &[u8]) -> usize {
+    /// Total bytes of the node's key suffixes if `key` were added. A key that shortens the shared
+    /// prefix lengthens every suffix.
+    pub(super) fn suffix_bytes_with(&self, key: &[u8]) -> usize {
         let common = shared(self.prefix(), key);
-        self.spread() + (self.prefix as usize - common) * self.len() + key.len() - common
+        self.suffix_bytes() + (self.prefix as usize - common) * self.len() + key.len() - common
     }
 
-    /// Inserts a key where [`Self::search`] said.
+    /// Inserts a key at the position that [`Self::search`] returned.
     pub(super) fn insert(&mut self, at: usize, key: &[u8]) {
         if self.marks.is_empty() {
             self.bytes.clear();
@@ -141,7 +153,6 @@ impl Keys {
         self.marks.insert(at, Mark { head: head(suffix), end: position(start + suffix.len()) });
     }
 
-    /// Removes the key at a position.
     pub(super) fn remove(&mut self, at: usize) {
         let range = self.start(at)..self.marks[at].end as usize;
         let gone = position(range.len());
@@ -152,12 +163,12 @@ impl Keys {
         }
     }
 
-    /// New keys from runs of old ones, in ascending order, with the longest prefix they share.
+    /// Concatenates ascending runs of keys into a new buffer with their longest common prefix.
     pub(super) fn gather(parts: &[(&Self, Range<usize>)]) -> Self {
         Self::pack(parts, Self::common(parts), 0)
     }
 
-    /// Bytes that [`Self::gather`] would hold beside the prefix.
+    /// Total bytes of the key suffixes in the node that [`Self::gather`] would build.
     pub(super) fn gathered(parts: &[(&Self, Range<usize>)]) -> usize {
         let common = Self::common(parts);
         let keys = parts
@@ -178,7 +189,8 @@ impl Keys {
         let count = parts.iter().map(|(_, range)| range.len()).sum::<usize>();
         let mut packed = Self::with_capacity(count + slack);
         for (keys, range) in parts {
-            // Either the old prefix reaches beyond the new one, or the other way round.
+            // The new common prefix may differ from that of the source node. If it is shorter, each
+            // key suffix gains the difference; if it is longer, each suffix loses it.
             let (more, skip) = match keys.prefix().get(common..) {
                 Some(more) => (more, 0),
                 None => (&[][..], common - keys.prefix().len()),
@@ -204,15 +216,9 @@ impl Keys {
         packed
     }
 
-    /// Gives unused room back.
-    pub(super) fn shrink(&mut self) {
-        self.bytes.shrink_to_fit();
-        self.marks.shrink_to_fit();
-    }
-
-    /// The position that halves the bytes, so that both sides hold at least one key.
+    /// The position that splits a node's key bytes in half, leaving at least one key on each side.
     pub(super) fn halfway(&self) -> usize {
-        let half = self.prefix as usize + self.spread() / 2;
+        let half = self.prefix as usize + self.suffix_bytes() / 2;
         let at = self.marks.partition_point(|mark| (mark.end as usize) <= half);
         at.clamp(1, (self.len() - 1).max(1))
     }
@@ -275,10 +281,10 @@ mod tests {
     #[test]
     fn the_prefix_is_stored_once_and_shrinks_for_a_stranger() {
         let mut keys = packed(&[b"/registry/pods/a", b"/registry/pods/b", b"/registry/pods/c"]);
-        assert_eq!((keys.prefix(), keys.spread()), (&b"/registry/pods/"[..], 3));
-        assert_eq!(keys.spread_with(b"/reg"), 3 * 12);
+        assert_eq!((keys.prefix(), keys.suffix_bytes()), (&b"/registry/pods/"[..], 3));
+        assert_eq!(keys.suffix_bytes_with(b"/reg"), 3 * 12);
         keys.insert(0, b"/reg");
-        assert_eq!((keys.prefix(), keys.spread()), (&b"/reg"[..], 3 * 12));
+        assert_eq!((keys.prefix(), keys.suffix_bytes()), (&b"/reg"[..], 3 * 12));
         keys.remove(0);
         assert_eq!(keys.search(b"/registry/pods/b"), Ok(1));
         assert_eq!(Keys::gather(&[(&keys, 0..3)]).prefix(), b"/registry/pods/");
@@ -290,7 +296,7 @@ mod tests {
         assert_eq!(Keys::separator(&left, &right), b"abd");
         assert_eq!(Keys::separator(&packed(&[b""]), &packed(&[b"\0"])), b"\0");
         let joined = Keys::gather(&[(&left, 1..2), (&right, 0..1)]);
-        assert_eq!((joined.prefix(), joined.spread()), (&b"ab"[..], 4));
+        assert_eq!((joined.prefix(), joined.suffix_bytes()), (&b"ab"[..], 4));
         assert_eq!(Keys::gathered(&[(&left, 1..2), (&right, 0..1)]), 4);
     }
 }

@@ -7,6 +7,8 @@ pub mod checkpoint;
 mod codec;
 mod compact;
 mod compacted_records;
+mod delete;
+mod deletion_queue;
 mod key_entry;
 mod key_history;
 mod keys;
@@ -24,27 +26,27 @@ use bytes::Bytes;
 use crate::types::revision::Revision;
 
 pub use compacted_records::Dropped;
+pub use deletion_queue::DeletionQueue;
 pub use root::Root;
 pub use writer::Index;
 
 /// What the index knows about a live key.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct KeyMeta {
-    /// Main revision of the first put since the key last came into being.
     pub create: i64,
-    /// The newest put; names the record that holds the value.
+    /// Revision of the newest put, which identifies the record that holds the value.
     pub modified: Revision,
-    /// Puts since the key last came into being, from one.
+    /// Number of puts since the key was created, starting at 1.
     pub version: i64,
-    /// The lease the key hangs on, zero for none.
+    /// ID of the lease that the key is attached to; zero for none.
     pub lease: i64,
 }
 
-/// What one step of a compaction did.
+/// The result of one step of index compaction.
 #[derive(Clone, Debug, Default)]
 pub struct Step {
-    /// Records that can no longer be read; delete them from the store.
+    /// Records that compaction dropped from the index; the caller deletes them from storage.
     pub dropped: Dropped,
-    /// Where the next step goes on; `None` when the sweep is done.
+    /// The key at which the next compaction step resumes; `None` when the whole index is done.
     pub next: Option<Bytes>,
 }

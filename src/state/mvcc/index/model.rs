@@ -1,4 +1,4 @@
-//! The index as plainly as it can be written: a sorted map of whole histories.
+//! Reference model of the index for tests: a `BTreeMap` from keys to complete histories.
 
 use std::collections::BTreeMap;
 use std::ops::{Bound, ControlFlow};
@@ -13,7 +13,7 @@ use crate::types::revision::Revision;
 #[derive(Clone, Debug, Default)]
 struct Entry {
     live: Option<KeyMeta>,
-    /// Ascending; the flag marks tombstones.
+    /// The key's revisions in ascending order; the flag marks tombstones.
     history: Vec<(Revision, bool)>,
 }
 
@@ -26,32 +26,25 @@ impl Entry {
 
 type Map = BTreeMap<Bytes, Entry>;
 
-/// The index at one moment. Cheap to clone; never changes.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Root(Arc<Map>);
 
-/// The index and its single writer.
 #[derive(Debug, Default)]
 pub(super) struct Index(Root);
 
 impl Index {
-    /// An empty index.
     pub(super) fn new() -> Self {
         Self::default()
     }
 
-    /// The index as it is now, for readers elsewhere.
     pub(super) fn root(&self) -> Root {
         self.0.clone()
     }
 
-    /// The index as it is now, for the writer itself: sees its own unpublished changes and costs
-    /// nothing.
     pub(super) fn view(&self) -> &Root {
         &self.0
     }
 
-    /// Records a put. Returns the key's new state and its previous one if it was live.
     pub(super) fn put(
         &mut self,
         key: &Bytes,
@@ -69,30 +62,27 @@ impl Index {
         (meta, before)
     }
 
-    /// Records a put whose outcome is known, as when reading records back.
     pub(super) fn restore(&mut self, key: &[u8], meta: KeyMeta) {
         let entry = Arc::make_mut(&mut self.0.0).entry(Bytes::copy_from_slice(key)).or_default();
         entry.live = Some(meta);
         entry.history.push((meta.modified, false));
     }
 
-    /// Records a deletion. Returns the previous state; `None` when the key was not live, in which
-    /// case nothing is recorded.
     pub(super) fn tombstone(&mut self, key: &[u8], at: Revision) -> Option<KeyMeta> {
         let before = self.0.get(key)?;
         self.restore_tombstone(key, at);
         Some(before)
     }
 
-    /// Records a deletion found among the records, whatever the key was before: a compaction may
-    /// have left a tombstone alone.
+    /// Replays a tombstone even if the key is unknown: a compaction may have left it as the only
+    /// record.
     pub(super) fn restore_tombstone(&mut self, key: &[u8], at: Revision) {
         let entry = Arc::make_mut(&mut self.0.0).entry(Bytes::copy_from_slice(key)).or_default();
         entry.live = None;
         entry.history.push((at, true));
     }
 
-    /// A whole compaction; the dropped records in no particular order.
+    /// Compacts in one go and returns the dropped records in no particular order.
     pub(super) fn compact(&mut self, at: i64) -> Vec<(Revision, bool)> {
         let mut dropped = Vec::new();
         let map = Arc::make_mut(&mut self.0.0);
@@ -111,13 +101,10 @@ impl Index {
 }
 
 impl Root {
-    /// The key's state if it is live.
     pub(super) fn get(&self, key: &[u8]) -> Option<KeyMeta> {
         self.0.get(key)?.live
     }
 
-    /// The newest record of the key at or below main revision `rev`; `None` if there is none or it
-    /// is a tombstone.
     pub(super) fn get_at(&self, key: &[u8], rev: i64) -> Option<Revision> {
         self.0.get(key)?.at(rev)
     }
@@ -132,7 +119,6 @@ impl Root {
         self.0.range::<[u8], _>((start, end))
     }
 
-    /// Visits the live keys of a range in ascending order until asked to stop.
     pub(super) fn for_each(
         &self,
         range: &KeyRange,
@@ -145,7 +131,6 @@ impl Root {
         }
     }
 
-    /// As [`Self::for_each`], in descending order.
     pub(super) fn for_each_rev(
         &self,
         range: &KeyRange,
@@ -158,8 +143,6 @@ impl Root {
         }
     }
 
-    /// Visits the keys of a range that were live at main revision `rev`, ascending, each with the
-    /// record that held its value then.
     pub(super) fn for_each_at(
         &self,
         range: &KeyRange,
@@ -173,22 +156,18 @@ impl Root {
         }
     }
 
-    /// How many keys of the range are live.
     pub(super) fn count(&self, range: &KeyRange) -> u64 {
         self.entries(range).filter(|(_, entry)| entry.live.is_some()).count() as u64
     }
 
-    /// How many keys of the range were live at main revision `rev`. Walks the range.
     pub(super) fn count_at(&self, range: &KeyRange, rev: i64) -> u64 {
         self.entries(range).filter(|(_, entry)| entry.at(rev).is_some()).count() as u64
     }
 
-    /// How many keys are live.
     pub(super) fn len(&self) -> u64 {
         self.count(&KeyRange::From(Bytes::new()))
     }
 
-    /// How many records the index refers to, tombstones included.
     pub(super) fn revisions(&self) -> u64 {
         self.0.values().map(|entry| entry.history.len() as u64).sum()
     }

@@ -1,35 +1,34 @@
-//! Nodes of the tree. A node that a reader can see is never changed: the writer copies it first,
-//! once, and changes the copy until that is published in turn.
+//! Copy-on-write B-tree nodes. A node that readers can see is never changed: the writer copies it
+//! once and changes the copy until that is published.
 
 use std::sync::Arc;
 
 use super::KeyMeta;
 use super::key_entry::{Slot, Write};
 use super::keys::{Keys, reserve};
-use super::shared_leaf::Patched;
+use super::shared_leaf::{MAX_KEYS, SharedLeaf};
 
-/// How large nodes may grow.
+/// Size limits at which B-tree nodes split.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Limits {
-    /// Keys of a leaf.
+    /// Maximum keys in a leaf.
     pub(super) leaf: usize,
-    /// Children of an inner node.
-    pub(super) fan: usize,
-    /// Bytes of keys in either beside their prefix; a single key may be longer.
+    /// Maximum children of an inner node.
+    pub(super) fanout: usize,
+    /// Maximum bytes of key suffixes in a node; a single key may exceed it.
     pub(super) bytes: usize,
 }
 
 impl Default for Limits {
-    /// Measured: larger leaves make scans faster and every copy slower.
+    /// Tuned by measurement: larger B-tree leaves make scans faster and copy-on-write slower.
     fn default() -> Self {
-        Self { leaf: 64, fan: 32, bytes: 32 * 1024 }
+        Self { leaf: MAX_KEYS, fanout: 32, bytes: 32 * 1024 }
     }
 }
 
-/// A node of either kind; all leaves are at the same depth.
 #[derive(Clone, Debug)]
 pub(super) enum Node {
-    Leaf(Patched),
+    Leaf(SharedLeaf),
     Inner(Inner),
 }
 
@@ -39,40 +38,41 @@ impl From<Leaf> for Node {
     }
 }
 
-/// Keys and what is known about each.
+/// A B-tree leaf: sorted keys and the index entry of each.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Leaf {
     pub(super) keys: Keys,
     pub(super) slots: Vec<Slot>,
 }
 
-/// A node below an inner node, with the live keys under it.
+/// A pointer to a child node, with the number of live keys in its subtree.
 #[derive(Clone, Debug)]
 pub(super) struct Child {
     pub(super) node: Arc<Node>,
     pub(super) live: u64,
 }
 
-/// Children, and one separator between each two: not below it lies the right one.
+/// An inner B-tree node, with a separator between each two children. Keys at or above a separator
+/// go to the child on its right.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Inner {
     pub(super) separators: Keys,
     pub(super) children: Vec<Child>,
 }
 
-/// The right half of a node that grew too large.
+/// The right half of a B-tree node that grew too large and was split.
 #[derive(Debug)]
 pub(super) struct Split {
     pub(super) separator: Vec<u8>,
     pub(super) right: Child,
 }
 
-/// What a write found and left behind.
+/// The state of a key before and after a write, and the node split that the write caused.
 #[derive(Debug, Default)]
 pub(super) struct Effect {
     pub(super) before: Option<KeyMeta>,
     pub(super) after: Option<KeyMeta>,
-    /// The key had no records at all.
+    /// Whether the write added a key that had no records in the index.
     pub(super) fresh: bool,
     pub(super) split: Option<Split>,
 }
@@ -87,7 +87,7 @@ impl Node {
         }
     }
 
-    /// Keys of a leaf, children of an inner node.
+    /// Number of keys in a leaf, or of children in an inner node.
     pub(super) fn width(&self) -> usize {
         match self {
             Self::Leaf(leaf) => leaf.len(),
@@ -95,7 +95,7 @@ impl Node {
         }
     }
 
-    /// Carries a change to the leaf of its key.
+    /// Applies a write to the leaf of `key`, copying shared nodes on the way down.
     pub(super) fn write(node: &mut Arc<Self>, key: &[u8], write: Write, limits: &Limits) -> Effect {
         match Arc::make_mut(node) {
             Self::Leaf(leaf) => leaf.write(key, write, limits),
@@ -111,7 +111,8 @@ impl Child {
 }
 
 impl Leaf {
-    /// Inserts a key where [`Keys::search`] said. Returns the right half if that makes the leaf too large.
+    /// Inserts a key at the position that [`Keys::search`] returned. Returns the right half if the
+    /// leaf splits.
     pub(super) fn insert(
         &mut self,
         at: usize,
@@ -121,19 +122,19 @@ impl Leaf {
     ) -> Option<Split> {
         let alone = !self.slots.is_empty()
             && !key.starts_with(self.keys.prefix())
-            && self.keys.spread_with(key) > limits.bytes;
+            && self.keys.suffix_bytes_with(key) > limits.bytes;
         if alone {
             return Some(self.insert_beside(at, key, slot));
         }
         self.keys.insert(at, key);
         reserve(&mut self.slots, SLACK, 1);
         self.slots.insert(at, slot);
-        let wide = self.keys.spread() > limits.bytes && self.slots.len() > 1;
+        let wide = self.keys.suffix_bytes() > limits.bytes && self.slots.len() > 1;
         if self.slots.len() <= limits.leaf && !wide {
             return None;
         }
         let middle = if at + 1 == self.slots.len() {
-            // Keys that arrive in order leave full leaves behind.
+            // Split off only the appended key, so that ascending inserts leave full leaves.
             at
         } else if wide {
             self.keys.halfway()
@@ -143,8 +144,8 @@ impl Leaf {
         Some(self.split(middle))
     }
 
-    /// Gives a key a leaf of its own. It does not share the prefix, so it lies at one end; sharing
-    /// a leaf with it would write that prefix out for every other key.
+    /// Puts a key that does not share the leaf's prefix into a leaf of its own. In the same leaf it
+    /// would force the long prefix to be stored for every other key.
     fn insert_beside(&mut self, at: usize, key: &[u8], slot: Slot) -> Split {
         let mut right = Self::default();
         right.keys.insert(0, key);
@@ -169,11 +170,11 @@ impl Leaf {
     }
 }
 
-/// Slots made ready when a leaf runs out of them.
+/// Spare slots reserved when a leaf grows.
 const SLACK: usize = 4;
 
 impl Inner {
-    /// The child whose keys `key` would be among.
+    /// Index of the child whose subtree would hold `key`.
     pub(super) fn child_of(&self, key: &[u8]) -> usize {
         self.separators.up_to(key)
     }
@@ -192,7 +193,7 @@ impl Inner {
         effect
     }
 
-    /// An inner node over two halves, the new root.
+    /// Creates a new root above the two halves of the old one.
     pub(super) fn above(left: Child, split: Split) -> Self {
         let mut inner = Self::default();
         inner.children.push(left);
@@ -207,8 +208,8 @@ impl Inner {
 
     fn split_if_large(&mut self, grown: usize, limits: &Limits) -> Option<Split> {
         let count = self.children.len();
-        let wide = self.separators.spread() > limits.bytes && count >= 4;
-        if count <= limits.fan && !wide {
+        let wide = self.separators.suffix_bytes() > limits.bytes && count >= 4;
+        if count <= limits.fanout && !wide {
             return None;
         }
         let middle = if grown + 1 == count && !wide { count - 1 } else { count / 2 };

@@ -1,30 +1,32 @@
-//! Reading the index.
+//! Read operations on an immutable version of the index.
 
+use std::borrow::Cow;
 use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
+
+use bytes::Bytes;
 
 use super::KeyMeta;
 use super::key_entry::Slot;
 use super::node::{Leaf, Node};
-use super::shared_leaf::Patched;
+use super::shared_leaf::SharedLeaf;
 use crate::types::range::KeyRange;
 use crate::types::revision::Revision;
 
-/// Sums over the whole index.
+/// Key and record counts of the whole key index.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Totals {
-    /// Live keys.
     pub(super) live: u64,
-    /// Keys with any record.
+    /// Number of keys in the index, including deleted ones that still have records.
     pub(super) keys: u64,
-    /// Their lengths.
+    /// Total length of all keys that have a record.
     pub(super) key_bytes: u64,
-    /// Records, tombstones included.
+    /// Number of MVCC records in the index, tombstones included.
     pub(super) records: u64,
 }
 
-/// The index at one moment: never changes, cheap to clone, and keeps alive what it shows, so hold
-/// it for one request and not for good.
+/// An immutable snapshot of the index, cheap to clone. It keeps its nodes alive, so hold it only
+/// for one request.
 #[derive(Clone, Debug)]
 pub struct Root {
     pub(super) node: Arc<Node>,
@@ -37,15 +39,15 @@ impl Default for Root {
     }
 }
 
-/// Which leaves a walk visits.
+/// An in-order traversal of the B-tree's leaves.
 struct Walk<'a, F> {
-    /// Skips nodes without live keys.
+    /// Whether the traversal skips B-tree nodes whose keys are all deleted.
     live_only: bool,
     descending: bool,
     visit: &'a mut F,
 }
 
-impl<F: FnMut(&Patched, Range<usize>) -> ControlFlow<()>> Walk<'_, F> {
+impl<F: FnMut(&SharedLeaf, Range<usize>) -> ControlFlow<()>> Walk<'_, F> {
     /// Visits the part of each leaf that lies at or above `from` and below `to`.
     fn node(&mut self, node: &Node, from: Option<&[u8]>, to: Option<&[u8]>) -> ControlFlow<()> {
         let inner = match node {
@@ -77,8 +79,8 @@ impl<F: FnMut(&Patched, Range<usize>) -> ControlFlow<()>> Walk<'_, F> {
     }
 }
 
-/// The bounds of a range of many keys: at or above, and below.
-fn bounds(range: &KeyRange) -> (Option<&[u8]>, Option<&[u8]>) {
+/// The inclusive lower and exclusive upper bound of a range.
+pub(super) fn bounds(range: &KeyRange) -> (Option<&[u8]>, Option<&[u8]>) {
     match range {
         KeyRange::Single(key) => (Some(key), Some(key)),
         KeyRange::Between(start, end) => (Some(start), Some(end)),
@@ -87,7 +89,7 @@ fn bounds(range: &KeyRange) -> (Option<&[u8]>, Option<&[u8]>) {
 }
 
 impl Root {
-    fn slot(&self, key: &[u8]) -> Option<&Slot> {
+    fn slot(&self, key: &[u8]) -> Option<Cow<'_, Slot>> {
         let mut node = &self.node;
         loop {
             match &**node {
@@ -97,7 +99,7 @@ impl Root {
         }
     }
 
-    /// The key's state if it is live.
+    /// The key's revisions and version; `None` if it is deleted or never existed.
     pub fn get(&self, key: &[u8]) -> Option<KeyMeta> {
         self.slot(key)?.meta()
     }
@@ -112,17 +114,17 @@ impl Root {
         &self,
         range: &KeyRange,
         (live_only, descending): (bool, bool),
-        mut visit: impl FnMut(&Patched, Range<usize>) -> ControlFlow<()>,
+        mut visit: impl FnMut(&SharedLeaf, Range<usize>) -> ControlFlow<()>,
     ) {
         let (from, to) = bounds(range);
         if from.zip(to).is_some_and(|(from, to)| from >= to) {
             return;
         }
-        // Whether the walk was broken off is the visitor's own knowledge.
+        // The visitor knows whether it stopped the walk, so the result is not needed.
         let _ = Walk { live_only, descending, visit: &mut visit }.node(&self.node, from, to);
     }
 
-    /// Visits the live keys of a range in ascending order until asked to stop. The key is only lent.
+    /// Visits the live keys of a range in ascending order until the visitor breaks.
     pub fn for_each(
         &self,
         range: &KeyRange,
@@ -131,7 +133,22 @@ impl Root {
         self.each(range, (true, false), Slot::meta, &mut visit);
     }
 
-    /// As [`Self::for_each`], in descending order.
+    /// As [`Self::for_each`], with the length of each key, which spares putting it together.
+    pub fn for_each_length(&self, range: &KeyRange, mut visit: impl FnMut(usize, KeyMeta)) {
+        if let KeyRange::Single(key) = range {
+            return self.get(key).into_iter().for_each(|meta| visit(key.len(), meta));
+        }
+        self.leaves(range, (true, false), |leaf, part| {
+            for at in part {
+                if let Some(meta) = leaf.slot(at).meta() {
+                    visit(leaf.keys().key_len(at), meta);
+                }
+            }
+            ControlFlow::Continue(())
+        });
+    }
+
+    /// Visits the live keys of a range in descending order until the visitor breaks.
     pub fn for_each_rev(
         &self,
         range: &KeyRange,
@@ -141,7 +158,7 @@ impl Root {
     }
 
     /// Visits the keys of a range that were live at main revision `rev`, ascending, each with the
-    /// record that held its value then. The key is only lent.
+    /// revision of its value then.
     pub fn for_each_at(
         &self,
         range: &KeyRange,
@@ -151,18 +168,26 @@ impl Root {
         self.each(range, (false, false), |slot| slot.at(rev), &mut visit);
     }
 
-    /// Visits every key that has any record, live or not, ascending.
-    pub(super) fn for_each_slot(&self, mut visit: impl FnMut(&[u8], &Slot) -> ControlFlow<()>) {
+    /// Visits every key that has a record above main revision `above`, live or not, ascending.
+    pub(super) fn for_each_slot(
+        &self,
+        above: i64,
+        mut visit: impl FnMut(&[u8], &Slot) -> ControlFlow<()>,
+    ) {
         let mut key = Vec::new();
         let _ = Walk {
             live_only: false,
             descending: false,
-            visit: &mut |leaf: &Patched, part: Range<usize>| {
+            visit: &mut |leaf: &SharedLeaf, part: Range<usize>| {
                 part.into_iter().try_for_each(|at| {
+                    let slot = leaf.slot(at);
+                    if slot.newest().main <= above {
+                        return ControlFlow::Continue(());
+                    }
                     key.clear();
                     key.extend_from_slice(leaf.keys().prefix());
                     key.extend_from_slice(leaf.keys().suffix(at));
-                    visit(&key, leaf.slot(at))
+                    visit(&key, &slot)
                 })
             },
         }
@@ -177,7 +202,7 @@ impl Root {
         visit: &mut impl FnMut(&[u8], T) -> ControlFlow<()>,
     ) {
         if let KeyRange::Single(key) = range {
-            if let Some(found) = self.slot(key).and_then(select) {
+            if let Some(found) = self.slot(key).and_then(|slot| select(&slot)) {
                 let _ = visit(key, found);
             }
             return;
@@ -189,7 +214,7 @@ impl Root {
             let prefix = key.len();
             for step in 0..part.len() {
                 let at = if descending { part.end - 1 - step } else { part.start + step };
-                let Some(found) = select(leaf.slot(at)) else { continue };
+                let Some(found) = select(&leaf.slot(at)) else { continue };
                 key.truncate(prefix);
                 key.extend_from_slice(leaf.keys().suffix(at));
                 visit(&key, found)?;
@@ -218,6 +243,28 @@ impl Root {
         }
     }
 
+    /// The live key that follows `skipped` others at or above `from`. Takes two walks down the tree.
+    pub fn nth_from(&self, from: &[u8], skipped: u64) -> Option<Bytes> {
+        let (mut node, mut rank) = (&self.node, self.rank(from) + skipped);
+        loop {
+            match &**node {
+                Node::Leaf(leaf) => {
+                    let mut live = (0..leaf.len()).filter(|at| leaf.slot(*at).is_live());
+                    return Some(leaf.keys().key(live.nth(usize::try_from(rank).ok()?)?).into());
+                }
+                Node::Inner(inner) => {
+                    let mut children = inner.children.iter();
+                    let mut child = children.next()?;
+                    while rank >= child.live {
+                        rank -= child.live;
+                        child = children.next()?;
+                    }
+                    node = &child.node;
+                }
+            }
+        }
+    }
+
     /// How many keys of the range are live. Takes two walks down the tree, however wide the range.
     pub fn count(&self, range: &KeyRange) -> u64 {
         match range {
@@ -240,12 +287,10 @@ impl Root {
         count
     }
 
-    /// How many keys are live.
     pub fn len(&self) -> u64 {
         self.totals.live
     }
 
-    /// Whether no key is live.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
@@ -255,15 +300,15 @@ impl Root {
         self.totals.records
     }
 
-    /// An estimate of the memory the index takes, in bytes: prefixes that keys share are counted
-    /// for every key, room left in nodes not at all, which about evens out.
+    /// Estimates the index's memory in bytes. It ignores both prefix compression and spare
+    /// capacity, which roughly cancel out.
     pub fn memory(&self) -> u64 {
         let Totals { keys, key_bytes, records, .. } = self.totals;
         key_bytes + keys * KEY_COST + (records - keys) * RECORD_COST
     }
 }
 
-/// Slot, position in the buffer and a share of the inner nodes.
+/// Estimated bytes per key: its slot, its buffer offset and a share of the inner nodes.
 const KEY_COST: u64 = 50;
-/// A record behind a pointer, with a share of its chunk.
+/// Estimated bytes per older record, including a share of its history chunk.
 const RECORD_COST: u64 = 40;

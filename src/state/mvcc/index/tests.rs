@@ -1,50 +1,71 @@
-//! The tree against the plain map, over long random histories.
+//! Tests of the B-tree index, including comparisons with the `BTreeMap` model over random
+//! histories.
 
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
+use proptest::collection::vec;
+use proptest::prelude::*;
+use proptest::sample::Index as Fraction;
 
-use super::bulk::Bulk;
+use super::bulk::BulkLoader;
 use super::node::{Limits, Node};
 use super::{Index, KeyMeta, Root, model};
+use crate::state::proptest_config;
 use crate::types::range::KeyRange;
 use crate::types::revision::Revision;
 
-/// A small generator with a fixed seed: failures repeat.
-struct Dice(u64);
-
-impl Dice {
-    fn roll(&mut self, sides: u64) -> u64 {
-        self.0 ^= self.0 << 13;
-        self.0 ^= self.0 >> 7;
-        self.0 ^= self.0 << 17;
-        (self.0 >> 11) % sides
-    }
-
-    /// Short keys over few bytes, so that they collide, extend each other and end in zeros or 0xff;
-    /// or realistic paths; or now and then a very long one.
-    fn key(&mut self) -> Bytes {
-        const ALPHABET: &[u8] = &[0, 0, b'a', b'b', 0xff, 0xff];
-        match self.roll(40) {
-            0 => vec![0xff; self.roll(9) as usize].into(),
-            1 => [b"/wide/".repeat(self.roll(60) as usize), self.roll(9).to_be_bytes().into()]
-                .concat()
-                .into(),
-            2..=15 => (0..self.roll(8)).map(|_| ALPHABET[self.roll(6) as usize]).collect(),
-            _ => format!("/registry/pods/ns-{}/app-{:03}", self.roll(5), self.roll(300)).into(),
+/// Generates keys: realistic paths, short keys that collide, extend each other and end in 0x00 or
+/// 0xff, and now and then a very long key.
+fn key() -> impl Strategy<Value = Bytes> {
+    (0..40, 0..60_usize, 0..300_usize, any::<u64>()).prop_map(|(kind, a, b, bits)| {
+        const ALPHABET: [u8; 6] = [0, 0, b'a', b'b', 0xff, 0xff];
+        match kind {
+            0..24 => format!("/registry/pods/ns-{}/app-{b:03}", a % 5).into(),
+            24..38 => bits.to_le_bytes()[..a % 8]
+                .iter()
+                .map(|byte| ALPHABET[usize::from(byte % 6)])
+                .collect(),
+            38 => vec![0xff; a % 9].into(),
+            _ => [b"/wide/".repeat(a), (bits % 9).to_be_bytes().into()].concat().into(),
         }
-    }
+    })
+}
 
-    fn range(&mut self) -> KeyRange {
-        match self.roll(6) {
-            0 => KeyRange::Single(self.key()),
-            1 => KeyRange::From(self.key()),
-            2 => KeyRange::From(Bytes::new()),
-            3 => KeyRange::prefix(self.key().slice(..0)),
-            4 => KeyRange::prefix(format!("/registry/pods/ns-{}", self.roll(6)).into()),
-            _ => KeyRange::Between(self.key(), self.key()),
-        }
-    }
+fn range() -> impl Strategy<Value = KeyRange> {
+    (0..6, key(), key(), 0..6).prop_map(|(kind, start, end, namespace)| match kind {
+        0 => KeyRange::Single(start),
+        1 => KeyRange::From(start),
+        2 => KeyRange::From(Bytes::new()),
+        3 => KeyRange::prefix(Bytes::new()),
+        4 => KeyRange::prefix(format!("/registry/pods/ns-{namespace}").into()),
+        _ => KeyRange::Between(start, end),
+    })
+}
+
+/// A test transaction: keys to put with the given lease, or to delete if there is none.
+type Txn = Vec<(Bytes, Option<i64>)>;
+
+fn txn() -> impl Strategy<Value = Txn> {
+    let lease = (-1..5_i64).prop_map(|roll| (roll < 3).then_some(roll % 2));
+    vec((key(), lease), 1..=3)
+}
+
+/// A key, a range, a revision and a limit to read with.
+type Read = (Bytes, KeyRange, Fraction, usize);
+
+fn reads(count: usize) -> impl Strategy<Value = Vec<Read>> {
+    vec((key(), range(), any::<Fraction>(), prop_oneof![Just(usize::MAX), 1..=20_usize]), count)
+}
+
+/// Generates 100 transactions, each with whether an index snapshot is taken after it, then reads.
+fn round() -> impl Strategy<Value = (Vec<(Txn, bool)>, Vec<Read>)> {
+    (vec((txn(), prop::bool::weighted(0.2)), 100), reads(8))
+}
+
+/// Generates a compaction: its revision, B-tree leaves per step, and transactions between steps.
+fn compaction() -> impl Strategy<Value = (Fraction, usize, Vec<Txn>)> {
+    (any::<Fraction>(), 1..=10_usize, vec(txn(), 60))
 }
 
 type Found<T> = Vec<(Vec<u8>, T)>;
@@ -70,13 +91,11 @@ macro_rules! same {
     }};
 }
 
-/// Compares every kind of read at random places.
-fn compare(tree: &Root, map: &model::Root, dice: &mut Dice, top: i64, reads: usize) {
+/// Runs every kind of read on the tree and on the model, and compares the results.
+fn compare(tree: &Root, map: &model::Root, top: i64, reads: &[Read]) {
     assert_eq!((tree.len(), tree.revisions()), (map.len(), map.revisions()));
-    for _ in 0..reads {
-        let (key, range) = (dice.key(), dice.range());
-        let rev = dice.roll(top as u64 + 2) as i64;
-        let limit = if dice.roll(2) == 0 { usize::MAX } else { 1 + dice.roll(20) as usize };
+    for (key, range, rev, limit) in reads.iter().cloned() {
+        let rev = rev.index(top as usize + 2) as i64;
         same!(tree, map, |root| root.get(&key), "get {key:?}");
         same!(tree, map, |root| root.get_at(&key, rev), "get {key:?} at {rev}");
         same!(tree, map, |root| root.count(&range), "count {range:?}");
@@ -102,7 +121,7 @@ fn compare(tree: &Root, map: &model::Root, dice: &mut Dice, top: i64, reads: usi
     }
 }
 
-/// Checks what the walks rely on; returns the depth.
+/// Asserts the B-tree invariants of a subtree and returns its depth.
 fn check(node: &Node, low: Option<&[u8]>, high: Option<&[u8]>, limits: &Limits) -> usize {
     let inside =
         |key: &[u8]| low.is_none_or(|low| low <= key) && high.is_none_or(|high| key < high);
@@ -118,7 +137,7 @@ fn check(node: &Node, low: Option<&[u8]>, high: Option<&[u8]>, limits: &Limits) 
         }
         Node::Inner(inner) => {
             assert_eq!(inner.separators.len() + 1, inner.children.len());
-            assert!(inner.children.len() <= limits.fan);
+            assert!(inner.children.len() <= limits.fanout);
             let bounds: Vec<_> =
                 (0..inner.separators.len()).map(|at| inner.separators.key(at)).collect();
             assert!(bounds.iter().all(|key| inside(key)));
@@ -147,30 +166,58 @@ impl Pair {
         Self { tree: Index::with_limits(limits), map: model::Index::new(), rev: 1, limits }
     }
 
-    fn transaction(&mut self, dice: &mut Dice) {
+    fn transaction(&mut self, txn: &Txn) {
         self.rev += 1;
-        for sub in 0..1 + dice.roll(3) as i64 {
-            let (key, at) = (dice.key(), Revision::new(self.rev, sub));
-            if dice.roll(3) == 0 {
-                assert_eq!(self.tree.tombstone(&key, at), self.map.tombstone(&key, at));
-            } else {
-                let lease = dice.roll(3) as i64 - 1;
-                assert_eq!(self.tree.put(&key, at, lease), self.map.put(&key, at, lease));
+        for (sub, (key, lease)) in (0..).zip(txn) {
+            let at = Revision::new(self.rev, sub);
+            match *lease {
+                None => assert_eq!(self.tree.tombstone(key, at), self.map.tombstone(key, at)),
+                Some(lease) => {
+                    assert_eq!(self.tree.put(key, at, lease), self.map.put(key, at, lease))
+                }
             }
         }
     }
 
-    fn compact(&mut self, at: i64, leaves: usize, dice: &mut Dice) {
+    /// Deletes a range in one walk, or every second key of it if `listed`.
+    fn delete_many(&mut self, range: &KeyRange, listed: bool) {
+        self.rev += 1;
+        let live = collect::<KeyMeta>(usize::MAX, |f| self.map.view().for_each(range, f));
+        let mut lengths = Vec::new();
+        self.tree.view().for_each_length(range, |length, meta| lengths.push((length, meta)));
+        assert!(live.iter().map(|(key, meta)| (key.len(), *meta)).eq(lengths));
+        let keys = live.into_iter().map(|(key, _)| Bytes::from(key));
+        let keys: Vec<Bytes> = keys.step_by(1 + usize::from(listed)).collect();
+        for (sub, key) in (3..).zip(&keys) {
+            if !listed {
+                let nth = self.tree.view().nth_from(range.start(), sub as u64 - 3);
+                assert_eq!(nth.as_ref(), Some(key));
+            }
+            self.map.tombstone(key, Revision::new(self.rev, sub));
+        }
+        let first = Revision::new(self.rev, 3);
+        let deleted = if listed {
+            self.tree.delete_keys(&keys, first)
+        } else {
+            self.tree.delete_range(range, first)
+        };
+        assert_eq!(deleted, keys.len() as u64);
+    }
+
+    fn compact(&mut self, at: i64, leaves: usize, concurrent: &[Txn]) {
+        let mut concurrent = concurrent.iter().cycle();
         let (mut dropped, mut from) = (Vec::new(), None);
-        loop {
+        for number in 0.. {
             let step = self.tree.compact_step(at, from.clone(), leaves);
             dropped.extend(step.dropped.flatten());
             let Some(next) = step.next else { break };
             assert!(from.is_none_or(|from| from < next), "a sweep only goes forward");
             from = Some(next);
-            if dice.roll(4) == 0 {
-                // The index goes on changing between two steps.
-                self.transaction(dice);
+            if number % 4 == 0
+                && let Some(txn) = concurrent.next()
+            {
+                // Keep writing to the index between two compaction steps.
+                self.transaction(txn);
             }
         }
         let mut expected = self.map.compact(at);
@@ -184,51 +231,81 @@ impl Pair {
     }
 }
 
-fn limits(leaf: usize, fan: usize, bytes: usize) -> Limits {
-    Limits { leaf, fan, bytes }
+fn limits(leaf: usize, fanout: usize, bytes: usize) -> Limits {
+    Limits { leaf, fanout, bytes }
 }
 
 #[test]
 fn tree_and_map_agree_over_random_histories_and_so_do_snapshots_taken_on_the_way() {
     let sizes = [limits(2, 3, 4096), limits(4, 4, 64), limits(16, 8, 300), Limits::default()];
-    for (seed, limits) in sizes.into_iter().enumerate() {
-        let mut dice = Dice(0x9e37_79b9 + seed as u64);
-        let mut pair = Pair::new(limits);
-        let mut held = Vec::new();
-        let mut compacted = 0;
-        for round in 0..5000 {
-            pair.transaction(&mut dice);
-            if dice.roll(5) == 0 {
-                // Publishing after every few writes, as the machine does after every batch.
-                drop(pair.tree.root());
+    for (seed, limits) in (1..).zip(sizes) {
+        // Proptest's shrinking removes a round of transactions by turning it into `None`.
+        let rounds = vec(prop::option::weighted(0.99, round()), 52);
+        let inputs = (rounds, vec(compaction(), 8), reads(200));
+        proptest!(proptest_config(1, seed), |((rounds, compactions, last_reads) in inputs)| {
+            let (mut pair, mut snapshots, mut compacted) = (Pair::new(limits), Vec::new(), 0);
+            for (number, (txns, reads)) in rounds.into_iter().flatten().enumerate() {
+                for (txn, publish) in txns {
+                    pair.transaction(&txn);
+                    if publish {
+                        drop(pair.tree.root());
+                    }
+                }
+                if number % 5 == 0 {
+                    snapshots.push((pair.tree.root(), pair.map.root(), pair.rev));
+                }
+                if number % 7 == 3 {
+                    let (at, leaves, concurrent) = &compactions[number / 7];
+                    compacted += at.index((pair.rev - compacted) as usize) as i64;
+                    pair.compact(compacted, *leaves, concurrent);
+                    pair.check();
+                }
+                compare(pair.tree.view(), pair.map.view(), pair.rev, &reads);
             }
-            if round % 500 == 99 {
-                held.push((pair.tree.root(), pair.map.root(), pair.rev));
-                held.truncate(8);
+            pair.check();
+            compare(pair.tree.view(), pair.map.view(), pair.rev, &last_reads);
+            for ((tree, map, rev), reads) in snapshots.iter().zip(last_reads.chunks(50).cycle()) {
+                compare(tree, map, *rev, reads);
             }
-            if round % 700 == 350 {
-                compacted += dice.roll((pair.rev - compacted) as u64) as i64;
-                let leaves = 1 + dice.roll(10) as usize;
-                pair.compact(compacted, leaves, &mut dice);
+        });
+    }
+}
+
+#[test]
+fn deleting_many_keys_at_once_agrees_with_deleting_each() {
+    for (seed, limits) in (1..).zip([limits(2, 3, 4096), limits(16, 8, 300), Limits::default()]) {
+        let round = (vec(txn(), 0..120), range(), any::<bool>(), reads(6));
+        let inputs = (vec(round, 30), vec(compaction(), 4));
+        proptest!(proptest_config(1, seed), |((rounds, compactions) in inputs)| {
+            let (mut pair, mut compacted) = (Pair::new(limits), 0);
+            for (number, (txns, range, listed, reads)) in rounds.into_iter().enumerate() {
+                txns.iter().for_each(|txn| pair.transaction(txn));
+                let (tree, map) = (pair.tree.root(), pair.map.root());
+                pair.delete_many(&range, listed);
+                pair.delete_many(&reads[0].1, true);
+                if number % 7 == 6 {
+                    let (at, leaves, concurrent) = &compactions[number / 7];
+                    compacted += at.index((pair.rev - compacted) as usize) as i64;
+                    pair.compact(compacted, *leaves, concurrent);
+                }
                 pair.check();
+                compare(&tree, &map, pair.rev, &reads);
+                compare(pair.tree.view(), pair.map.view(), pair.rev, &reads);
             }
-            if round % 250 == 0 {
-                compare(pair.tree.view(), pair.map.view(), &mut dice, pair.rev, 20);
-            }
-        }
-        pair.check();
-        compare(pair.tree.view(), pair.map.view(), &mut dice, pair.rev, 200);
-        for (tree, map, rev) in held {
-            compare(&tree, &map, &mut dice, rev, 50);
-        }
+            pair.compact(pair.rev + 1, 3, &[]);
+        });
     }
 }
 
 #[test]
 fn deleting_and_compacting_everything_leaves_an_empty_leaf() {
-    let mut dice = Dice(7);
+    let inputs = (vec(txn(), 3000), vec(txn(), 20));
+    proptest!(proptest_config(1, 7), |((txns, later) in inputs)| fill_and_empty(&txns, &later));
+}
+
+fn fill_and_empty(txns: &[Txn], concurrent: &[Txn]) {
     let mut pair = Pair::new(limits(16, 16, 4096));
-    (0..3000).for_each(|_| pair.transaction(&mut dice));
+    txns.iter().for_each(|txn| pair.transaction(txn));
     let before = pair.check();
     let all = collect::<KeyMeta>(usize::MAX, |f| {
         pair.tree.view().for_each(&KeyRange::From(Bytes::new()), f)
@@ -241,7 +318,7 @@ fn deleting_and_compacting_everything_leaves_an_empty_leaf() {
         }
     }
     pair.rev += 1;
-    pair.compact(pair.rev, 1, &mut Dice(1));
+    pair.compact(pair.rev, 1, concurrent);
     let (keys, after) = (pair.tree.view().len(), pair.check());
     assert!(after < before, "{keys} keys left, depth {before} -> {after}");
     let all = collect::<KeyMeta>(usize::MAX, |f| {
@@ -304,10 +381,10 @@ fn keys_of_a_megabyte_share_leaves_only_with_their_like() {
     assert_eq!(index.view().count(&KeyRange::prefix("xxx".into())), 80);
     fn bytes(node: &Node) -> usize {
         match node {
-            Node::Leaf(leaf) => leaf.keys().prefix().len() + leaf.keys().spread(),
+            Node::Leaf(leaf) => leaf.keys().prefix().len() + leaf.keys().suffix_bytes(),
             Node::Inner(inner) => {
                 inner.separators.prefix().len()
-                    + inner.separators.spread()
+                    + inner.separators.suffix_bytes()
                     + inner.children.iter().map(|child| bytes(&child.node)).sum::<usize>()
             }
         }
@@ -319,24 +396,28 @@ fn keys_of_a_megabyte_share_leaves_only_with_their_like() {
 #[test]
 fn building_from_sorted_keys_gives_the_same_tree_as_putting_them() {
     for limits in [limits(2, 3, 4096), limits(7, 5, 100), Limits::default()] {
-        let mut dice = Dice(99);
-        let mut pair = Pair::new(limits);
-        (0..2000).for_each(|_| pair.transaction(&mut dice));
-        let mut bulk = Bulk::with_limits(limits);
-        pair.tree.view().for_each_slot(|key, slot| {
-            assert!(bulk.push(key, slot.clone()));
-            assert!(!bulk.push(key, slot.clone()), "a repeated key is refused");
-            ControlFlow::Continue(())
-        });
-        let built = bulk.finish();
-        assert_eq!(built.view().totals, pair.tree.view().totals);
-        compare(built.view(), pair.map.view(), &mut dice, pair.rev, 100);
-        pair.tree = built;
-        pair.check();
-        (0..500).for_each(|_| pair.transaction(&mut dice));
-        pair.check();
-        compare(pair.tree.view(), pair.map.view(), &mut dice, pair.rev, 100);
+        let inputs = (vec(txn(), 2500), reads(200));
+        proptest!(proptest_config(1, 99), |((txns, reads) in inputs)| bulk_load(limits, &txns, &reads));
     }
+}
+
+fn bulk_load(limits: Limits, txns: &[Txn], reads: &[Read]) {
+    let mut pair = Pair::new(limits);
+    txns[..2000].iter().for_each(|txn| pair.transaction(txn));
+    let mut bulk = BulkLoader::with_limits(limits);
+    pair.tree.view().for_each_slot(i64::MIN, |key, slot| {
+        assert!(bulk.push(key, slot.clone()));
+        assert!(!bulk.push(key, slot.clone()), "a repeated key is refused");
+        ControlFlow::Continue(())
+    });
+    let built = bulk.finish();
+    assert_eq!(built.view().totals, pair.tree.view().totals);
+    compare(built.view(), pair.map.view(), pair.rev, &reads[..100]);
+    pair.tree = built;
+    pair.check();
+    txns[2000..].iter().for_each(|txn| pair.transaction(txn));
+    pair.check();
+    compare(pair.tree.view(), pair.map.view(), pair.rev, &reads[100..]);
 }
 
 #[test]

@@ -1,19 +1,20 @@
-//! The one who changes the index.
+//! Write operations on the index.
 
 use bytes::Bytes;
 
+use super::delete::Selection;
 use super::key_entry::Write;
 use super::node::{Child, Inner, Limits, Node};
-use super::root::{Root, Totals};
+use super::root::{Root, Totals, bounds};
 use super::{KeyMeta, Step, compact};
 use crate::types::range::KeyRange;
 use crate::types::revision::Revision;
 
-/// Records copied after which a step of a compaction ends, however few leaves that took.
-const ENOUGH: usize = 16 * 1024;
+/// A compaction step ends after dropping this many records, even if it has swept only a few leaves.
+const MAX_DROPPED_PER_STEP: usize = 16 * 1024;
 
-/// The index and its single writer. Changes show in [`Self::view`] at once, and elsewhere when the
-/// writer hands out the next [`Self::root`].
+/// The key index and its single writer. Changes are visible in [`Self::view`] at once, and to
+/// readers with the next [`Self::root`].
 #[derive(Debug, Default)]
 pub struct Index {
     root: Root,
@@ -21,12 +22,11 @@ pub struct Index {
 }
 
 impl Index {
-    /// An empty index.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// An empty index with nodes of another size.
+    /// Creates an empty index with custom node size limits.
     #[cfg(test)]
     pub(super) fn with_limits(limits: Limits) -> Self {
         Self { limits, ..Self::default() }
@@ -36,13 +36,12 @@ impl Index {
         Self { root, limits }
     }
 
-    /// The index as it is now, for readers elsewhere. Costs nothing by itself; the next write to
-    /// each node copies that node.
+    /// Takes an O(1) snapshot for readers. The next write to each node then copies that node.
     pub fn root(&self) -> Root {
         self.root.clone()
     }
 
-    /// The index as it is now, for the writer itself.
+    /// Borrows the current index, including unpublished changes.
     pub fn view(&self) -> &Root {
         &self.root
     }
@@ -53,8 +52,7 @@ impl Index {
         (after.unwrap_or_default(), before)
     }
 
-    /// Records a put whose outcome is known, as when reading records back. Records of a key arrive
-    /// in ascending order.
+    /// Replays a stored put. The records of a key must arrive in ascending order.
     pub fn restore(&mut self, key: &[u8], meta: KeyMeta) {
         self.write(key, Write::Restore(meta));
     }
@@ -66,8 +64,30 @@ impl Index {
         self.write(key, Write::Delete(at)).1
     }
 
-    /// Records a deletion found among the records, whatever the key was before: a compaction leaves
-    /// a tombstone behind that lies exactly at its revision.
+    /// Records the deletion of a range's live keys, at consecutive sub revisions from `first` in key
+    /// order. Returns their number. Copies no leaf.
+    pub fn delete_range(&mut self, range: &KeyRange, first: Revision) -> u64 {
+        if let KeyRange::Single(key) = range {
+            return self.delete_keys(std::slice::from_ref(key), first);
+        }
+        let (from, to) = bounds(range);
+        self.delete(Selection::Bounds(from, to), first)
+    }
+
+    /// As [`Self::delete_range`], for keys in ascending order.
+    pub fn delete_keys(&mut self, keys: &[Bytes], first: Revision) -> u64 {
+        self.delete(Selection::Listed(keys), first)
+    }
+
+    fn delete(&mut self, selection: Selection<'_>, first: Revision) -> u64 {
+        let deleted = selection.delete(&mut self.root.node, first);
+        self.root.totals.records += deleted;
+        self.root.totals.live -= deleted;
+        deleted
+    }
+
+    /// Replays a stored tombstone even if the key is unknown: a compaction keeps a tombstone that
+    /// lies exactly at its revision.
     pub fn restore_tombstone(&mut self, key: &[u8], at: Revision) {
         self.write(key, Write::Delete(at));
     }
@@ -89,9 +109,9 @@ impl Index {
         (effect.after, effect.before)
     }
 
-    /// Sweeps some leaves of a compaction at main revision `at`, beginning at `from`. Of each key
-    /// stays what is newer than `at` and the newest record that is not, unless that is a tombstone
-    /// older than `at`.
+    /// Compacts up to `max_leaves` leaves at main revision `at`, starting at key `from`. Each key
+    /// keeps its records above `at` and its newest one at or below `at`, unless that is a tombstone
+    /// below `at`.
     pub fn compact_step(&mut self, at: i64, from: Option<Bytes>, max_leaves: usize) -> Step {
         self.compact_range_step(&KeyRange::From(Bytes::new()), at, from, max_leaves)
     }
@@ -111,7 +131,7 @@ impl Index {
                 Some(upper) if !range.ends_before(&upper) => next = upper.into(),
                 _ => return self.swept(sweep, None),
             }
-            if sweep.dropped.gathered() > ENOUGH {
+            if sweep.dropped.gathered() > MAX_DROPPED_PER_STEP {
                 break;
             }
         }

@@ -1,4 +1,4 @@
-//! Files are read back by following their pages.
+//! Tests of the bbolt writer, with an independent reader that follows the pages.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -27,10 +27,10 @@ fn write(buckets: &[(&'static str, Pairs)]) -> Vec<u8> {
     file
 }
 
-/// What a file holds, and how often each of its pages is part of it.
+/// Reads a bbolt file, and counts how often each page is referenced.
 struct Reader<'a> {
     file: &'a [u8],
-    seen: Vec<u32>,
+    visited: Vec<u32>,
 }
 
 fn array<const N: usize>(bytes: &[u8], at: usize) -> &[u8; N] {
@@ -43,12 +43,13 @@ impl Reader<'_> {
         let header = Header::decode(array(self.file, at)).unwrap();
         assert_eq!(header.id, id);
         for page in id..=id + u64::from(header.overflow) {
-            self.seen[page as usize] += 1;
+            self.visited[page as usize] += 1;
         }
         (header, &self.file[at..at + (1 + header.overflow as usize) * PAGE_BYTES])
     }
 
-    /// The elements of all leaves below a page: flags, key, value. Each branch must name the first key below it.
+    /// Returns flags, key and value of all leaf elements below a page. Asserts that each branch
+    /// element holds the first key of its child.
     fn leaves(&mut self, id: u64) -> Vec<(u32, Vec<u8>, Vec<u8>)> {
         let (header, page) = self.page(id);
         let mut all = Vec::new();
@@ -78,7 +79,7 @@ impl Reader<'_> {
 }
 
 fn read(file: &[u8]) -> BTreeMap<String, Pairs> {
-    let mut reader = Reader { file, seen: vec![0; file.len() / PAGE_BYTES] };
+    let mut reader = Reader { file, visited: vec![0; file.len() / PAGE_BYTES] };
     let metas = [0, 1].map(|id| Meta::decode(&reader.page(id).1[HEADER_BYTES..]).unwrap());
     assert_eq!(metas[1], Meta { transaction: 1, ..metas[0] });
     assert_eq!(metas[0].high_water as usize * PAGE_BYTES, file.len());
@@ -98,7 +99,7 @@ fn read(file: &[u8]) -> BTreeMap<String, Pairs> {
         let pairs = pairs.into_iter().map(|(_, key, value)| (key, value)).collect();
         buckets.insert(String::from_utf8(name).unwrap(), pairs);
     }
-    assert!(reader.seen.iter().all(|times| *times == 1), "every page is part of one thing");
+    assert!(reader.visited.iter().all(|times| *times == 1), "every page is part of one thing");
     buckets
 }
 
@@ -126,7 +127,7 @@ fn values_at_the_edge_of_a_page_and_far_beyond_it_are_whole() {
     }
 }
 
-/// Keys that fill a branch alone make a high tree.
+/// Tests a deep bbolt tree, made with keys so long that two fill a branch page.
 #[test]
 fn long_keys_lead_to_their_values() {
     let long = |number: u16| [&number.to_be_bytes()[..], &[7; 32 << 10]].concat();
@@ -135,12 +136,8 @@ fn long_keys_lead_to_their_values() {
 
 #[test]
 fn what_is_written_is_read_back_whatever_it_is() {
-    let mut state = 1_u64;
-    let mut below = |most: u64| {
-        state =
-            state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        (state >> 33) % most
-    };
+    let mut rng = fastrand::Rng::with_seed(1);
+    let mut below = |end: u64| rng.u64(..end);
     for _ in 0..60 {
         let mut buckets = Vec::new();
         for name in ["key", "lease", "auth", "meta"] {
@@ -154,4 +151,51 @@ fn what_is_written_is_read_back_whatever_it_is() {
         }
         check(&buckets);
     }
+}
+
+fn records(lengths: impl Iterator<Item = usize>) -> Pairs {
+    let record = |(number, length)| (u128::to_be_bytes(number).to_vec(), vec![7; length]);
+    (0..).zip(lengths).map(record).collect()
+}
+
+#[test]
+fn a_bucket_stays_within_its_bound_and_close_to_it() {
+    let mut rng = fastrand::Rng::with_seed(2);
+    let equal = [0, 1, 300, 1300, 2048, 3900, 3937, 4048, 4049, 5000, 70_000, 200_000];
+    let equal = equal.map(|length| length..length + 1);
+    for lengths in equal.into_iter().chain([0..200, 0..5000, 2000..2100, 0..300_000]) {
+        for count in [0, 1, 2, 3, 50, 2_000_000 / (lengths.end + 100)] {
+            let pairs = records((0..count).map(|_| rng.usize(lengths.clone())));
+            let bytes = pairs.iter().map(|(key, value)| key.len() + value.len()).sum::<usize>();
+            let bound = max_pages(count as u64, bytes as u64, 16) as usize;
+            // Two meta pages and the root page are not the bucket's.
+            let pages = write(&[("key", pairs)]).len() / PAGE_BYTES - 3;
+            assert!(pages <= bound, "{count} of {lengths:?}: {pages} pages, bound {bound}");
+            let needed = (bytes + count * ELEMENT_BYTES) / PAGE_BYTES;
+            assert!(bound <= needed + needed / 20 + 4, "{count} of {lengths:?}: {bound}");
+        }
+    }
+}
+
+#[test]
+fn pages_that_are_left_over_are_zeros_before_the_root() {
+    let pairs = records(std::iter::repeat_n(2048, 100));
+    let exact = write(&[("key", pairs.clone())]);
+    let pages = (exact.len() / PAGE_BYTES + 5) as u64;
+    let mut file = Vec::new();
+    let Ok(mut out) = Writer::begin(pages, |bytes: &[u8]| {
+        file.extend_from_slice(bytes);
+        Ok::<(), Infallible>(())
+    });
+    let pair =
+        |(key, value): (Vec<u8>, Vec<u8>)| Ok::<Pair, Infallible>((key.into(), value.into()));
+    let Ok(()) = out.bucket("key", pairs.into_iter().map(pair));
+    assert_eq!(out.finish(), Ok(pages));
+    let end = exact.len() - PAGE_BYTES;
+    assert!(file[2 * PAGE_BYTES..end] == exact[2 * PAGE_BYTES..end]);
+    assert!(file[end..][..5 * PAGE_BYTES].iter().all(|byte| *byte == 0));
+    let mut reader = Reader { file: &file, visited: vec![0; pages as usize] };
+    let meta = Meta::decode(&reader.page(1).1[HEADER_BYTES..]).unwrap();
+    assert_eq!((meta.high_water, file.len() as u64), (pages, pages * PAGE_BYTES as u64));
+    assert_eq!(reader.leaves(meta.root.root)[0].1, b"key");
 }

@@ -1,5 +1,5 @@
-//! What the log does about files that are not as it left them: it refuses, or everything that was
-//! acknowledged is there.
+//! Tests with damaged and torn segments: recovery either fails, or returns every acknowledged
+//! entry.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -7,11 +7,10 @@ use std::path::{Path, PathBuf};
 use std::thread;
 
 use bytes::Bytes;
+use fastrand::Rng;
 
 use super::disk::{Plan, TestDisk};
-use super::{
-    Image, Random, append, entry, open, open_with, pos, purge, small, take, truncate, vote,
-};
+use super::{Image, append, entry, open, open_with, pos, purge, small, take, truncate, vote};
 use crate::storage::wal::frame;
 use crate::storage::wal::frame::Head;
 use crate::storage::wal::header::{BLOCK, Header};
@@ -44,7 +43,7 @@ fn contents(opened: &Opened) -> Contents {
     Contents { vote: marks.vote.clone(), purged: marks.extent.purged.clone(), entries }
 }
 
-/// Opens an image in `dir` without the threads of a whole log.
+/// Writes a copy of a WAL's files to `dir` and recovers it without starting the WAL's threads.
 fn read_back(image: &Image, dir: &Path) -> Result<Contents, WalError> {
     put(image, dir);
     let options = WalOptions { fsync: false, ..small() };
@@ -53,7 +52,7 @@ fn read_back(image: &Image, dir: &Path) -> Result<Contents, WalError> {
         .unwrap_or_default())
 }
 
-/// A log with every kind of frame, as a crash leaves it: nothing confirms the last batch.
+/// The files of a crashed WAL with every kind of frame; no marker confirms its last batch.
 fn busy_log(rounds: u64) -> Image {
     let dir = tempfile::tempdir().unwrap();
     let (wal, _) = open(dir.path());
@@ -66,14 +65,14 @@ fn busy_log(rounds: u64) -> Image {
             purge(&wal, pos(1, 0)).unwrap();
         }
     }
-    // Zeros of its own, which are not to be taken for an unfinished write.
+    // A payload of zeros, which must not be mistaken for a torn write.
     let mut last = entry(rounds * 5, 9, 0);
     last.payload = Bytes::from(vec![0; 1400]);
     append(&wal, vec![entry(rounds * 5 - 1, 9, 200), last]).unwrap();
     take(dir.path())
 }
 
-/// Files with a header, oldest first; the others are prepared for later.
+/// Names of the segments that have a header, oldest first; the others are prepared spares.
 fn used_files(image: &Image) -> Vec<String> {
     let used = image.iter().filter(|(_, bytes)| Header::decode(&bytes[..BLOCK]).is_ok());
     used.map(|(name, _)| name.clone()).collect()
@@ -86,7 +85,7 @@ fn segment_of(error: &WalError) -> Option<PathBuf> {
     }
 }
 
-/// A log whose newest segment holds nothing but one batch, with nothing after it to confirm it.
+/// The files of a WAL whose newest segment holds one batch, not yet confirmed as durable.
 fn just_moved_log() -> Image {
     let dir = tempfile::tempdir().unwrap();
     let (wal, _) = open(dir.path());
@@ -159,13 +158,13 @@ fn an_entry_that_changes_while_the_log_is_open_is_refused_and_named() {
     append(&wal, entries.clone()).unwrap();
     wal.close().unwrap();
     let (wal, _) = open(dir.path());
-    let (path, place) = {
+    let (path, extent) = {
         let state = wal.inner.shared.state.lock();
-        let (segment, spot) = state.map.find(3).unwrap();
-        (segment.path.clone(), spot.bytes())
+        let (segment, location) = state.map.find(3).unwrap();
+        (segment.path.clone(), location.bytes())
     };
     let file = File::options().read(true).write(true).open(&path).unwrap();
-    for at in place.clone() {
+    for at in extent.clone() {
         let mut byte = [0];
         file.read_exact_at(&mut byte, at).unwrap();
         file.write_all_at(&[byte[0] ^ 1], at).unwrap();
@@ -173,7 +172,7 @@ fn an_entry_that_changes_while_the_log_is_open_is_refused_and_named() {
         let expected = format!(
             "log segment {} is damaged at byte {}: entry 3 does not match its checksum",
             path.display(),
-            place.start
+            extent.start
         );
         assert!(error.to_string().starts_with(&expected), "byte {at}: {error}");
         assert_eq!(wal.read(0..3).unwrap(), entries[..3]);
@@ -242,7 +241,7 @@ fn leftovers_of_an_interrupted_removal_are_harmless() {
     assert!(!dir.path().join(name).exists());
 }
 
-/// The image that a power failure leaves if only some sectors of the last write got to the disk.
+/// A WAL's files after a power cut in which only some sectors of the last write reached the disk.
 fn half_written(before: &Image, after: &Image, lost: impl Fn(usize) -> bool) -> Image {
     let mut image = after.clone();
     let Some(newest) = used_files(after).pop() else { return image };
@@ -258,20 +257,20 @@ fn half_written(before: &Image, after: &Image, lost: impl Fn(usize) -> bool) -> 
     image
 }
 
-/// A log before and after one more synced call, and how many entries it had before.
-fn one_more_batch(random: &mut Random) -> (Image, Image, usize) {
+/// A WAL's files before and after one more batch, and the number of entries before that batch.
+fn one_more_batch(random: &mut Rng) -> (Image, Image, usize) {
     let dir = tempfile::tempdir().unwrap();
     let (wal, _) = open(dir.path());
-    let held = random.below(60);
-    let long = |random: &mut Random| usize::try_from(random.below(900)).unwrap();
+    let held = random.u64(..60);
+    let long = |random: &mut Rng| random.usize(..900);
     for index in 0..held {
         append(&wal, vec![entry(index, 1, long(random))]).unwrap();
     }
     let before = take(dir.path());
-    let more = 1 + random.below(6);
+    let more = 1 + random.u64(..6);
     let frames = (held..held + more).map(|index| {
         let mut frame = entry(index, 1, long(random));
-        if random.below(3) == 0 {
+        if random.u64(..3) == 0 {
             frame.payload = Bytes::from(vec![0; 3000]);
         }
         frame
@@ -288,7 +287,7 @@ fn check_half_written(before: &Image, after: &Image, held: usize, lost: impl Fn(
     assert!(found.len() >= held, "{} of {held} durable entries", found.len());
     assert_eq!(found, all[..found.len()]);
 
-    // And the log goes on from there, without a trace of the unfinished write.
+    // The WAL must accept new entries, and keep no trace of the torn write.
     put(&image, dir.path());
     let (wal, opened) = open(dir.path());
     let next = opened.last.map_or(0, |last| last.index + 1);
@@ -303,9 +302,9 @@ fn check_half_written(before: &Image, after: &Image, held: usize, lost: impl Fn(
 #[test]
 fn an_unfinished_last_write_is_erased_and_nothing_durable_is_lost() {
     for seed in 1..=60 {
-        let mut random = Random(0x1234_5678_9ABC_DEF1_u64.wrapping_mul(seed) | 1);
+        let mut random = Rng::with_seed(seed);
         let (before, after, held) = one_more_batch(&mut random);
-        let holes = random.next();
+        let holes = random.u64(..);
         check_half_written(&before, &after, held, |sector| holes >> (sector % 64) & 1 == 1);
     }
 }
@@ -313,8 +312,7 @@ fn an_unfinished_last_write_is_erased_and_nothing_durable_is_lost() {
 #[test]
 fn a_last_write_cut_at_any_sector_is_erased() {
     for seed in 1..=6 {
-        let (before, after, held) =
-            one_more_batch(&mut Random(0x9876_5432_1012_3457_u64.wrapping_mul(seed) | 1));
+        let (before, after, held) = one_more_batch(&mut Rng::with_seed(seed));
         for cut in 0..12 {
             check_half_written(&before, &after, held, |sector| sector >= cut);
         }
@@ -335,11 +333,11 @@ fn zeroed_sectors_of_a_confirmed_batch_are_refused() {
         image.get_mut(&name).unwrap()[sector * 512..][..512].fill(0);
         image
     };
-    // Of the 2500 bytes; the last of them shares its sector with the marker itself.
+    // Zero each sector of the 2500-byte entry but the last, which also holds the marker frame.
     for sector in 8..12 {
         let error = read_back(&zero(&closed, sector), dir.path()).unwrap_err();
         assert!(error.to_string().contains("once safely on disk"), "{error}");
-        // Without the marker that closing leaves, this is what a power failure looks like.
+        // Without the marker frame of a clean WAL close, the zeroed sector counts as a torn write.
         assert_eq!(read_back(&zero(&crashed, sector), dir.path()).unwrap(), Contents::default());
     }
 }
@@ -368,18 +366,18 @@ fn garbage_is_never_taken_for_entries_and_never_panics() {
     let dir = tempfile::tempdir().unwrap();
     let original = read_back(&image, dir.path()).unwrap();
     let names: Vec<_> = image.keys().cloned().collect();
-    let mut random = Random(0xDEAD_BEEF);
+    let mut random = Rng::with_seed(1);
     for _ in 0..400 {
         let mut damaged = image.clone();
-        for _ in 0..=random.below(4) {
-            let name = &names[usize::try_from(random.below(names.len() as u64)).unwrap()];
+        for _ in 0..=random.u64(..4) {
+            let name = &names[random.usize(..names.len())];
             let bytes = damaged.get_mut(name).unwrap();
-            let at = usize::try_from(random.below(bytes.len() as u64)).unwrap();
-            let len = usize::try_from(random.below(600)).unwrap().min(bytes.len() - at);
-            let zero = random.below(3) == 0;
+            let at = random.usize(..bytes.len());
+            let len = random.usize(..600).min(bytes.len() - at);
+            let zero = random.u64(..3) == 0;
             bytes[at..at + len]
                 .iter_mut()
-                .for_each(|byte| *byte = if zero { 0 } else { random.next().to_le_bytes()[2] });
+                .for_each(|byte| *byte = if zero { 0 } else { random.u8(..) });
         }
         if let Ok(found) = read_back(&damaged, dir.path()) {
             assert!(
@@ -391,9 +389,9 @@ fn garbage_is_never_taken_for_entries_and_never_panics() {
         }
     }
     for len in 0..200 {
-        let noise: Vec<u8> = (0..len).map(|_| random.next().to_le_bytes()[1]).collect();
+        let noise: Vec<u8> = (0..len).map(|_| random.u8(..)).collect();
         assert!(Head::decode(&noise).is_none());
         assert!(Header::decode(&noise).is_err());
-        assert_eq!(frame::blank_parts(&noise, random.below(4096)), 0);
+        assert_eq!(frame::blank_parts(&noise, random.u64(..4096)), 0);
     }
 }

@@ -1,4 +1,4 @@
-//! A file system that fails on demand and does not wait for the disk.
+//! A test file system that injects failures and skips fsync.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -18,7 +18,7 @@ pub(super) enum Step {
     Remove,
 }
 
-/// Which calls fail: the n-th of a kind, and the later ones too if for good.
+/// Which file system call fails: the n-th of one kind, and with `for_good` all later ones too.
 pub(super) struct Plan {
     step: Step,
     countdown: AtomicU64,
@@ -31,12 +31,12 @@ impl Plan {
         Arc::new(Self { step, countdown: AtomicU64::new(after), for_good, errno })
     }
 
-    /// Nothing fails.
+    /// A fault injection plan in which no file system call fails.
     pub(super) fn smooth() -> Arc<Self> {
         Self::new(Step::Sync, u64::MAX, false, 0)
     }
 
-    /// Nothing fails from now on.
+    /// Stops injecting failures.
     pub(super) fn end(&self) {
         self.countdown.store(u64::MAX, Ordering::SeqCst);
     }
@@ -55,8 +55,8 @@ impl Plan {
     }
 }
 
-/// The real file system, except for what the plan lets fail, and without waiting for the disk: a
-/// crash of a test's log is a copy of its files, which sees what was written, synced or not.
+/// The real file system with injected failures and without fsync. Tests simulate a crash by copying
+/// the files, which sees unsynced data too.
 pub(super) struct TestDisk(pub(super) Arc<Plan>);
 
 struct TestFile(Arc<Plan>, Arc<dyn DiskFile>);
@@ -102,7 +102,7 @@ impl DiskFile for TestFile {
 
     fn write(&self, data: &[u8], offset: u64) -> io::Result<()> {
         if let Err(error) = self.0.check(Step::Write) {
-            // A failing disk may still have taken some sectors.
+            // Simulate a torn write: a failing disk may still have written some sectors.
             let middle = (offset + data.len() as u64 / 2) / 512 * 512;
             let half = usize::try_from(middle.saturating_sub(offset)).unwrap();
             self.1.write(&data[..half], offset)?;

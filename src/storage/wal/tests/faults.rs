@@ -1,19 +1,18 @@
-//! What the log does when the file system fails: it says so once and for all, and what it
-//! acknowledged before is there afterwards.
+//! Tests with I/O failures: the WAL reports the first one for good, and keeps all that it
+//! acknowledged.
 
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::mpsc::Receiver;
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 
 use super::disk::{Plan, Step, TestDisk};
 use super::{append, entry, open, pos, purge, small, vote};
 use crate::storage::wal::{Wal, WalError, WalOptions};
-use crate::types::clock::Clock;
 
 const EIO: i32 = 5;
 const ENOSPC: i32 = 28;
@@ -23,8 +22,8 @@ fn open_failing(dir: &Path, plan: &Arc<Plan>) -> Result<Wal, WalError> {
     Wal::open_on(disk, dir, small()).map(|(wal, _)| wal)
 }
 
-/// Uses the log until it fails or the script ends; returns how many entries, and which vote, were
-/// acknowledged.
+/// Appends, votes and purges. Returns the number of acknowledged entries and the last acknowledged
+/// vote.
 fn run_script(wal: &Wal) -> (u64, Option<Bytes>) {
     let (mut entries, mut voted, mut failed) = (0, None, false);
     for round in 0..30 {
@@ -73,7 +72,7 @@ fn a_failure_at_any_call_is_final_and_loses_nothing_acknowledged() {
 #[test]
 fn calls_queued_behind_a_failure_fail_too() {
     let dir = tempfile::tempdir().unwrap();
-    // The first sync creates the segment.
+    // Let the first fsync, which creates the WAL segment, succeed.
     let plan = Plan::new(Step::Sync, 1, false, EIO);
     let wal = open_failing(dir.path(), &plan).unwrap();
     let (sender, outcomes) = std::sync::mpsc::channel();
@@ -89,9 +88,10 @@ fn calls_queued_behind_a_failure_fail_too() {
     }
 }
 
-/// Appends until a write waits for space; returns how many entries were acknowledged, and the result of the next.
+/// Appends until a write waits for space. Returns the number of acknowledged entries, and the
+/// receiver for the waiting append's result.
 fn append_until_stalled(wal: &Wal, bytes: usize) -> (u64, Receiver<io::Result<()>>) {
-    let (start, mut held) = (Clock.now(), 0);
+    let (start, mut held) = (Instant::now(), 0);
     loop {
         let (sender, result) = std::sync::mpsc::channel();
         wal.append(vec![entry(held, 1, bytes)], move |outcome| sender.send(outcome).unwrap());
@@ -110,7 +110,7 @@ fn append_until_stalled(wal: &Wal, bytes: usize) -> (u64, Receiver<io::Result<()
 #[test]
 fn a_write_on_a_full_disk_waits_for_space() {
     use Step::{Allocate, Create, Rename, Write};
-    // The larger entries need more than a segment.
+    // The 40,000-byte entries do not fit into one WAL segment.
     for (step, after) in [(Create, 1), (Allocate, 1), (Allocate, 2), (Rename, 1), (Write, 4)] {
         for bytes in [1000, 40_000] {
             let dir = tempfile::tempdir().unwrap();
@@ -128,7 +128,7 @@ fn a_write_on_a_full_disk_waits_for_space() {
 }
 
 #[test]
-fn a_full_disk_is_told_early_and_prevents_neither_closing_nor_reopening() {
+fn a_full_disk_is_reported_early_and_prevents_neither_closing_nor_reopening() {
     let dir = tempfile::tempdir().unwrap();
     let plan = Plan::new(Step::Allocate, 1, true, ENOSPC);
     let wal = open_failing(dir.path(), &plan).unwrap();
@@ -157,21 +157,21 @@ fn a_sync_that_fails_for_lack_of_space_is_final_too() {
 #[test]
 fn a_log_that_misses_no_segment_does_not_lack_space() {
     let dir = tempfile::tempdir().unwrap();
-    // There is space for the first segment and for one that is prepared.
+    // The disk has space for the first WAL segment and one spare.
     let plan = Plan::new(Step::Allocate, 2, true, ENOSPC);
     let options = WalOptions { segment_bytes: 64 << 10, ..small() };
     let (wal, _) = Wal::open_on(Arc::new(TestDisk(plan)), dir.path(), options).unwrap();
-    let start = Clock.now();
+    let start = Instant::now();
     let comes = |low: bool| {
         while wal.low_space() != low {
             assert!(start.elapsed() < Duration::from_secs(30), "low on space: {}", !low);
             thread::yield_now();
         }
     };
-    // More than half of a segment, so that two more are wanted.
+    // Fill more than half of the WAL segment, so that two spare segments are needed.
     append(&wal, vec![entry(0, 1, 40_000)]).unwrap();
     comes(true);
-    // The one that is there is taken, and hardly used.
+    // The next append switches to the prepared segment and barely uses it, so no spare is needed.
     append(&wal, vec![entry(1, 1, 100)]).unwrap();
     comes(false);
 }

@@ -1,4 +1,4 @@
-//! What the tests of the log share.
+//! Helpers shared by the WAL's tests.
 
 mod damage;
 mod disk;
@@ -18,7 +18,7 @@ use bytes::Bytes;
 use super::{Frame, LogPos, Recovered, Wal, WalError, WalOptions};
 use disk::{Plan, TestDisk};
 
-/// The smallest segments, and no marker that would appear at a time of its own.
+/// WAL options with the smallest segments and no timer-driven writes, which are nondeterministic.
 pub(super) fn small() -> WalOptions {
     WalOptions { segment_bytes: 8 << 10, confirm_after: None, ..WalOptions::default() }
 }
@@ -31,10 +31,10 @@ pub(super) fn open_with(dir: &Path, options: WalOptions) -> Result<(Wal, Recover
     Wal::open_on(Arc::new(TestDisk(Plan::smooth())), dir, options)
 }
 
-/// An entry whose contents follow from its index and a version.
+/// Builds a WAL entry of `len` pseudo-random bytes, seeded by `index` and `version`.
 pub(super) fn entry(index: u64, version: u64, len: usize) -> Frame {
-    let mut random = Random(index.wrapping_mul(0x9E37_79B9).wrapping_add(version) | 1);
-    let payload = (0..len).map(|_| random.next().to_le_bytes()[3]).collect::<Vec<u8>>();
+    let mut payload = vec![0; len];
+    fastrand::Rng::with_seed(index ^ version.rotate_left(32)).fill(&mut payload);
     Frame { index, id: id(index, version), payload: payload.into() }
 }
 
@@ -46,7 +46,7 @@ pub(super) fn pos(index: u64, version: u64) -> LogPos {
     LogPos { index, id: id(index, version) }
 }
 
-/// A callback and where its outcome arrives.
+/// A completion callback, and the receiver of its result.
 pub(super) fn done() -> (impl FnOnce(io::Result<()>) + Send + 'static, Receiver<io::Result<()>>) {
     let (sender, receiver) = channel();
     (move |outcome| sender.send(outcome).unwrap_or_default(), receiver)
@@ -58,7 +58,7 @@ pub(super) fn append(wal: &Wal, frames: Vec<Frame>) -> io::Result<()> {
     outcome.recv().unwrap()
 }
 
-/// As [`append`], written by the caller.
+/// Like [`append`], through [`Wal::append_here`].
 pub(super) fn append_here(wal: &Wal, frames: Vec<Frame>) -> io::Result<()> {
     let (done, outcome) = done();
     wal.append_here(frames, done);
@@ -86,8 +86,8 @@ pub(super) fn purge(wal: &Wal, to: LogPos) -> io::Result<()> {
 /// The segment files of a log, by name.
 pub(super) type Image = BTreeMap<String, Vec<u8>>;
 
-/// The log as a crash at this moment would leave it, also while it is in use. Listing a folder and
-/// reading its files is not atomic, so that it is done again until nothing came or went meanwhile.
+/// Copies the segments as a crash would leave them. Listing and reading are not atomic, so it
+/// retries until the set of files is stable.
 pub(super) fn take(dir: &Path) -> Image {
     let names = || -> BTreeSet<String> {
         let files = std::fs::read_dir(dir).unwrap().map(|file| file.unwrap().file_name());
@@ -101,21 +101,5 @@ pub(super) fn take(dir: &Path) -> Image {
         if before == names() && image.len() == before.len() {
             return image;
         }
-    }
-}
-
-/// Repeatable numbers.
-pub(super) struct Random(pub(super) u64);
-
-impl Random {
-    pub(super) fn next(&mut self) -> u64 {
-        self.0 ^= self.0 << 13;
-        self.0 ^= self.0 >> 7;
-        self.0 ^= self.0 << 17;
-        self.0
-    }
-
-    pub(super) fn below(&mut self, limit: u64) -> u64 {
-        self.next() % limit.max(1)
     }
 }

@@ -1,4 +1,4 @@
-//! What a power cut takes with it, on a disk that loses everything that was not synced.
+//! Power-cut tests of the WAL, on a disk that loses unsynced writes.
 
 use std::collections::HashMap;
 use std::fs;
@@ -16,13 +16,13 @@ use crate::storage::wal::disk::{Disk, DiskFile, RealDisk};
 use crate::storage::wal::stepped::Stepper;
 use crate::storage::wal::{Frame, Wal};
 
-/// What the disk holds of a file, and what was written since.
+/// A file's synced contents, and the writes since.
 struct Content {
     file: Arc<dyn DiskFile>,
     synced: Vec<u8>,
     unsynced: Vec<(u64, Vec<u8>)>,
-    /// How many of these a sync has failed for. The system takes them for written, and no later sync
-    /// writes them.
+    /// Number of unsynced writes covered by a failed fsync. As on Linux, no later fsync writes
+    /// them.
     given_up: usize,
 }
 
@@ -33,11 +33,11 @@ impl Content {
     }
 }
 
-/// The real file system, which after [`Self::cut`] is as if nothing had been written but what was synced,
-/// and the beginning of each other write.
+/// The real file system, which [`Self::cut`] resets to the synced data plus a prefix of each
+/// unsynced write.
 #[derive(Clone, Default)]
 struct Forgetful {
-    /// By the number of the file, which it keeps under another name.
+    /// The simulated files by inode number, so that a file is found after a rename.
     files: Arc<Mutex<HashMap<u64, Content>>>,
     failing: Arc<AtomicBool>,
 }
@@ -60,12 +60,12 @@ impl Forgetful {
         Arc::new(ForgetfulFile { disk: self.clone(), number, file })
     }
 
-    /// Whether syncs fail from now on.
+    /// Sets whether fsync fails.
     fn fail(&self, failing: bool) {
         self.failing.store(failing, Ordering::Relaxed);
     }
 
-    /// The power is cut, and comes back.
+    /// Simulates a power cut that keeps the first `kept` bytes of each unsynced write.
     fn cut(&self, kept: usize) {
         for content in self.files.lock().values_mut() {
             for (offset, data) in mem::take(&mut content.unsynced) {
@@ -158,7 +158,7 @@ fn the_marker_at_the_end_of_a_segment_is_on_disk_before_the_next_one_is_begun() 
     let open = || Wal::open_stepped(Arc::new(disk.clone()), dir.path(), small());
     let (wal, _, mut stepper) = open().unwrap();
     append(&wal, &mut stepper, entry(0, 1, 100));
-    // Nothing came for a while; meanwhile a better segment was prepared, which the next write takes.
+    // The idle WAL writes a marker frame; the next append switches to the preallocated segment.
     stepper.confirm();
     append(&wal, &mut stepper, entry(1, 1, 100));
     assert!(dir.path().join("0000000000000002.wal").exists());
@@ -177,7 +177,7 @@ fn a_write_that_is_cut_short_leaves_no_mark_beyond_the_last_entry() {
         let open = || Wal::open_stepped(Arc::new(disk.clone()), dir.path(), small());
         let (wal, _, mut stepper) = open().unwrap();
         append(&wal, &mut stepper, entry(0, 1, 100));
-        // A quorum of others has committed what is only on its way to this disk.
+        // The other members have committed entries that this one has not synced yet.
         wal.append((1..6).map(|index| entry(index, 1, 300)).collect(), |_| {});
         wal.save_committed(id(5, 1));
         assert!(stepper.begin());
@@ -191,7 +191,7 @@ fn a_write_that_is_cut_short_leaves_no_mark_beyond_the_last_entry() {
     }
 }
 
-/// The log has begun a segment, and after the failure only the system's memory holds its first block.
+/// The fsync fails just after a segment change, so the new header exists only in the page cache.
 #[test]
 fn what_a_failed_sync_has_not_written_is_written_by_the_next_start() {
     let dir = tempfile::tempdir().unwrap();

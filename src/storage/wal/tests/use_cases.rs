@@ -1,18 +1,17 @@
-//! What the log promises when nothing goes wrong.
+//! Tests of the WAL without faults.
 
 use std::collections::BTreeSet;
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, mpsc};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 
 use super::disk::{Plan, TestDisk};
-use super::{append, done, entry, open, open_with, pos, purge, small, truncate, vote};
+use super::{append, done, entry, open, open_with, pos, purge, small, take, truncate, vote};
 use crate::storage::wal::{Frame, Wal, WalError, WalOptions};
-use crate::types::clock::Clock;
 
 fn entries(range: std::ops::Range<u64>) -> Vec<Frame> {
     range.map(|index| entry(index, 1, 300)).collect()
@@ -55,7 +54,7 @@ fn a_removed_segment_gives_its_space_back_bit_by_bit() {
     assert_eq!(size(), 9 << 20);
     (0..10).for_each(|index| append(&wal, vec![entry(index, 1, 1 << 20)]).unwrap());
     purge(&wal, pos(9, 1)).unwrap();
-    let start = Clock.now();
+    let start = Instant::now();
     while size() != 1 << 20 {
         assert!(start.elapsed() < Duration::from_secs(30), "it has {} bytes", size());
         thread::yield_now();
@@ -78,20 +77,40 @@ fn a_limited_read_brings_what_fits_and_one_entry_at_least() {
     let dir = tempfile::tempdir().unwrap();
     let disk = Arc::new(TestDisk(Plan::smooth()));
     let (wal, _, mut stepper) = Wal::open_stepped(disk, dir.path(), small()).unwrap();
-    // The first three come from disk, the others from memory.
+    // Write entries 0 to 2 to disk, and leave the others in memory.
     wal.append(entries(0..3), |outcome| outcome.unwrap());
     assert!(stepper.begin());
     stepper.complete();
     wal.append(entries(3..6), |_| {});
     let mut counts = BTreeSet::new();
-    for most in (0..2500).step_by(50) {
-        let frames = wal.read_some(0..6, most).unwrap();
+    for max_bytes in (0..2500).step_by(50) {
+        let frames = wal.read_some(0..6, max_bytes).unwrap();
         let bytes: usize = frames.iter().map(|frame| frame.payload.len()).sum();
-        assert!(bytes as u64 <= most || frames.len() == 1, "{bytes} of {most} bytes");
+        assert!(bytes as u64 <= max_bytes || frames.len() == 1, "{bytes} of {max_bytes} bytes");
         assert_eq!(frames, entries(0..frames.len() as u64));
         counts.insert(frames.len());
     }
     assert!(counts.into_iter().eq(1..=6));
+}
+
+#[test]
+fn segments_are_prepared_only_while_writes_are_small() {
+    let dir = tempfile::tempdir().unwrap();
+    let disk = Arc::new(TestDisk(Plan::smooth()));
+    let options = WalOptions { segment_bytes: 1 << 20, ..small() };
+    let (wal, _, mut stepper) = Wal::open_stepped(disk, dir.path(), options).unwrap();
+    let mut has_spare_after = |indexes: std::ops::Range<u64>, bytes| {
+        for index in indexes {
+            wal.append(vec![entry(index, 1, bytes)], |outcome| outcome.unwrap());
+            assert!(stepper.begin());
+            stepper.complete();
+        }
+        let (_, newest) = take(dir.path()).pop_last().unwrap();
+        newest[0] == 0
+    };
+    assert!(has_spare_after(0..1, 600_000), "one large write changes nothing");
+    assert!(!has_spare_after(1..21, 600_000));
+    assert!(has_spare_after(21..121, 10));
 }
 
 #[test]
@@ -108,12 +127,13 @@ fn a_log_with_a_vote_is_not_empty() {
 }
 
 #[test]
-fn what_the_caller_writes_is_durable_when_the_call_returns() {
+fn an_inline_append_is_durable_when_the_call_returns() {
     let dir = tempfile::tempdir().unwrap();
     let (wal, _) = open(dir.path());
     vote(&wal, "x").unwrap();
     let mut next = 0..10_000;
-    // As long as the sync thread is at the vote or at what came since, it writes.
+    // `append_here` hands its write to the WAL's sync thread while that is busy, so retry until a
+    // write runs on the calling thread.
     let first = next.find(|index| {
         let (done, outcome) = done();
         wal.append_here(entries(*index..index + 1), done);
@@ -134,14 +154,14 @@ fn callbacks_come_in_the_order_of_the_calls() {
     let (sender, outcomes) = mpsc::channel();
     for index in 0..500 {
         let sender = sender.clone();
-        let tell = move |outcome: io::Result<()>| {
+        let report = move |outcome: io::Result<()>| {
             sender.send((index, outcome.is_ok())).unwrap();
         };
-        // One that the caller is to write comes behind those that wait for the sync thread.
+        // An `append_here` must complete after the calls already queued for the sync thread.
         if index % 3 == 0 {
-            wal.append_here(entries(index..index + 1), tell);
+            wal.append_here(entries(index..index + 1), report);
         } else {
-            wal.append(entries(index..index + 1), tell);
+            wal.append(entries(index..index + 1), report);
         }
     }
     let order: Vec<_> = outcomes.iter().take(500).collect();
@@ -149,7 +169,7 @@ fn callbacks_come_in_the_order_of_the_calls() {
 }
 
 #[test]
-fn what_the_caller_writes_keeps_its_place_between_confirmations() {
+fn inline_appends_stay_in_order_with_idle_markers() {
     let dir = tempfile::tempdir().unwrap();
     let options = WalOptions { confirm_after: Some(Duration::from_micros(1)), ..small() };
     let (wal, _) = open_with(dir.path(), options).unwrap();

@@ -1,4 +1,4 @@
-//! Keys, asked for through every member.
+//! Key-value requests through every member.
 
 use etcd::proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use etcd::proto::etcdserverpb::{Compare, TxnRequest};
@@ -31,11 +31,11 @@ fn creation(key: &str, value: &str) -> TxnRequest {
     }
 }
 
-/// Each request moves the one revision of the cluster by one, whoever takes it.
+/// Each write advances the cluster's revision by one, whichever member receives it.
 pub(super) async fn every_member_takes_every_request(cluster: &Cluster) {
     let mut revision = put(&cluster.members[0].client, "take/begin", "x").await;
-    for (place, member) in cluster.members.iter().enumerate() {
-        let (client, key) = (&member.client, format!("take/{place}"));
+    for (node, member) in cluster.members.iter().enumerate() {
+        let (client, key) = (&member.client, format!("take/{node}"));
         assert_eq!(put(client, &key, "1").await, revision + 1);
         assert_eq!(get(client, &key).await.as_deref(), Some("1"));
         let created = txn(client, creation(&format!("{key}/new"), "2")).await;
@@ -48,36 +48,35 @@ pub(super) async fn every_member_takes_every_request(cluster: &Cluster) {
         assert!(!delete(client, &key).await);
         let kvs = range(client, prefix("take/")).await;
         assert_eq!(kvs.header.unwrap().revision, revision + 3);
-        assert_eq!(kvs.count, i64::try_from(place).unwrap() + 2, "{kvs:?}");
+        assert_eq!(kvs.count, i64::try_from(node).unwrap() + 2, "{kvs:?}");
         revision += 3;
     }
 }
 
-/// What one member acknowledged, every other one tells when asked what the cluster has.
 pub(super) async fn a_linearizable_read_sees_what_another_member_acknowledged(cluster: &Cluster) {
     let members = &cluster.members;
     for round in 0..ROUNDS {
         let (writer, wanted) = (&members[round % members.len()], round.to_string());
         let revision = put(&writer.client, "fresh", &wanted).await;
         for reader in members {
-            let answer = range(&reader.client, one("fresh")).await;
-            assert_eq!(value(&answer), Some(wanted.clone()), "{} reads old", reader.name);
-            assert_eq!(answer.kvs[0].mod_revision, revision);
+            let response = range(&reader.client, one("fresh")).await;
+            assert_eq!(value(&response), Some(wanted.clone()), "{} reads old", reader.name);
+            assert_eq!(response.kvs[0].mod_revision, revision);
         }
     }
 }
 
-/// A member's own state may be late, but it is a state the cluster was in, and it gets there.
+/// A member's local state may lag, but it is always a past state of the cluster, and it catches up.
 pub(super) async fn a_serializable_read_catches_up(cluster: &Cluster) {
     let writer = &cluster.members[0].client;
     for round in 0..ROUNDS {
         let revision = put(writer, "late", &round.to_string()).await;
         for reader in &cluster.members {
             comes_true("a member to catch up", async || {
-                let answer = local(&reader.client, one("late")).await;
-                let at = answer.header.unwrap().revision;
-                let told = value(&answer)?;
-                assert_eq!(at >= revision, told == round.to_string(), "{told} at {at}");
+                let response = local(&reader.client, one("late")).await;
+                let at = response.header.unwrap().revision;
+                let reported = value(&response)?;
+                assert_eq!(at >= revision, reported == round.to_string(), "{reported} at {at}");
                 (at >= revision).then_some(())
             })
             .await;
@@ -85,7 +84,7 @@ pub(super) async fn a_serializable_read_catches_up(cluster: &Cluster) {
     }
 }
 
-/// Of several who change the same value at once, each sees what the others did: nothing is lost.
+/// Concurrent compare-and-swap increments through all members lose no update.
 pub(super) async fn concurrent_transactions_through_all_members_exclude_each_other(
     cluster: &Cluster,
 ) {
@@ -100,8 +99,8 @@ pub(super) async fn concurrent_transactions_through_all_members_exclude_each_oth
         });
     }
     counting.join_all().await;
-    let told = get(&cluster.members[0].client, "counter").await;
-    assert_eq!(told, Some((COUNTERS * cluster.members.len()).to_string()));
+    let reported = get(&cluster.members[0].client, "counter").await;
+    assert_eq!(reported, Some((COUNTERS * cluster.members.len()).to_string()));
 }
 
 async fn count_on(client: &etcd::client::Client) -> bool {

@@ -8,14 +8,12 @@ use etcd::proto::mvccpb::Event;
 use tonic::Code;
 
 use crate::support::cluster::Cluster;
-use crate::support::cluster::requests::{
-    answer, delete, end, one, put, put_op, range, refusal, txn,
-};
+use crate::support::cluster::requests::{delete, end, one, put, put_op, range, refusal, rpc, txn};
 use crate::support::session::{WatchSession, opening};
 
 const COMPACTED: &str = "etcdserver: mvcc: required revision has been compacted";
 
-/// A watch over everything that begins so, from a revision on; 0 is from now on.
+/// A request to watch a prefix from `start_revision`; 0 means from now on.
 pub(super) fn from(prefix: &str, start_revision: i64) -> WatchCreateRequest {
     WatchCreateRequest {
         key: prefix.to_owned().into(),
@@ -25,7 +23,7 @@ pub(super) fn from(prefix: &str, start_revision: i64) -> WatchCreateRequest {
     }
 }
 
-/// Opens such a watch; it is there when this returns.
+/// Opens a watch and waits until it is created.
 pub(super) async fn open(client: &Client, request: WatchCreateRequest) -> WatchSession {
     let mut watch = WatchSession::over(client);
     watch.send(opening(request)).await;
@@ -33,8 +31,8 @@ pub(super) async fn open(client: &Client, request: WatchCreateRequest) -> WatchS
     watch
 }
 
-/// What an event says, short.
-fn told(event: &Event) -> String {
+/// Formats an event as revision, kind, key and value.
+fn describe(event: &Event) -> String {
     let kv = event.kv.as_ref().unwrap();
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     let kind = if event.r#type == 0 { "put" } else { "delete" };
@@ -49,24 +47,24 @@ fn check_whole(response: &WatchResponse, before: i64) -> i64 {
     revisions.last().copied().unwrap_or(before)
 }
 
-/// The next events, until there are so many.
+/// Receives exactly `count` events.
 async fn events(watch: &mut WatchSession, count: usize) -> Vec<String> {
-    let (mut told_so_far, mut newest) = (Vec::new(), 0);
-    while told_so_far.len() < count {
+    let (mut received, mut newest) = (Vec::new(), 0);
+    while received.len() < count {
         let response = watch.next().await;
         assert!(!response.canceled, "{response:?}");
         newest = check_whole(&response, newest);
-        told_so_far.extend(response.events.iter().map(told));
+        received.extend(response.events.iter().map(describe));
     }
-    assert_eq!(told_so_far.len(), count, "{told_so_far:?}");
-    told_so_far
+    assert_eq!(received.len(), count, "{received:?}");
+    received
 }
 
-/// Writes through every member in turn and tells the events that makes.
+/// Writes through every member in turn and returns the expected events.
 async fn write_through_all(cluster: &Cluster, prefix: &str) -> Vec<String> {
     let mut expected = Vec::new();
-    for (place, member) in cluster.members.iter().enumerate() {
-        let (client, key) = (&member.client, format!("{prefix}{place}"));
+    for (node, member) in cluster.members.iter().enumerate() {
+        let (client, key) = (&member.client, format!("{prefix}{node}"));
         let (left, right) = (format!("{key}/l"), format!("{key}/r"));
         let revision = put(client, &key, "1").await;
         let both = vec![put_op(&left, "2"), put_op(&right, "3")];
@@ -82,8 +80,8 @@ async fn write_through_all(cluster: &Cluster, prefix: &str) -> Vec<String> {
     expected
 }
 
-/// Live and from history, the events are those of the cluster, in its order.
-pub(super) async fn every_member_tells_every_event_in_order(cluster: &Cluster) {
+/// Every member delivers the same events in the same order, both live and from history.
+pub(super) async fn every_member_delivers_every_event_in_order(cluster: &Cluster) {
     let mut live = Vec::new();
     for member in &cluster.members {
         live.push(open(&member.client, from("order/", 0)).await);
@@ -97,7 +95,7 @@ pub(super) async fn every_member_tells_every_event_in_order(cluster: &Cluster) {
     }
 }
 
-/// Whoever has seen events up to a revision at one member goes on after it at any other.
+/// A watch that saw events up to a revision at one member can resume after it at any other.
 pub(super) async fn a_watch_resumes_at_another_member(cluster: &Cluster) {
     let first = &cluster.members[0].client;
     let mut watch = open(first, from("resume/", 0)).await;
@@ -112,14 +110,14 @@ pub(super) async fn a_watch_resumes_at_another_member(cluster: &Cluster) {
     }
 }
 
-/// What was compacted through one member is gone at each: for readers and for watchers.
+/// A compaction through one member takes effect on all, for reads and watches.
 pub(super) async fn a_compaction_counts_at_every_member(cluster: &Cluster) {
-    for place in 0..cluster.members.len() {
-        let client = &cluster.members[place].client;
+    for node in 0..cluster.members.len() {
+        let client = &cluster.members[node].client;
         put(client, "compacted", "1").await;
         let revision = put(client, "compacted", "2").await;
-        let told = cluster.etcdctl(place, &["compact", &revision.to_string()]);
-        assert_eq!(told, format!("compacted revision {revision}\n"));
+        let reported = cluster.etcdctl(node, &["compact", &revision.to_string()]);
+        assert_eq!(reported, format!("compacted revision {revision}\n"));
         is_compacted_everywhere(cluster, revision).await;
     }
 }
@@ -130,10 +128,10 @@ async fn is_compacted_everywhere(cluster: &Cluster, revision: i64) {
         let kept = range(&member.client, RangeRequest { revision, ..one("compacted") }).await;
         assert_eq!(kept.kvs[0].mod_revision, revision);
         let gone = RangeRequest { revision: revision - 1, ..one("compacted") };
-        let gone = answer(member.client.kv().range(gone)).await;
+        let gone = rpc(member.client.kv().range(gone)).await;
         assert_eq!(refusal(gone), (Code::OutOfRange, COMPACTED.to_owned()));
         let request = CompactionRequest { revision, physical: true };
-        let again = answer(member.client.kv().compact(request)).await;
+        let again = rpc(member.client.kv().compact(request)).await;
         assert_eq!(refusal(again), (Code::OutOfRange, COMPACTED.to_owned()));
         let mut watch = open(&member.client, from("compacted", revision - 1)).await;
         let ended = watch.next().await;

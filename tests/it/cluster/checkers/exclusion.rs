@@ -1,5 +1,5 @@
-//! Mutual exclusion: a lock or an election has one holder, who keeps it until it lets go, and whose revision fences
-//! off all earlier holders. The leases are long, so expiry excuses nothing.
+//! Checks mutual exclusion: a lock or election has one holder at a time, who keeps it until it
+//! releases it, and whose revision fences off earlier holders. Leases are long, so none expires.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
@@ -11,14 +11,13 @@ use etcd::proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUni
 use etcd::proto::etcdserverpb::{Compare, LeaseRevokeRequest, TxnRequest};
 use etcd::proto::v3electionpb::{LeaderKey, ResignRequest};
 use etcd::proto::v3lockpb::UnlockRequest;
-use etcd::types::clock::Clock;
+use fastrand::Rng;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use crate::support::cluster::Cluster;
-use crate::support::cluster::impatient::Impatient;
 use crate::support::cluster::requests::{prefix, put_op};
-use crate::support::random::Random;
+use crate::support::cluster::retrying::RetryingClient;
 use crate::support::wait::{comes_true, within};
 
 const TTL: i64 = 3_600;
@@ -33,18 +32,18 @@ enum Recipe {
     Election,
 }
 
-/// The time for which one client was sure to hold a name.
+/// The interval in which one client certainly held a lock or election.
 #[derive(Clone, Debug, Default)]
 struct Tenure {
     name: String,
     key: Bytes,
-    /// The revision that the holder would show to a resource.
+    /// The fencing token: the revision that the holder would present to a resource.
     token: i64,
     /// When the grant arrived.
     from: Duration,
-    /// When the holder was about to let go.
+    /// When the holder was about to release it.
     until: Duration,
-    /// Whether its key was gone, or created anew, before that.
+    /// Whether the holder's key was deleted or recreated before it was released.
     lost: bool,
 }
 
@@ -82,19 +81,19 @@ impl Exclusion {
     /// Starts clients on names that begin with `round`.
     pub(crate) fn start(cluster: &Cluster, round: &str, seed: u64) -> Self {
         let (stop, history) = Default::default();
-        let shared = Arc::new(Shared { began: Clock.now(), stop, history });
+        let shared = Arc::new(Shared { began: Instant::now(), stop, history });
         let (mut clients, mut contended) = (JoinSet::new(), Vec::new());
-        let mut random = Random::new(seed);
+        let mut random = Rng::with_seed(seed);
         for recipe in [Recipe::Lock, Recipe::Election] {
             let name = format!("{round}-{recipe:?}");
             let holder = |number: usize| Holder {
-                client: cluster.impatient(number % cluster.members.len()),
+                client: cluster.retrying_client(number % cluster.members.len()),
                 recipe,
                 lease: 0,
                 shared: Arc::clone(&shared),
             };
             for number in 0..CONTENDERS {
-                clients.spawn(holder(number).contend(name.clone(), Random::new(random.next())));
+                clients.spawn(holder(number).contend(name.clone(), Rng::with_seed(random.u64(..))));
             }
             clients.spawn(holder(0).collect(format!("{name}-kept")));
             contended.push(name);
@@ -129,18 +128,18 @@ impl Exclusion {
 }
 
 struct Holder {
-    client: Impatient,
+    client: RetryingClient,
     recipe: Recipe,
     lease: i64,
     shared: Arc<Shared>,
 }
 
 impl Holder {
-    /// Takes turns with others at one name.
-    async fn contend(mut self, name: String, mut random: Random) {
+    /// Repeatedly acquires and releases one lock or election in competition with other clients.
+    async fn contend(mut self, name: String, mut random: Rng) {
         self.lease = self.client.grant(TTL).await;
         while let Some(mut tenure) = self.acquire(&name).await {
-            sleep(Duration::from_millis(random.below(MAX_HOLD_MS))).await;
+            sleep(Duration::from_millis(random.u64(..MAX_HOLD_MS))).await;
             tenure.lost = !self.write_fenced(&tenure).await;
             tenure.until = self.shared.began.elapsed();
             self.release(&tenure).await;
@@ -149,8 +148,8 @@ impl Holder {
         self.revoke().await;
     }
 
-    /// Takes one free name after the other and keeps all to the end: the cleanup of an attempt that timed out may
-    /// arrive many seconds later.
+    /// Acquires one unused name after another and keeps all to the end, because the cleanup of a
+    /// timed-out attempt may arrive many seconds later.
     async fn collect(mut self, stem: String) {
         self.lease = self.client.grant(TTL).await;
         let mut held = Vec::new();
@@ -241,7 +240,7 @@ impl Holder {
         let request = LeaseRevokeRequest { id: self.lease };
         let revoke = |client: Client| async move { client.lease().lease_revoke(request).await };
         if let Err(status) = self.client.call(revoke).await {
-            // An earlier attempt has taken effect.
+            // `NotFound` means that an earlier attempt has revoked the lease.
             assert_eq!(status.code(), tonic::Code::NotFound, "{status}");
         }
     }

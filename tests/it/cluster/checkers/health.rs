@@ -1,10 +1,9 @@
-//! Health: a member says that it is healthy or ready only while a write through it can commit.
+//! Checks that a member reports healthy or ready only while a write through it can commit.
 
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use etcd::client::Client;
-use etcd::types::clock::Clock;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
@@ -17,17 +16,18 @@ use crate::support::wait::comes_true;
 const PATHS: [&str; 2] = ["/health", "/readyz"];
 const INTERVAL: Duration = Duration::from_millis(400);
 const TIMEOUT: Duration = Duration::from_secs(8);
-/// How far a good verdict may be from the acknowledgement of a write. A fault can begin or end between the two.
+/// Maximum time between a healthy response and an acknowledged write; a fault can begin or end in
+/// between.
 const GRACE: Duration = Duration::from_secs(3);
 
-/// A request that succeeded.
+/// The send and receive times of a successful request.
 #[derive(Clone, Copy, Debug)]
 struct Span {
     sent: Duration,
     received: Duration,
 }
 
-/// The successes at one member.
+/// The successful writes and health checks at one member.
 #[derive(Default)]
 struct History {
     writes: Vec<Span>,
@@ -56,7 +56,7 @@ pub(crate) struct Health {
 
 impl Health {
     pub(crate) fn start(cluster: &Cluster) -> Self {
-        let (began, mut probes, mut histories) = (Clock.now(), JoinSet::new(), Vec::new());
+        let (began, mut probes, mut histories) = (Instant::now(), JoinSet::new(), Vec::new());
         for (number, member) in cluster.members.iter().enumerate() {
             let history = Arc::new(Mutex::new(History::default()));
             let client = cluster.another_client(number);
@@ -66,10 +66,8 @@ impl Health {
         Self { began, histories, _probes: probes }
     }
 
-    /// Waits until every running member is healthy, ready and writes again.
-    ///
-    /// # Panics
-    /// When one never is, or said so while it could not write.
+    /// Waits until every running member is healthy, ready and writable again. Panics if one never
+    /// is, or claimed to be healthy while it could not write.
     pub(crate) async fn finish(self, cluster: &Cluster) {
         let since = self.began.elapsed();
         for member in cluster.running() {

@@ -1,4 +1,5 @@
-//! Leases: none ends while it is renewed, none before its TTL has passed, and each soon after that.
+//! Checks that no lease expires while it is renewed or before its TTL, and that each expires soon
+//! after.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
@@ -10,7 +11,6 @@ use etcd::proto::etcdserverpb::response_op::Response;
 use etcd::proto::etcdserverpb::{
     LeaseGrantRequest, LeaseKeepAliveRequest, LeaseLeasesRequest, PutRequest, RequestOp, TxnRequest,
 };
-use etcd::types::clock::Clock;
 use futures::{StreamExt, stream};
 use tokio::sync::{Notify, mpsc};
 use tokio::task::JoinSet;
@@ -19,12 +19,12 @@ use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::Status;
 
 use crate::support::cluster::Cluster;
-use crate::support::cluster::impatient::Impatient;
-use crate::support::cluster::requests::{answer, get, one, put_op};
+use crate::support::cluster::requests::{get, one, put_op, rpc};
+use crate::support::cluster::retrying::RetryingClient;
 use crate::support::session::put;
 use crate::support::wait::{LIMIT, comes_true, within};
 
-/// With one round trip between members for each renewal, a pass over all would take twice their TTL.
+/// The number of renewed leases; with one peer round trip each, a pass would take twice their TTL.
 const RENEWED: usize = 600;
 const RENEWED_TTL: i64 = 15;
 const RENEW_INTERVAL: Duration = Duration::from_secs(3);
@@ -35,7 +35,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// How long a lease may outlive its TTL while writes commit in one term. A new leader adds an election timeout.
 const GRACE: Duration = Duration::from_secs(4);
 
-/// What a transaction that also wrote saw of the key of a lease.
+/// The result of a transaction that writes and also reads the key of a lease.
 #[derive(Clone, Copy, Debug)]
 enum Poll {
     Present { term: u64, sent: Duration, received: Duration },
@@ -86,9 +86,9 @@ struct Shared {
     began: Instant,
     stop: AtomicBool,
     renew_now: Notify,
-    /// When the last complete pass began, and the leases that it found alive.
+    /// When the last complete pass of renewals began, and the leases that it found alive.
     last_pass: Mutex<(Duration, Vec<i64>)>,
-    /// Lapses that were not checked yet.
+    /// Histories of abandoned leases that have not been checked yet.
     lapses: Mutex<Vec<Lapse>>,
 }
 
@@ -104,9 +104,9 @@ pub(crate) struct Leases {
 impl Leases {
     pub(crate) async fn start(cluster: &Cluster) -> Self {
         let (stop, renew_now, last_pass, lapses) = Default::default();
-        let shared = Arc::new(Shared { began: Clock.now(), stop, renew_now, last_pass, lapses });
-        let mut client = cluster.impatient(cluster.follower().await).with_timeout(LIMIT);
-        // The first grant logs in for all.
+        let shared = Arc::new(Shared { began: Instant::now(), stop, renew_now, last_pass, lapses });
+        let mut client = cluster.retrying_client(cluster.follower().await).with_timeout(LIMIT);
+        // Grant one lease first, so that all clones of the client share its login.
         let mut renewed = vec![client.grant(RENEWED_TTL).await];
         let clients = stream::repeat(client.clone()).take(RENEWED - 1);
         let grants = clients.map(async |mut client| client.grant(RENEWED_TTL).await);
@@ -114,14 +114,11 @@ impl Leases {
         let (mut renewer, mut abandoners) = (JoinSet::new(), JoinSet::new());
         let client = client.with_timeout(STREAM_TIMEOUT);
         renewer.spawn(keep_renewing(client, renewed.clone(), Arc::clone(&shared)));
-        abandoners.spawn(keep_abandoning(cluster.impatient(0), Arc::clone(&shared)));
+        abandoners.spawn(keep_abandoning(cluster.retrying_client(0), Arc::clone(&shared)));
         Self { shared, renewed, checked: 0, _renewer: renewer, abandoners }
     }
 
-    /// Checks what has happened so far, once the cluster serves again.
-    ///
-    /// # Panics
-    /// When a lease broke a rule.
+    /// Checks the lease histories so far, once the cluster serves again; panics on a violation.
     pub(crate) async fn verify(&mut self, cluster: &Cluster) {
         let since = self.shared.began.elapsed();
         self.shared.renew_now.notify_one();
@@ -134,7 +131,7 @@ impl Leases {
         // A renewal might be acknowledged for a lease that is gone. The read brings the member's list up to date.
         let client = cluster.client(cluster.leader().await);
         get(&client, "x").await;
-        let listed = answer(client.lease().lease_leases(LeaseLeasesRequest {})).await.unwrap();
+        let listed = rpc(client.lease().lease_leases(LeaseLeasesRequest {})).await.unwrap();
         let listed: Vec<i64> = listed.leases.iter().map(|lease| lease.id).collect();
         check_renewed(&self.renewed, &listed).unwrap_or_else(|violation| panic!("{violation}"));
         for lapse in std::mem::take(&mut *self.shared.lapses.lock().unwrap()) {
@@ -155,7 +152,7 @@ impl Leases {
     }
 }
 
-async fn keep_renewing(mut client: Impatient, leases: Vec<i64>, shared: Arc<Shared>) {
+async fn keep_renewing(mut client: RetryingClient, leases: Vec<i64>, shared: Arc<Shared>) {
     loop {
         let member = client.member();
         let Err(status) = renew_on_one_stream(&mut client, &leases, &shared).await;
@@ -166,7 +163,7 @@ async fn keep_renewing(mut client: Impatient, leases: Vec<i64>, shared: Arc<Shar
 }
 
 async fn renew_on_one_stream(
-    client: &mut Impatient,
+    client: &mut RetryingClient,
     leases: &[i64],
     shared: &Shared,
 ) -> Result<std::convert::Infallible, Status> {
@@ -195,7 +192,7 @@ async fn renew_on_one_stream(
     }
 }
 
-async fn keep_abandoning(mut client: Impatient, shared: Arc<Shared>) {
+async fn keep_abandoning(mut client: RetryingClient, shared: Arc<Shared>) {
     while !shared.stop.load(Ordering::Relaxed) {
         let lapse = abandon(&mut client, shared.began).await;
         shared.lapses.lock().unwrap().push(lapse);
@@ -204,7 +201,7 @@ async fn keep_abandoning(mut client: Impatient, shared: Arc<Shared>) {
 }
 
 /// Grants a lease with a key, renews it halfway, and polls the key until it is gone or overdue.
-async fn abandon(client: &mut Impatient, began: Instant) -> Lapse {
+async fn abandon(client: &mut RetryingClient, began: Instant) -> Lapse {
     let (renewed, request) = (began.elapsed(), LeaseGrantRequest { ttl: ABANDONED_TTL, id: 0 });
     let grant = |client: Client| async move { client.lease().lease_grant(request).await };
     let granted = client.call(grant).await.unwrap();
@@ -238,7 +235,7 @@ async fn abandon(client: &mut Impatient, began: Instant) -> Lapse {
     }
 }
 
-async fn poll(client: &mut Impatient, key: &str, began: Instant) -> Poll {
+async fn poll(client: &mut RetryingClient, key: &str, began: Instant) -> Poll {
     let read = RequestOp { request: Some(Request::RequestRange(one(key))) };
     let request = TxnRequest { success: vec![read, put_op("polled", "")], ..TxnRequest::default() };
     let sent = began.elapsed();

@@ -1,11 +1,11 @@
-//! Disks of members that are slow or full.
+//! Members whose disks are slow or full.
 
 use std::fs::File;
 use std::io::Write;
 use std::path::PathBuf;
 use std::process::Command;
 
-use super::{Trial, last, others, rounds};
+use super::{Trial, hold_for, others, rounds};
 use crate::durability::shim;
 use crate::support::allowed::{own_disk, skip};
 use crate::support::cluster::requests::put;
@@ -15,8 +15,9 @@ use crate::support::process::Process;
 use crate::support::server::Kind;
 use crate::support::wait::eventually;
 
-/// The plan with every member on the preloaded disk, whose rules are the file `rules` in its folder;
-/// `None` for programs that do without the C library, which stands between them and the disk.
+/// Adds the preloaded disk shim to a plan; it reads faults from the file `rules` in each member's
+/// directory. `None` if the daemon does not sync through libc, so that the shim cannot intercept
+/// it.
 pub(super) fn on_slow_disks(plan: Plan) -> Option<Plan> {
     if !syncs_by_name(&std::fs::read(Kind::Ours.program("etcd")).unwrap()) {
         skip("slow disks; this daemon does without the C library");
@@ -26,7 +27,8 @@ pub(super) fn on_slow_disks(plan: Plan) -> Option<Plan> {
     Some(plan.variable("SHIM_ROOT", "{home}/data").variable("SHIM_RULES", "{home}/rules"))
 }
 
-/// Whether a program calls the C library's sync by name, and not the kernel itself as Go does.
+/// Whether a program imports `fdatasync` from libc, instead of making system calls directly as Go
+/// does.
 fn syncs_by_name(program: &[u8]) -> bool {
     let name = b"\0fdatasync\0";
     program.windows(name.len()).any(|window| window == name)
@@ -40,11 +42,11 @@ async fn slow_disks_lose_nothing() {
     let kinds = [("slow-leader", true), ("slow-follower", false)];
     for (name, leads) in kinds.into_iter().cycle().take(2 * rounds()) {
         trial
-            .endures(name, async |cluster, workload, random| {
+            .run_fault(name, async |cluster, workload, random| {
                 let leader = cluster.leader().await;
                 let slow = if leads { leader } else { cluster.follower().await };
                 let rules = cluster.members[slow].home().join("rules");
-                std::fs::write(&rules, format!("sync .wal slow {}", 50 + random.below(400)))
+                std::fs::write(&rules, format!("sync .wal slow {}", 50 + random.u64(..400)))
                     .unwrap();
                 workload.progress(30).await;
                 std::fs::remove_file(&rules).unwrap();
@@ -60,7 +62,7 @@ async fn a_leader_whose_disk_stalls_is_replaced_and_says_so() {
     let mut trial = Trial::start(plan).await;
     for _ in 0..rounds() {
         trial
-            .endures("stalled-leader", async |cluster, workload, _| {
+            .run_fault("stalled-leader", async |cluster, workload, _| {
                 let slow = cluster.leader().await;
                 let member = &cluster.members[slow];
                 let rules = member.home().join("rules");
@@ -69,10 +71,11 @@ async fn a_leader_whose_disk_stalls_is_replaced_and_says_so() {
                 let rest = others(cluster, slow);
                 cluster.leader_of(&rest).await;
                 workload.progress(40).await;
-                // As long as it has not heard of the new leader, it says that it has none.
+                // Retry: until the member learns of the new leader, its health check reports "no
+                // leader" instead.
                 eventually("the slow disk to be the reason of a bad health", || {
-                    let answer = http::request(&member.client_address(), "GET", "/health");
-                    (answer.status == 503 && answer.body.contains("DISK SLOW")).then_some(())
+                    let response = http::request(&member.client_address(), "GET", "/health");
+                    (response.status == 503 && response.body.contains("DISK SLOW")).then_some(())
                 });
                 std::fs::remove_file(&rules).unwrap();
             })
@@ -80,16 +83,16 @@ async fn a_leader_whose_disk_stalls_is_replaced_and_says_so() {
     }
 }
 
-/// Milliseconds of a sync that outlasts the test.
+/// A sync duration in milliseconds that outlasts the test.
 const FOR_GOOD: u32 = 3_600_000;
 
-/// Each member has then been slow already, and whoever led has made its attempt to hand over.
+/// Every member has already had a slow period, and used up its one leadership transfer for it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "takes long: .ci/run faults"]
 async fn a_leader_whose_disk_hangs_after_all_disks_were_slow_is_replaced() {
     let mut trial = Trial::start(Plan::production()).await;
     trial
-        .endures("slow-then-hanging", async |cluster, workload, _| {
+        .run_fault("slow-then-hanging", async |cluster, workload, _| {
             let rules: Vec<_> = cluster.members.iter().map(|m| m.home().join("rules")).collect();
             let slow = format!("sync .wal slow {}", 3 * cluster.election_timeout().as_millis() / 2);
             rules.iter().for_each(|file| std::fs::write(file, &slow).unwrap());
@@ -111,7 +114,7 @@ async fn a_leader_whose_disk_hangs_after_all_disks_were_slow_is_replaced() {
         .await;
 }
 
-/// The others hear nothing more of what they had handed on to it.
+/// The followers never get a response to the proposals that they had forwarded to the hung leader.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "takes long: .ci/run faults"]
 async fn a_leader_whose_disk_hangs_holds_up_nobody_else() {
@@ -119,7 +122,7 @@ async fn a_leader_whose_disk_hangs_holds_up_nobody_else() {
     let mut trial = Trial::start(plan).await;
     for _ in 0..rounds() {
         trial
-            .endures("hanging-leader", async |cluster, workload, _| {
+            .run_fault("hanging-leader", async |cluster, workload, _| {
                 let stuck = cluster.leader().await;
                 let rules = cluster.members[stuck].home().join("rules");
                 std::fs::write(&rules, format!("sync .wal slow {FOR_GOOD}")).unwrap();
@@ -137,7 +140,8 @@ async fn a_leader_whose_disk_hangs_holds_up_nobody_else() {
     }
 }
 
-/// The leader still hears both of them, but nothing commits. The health checker judges what the members say.
+/// The followers still respond to heartbeats, but nothing commits. The health checker judges the
+/// result.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "takes long: .ci/run faults"]
 async fn no_member_is_healthy_while_the_disks_of_all_followers_hang() {
@@ -146,12 +150,12 @@ async fn no_member_is_healthy_while_the_disks_of_all_followers_hang() {
     let mut trial = Trial::checked(Plan::production().paced(100, 5_000)).await;
     for _ in 0..rounds() {
         trial
-            .endures("hanging-followers", async |cluster, _, _| {
+            .run_fault("hanging-followers", async |cluster, _, _| {
                 let followers = others(cluster, cluster.leader().await);
                 let rules = || followers.iter().map(|m| cluster.members[*m].home().join("rules"));
                 let rule = format!("sync .wal slow {STALL}");
                 rules().for_each(|file| std::fs::write(file, &rule).unwrap());
-                last(STALL - 1_000).await;
+                hold_for(STALL - 1_000).await;
                 rules().for_each(|file| std::fs::remove_file(file).unwrap());
             })
             .await;
@@ -159,19 +163,20 @@ async fn no_member_is_healthy_while_the_disks_of_all_followers_hang() {
     trial.finish().await;
 }
 
-/// A small file system at the data directory of a member, in a namespace that lives as long as this.
+/// A small tmpfs at a member's data directory, in a mount namespace that lives as long as this
+/// value.
 struct SmallDisk {
     _holder: Process,
     data: PathBuf,
 }
 
 impl SmallDisk {
-    /// `None` where the system does not allow it.
-    fn mount(cluster: &mut Cluster, place: usize) -> Option<Self> {
+    /// Mounts the tmpfs; `None` if the system does not allow it.
+    fn mount(cluster: &mut Cluster, node: usize) -> Option<Self> {
         if !own_disk() {
             return None;
         }
-        let member = &mut cluster.members[place];
+        let member = &mut cluster.members[node];
         std::fs::create_dir(member.data()).unwrap();
         let script = "mount -t tmpfs -o size=200m,mode=700 small data && echo mounted && \
                       exec sleep infinity";
@@ -187,7 +192,7 @@ impl SmallDisk {
         Some(Self { _holder: holder, data })
     }
 
-    /// Takes all space there is and tells by which file.
+    /// Fills the disk with a file and returns its path.
     fn fill(&self) -> PathBuf {
         let path = self.data.join("ballast");
         let mut file = File::create(&path).unwrap();
@@ -201,21 +206,21 @@ impl SmallDisk {
     }
 }
 
-/// The member may end or wait for space; the others go on, and with space it catches up.
+/// The member may exit or wait for space; the others keep serving, and it catches up afterwards.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "takes long: .ci/run faults"]
 async fn a_full_disk_of_one_member_stops_nobody_else() {
     let plan = Plan::of(3).variable("STORAGE_SCALE", "16");
     let mut cluster = Cluster::found(plan);
     let Some(disk) = SmallDisk::mount(&mut cluster, 2) else { return };
-    (0..3).for_each(|place| cluster.launch(place));
-    for place in 0..3 {
-        cluster.wait_ready(place).await;
+    (0..3).for_each(|node| cluster.launch(node));
+    for node in 0..3 {
+        cluster.wait_ready(node).await;
     }
     let mut trial = Trial::of(cluster);
     for _ in 0..rounds() {
         trial
-            .endures("full-disk", async |cluster, workload, _| {
+            .run_fault("full-disk", async |cluster, workload, _| {
                 let ballast = disk.fill();
                 workload.progress(60).await;
                 std::fs::remove_file(ballast).unwrap();

@@ -5,17 +5,17 @@ use std::process::Command;
 use etcd::proto::etcdserverpb::StatusRequest;
 
 use super::replacement::replace_in_place;
-use super::{Trial, last, others, rounds};
+use super::{Trial, hold_for, others, rounds};
 use crate::cluster::linearizability::Workload;
-use crate::support::cluster::requests::answer_soon;
+use crate::support::cluster::requests::rpc_briefly;
 use crate::support::cluster::{Cluster, Plan};
 use crate::support::wait::comes_true;
 
-/// Milliseconds without a quorum: more than the grace of the health checker on both sides.
+/// Milliseconds without a quorum; more than twice the health checker's grace period.
 const OUTAGE: u64 = 7_500;
 const WRITES: usize = 40;
 
-/// Kills a follower and takes away what it has acknowledged: all of it, or the newest part.
+/// Kills a follower and deletes its data, or restores an older copy of it.
 async fn lose_data(cluster: &mut Cluster, workload: &Workload, keeps_copy: bool) -> usize {
     let victim = cluster.follower().await;
     let (data, copy) =
@@ -36,11 +36,11 @@ async fn lose_data(cluster: &mut Cluster, workload: &Workload, keeps_copy: bool)
     victim
 }
 
-/// Waits until the member has ended, or wrongly follows the leader.
+/// Waits until the member has exited, or wrongly follows the leader.
 async fn meets_leader(cluster: &mut Cluster, member: usize) {
     let member = &mut cluster.members[member];
     comes_true("the member to hear from the leader", async || {
-        let status = answer_soon(member.client.maintenance().status(StatusRequest {})).await;
+        let status = rpc_briefly(member.client.maintenance().status(StatusRequest {})).await;
         let has_ended = member.process.as_mut().unwrap().has_ended();
         (has_ended || status.is_ok_and(|status| status.leader != 0)).then_some(())
     })
@@ -53,7 +53,7 @@ async fn endure_lost_data(keeps_copy: bool) {
     let mut trial = Trial::checked(plan).await;
     for _ in 0..rounds() {
         trial
-            .endures("lost-data", async |cluster, workload, _| {
+            .run_fault("lost-data", async |cluster, workload, _| {
                 let ids = futures::future::join_all((0..3).map(|member| cluster.id(member))).await;
                 let victim = lose_data(cluster, workload, keeps_copy).await;
                 let leader = cluster.leader().await;
@@ -62,7 +62,7 @@ async fn endure_lost_data(keeps_copy: bool) {
                 // Now nothing can commit, and the leader must not count the victim towards its health.
                 let third = others(cluster, victim).into_iter().find(|m| *m != leader).unwrap();
                 cluster.kill(third);
-                last(OUTAGE).await;
+                hold_for(OUTAGE).await;
                 cluster.restart(third).await;
                 let status = cluster.members[victim].wait_end();
                 let output = cluster.members[victim].output().join("\n");

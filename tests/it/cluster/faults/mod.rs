@@ -1,35 +1,34 @@
-//! Faults while clients write and watch. After each of them the cluster must have one leader soon,
-//! every write it acknowledged, one history, and the same state everywhere. In the production profile,
-//! locks, leases and health are checked as well.
+//! Faults while clients write and watch. After each, the cluster must soon have one leader, every
+//! acknowledged write, a linearizable history and equal state everywhere. In the production
+//! profile, locks, leases and health are checked as well.
 
-mod absence;
-mod calm;
-mod deaths;
+mod crashes;
 mod disk;
-mod handover;
+mod leader_transfer;
 mod lost_data;
 mod network;
 mod pauses;
 mod replacement;
+mod snapshots;
 mod soak;
+mod stable_leader;
 
-use std::time::Duration;
-
-use etcd::types::clock::Clock;
+use std::time::{Duration, Instant};
 
 use super::checkers::{Exclusion, Health, Leases};
 use super::linearizability::{PACE, Workload};
 use crate::support::cluster::{Cluster, Plan};
-use crate::support::random::Random;
+use etcd::types::clock::unix_time;
+use fastrand::Rng;
 
-/// Writes before and after each fault, so that it falls into the middle of something.
+/// Writes before and after each fault, so that it strikes under load.
 const AROUND: usize = 30;
-/// A leader must be there after so many election timeouts.
+/// A leader must be elected within this many election timeouts.
 const ELECTIONS: u32 = 10;
-/// Between the operations of a client, when the clients of all other checkers need time on the machine too.
+/// Pause between a client's operations when the other checkers also need CPU time.
 const CHECKED_PACE: Duration = Duration::from_millis(50);
 
-/// How often each fault is played: `ETCD_FAULT_ROUNDS`, once by default.
+/// How often each fault is repeated: `ETCD_FAULT_ROUNDS`, once by default.
 fn rounds() -> usize {
     number("ETCD_FAULT_ROUNDS").map_or(1, |rounds| usize::try_from(rounds).unwrap())
 }
@@ -39,24 +38,24 @@ fn number(name: &str) -> Option<u64> {
     Some(text.parse().unwrap_or_else(|_| panic!("{name} is no number: {text}")))
 }
 
-/// A cluster that suffers one fault after the other.
+/// A cluster on which faults are injected one after another.
 struct Trial {
     cluster: Cluster,
-    random: Random,
+    random: Rng,
     played: usize,
-    /// Between the operations of one client.
+    /// Pause between the operations of one client.
     pace: Duration,
-    /// Present when all checkers run.
+    /// The lease checker; present only when all checkers run.
     leases: Option<Leases>,
 }
 
 impl Trial {
-    /// Starts the cluster; `ETCD_FAULT_SEED` chooses the same again.
+    /// Starts the cluster. Set `ETCD_FAULT_SEED` to repeat the random choices of a run.
     async fn start(plan: Plan) -> Self {
         Self::of(Cluster::start(plan).await)
     }
 
-    /// The same under all checkers, for a plan of the production profile. It ends with [`Self::finish`].
+    /// Starts a production-profile cluster under all checkers. End it with [`Self::finish`].
     async fn checked(plan: Plan) -> Self {
         let mut trial = Self::start(plan).await;
         trial.pace = CHECKED_PACE;
@@ -69,25 +68,25 @@ impl Trial {
         self.leases.unwrap().finish(&self.cluster).await;
     }
 
-    /// The same with a cluster that serves already.
+    /// Wraps a cluster that is already serving.
     fn of(cluster: Cluster) -> Self {
-        let fresh = || u64::try_from(Clock.unix().as_micros()).unwrap();
+        let fresh = || u64::try_from(unix_time().as_micros()).unwrap();
         let seed = number("ETCD_FAULT_SEED").unwrap_or_else(fresh);
         eprintln!("ETCD_FAULT_SEED={seed}");
-        Self { cluster, random: Random::new(seed), played: 0, pace: PACE, leases: None }
+        Self { cluster, random: Rng::with_seed(seed), played: 0, pace: PACE, leases: None }
     }
 
-    /// Plays a fault and looks at what it left. It must be over at the moment when `fault` returns: whoever was
-    /// away is launched last, and not waited for.
-    async fn endures(
+    /// Injects a fault under load and checks the result. The fault must be over when `fault`
+    /// returns: it launches stopped members last and does not wait for them.
+    async fn run_fault(
         &mut self,
         name: &str,
-        fault: impl AsyncFnOnce(&mut Cluster, &Workload, &mut Random),
+        fault: impl AsyncFnOnce(&mut Cluster, &Workload, &mut Rng),
     ) {
         self.played += 1;
-        let began = Clock.now();
+        let began = Instant::now();
         let prefix = format!("{}-{name}", self.played);
-        let seed = self.random.next();
+        let seed = self.random.u64(..);
         let workload = Workload::paced(&self.cluster, &prefix, seed, self.pace).await;
         let start = |cluster| (Health::start(cluster), Exclusion::start(cluster, &prefix, seed));
         let checkers = self.leases.is_some().then(|| start(&self.cluster));
@@ -110,9 +109,9 @@ impl Trial {
     }
 }
 
-/// The leader of these members, who must agree on one within [`ELECTIONS`], and how long that took.
+/// The leader that `members` must agree on within [`ELECTIONS`] timeouts, and how long that took.
 async fn leader_soon(cluster: &Cluster, members: &[usize], fault: &str) -> (usize, Duration) {
-    let since = Clock.now();
+    let since = Instant::now();
     let leader = cluster.leader_of(members).await;
     let took = since.elapsed();
     let allowed = cluster.election_timeout() * ELECTIONS;
@@ -120,12 +119,12 @@ async fn leader_soon(cluster: &Cluster, members: &[usize], fault: &str) -> (usiz
     (leader, took)
 }
 
-/// Stands still for so long: the length of a fault, not a time to wait for something.
-async fn last(milliseconds: u64) {
+/// Sleeps for the duration of a fault. Do not use it to wait for a condition.
+async fn hold_for(milliseconds: u64) {
     tokio::time::sleep(Duration::from_millis(milliseconds)).await;
 }
 
-/// The members besides one.
+/// All members except `one`.
 pub(super) fn others(cluster: &Cluster, one: usize) -> Vec<usize> {
-    (0..cluster.members.len()).filter(|place| *place != one).collect()
+    (0..cluster.members.len()).filter(|node| *node != one).collect()
 }

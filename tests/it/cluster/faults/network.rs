@@ -1,25 +1,23 @@
-//! A network between members that holds back, delays and loses.
+//! Partitions, delay and packet loss between members.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use etcd::types::clock::Clock;
-
-use super::{Trial, last, others, rounds};
-use crate::support::cluster::requests::{answer_soon, get, grant, put, time_to_live, try_get};
+use super::{Trial, hold_for, others, rounds};
+use crate::support::cluster::requests::{get, grant, put, rpc_briefly, time_to_live, try_get};
 use crate::support::cluster::{Cluster, Path, Plan};
 use crate::support::session;
 use crate::support::wait::comes_true;
 
-/// Writes that must go on while a majority can talk.
+/// Writes that must succeed while a majority is connected.
 const MEANWHILE: usize = 40;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "takes long: .ci/run faults"]
-async fn a_member_cut_off_both_ways_is_done_without() {
+async fn the_cluster_serves_without_a_partitioned_member() {
     let mut trial = Trial::checked(Plan::production()).await;
     for _ in 0..rounds() {
         trial
-            .endures("isolate-leader", async |cluster, workload, _| {
+            .run_fault("isolate-leader", async |cluster, workload, _| {
                 let leader = cluster.leader().await;
                 let rest = others(cluster, leader);
                 cluster.network().part(&[leader], &rest);
@@ -29,7 +27,7 @@ async fn a_member_cut_off_both_ways_is_done_without() {
             })
             .await;
         trial
-            .endures("isolate-follower", async |cluster, workload, _| {
+            .run_fault("isolate-follower", async |cluster, workload, _| {
                 let follower = cluster.follower().await;
                 cluster.network().part(&[follower], &others(cluster, follower));
                 workload.progress(MEANWHILE).await;
@@ -37,9 +35,9 @@ async fn a_member_cut_off_both_ways_is_done_without() {
             })
             .await;
         trial
-            .endures("isolate-all", async |cluster, _, random| {
+            .run_fault("isolate-all", async |cluster, _, random| {
                 cluster.network().shape(Path { cut: true, ..Path::default() });
-                last(500 + random.below(1_500)).await;
+                hold_for(500 + random.u64(..1_500)).await;
                 cluster.network().heal();
             })
             .await;
@@ -53,7 +51,7 @@ async fn a_leader_heard_or_hearing_only_one_way_is_replaced() {
     let mut trial = Trial::checked(Plan::production()).await;
     for _ in 0..rounds() {
         trial
-            .endures("mute-leader", async |cluster, workload, _| {
+            .run_fault("mute-leader", async |cluster, workload, _| {
                 let leader = cluster.leader().await;
                 let rest = others(cluster, leader);
                 rest.iter().for_each(|other| cluster.network().cut(leader, *other));
@@ -63,7 +61,7 @@ async fn a_leader_heard_or_hearing_only_one_way_is_replaced() {
             })
             .await;
         trial
-            .endures("deaf-leader", async |cluster, workload, _| {
+            .run_fault("deaf-leader", async |cluster, workload, _| {
                 let leader = cluster.leader().await;
                 let rest = others(cluster, leader);
                 rest.iter().for_each(|other| cluster.network().cut(*other, leader));
@@ -73,7 +71,7 @@ async fn a_leader_heard_or_hearing_only_one_way_is_replaced() {
             })
             .await;
         trial
-            .endures("half-deaf-follower", async |cluster, workload, _| {
+            .run_fault("half-deaf-follower", async |cluster, workload, _| {
                 let (leader, follower) = (cluster.leader().await, cluster.follower().await);
                 cluster.network().cut(leader, follower);
                 workload.progress(MEANWHILE).await;
@@ -84,16 +82,17 @@ async fn a_leader_heard_or_hearing_only_one_way_is_replaced() {
     trial.finish().await;
 }
 
-/// Elections for which a client of a connected majority may wait: a connection that says nothing is given up after two.
+/// Election timeouts that a client of a connected majority may wait; a silent connection is dropped
+/// after two.
 const WAIT: u32 = 10;
 
 /// A write and a linearizable read through each of these members, tried until they succeed.
 async fn serve_soon(cluster: &Cluster, members: &[usize]) {
-    let since = Clock.now();
+    let since = Instant::now();
     for member in members {
         let client = cluster.client(*member);
         comes_true("a member to serve", async || {
-            answer_soon(client.kv().put(session::put("cut", "1"))).await.ok()?;
+            rpc_briefly(client.kv().put(session::put("cut", "1"))).await.ok()?;
             try_get(&client, "cut").await.ok()
         })
         .await;
@@ -102,7 +101,7 @@ async fn serve_soon(cluster: &Cluster, members: &[usize]) {
     assert!(took <= allowed, "clients of {members:?} waited for {took:?}");
 }
 
-/// One wrong rule of a firewall: the others cannot connect to the leader, and it still can to them.
+/// A one-sided firewall rule: the followers cannot dial the leader, but it can dial them.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "takes long: .ci/run faults"]
 async fn a_leader_whose_peer_port_cannot_be_reached_serves_all() {
@@ -116,7 +115,7 @@ async fn a_leader_whose_peer_port_cannot_be_reached_serves_all() {
             cluster.network().wall(other, leader);
         }
         serve_soon(&cluster, &everybody).await;
-        // The deadlines of leases are asked for on the same way.
+        // Lease requests are forwarded to the leader through the same tunnel.
         for member in everybody {
             let client = cluster.client(member);
             let lease = grant(&client, 60).await;
@@ -128,10 +127,10 @@ async fn a_leader_whose_peer_port_cannot_be_reached_serves_all() {
     }
 }
 
-/// Nobody but one member is connected with a majority, and that one hears a leader that is not.
+/// Only one member is connected to a majority, and it still hears the old leader, which is not.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "takes long: .ci/run faults"]
-async fn whoever_alone_reaches_a_majority_leads() {
+async fn the_only_member_that_reaches_a_quorum_is_elected() {
     let cluster = Cluster::start(Plan::of(5).on_a_network().paced(100, 1000)).await;
     let leader = cluster.leader().await;
     let (middle, rest) = {
@@ -155,17 +154,17 @@ async fn connections_that_break_are_made_again() {
     let mut trial = Trial::checked(Plan::production()).await;
     for _ in 0..rounds() {
         trial
-            .endures("broken-connections", async |cluster, workload, random| {
+            .run_fault("broken-connections", async |cluster, workload, random| {
                 for _ in 0..5 {
                     cluster.network().break_connections();
                     workload.progress(10).await;
-                    last(random.below(300)).await;
+                    hold_for(random.u64(..300)).await;
                 }
             })
             .await;
         trial
-            .endures("reset-leader", async |cluster, _, random| {
-                let (leader, length) = (cluster.leader().await, 300 + random.below(300));
+            .run_fault("reset-leader", async |cluster, _, random| {
+                let (leader, length) = (cluster.leader().await, 300 + random.u64(..300));
                 cluster.network().reset(leader, Duration::from_millis(length)).await;
             })
             .await;
@@ -184,14 +183,14 @@ async fn delay_and_loss_make_it_slow_and_nothing_else() {
     };
     for _ in 0..rounds() {
         trial
-            .endures("delay", async |cluster, workload, _| {
+            .run_fault("delay", async |cluster, workload, _| {
                 cluster.network().shape(delay);
                 workload.progress(MEANWHILE).await;
                 cluster.network().heal();
             })
             .await;
         trial
-            .endures("loss", async |cluster, workload, _| {
+            .run_fault("loss", async |cluster, workload, _| {
                 cluster.network().shape(Path { loss: 100, ..Path::default() });
                 workload.progress(MEANWHILE).await;
                 cluster.network().heal();
@@ -200,7 +199,8 @@ async fn delay_and_loss_make_it_slow_and_nothing_else() {
     }
 }
 
-/// etcd allows heartbeats from half a round trip on, and a handshake takes several.
+/// etcd allows a heartbeat interval of half a round trip, and a TLS handshake takes several round
+/// trips.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "takes long: .ci/run faults"]
 async fn members_further_apart_than_a_heartbeat_serve() {
@@ -211,7 +211,7 @@ async fn members_further_apart_than_a_heartbeat_serve() {
     cluster.network().shape(Path { delay: half, ..Path::default() });
     cluster.network().break_connections();
     // Nothing is written meanwhile: heartbeats alone must keep the leader and confirm it.
-    last(2 * 3000 + 500).await;
+    hold_for(2 * 3000 + 500).await;
     for member in 0..3 {
         let client = cluster.client(member);
         get(&client, "far").await;

@@ -1,37 +1,37 @@
-//! Processes that stand still and go on without having noticed.
+//! Members that are paused with SIGSTOP and resume without having noticed.
 
-use super::{Trial, last, others, rounds};
+use super::{Trial, hold_for, others, rounds};
 use crate::support::cluster::{Cluster, Plan};
 
 const SHORTEST: u64 = 100;
-/// In a single round; in more of them up to [`LONGEST`].
+/// The longest pause in milliseconds for a single round; with more rounds it is [`LONGEST`].
 const SHORT: u64 = 3_000;
 const LONGEST: u64 = 30_000;
 
-fn length(random: &mut crate::support::random::Random) -> u64 {
+fn length(random: &mut fastrand::Rng) -> u64 {
     let longest = if rounds() == 1 { SHORT } else { LONGEST };
-    SHORTEST + random.below(longest - SHORTEST)
+    SHORTEST + random.u64(..longest - SHORTEST)
 }
 
-async fn pause(cluster: &mut Cluster, places: &[usize], milliseconds: u64) {
-    places.iter().for_each(|place| cluster.pause(*place));
-    last(milliseconds).await;
-    places.iter().for_each(|place| cluster.resume(*place));
+async fn pause(cluster: &mut Cluster, nodes: &[usize], milliseconds: u64) {
+    nodes.iter().for_each(|node| cluster.pause(*node));
+    hold_for(milliseconds).await;
+    nodes.iter().for_each(|node| cluster.resume(*node));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "takes long: .ci/run faults"]
-async fn a_leader_that_stood_still_tells_nothing_old() {
+async fn a_paused_leader_serves_no_stale_data() {
     let mut trial = Trial::checked(Plan::production()).await;
     for _ in 0..rounds() {
         trial
-            .endures("pause-leader", async |cluster, _, random| {
+            .run_fault("pause-leader", async |cluster, _, random| {
                 let leader = cluster.leader().await;
                 pause(cluster, &[leader], length(random)).await;
             })
             .await;
         trial
-            .endures("pause-leader-until-replaced", async |cluster, workload, _| {
+            .run_fault("pause-leader-until-replaced", async |cluster, workload, _| {
                 let leader = cluster.leader().await;
                 cluster.pause(leader);
                 cluster.leader().await;
@@ -40,7 +40,7 @@ async fn a_leader_that_stood_still_tells_nothing_old() {
             })
             .await;
         trial
-            .endures("pause-all-but-leader", async |cluster, _, random| {
+            .run_fault("pause-all-but-leader", async |cluster, _, random| {
                 let leader = cluster.leader().await;
                 let rest = others(cluster, leader);
                 pause(cluster, &rest, length(random)).await;

@@ -3,8 +3,8 @@
 use etcd::proto::members::ReplaceRequest;
 
 use super::{Trial, others, rounds};
-use crate::cluster::membership::remove_at_last;
-use crate::support::cluster::requests::answer;
+use crate::cluster::membership::remove_with_retries;
+use crate::support::cluster::requests::rpc;
 use crate::support::cluster::{Cluster, Plan, accepted, add};
 use crate::support::wait::comes_true;
 
@@ -15,7 +15,7 @@ pub(super) async fn remove_and_add(
     meanwhile: impl AsyncFnOnce(),
 ) {
     let (through, id) = (others(cluster, leaving)[0], cluster.id(leaving).await);
-    remove_at_last(cluster, through, id).await;
+    remove_with_retries(cluster, through, id).await;
     let status = cluster.members[leaving].wait_end();
     assert_eq!(status.code(), Some(0), "{status}");
     meanwhile().await;
@@ -35,7 +35,7 @@ pub(super) async fn replace_in_place(cluster: &mut Cluster, dead: usize, id: u64
     let client = cluster.client(cluster.leader().await);
     let request = ReplaceRequest { id, peer_urls: vec![cluster.members[dead].peer_url()] };
     let mut response = comes_true("the cluster to take the new member", async || {
-        match answer(client.members().replace(request.clone())).await {
+        match rpc(client.members().replace(request.clone())).await {
             // The leader has not noticed the death yet.
             Err(status) if status.message().ends_with("Peer URLs already exists") => None,
             result => accepted(result),
@@ -58,7 +58,7 @@ async fn a_member_is_replaced_under_load() {
     let mut trial = Trial::checked(Plan::production()).await;
     for _ in 0..rounds() {
         trial
-            .endures("replace-member", async |cluster, workload, _| {
+            .run_fault("replace-member", async |cluster, workload, _| {
                 let leaving = cluster.follower().await;
                 remove_and_add(cluster, leaving, async || workload.progress(40).await).await;
             })

@@ -3,21 +3,21 @@
 //! Each fault has a history of its own, which is checked and dropped before the next, and the store is compacted
 //! in between. So memory and the time to check do not grow with the length of the run.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use etcd::proto::etcdserverpb::{CompactionRequest, DeleteRangeRequest};
-use etcd::types::clock::Clock;
+use fastrand::Rng;
 
 use super::replacement::{remove_and_add, replace_in_place};
-use super::{Trial, last, number, others};
-use crate::support::cluster::requests::{answer, end, move_leader};
+use super::{Trial, hold_for, number, others};
+use crate::support::cluster::requests::{end, move_leader, rpc};
 use crate::support::cluster::{Cluster, Path, Plan};
-use crate::support::random::Random;
+use crate::support::random::RngExt;
 
-/// A member that is away for some seconds then needs a snapshot.
+/// Snapshot flags with which a member that is down for some seconds needs a snapshot.
 const FLAGS: [&str; 2] = ["--snapshot-count=500", "--experimental-snapshot-catchup-entries=100"];
 const DEFAULT_SECONDS: u64 = 10;
-/// Between the operations of one client, so that a soak leaves room on a small machine.
+/// Pause between a client's operations, so that a soak does not saturate a small machine.
 const PACE: Duration = Duration::from_millis(150);
 
 #[derive(Clone, Copy, Debug)]
@@ -49,14 +49,15 @@ const WEIGHTS: [(u64, Fault); 11] = [
     (1, Fault::Replace),
 ];
 
-/// Mostly a minority, sometimes more; every other time the leader is the first of them.
-async fn victims(cluster: &Cluster, random: &mut Random) -> Vec<usize> {
+/// Chooses the members that a fault hits: usually a minority, and half of the time led by the
+/// leader.
+async fn victims(cluster: &Cluster, random: &mut Rng) -> Vec<usize> {
     let (leader, size) = (cluster.leader().await, cluster.members.len());
     let max = if random.chance(200) { size } else { size / 2 };
     let mut members = others(cluster, leader);
-    members.sort_by_cached_key(|_| random.next());
+    members.sort_by_cached_key(|_| random.u64(..));
     members.insert(if random.chance(500) { 0 } else { size - 1 }, leader);
-    members.truncate(1 + usize::try_from(random.below(max as u64)).unwrap());
+    members.truncate(1 + usize::try_from(random.u64(..max as u64)).unwrap());
     members
 }
 
@@ -71,27 +72,27 @@ fn launch(cluster: &mut Cluster, members: &[usize]) {
     }
 }
 
-async fn play(fault: Fault, cluster: &mut Cluster, random: &mut Random) {
+async fn play(fault: Fault, cluster: &mut Cluster, random: &mut Rng) {
     let victims = victims(cluster, random).await;
     let rest: Vec<usize> = (0..cluster.members.len()).filter(|m| !victims.contains(m)).collect();
-    // Long ones outlast the grace of the health checker on both sides.
+    // Long faults last more than twice the health checker's grace period.
     let length =
-        if random.chance(250) { 7_000 + random.below(3_000) } else { 200 + random.below(3_000) };
+        if random.chance(250) { 7_000 + random.u64(..3_000) } else { 200 + random.u64(..3_000) };
     eprintln!("{fault:?} of {victims:?} for {length} ms; member {} leads", cluster.leader().await);
     match fault {
         Fault::Kill => {
             victims.iter().for_each(|member| cluster.kill(*member));
-            last(length).await;
+            hold_for(length).await;
             launch(cluster, &victims);
         }
         Fault::Stop => {
             cluster.stop(victims[0]);
-            last(length).await;
+            hold_for(length).await;
             launch(cluster, &victims[..1]);
         }
         Fault::Pause => {
             victims.iter().for_each(|member| cluster.pause(*member));
-            last(length).await;
+            hold_for(length).await;
             victims.iter().for_each(|member| cluster.resume(*member));
         }
         Fault::Reset => {
@@ -101,34 +102,34 @@ async fn play(fault: Fault, cluster: &mut Cluster, random: &mut Random) {
         }
         Fault::SlowDisk => {
             let rules = cluster.members[victims[0]].home().join("rules");
-            std::fs::write(&rules, format!("sync .wal slow {}", 50 + random.below(1_500))).unwrap();
-            last(length).await;
+            std::fs::write(&rules, format!("sync .wal slow {}", 50 + random.u64(..1_500))).unwrap();
+            hold_for(length).await;
             std::fs::remove_file(rules).unwrap();
         }
         Fault::MoveLeader => {
             let (leader, target) = (cluster.leader().await, cluster.id(victims[0]).await);
-            // It may be refused; the checkers judge what follows either way.
+            // The transfer may be refused; the checkers judge what follows either way.
             let moved = move_leader(&cluster.client(leader), target).await;
             eprintln!("the leader responds {moved:?}");
         }
         Fault::Replace => {
             let id = cluster.id(victims[0]).await;
             cluster.kill(victims[0]);
-            last(length).await;
+            hold_for(length).await;
             replace_in_place(cluster, victims[0], id).await;
         }
         Fault::RemoveAndAdd => {
-            remove_and_add(cluster, victims[0], async || last(length).await).await
+            remove_and_add(cluster, victims[0], async || hold_for(length).await).await
         }
         Fault::Partition | Fault::OneWayCuts | Fault::BadNetwork => {
             disturb(fault, cluster, (&victims, &rest), random);
-            last(length).await;
+            hold_for(length).await;
             cluster.network().heal();
         }
     }
 }
 
-fn disturb(fault: Fault, cluster: &Cluster, sides: (&[usize], &[usize]), random: &mut Random) {
+fn disturb(fault: Fault, cluster: &Cluster, sides: (&[usize], &[usize]), random: &mut Rng) {
     let (network, (victims, rest)) = (cluster.network(), sides);
     match fault {
         Fault::Partition if rest.is_empty() => network.shape(Path { cut: true, ..Path::default() }),
@@ -144,8 +145,8 @@ fn disturb(fault: Fault, cluster: &Cluster, sides: (&[usize], &[usize]), random:
             }
         }
         _ => {
-            let delay = Duration::from_millis(random.below(100));
-            network.shape(Path { delay, jitter: delay, loss: random.below(30), ..Path::default() });
+            let delay = Duration::from_millis(random.u64(..100));
+            network.shape(Path { delay, jitter: delay, loss: random.u64(..30), ..Path::default() });
         }
     }
 }
@@ -158,8 +159,8 @@ async fn clean_up(cluster: &Cluster) {
         range_end: end("9"),
         ..DeleteRangeRequest::default()
     };
-    let revision = answer(kv.delete_range(request)).await.unwrap().header.unwrap().revision;
-    answer(kv.compact(CompactionRequest { revision, physical: false })).await.unwrap();
+    let revision = rpc(kv.delete_range(request)).await.unwrap().header.unwrap().revision;
+    rpc(kv.compact(CompactionRequest { revision, physical: false })).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -171,13 +172,13 @@ async fn random_faults_break_no_guarantee() {
     trial.pace = PACE;
     if number("ETCD_SOAK_SECONDS").or(number("ETCD_FAULT_SEED")).is_none() {
         // The short run among the other tests plays the same faults every time.
-        trial.random = Random::new(1);
+        trial.random = Rng::with_seed(1);
     }
-    let began = Clock.now();
+    let began = Instant::now();
     while began.elapsed() < length {
         let fault = trial.random.weighted(&WEIGHTS);
         let name = format!("{fault:?}");
-        trial.endures(&name, async |cluster, _, random| play(fault, cluster, random).await).await;
+        trial.run_fault(&name, async |cluster, _, random| play(fault, cluster, random).await).await;
         clean_up(&trial.cluster).await;
     }
     eprintln!("{} faults in {:?}", trial.played, began.elapsed());

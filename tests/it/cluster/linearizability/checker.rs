@@ -1,13 +1,14 @@
-//! Whether there is an order of operations, each at some moment between question and answer, in
-//! which a single register would have given the same answers: the search of Wing and Gong, with the
-//! memory of Lowe, key by key. Because every write writes another value, a value that was overwritten
-//! never comes back: no order is tried that overwrites one before everybody saw it who did.
+//! A linearizability checker for registers: the Wing–Gong search with Lowe's memoization, key by
+//! key.
+//!
+//! Every write has a unique value, so an overwritten value never returns. The search therefore
+//! skips orders that overwrite a value before all operations that read it.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
 use super::operation::{Operation, Value};
 
-/// Fails with the operations on the first key that no order explains.
+/// Checks a history; the error holds the operations on the first key that is not linearizable.
 pub(super) fn check(history: &[Operation]) -> Result<(), Vec<Operation>> {
     let mut keys: BTreeMap<usize, Vec<Operation>> = BTreeMap::new();
     for operation in history {
@@ -18,20 +19,20 @@ pub(super) fn check(history: &[Operation]) -> Result<(), Vec<Operation>> {
     })
 }
 
-/// A question or an answer in the order of time.
+/// The call or the return of an operation.
 #[derive(Clone, Copy)]
 struct Moment {
     operation: usize,
-    is_answer: bool,
+    is_return: bool,
 }
 
-/// The moments that are left, as a list out of which operations are taken and put back in.
+/// The search state: a doubly linked list of the calls and returns not yet linearized.
 struct Search<'a> {
     operations: &'a [Operation],
     moments: Vec<Moment>,
-    /// Where the answer to the operation is.
-    answers: Vec<usize>,
-    /// The list begins after the place behind the last moment, and ends there.
+    /// For each operation, the position of its return in `moments`.
+    returns: Vec<usize>,
+    /// The list's links. Position `end` is a sentinel that is both its head and its tail.
     next: Vec<usize>,
     before: Vec<usize>,
     end: usize,
@@ -40,22 +41,23 @@ struct Search<'a> {
 impl<'a> Search<'a> {
     fn new(operations: &'a [Operation]) -> Self {
         let mut timed: Vec<(u64, Moment)> = Vec::new();
-        for (operation, told) in operations.iter().enumerate() {
-            let returned = if told.known() { told.returned } else { u64::MAX };
-            timed.push((told.called, Moment { operation, is_answer: false }));
-            timed.push((returned, Moment { operation, is_answer: true }));
+        for (operation, step) in operations.iter().enumerate() {
+            let returned = if step.known() { step.returned } else { u64::MAX };
+            timed.push((step.called, Moment { operation, is_return: false }));
+            timed.push((returned, Moment { operation, is_return: true }));
         }
-        // What happened at one time is taken for concurrent.
-        timed.sort_by_key(|(time, moment)| (*time, moment.is_answer));
+        // Calls sort before returns with the same time, so such operations count as concurrent.
+        timed.sort_by_key(|(time, moment)| (*time, moment.is_return));
         let moments: Vec<Moment> = timed.into_iter().map(|(_, moment)| moment).collect();
         let end = moments.len();
-        let mut answers = vec![0; operations.len()];
-        for (place, moment) in moments.iter().enumerate().filter(|(_, moment)| moment.is_answer) {
-            answers[moment.operation] = place;
+        let mut returns = vec![0; operations.len()];
+        for (position, moment) in moments.iter().enumerate().filter(|(_, moment)| moment.is_return)
+        {
+            returns[moment.operation] = position;
         }
         let next = (1..=end).chain([0]).collect();
         let before = [end].into_iter().chain(0..end).collect();
-        Self { operations, moments, answers, next, before, end }
+        Self { operations, moments, returns, next, before, end }
     }
 
     fn succeeds(mut self) -> bool {
@@ -67,12 +69,12 @@ impl<'a> Search<'a> {
         for value in self.operations.iter().filter_map(Operation::saw) {
             *unseen.entry(value).or_default() += 1;
         }
-        let mut place = self.next[self.end];
+        let mut position = self.next[self.end];
         while left > 0 {
-            let moment = self.moments[place];
+            let moment = self.moments[position];
             let operation = &self.operations[moment.operation];
-            if moment.is_answer {
-                // Something before this answer was put in the wrong order.
+            if moment.is_return {
+                // An operation returned without being linearized, so backtrack.
                 let Some((last, previous)) = taken.pop() else { return false };
                 let undone: Moment = self.moments[last];
                 done[undone.operation / 64] ^= 1 << (undone.operation % 64);
@@ -82,7 +84,7 @@ impl<'a> Search<'a> {
                 }
                 held = previous;
                 self.put_back(last);
-                place = self.next[last];
+                position = self.next[last];
                 continue;
             }
             let waiting = |value: &Value| unseen.get(value).copied().unwrap_or(0);
@@ -92,38 +94,38 @@ impl<'a> Search<'a> {
             if let Some(after) = after {
                 done[moment.operation / 64] ^= 1 << (moment.operation % 64);
                 if seen.insert((done.clone(), after)) {
-                    taken.push((place, held));
+                    taken.push((position, held));
                     if let Some(value) = operation.saw() {
                         *unseen.entry(value).or_default() -= 1;
                     }
                     left -= usize::from(operation.known());
                     held = after;
-                    self.take(place);
-                    place = self.next[self.end];
+                    self.take(position);
+                    position = self.next[self.end];
                     continue;
                 }
                 done[moment.operation / 64] ^= 1 << (moment.operation % 64);
             }
-            place = self.next[place];
+            position = self.next[position];
         }
         true
     }
 
-    /// Takes a question and its answer out of the list.
-    fn take(&mut self, question: usize) {
-        for place in [question, self.answers[self.moments[question].operation]] {
-            let (before, next) = (self.before[place], self.next[place]);
+    /// Unlinks a call and its return from the list.
+    fn take(&mut self, call: usize) {
+        for position in [call, self.returns[self.moments[call].operation]] {
+            let (before, next) = (self.before[position], self.next[position]);
             self.next[before] = next;
             self.before[next] = before;
         }
     }
 
     /// Undoes the last [`Self::take`].
-    fn put_back(&mut self, question: usize) {
-        for place in [self.answers[self.moments[question].operation], question] {
-            let (before, next) = (self.before[place], self.next[place]);
-            self.next[before] = place;
-            self.before[next] = place;
+    fn put_back(&mut self, call: usize) {
+        for position in [self.returns[self.moments[call].operation], call] {
+            let (before, next) = (self.before[position], self.next[position]);
+            self.next[before] = position;
+            self.before[next] = position;
         }
     }
 }
@@ -135,34 +137,34 @@ mod tests {
     use super::super::operation::{Action, Outcome};
     use super::*;
 
-    type Told = (u64, u64, Action, Outcome);
+    type Step = (u64, u64, Action, Outcome);
 
-    fn operations(told: &[Told]) -> Vec<Operation> {
-        let operation = |(client, told): (usize, &Told)| Operation {
+    fn operations(step: &[Step]) -> Vec<Operation> {
+        let operation = |(client, step): (usize, &Step)| Operation {
             client,
             key: 0,
-            called: told.0,
-            returned: told.1,
-            action: told.2,
-            outcome: told.3,
+            called: step.0,
+            returned: step.1,
+            action: step.2,
+            outcome: step.3,
         };
-        told.iter().enumerate().map(operation).collect()
+        step.iter().enumerate().map(operation).collect()
     }
 
     const SWAP: Action = Swap { from: Some(1), to: 2 };
 
     #[test]
     fn histories_of_one_register_pass() {
-        let good: [&[Told]; 10] = [
+        let good: [&[Step]; 10] = [
             &[],
             &[(0, 1, Get, Read(None)), (2, 3, Put(1), Done), (4, 5, Get, Read(Some(1)))],
-            // A write under way may be seen or not, and by one reader after another.
+            // A write in progress may be visible or not, and may become visible between two reads.
             &[(0, 9, Put(1), Done), (1, 2, Get, Read(None)), (3, 4, Get, Read(Some(1)))],
             &[(0, 9, Put(1), Done), (0, 9, Put(2), Done), (10, 11, Get, Read(Some(1)))],
-            // What was never answered may have been done, late, or not at all.
+            // A write without a response may take effect late, or never.
             &[(0, 0, Put(1), Unknown), (5, 6, Get, Read(None)), (7, 8, Get, Read(Some(1)))],
             &[(0, 0, Put(1), Unknown), (5, 6, Get, Read(None))],
-            // Nobody read what made the swap fail.
+            // The swap failed because of a value that no read observed.
             &[
                 (0, 0, Put(1), Unknown),
                 (5, 6, Get, Read(None)),
@@ -173,23 +175,24 @@ mod tests {
             &[(0, 1, Put(1), Done), (2, 0, SWAP, Unknown), (4, 5, Get, Read(Some(2)))],
             &[(0, 1, Put(1), Done), (2, 0, Delete, Unknown), (4, 5, Get, Read(None))],
         ];
-        for told in good {
-            assert_eq!(check(&operations(told)), Ok(()));
+        for step in good {
+            assert_eq!(check(&operations(step)), Ok(()));
         }
     }
 
     #[test]
-    fn what_no_register_would_tell_is_found() {
-        let bad: [&[Told]; 9] = [
-            // Old, lost, invented, seen and gone again.
+    fn non_linearizable_histories_are_rejected() {
+        let bad: [&[Step]; 9] = [
+            // A stale read, a lost write, an invented value, and values that were seen and then
+            // vanished.
             &[(0, 1, Put(1), Done), (2, 3, Put(2), Done), (4, 5, Get, Read(Some(1)))],
             &[(0, 1, Put(1), Done), (2, 3, Get, Read(None))],
             &[(0, 1, Get, Read(Some(7)))],
             &[(0, 9, Put(1), Done), (1, 2, Get, Read(Some(1))), (3, 4, Get, Read(None))],
             &[(0, 0, Put(1), Unknown), (5, 6, Get, Read(Some(1))), (7, 8, Get, Read(None))],
-            // Seen before it was asked for.
+            // A value is read before its write was called.
             &[(0, 1, Get, Read(Some(1))), (2, 0, Put(1), Unknown)],
-            // Two that exclude each other.
+            // Two swaps from the same value both succeed.
             &[
                 (0, 1, Put(1), Done),
                 (2, 9, SWAP, Swapped(true)),
@@ -198,26 +201,26 @@ mod tests {
             &[(0, 1, Put(1), Done), (2, 3, SWAP, Swapped(false))],
             &[(0, 1, Put(1), Done), (2, 3, Delete, Done), (4, 5, Get, Read(Some(1)))],
         ];
-        for told in bad {
-            assert!(check(&operations(told)).is_err(), "{told:?}");
+        for step in bad {
+            assert!(check(&operations(step)).is_err(), "{step:?}");
         }
     }
 
     #[test]
-    fn keys_are_looked_at_one_by_one() {
-        let mut told = operations(&[(0, 1, Put(1), Done), (2, 3, Get, Read(None))]);
-        told[1].key = 1;
-        assert_eq!(check(&told), Ok(()));
+    fn keys_are_checked_independently() {
+        let mut step = operations(&[(0, 1, Put(1), Done), (2, 3, Get, Read(None))]);
+        step[1].key = 1;
+        assert_eq!(check(&step), Ok(()));
     }
 
     #[test]
     fn much_at_once_is_no_trouble() {
-        let mut told: Vec<Told> = (0..40).map(|value| (0, 0, Put(value), Unknown)).collect();
-        told.extend(
+        let mut step: Vec<Step> = (0..40).map(|value| (0, 0, Put(value), Unknown)).collect();
+        step.extend(
             (0..40).map(|value| (100 + 2 * value, 101 + 2 * value, Get, Read(Some(value)))),
         );
-        assert_eq!(check(&operations(&told)), Ok(()));
-        told.push((500, 501, Get, Read(Some(3))));
-        assert!(check(&operations(&told)).is_err());
+        assert_eq!(check(&operations(&step)), Ok(()));
+        step.push((500, 501, Get, Read(Some(3))));
+        assert!(check(&operations(&step)).is_err());
     }
 }

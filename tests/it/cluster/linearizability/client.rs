@@ -1,4 +1,4 @@
-//! One client: one operation after the other, now and then at another member.
+//! A workload client, which sends one operation at a time and may switch between members.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -7,18 +7,19 @@ use std::time::Duration;
 use etcd::client::Client;
 use etcd::proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use etcd::proto::etcdserverpb::{Compare, DeleteRangeRequest, TxnRequest};
+use fastrand::Rng;
 use tonic::{Response, Status};
 
 use super::operation::{Action, Operation, Outcome, Value};
 use super::workload::{KEYS, Shared};
-use crate::support::cluster::impatient::Impatient;
 use crate::support::cluster::requests::{one, put_op};
-use crate::support::random::Random;
+use crate::support::cluster::retrying::RetryingClient;
+use crate::support::random::RngExt;
 use crate::support::session::put;
 
-/// After so long a client asks somebody else.
-const PATIENCE: Duration = Duration::from_millis(1500);
-/// After a refusal, which comes quickly from a member that is away.
+/// Timeout of one operation, after which the client tries another member.
+const TIMEOUT: Duration = Duration::from_millis(1500);
+/// Pause after a failed operation, since a member that is down refuses at once.
 const AFTER_FAILURE: Duration = Duration::from_millis(60);
 
 /// A write that was acknowledged.
@@ -29,14 +30,14 @@ pub(super) struct Acknowledged {
     pub(super) revision: i64,
 }
 
-/// What a client was told.
+/// The operations of one client and their results.
 #[derive(Default)]
-pub(super) struct Told {
+pub(super) struct History {
     pub(super) operations: Vec<Operation>,
     pub(super) acknowledged: Vec<Acknowledged>,
 }
 
-/// What a key held when it was last read.
+/// The value and mod revision of a key when the client last read it.
 #[derive(Clone, Copy, Default)]
 struct Seen {
     value: Option<Value>,
@@ -45,56 +46,57 @@ struct Seen {
 
 pub(super) struct Worker {
     pub(super) number: usize,
-    /// The members it asks: one, or all in turn.
+    /// The members that this client uses: one, or all at random.
     pub(super) members: Vec<usize>,
     pub(super) shared: Arc<Shared>,
-    pub(super) random: Random,
+    pub(super) random: Rng,
 }
 
-/// An answer in short: what came of it, at which revision, and what it wrote.
-type Answer = (Outcome, i64, Option<Option<Value>>);
+/// The outcome of an operation, the store revision, and the value written (`Some(None)` for a
+/// delete).
+type Reply = (Outcome, i64, Option<Option<Value>>);
 
 impl Worker {
-    pub(super) async fn work(mut self, client: Impatient) -> Told {
-        let mut client = client.with_timeout(PATIENCE);
-        let (mut told, mut newest) = (Told::default(), 0);
+    pub(super) async fn work(mut self, client: RetryingClient) -> History {
+        let mut client = client.with_timeout(TIMEOUT);
+        let (mut history, mut newest) = (History::default(), 0);
         let mut seen = [Seen::default(); KEYS];
         while !self.shared.stopping() {
-            let key = usize::try_from(self.random.below(KEYS as u64)).unwrap();
+            let key = usize::try_from(self.random.u64(..KEYS as u64)).unwrap();
             let action = self.choose(seen[key]);
             client.switch_to(self.random.pick(&self.members));
             let called = self.shared.now();
             let (worker, seen) = (&self, &mut seen[key]);
             let call = |client| async move {
-                worker.ask(&client, key, action, seen).await.map(Response::new)
+                worker.execute(&client, key, action, seen).await.map(Response::new)
             };
-            let answer = client.attempt(call).await;
+            let response = client.attempt(call).await;
             let returned = self.shared.now();
-            let (outcome, pause) = if let Ok((outcome, revision, written)) = answer {
-                assert!(revision >= newest, "revision {revision} after {newest} was told");
+            let (outcome, pause) = if let Ok((outcome, revision, written)) = response {
+                assert!(revision >= newest, "revision {revision} after {newest}");
                 newest = revision;
                 if let Some(value) = written {
-                    told.acknowledged.push(Acknowledged { key, value, revision });
+                    history.acknowledged.push(Acknowledged { key, value, revision });
                     self.shared.acknowledged.fetch_add(1, Ordering::Relaxed);
                 }
                 (outcome, self.shared.pace)
             } else {
                 (Outcome::Unknown, AFTER_FAILURE.max(self.shared.pace))
             };
-            // A read that was not answered says nothing.
+            // A read without a response constrains nothing, so it is not recorded.
             if outcome != Outcome::Unknown || action != Action::Get {
                 let client = self.number;
                 let operation = Operation { client, key, action, outcome, called, returned };
-                told.operations.push(operation);
+                history.operations.push(operation);
             }
             tokio::time::sleep(pause).await;
         }
-        told
+        history
     }
 
     fn choose(&mut self, seen: Seen) -> Action {
         let value = self.shared.values.fetch_add(1, Ordering::Relaxed);
-        match self.random.below(100) {
+        match self.random.u64(..100) {
             0..40 => Action::Get,
             40..70 => Action::Put(value),
             70..95 => Action::Swap { from: seen.value, to: value },
@@ -102,33 +104,33 @@ impl Worker {
         }
     }
 
-    async fn ask(
+    async fn execute(
         &self,
         client: &Client,
         key: usize,
         action: Action,
         seen: &mut Seen,
-    ) -> Result<Answer, Status> {
+    ) -> Result<Reply, Status> {
         let name = self.shared.key(key);
         let mut kv = client.kv();
         match action {
             Action::Get => {
-                let answer = kv.range(one(&name)).await.map(Response::into_inner)?;
-                let value = answer.kvs.first().map(|kv| number(&kv.value));
-                let revision = answer.kvs.first().map_or(0, |kv| kv.mod_revision);
+                let response = kv.range(one(&name)).await.map(Response::into_inner)?;
+                let value = response.kvs.first().map(|kv| number(&kv.value));
+                let revision = response.kvs.first().map_or(0, |kv| kv.mod_revision);
                 *seen = Seen { value, revision };
-                Ok((Outcome::Read(value), answer.header.unwrap().revision, None))
+                Ok((Outcome::Read(value), response.header.unwrap().revision, None))
             }
             Action::Put(value) => {
-                let answer = kv.put(put(&name, &value.to_string())).await?.into_inner();
-                Ok((Outcome::Done, answer.header.unwrap().revision, Some(Some(value))))
+                let response = kv.put(put(&name, &value.to_string())).await?.into_inner();
+                Ok((Outcome::Done, response.header.unwrap().revision, Some(Some(value))))
             }
             Action::Delete => {
                 let request =
                     DeleteRangeRequest { key: name.into(), ..DeleteRangeRequest::default() };
-                let answer = kv.delete_range(request).await?.into_inner();
-                let written = (answer.deleted == 1).then_some(None);
-                Ok((Outcome::Done, answer.header.unwrap().revision, written))
+                let response = kv.delete_range(request).await?.into_inner();
+                let written = (response.deleted == 1).then_some(None);
+                Ok((Outcome::Done, response.header.unwrap().revision, written))
             }
             Action::Swap { to, .. } => {
                 let request = TxnRequest {
@@ -136,16 +138,17 @@ impl Worker {
                     success: vec![put_op(&name, &to.to_string())],
                     ..TxnRequest::default()
                 };
-                let answer = kv.txn(request).await?.into_inner();
-                let written = answer.succeeded.then_some(Some(to));
-                let outcome = Outcome::Swapped(answer.succeeded);
-                Ok((outcome, answer.header.unwrap().revision, written))
+                let response = kv.txn(request).await?.into_inner();
+                let written = response.succeeded.then_some(Some(to));
+                let outcome = Outcome::Swapped(response.succeeded);
+                Ok((outcome, response.header.unwrap().revision, written))
             }
         }
     }
 }
 
-/// That the key is as it was seen: by what it holds, by when it was written, or not there.
+/// A comparison that the key is unchanged since it was read: by value, by mod revision, or still
+/// absent.
 fn unchanged(key: &str, seen: Seen) -> Compare {
     let (target, union) = match seen.value {
         None => (CompareTarget::Create, TargetUnion::CreateRevision(0)),
@@ -163,7 +166,7 @@ fn unchanged(key: &str, seen: Seen) -> Compare {
     }
 }
 
-/// A value as the workload writes it.
+/// Parses a stored value as the number that a client wrote.
 pub(super) fn number(bytes: &[u8]) -> Value {
     std::str::from_utf8(bytes).unwrap().parse().unwrap()
 }

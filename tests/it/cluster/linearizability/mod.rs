@@ -1,4 +1,4 @@
-//! Clients of all members at once, what they were told, and whether one store could have told it.
+//! Runs concurrent clients on all members and checks that their history is linearizable.
 
 mod checker;
 mod client;
@@ -11,11 +11,11 @@ pub(super) use workload::{PACE, Workload};
 
 use crate::support::cluster::{Cluster, Plan};
 
-/// Enough that every kind of operation met every other one.
+/// Enough writes that every kind of operation overlaps with every other.
 const OPERATIONS: usize = 400;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_clients_of_all_members_are_told_is_one_history() {
+async fn operations_through_all_members_are_linearizable() {
     for plan in [Plan::of(1), Plan::of(3), Plan::of(3).with_mutual_tls()] {
         let cluster = Cluster::start(plan).await;
         let workload = Workload::start(&cluster, "calm", 1).await;

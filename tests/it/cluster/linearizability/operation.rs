@@ -1,56 +1,51 @@
 //! One operation on one key, as its client saw it.
 
-/// What a key holds; every write writes another one.
+/// The value of a key; every write uses a unique one.
 pub(super) type Value = u64;
 
-/// What was asked.
+/// What a client requested.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Action {
-    /// What the key holds.
     Get,
-    /// To hold this.
     Put(Value),
-    /// To hold nothing.
     Delete,
-    /// To hold `to` if it holds `from`.
-    Swap { from: Option<Value>, to: Value },
+    /// Sets the key to `to` if it holds `from`.
+    Swap {
+        from: Option<Value>,
+        to: Value,
+    },
 }
 
-/// What was told.
+/// The result that a client received.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Outcome {
-    /// The key held this.
     Read(Option<Value>),
-    /// It was done.
+    /// The put or delete was acknowledged.
     Done,
-    /// Whether it was done.
+    /// Whether the swap's comparison succeeded.
     Swapped(bool),
-    /// Nothing: it may have been done, be done later, or never.
+    /// No response: the operation may have taken effect, may do so later, or never.
     Unknown,
 }
 
-/// From when to when, in nanoseconds since the beginning.
+/// One operation with its call and return times, in nanoseconds since the workload began.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Operation {
-    /// Who asked.
     pub(super) client: usize,
-    /// About which key.
     pub(super) key: usize,
-    /// What.
     pub(super) action: Action,
-    /// And what came of it.
     pub(super) outcome: Outcome,
-    /// When it was asked.
     pub(super) called: u64,
-    /// When it was answered; of no meaning if it never was.
+    /// When the response arrived; meaningless if the outcome is unknown.
     pub(super) returned: u64,
 }
 
 impl Operation {
-    /// What the key holds after it, if it can have happened while the key held `before`.
+    /// The key's value after this operation, if the operation is consistent with the value
+    /// `before`.
     pub(super) fn after(&self, before: Option<Value>) -> Option<Option<Value>> {
         match (self.action, self.outcome) {
-            (Action::Get, Outcome::Read(told)) => (told == before).then_some(before),
+            (Action::Get, Outcome::Read(read)) => (read == before).then_some(before),
             (Action::Put(value), Outcome::Done | Outcome::Unknown) => Some(Some(value)),
             (Action::Delete, Outcome::Done | Outcome::Unknown) => Some(None),
             (Action::Swap { from, to }, Outcome::Swapped(done)) => {
@@ -64,12 +59,12 @@ impl Operation {
         }
     }
 
-    /// Whether it was answered.
+    /// Whether the client received a response.
     pub(super) fn known(&self) -> bool {
         self.outcome != Outcome::Unknown
     }
 
-    /// What it writes, if it does.
+    /// The value that this operation writes, if any.
     pub(super) fn writes(&self) -> Option<Value> {
         match self.action {
             Action::Put(value) | Action::Swap { to: value, .. } => Some(value),
@@ -77,10 +72,10 @@ impl Operation {
         }
     }
 
-    /// What it proves the key to have held.
+    /// The value that this operation proves the key to have held, if any.
     pub(super) fn saw(&self) -> Option<Value> {
         match (self.action, self.outcome) {
-            (_, Outcome::Read(told)) => told,
+            (_, Outcome::Read(value)) => value,
             (Action::Swap { from, .. }, Outcome::Swapped(true)) => from,
             _ => None,
         }

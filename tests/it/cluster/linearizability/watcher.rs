@@ -15,16 +15,16 @@ use tonic::Status;
 use super::client::number;
 use super::operation::Value;
 use super::workload::Shared;
-use crate::support::cluster::impatient::Impatient;
 use crate::support::cluster::requests::end;
+use crate::support::cluster::retrying::RetryingClient;
 use crate::support::session::{WatchSession, opening};
 
-/// Before it is tried again at a member that is away.
+/// Pause before a watcher reconnects.
 const PAUSE: Duration = Duration::from_millis(60);
 /// How long the roaming watcher stays at one member.
 const STAY: Duration = Duration::from_secs(1);
 
-/// A change of a key: when, which, and to what.
+/// A put (with its value) or a delete of a key at a revision.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Event {
     pub(super) revision: i64,
@@ -32,7 +32,7 @@ pub(super) struct Event {
     pub(super) value: Option<Value>,
 }
 
-/// What a watcher has received, and the revision up to which that is everything.
+/// The events that a watcher has received, and the revision up to which they are complete.
 struct Received {
     shared: Arc<Shared>,
     events: Vec<Event>,
@@ -49,7 +49,7 @@ impl Received {
         })
     }
 
-    /// Takes a response in. Returns whether it held the last key of the workload.
+    /// Records a watch response. Returns whether it held the last key of the workload.
     fn record(&mut self, response: WatchResponse) -> Result<bool, Status> {
         assert_eq!(response.compact_revision, 0, "nothing was compacted");
         if response.canceled {
@@ -91,8 +91,13 @@ pub(super) async fn collect(client: Client, shared: Arc<Shared>, newest: i64) ->
     }
 }
 
-/// The same as a user with a token, who asks for progress and moves to the next member every second.
-pub(super) async fn roam(mut client: Impatient, shared: Arc<Shared>, newest: i64) -> Vec<Event> {
+/// Like [`collect`], but as a user with a token who requests progress and switches members every
+/// second.
+pub(super) async fn roam(
+    mut client: RetryingClient,
+    shared: Arc<Shared>,
+    newest: i64,
+) -> Vec<Event> {
     let mut received = Received { shared, events: Vec::new(), newest };
     loop {
         let member = client.member();
@@ -106,10 +111,10 @@ pub(super) async fn roam(mut client: Impatient, shared: Arc<Shared>, newest: i64
     }
 }
 
-async fn visit(client: &mut Impatient, received: &mut Received) -> Result<(), Status> {
+async fn visit(client: &mut RetryingClient, received: &mut Received) -> Result<(), Status> {
     let progress = RequestUnion::ProgressRequest(WatchProgressRequest {});
     let progress = WatchRequest { request_union: Some(progress) };
-    // The first one arrives while the watcher is still catching up.
+    // The first progress request arrives while the watcher is still catching up.
     let progress = stream::unfold(Duration::ZERO, move |pause| {
         let progress = progress.clone();
         sleep(pause).map(|()| Some((progress, STAY / 5)))

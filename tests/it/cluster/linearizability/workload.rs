@@ -1,26 +1,25 @@
-//! Clients and watchers at every member, and what they were told in the end.
+//! A workload of clients and watchers on every member, and its final check.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use etcd::types::clock::Clock;
+use fastrand::Rng;
 use tokio::task::JoinSet;
 
-use super::client::{Told, Worker};
+use super::client::{History, Worker};
 use super::report::Report;
 use super::watcher::{self, Event};
 use crate::support::cluster::Cluster;
 use crate::support::cluster::requests::{one, range, try_put};
-use crate::support::random::Random;
 use crate::support::session::put;
 use crate::support::wait::{comes_true, within};
 
-/// Few enough that clients meet at each.
+/// The number of keys; small, so that clients contend for each.
 pub(super) const KEYS: usize = 6;
-/// Clients that keep to one member; as many again as there are members ask whomever.
-const LOYAL: usize = 2;
-/// Between operations, so that histories stay short and the machine has time for the members.
+/// Clients per member that use only that member. One more per member picks members at random.
+const PINNED: usize = 2;
+/// Pause between operations, so that histories stay short and the members get CPU time.
 pub(crate) const PACE: Duration = Duration::from_millis(8);
 
 /// What clients and watchers of a workload share.
@@ -38,7 +37,7 @@ impl Shared {
         format!("{}{number}", self.prefix)
     }
 
-    /// Written when all is over.
+    /// The key whose write marks the end of the workload for watchers.
     pub(super) fn last_key(&self) -> String {
         format!("{}last", self.prefix)
     }
@@ -55,24 +54,25 @@ impl Shared {
 /// A running workload.
 pub(crate) struct Workload {
     shared: Arc<Shared>,
-    clients: JoinSet<Told>,
+    clients: JoinSet<History>,
     watchers: JoinSet<Vec<Event>>,
 }
 
 impl Workload {
-    /// Starts clients and watchers at all members. Keys of a name are used once in a cluster.
+    /// Starts clients and watchers on all members. `name` is the key prefix, and must be new in the
+    /// cluster.
     pub(crate) async fn start(cluster: &Cluster, name: &str, seed: u64) -> Self {
         Self::paced(cluster, name, seed, PACE).await
     }
 
-    /// The same with another pause between the operations of a client.
+    /// Like [`Self::start`], with `pace` as the pause between a client's operations.
     pub(crate) async fn paced(cluster: &Cluster, name: &str, seed: u64, pace: Duration) -> Self {
         let shared = Arc::new(Shared {
             prefix: format!("{name}/"),
             values: AtomicU64::new(0),
             acknowledged: AtomicUsize::new(0),
             pace,
-            began: Clock.now(),
+            began: Instant::now(),
             stop: AtomicBool::new(false),
         });
         let leader = cluster.leader().await;
@@ -80,24 +80,24 @@ impl Workload {
             range(&cluster.members[leader].client, one("x")).await.header.unwrap().revision;
         let members: Vec<usize> = cluster.running();
         let (mut clients, mut watchers) = (JoinSet::new(), JoinSet::new());
-        let loyal = members.iter().flat_map(|place| [*place; LOYAL]);
-        let loyal = loyal.map(|place| vec![place]);
+        let pinned = members.iter().flat_map(|node| [*node; PINNED]);
+        let pinned = pinned.map(|node| vec![node]);
         let roaming = members.iter().map(|_| members.clone());
-        for (number, asked) in loyal.chain(roaming).enumerate() {
-            let random = Random::new(seed.wrapping_add(number as u64));
+        for (number, endpoints) in pinned.chain(roaming).enumerate() {
+            let random = Rng::with_seed(seed.wrapping_add(number as u64));
             let shared = Arc::clone(&shared);
-            let client = cluster.impatient(asked[0]);
-            clients.spawn(Worker { number, members: asked, shared, random }.work(client));
+            let client = cluster.retrying_client(endpoints[0]);
+            clients.spawn(Worker { number, members: endpoints, shared, random }.work(client));
         }
-        for place in members {
-            let client = cluster.another_client(place);
+        for node in members {
+            let client = cluster.another_client(node);
             watchers.spawn(watcher::collect(client, Arc::clone(&shared), newest));
         }
-        watchers.spawn(watcher::roam(cluster.impatient(leader), Arc::clone(&shared), newest));
+        watchers.spawn(watcher::roam(cluster.retrying_client(leader), Arc::clone(&shared), newest));
         Self { shared, clients, watchers }
     }
 
-    /// Waits until so many more writes were acknowledged.
+    /// Waits until `writes` more writes have been acknowledged.
     pub(crate) async fn progress(&self, writes: usize) {
         let enough = self.acknowledged() + writes;
         comes_true("writes to be acknowledged", async || {
@@ -106,26 +106,22 @@ impl Workload {
         .await;
     }
 
-    /// Writes acknowledged so far.
     pub(crate) fn acknowledged(&self) -> usize {
         self.shared.acknowledged.load(Ordering::Relaxed)
     }
 
-    /// Ends the clients and, once they have seen everything, the watchers; then checks what all of
-    /// them were told. Tells how many operations there were.
-    ///
-    /// # Panics
-    /// When it cannot be the history of one store.
+    /// Stops the clients and watchers, checks their histories, and returns the number of
+    /// operations. Panics if the history is not linearizable.
     pub(crate) async fn finish(self, cluster: &Cluster) -> usize {
         self.shared.stop.store(true, Ordering::Relaxed);
-        let told = within("the clients to end", self.clients.join_all()).await;
+        let history = within("the clients to end", self.clients.join_all()).await;
         let leader = cluster.leader().await;
         let client = &cluster.members[leader].client;
         let (key, value) = (self.shared.last_key(), self.shared.now().to_string());
         comes_true("the last write", async || try_put(client, put(&key, &value)).await.ok()).await;
         let seen = within("the watchers to see everything", self.watchers.join_all()).await;
         let report =
-            Report { told, seen, keys: (0..KEYS).map(|key| self.shared.key(key)).collect() };
+            Report { history, seen, keys: (0..KEYS).map(|key| self.shared.key(key)).collect() };
         report.check();
         cluster.same_everywhere().await;
         report.check_stored(cluster).await;

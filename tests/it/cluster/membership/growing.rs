@@ -1,10 +1,8 @@
-//! From one member to three, and members that move.
+//! Growing a cluster from one member to three, and changing peer URLs.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use etcd::types::clock::Clock;
-
-use super::{promote, remove, remove_at_last, told, update};
+use super::{etcd_error, promote, remove, remove_with_retries, update};
 use crate::support::cluster::requests::{get, local, prefix, put, refusal, try_put};
 use crate::support::cluster::{Cluster, Plan, accepted};
 use crate::support::session;
@@ -22,21 +20,21 @@ async fn one_member_grows_to_three_and_keeps_its_name_and_data() {
         let listed = cluster.own_list(0).await;
         let entry = listed.iter().find(|entry| entry.id == added.id).unwrap();
         assert_eq!((entry.name.as_str(), entry.client_ur_ls.len()), ("", 0), "not started yet");
-        cluster.restart(added.place).await;
-        assert_eq!(cluster.id(added.place).await, added.id);
-        for place in 0..size {
-            let client = &cluster.members[place].client;
+        cluster.restart(added.node).await;
+        assert_eq!(cluster.id(added.node).await, added.id);
+        for node in 0..size {
+            let client = &cluster.members[node].client;
             assert_eq!(get(client, "old").await.as_deref(), Some("1"));
-            put(client, &format!("new/{size}/{place}"), "1").await;
-            let listed = cluster.list(place).await;
+            put(client, &format!("new/{size}/{node}"), "1").await;
+            let listed = cluster.list(node).await;
             let named = listed.iter().filter(|entry| !entry.name.is_empty()).count();
             assert_eq!((listed.len(), named), (size, size), "{listed:?}");
-            assert_eq!(cluster.status(place).await.header.unwrap().cluster_id, cluster_id);
+            assert_eq!(cluster.status(node).await.header.unwrap().cluster_id, cluster_id);
         }
     }
     assert_eq!(cluster.id(0).await, first);
     cluster.same_everywhere().await;
-    // The new members count: with them the cluster goes on without the first.
+    // The new members are voters: the cluster keeps serving without the first member.
     cluster.kill(0);
     cluster.leader().await;
     put(&cluster.members[1].client, "without", "the first").await;
@@ -53,12 +51,12 @@ async fn a_cluster_behind_certificates_grows() {
     cluster.same_everywhere().await;
 }
 
-/// Shorter than a request waits for its outcome: five seconds and two election timeouts.
+/// Less than the request timeout, which is five seconds plus two election timeouts.
 const REQUEST: Duration = Duration::from_secs(5);
 
-/// What was written first is in no log any more.
+/// The first writes have been purged from every log by the time the member joins.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_that_joins_late_is_sent_the_state() {
+async fn a_member_that_joins_late_gets_a_snapshot() {
     const KEYS: usize = 300;
     let flags = ["--snapshot-count=50", "--experimental-snapshot-catchup-entries=10"];
     let mut cluster = Cluster::start(Plan::of(3).flags(&flags)).await;
@@ -67,10 +65,10 @@ async fn a_member_that_joins_late_is_sent_the_state() {
     }
     let leader = cluster.leader().await;
     let added = cluster.add(leader, false).await;
-    let began = Clock.now();
-    cluster.restart(added.place).await;
-    let (took, new) = (began.elapsed(), added.place);
-    assert!(took < REQUEST, "it waited for an answer that came inside the state: {took:?}");
+    let began = Instant::now();
+    cluster.restart(added.node).await;
+    let (took, new) = (began.elapsed(), added.node);
+    assert!(took < REQUEST, "it waited for an outcome that came inside the snapshot: {took:?}");
     comes_true("the state to be received", async || {
         let received = cluster.metric(new, "etcd_network_snapshot_receive_success");
         received.filter(|received| *received > 0.0)
@@ -90,20 +88,20 @@ async fn a_member_that_joins_late_is_sent_the_state() {
     assert_eq!(get(&cluster.members[leader].client, "early/0").await.as_deref(), Some("2"));
 }
 
-/// Whether its entry comes inside the state or after it, nobody knows before.
+/// The write's entry may reach the member inside the snapshot or after it; both must return soon.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_write_through_a_member_that_is_sent_the_state_is_answered_soon() {
+async fn a_write_through_a_member_that_receives_a_snapshot_returns_soon() {
     let flags = ["--snapshot-count=50", "--experimental-snapshot-catchup-entries=10"];
     let cluster = Cluster::start(Plan::of(3).on_a_network().flags(&flags)).await;
     let (leader, away) = (cluster.leader().await, cluster.follower().await);
-    let others: Vec<usize> = (0..3).filter(|place| *place != away).collect();
+    let others: Vec<usize> = (0..3).filter(|node| *node != away).collect();
     for round in 0..3 {
         cluster.network().part(&[away], &others);
         for number in 0..300 {
             put(&cluster.members[leader].client, &format!("missed/{number}"), "1").await;
         }
         cluster.network().heal();
-        let (client, began) = (cluster.client(away), Clock.now());
+        let (client, began) = (cluster.client(away), Instant::now());
         let key = format!("sent/{round}");
         let written = try_put(&client, session::put(&key, "1")).await;
         let took = began.elapsed();
@@ -124,9 +122,9 @@ async fn a_member_moves_to_another_peer_url() {
     let through = cluster.leader().await;
     let (id, client) = (cluster.id(mover).await, cluster.client(through));
     let taken = cluster.members[through].peer_url();
-    let exists = told(Code::FailedPrecondition, "Peer URLs already exists");
+    let exists = etcd_error(Code::FailedPrecondition, "Peer URLs already exists");
     assert_eq!(refusal(update(&client, id, &taken).await), exists);
-    let unknown = told(Code::NotFound, "member not found");
+    let unknown = etcd_error(Code::NotFound, "member not found");
     assert_eq!(refusal(update(&client, 7, "http://127.0.0.1:1").await), unknown);
     assert_eq!(refusal(remove(&client, 7).await), unknown);
     assert_eq!(refusal(promote(&client, 7).await), unknown);
@@ -140,8 +138,8 @@ async fn a_member_moves_to_another_peer_url() {
     put(&client, "moved", "1").await;
     cluster.restart(mover).await;
     comes_true("the member to be reached", async || {
-        let told = get(&cluster.members[mover].client, "moved").await;
-        (told.as_deref() == Some("1")).then_some(())
+        let found = get(&cluster.members[mover].client, "moved").await;
+        (found.as_deref() == Some("1")).then_some(())
     })
     .await;
     assert_eq!(cluster.id(mover).await, id);
@@ -149,63 +147,63 @@ async fn a_member_moves_to_another_peer_url() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_log_tells_in_etcds_words_who_comes_changes_and_goes() {
+async fn membership_changes_are_logged_as_in_etcd() {
     let mut cluster = Cluster::start(Plan::of(1)).await;
     let added = cluster.add(0, true).await;
-    cluster.restart(added.place).await;
+    cluster.restart(added.node).await;
     let client = cluster.client(0);
     comes_true("the learner to catch up", async || promote(&client, added.id).await.ok()).await;
-    let url = cluster.members[added.place].move_peer_listener();
+    let url = cluster.members[added.node].move_peer_listener();
     let moved = async || accepted(update(&client, added.id, &url).await);
     comes_true("the member to move", moved).await;
-    remove_at_last(&cluster, 0, added.id).await;
+    remove_with_retries(&cluster, 0, added.id).await;
     let id = format!("{:x}", added.id);
     for words in ["added member", "promote member", "updated member", "removed member"] {
         eventually(words, || {
-            let told = |line: &String| line.contains(words) && line.contains(&id);
-            cluster.members[0].output().iter().any(told).then_some(())
+            let found = |line: &String| line.contains(words) && line.contains(&id);
+            cluster.members[0].output().iter().any(found).then_some(())
         });
     }
 }
 
-/// What is told is enough to mend it: the next member finds the first.
+/// Running the logged command is enough to let the next member join.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_single_member_that_starts_elsewhere_says_how_to_tell_the_cluster() {
+async fn a_member_with_a_changed_peer_url_logs_the_update_command() {
     let mut cluster = Cluster::start(Plan::of(1)).await;
     let listed = cluster.members[0].peer_url();
     cluster.stop(0);
     let url = cluster.members[0].move_peer_listener();
     cluster.restart(0).await;
     assert_eq!(cluster.list(0).await[0].peer_ur_ls, [listed]);
-    let told = |cluster: &Cluster| {
+    let found = |cluster: &Cluster| {
         let output = cluster.members[0].output();
         output.iter().find_map(|line| Some(line.split_once("\"etcdctl ")?.1.to_owned()))
     };
-    let line = told(&cluster).expect("the command is told");
+    let line = eventually("the command to be logged", || found(&cluster));
     let command: Vec<&str> = line.split('"').next().unwrap().split(' ').collect();
     cluster.etcdctl(0, &command);
     assert_eq!(cluster.list(0).await[0].peer_ur_ls, [url]);
     cluster.stop(0);
     cluster.restart(0).await;
-    assert_eq!(told(&cluster), None);
+    assert_eq!(found(&cluster), None);
     cluster.grow(0).await;
 }
 
-/// The order of etcd's manual: the cluster is told first, and nobody listens at the new place until the member
-/// is restarted.
+/// The order in etcd's manual: `member update` comes first, so nothing listens at the new URL until
+/// the member restarts.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_running_member_whose_peer_url_changes_serves_until_it_is_restarted() {
     let mut cluster = Cluster::start(Plan::of(3)).await;
     everybody_writes(&cluster, "before").await;
-    for place in 0..3 {
-        let id = cluster.id(place).await;
-        let url = cluster.members[place].move_peer_listener();
-        update(&cluster.client(place), id, &url).await.unwrap();
-        everybody_writes(&cluster, &format!("told/{place}")).await;
+    for node in 0..3 {
+        let id = cluster.id(node).await;
+        let url = cluster.members[node].move_peer_listener();
+        update(&cluster.client(node), id, &url).await.unwrap();
+        everybody_writes(&cluster, &format!("updated/{node}")).await;
         cluster.same_everywhere().await;
-        cluster.stop(place);
-        cluster.restart(place).await;
-        everybody_writes(&cluster, &format!("moved/{place}")).await;
+        cluster.stop(node);
+        cluster.restart(node).await;
+        everybody_writes(&cluster, &format!("moved/{node}")).await;
     }
     cluster.same_everywhere().await;
 }

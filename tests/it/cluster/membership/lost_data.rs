@@ -5,8 +5,8 @@ use std::process::Command;
 use etcd::proto::members::ReplaceRequest;
 use tonic::Code;
 
-use super::{quiet, told};
-use crate::support::cluster::requests::{answer, put, refusal, try_get};
+use super::{etcd_error, wait_until_stable};
+use crate::support::cluster::requests::{put, refusal, rpc, try_get};
 use crate::support::cluster::{Cluster, Plan, accepted};
 use crate::support::wait::comes_true;
 
@@ -22,7 +22,8 @@ fn exits_with_remedy(cluster: &mut Cluster, member: usize, id: u64) {
     }
 }
 
-/// Waits until a new member votes in the place of `old`, and shows it by killing another one.
+/// Starts the replacement of `old`, waits until it votes, and proves that by killing another
+/// member.
 async fn takes_over(cluster: &mut Cluster, member: usize, old: u64) {
     cluster.restart(member).await;
     comes_true("the promotion", async || (!cluster.status(member).await.is_learner).then_some(()))
@@ -34,7 +35,7 @@ async fn takes_over(cluster: &mut Cluster, member: usize, old: u64) {
     );
     cluster.same_everywhere().await;
     cluster.kill((member + 1) % 3);
-    cluster.impatient(member).grant(60).await;
+    cluster.retrying_client(member).grant(60).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -44,11 +45,11 @@ async fn a_member_whose_data_was_deleted_exits_and_is_replaced_at_its_own_url() 
     let (id, url) = (cluster.id(lost).await, cluster.members[lost].peer_url());
     put(&cluster.members[leader].client, "kept", "1").await;
     let request = ReplaceRequest { id, peer_urls: vec![url.clone()] };
-    let of_a_live_member = answer(cluster.client(leader).members().replace(request)).await;
-    let taken = told(Code::FailedPrecondition, "Peer URLs already exists");
+    let of_a_live_member = rpc(cluster.client(leader).members().replace(request)).await;
+    let taken = etcd_error(Code::FailedPrecondition, "Peer URLs already exists");
     assert_eq!(refusal(of_a_live_member), taken);
 
-    quiet(&cluster, leader).await;
+    wait_until_stable(&cluster, leader).await;
     cluster.kill(lost);
     std::fs::remove_dir_all(cluster.members[lost].data()).unwrap();
     let listed = cluster.list(leader).await;
@@ -65,10 +66,10 @@ async fn a_member_whose_data_was_deleted_exits_and_is_replaced_at_its_own_url() 
     assert_eq!(kept.as_deref(), Some("1"));
 }
 
-/// As a pod does, it comes back with the flags that founded the cluster.
+/// Like a Kubernetes pod, the member comes back with the flags that founded the cluster.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_put_back_from_an_older_copy_exits_and_is_replaced_with_its_first_flags() {
-    // Only the leader that was acknowledged can tell, so a busy machine must not cause an election.
+    // Only the leader that received the acknowledgements detects the loss, so avoid elections.
     let mut cluster = Cluster::start(Plan::production().paced(100, 3_000)).await;
     let (leader, lost) = (cluster.leader().await, cluster.follower().await);
     let (id, data) = (cluster.id(lost).await, cluster.members[lost].data());
@@ -97,7 +98,7 @@ async fn a_member_put_back_from_an_older_copy_exits_and_is_replaced_with_its_fir
     let request = ReplaceRequest { id, peer_urls: vec![cluster.members[lost].peer_url()] };
     let client = cluster.client(third);
     comes_true("the replacement to be accepted", async || {
-        accepted(answer(client.members().replace(request.clone())).await)
+        accepted(rpc(client.members().replace(request.clone())).await)
     })
     .await;
     takes_over(&mut cluster, lost, id).await;

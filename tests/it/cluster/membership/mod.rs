@@ -1,6 +1,7 @@
-//! Members come, change and go while the cluster serves.
+//! Membership changes while the cluster serves.
 
-mod beginnings;
+mod bootstrap;
+mod foreign_clusters;
 mod growing;
 mod learners;
 mod lost_data;
@@ -9,7 +10,6 @@ mod recovery;
 mod refusals;
 mod removal;
 mod replace;
-mod strangers;
 
 use etcd::client::Client;
 use etcd::proto::etcdserverpb::{
@@ -17,37 +17,37 @@ use etcd::proto::etcdserverpb::{
 };
 use tonic::{Code, Status};
 
-use crate::support::cluster::requests::{answer, refusal};
+use crate::support::cluster::requests::{refusal, rpc};
 use crate::support::cluster::{Cluster, accepted, add};
 use crate::support::wait::comes_true;
 
-/// One attempt to remove a member; the answer is who is left.
+/// One attempt to remove a member; returns the remaining members.
 async fn remove(client: &Client, id: u64) -> Result<Vec<Member>, Status> {
     let request = MemberRemoveRequest { id };
-    Ok(answer(client.cluster().member_remove(request)).await?.members)
+    Ok(rpc(client.cluster().member_remove(request)).await?.members)
 }
 
 /// One attempt to give a learner a vote.
 async fn promote(client: &Client, id: u64) -> Result<Vec<Member>, Status> {
     let request = MemberPromoteRequest { id };
-    Ok(answer(client.cluster().member_promote(request)).await?.members)
+    Ok(rpc(client.cluster().member_promote(request)).await?.members)
 }
 
-/// One attempt to tell where a member is.
+/// One attempt to change a member's peer URL.
 async fn update(client: &Client, id: u64, url: &str) -> Result<Vec<Member>, Status> {
     let request = MemberUpdateRequest { id, peer_ur_ls: vec![url.to_owned()] };
-    Ok(answer(client.cluster().member_update(request)).await?.members)
+    Ok(rpc(client.cluster().member_update(request)).await?.members)
 }
 
-/// Removes a member, asking again while the cluster is not quiet.
-pub(super) async fn remove_at_last(cluster: &Cluster, through: usize, id: u64) -> Vec<Member> {
+/// Removes a member, retrying while the cluster is reported as unhealthy.
+pub(super) async fn remove_with_retries(cluster: &Cluster, through: usize, id: u64) -> Vec<Member> {
     let client = cluster.client(through);
     comes_true("a member to be removed", async || accepted(remove(&client, id).await)).await
 }
 
-/// Waits until the members have been connected for as long as changes ask for: then an address that is taken is what
-/// an addition is refused for, which changes nothing.
-async fn quiet(cluster: &Cluster, through: usize) {
+/// Waits until the members have been connected long enough for membership changes. It probes by
+/// adding a duplicate peer URL, which is always refused and so changes nothing.
+async fn wait_until_stable(cluster: &Cluster, through: usize) {
     let (client, taken) = (cluster.client(through), cluster.members[through].peer_url());
     comes_true("the cluster to be quiet long enough", async || {
         let refused = refusal(add(&client, &[&taken], true).await);
@@ -56,6 +56,6 @@ async fn quiet(cluster: &Cluster, through: usize) {
     .await;
 }
 
-fn told(code: Code, words: &str) -> (Code, String) {
+fn etcd_error(code: Code, words: &str) -> (Code, String) {
     (code, format!("etcdserver: {words}"))
 }

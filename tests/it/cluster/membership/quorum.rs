@@ -2,7 +2,7 @@
 
 use tonic::Code;
 
-use super::{promote, quiet, remove, remove_at_last, told};
+use super::{etcd_error, promote, remove, remove_with_retries, wait_until_stable};
 use crate::support::cluster::requests::{put, refusal};
 use crate::support::cluster::{Cluster, Plan, add};
 use crate::support::wait::comes_true;
@@ -14,23 +14,23 @@ async fn a_cluster_that_has_just_met_is_not_changed() {
     let cluster = Cluster::start(Plan::of(3)).await;
     let (leader, other) = (cluster.leader().await, cluster.follower().await);
     let (client, id) = (cluster.client(leader), cluster.id(other).await);
-    let unhealthy = told(Code::Unavailable, "unhealthy cluster");
+    let unhealthy = etcd_error(Code::Unavailable, "unhealthy cluster");
     assert_eq!(refusal(add(&client, &[FREE], false).await), unhealthy);
     assert_eq!(refusal(add(&client, &[FREE], true).await), unhealthy);
     assert_eq!(refusal(remove(&client, id).await), unhealthy);
-    assert_eq!(remove_at_last(&cluster, leader, id).await.len(), 2);
+    assert_eq!(remove_with_retries(&cluster, leader, id).await.len(), 2);
 }
 
-/// Whoever is asked, and whether a follower or the leader is the one that died.
+/// The change is refused through either survivor, whether a follower or the leader died.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_change_right_after_a_death_costs_the_quorum() {
     let mut cluster = Cluster::start(Plan::of(3)).await;
-    let unhealthy = told(Code::Unavailable, "unhealthy cluster");
+    let unhealthy = etcd_error(Code::Unavailable, "unhealthy cluster");
     for round in 0..3 {
         let leader = cluster.leader().await;
-        quiet(&cluster, leader).await;
+        wait_until_stable(&cluster, leader).await;
         let dead = if round % 2 == 0 { cluster.follower().await } else { leader };
-        let left: Vec<usize> = (0..3).filter(|place| *place != dead).collect();
+        let left: Vec<usize> = (0..3).filter(|node| *node != dead).collect();
         let (through, other) = (left[round / 2], left[1 - round / 2]);
         let (client, alive) = (cluster.client(through), cluster.id(other).await);
         cluster.kill(dead);
@@ -47,11 +47,12 @@ async fn no_change_right_after_a_death_costs_the_quorum() {
 async fn a_member_is_added_to_five_of_which_one_has_just_died() {
     let mut cluster = Cluster::start(Plan::of(5)).await;
     let (leader, dead) = (cluster.leader().await, cluster.follower().await);
-    quiet(&cluster, leader).await;
+    wait_until_stable(&cluster, leader).await;
     cluster.kill(dead);
     let new = cluster.prepare();
     let (client, url) = (cluster.client(leader), cluster.members[new].peer_url());
-    // Four of the five were enough to be quiet, and the fifth may have connected a moment later.
+    // Retry: four connected members satisfied the wait above, and the fifth may have connected
+    // later.
     let added = comes_true("the addition", async || add(&client, &[&url], false).await.ok()).await;
     assert_eq!(added.members.len(), 6);
     cluster.joins(new, &added.members);
@@ -59,19 +60,19 @@ async fn a_member_is_added_to_five_of_which_one_has_just_died() {
     put(&cluster.members[new].client, "five of six", "1").await;
 }
 
-/// It has all of the log, which is all that real etcd looks at.
+/// The dead learner has the whole log, which is the only condition that the Go etcd checks.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_learner_that_died_gets_no_vote_the_quorum_would_need() {
     let mut cluster = Cluster::start(Plan::of(1)).await;
     let added = cluster.add(0, true).await;
-    cluster.restart(added.place).await;
+    cluster.restart(added.node).await;
     cluster.same_everywhere().await;
-    cluster.kill(added.place);
+    cluster.kill(added.node);
     let client = cluster.client(0);
-    let unhealthy = told(Code::Unavailable, "unhealthy cluster");
+    let unhealthy = etcd_error(Code::Unavailable, "unhealthy cluster");
     assert_eq!(refusal(promote(&client, added.id).await), unhealthy);
     put(&client, "still", "1").await;
-    cluster.restart(added.place).await;
+    cluster.restart(added.node).await;
     comes_true("the learner to be promoted", async || promote(&client, added.id).await.ok()).await;
     put(&client, "two", "1").await;
 }

@@ -1,18 +1,18 @@
-//! A cluster that lost its quorum for good, begun anew from one member.
+//! `--force-new-cluster`: recovery of a cluster that has lost its quorum for good.
 
 use crate::support::cluster::requests::{get, put};
 use crate::support::cluster::{Cluster, Plan};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_member_is_made_a_cluster_again() {
+async fn force_new_cluster_keeps_ids_and_data() {
     let mut cluster = Cluster::start(Plan::of(3)).await;
     let client = cluster.client(0);
     put(&client, "kept", "1").await;
     let before = cluster.same_everywhere().await;
     let (id, cluster_id) =
         (cluster.id(0).await, cluster.status(0).await.header.unwrap().cluster_id);
-    // In order, so that the log says how much of it was agreed on: real etcd drops the rest.
-    [1, 2, 0].into_iter().for_each(|place| cluster.stop(place));
+    // Stop gracefully, so that the commit index is stored: the Go etcd drops the entries after it.
+    [1, 2, 0].into_iter().for_each(|node| cluster.stop(node));
 
     cluster.launch_with(0, &["--force-new-cluster"]);
     cluster.wait_ready(0).await;
@@ -25,7 +25,7 @@ async fn one_member_is_made_a_cluster_again() {
     put(&client, "alone", "1").await;
     assert_eq!(get(&client, "alone").await.as_deref(), Some("1"));
 
-    // From then on it is a cluster like any other.
+    // The recovered cluster restarts and grows like any other.
     cluster.stop(0);
     cluster.restart(0).await;
     assert_eq!(get(&client, "alone").await.as_deref(), Some("1"));
@@ -34,16 +34,17 @@ async fn one_member_is_made_a_cluster_again() {
     cluster.same_everywhere().await;
 }
 
-/// Nobody had the time to say how much was agreed on. (Real etcd may lose the newest writes then.)
+/// No member had time to store the commit index; the Go etcd may lose the newest writes in this
+/// case.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn after_a_crash_of_all_nothing_is_lost_and_who_comes_back_is_sent_away() {
+async fn force_new_cluster_after_a_crash_loses_nothing_and_removes_the_others() {
     let mut cluster = Cluster::start(Plan::of(3)).await;
     let client = cluster.client(0);
     for number in 0..50 {
         put(&client, &format!("key{number}"), "1").await;
     }
     let before = cluster.same_everywhere().await;
-    (0..3).for_each(|place| cluster.kill(place));
+    (0..3).for_each(|node| cluster.kill(node));
 
     cluster.launch_with(0, &["--force-new-cluster"]);
     cluster.wait_ready(0).await;

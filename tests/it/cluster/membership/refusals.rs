@@ -1,21 +1,21 @@
-//! Changes that would cost the cluster its quorum, or make no sense.
+//! Membership changes that are refused because they are invalid or would cost the quorum.
 
 use tonic::Code;
 
-use super::{promote, remove, remove_at_last, told};
+use super::{etcd_error, promote, remove, remove_with_retries};
 use crate::support::cluster::requests::{put, refusal};
 use crate::support::cluster::{Cluster, Plan, add};
 use crate::support::wait::comes_true;
 
-/// etcd tells this one with the code of an unknown failure; clients look at the words.
+/// etcd returns this error with the code Unknown; clients match the text.
 const NOT_ENOUGH: &str = "re-configuration failed due to not enough started members";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nonsense_is_refused() {
+async fn invalid_membership_changes_are_refused() {
     let cluster = Cluster::start(Plan::of(3)).await;
     let client = cluster.client(0);
     let listed = cluster.list(0).await;
-    let bad = told(Code::InvalidArgument, "given member URLs are invalid");
+    let bad = etcd_error(Code::InvalidArgument, "given member URLs are invalid");
     let wrong: [&[&str]; 5] = [
         &[],
         &["127.0.0.1:2380"],
@@ -27,20 +27,20 @@ async fn nonsense_is_refused() {
         assert_eq!(refusal(add(&client, urls, false).await), bad, "{urls:?}");
     }
     let taken = cluster.members[2].peer_url();
-    let exists = told(Code::FailedPrecondition, "Peer URLs already exists");
+    let exists = etcd_error(Code::FailedPrecondition, "Peer URLs already exists");
     for is_learner in [false, true] {
         comes_true("the cluster to be quiet long enough", async || {
-            let answer = refusal(add(&client, &[&taken], is_learner).await);
-            if answer.1 == "etcdserver: unhealthy cluster" {
+            let response = refusal(add(&client, &[&taken], is_learner).await);
+            if response.1 == "etcdserver: unhealthy cluster" {
                 return None;
             }
-            assert_eq!(answer, exists);
+            assert_eq!(response, exists);
             Some(())
         })
         .await;
     }
     let voter = cluster.id(1).await;
-    let refused = told(Code::FailedPrecondition, "can only promote a learner member");
+    let refused = etcd_error(Code::FailedPrecondition, "can only promote a learner member");
     assert_eq!(refusal(promote(&client, voter).await), refused);
     assert_eq!(cluster.list(0).await, listed);
 }
@@ -49,7 +49,7 @@ async fn nonsense_is_refused() {
 async fn the_only_member_stays() {
     let cluster = Cluster::start(Plan::of(1)).await;
     let refused = remove(&cluster.client(0), cluster.id(0).await).await;
-    assert_eq!(refusal(refused), told(Code::Unknown, NOT_ENOUGH));
+    assert_eq!(refusal(refused), etcd_error(Code::Unknown, NOT_ENOUGH));
     put(&cluster.members[0].client, "still", "here").await;
 }
 
@@ -57,22 +57,22 @@ async fn the_only_member_stays() {
 async fn members_are_added_one_after_the_other_is_there() {
     let mut cluster = Cluster::start(Plan::of(1)).await;
     let second = cluster.add(0, false).await;
-    // One of two is no quorum: nothing can be agreed on before the second is there.
+    // One of two members is no quorum, so nothing commits before the second has started.
     let client = cluster.client(0);
     let refused = add(&client, &["http://127.0.0.1:1"], false).await;
-    assert_eq!(refusal(refused), told(Code::Unknown, NOT_ENOUGH));
-    cluster.restart(second.place).await;
-    put(&cluster.members[second.place].client, "two", "1").await;
-    let third = cluster.add(second.place, false).await;
-    // Two of three are started, three of four would be needed for a fourth.
+    assert_eq!(refusal(refused), etcd_error(Code::Unknown, NOT_ENOUGH));
+    cluster.restart(second.node).await;
+    put(&cluster.members[second.node].client, "two", "1").await;
+    let third = cluster.add(second.node, false).await;
+    // Two of three members have started, but a fourth would need three.
     let refused = comes_true("the cluster to be quiet long enough", async || {
-        let answer = refusal(add(&client, &["http://127.0.0.1:1"], false).await);
-        (answer.1 != "etcdserver: unhealthy cluster").then_some(answer)
+        let response = refusal(add(&client, &["http://127.0.0.1:1"], false).await);
+        (response.1 != "etcdserver: unhealthy cluster").then_some(response)
     })
     .await;
-    assert_eq!(refused, told(Code::Unknown, NOT_ENOUGH));
-    // Whoever was never there may go.
-    assert_eq!(remove_at_last(&cluster, 0, third.id).await.len(), 2);
+    assert_eq!(refused, etcd_error(Code::Unknown, NOT_ENOUGH));
+    // A member that never started can be removed.
+    assert_eq!(remove_with_retries(&cluster, 0, third.id).await.len(), 2);
     put(&cluster.members[0].client, "still two", "1").await;
 }
 
@@ -82,12 +82,12 @@ async fn with_a_member_away_nobody_is_added_and_only_that_one_may_go() {
     let (leader, away) = (cluster.leader().await, cluster.follower().await);
     let (id, kept) = (cluster.id(away).await, cluster.id(3 - leader - away).await);
     let client = cluster.client(leader);
-    // Long enough for every member to have been seen by all.
+    // Add and remove a learner, which waits until all members have been connected for long enough.
     let fourth = cluster.add(leader, true).await;
-    remove_at_last(&cluster, leader, fourth.id).await;
+    remove_with_retries(&cluster, leader, fourth.id).await;
     cluster.kill(away);
-    let unhealthy = told(Code::Unavailable, "unhealthy cluster");
-    // An address that is taken is refused in any case, so that asking changes nothing.
+    let unhealthy = etcd_error(Code::Unavailable, "unhealthy cluster");
+    // A duplicate peer URL is always refused, so this probe changes nothing.
     let taken = cluster.members[leader].peer_url();
     comes_true("the member to be missed", async || {
         (refusal(add(&client, &[&taken], false).await) == unhealthy).then_some(())
@@ -98,11 +98,11 @@ async fn with_a_member_away_nobody_is_added_and_only_that_one_may_go() {
         let refused = add(&client, &["http://127.0.0.1:1"], is_learner).await;
         assert_eq!(refusal(refused), unhealthy);
     }
-    assert_eq!(remove_at_last(&cluster, leader, id).await.len(), 2);
+    assert_eq!(remove_with_retries(&cluster, leader, id).await.len(), 2);
     put(&client, "two of two", "1").await;
 }
 
-/// A voter joins with another one away: of five then, four are there at last.
+/// A fifth voter is added while one of four is down.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn without_the_strict_check_what_is_possible_is_done() {
     let mut cluster = Cluster::start(Plan::of(4).flags(&["--strict-reconfig-check=false"])).await;
@@ -122,7 +122,7 @@ async fn without_the_strict_check_what_is_possible_is_done() {
     assert_eq!(added.members.len(), 5);
     cluster.joins(new, &added.members);
     cluster.restart(new).await;
-    // Its vote counts: with it, three of five go on without the leader.
+    // The new member's vote counts: with it, three of five members serve without the old leader.
     cluster.kill(leader);
     cluster.leader().await;
     put(&cluster.members[new].client, "three of five", "1").await;

@@ -1,8 +1,8 @@
-//! Members that leave.
+//! Removal of members.
 
 use tonic::Code;
 
-use super::{remove, remove_at_last, told};
+use super::{etcd_error, remove, remove_with_retries};
 use crate::support::cluster::address::reserve;
 use crate::support::cluster::requests::{get, put, refusal};
 use crate::support::cluster::{Cluster, Plan};
@@ -10,18 +10,18 @@ use crate::support::wait::comes_true;
 
 const REMOVED: &str = "the member has been permanently removed from the cluster";
 
-/// The process of a removed member ends in order, and says why.
-pub(super) fn ends_in_order(cluster: &mut Cluster, place: usize) {
-    let member = &mut cluster.members[place];
+/// Checks that a removed member exits with code 0 and logs why.
+pub(super) fn exits_cleanly(cluster: &mut Cluster, node: usize) {
+    let member = &mut cluster.members[node];
     let status = member.wait_end();
     assert_eq!(status.code(), Some(0), "{status}\n{}", member.output().join("\n"));
     let said = member.output().iter().any(|line| line.contains(REMOVED));
     assert!(said, "{}", member.output().join("\n"));
 }
 
-/// A leader that left had another one lead before, so that none was missed.
-pub(super) fn hands_over_first(cluster: &Cluster, place: usize) {
-    let output = cluster.members[place].output();
+/// Checks that a removed leader transferred leadership before it exited.
+pub(super) fn hands_over_first(cluster: &Cluster, node: usize) {
+    let output = cluster.members[node].output();
     let line = |text: &str| output.iter().position(|line| line.contains(text));
     let (handed, removed) = (line("leadership transfer finished"), line(REMOVED));
     assert!(handed.is_some() && handed < removed, "{}", output.join("\n"));
@@ -33,23 +33,23 @@ async fn a_removed_follower_ends_by_itself_and_comes_back_only_as_somebody_new()
     let (leader, leaving) = (cluster.leader().await, cluster.follower().await);
     let (client, id) = (cluster.client(leader), cluster.id(leaving).await);
     put(&client, "before", "1").await;
-    let left = remove_at_last(&cluster, leader, id).await;
+    let left = remove_with_retries(&cluster, leader, id).await;
     assert!(left.len() == 2 && left.iter().all(|entry| entry.id != id), "{left:?}");
-    ends_in_order(&mut cluster, leaving);
+    exits_cleanly(&mut cluster, leaving);
     put(&client, "without", "1").await;
-    assert_eq!(refusal(remove(&client, id).await), told(Code::NotFound, "member not found"));
+    assert_eq!(refusal(remove(&client, id).await), etcd_error(Code::NotFound, "member not found"));
 
-    // On its old data it learns again that it is gone.
+    // Restarted on its old data, the member learns again that it was removed.
     cluster.launch(leaving);
-    ends_in_order(&mut cluster, leaving);
+    exits_cleanly(&mut cluster, leaving);
     assert_eq!(cluster.list(leader).await, left);
 
-    // At the same place, with nothing of the old, it is a new member.
+    // With the same peer URL and an empty data directory, it joins as a new member.
     std::fs::remove_dir_all(cluster.members[leaving].data()).unwrap();
     let url = cluster.members[leaving].peer_url();
     let added = comes_true("the cluster to take it back", async || {
-        let answer = crate::support::cluster::add(&client, &[&url], false).await;
-        crate::support::cluster::accepted(answer)
+        let response = crate::support::cluster::add(&client, &[&url], false).await;
+        crate::support::cluster::accepted(response)
     })
     .await;
     let new = added.member.unwrap().id;
@@ -67,52 +67,52 @@ async fn a_removed_leader_ends_by_itself_and_another_one_leads() {
     let leaving = cluster.leader().await;
     let (through, id) = (cluster.follower().await, cluster.id(leaving).await);
     put(&cluster.members[leaving].client, "before", "1").await;
-    let left = remove_at_last(&cluster, through, id).await;
+    let left = remove_with_retries(&cluster, through, id).await;
     assert_eq!(left.len(), 2, "{left:?}");
-    ends_in_order(&mut cluster, leaving);
+    exits_cleanly(&mut cluster, leaving);
     hands_over_first(&cluster, leaving);
     let leader = cluster.leader().await;
     assert_ne!(leader, leaving);
     let client = cluster.client(through);
     assert_eq!(get(&client, "before").await.as_deref(), Some("1"));
     put(&client, "after", "1").await;
-    // Both that are left have votes, and nobody else.
-    let other = cluster.running().into_iter().find(|place| *place != through).unwrap();
+    // Both remaining members are voters, and there is no other.
+    let other = cluster.running().into_iter().find(|node| *node != through).unwrap();
     cluster.same_everywhere().await;
     let id = cluster.id(other).await;
-    remove_at_last(&cluster, through, id).await;
-    ends_in_order(&mut cluster, other);
+    remove_with_retries(&cluster, through, id).await;
+    exits_cleanly(&mut cluster, other);
     assert_eq!(cluster.leader().await, through);
     put(&client, "alone", "1").await;
     assert_eq!(cluster.list(through).await.len(), 1);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_removed_member_that_was_away_is_told_when_it_comes_back() {
+async fn a_member_removed_while_down_exits_when_it_restarts() {
     let mut cluster = Cluster::start(Plan::of(3)).await;
     let (leader, leaving) = (cluster.leader().await, cluster.follower().await);
     let id = cluster.id(leaving).await;
     cluster.kill(leaving);
-    remove_at_last(&cluster, leader, id).await;
+    remove_with_retries(&cluster, leader, id).await;
     let term = cluster.term().await;
     cluster.launch(leaving);
-    ends_in_order(&mut cluster, leaving);
+    exits_cleanly(&mut cluster, leaving);
     put(&cluster.members[leader].client, "after", "1").await;
     assert_eq!(cluster.term().await, term, "it disturbed nobody");
 }
 
-/// It listens where nobody looks for it: all it ever knows of the others is what it was told when it joined.
+/// The member listens at an address that no peer dials, so it knows its peers only from joining.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_that_is_removed_before_it_has_heard_a_leader_ends_by_itself() {
     let mut cluster = Cluster::start(Plan::of(1)).await;
     let added = cluster.add(0, true).await;
     let elsewhere = format!("--listen-peer-urls=http://{}", reserve());
-    cluster.launch_with(added.place, &[&elsewhere]);
-    comes_true("the member to have found its place", async || {
-        let output = cluster.members[added.place].output();
+    cluster.launch_with(added.node, &[&elsewhere]);
+    comes_true("the member to have joined", async || {
+        let output = cluster.members[added.node].output();
         output.iter().any(|line| line.contains("starting local member")).then_some(())
     })
     .await;
-    remove_at_last(&cluster, 0, added.id).await;
-    ends_in_order(&mut cluster, added.place);
+    remove_with_retries(&cluster, 0, added.id).await;
+    exits_cleanly(&mut cluster, added.node);
 }

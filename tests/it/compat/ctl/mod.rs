@@ -1,27 +1,62 @@
-//! Command lines: the real `etcdctl` and ours, on real etcd and on ours, and scripts see no difference
-//! but those that are meant.
+//! Compares etcd's `etcdctl` and ours, each against both servers. Scripts must see only intended
+//! differences.
 
 mod differences;
+mod help_mask;
+mod leases;
 mod mask;
+mod mirror;
 mod runner;
 mod script;
 mod tables;
+mod terminal;
 mod three;
 mod traps;
+mod txn;
+mod watches;
 
-use runner::{Player, Record, ask, parted};
+use std::process::Command;
+
+use etcd::types::version::Level;
+use runner::{Record, Runner, mismatches, query_both};
 use script::Table;
 
-pub(super) use mask::{cover as mask_field, errors as mask_errors, output as mask_output};
-pub(super) use script::{Line, line, words};
+use mask::{errors as mask_errors, mask_field, output as mask_output};
+use script::{Line, line, words};
 
 use crate::compat::assert_same;
 use crate::support::pki::Pki;
+use crate::support::process::Process;
 use crate::support::reference;
 use crate::support::server::{Kind, Server};
 
-/// Plays tables one after the other, each pair of program and server on a thread and a fresh server of
-/// its own; the first is what the others are compared with.
+/// An `etcdctl` command whose only variable is `PATH`, where etcdctl 3.7 finds `stty`.
+/// Ours emulates the release of the reference.
+fn etcdctl(program: &Kind, server: &Server) -> Command {
+    let mut command = Command::new(program.program("etcdctl"));
+    command.env_clear().env("PATH", "/usr/bin:/bin").current_dir(server.home());
+    command.args(level_flag(program)).arg(format!("--endpoints={}", server.address()));
+    command
+}
+
+fn level_flag(program: &Kind) -> Option<String> {
+    (program == &Kind::Ours).then(|| format!("--emulated-version={}", reference::level()))
+}
+
+/// Starts a command that keeps running.
+fn start(program: &Kind, server: &Server, text: &str) -> Process {
+    Process::start(etcdctl(program, server).args(words(text)))
+}
+
+/// Runs commands with our `etcdctl`, and asserts that they succeed.
+fn run_all(server: &Server, lines: &[&'static str]) {
+    for text in lines {
+        let record = run(&Kind::Ours, server, &[], &line(text));
+        assert!(record.contains("Some(0)"), "{record}");
+    }
+}
+
+/// Runs the tables for each (program, server) pair, in parallel and on fresh servers.
 fn play_all(
     pairs: &[(&Kind, &Kind)],
     tables: &[Table],
@@ -35,8 +70,8 @@ fn play_all(
                 let start = &start;
                 scope.spawn(move || {
                     let server = start(kind);
-                    let mut player = Player::new(program, &server, flags);
-                    let records = tables.iter().map(|table| player.play(table)).collect();
+                    let mut runner = Runner::new(program, &server, flags);
+                    let records = tables.iter().map(|table| runner.play(table)).collect();
                     (server, records)
                 })
             })
@@ -45,15 +80,16 @@ fn play_all(
     })
 }
 
-/// Plays one line by itself, and writes down what a script sees of it.
-pub(super) fn run(program: &Kind, server: &Server, flags: &[String], line: &Line) -> String {
-    Player::new(program, server, flags).line(line, None).to_string()
+/// Runs one command, and returns its exit code and masked output as text.
+fn run(program: &Kind, server: &Server, flags: &[String], line: &Line) -> String {
+    Runner::new(program, server, flags).line(line, None).to_string()
 }
 
-/// The original on its server against the three other pairs.
-pub(super) fn four_ways(play: impl Fn(&Kind, &Kind) -> Vec<String>) {
-    let folder = reference::folder();
-    let real = Kind::Reference(folder);
+/// Asserts that `play` gives the same result for every (program, server) pair as for etcd's own
+/// pair.
+fn four_ways(play: impl Fn(&Kind, &Kind) -> Vec<String>) {
+    let dir = reference::folder();
+    let real = Kind::Reference(dir);
     let expected = play(&real, &real);
     for (program, server) in
         [(&Kind::Ours, &real), (&real, &Kind::Ours), (&Kind::Ours, &Kind::Ours)]
@@ -62,41 +98,44 @@ pub(super) fn four_ways(play: impl Fn(&Kind, &Kind) -> Vec<String>) {
     }
 }
 
-fn assert_alike(parted: &[String]) {
-    let shown = parted.iter().take(8).map(String::as_str).collect::<String>();
-    assert!(parted.is_empty(), "{} answers differ from etcd's:{shown}", parted.len());
+fn assert_alike(mismatches: &[String]) {
+    let shown = mismatches.iter().take(40).map(String::as_str).collect::<String>();
+    assert!(mismatches.is_empty(), "{} results differ from etcd's:{shown}", mismatches.len());
 }
 
 #[test]
 #[ignore = "needs real etcd"]
-fn scripts_cannot_tell_programs_and_servers_apart() {
-    let folder = reference::folder();
-    let (real, ours) = (Kind::Reference(folder), Kind::Ours);
+fn etcdctl_output_matches_etcd_for_every_program_and_server() {
+    let dir = reference::folder();
+    let (real, ours) = (Kind::Reference(dir), Kind::Ours);
     let pairs = [(&real, &real), (&ours, &real), (&real, &ours), (&ours, &ours)];
     let (mut parts, mut met) = (Vec::new(), Vec::new());
-    for group in tables::GROUPS {
-        let plays = play_all(&pairs, group, Server::start, &[]);
-        let mut compare = |place: usize, original: usize, got: usize| {
-            let (original, got) = (&plays[original].1[place], &plays[got].1[place]);
-            parts.extend(parted(&group[place], original, got, &mut met));
+    let newer = if reference::level() == Level::V3_7 { tables::GROUPS_3_7 } else { &[] };
+    for group in tables::GROUPS.iter().chain(newer) {
+        let start =
+            |kind: &Kind| Server::start_with(kind, "http", &["--bcrypt-cost=4"]).with_versions();
+        let plays = play_all(&pairs, group, start, &[]);
+        let mut compare = |index: usize, original: usize, got: usize| {
+            let (original, got) = (&plays[original].1[index], &plays[got].1[index]);
+            parts.extend(mismatches(&group[index], original, got, &mut met));
         };
-        for (place, table) in group.iter().enumerate() {
-            compare(place, 0, 1);
-            compare(place, 2, 3);
+        for (index, table) in group.iter().enumerate() {
+            compare(index, 0, 1);
+            compare(index, 2, 3);
             if table.apart.is_none() {
-                compare(place, 0, 2);
+                compare(index, 0, 2);
             }
         }
     }
     for server in [&real, &ours] {
         let server = Server::start(server);
-        for table in tables::QUESTIONS {
-            let (expected, got) = ask(table, &server, &real);
-            parts.extend(parted(table, &expected, &got, &mut met));
+        for table in tables::QUERIES {
+            let (expected, got) = query_both(table, &server, &real);
+            parts.extend(mismatches(table, &expected, &got, &mut met));
         }
     }
     assert_alike(&parts);
-    for one in differences::INTENDED {
+    for one in differences::intended() {
         let (arguments, reason) = (one.arguments, one.reason);
         assert!(met.contains(&arguments), "no difference any more: {arguments} ({reason})");
     }
@@ -104,34 +143,37 @@ fn scripts_cannot_tell_programs_and_servers_apart() {
 
 #[test]
 #[ignore = "needs real etcd"]
-fn members_without_room_are_shown_alike() {
-    let folder = reference::folder();
-    let (real, ours) = (Kind::Reference(folder), Kind::Ours);
+fn nospace_alarms_print_as_in_etcd() {
+    let dir = reference::folder();
+    let (real, ours) = (Kind::Reference(dir), Kind::Ours);
     let pairs = [(&real, &real), (&ours, &real), (&real, &ours), (&ours, &ours)];
-    let start = |kind: &Kind| Server::start_with(kind, "http", &["--quota-backend-bytes=1"]);
-    let plays = play_all(&pairs, tables::CRAMPED, start, &[]);
+    let start = |kind: &Kind| {
+        Server::start_with(kind, "http", &["--quota-backend-bytes=1"]).with_versions()
+    };
+    let plays = play_all(&pairs, tables::NO_SPACE, start, &[]);
     let mut parts = Vec::new();
     for (_, records) in &plays[1..] {
-        for (table, (expected, got)) in tables::CRAMPED.iter().zip(plays[0].1.iter().zip(records)) {
-            parts.extend(parted(table, expected, got, &mut Vec::new()));
+        for (table, (expected, got)) in tables::NO_SPACE.iter().zip(plays[0].1.iter().zip(records))
+        {
+            parts.extend(mismatches(table, expected, got, &mut Vec::new()));
         }
     }
-    for place in [0, 2] {
-        let (expected, got) = ask(tables::ALARMED, &plays[place].0, &real);
+    for index in [0, 2] {
+        let (expected, got) = query_both(tables::ALARMED, &plays[index].0, &real);
         assert!(expected[0].0.out.contains("alarm:NOSPACE"), "{}", expected[0].0);
-        parts.extend(parted(tables::ALARMED, &expected, &got, &mut Vec::new()));
+        parts.extend(mismatches(tables::ALARMED, &expected, &got, &mut Vec::new()));
     }
     assert_alike(&parts);
 }
 
-/// Strangers are refused only once their time is up; it need not be long.
-const IMPATIENT: [&str; 2] = ["--dial-timeout=1s", "--command-timeout=2s"];
+/// Short timeouts, because a client that fails the TLS handshake retries until its timeout.
+const SHORT_TIMEOUTS: [&str; 2] = ["--dial-timeout=1s", "--command-timeout=2s"];
 
 #[test]
 #[ignore = "needs real etcd"]
-fn over_mutual_tls_everything_is_the_same() {
-    let folder = reference::folder();
-    let real = Kind::Reference(folder);
+fn etcdctl_output_matches_etcd_over_mutual_tls() {
+    let dir = reference::folder();
+    let real = Kind::Reference(dir);
     let pki = Pki::new();
     let flags = pki.server_flags();
     let start = |kind: &Kind| {
@@ -148,29 +190,31 @@ fn over_mutual_tls_everything_is_the_same() {
         let plays: Vec<_> = pairs
             .iter()
             .zip(&plays)
-            .map(|((program, _), (server, _))| scope.spawn(move || strangers(program, server, pki)))
+            .map(|((program, _), (server, _))| {
+                scope.spawn(move || without_valid_certificate(program, server, pki))
+            })
             .collect();
         plays.into_iter().map(|play| play.join().unwrap()).collect()
     });
     for other in 1..pairs.len() {
-        for (place, table) in tables::ENCRYPTED.iter().enumerate() {
-            let (expected, got) = (&plays[0].1[place], &plays[other].1[place]);
-            parts.extend(parted(table, expected, got, &mut Vec::new()));
+        for (index, table) in tables::ENCRYPTED.iter().enumerate() {
+            let (expected, got) = (&plays[0].1[index], &plays[other].1[index]);
+            parts.extend(mismatches(table, expected, got, &mut Vec::new()));
         }
         let table = Table { name: "strangers", ..Table::SCRIPT };
-        parts.extend(parted(&table, &refused[0], &refused[other], &mut Vec::new()));
+        parts.extend(mismatches(&table, &refused[0], &refused[other], &mut Vec::new()));
     }
     assert_alike(&parts);
 }
 
-/// What clients see that show no certificate or a wrong one.
-fn strangers(program: &Kind, server: &Server, pki: &Pki) -> Vec<Record> {
-    let authority = format!("--cacert={}", pki.file("ca.crt").display());
+/// The results of a put without a client certificate, with an unknown one and with an expired one.
+fn without_valid_certificate(program: &Kind, server: &Server, pki: &Pki) -> Vec<Record> {
+    let ca_flag = format!("--cacert={}", pki.file("ca.crt").display());
     let shown = ["unknown", "expired"].map(|name| pki.client_flags(name));
-    let attempts = [vec![authority]].into_iter().chain(shown);
+    let attempts = [vec![ca_flag]].into_iter().chain(shown);
     let attempt = |flags: Vec<String>| {
-        let flags = [&IMPATIENT.map(str::to_owned)[..], &flags].concat();
-        (Player::new(program, server, &flags).line(&line("put stranger x"), None), false)
+        let flags = [&SHORT_TIMEOUTS.map(str::to_owned)[..], &flags].concat();
+        (Runner::new(program, server, &flags).line(&line("put stranger x"), None), false)
     };
     attempts.map(attempt).collect()
 }

@@ -1,59 +1,54 @@
-//! Plays tables of commands with both programs on both servers, and compares what scripts see.
+//! Runs tables of commands and compares their results.
 
 use std::io::Write;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 
 use super::differences::Difference;
 use super::mask;
-use super::script::{Keep, Line, Numbers, Order, Seen, Table, line, words};
+use super::script::{CapturedIds, IdCapture, Line, Order, Outcome, Table, line, words};
 use crate::support::server::{Kind, Server};
 
-/// How often a question is put again whose answer changed between the two programs: a server at
-/// leisure still writes into its log now and then.
+/// How often a query is repeated if the two programs' outputs differ. Even an idle server sometimes
+/// appends to its Raft log between them.
 const ATTEMPTS: usize = 5;
 
-/// A program, the server it talks to, and what was kept so far.
-pub(super) struct Player<'a> {
+/// Runs commands with one `etcdctl` against one server.
+pub(super) struct Runner<'a> {
     pub(super) program: &'a Kind,
     pub(super) server: &'a Server,
-    /// Flags in front of each command.
+    /// Flags to put before each command.
     pub(super) flags: &'a [String],
-    numbers: Numbers,
+    ids: CapturedIds,
 }
 
-/// What was seen of a line, and whether a learner stands behind the other member then.
-pub(super) type Record = (Seen, bool);
+/// A command's result, and whether the learner sorted last in the member list at that time.
+pub(super) type Record = (Outcome, bool);
 
-impl<'a> Player<'a> {
+impl<'a> Runner<'a> {
     pub(super) fn new(program: &'a Kind, server: &'a Server, flags: &'a [String]) -> Self {
-        Self { program, server, flags, numbers: Numbers::default() }
+        Self { program, server, flags, ids: CapturedIds::default() }
     }
 
-    /// Plays a table from its first line to its last.
     pub(super) fn play(&mut self, table: &Table) -> Vec<Record> {
         let one = |line: &Line| {
-            let seen = self.line(line, table.keeps);
+            let outcome = self.line(line, table.captures);
             let placed = table.order == Order::ByMember && self.learner_is_last();
-            (seen, placed)
+            (outcome, placed)
         };
         table.lines.iter().map(one).collect()
     }
 
-    /// Plays one line.
-    pub(super) fn line(&mut self, line: &Line, keep: Option<Keep>) -> Seen {
-        let (code, out, err) = self.run(line, &self.numbers.fill(line.arguments));
-        self.numbers.keep(keep, line, &out);
-        let out = self.numbers.hide(&mask::output(&out, self.server));
-        let err = self.numbers.hide(&mask::errors(&err, self.server));
-        Seen { line: *line, code, out, err }
+    pub(super) fn line(&mut self, line: &Line, keep: Option<IdCapture>) -> Outcome {
+        let (code, out, err) = self.run(line, &self.ids.fill(line.arguments));
+        self.ids.keep(keep, line, &out);
+        let out = self.ids.hide(&mask::output(&out, self.server));
+        let err = self.ids.hide(&mask::errors(&err, self.server));
+        Outcome { line: *line, code, out, err }
     }
 
     fn run(&self, line: &Line, arguments: &str) -> (Option<i32>, String, String) {
-        let mut child = Command::new(self.program.program("etcdctl"))
-            .env_clear()
+        let mut child = super::etcdctl(self.program, self.server)
             .envs(line.environment.iter().copied())
-            .current_dir(self.server.home())
-            .arg(format!("--endpoints={}", self.server.address()))
             .args(self.flags)
             .args(words(arguments))
             .stdin(Stdio::piped())
@@ -81,27 +76,26 @@ impl<'a> Player<'a> {
     }
 }
 
-/// Where records part, as texts for people; differences that are meant are noted in `met`.
-pub(super) fn parted(
+/// Describes each record that differs. Intended differences are added to `met` instead.
+pub(super) fn mismatches(
     table: &Table,
     expected: &[Record],
     got: &[Record],
     met: &mut Vec<&'static str>,
 ) -> Vec<String> {
     assert_eq!(expected.len(), got.len(), "{}", table.name);
-    let mut parted = Vec::new();
+    let mut mismatches = Vec::new();
     for (expected, got) in expected.iter().zip(got) {
         if alike(expected, got) {
             continue;
         }
         match Difference::of(&expected.0, &got.0) {
             Some(difference) => met.push(difference.arguments),
-            None => {
-                parted.push(format!("\n {}\n  etcd: {}\n  ours: {}", table.name, expected.0, got.0))
-            }
+            None => mismatches
+                .push(format!("\n {}\n  etcd: {}\n  ours: {}", table.name, expected.0, got.0)),
         }
     }
-    parted
+    mismatches
 }
 
 fn alike(expected: &Record, got: &Record) -> bool {
@@ -121,10 +115,14 @@ fn alike(expected: &Record, got: &Record) -> bool {
         && parts(&expected.err) == parts(&got.err)
 }
 
-/// Puts each question of a table to one server with both programs, one right after the other.
-pub(super) fn ask(table: &Table, server: &Server, real: &Kind) -> (Vec<Record>, Vec<Record>) {
+/// Runs each line of a table with both programs against one server, one right after the other.
+pub(super) fn query_both(
+    table: &Table,
+    server: &Server,
+    real: &Kind,
+) -> (Vec<Record>, Vec<Record>) {
     let (mut original, mut ours) =
-        (Player::new(real, server, &[]), Player::new(&Kind::Ours, server, &[]));
+        (Runner::new(real, server, &[]), Runner::new(&Kind::Ours, server, &[]));
     let put = |line: &Line| {
         let mut pair = (original.line(line, None), ours.line(line, None));
         for _ in 1..ATTEMPTS {

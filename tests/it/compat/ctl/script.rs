@@ -1,83 +1,77 @@
-//! What is played: lines, tables of them, and what a script sees of each.
+//! The types in which the comparison's commands and results are written down.
 
 use std::collections::BTreeSet;
 
-/// One command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Line {
-    /// Its words, split at blanks; `'…'` keeps them together.
+    /// The arguments, split at spaces; single quotes keep a word together.
     pub(crate) arguments: &'static str,
-    /// What is typed.
     pub(crate) input: &'static str,
-    /// The variables it finds.
     pub(crate) environment: &'static [(&'static str, &'static str)],
 }
 
-/// A command that is typed nothing and finds no variables.
+/// A command without input and with an empty environment.
 pub(crate) const fn line(arguments: &'static str) -> Line {
     Line { arguments, input: "", environment: &[] }
 }
 
 impl Line {
-    /// The command with something on its standard input.
     pub(crate) const fn typing(self, input: &'static str) -> Self {
         Self { input, ..self }
     }
 
-    /// The command with variables in its environment.
     pub(crate) const fn with(self, environment: &'static [(&'static str, &'static str)]) -> Self {
         Self { environment, ..self }
     }
 }
 
-/// Lines that belong together.
+/// A sequence of commands that run against the same server.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Table {
     pub(crate) name: &'static str,
     pub(crate) lines: &'static [Line],
-    /// A number that servers choose.
-    pub(crate) keeps: Option<Keep>,
+    /// An ID that the server chooses and later lines refer to.
+    pub(crate) captures: Option<IdCapture>,
     pub(crate) order: Order,
-    /// Why servers answer differently; then programs are compared on each server alone.
+    /// Why the two servers respond differently. If set, the programs are compared on each server
+    /// separately.
     pub(crate) apart: Option<&'static str>,
 }
 
 impl Table {
-    /// Nothing special.
     pub(crate) const SCRIPT: Self =
-        Self { name: "", lines: &[], keeps: None, order: Order::Fixed, apart: None };
+        Self { name: "", lines: &[], captures: None, order: Order::Fixed, apart: None };
 }
 
-/// A number that a command prints: later lines have it, the last one, for its name, and wherever it is
-/// printed, its name stands.
+/// An ID that a command prints. In later lines its placeholder is replaced by the latest ID, and in
+/// output the ID by the placeholder.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Keep {
-    /// How lines begin that print one.
+pub(crate) struct IdCapture {
+    /// The prefix of the commands that print the ID.
     pub(crate) command: &'static str,
     pub(crate) name: &'static str,
-    /// What stands in front of it, in hex; in JSON it is the first `ID`.
+    /// The text that precedes the hexadecimal ID. In JSON the first `ID` field is taken.
     pub(crate) before: &'static str,
 }
 
-/// In which order things are listed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Order {
     Fixed,
-    /// By ids of members. Where chance put a learner elsewhere, the parts of an answer are compared
-    /// without their order.
+    /// Output is ordered by member ID. If the learner's random ID sorts differently in two runs,
+    /// the outputs are compared without regard to order.
     ByMember,
 }
 
-/// What a script sees of one line.
+/// The exit code and masked output of one command.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Seen {
+pub(crate) struct Outcome {
     pub(crate) line: Line,
     pub(crate) code: Option<i32>,
     pub(crate) out: String,
     pub(crate) err: String,
 }
 
-impl std::fmt::Display for Seen {
+impl std::fmt::Display for Outcome {
     fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let Self { line: Line { arguments, input, environment }, code, out: printed, err } = self;
         let typed = if input.is_empty() { String::new() } else { format!(" < {input:?}") };
@@ -88,16 +82,16 @@ impl std::fmt::Display for Seen {
     }
 }
 
-/// The numbers of a play that were kept.
+/// The server-chosen IDs that a run has printed so far.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Numbers {
+pub(super) struct CapturedIds {
     all: BTreeSet<(&'static str, u64)>,
     last: Option<(&'static str, u64)>,
 }
 
-impl Numbers {
-    /// Finds the number in what a line printed, if it keeps one.
-    pub(super) fn keep(&mut self, keep: Option<Keep>, line: &Line, printed: &str) {
+impl CapturedIds {
+    /// Records the ID in a command's output, if the command prints one.
+    pub(super) fn keep(&mut self, keep: Option<IdCapture>, line: &Line, printed: &str) {
         let Some(keep) = keep.filter(|keep| line.arguments.starts_with(keep.command)) else {
             return;
         };
@@ -111,7 +105,7 @@ impl Numbers {
         }
     }
 
-    /// A line with its number.
+    /// Replaces the placeholder in a command line with the latest ID.
     pub(super) fn fill(&self, line: &str) -> String {
         match self.last {
             Some((name, number)) => line.replace(name, &format!("{number:x}")),
@@ -119,10 +113,10 @@ impl Numbers {
         }
     }
 
-    /// A text with names for the numbers.
+    /// Replaces all recorded IDs in `text` with their placeholders.
     pub(super) fn hide(&self, text: &str) -> String {
         let hidden = |text: String, (name, number): &(&str, u64)| {
-            // Sentences and tables pad a short number with blanks.
+            // Sentences and tables pad short IDs with spaces.
             let padded = ["Member ", "| "].iter().fold(text, |text, before| {
                 text.replace(&format!("{before}{number:>16x}"), &format!("{before}{name}"))
             });
@@ -134,7 +128,6 @@ impl Numbers {
     }
 }
 
-/// The words of a line.
 pub(crate) fn words(line: &str) -> Vec<String> {
     let mut words = Vec::new();
     let mut rest = line.trim_start();

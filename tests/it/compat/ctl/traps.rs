@@ -1,10 +1,11 @@
-//! The original's known bugs and traps, and what became of each: kept where a script may have come to
-//! depend on it, mended where nobody can. Each stands with its reason and with what shows it: lines of
-//! the tables, which the original and ours answer alike, a test by its name, or a command that both
-//! answer here, each as it is written down.
+//! Known bugs and quirks of etcd's `etcdctl`. Each is either kept, because scripts may depend on
+//! it, or fixed. Each entry gives the reason and the evidence: lines of the comparison tables, a
+//! test, or a command with the expected output of both programs.
 
 mod list;
 
+use Evidence::{Both, Lines, Test};
+use etcd::types::version::Level;
 use list::ALL;
 
 use super::script::Line;
@@ -12,44 +13,44 @@ use super::{run, tables};
 use crate::support::reference;
 use crate::support::server::{Kind, Server};
 
-/// What was decided.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Decision {
     Kept,
-    Mended,
+    Fixed,
 }
 
-/// What shows it.
+/// The evidence for a decision.
 #[derive(Clone, Copy, Debug)]
-enum Shown {
-    /// Lines of the tables.
+enum Evidence {
     Lines(&'static [&'static str]),
-    /// A test.
     Test(&'static str),
-    /// A command, part of what the original says and does, and of ours.
+    /// A command, a part of etcd's result, and a part of ours.
     Both(Line, &'static str, &'static str),
 }
-use Shown::{Both, Lines, Test};
 
 struct Trap {
     what: &'static str,
     decision: Decision,
     reason: &'static str,
-    shown: Shown,
+    evidence: Evidence,
 }
 
-const fn trap(what: &'static str, decision: Decision, reason: &'static str, shown: Shown) -> Trap {
-    Trap { what, decision, reason, shown }
+const fn trap(
+    what: &'static str,
+    decision: Decision,
+    reason: &'static str,
+    evidence: Evidence,
+) -> Trap {
+    Trap { what, decision, reason, evidence }
 }
 
-/// Every line that is played.
 fn played() -> Vec<&'static str> {
     let groups = tables::GROUPS.iter().flat_map(|group| group.iter());
-    let others = tables::QUESTIONS.iter().chain(tables::CRAMPED).chain([tables::ALARMED]);
+    let others = tables::QUERIES.iter().chain(tables::NO_SPACE).chain([tables::ALARMED]);
     groups.chain(others).flat_map(|table| table.lines.iter().map(|line| line.arguments)).collect()
 }
 
-/// Every test of this crate that runs here or beside the code.
+/// The names of all integration tests.
 fn tests() -> String {
     let listed = std::process::Command::new(std::env::current_exe().unwrap())
         .args(["--list", "--format=terse"])
@@ -58,7 +59,7 @@ fn tests() -> String {
     String::from_utf8_lossy(&listed.stdout).into_owned()
 }
 
-/// A test beside the code is looked for in its text.
+/// Whether a unit test of this name exists, judged by the source text.
 fn is_beside_code(name: &str) -> bool {
     let Some((module, test)) = name.split_once("::tests::") else { return false };
     let root = concat!(env!("CARGO_MANIFEST_DIR"), "/src/");
@@ -67,12 +68,12 @@ fn is_beside_code(name: &str) -> bool {
 }
 
 #[test]
-fn every_trap_is_decided_and_shown() {
+fn every_quirk_has_a_reason_and_evidence() {
     let (played, tests) = (played(), tests());
     for trap in ALL.iter().copied().flatten() {
-        let Trap { what, reason, shown, .. } = trap;
+        let Trap { what, reason, evidence, .. } = trap;
         assert!(!reason.is_empty(), "{what}");
-        match shown {
+        match evidence {
             Lines(lines) => {
                 for line in *lines {
                     assert!(played.contains(line), "{what}: nobody plays {line}");
@@ -82,23 +83,28 @@ fn every_trap_is_decided_and_shown() {
                 let listed = tests.lines().any(|line| line == format!("{name}: test"));
                 assert!(listed || is_beside_code(name), "{what}: no test {name}");
             }
-            // What is the same for both need not be shown to differ.
-            Both(..) => assert_eq!(trap.decision, Decision::Mended, "{what}"),
+            // Only a fixed quirk can have different results in the two programs.
+            Both(..) => assert_eq!(trap.decision, Decision::Fixed, "{what}"),
         }
     }
 }
 
 #[test]
 #[ignore = "needs real etcd"]
-fn what_was_mended_is_still_broken_in_the_original() {
-    let folder = reference::folder();
-    let real = Kind::Reference(folder);
+fn fixed_quirks_are_still_present_in_etcd() {
+    let dir = reference::folder();
+    let real = Kind::Reference(dir);
     let server = Server::start(&real);
     for trap in ALL.iter().copied().flatten() {
-        let Both(line, theirs, ours) = trap.shown else { continue };
-        let seen = |program: &Kind| run(program, &server, &[], &line);
-        let (original, mended) = (seen(&real), seen(&Kind::Ours));
-        assert!(original.contains(theirs), "{}: mended meanwhile? {original}", trap.what);
+        let Both(line, theirs, ours) = trap.evidence else { continue };
+        let outcome = |program: &Kind| run(program, &server, &[], &line);
+        let (original, mended) = (outcome(&real), outcome(&Kind::Ours));
+        if reference::level() == Level::V3_7 && trap.what.ends_with("(3.5)") {
+            // etcd 3.7 has fixed it too, so the two must agree.
+            assert_eq!(original, mended, "{}", trap.what);
+            continue;
+        }
+        assert!(original.contains(theirs), "{}: fixed in etcd meanwhile? {original}", trap.what);
         assert!(mended.contains(ours), "{}: {mended}", trap.what);
         assert!(!mended.contains(theirs) || theirs == "Some(", "{}: {mended}", trap.what);
     }

@@ -4,9 +4,9 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use etcd::certs::Facts;
+use etcd::certs::CertificateInfo;
 use etcd::transport::verify_chain;
-use etcd::types::clock::Clock;
+use etcd::types::clock::unix_time;
 use etcd::types::der;
 use tempfile::TempDir;
 
@@ -14,7 +14,8 @@ use crate::support::allowed::skip;
 use crate::support::reference;
 use crate::support::server::{Kind, Server};
 
-/// A CA for each kind of key, all in `ca.crt`, and for one key the certificates `good/CA-HASH.crt` and `bad/…`.
+/// Creates a CA for each kind of key, all in `ca.crt`, and certificates for one key as
+/// `good/CA-HASH.crt` and `bad/…`.
 const CERTIFICATES: &str = r#"
 mkdir good bad
 ca() { openssl req -x509 -nodes -days 2 -subj /CN=$1 -keyout $1.key -out $1.crt -newkey $2; cat $1.crt >> ca.crt; }
@@ -68,7 +69,7 @@ fn certificates() -> Option<TempDir> {
 }
 
 fn read(path: &Path) -> Vec<u8> {
-    Facts::from_pem("", &fs::read_to_string(path).unwrap()).unwrap().remove(0).der
+    CertificateInfo::from_pem("", &fs::read_to_string(path).unwrap()).unwrap().remove(0).der
 }
 
 fn field(tag: u8, content: &[u8]) -> Vec<u8> {
@@ -127,7 +128,8 @@ fn play(server: &Server, home: &Path) {
             assert_eq!(serves(server, home, &options), expected, "{options}");
         }
     }
-    // A client also signs the handshake. The CAs' own certificates serve as the clients'.
+    // These keys must also work for the handshake signature, so use the CAs' own certificates as
+    // client certificates.
     for (name, options) in [
         ("rsa1024", "-tls1_3"),
         ("rsa1024", "-tls1_2 -client_sigalgs RSA+SHA384"),
@@ -147,7 +149,7 @@ fn what_go_verifies_is_accepted_and_the_rest_is_refused_by_name() {
         line.contains("x509: cannot verify signature").then_some(())
     });
 
-    let now = Clock.unix().as_secs().cast_signed();
+    let now = unix_time().as_secs().cast_signed();
     let verify = |der: Vec<u8>| verify_chain(&[der], &home.path().join("ca.crt"), true, now);
     for file in fs::read_dir(home.path().join("good")).unwrap().map(|file| file.unwrap().path()) {
         let mut altered = read(&file);

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use etcd::certs::{Authority, Key, Leaf, Purpose, Validity};
-use etcd::types::clock::Clock;
+use etcd::certs::{Ca, Key, Leaf, Purpose, Validity};
+use etcd::types::clock::unix_time;
 
 use crate::discovery::name_server;
 use crate::support::server::Kind;
 use crate::support::{own_network, reference};
 
-/// All members call from 127.0.0.1, whose second PTR record is the one that fits.
+/// All members connect from 127.0.0.1; only its second PTR record matches the wildcard.
 const ZONE: &str = "e1.peers.test A 127.0.0.1
 e2.peers.test A 127.0.0.1
 1.0.0.127.in-addr.arpa PTR e1.clients.test
@@ -31,7 +31,7 @@ until ./etcdctl --endpoints 127.0.0.1:12379 put k v 2> put.log; do
 done
 "#;
 
-/// Names in `/etc/hosts` come before those in DNS. Ours reads that file anew for each connection.
+/// Names in `/etc/hosts` take precedence over DNS, and we reread that file for each connection.
 const HOSTS: &str = r#"
 for names in 'localhost pod.e1.PEERS.test' 'e1.otherpeers.test peers.test # e1.peers.test'; do
   echo "127.0.0.1 $names" > /etc/hosts
@@ -41,8 +41,8 @@ done
 "#;
 
 fn play(kind: &Kind, more: &str) -> Option<String> {
-    let validity = Validity::starting(Clock.unix(), Duration::from_secs(86_400));
-    let ca = Authority::root("ca", validity, Key::generate().unwrap()).unwrap();
+    let validity = Validity::starting(unix_time(), Duration::from_secs(86_400));
+    let ca = Ca::root("ca", validity, Key::generate().unwrap()).unwrap();
     let (common_name, hosts) = ("peer".to_owned(), vec!["*.peers.test".to_owned()]);
     let peer = ca.issue(&Leaf { common_name, hosts, purpose: Purpose::Peer, validity }).unwrap();
     let files = [

@@ -1,4 +1,4 @@
-//! Compression, deadlines and the head of a gRPC call, at a server and through the proxy.
+//! Tests compression, deadlines and invalid request headers, directly and through the gRPC proxy.
 
 #![expect(clippy::disallowed_methods, reason = "the tasks of a test end with its runtime")]
 
@@ -40,7 +40,7 @@ struct Call<'a> {
     path: &'a str,
     header: (&'a str, &'a str),
     body: Vec<u8>,
-    /// Whether the request ends behind its body.
+    /// Whether the client half-closes the stream after the body.
     ends: bool,
 }
 

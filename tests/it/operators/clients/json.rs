@@ -8,12 +8,12 @@ use serde_json::{Value, json};
 
 use crate::support::cluster::requests::put;
 use crate::support::cluster::{Cluster, Plan, address};
-use crate::support::http::Kept;
+use crate::support::http::KeepAlive;
 use crate::support::process::Process;
 use crate::support::server::Kind;
 
-fn watch(address: &str, path: &str) -> Kept {
-    let mut watch = Kept::open(address);
+fn watch(address: &str, path: &str) -> KeepAlive {
+    let mut watch = KeepAlive::open(address);
     let request = json!({ "create_request": { "key": STANDARD.encode("k"), "prev_kv": true } });
     assert_eq!(watch.begin(path, &[], &request.to_string()), 200);
     assert_eq!(watch.head(), None);
@@ -21,8 +21,8 @@ fn watch(address: &str, path: &str) -> Kept {
     watch
 }
 
-fn chunk(watch: &mut Kept) -> Value {
-    let text = watch.piece().unwrap();
+fn chunk(watch: &mut KeepAlive) -> Value {
+    let text = watch.next_chunk().unwrap();
     let message = serde_json::from_str::<Value>(&text);
     message.unwrap_or_else(|error| panic!("a chunk of {} bytes: {error}", text.len()))["result"]
         .take()

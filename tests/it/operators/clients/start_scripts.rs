@@ -2,7 +2,7 @@
 
 use etcd::proto::etcdserverpb::MemberRemoveRequest;
 
-use crate::support::cluster::requests::answer;
+use crate::support::cluster::requests::rpc;
 use crate::support::cluster::{Cluster, Plan, accepted, add};
 use crate::support::wait::{comes_true, eventually};
 
@@ -33,7 +33,7 @@ async fn a_restarted_member_logs_whether_it_was_removed_meanwhile() {
     let others = cluster.running();
     comes_true("both others to know of the removal", async || {
         let _refused_or_done =
-            answer(client.cluster().member_remove(MemberRemoveRequest { id })).await;
+            rpc(client.cluster().member_remove(MemberRemoveRequest { id })).await;
         let lists = (cluster.own_list(others[0]).await, cluster.own_list(others[1]).await);
         (lists.0.len() == 2 && lists.1.len() == 2).then_some(())
     })
@@ -59,14 +59,14 @@ async fn a_member_logs_that_another_one_is_expected_at_its_address() {
     let mut cluster = Cluster::start(Plan::of(1).flags(&["--max-learners=2"])).await;
     // Two learners are announced, and the first one's data then runs at the address of the second.
     let first = cluster.add(0, true).await;
-    cluster.restart(first.place).await;
-    cluster.kill(first.place);
-    let moved = cluster.members[first.place].move_peer_listener();
+    cluster.restart(first.node).await;
+    cluster.kill(first.node);
+    let moved = cluster.members[first.node].move_peer_listener();
     let client = cluster.client(0);
     comes_true("a second learner", async || accepted(add(&client, &[&moved], true).await)).await;
-    cluster.launch(first.place);
+    cluster.launch(first.node);
     eventually("the member to say so", || {
-        let output = cluster.members[first.place].output();
+        let output = cluster.members[first.node].output();
         output.iter().any(|line| line.contains(OTHER_MEMBER)).then_some(())
     });
 }

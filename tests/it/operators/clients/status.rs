@@ -1,4 +1,4 @@
-//! Sizes that clients divide by.
+//! Tests that the database sizes, which clients divide by, are never zero.
 
 use etcd::proto::etcdserverpb::StatusRequest;
 

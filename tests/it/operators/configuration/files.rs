@@ -9,7 +9,7 @@ use crate::support::reference;
 use crate::support::server::{Kind, Server};
 
 #[test]
-fn ignored_keys_are_warnings_for_a_server_and_faults_for_the_check() {
+fn ignored_keys_are_warnings_for_a_server_and_errors_for_the_check() {
     let host = Host::new();
     for (text, warning) in [
         ("nmae: x", "etcd.yml:1: unknown key nmae; did you mean name?"),
@@ -27,7 +27,7 @@ fn ignored_keys_are_warnings_for_a_server_and_faults_for_the_check() {
 }
 
 #[test]
-fn an_ignored_key_that_asks_for_security_is_honoured() {
+fn an_ignored_security_key_is_applied() {
     let host = Host::new();
     for (text, setting, value) in [
         ("peer-transport-security: {peer-client-cert-auth: true}", "peer-client-cert-auth", "true"),
@@ -88,7 +88,7 @@ fn a_server_with_an_ignored_ca_file_demands_certificates_with_the_allowed_name()
     assert_eq!(get(&[format!("--cacert={ca}")], "500ms"), Some(1));
 }
 
-/// Texts that etcd reads, and in which the name is `x`.
+/// YAML files that etcd accepts, all of which set the name to `x`.
 const YAML: &[&str] = &[
     "name:\tx\nmax-txn-ops:\t\t7\npeer-transport-security:\t\n  auto-tls:\tfalse\n",
     "name: x\n---\n",
@@ -186,7 +186,7 @@ fn a_variable_that_weakens_the_tls_of_the_file_is_reported() {
     let text = "listen-client-urls: https://127.0.0.1:2379\nadvertise-client-urls: https://127.0.0.1:2379\n\
                 client-transport-security: {auto-tls: true, client-cert-auth: true}\n\
                 peer-transport-security: {allowed-cn: [a, b]}\ntls-min-version: TLS1.3\n";
-    for (name, value, covered) in [
+    for (name, value, overridden) in [
         (
             "ETCD_LISTEN_CLIENT_URLS",
             "http://127.0.0.1:2379",
@@ -201,7 +201,7 @@ fn a_variable_that_weakens_the_tls_of_the_file_is_reported() {
         ("ETCD_PEER_CERT_ALLOWED_CN", "a,c", "a,b (file etcd.yml:4)"),
         ("ETCD_TLS_MIN_VERSION", "TLS1.2", "TLS1.3 (file etcd.yml:5)"),
     ] {
-        let line = format!("{value} (environment {name}) overrides {covered}");
+        let line = format!("{value} (environment {name}) overrides {overridden}");
         let shown = host.show(text, &[(name, value)]);
         shown.assert(0, &[&line]);
         assert!(shown.stdout.contains(&format!("environment {name}")), "the variable still holds");

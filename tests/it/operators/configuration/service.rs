@@ -2,7 +2,7 @@
 
 use super::Host;
 
-/// A host with the unit, whose `/etc/etcd` is its own folder.
+/// A host with the packaged unit, in which `/etc/etcd` is replaced by the host's directory.
 fn installed(variables: &str) -> (Host, String) {
     let host = Host::new();
     let unit =
@@ -44,7 +44,8 @@ fn config_show_has_the_settings_of_the_service_with_their_origins() {
     ] {
         assert!(shown.row(name).starts_with(&row), "{name}: {}", shown.row(name));
     }
-    // Another server is asked about.
+    // With a variable of its own, the command describes that configuration instead of the
+    // service's.
     let own = host.etcd(&["config", "show"], &[("ETCD_NAME", "own")]);
     own.assert(0, &["etcd.service are left out, because ETCD_NAME is given"]);
     assert_eq!((own.value("name"), own.value("require-tls")), ("own".into(), "false".into()));

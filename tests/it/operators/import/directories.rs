@@ -1,4 +1,5 @@
-//! Directories of every release, of several members, of frozen clusters, and with unknown content.
+//! Imports from every etcd release, from several members, from frozen clusters, and with unknown
+//! content.
 
 use std::fs;
 use std::path::Path;
@@ -20,7 +21,8 @@ fn every_release_is_imported_and_counted() {
         for line in ["put a 1", "put b 2", "put c 3", "del b", "lease grant 5000", "role add r"] {
             old.ctl(line);
         }
-        // Before 3.5 the database does not say that it has these, and the log has their passwords in plain text.
+        // Before etcd 3.5 these entries are replayed from the WAL, which has the passwords in plain
+        // text.
         for line in ["user add root:pw", "user grant-role root root", "user add late:word"] {
             old.ctl(line);
         }
@@ -77,12 +79,12 @@ fn of_several_directories_the_most_advanced_is_taken() {
     assert_says(&try_import(&stranger.data(), &flags).unwrap_err(), "belong to different clusters");
 }
 
-/// Appends a record to the first segment of a log.
+/// Appends a record to the first segment of a Go etcd's WAL.
 fn append_record(data_dir: &Path, kind: u8, data: &[u8]) {
     let path = data_dir.join("member/wal/0000000000000000-0000000000000000.wal");
     let (mut log, mut at, mut crc) = (fs::read(&path).unwrap(), 0, 0);
     while let word @ 1.. = u64::from_le_bytes(log[at..at + 8].try_into().unwrap()) {
-        // The type in two bytes, then the tag of the checksum.
+        // Skip the length (8 bytes), the type field (2) and the tag of the checksum (1).
         crc = prost::encoding::decode_varint(&mut &log[at + 11..]).unwrap() as u32;
         at += 8 + (word as u32 as usize).next_multiple_of(8);
     }
@@ -118,7 +120,7 @@ fn what_is_not_understood_is_an_error() {
         let head = [0x08, kind, 0x10, 9, 0x18, next, 0x22, request.len() as u8];
         changed(&|copy| append_record(copy, 2, &[&head, request].concat()))
     };
-    // A put of the key `k`; the same with a field 15; a request in field 15.
+    // The entries are a put of `k`, that put with an unknown field 15, and an unknown request 15.
     assert_says(&entry(0, &[0x22, 3, 0x0a, 1, b'k']).unwrap(), "carried over: keys 1, ");
     let unknown = format!("entry {next} of the log cannot be read");
     assert_says(&entry(0, &[0x22, 5, 0x0a, 1, b'k', 0x78, 1]).unwrap_err(), &unknown);
@@ -141,7 +143,7 @@ fn what_is_not_understood_is_an_error() {
     }
 }
 
-/// Restores a snapshot of a server with the tool of `kind`, into `data` in a new folder.
+/// Restores a snapshot of a server with the tool of `kind`, into `data` in a new directory.
 fn restore(kind: &Kind, address: &str) -> TempDir {
     let home = TempDir::new().unwrap();
     etcdctl(address, &format!("snapshot save {}", home.path().join("s.db").display()));

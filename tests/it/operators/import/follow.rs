@@ -1,4 +1,4 @@
-//! Keys of API version 2 in clusters that are followed.
+//! Live migration of v2 keys.
 
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -35,7 +35,7 @@ impl Follower {
         Self { process: Process::start(command.args(flags)), home }
     }
 
-    /// Waits for the line that is meant for scripts.
+    /// Waits for the `Ready at revision` line that scripts wait for.
     fn ready(mut self) -> Self {
         self.process.wait_line("readiness", |line| line.starts_with("Ready at ").then_some(()));
         assert!(self.process.printed()[0].starts_with("Ready at revision "));
@@ -102,7 +102,7 @@ fn what_cannot_be_read_or_carried_is_refused_before_the_freeze() {
     let old = GoEtcd::start(&reference::patched(), &["--enable-v2", "--unsafe-no-fsync"]);
     let follow = |flags: &[&str]| Follower::start(&old.address, flags);
     send(&old.address, "PUT", "dir/_hidden", "value=1");
-    // More than the Go etcd keeps events.
+    // Write more than the 1000 events that the Go etcd keeps.
     for _ in 0..1001 {
         send(&old.address, "PUT", "k", "value=1");
     }

@@ -13,7 +13,7 @@ use crate::support::process::Process;
 use crate::support::reference;
 use crate::support::wait::eventually;
 
-/// The folders of all releases at hand.
+/// The program directories of all available Go etcd releases.
 pub(super) fn releases() -> Vec<PathBuf> {
     let more = std::env::var_os("ETCD_IMPORT_REFERENCE_DIRS");
     let usual = [reference::folder(), reference::patched()].into_iter().chain(reference::others());
@@ -72,13 +72,13 @@ impl GoEtcd {
             let (is_done, said) = try_etcdctl(&self.address, "get ready");
             (is_done || said.contains("user name")).then_some(())
         });
-        // Its last write of its own.
+        // Setting the cluster version is the last write that etcd makes on its own.
         eventually("a cluster version", || {
             (!request(&self.address, "GET", "/version").body.contains("not_decided")).then_some(())
         });
     }
 
-    /// Kills it, and starts it again.
+    /// Kills and restarts the member.
     pub(super) fn restart(&mut self) {
         self.process.kill();
         self.process = Process::start(&mut self.command);

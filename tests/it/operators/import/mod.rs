@@ -1,4 +1,4 @@
-//! Moving in from the Go etcd loses nothing.
+//! Importing from the Go etcd must lose nothing.
 
 mod directories;
 mod follow;
@@ -12,7 +12,7 @@ use tempfile::TempDir;
 
 use crate::support::server::{Kind, Server};
 
-/// Whether it succeeded, and all that it printed.
+/// Runs a command. Returns whether it succeeded, and its combined output.
 fn run(command: &mut Command) -> (bool, String) {
     let output = command.env_clear().output().unwrap();
     let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
@@ -35,7 +35,7 @@ fn etcdutl(home: &Path, words: &[&str]) -> (bool, String) {
     run(Command::new(Kind::Ours.program("etcdutl")).current_dir(home).args(words))
 }
 
-/// Imports into `data` in a new folder; what was said, as an error if it was refused.
+/// Imports into `data` in a new directory. Returns the tool's output, as `Err` if it refused.
 fn try_import(from: &Path, flags: &[&str]) -> Result<(TempDir, String), String> {
     let home = TempDir::new().unwrap();
     let words = ["import", "--data-dir=data", "--from", from.to_str().unwrap()];
@@ -44,7 +44,7 @@ fn try_import(from: &Path, flags: &[&str]) -> Result<(TempDir, String), String> 
     if is_done { Ok((home, said)) } else { Err(said) }
 }
 
-/// Imports, and serves the result.
+/// Imports a data directory, and starts a server on the result.
 fn import(from: &Path, flags: &[&str]) -> (Server, String) {
     let (home, said) = try_import(from, flags).unwrap();
     (serve(home), said)

@@ -1,4 +1,4 @@
-//! Keys of API version 2 in imported directories.
+//! Import of v2 keys.
 
 use std::collections::BTreeMap;
 
@@ -7,10 +7,11 @@ use serde_json::Value;
 use super::go_etcd::{GoEtcd, releases, serves_v2};
 use super::{assert_says, etcdctl, etcdutl, import, try_etcdctl, try_import};
 use crate::support::http::{request, send_form};
-use crate::support::random::Random;
+use crate::support::random::RngExt;
 use crate::support::reference;
 use crate::support::server::{Kind, Server};
 use crate::support::wait::eventually;
+use fastrand::Rng;
 
 const PATHS: [&str; 9] = ["a", "b", "a/b", "a/b/c", "a/_h", "_d", "_d/_e/f", "q", "sp%20ace"];
 
@@ -28,7 +29,7 @@ pub(super) fn index(address: &str) -> i64 {
     headers.iter().find(|(name, _)| name == "x-etcd-index").unwrap().1.parse().unwrap()
 }
 
-/// All nodes that [`write_at_random`] may have left, without the seconds they have to live.
+/// All nodes that [`write_at_random`] may have left, without their changing `ttl` field.
 pub(super) fn nodes(address: &str) -> BTreeMap<String, Value> {
     let tops = PATHS.iter().chain(&["", "_d/_e"]);
     let tops = tops.map(|path| get(address, &format!("{path}?recursive=true"))["node"].clone());
@@ -44,9 +45,9 @@ pub(super) fn nodes(address: &str) -> BTreeMap<String, Value> {
     found
 }
 
-/// Writes of all kinds, many of which fail.
+/// Sends random v2 writes of all kinds, many of which fail.
 pub(super) fn write_at_random(address: &str, seed: u64, count: usize) {
-    let mut random = Random::new(seed);
+    let mut random = Rng::with_seed(seed);
     for _ in 0..count {
         let path = random.pick(&PATHS);
         let modified = get(address, path)["node"]["modifiedIndex"].as_u64().unwrap_or(1);
@@ -58,7 +59,7 @@ pub(super) fn write_at_random(address: &str, seed: u64, count: usize) {
             (1, format!("prevIndex={}", modified + 1)),
             (2, "prevValue=v1".to_owned()),
         ]);
-        let value = format!("value=v{}", random.below(3));
+        let value = format!("value=v{}", random.u64(..3));
         let (method, query, form) = random.weighted(&[
             (6, ("PUT", "", &*value)),
             (1, ("PUT", "", "value=%FF%C3%A9")),
@@ -75,7 +76,8 @@ pub(super) fn write_at_random(address: &str, seed: u64, count: usize) {
     }
 }
 
-/// What a client that keeps running relies on. `last` is the old cluster's index, and `queue` has one entry from there.
+/// Asserts that indexes, in-order keys and watches continue for a v2 client. `last` is the old
+/// cluster's index; `queue` must have one entry from there.
 pub(super) fn assert_goes_on(address: &str, last: i64) {
     let now = index(address);
     assert!(now >= last, "{now} after {last}");
@@ -97,14 +99,14 @@ pub(super) fn assert_goes_on(address: &str, last: i64) {
     }
 }
 
-/// The end of the count that the tools print.
+/// The v2 part of the summary that the tools should print for these nodes.
 pub(super) fn counted(nodes: &BTreeMap<String, Value>) -> String {
     let having = |field: &str| nodes.values().filter(|node| node.get(field).is_some()).count();
     let (keys, directories, ttls) = (having("value"), having("dir"), having("expiration"));
     format!("v2 keys {keys}, v2 directories {directories}, v2 TTLs {ttls}")
 }
 
-/// Makes the changes of members that count in the index of version 2, and one that is refused.
+/// Makes an accepted membership change, which advances the v2 index, and a refused one.
 fn change_members(old: &GoEtcd) {
     let id = old.ctl("member list");
     let (id, url) = (id.split(',').next().unwrap(), &old.peer_url);
@@ -116,7 +118,7 @@ fn change_members(old: &GoEtcd) {
 #[ignore = "needs real etcd"]
 fn keys_directories_ttls_and_indexes_come_along() {
     let releases = releases().into_iter().filter(|release| serves_v2(release));
-    // In the log alone, and in a snapshot file with a log behind it.
+    // Test with the v2 data only in the WAL, and in a `.snap` file followed by WAL entries.
     let cases = releases.flat_map(|it| [(it.clone(), 100_000), (it, 70)]);
     for (seed, (release, count)) in (1..).zip(cases) {
         let snapshots = format!("--snapshot-count={count}");
@@ -131,7 +133,7 @@ fn keys_directories_ttls_and_indexes_come_along() {
         change_members(&old);
         old.restart();
         write_at_random(&old.address, seed + 100, 60);
-        // A new TTL for a directory is taken by some releases only.
+        // Only some releases accept a new TTL for a directory.
         send(&old.address, "PUT", "queue", "dir=true");
         send(&old.address, "PUT", "queue", "dir=true&prevExist=true&ttl=5000");
         send(&old.address, "POST", "queue", "value=old");
@@ -163,7 +165,7 @@ fn an_imported_key_expires_also_under_an_alarm_and_with_users() {
     assert!(get(ours.address(), "long")["node"]["ttl"].as_i64().unwrap() > 4000);
 }
 
-/// Lets `root` with the password `pw` guard the keys of version 2.
+/// Enables v2 authentication, with user `root` and password `pw`.
 pub(super) fn guard(address: &str) {
     let root =
         send_form(address, "PUT", "/v2/auth/users/root", r#"{"user":"root","password":"pw"}"#);

@@ -6,7 +6,7 @@ use super::{etcdctl, run_at, text};
 use crate::support::cluster::address::reserve;
 use crate::support::cluster::{Cluster, Plan};
 use crate::support::http::{post, request};
-use crate::support::process::heed_interrupts;
+use crate::support::process::restore_sigint;
 use crate::support::reference;
 use crate::support::server::{Kind, Server};
 use crate::support::wait::eventually;
@@ -36,7 +36,7 @@ fn mask_numbers(text: &str) -> String {
 }
 
 fn play_transcript(client: &Kind, server: &Kind) {
-    heed_interrupts();
+    restore_sigint();
     let (address, closed) = (reserve().to_string(), reserve().to_string());
     let [listen, advertise] =
         ["listen", "advertise"].map(|flag| format!("--{flag}-client-urls=http://{address}"));

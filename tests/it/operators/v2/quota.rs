@@ -15,7 +15,6 @@ use crate::support::{reference, session};
 
 const FLAGS: [&str; 2] = ["--enable-v2", "--quota-backend-bytes=8000000"];
 
-/// Sets a key and returns the index.
 fn set(server: &Server, key: &str, value: &str) -> i64 {
     let response =
         send_form(server.address(), "PUT", &format!("/v2/keys/{key}"), &format!("value={value}"));
@@ -40,8 +39,8 @@ fn v3(server: &Server, words: &[&str]) -> String {
     run("etcdctl", server.home(), &[&flags, words].concat())
 }
 
-/// A server at which version 3 has overwritten `k`, and version 2 has written one and a half times the quota. Returns
-/// the last index too.
+/// A server on which API version 3 has overwritten `k`, and version 2 has written 1.5 times the
+/// quota. Also returns the last v2 index.
 fn flooded() -> (Server, i64) {
     let server = Server::start_with(&Kind::Ours, "http", &FLAGS);
     v3(&server, &["put", "k", "first"]);
@@ -68,7 +67,7 @@ fn assert_has_v2_keys(server: &Server, last: i64) {
     assert!(get("busy?wait=true&waitIndex=10").body.contains(r#""errorCode":401"#));
 }
 
-/// A home with the data that `etcdutl` of this kind restores from a snapshot of the server.
+/// Restores a snapshot of `server` with the `etcdutl` of `kind` into a new temporary directory.
 fn restored(server: &Server, kind: &Kind) -> tempfile::TempDir {
     v3(server, &["snapshot", "save", "saved.db"]);
     let home = tempfile::tempdir().unwrap();
@@ -106,7 +105,7 @@ fn real_etcd_serves_a_snapshot_with_trimmed_v2_history_and_gives_it_back() {
     assert_has_v2_keys(&Server::start_on(&Kind::Ours, restored(&real, &Kind::Ours), &FLAGS), last);
 }
 
-/// Writes so many values of 100 kB through the members in turn.
+/// Writes `writes` values of 100 kB through the members in turn.
 fn flood(cluster: &Cluster, members: &[usize], writes: usize) {
     for member in members.iter().cycle().take(writes) {
         eventually("a write of version 2", || {
@@ -139,7 +138,7 @@ async fn members_trim_v2_history_alike_even_after_one_was_away() {
     cluster.enable_auth().await;
     let revision = put(&cluster, "first").await;
     flood(&cluster, &[0, 1, 2], 9);
-    // Behind the last trim, so that a member which has this revision has that too.
+    // This put follows the last trim in the log, so a member that has applied it has trimmed too.
     put(&cluster, "second").await;
     cluster.same_everywhere().await;
     cluster.stop(2);

@@ -1,4 +1,4 @@
-//! Addresses that must be known before anybody listens there: peer URLs are part of a cluster's ids.
+//! Addresses that are reserved before a member listens, since peer URLs determine a cluster's IDs.
 
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
@@ -13,7 +13,7 @@ pub(crate) fn host() -> Ipv4Addr {
     Ipv4Addr::new(127, 64 | (high & 0x3f), middle, low)
 }
 
-/// A listener on a port of [`host`] that the system chose and that is given to nobody else.
+/// A listener on an ephemeral port of [`host`] that is handed out only once in this process.
 pub(super) fn listener() -> TcpListener {
     loop {
         let listener = TcpListener::bind((host(), 0)).unwrap();
@@ -23,7 +23,7 @@ pub(super) fn listener() -> TcpListener {
     }
 }
 
-/// An address for a process that is yet to start, and to start again.
+/// Reserves an address for a process that starts, and may restart, later.
 pub(crate) fn reserve() -> SocketAddr {
     listener().local_addr().unwrap()
 }

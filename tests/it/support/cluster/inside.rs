@@ -1,4 +1,4 @@
-//! A member in this process, on threads of its own.
+//! A member embedded in the test process, on its own runtime.
 
 use std::ffi::OsString;
 use std::thread::JoinHandle;
@@ -7,14 +7,14 @@ use etcd::config;
 use etcd::server::Embedded;
 use tokio::sync::oneshot;
 
-/// A running member; dropping it stops it.
+/// A running embedded member, which stops when dropped.
 pub(crate) struct Inside {
     stop: Option<oneshot::Sender<()>>,
     thread: Option<JoinHandle<()>>,
 }
 
 impl Inside {
-    /// Starts a member with these flags. That it does not serve, its thread tells by a panic.
+    /// Starts an embedded member with these flags. Its thread panics if it fails to serve.
     pub(super) fn start(name: &str, arguments: Vec<OsString>) -> Self {
         let (stop, stopped) = oneshot::channel();
         let live = move || {
@@ -26,12 +26,11 @@ impl Inside {
         Self { stop: Some(stop), thread: Some(thread) }
     }
 
-    /// Whether it is gone.
     pub(super) fn has_ended(&self) -> bool {
         self.thread.as_ref().is_none_or(JoinHandle::is_finished)
     }
 
-    /// Stops it in order and waits until it is gone.
+    /// Stops the member gracefully and waits for its thread.
     pub(super) fn stop(&mut self) {
         drop(self.stop.take());
         if let Some(thread) = self.thread.take() {

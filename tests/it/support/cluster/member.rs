@@ -1,4 +1,4 @@
-//! One member: its addresses and folder, which stay, and its process, which comes and goes.
+//! One member of a test cluster: its fixed addresses and directory, and its current process.
 
 use std::ffi::OsString;
 use std::net::SocketAddr;
@@ -13,42 +13,39 @@ use super::plan::Plan;
 use crate::support::process::Process;
 use crate::support::server::Kind;
 
-/// Whether anybody answers.
+/// The state of a member's process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum State {
-    /// Not started yet, or ended.
     Down,
-    /// Stopped by a signal, to go on later.
+    /// Paused with SIGSTOP.
     Paused,
-    /// Running.
     Up,
 }
 
-/// Where a member is.
 pub(super) struct Addresses {
-    /// Where it listens for clients.
+    /// The client listener.
     pub(super) client: SocketAddr,
-    /// Where it listens for other members.
+    /// The peer listener.
     pub(super) peer: SocketAddr,
-    /// Where other members are told to find it.
+    /// The advertised peer address; that of a proxy if the cluster has a shaped network.
     pub(super) advertised: SocketAddr,
-    /// Where it serves health and metrics without TLS, if it has a port for that.
+    /// The plain HTTP listener for health and metrics, if there is one.
     pub(super) metrics: Option<SocketAddr>,
 }
 
-/// A member of a cluster, or somebody who would like to be one.
+/// A member of a test cluster, or a process that is meant to join it.
 pub(crate) struct Member {
-    /// Its name.
     pub(crate) name: String,
     /// A client that speaks with this member only.
     pub(crate) client: Client,
     /// The running process, or the last one.
     pub(crate) process: Option<Process>,
-    /// The running member, if it is none of its own process.
+    /// The running member, if it is embedded in the test process.
     pub(super) inside: Option<Inside>,
-    /// Program and arguments that run the daemon, if not the daemon itself.
+    /// A wrapper command that is given the daemon's path and arguments; empty to run the daemon
+    /// directly.
     pub(crate) by: Vec<String>,
-    /// Flags that say how it joins; they count only while it has no data.
+    /// The `--initial-*` flags, which matter only while the member has no data.
     pub(crate) bootstrap: Vec<String>,
     pub(super) state: State,
     pub(super) addresses: Addresses,
@@ -79,13 +76,14 @@ impl Member {
         flags.extend(tls_flags);
         flags.extend(addresses.metrics.map(|at| format!("--listen-metrics-urls=http://{at}")));
         flags.extend(plan.flags.iter().cloned());
-        let folder = home.to_str().unwrap();
+        let dir = home.to_str().unwrap();
         let mut environment: Vec<(String, String)> = plan
             .environment
             .iter()
-            .map(|(name, value)| (name.clone(), value.replace("{home}", folder)))
+            .map(|(name, value)| (name.clone(), value.replace("{home}", dir)))
             .collect();
-        // The network tells members apart by `/proc/PID/fd`, which only root may read of a hardened process.
+        // The network tells members apart by `/proc/PID/fd`, which only root may read of a hardened
+        // process.
         if plan.proxied && !rustix::process::geteuid().is_root() {
             environment.push(("ETCD_HARDEN_PROCESS".to_owned(), "false".to_owned()));
         }
@@ -106,22 +104,18 @@ impl Member {
         }
     }
 
-    /// Its folder; the data directory is `data` in it.
     pub(crate) fn home(&self) -> &Path {
         &self.home
     }
 
-    /// Its data directory.
     pub(crate) fn data(&self) -> PathBuf {
         self.home.join("data")
     }
 
-    /// URL for clients.
     pub(crate) fn client_url(&self) -> String {
         format!("{}://{}", self.scheme, self.addresses.client)
     }
 
-    /// `host:port` for clients.
     pub(crate) fn client_address(&self) -> String {
         self.addresses.client.to_string()
     }
@@ -131,24 +125,23 @@ impl Member {
         self.addresses.metrics.unwrap_or(self.addresses.client).to_string()
     }
 
-    /// URL for other members.
     pub(crate) fn peer_url(&self) -> String {
         format!("{}://{}", self.peer_scheme, self.addresses.advertised)
     }
 
-    /// Listens for other members somewhere else from the next start on, and tells the URL.
+    /// Changes the peer address for the next start, and returns the new peer URL.
     pub(crate) fn move_peer_listener(&mut self) -> String {
         self.addresses.peer = super::address::reserve();
         self.addresses.advertised = self.addresses.peer;
         self.peer_url()
     }
 
-    /// Its part of `--initial-cluster`.
+    /// This member's `name=url` entry for `--initial-cluster`.
     pub(crate) fn entry(&self) -> String {
         format!("{}={}", self.name, self.peer_url())
     }
 
-    /// The command that starts it, with flags for this time only.
+    /// The command that starts this member, with the extra flags `once`.
     pub(super) fn command(&self, once: &[&str]) -> Command {
         let daemon = Kind::Ours.program("etcd");
         let mut command = match self.by.split_first() {
@@ -169,7 +162,7 @@ impl Member {
         command
     }
 
-    /// What it is told, with flags for this time only.
+    /// This member's flags, followed by the extra flags `once`.
     pub(super) fn arguments(&self, once: &[&str]) -> Vec<OsString> {
         let own = [
             format!("--name={}", self.name),
@@ -184,7 +177,7 @@ impl Member {
         all.chain(once).map(OsString::from).collect()
     }
 
-    /// Whether it ended by itself or was stopped.
+    /// Whether the member has exited or was never started.
     pub(super) fn has_ended(&mut self) -> bool {
         match (&self.inside, &mut self.process) {
             (Some(inside), _) => inside.has_ended(),

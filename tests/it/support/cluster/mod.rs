@@ -1,8 +1,7 @@
-//! Clusters on addresses of their own: of real processes, or inside this one.
+//! Test clusters on their own addresses, of real processes or embedded members.
 
 pub(crate) mod address;
 mod facts;
-pub(crate) mod impatient;
 mod inside;
 mod member;
 mod network;
@@ -10,6 +9,7 @@ mod owner;
 mod plan;
 pub(crate) mod production;
 pub(crate) mod requests;
+pub(crate) mod retrying;
 
 use std::process::Command;
 use std::time::Duration;
@@ -33,19 +33,19 @@ use crate::support::wait::comes_true;
 use member::Addresses;
 use production::Certificates;
 
-/// A member that does not even take a connection for so long is as good as away.
+/// The dial timeout of test clients.
 const DIAL: Duration = Duration::from_secs(2);
 
-/// Members and what is between them. All of it ends with this value.
+/// A test cluster with its network and certificates. Dropping it stops everything.
 pub(crate) struct Cluster {
-    /// The members in the order they were made; those that left keep their place.
+    /// The members in order of creation; removed members keep their index.
     pub(crate) members: Vec<Member>,
     network: Option<Network>,
     pki: Option<Pki>,
-    /// In the production profile, these take the place of `pki`.
+    /// The certificates of the production profile, which does not use `pki`.
     certificates: Option<Certificates>,
     plan: Plan,
-    folder: TempDir,
+    dir: TempDir,
 }
 
 impl Cluster {
@@ -65,14 +65,14 @@ impl Cluster {
         cluster
     }
 
-    /// The members of a cluster that was not started yet.
+    /// Prepares the founding members of a cluster without starting them.
     pub(crate) fn found(plan: Plan) -> Self {
         let pki = (plan.tls && !plan.production).then(certificates);
         let network = plan.proxied.then(|| Network::new(plan.path));
-        let folder = tempfile::tempdir().unwrap();
-        let certificates = plan.production.then(|| Certificates::init(folder.path()));
+        let dir = tempfile::tempdir().unwrap();
+        let certificates = plan.production.then(|| Certificates::init(dir.path()));
         let size = plan.size;
-        let mut cluster = Self { members: Vec::new(), network, pki, certificates, plan, folder };
+        let mut cluster = Self { members: Vec::new(), network, pki, certificates, plan, dir };
         for _ in 0..size {
             cluster.prepare();
         }
@@ -88,20 +88,20 @@ impl Cluster {
         cluster
     }
 
-    /// Makes one more member, with addresses and an empty folder; it is in no cluster yet.
+    /// Prepares one more member with addresses and an empty directory, and returns its index.
     pub(crate) fn prepare(&mut self) -> usize {
-        let place = self.members.len();
+        let node = self.members.len();
         let peer = address::reserve();
         let mut advertised = peer;
         if let Some(network) = &mut self.network {
             let listener = address::listener();
             advertised = listener.local_addr().unwrap();
-            network.attach(place, listener, peer);
+            network.attach(node, listener, peer);
         }
         let metrics = self.plan.production.then(address::reserve);
         let addresses = Addresses { client: address::reserve(), peer, advertised, metrics };
-        let name = format!("m{place}");
-        let home = self.folder.path().join(&name);
+        let name = format!("m{node}");
+        let home = self.dir.path().join(&name);
         let tls_flags = match (&self.certificates, &self.pki) {
             (Some(certificates), _) => certificates.issue_member(&name),
             (None, Some(pki)) => [pki.server_flags(), pki.peer_flags()].concat(),
@@ -109,22 +109,21 @@ impl Cluster {
         };
         let member = Member::new(&name, home, &self.plan, tls_flags, self.client_tls(), addresses);
         self.members.push(member);
-        place
+        node
     }
 
-    /// `--initial-cluster` with these members.
+    /// The `--initial-cluster` value for these members.
     pub(crate) fn entries(&self, members: impl IntoIterator<Item = usize>) -> String {
         let entries: Vec<String> =
             members.into_iter().map(|member| self.members[member].entry()).collect();
         entries.join(",")
     }
 
-    /// Starts the process of a member.
     pub(crate) fn launch(&mut self, member: usize) {
         self.launch_with(member, &[]);
     }
 
-    /// The same with flags for this time only.
+    /// Starts a member with extra flags for this run only.
     pub(crate) fn launch_with(&mut self, member: usize, once: &[&str]) {
         if self.plan.inside {
             let member = &mut self.members[member];
@@ -140,10 +139,7 @@ impl Cluster {
         self.members[member].state = State::Up;
     }
 
-    /// Waits until a member serves and knows a leader.
-    ///
-    /// # Panics
-    /// When its process ends instead; the message shows its output.
+    /// Waits until a member serves and knows a leader. Panics with its output if it exits instead.
     pub(crate) async fn wait_ready(&mut self, member: usize) {
         let member = &mut self.members[member];
         let (name, client) = (member.name.clone(), member.client.clone());
@@ -165,7 +161,7 @@ impl Cluster {
         self.wait_ready(member).await;
     }
 
-    /// Kills without warning.
+    /// Kills a member with SIGKILL.
     pub(crate) fn kill(&mut self, member: usize) {
         let member = &mut self.members[member];
         member.state = State::Down;
@@ -175,14 +171,14 @@ impl Cluster {
         }
     }
 
-    /// Ends a member in order.
+    /// Stops a member with SIGTERM and waits for it to exit.
     pub(crate) fn stop(&mut self, member: usize) {
         let member = &mut self.members[member];
         member.signal("TERM");
         member.wait_end();
     }
 
-    /// Lets a process stand still.
+    /// Pauses a member with SIGSTOP.
     pub(crate) fn pause(&mut self, member: usize) {
         if self.plan.inside {
             self.kill(member);
@@ -192,7 +188,7 @@ impl Cluster {
         self.members[member].state = State::Paused;
     }
 
-    /// Lets it go on.
+    /// Resumes a paused member.
     pub(crate) fn resume(&mut self, member: usize) {
         if self.plan.inside {
             self.launch(member);
@@ -202,29 +198,23 @@ impl Cluster {
         self.members[member].state = State::Up;
     }
 
-    /// The members that run.
     pub(crate) fn running(&self) -> Vec<usize> {
         let members = self.members.iter().enumerate();
-        members.filter(|(_, member)| member.state == State::Up).map(|(place, _)| place).collect()
+        members.filter(|(_, member)| member.state == State::Up).map(|(node, _)| node).collect()
     }
 
-    /// The network between the members.
-    ///
-    /// # Panics
-    /// When the plan has none.
+    /// The shaped network between the members; panics if the plan has none.
     pub(crate) fn network(&self) -> &Network {
         self.network.as_ref().unwrap()
     }
 
-    /// The certificates of the members.
-    ///
-    /// # Panics
-    /// When the plan has none.
+    /// The members' certificates; panics if the plan has none.
     pub(crate) fn pki(&self) -> &Pki {
         self.pki.as_ref().unwrap()
     }
 
-    /// What clients trust and show. In the production profile the certificate makes them root.
+    /// The TLS files of test clients. In the production profile the certificate authenticates as
+    /// root.
     fn client_tls(&self) -> Option<Tls> {
         let root = self.certificates.as_ref().map(|all| all.client(production::ROOT));
         root.or_else(|| self.pki.as_ref().map(|pki| pki.client("ca.crt", Some("client"))))
@@ -238,7 +228,6 @@ impl Cluster {
         files.map(|(flag, file)| format!("--{flag}={}", file.unwrap().display())).into()
     }
 
-    /// A client of one member.
     pub(crate) fn client(&self, member: usize) -> Client {
         self.members[member].client.clone()
     }
@@ -248,10 +237,7 @@ impl Cluster {
         client(&[self.members[member].client_url()], self.client_tls())
     }
 
-    /// What `etcdctl` prints that asks this member.
-    ///
-    /// # Panics
-    /// When it fails.
+    /// Runs `etcdctl` against a member and returns its output; panics if it fails.
     pub(crate) fn etcdctl(&self, member: usize, words: &[&str]) -> String {
         let mut command = Command::new(Kind::Ours.program("etcdctl"));
         command.env_clear().arg("--endpoints").arg(self.members[member].client_url());
@@ -261,39 +247,36 @@ impl Cluster {
         String::from_utf8(ended.stdout).unwrap()
     }
 
-    /// How to reach all members, for clients that connect by themselves.
+    /// Client options with the endpoints of all members.
     pub(crate) fn options(&self) -> Options {
         let urls: Vec<String> = self.members.iter().map(Member::client_url).collect();
         options(&urls, self.client_tls())
     }
 
-    /// The election timeout.
     pub(crate) fn election_timeout(&self) -> Duration {
         Duration::from_millis(u64::from(self.plan.election))
     }
 
-    /// Asks `through` to add a member, whose process is not started yet.
-    ///
-    /// # Panics
-    /// When the cluster refuses for another reason than that it is not quiet long enough.
+    /// Adds a member through `through` without starting it, retrying while the cluster is
+    /// unhealthy.
     pub(crate) async fn add(&mut self, through: usize, is_learner: bool) -> Added {
-        let place = self.prepare();
-        let url = self.members[place].peer_url();
+        let node = self.prepare();
+        let url = self.members[node].peer_url();
         let client = self.client(through);
-        let answer = comes_true("the cluster to take a member", async || {
+        let response = comes_true("the cluster to take a member", async || {
             accepted(add(&client, &[&url], is_learner).await)
         })
         .await;
-        self.joins(place, &answer.members);
-        Added { place, id: answer.member.unwrap().id }
+        self.joins(node, &response.members);
+        Added { node, id: response.member.unwrap().id }
     }
 
-    /// Sets the flags with which a prepared member joins a cluster of these.
-    pub(crate) fn joins(&mut self, place: usize, listed: &[Listed]) {
+    /// Sets the flags with which a prepared member joins a cluster that has the `listed` members.
+    pub(crate) fn joins(&mut self, node: usize, listed: &[Listed]) {
         let known = |url: &String| self.members.iter().position(|m| m.peer_url() == *url);
         let listed = listed.iter().map(|member| known(&member.peer_ur_ls[0]).unwrap());
         let everybody = self.entries(listed);
-        self.members[place].bootstrap = vec![
+        self.members[node].bootstrap = vec![
             format!("--initial-cluster={everybody}"),
             "--initial-cluster-state=existing".to_owned(),
         ];
@@ -301,18 +284,17 @@ impl Cluster {
 
     /// Adds a member, starts it and waits until it serves.
     pub(crate) async fn grow(&mut self, through: usize) -> usize {
-        let place = self.add(through, false).await.place;
-        self.restart(place).await;
-        place
+        let node = self.add(through, false).await.node;
+        self.restart(node).await;
+        node
     }
 }
 
-/// A member that was added.
+/// A member that was added to a test cluster.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Added {
-    /// Its place among the members here.
-    pub(crate) place: usize,
-    /// The id it was given.
+    /// The member's index in [`Cluster::members`].
+    pub(crate) node: usize,
     pub(crate) id: u64,
 }
 
@@ -324,19 +306,16 @@ pub(crate) async fn add(
 ) -> Result<MemberAddResponse, Status> {
     let peer_ur_ls = urls.iter().map(ToString::to_string).collect();
     let request = MemberAddRequest { peer_ur_ls, is_learner };
-    requests::answer(client.cluster().member_add(request)).await
+    requests::rpc(client.cluster().member_add(request)).await
 }
 
-/// What a change of members gave; `None` when it is to be asked again, because the members have not
-/// been connected for long enough, or the leader changed meanwhile.
-///
-/// # Panics
-/// When it was refused for good.
-pub(crate) fn accepted<T>(answer: Result<T, Status>) -> Option<T> {
+/// The result of a membership change; `None` if it should be retried because the cluster is not
+/// stable yet or the leader changed. Panics on any other error.
+pub(crate) fn accepted<T>(response: Result<T, Status>) -> Option<T> {
     const AGAIN: [&str; 3] =
         ["etcdserver: unhealthy cluster", "etcdserver: leader changed", "etcdserver: no leader"];
-    match answer {
-        Ok(answer) => Some(answer),
+    match response {
+        Ok(response) => Some(response),
         Err(status) if AGAIN.contains(&status.message()) => None,
         Err(status) => panic!("the change was refused: {status}"),
     }
@@ -350,7 +329,7 @@ fn options(urls: &[String], tls: Option<Tls>) -> Options {
     Options { endpoints: urls.to_vec(), tls, dial_timeout: DIAL, ..Options::default() }
 }
 
-/// Certificates for every place the members of a cluster are at.
+/// Issues server and peer certificates that are valid for all test addresses.
 fn certificates() -> Pki {
     let pki = Pki::new();
     let host = address::host().to_string();

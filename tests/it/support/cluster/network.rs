@@ -1,15 +1,16 @@
-//! The network between members: every member's peer URL leads to a proxy here, which knows who
-//! connects and can hold back, delay or lose what one member sends to another.
+//! A shaped network between members: each peer URL leads to a proxy that identifies the caller and
+//! can cut, delay or throttle its traffic.
 //!
-//! What is held back arrives later, as retransmissions do when a real network heals; whoever tried
-//! to connect meanwhile is turned away then. A lost packet is one that takes the time of its
-//! retransmission: a program above TCP sees no other loss.
+//! Data held back by a cut arrives after healing, like TCP retransmissions; connection attempts
+//! made meanwhile are closed then. Packet loss appears as a retransmission delay, which is all that
+//! a program above TCP sees.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{SocketAddr, TcpListener};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use fastrand::Rng;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::net::tcp::{ReadHalf, WriteHalf};
@@ -18,27 +19,27 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::owner::{self, Caller};
-use crate::support::random::Random;
+use crate::support::random::RngExt;
 
 const CHUNK: usize = 64 << 10;
-/// On a slow link, connections take turns after so many bytes.
+/// Chunk size on a throttled link, so that connections share it fairly.
 const SLOW_CHUNK: usize = 16 << 10;
-/// Chunks under way in one direction of a connection.
+/// Maximum chunks in flight in one direction of a connection.
 const IN_FLIGHT: usize = 64;
-/// The first retransmission of Linux; each further one takes twice as long.
+/// Linux's first retransmission timeout; each further one doubles.
 const RETRANSMISSION: Duration = Duration::from_millis(200);
-/// A process that was started a moment ago may not be known yet.
-const LOOKS: usize = 40;
-const BETWEEN_LOOKS: Duration = Duration::from_millis(5);
+/// Attempts to identify the caller of a connection, whose process may have just been started.
+const LOOKUP_ATTEMPTS: usize = 40;
+const RETRY_INTERVAL: Duration = Duration::from_millis(5);
 
-/// What becomes of bytes on their way from one member to another.
+/// The properties of the network path from one member to another.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Path {
-    /// Nothing arrives.
+    /// Whether all data is held back.
     pub(crate) cut: bool,
-    /// Everything takes at least so long.
+    /// The minimum one-way delay.
     pub(crate) delay: Duration,
-    /// And up to so much longer.
+    /// The maximum random delay that is added.
     pub(crate) jitter: Duration,
     /// How many of a thousand packets are lost.
     pub(crate) loss: u64,
@@ -47,14 +48,14 @@ pub(crate) struct Path {
 }
 
 type Processes = Arc<Mutex<BTreeMap<usize, u32>>>;
-/// Until when each path with a bandwidth is taken by what was sent before.
+/// For each throttled path, the time until which earlier data occupies it.
 type Busy = Arc<Mutex<BTreeMap<(usize, usize), Instant>>>;
 
 #[derive(Clone, Debug, Default)]
 struct Rules {
     all: Path,
     special: BTreeMap<(usize, usize), Path>,
-    /// Who may not connect to whom.
+    /// Pairs of members of which the first cannot dial the second.
     walls: BTreeSet<(usize, usize)>,
     /// Members whose connections are reset and refused.
     refused: BTreeSet<usize>,
@@ -65,13 +66,13 @@ impl Rules {
         self.special.get(&(from, to)).copied().unwrap_or(self.all)
     }
 
-    /// Whether anything gets from one member to another on a connection that was `made` by one of them to the other.
+    /// Whether data flows from `from` to `to` on a connection that was dialled in direction `made`.
     fn open(&self, from: usize, to: usize, made: (usize, usize)) -> bool {
         !self.path(from, to).cut && !self.walls.contains(&made)
     }
 }
 
-/// The proxies of a cluster and what they do.
+/// The peer proxies of a test cluster and their rules.
 pub(crate) struct Network {
     rules: watch::Sender<Rules>,
     broken: watch::Sender<()>,
@@ -93,7 +94,7 @@ impl Network {
         }
     }
 
-    /// Leads connections that arrive at `listener` on to a member that listens at `target`.
+    /// Proxies the connections that arrive at `listener` to a member that listens at `target`.
     pub(super) fn attach(&mut self, member: usize, listener: TcpListener, target: SocketAddr) {
         listener.set_nonblocking(true).unwrap();
         let listener = tokio::net::TcpListener::from_std(listener).unwrap();
@@ -102,42 +103,43 @@ impl Network {
         self.proxies.spawn(link.listen(listener, self.broken.clone(), Arc::clone(&self.processes)));
     }
 
-    /// Tells which process a member is now.
+    /// Records the process ID of a member, by which its connections are identified.
     pub(super) fn runs_as(&self, member: usize, pid: u32) {
         self.processes.lock().unwrap().insert(member, pid);
     }
 
-    /// Nothing that `from` sends arrives at `to`; the other way stays open.
+    /// Holds back all data from `from` to `to`; the other direction stays open.
     pub(crate) fn cut(&self, from: usize, to: usize) {
         self.set(from, to, |path| path.cut = true);
     }
 
-    /// Opens both ways between two members.
+    /// Opens both directions between two members.
     pub(crate) fn join(&self, one: usize, other: usize) {
         self.set(one, other, |path| path.cut = false);
         self.set(other, one, |path| path.cut = false);
     }
 
-    /// A firewall drops what `from` sends to the peer port of `to`, on connections there are and to make new ones; `to`
-    /// can connect to `from`.
+    /// Drops traffic on connections that `from` dials to `to`, like a firewall; `to` can still dial
+    /// `from`.
     pub(crate) fn wall(&self, from: usize, to: usize) {
         self.rules.send_modify(|rules| {
             rules.walls.insert((from, to));
         });
     }
 
-    /// What `from` sends takes so long to arrive at `to`.
+    /// Sets the one-way delay from `from` to `to`.
     pub(crate) fn delay(&self, from: usize, to: usize, delay: Duration) {
         self.set(from, to, |path| path.delay = delay);
     }
 
-    /// What `from` sends to `to`, on all connections together, flows at so many bytes per second.
+    /// Limits all traffic from `from` to `to` to `bandwidth` bytes per second.
     pub(crate) fn limit(&self, from: usize, to: usize, bandwidth: u32) {
         self.set(from, to, |path| path.bandwidth = Some(bandwidth));
     }
 
-    /// Resets the peer connections from and to a member and refuses new ones for so long, as when its sidecar
-    /// proxy restarts. Its own attempts are reset at once, since only an accepted connection shows who made it.
+    /// Resets a member's peer connections and refuses new ones for `duration`, as when its sidecar
+    /// proxy restarts. Its own attempts are accepted and reset, since only then is the caller
+    /// known.
     pub(crate) async fn reset(&self, member: usize, duration: Duration) {
         self.rules.send_modify(|rules| {
             rules.refused.insert(member);
@@ -148,7 +150,7 @@ impl Network {
         });
     }
 
-    /// Cuts between every member of one side and every one of the other, both ways.
+    /// Partitions the members of `side` from those of `other`, in both directions.
     pub(crate) fn part(&self, side: &[usize], other: &[usize]) {
         for (a, b) in side.iter().flat_map(|a| other.iter().map(move |b| (*a, *b))) {
             self.cut(a, b);
@@ -156,17 +158,18 @@ impl Network {
         }
     }
 
-    /// Breaks every connection there is; new ones are let through.
+    /// Closes all open connections; new ones are accepted.
     pub(crate) fn break_connections(&self) {
         self.broken.send_replace(());
     }
 
-    /// Makes every path such.
+    /// Gives every path these properties.
     pub(crate) fn shape(&self, path: Path) {
         self.rules.send_modify(|rules| *rules = Rules { all: path, ..Rules::default() });
     }
 
-    /// Makes every path what the plan says: open, and in the production profile with its delay.
+    /// Restores every path to the plan's: open, and with the production profile's delay if it has
+    /// one.
     pub(crate) fn heal(&self) {
         self.shape(self.healthy);
     }
@@ -179,7 +182,7 @@ impl Network {
     }
 }
 
-/// The way to one member.
+/// The proxy in front of one member.
 #[derive(Clone)]
 struct Link {
     to: usize,
@@ -212,7 +215,7 @@ impl Link {
                 listener = loop {
                     match tokio::net::TcpListener::bind(address).await {
                         Ok(listener) => break listener,
-                        Err(_) => tokio::time::sleep(BETWEEN_LOOKS).await,
+                        Err(_) => tokio::time::sleep(RETRY_INTERVAL).await,
                     }
                 };
                 continue;
@@ -238,7 +241,8 @@ impl Link {
         let both =
             |rules: &Rules| rules.open(from, self.to, made) && rules.open(self.to, from, made);
         if !both(&self.rules.borrow()) {
-            // A connection needs both ways. Whoever waited for one is let go when it could be had.
+            // A handshake needs both directions. Hold the connection until they are open, then
+            // close it.
             let _ended = self.rules.wait_for(both).await;
             return;
         }
@@ -250,8 +254,8 @@ impl Link {
         let onwards = Way { from, to: self.to, made, rules: self.rules.clone(), busy: self.busy };
         let back = Way { from: self.to, to: from, ..onwards.clone() };
         let carried = futures::future::try_join(
-            onwards.carry(near_reader, far_writer, Random::new(seed)),
-            back.carry(far_reader, near_writer, Random::new(!seed)),
+            onwards.carry(near_reader, far_writer, Rng::with_seed(seed)),
+            back.carry(far_reader, near_writer, Rng::with_seed(!seed)),
         );
         tokio::select! {
             _ended = carried => return,
@@ -272,15 +276,15 @@ fn reset_on_close(stream: &TcpStream) {
     let _closed_already = rustix::net::sockopt::set_socket_linger(stream, Some(Duration::ZERO));
 }
 
-/// Who is at the other end.
+/// The member whose process made this connection.
 async fn caller(stream: &TcpStream, processes: &Mutex<BTreeMap<usize, u32>>) -> Option<usize> {
     let (near, far) = (stream.local_addr().ok()?, stream.peer_addr().ok()?);
-    for _ in 0..LOOKS {
+    for _ in 0..LOOKUP_ATTEMPTS {
         let known = processes.lock().unwrap().clone();
         match owner::of_connection(near, far, &known) {
             Caller::Member(member) => return Some(member),
             Caller::Gone => return None,
-            Caller::Stranger => tokio::time::sleep(BETWEEN_LOOKS).await,
+            Caller::Stranger => tokio::time::sleep(RETRY_INTERVAL).await,
         }
     }
     None
@@ -291,14 +295,15 @@ async fn caller(stream: &TcpStream, processes: &Mutex<BTreeMap<usize, u32>>) -> 
 struct Way {
     from: usize,
     to: usize,
-    /// Who connected to whom.
+    /// The member that dialled this connection, and the one that accepted it.
     made: (usize, usize),
     rules: watch::Receiver<Rules>,
     busy: Busy,
 }
 
 impl Way {
-    /// Waits until the path is free for so many bytes, and returns when the last of them has left.
+    /// Waits until a throttled path is free, and returns when the last of `length` bytes will have
+    /// left.
     async fn transmit(&self, length: usize) -> Instant {
         let now = Instant::now();
         let Some(bandwidth) = self.path().bandwidth else { return now };
@@ -325,7 +330,7 @@ impl Way {
         self,
         reader: ReadHalf<'_>,
         writer: WriteHalf<'_>,
-        random: Random,
+        random: Rng,
     ) -> std::io::Result<()> {
         let (sender, receiver) = mpsc::channel(IN_FLIGHT);
         let reading = self.clone().take(reader, sender, random.clone());
@@ -337,7 +342,7 @@ impl Way {
         self,
         mut reader: ReadHalf<'_>,
         sender: mpsc::Sender<(Instant, Vec<u8>)>,
-        mut random: Random,
+        mut random: Rng,
     ) -> std::io::Result<()> {
         let mut buffer = vec![0; CHUNK];
         loop {
@@ -347,7 +352,7 @@ impl Way {
             let sent = self.transmit(length).await;
             let path = self.path();
             let jitter = u64::try_from(path.jitter.as_micros()).unwrap();
-            let late = path.delay + Duration::from_micros(random.below(jitter + 1));
+            let late = path.delay + Duration::from_micros(random.u64(..jitter + 1));
             let ended = sender.send((sent + late, chunk)).await.is_err() || length == 0;
             if ended {
                 return Ok(());
@@ -359,7 +364,7 @@ impl Way {
         mut self,
         mut writer: WriteHalf<'_>,
         mut receiver: mpsc::Receiver<(Instant, Vec<u8>)>,
-        mut random: Random,
+        mut random: Rng,
     ) -> std::io::Result<()> {
         while let Some((due, chunk)) = receiver.recv().await {
             tokio::time::sleep_until(due).await;

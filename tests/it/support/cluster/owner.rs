@@ -1,4 +1,4 @@
-//! Which process a connection comes from, as the kernel tells it.
+//! Finds the process behind a local TCP connection, by querying the kernel.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -8,17 +8,17 @@ use rustix::net::{AddressFamily, RecvFlags, SendFlags, SocketType, netlink, recv
 
 const SOCK_DIAG_BY_FAMILY: u16 = 20;
 
-/// Whom a connection comes from.
+/// The origin of a proxied connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Caller {
     Member(usize),
-    /// A process that is not known, or not yet.
+    /// A process that is not, or not yet, registered as a member.
     Stranger,
-    /// Whoever it was has closed it.
+    /// The connection is already closed.
     Gone,
 }
 
-/// Whose process holds the far end of a connection that was accepted at `near`.
+/// The member whose process holds the far end of a connection that was accepted at `near`.
 pub(super) fn of_connection(
     near: SocketAddr,
     far: SocketAddr,
@@ -39,7 +39,7 @@ pub(super) fn of_connection(
 /// The inode of the socket at the far end, which has none once it is closed. See sock_diag(7): one lookup, where
 /// `/proc/net/tcp` walks every socket of the machine.
 fn inode(near: SocketAddr, far: SocketAddr) -> Option<u32> {
-    /// Of `idiag_inode` in an `nlmsghdr` followed by an `inet_diag_msg`.
+    /// The offset of `idiag_inode` in an `nlmsghdr` followed by an `inet_diag_msg`.
     const INODE_OFFSET: usize = 16 + 68;
     let diag = socket(AddressFamily::NETLINK, SocketType::DGRAM, Some(netlink::SOCK_DIAG)).unwrap();
     send(&diag, &request(far, near)?, SendFlags::empty()).unwrap();
@@ -84,6 +84,7 @@ fn request(source: SocketAddr, destination: SocketAddr) -> Option<Vec<u8>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::support::wait::eventually;
 
     #[test]
     fn a_connection_is_traced_to_the_process_that_made_it() {
@@ -95,6 +96,9 @@ mod tests {
         assert_eq!(of_connection(near, far, &processes), Caller::Member(7));
         assert_eq!(of_connection(near, far, &BTreeMap::from([(4, 1)])), Caller::Stranger);
         drop(made);
-        assert_eq!(of_connection(near, far, &processes), Caller::Gone);
+        // A child that another test is starting holds a copy of the socket until its `exec`.
+        eventually("the connection to be gone", || {
+            (of_connection(near, far, &processes) == Caller::Gone).then_some(())
+        });
     }
 }

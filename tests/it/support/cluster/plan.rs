@@ -1,25 +1,24 @@
-//! What a cluster is to be like.
+//! The configuration of a test cluster.
 
 use std::time::Duration;
 
 use super::Path;
 use crate::durability::shim;
 
-/// Milliseconds until silence makes an election: half a second, or `ETCD_FAULT_ELECTION` where the machine
-/// has other things to do.
+/// The default election timeout in milliseconds: 500, or `ETCD_FAULT_ELECTION` on a busy machine.
 fn election() -> u32 {
-    let asked = std::env::var("ETCD_FAULT_ELECTION").ok();
-    asked.map_or(500, |text| text.parse().unwrap())
+    let configured = std::env::var("ETCD_FAULT_ELECTION").ok();
+    configured.map_or(500, |text| text.parse().unwrap())
 }
 
-/// How many members, how they talk, how they are paced.
+/// The size, TLS setup, network, timers and flags of a test cluster.
 #[derive(Clone, Debug)]
 pub(crate) struct Plan {
     pub(super) size: usize,
     pub(super) tls: bool,
     pub(super) peer_tls: bool,
     pub(super) proxied: bool,
-    /// What the network is like when nothing is wrong with it.
+    /// The network path between members while no fault is injected.
     pub(super) path: Path,
     pub(super) production: bool,
     pub(super) inside: bool,
@@ -31,7 +30,7 @@ pub(crate) struct Plan {
 }
 
 impl Plan {
-    /// So many members without certificates, paced so that a test need not wait long for an election.
+    /// A cluster of `size` members without TLS, with short timers so that elections are quick.
     pub(crate) fn of(size: usize) -> Self {
         Self {
             size,
@@ -66,12 +65,12 @@ impl Plan {
             .variable("SHIM_SYNC_MS", "3")
     }
 
-    /// The same with another number of members.
+    /// Sets the number of members.
     pub(crate) fn members(self, size: usize) -> Self {
         Self { size, ..self }
     }
 
-    /// Certificates on both sides, for clients and between members.
+    /// Enables mutual TLS for clients and between members.
     pub(crate) fn with_mutual_tls(self) -> Self {
         Self { tls: true, peer_tls: true, ..self }
     }
@@ -81,8 +80,8 @@ impl Plan {
         Self { peer_tls: true, ..self }
     }
 
-    /// Members are no processes but threads of this one. They cannot be killed or paused: where a test
-    /// wants that, they are stopped, and started again on their data.
+    /// Embeds the members in the test process. Killing or pausing one then stops it gracefully, and
+    /// resuming restarts it on its data.
     pub(crate) fn inside(self) -> Self {
         Self { inside: true, ..self }
     }
@@ -92,23 +91,24 @@ impl Plan {
         Self { proxied: true, ..self }
     }
 
-    /// Milliseconds between heartbeats, and until silence makes an election.
+    /// Sets the heartbeat interval and the election timeout, in milliseconds.
     pub(crate) fn paced(self, heartbeat: u32, election: u32) -> Self {
         Self { heartbeat, election, ..self }
     }
 
-    /// The name the cluster's ids are derived from.
+    /// Sets `--initial-cluster-token`, from which the cluster's IDs are derived.
     pub(crate) fn token(self, token: &str) -> Self {
         Self { token: token.to_owned(), ..self }
     }
 
-    /// Flags of every member at every start.
+    /// Adds flags for every start of every member.
     pub(crate) fn flags(mut self, flags: &[&str]) -> Self {
         self.flags.extend(flags.iter().map(ToString::to_string));
         self
     }
 
-    /// A variable of every member; `{home}` in the value stands for its folder.
+    /// Adds an environment variable for every member; `{home}` in the value stands for its
+    /// directory.
     pub(crate) fn variable(mut self, name: &str, value: &str) -> Self {
         self.environment.push((name.to_owned(), value.to_owned()));
         self

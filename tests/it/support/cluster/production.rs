@@ -26,8 +26,8 @@ pub(super) const ROOT: &str = "root";
 pub(super) struct Certificates(PathBuf);
 
 impl Certificates {
-    pub(super) fn init(folder: &Path) -> Self {
-        let certificates = Self(folder.join("pki"));
+    pub(super) fn init(dir: &Path) -> Self {
+        let certificates = Self(dir.join("pki"));
         certificates.run(&["init"]);
         certificates.run(&["issue", "client", ROOT]);
         certificates
@@ -111,7 +111,7 @@ async fn ensure<T>(change: impl AsyncFn() -> Result<Response<T>, Status>) {
     comes_true("a change of users or roles", async || match change().await {
         Ok(_) => Some(()),
         Err(status) if status.message().ends_with("already exists") => Some(()),
-        Err(status) if super::impatient::is_transient(&status) => None,
+        Err(status) if super::retrying::is_transient(&status) => None,
         Err(status) => panic!("the change was refused: {status}"),
     })
     .await;

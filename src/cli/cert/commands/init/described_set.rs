@@ -1,40 +1,36 @@
-//! A described set of certificates, for trying things out: `etcd cert init --set FILE`.
+//! `etcd cert init --set FILE`: a set of certificates for development, described in YAML.
 
 use std::time::Duration;
 
 use crate::certs::{CertError, INSECURE, Leaf, Pki, Purpose, Step, check_name};
-use crate::cli::cert::args::{self, Words};
+use crate::cli::cert::command::{Args, parse_ttl};
 use crate::cli::cert::commands::issue;
 use crate::cli::cert::context;
-use crate::cli::cert::report::Refusal;
+use crate::cli::cert::report::CommandError;
 use crate::config::yaml::{self, Content, Node};
 
-/// What a file describes; nothing when there is none.
+/// The contents of a `--set` file; empty without that flag.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(in crate::cli::cert) struct Set {
-    /// Whether every file name ends in `.insecure`.
+    /// Whether the name of every generated certificate and key file ends in `.insecure`.
     pub(in crate::cli::cert) insecure: bool,
-    /// Life of the authorities.
-    pub(in crate::cli::cert) authority_life: Option<Duration>,
-    /// Life of everything they sign.
-    pub(in crate::cli::cert) leaf_life: Option<Duration>,
-    /// Names of members, each with more host names and addresses.
+    pub(in crate::cli::cert) ca_ttl: Option<Duration>,
+    pub(in crate::cli::cert) leaf_ttl: Option<Duration>,
+    /// Member names, each with its additional SANs.
     members: Vec<(String, Vec<String>)>,
     clients: Vec<String>,
-    /// Clients of an unknown authority.
+    /// Clients whose certificates come from an untrusted CA.
     strangers: Vec<String>,
 }
 
 impl Set {
-    /// The one `--set` names.
-    ///
-    /// # Errors
-    /// If the file cannot be read or says what is not known, with its line.
-    pub(in crate::cli::cert) fn of(words: &Words) -> Result<Self, Refusal> {
-        let Some(path) = words.get("set") else { return Ok(Self::default()) };
+    /// Reads the file that `--set` names. Errors name the line.
+    pub(in crate::cli::cert) fn of(args: &Args) -> Result<Self, CommandError> {
+        let Some(path) = args.get(&super::SET) else { return Ok(Self::default()) };
         let text = std::fs::read_to_string(context::absolute(path)?)
-            .map_err(|error| Refusal::Failed(format!("cannot read {path}: {error}")))?;
-        Self::parse(&text).map_err(|(line, why)| Refusal::Failed(format!("{path}:{line}: {why}")))
+            .map_err(|error| CommandError::Failed(format!("cannot read {path}: {error}")))?;
+        Self::parse(&text)
+            .map_err(|(line, why)| CommandError::Failed(format!("{path}:{line}: {why}")))
     }
 
     pub(in crate::cli::cert) fn parse(text: &str) -> Result<Self, (usize, String)> {
@@ -42,16 +38,16 @@ impl Set {
         let mut set = Self::default();
         for (key, line, node) in entries(&document)? {
             let life = || {
-                let life = args::life(word(node)?);
+                let life = parse_ttl(word(node)?);
                 life.map(Some).map_err(|why| (*line, why))
             };
             match key.as_str() {
                 "suffix" => set.insecure = suffix(node)?,
-                "ca-ttl" => set.authority_life = life()?,
-                "ttl" => set.leaf_life = life()?,
+                "ca-ttl" => set.ca_ttl = life()?,
+                "ttl" => set.leaf_ttl = life()?,
                 "members" => {
                     for (name, line, hosts) in entries(node)? {
-                        set.members.push((named(name, *line)?, words(hosts)?));
+                        set.members.push((named(name, *line)?, scalars(hosts)?));
                     }
                 }
                 "clients" => set.clients = names(node)?,
@@ -65,10 +61,7 @@ impl Set {
         Ok(set)
     }
 
-    /// Makes what it describes beyond what every directory has.
-    ///
-    /// # Errors
-    /// If a file cannot be written, or what is there does not fit.
+    /// Issues the certificates listed in the `--set` file, besides those `init` always creates.
     pub(in crate::cli::cert) fn make(
         &self,
         pki: &Pki,
@@ -123,7 +116,7 @@ fn word(node: &Node) -> Result<&str, (usize, String)> {
     }
 }
 
-fn words(node: &Node) -> Result<Vec<String>, (usize, String)> {
+fn scalars(node: &Node) -> Result<Vec<String>, (usize, String)> {
     match &node.content {
         Content::List(items) => items.iter().map(|item| word(item).map(str::to_owned)).collect(),
         _ if node.is_null() => Ok(Vec::new()),
@@ -132,7 +125,7 @@ fn words(node: &Node) -> Result<Vec<String>, (usize, String)> {
 }
 
 fn names(node: &Node) -> Result<Vec<String>, (usize, String)> {
-    words(node)?.iter().map(|name| named(name, node.line)).collect()
+    scalars(node)?.iter().map(|name| named(name, node.line)).collect()
 }
 
 fn named(name: &str, line: usize) -> Result<String, (usize, String)> {
@@ -156,12 +149,12 @@ mod tests {
     fn the_set_in_the_repository_is_read() {
         let set = Set::parse(include_str!("../../../../../certs-dev/set.yml")).unwrap();
         assert!(set.insecure);
-        assert_eq!(set.authority_life, Some(Duration::from_secs(30 * 86_400)));
+        assert_eq!(set.ca_ttl, Some(Duration::from_secs(30 * 86_400)));
         assert_eq!((set.members.len(), set.clients.len(), set.strangers.len()), (3, 1, 1));
     }
 
     #[test]
-    fn faults_are_told_with_their_line() {
+    fn errors_name_their_line() {
         for (text, line, why) in [
             ("ttl: 5d\nmember: {}\n", 2, "\"member\" is not known"),
             ("ttl: soon\n", 1, "\"soon\""),
@@ -169,9 +162,9 @@ mod tests {
             ("members: {\"../x\": []}\n", 1, "must not begin with a dot"),
             ("suffix: insecure\n", 1, "the only suffix is .insecure"),
         ] {
-            let (at, said) = Set::parse(text).unwrap_err();
+            let (at, error) = Set::parse(text).unwrap_err();
             assert_eq!(at, line, "{text}");
-            assert!(said.contains(why), "{said}");
+            assert!(error.contains(why), "{error}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! `etcd cert init`: from an empty directory to everything one node needs.
+//! `etcd cert init`: creates the CAs and all certificates that one node needs.
 
 pub(in crate::cli::cert) mod described_set;
 mod first_start;
@@ -9,119 +9,110 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
+use crate::args::{Flag, flags};
 use crate::certs::{
     Action, Layout, Leaf, Lifetimes, Pki, Purpose, Step, full_name, host_name, own_names, write_all,
 };
-use crate::cli::cert::args::Words;
-use crate::cli::cert::command::{Command, FORCE, SAN, TTL, flag, switch};
+use crate::cli::cert::command::{Args, Command, FORCE, SAN, TTL};
 use crate::cli::cert::commands::init::described_set::Set;
 use crate::cli::cert::commands::join;
-use crate::cli::cert::context::{self, Context, dir_flag, keep_root_key};
-use crate::cli::cert::report::{Refusal, Report};
+use crate::cli::cert::context::{self, Context, dir_flag, root_key_advice};
+use crate::cli::cert::report::{CommandError, Report};
 use crate::cli::cert::server_config::{self, Settings};
 use crate::config::{self, Config};
-use crate::enrol::{Known, PORT};
+use crate::issuer::{IssuerAddress, PORT};
 use crate::types::url::{Scheme, Url};
+
+flags! { FLAGS + [SAN, TTL, FORCE];
+    CA_TTL: String = "ca-ttl", "Validity of the CAs.", placeholder("10y");
+    SET: String = "set",
+        "Also make what this file describes: more members, clients, and clients of another\n    \
+             CA; certs-dev/set.yml is one.",
+        placeholder("FILE");
+    OWNER: String = "owner",
+        "Who is to read the keys: the user the server runs as. If not given, whoever owns the\n    \
+             directory.",
+        placeholder("USER");
+    CONFIG_OUT: String = "config-out",
+        "Also write the configuration the server needs to start.", placeholder("FILE");
+    IF_NEEDED: bool = "if-needed",
+        "Only if the server's own --pki-dir leads to files that are not there, which is how a\n    \
+             service makes them at its first start; does nothing otherwise.";
+    ISSUER: Vec<String> = "issuer",
+        "Where this machine's server renews its certificates: `etcd cert serve`, on this machine if\n    \
+             not given.",
+        placeholder("URL,…");
+}
 
 pub(in crate::cli::cert) const COMMAND: Command = Command {
     name: "init",
-    words: "",
+    usage: "",
     about: "Makes a certificate authority and the certificates of this machine",
-    text: "\
-Makes a root, two issuing authorities (one for servers and clients, one for members), certificates
+    description: "\
+Makes a root, two issuing CAs (one for servers and clients, one for members), certificates
 for this machine's server and member, and one for a first client, `admin`. Names and addresses are
 found: localhost, the host name, the full name, and the hosts of the server's URLs, which are taken
 from the flags, the variables and the file a server would be started with; --san adds more.
 
 What is there is kept, so it may be run again: it then continues where an earlier run stopped, or
-says that nothing is missing. --force makes everything anew, authorities included, after which
+says that nothing is missing. --force makes everything anew, CAs included, after which
 nothing trusts what was issued before.",
     example: "  etcd cert init --listen-client-urls https://0.0.0.0:2379 \\
     --advertise-client-urls https://10.0.0.5:2379 --san db1.example.org",
-    flags: &[
-        SAN,
-        TTL,
-        flag("ca-ttl", "10y", "Validity of the authorities."),
-        flag(
-            "set",
-            "FILE",
-            "Also make what this file describes: more members, clients, and clients of another\n    \
-             authority; certs-dev/set.yml is one.",
-        ),
-        flag(
-            "owner",
-            "USER",
-            "Who is to read the keys: the user the server runs as. If not given, whoever owns the\n    \
-             directory.",
-        ),
-        flag("config-out", "FILE", "Also write the configuration the server needs to start."),
-        switch(
-            "if-needed",
-            "Only if the server's own --pki-dir leads to files that are not there, which is how a\n    \
-             service makes them at its first start; does nothing otherwise.",
-        ),
-        flag(
-            "issuer",
-            "URL,…",
-            "Where this machine's server asks for renewal: `etcd cert serve`, on this machine if\n    \
-             not given.",
-        ),
-        FORCE,
-    ],
+    flags: FLAGS,
     takes_server_flags: true,
     run,
 };
 
-/// The client certificate a new directory has.
+/// The name of the client certificate that `init` creates.
 const FIRST_CLIENT: &str = "admin";
 
-pub(in crate::cli::cert) fn run(words: &Words, context: &Context) -> Result<Report, Refusal> {
-    if words.on("if-needed") {
-        return first_start::run(words, context);
+pub(in crate::cli::cert) fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
+    if args.on(&IF_NEEDED) {
+        return first_start::run(args, context);
     }
-    let set = Set::of(words)?;
-    let layout = context::layout(words)?;
+    let set = Set::of(args)?;
+    let layout = context::layout(args)?;
     let layout = if set.insecure { layout.insecure() } else { layout };
-    let config = configuration(&layout, words, context)?;
+    let config = configuration(&layout, args, context)?;
     let usual = Lifetimes::default();
-    let life = |name: &str, described: Option<Duration>, usual: Duration| {
-        let given = words.life(name).map_err(Refusal::Misuse)?;
-        Ok::<_, Refusal>(given.or(described).unwrap_or(usual))
+    let life = |flag: &Flag<String>, described: Option<Duration>, usual: Duration| {
+        let given = args.ttl(flag)?;
+        Ok::<_, CommandError>(given.or(described).unwrap_or(usual))
     };
     let lives = Lifetimes {
-        authority: life("ca-ttl", set.authority_life, usual.authority)?,
-        leaf: life("ttl", set.leaf_life, usual.leaf)?,
+        ca: life(&CA_TTL, set.ca_ttl, usual.ca)?,
+        leaf: life(&TTL, set.leaf_ttl, usual.leaf)?,
     };
-    let force = words.on("force");
-    let config_out = words.get("config-out").map(context::absolute).transpose()?;
+    let force = args.on(&FORCE);
+    let config_out = args.get(&CONFIG_OUT).map(context::absolute).transpose()?;
     if let Some(path) = &config_out {
         server_config::check(path, force)?;
     }
-    let pki = Pki::create(layout, context::owner(words)?, context.now)?;
+    let pki = Pki::create(layout, context::owner(args.get(&OWNER))?, context.now)?;
     let mut report = Report::default();
-    let mut steps = make(&pki, &config, words, lives, &mut report)?;
+    let mut steps = make(&pki, &config, args, lives, &mut report)?;
     steps.extend(set.make(&pki, lives.leaf, force)?);
     if let Some(path) = &config_out {
-        let settings = settings(&pki, &config, words)?;
+        let settings = settings(&pki, &config, args)?;
         steps.push(settings.write(path, pki.layout(), force)?);
         report.set("config", path.display().to_string().into());
     }
     report_files(&pki, &config, &steps, (report, config_out))
 }
 
-/// Makes what every directory has: authorities, a pair each for server, member and first client, and
-/// where they are renewed.
+/// Creates the CAs, the server, peer and admin certificates, and `issuer.json`.
 fn make(
     pki: &Pki,
     config: &Config,
-    words: &Words,
+    args: &Args,
     lives: Lifetimes,
     report: &mut Report,
-) -> Result<Vec<Step>, Refusal> {
-    let force = words.on("force");
-    let mut steps = pki.ensure_authorities(lives.authority, force)?;
+) -> Result<Vec<Step>, CommandError> {
+    let force = args.on(&FORCE);
+    let mut steps = pki.ensure_cas(lives.ca, force)?;
     let name = full_name().or_else(host_name).unwrap_or_else(|| "localhost".to_owned());
-    for (purpose, hosts) in wanted(config, &context::sans(words)?) {
+    for (purpose, hosts) in wanted(config, &context::sans(args, &SAN)?) {
         let common_name =
             if purpose == Purpose::Client { FIRST_CLIENT } else { short(&name) }.to_owned();
         let files = pki.layout().pair(purpose, &common_name);
@@ -129,7 +120,7 @@ fn make(
             Leaf { common_name, hosts: hosts.clone(), purpose, validity: pki.validity(lives.leaf) };
         let done = pki.ensure_leaf(&files, &leaf, force)?;
         if let [Step { path, action: Action::Kept, .. }] = done.as_slice() {
-            look_at_kept(path, pki, &hosts, report)?;
+            check_kept(path, pki, &hosts, report)?;
         }
         steps.extend(done);
         if purpose != Purpose::Client {
@@ -137,35 +128,34 @@ fn make(
             report.set(&format!("{word}_names"), hosts.into());
         }
     }
-    steps.push(write_issuer(pki, words, force)?);
+    steps.push(write_issuer(pki, args, force)?);
     Ok(steps)
 }
 
-/// Where the server of this machine asks for renewal.
-fn write_issuer(pki: &Pki, words: &Words, force: bool) -> Result<Step, Refusal> {
+/// Writes `issuer.json`, which tells this machine's server where to renew its certificates.
+fn write_issuer(pki: &Pki, args: &Args, force: bool) -> Result<Step, CommandError> {
     let path = pki.layout().issuer();
-    let issuers = context::issuers(words, format!("https://127.0.0.1:{PORT}"))?;
+    let issuers = context::issuers(args.list(&ISSUER), format!("https://127.0.0.1:{PORT}"))?;
     let root = context::pin(pki.layout())?;
     let what = "where certificates are renewed (`etcd cert serve`)".to_owned();
-    let there = path.exists();
-    if there && !force {
+    let existing = path.exists();
+    if existing && !force {
         return Ok(Step { path, action: Action::Kept, what });
     }
-    write_all(&[
-        Known { issuers, root, generation: pki.trusted()?.generation }.file(&path, pki.owner())
-    ])?;
-    let action = if there { Action::Replaced } else { Action::Made };
+    write_all(&[IssuerAddress { issuers, root, generation: pki.trusted()?.generation }
+        .file(&path, pki.owner())])?;
+    let action = if existing { Action::Replaced } else { Action::Made };
     Ok(Step { path, action, what })
 }
 
-/// What the first member starts with.
-fn settings(pki: &Pki, config: &Config, words: &Words) -> Result<Settings, Refusal> {
+/// The settings for the first member's configuration file.
+fn settings(pki: &Pki, config: &Config, args: &Args) -> Result<Settings, CommandError> {
     let member = &config.member;
     let texts = |urls: &[Url]| urls.iter().map(|url| secure(url).to_string()).collect();
-    let given = words.rest.iter().any(|word| word.starts_with("--data-dir"));
+    let given = args.rest.iter().any(|word| word.starts_with("--data-dir"));
     let data_dir = if given {
         std::path::absolute(&member.data_dir)
-            .map_err(|error| Refusal::Failed(format!("--data-dir: {error}")))?
+            .map_err(|error| CommandError::Failed(format!("--data-dir: {error}")))?
     } else {
         join::data_dir(pki.layout(), &member.name)
     };
@@ -184,21 +174,21 @@ fn settings(pki: &Pki, config: &Config, words: &Words) -> Result<Settings, Refus
     })
 }
 
-/// A common name has at most 64 characters; a longer host name is among the other names anyway.
+/// A common name has at most 64 characters (RFC 5280, appendix A.1). A longer host name is still
+/// among the SANs.
 fn short(name: &str) -> &str {
     if name.len() <= 64 { name } else { "etcd" }
 }
 
-/// The server's configuration, as far as the server would start with these files.
-fn configuration(layout: &Layout, words: &Words, context: &Context) -> Result<Config, Refusal> {
-    let flags = flags(layout).into_iter().chain(words.rest.iter().cloned());
+/// Loads the configuration that the server would have with these certificate files.
+fn configuration(layout: &Layout, args: &Args, context: &Context) -> Result<Config, CommandError> {
+    let flags = flags(layout).into_iter().chain(args.rest.iter().cloned());
     let flags: Vec<_> = flags.map(Into::into).collect();
-    let loaded = config::load(&flags, context.env.iter().cloned()).map_err(Refusal::Ended)?;
+    let loaded = config::load(&flags, context.env.iter().cloned()).map_err(CommandError::Ended)?;
     Ok(loaded.config)
 }
 
-/// What each certificate is to be valid for: the names of this machine, those that it
-/// advertises, and those of `--san`.
+/// The SANs of each certificate: this machine's names, the hosts of its URLs, and `--san`.
 fn wanted(config: &Config, more: &[String]) -> [(Purpose, Vec<String>); 3] {
     let member = &config.member;
     let hosts = |urls: [&[Url]; 2]| {
@@ -216,32 +206,32 @@ fn wanted(config: &Config, more: &[String]) -> [(Purpose, Vec<String>); 3] {
     ]
 }
 
-/// The host of a URL, unless it stands for every address or for a file.
+/// The host of a URL, unless it is a wildcard address or a Unix socket.
 fn named_host(url: &Url) -> Option<String> {
     let host = url.host().trim_matches(['[', ']']);
     let everywhere = host.parse::<IpAddr>().is_ok_and(|address| address.is_unspecified());
     (!url.scheme.is_unix() && !host.is_empty() && !everywhere).then(|| host.to_owned())
 }
 
-/// A certificate that stays may be of another authority, or lack a name.
-fn look_at_kept(
+/// Warns if an existing certificate that was kept is from another CA or lacks a SAN.
+fn check_kept(
     path: &std::path::Path,
     pki: &Pki,
     hosts: &[String],
     report: &mut Report,
-) -> Result<(), Refusal> {
-    let facts = context::certificates(path)?;
-    let Some(facts) = facts.first() else { return Ok(()) };
-    if pki.purpose(facts)?.is_none() {
+) -> Result<(), CommandError> {
+    let info = context::certificates(path)?;
+    let Some(info) = info.first() else { return Ok(()) };
+    if pki.purpose(info)?.is_none() {
         report.warn(format!(
-            "{} was issued by {:?}, which is no authority here; it was kept",
+            "{} was issued by {:?}, which is no CA here; it was kept",
             path.display(),
-            facts.issuer
+            info.issuer
         ));
         return Ok(());
     }
     let missing: Vec<&str> =
-        hosts.iter().filter(|host| !facts.is_for(host)).map(String::as_str).collect();
+        hosts.iter().filter(|host| !info.is_for(host)).map(String::as_str).collect();
     if !missing.is_empty() {
         let stem = path.file_name().unwrap_or_default().to_string_lossy();
         let stem = stem.split('.').next().unwrap_or_default().to_owned();
@@ -261,15 +251,15 @@ fn report_files(
     config: &Config,
     steps: &[Step],
     (mut report, config_out): (Report, Option<PathBuf>),
-) -> Result<Report, Refusal> {
+) -> Result<Report, CommandError> {
     report.steps(steps);
     if steps.iter().all(|step| step.action == Action::Kept) {
         report.say("\nEverything is there already; nothing was changed.");
     }
     let layout = pki.layout();
     for (word, purpose) in [("server", Purpose::Server), ("peer", Purpose::Peer)] {
-        let facts = context::certificates(&layout.pair(purpose, "").certificate)?;
-        let hosts = facts.first().map(|facts| facts.hosts.join(", ")).unwrap_or_default();
+        let info = context::certificates(&layout.pair(purpose, "").certificate)?;
+        let hosts = info.first().map(|info| info.hosts.join(", ")).unwrap_or_default();
         report.say(format!(
             "{}{word}.crt is valid for {hosts}",
             if word == "server" { "\n" } else { "" }
@@ -290,7 +280,7 @@ fn report_files(
         None => format!("start the server:\netcd {}", all.join(" \\\n  ")),
     };
     let mut next = vec![start, format!("use it:\n{ctl}")];
-    next.extend(keep_root_key(layout));
+    next.extend(root_key_advice(layout));
     if pki.owner().is_some_and(|owner| owner.uid == 0) {
         next.push(
             "keys belong to root; a server that runs as another user cannot read them: give them \
@@ -305,7 +295,7 @@ fn report_files(
     Ok(report)
 }
 
-/// The flags that make a server use the files.
+/// The server's TLS flags (`--cert-file` and so on) for the files that `etcd cert` created.
 pub(in crate::cli::cert) fn flags(layout: &Layout) -> Vec<String> {
     let mut flags = Vec::new();
     for (prefix, purpose, crl) in
@@ -315,13 +305,13 @@ pub(in crate::cli::cert) fn flags(layout: &Layout) -> Vec<String> {
         flags.push(format!("--{prefix}cert-file={}", pair.certificate.display()));
         flags.push(format!("--{prefix}key-file={}", pair.key.display()));
         flags.push(format!("--{prefix}client-cert-auth"));
-        flags.push(format!("--{prefix}trusted-ca-file={}", layout.authority(side).display()));
+        flags.push(format!("--{prefix}trusted-ca-file={}", layout.ca(side).display()));
         flags.push(format!("--{crl}={}", layout.revocations(side).display()));
     }
     flags
 }
 
-/// The server's URLs, encrypted.
+/// The server's URL flags, with every scheme changed to TLS.
 fn url_flags(config: &Config) -> Vec<String> {
     let member = &config.member;
     let lists = [

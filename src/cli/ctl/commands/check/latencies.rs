@@ -1,13 +1,12 @@
-//! How long requests took, and what that says.
+//! Latency statistics for the `check` commands.
 
 use std::time::Duration;
 
-/// Times of requests.
 #[derive(Debug, Default)]
-pub(in crate::cli::ctl) struct Times(Vec<Duration>);
+pub(in crate::cli::ctl) struct Latencies(Vec<Duration>);
 
-impl Times {
-    pub(in crate::cli::ctl) fn note(&mut self, took: Duration) {
+impl Latencies {
+    pub(in crate::cli::ctl) fn record(&mut self, took: Duration) {
         self.0.push(took);
     }
 
@@ -31,7 +30,7 @@ impl Times {
         (seconds.iter().map(|one| (one - mean).powi(2)).sum::<f64>() / count).sqrt()
     }
 
-    /// The time that so many of a thousand requests did not exceed.
+    /// The latency that `per_mille` of 1,000 requests did not exceed.
     pub(in crate::cli::ctl) fn quantile(&self, per_mille: usize) -> Duration {
         let mut sorted = self.0.clone();
         sorted.sort_unstable();
@@ -39,7 +38,6 @@ impl Times {
         sorted.get(rank - 1).copied().unwrap_or_default()
     }
 
-    /// The usual quantiles in one line.
     pub(in crate::cli::ctl) fn summary(&self) -> String {
         let part = |(name, per_mille): (&str, usize)| {
             format!("{name} {:.1}ms", self.quantile(per_mille).as_secs_f64() * 1_000.0)
@@ -55,13 +53,13 @@ mod tests {
 
     #[test]
     fn quantiles_are_times_that_were_measured() {
-        let mut times = Times::default();
-        (1..=1_000).rev().for_each(|ms| times.note(Duration::from_millis(ms)));
-        assert_eq!(times.quantile(500), Duration::from_millis(500));
-        assert_eq!(times.quantile(999), Duration::from_millis(999));
-        assert_eq!(times.slowest(), Duration::from_secs(1));
-        assert!((times.deviation() - 0.288_675).abs() < 1e-4, "{}", times.deviation());
-        assert_eq!(times.summary(), "p50 500.0ms, p90 900.0ms, p99 990.0ms, p99.9 999.0ms");
-        assert_eq!(Times::default().quantile(990), Duration::ZERO);
+        let mut latencies = Latencies::default();
+        (1..=1_000).rev().for_each(|ms| latencies.record(Duration::from_millis(ms)));
+        assert_eq!(latencies.quantile(500), Duration::from_millis(500));
+        assert_eq!(latencies.quantile(999), Duration::from_millis(999));
+        assert_eq!(latencies.slowest(), Duration::from_secs(1));
+        assert!((latencies.deviation() - 0.288_675).abs() < 1e-4, "{}", latencies.deviation());
+        assert_eq!(latencies.summary(), "p50 500.0ms, p90 900.0ms, p99 990.0ms, p99.9 999.0ms");
+        assert_eq!(Latencies::default().quantile(990), Duration::ZERO);
     }
 }

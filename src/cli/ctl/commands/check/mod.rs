@@ -1,4 +1,4 @@
-//! `check …`: many writes under a prefix of their own, measured.
+//! `etcdctl check perf` and `check datascale`: load tests that write under a dedicated key prefix.
 
 pub(super) mod datascale;
 mod latencies;
@@ -8,49 +8,50 @@ mod workload;
 
 use bytes::Bytes;
 
+use crate::args::{Flag, Values};
+use crate::cli::command::Command;
 use crate::cli::command::failure::{Exit, Failure, describe};
-use crate::cli::command::flags::{Flag, Values};
 use crate::cli::command::output::show;
-use crate::cli::command::{Command, switch, text};
 use crate::cli::ctl::commands::command;
+use crate::cli::ctl::commands::kv::key_range::open_range;
 use crate::cli::ctl::session::Session;
 use crate::proto::etcdserverpb::{
     CompactionRequest, DefragmentRequest, DeleteRangeRequest, RangeRequest,
 };
 use crate::types::go_formats;
-use crate::types::range::prefix_end;
 
-const LOAD: Flag = text("load", "s", "workload: s (small), m (medium), l (large) or xl (xLarge)");
+const LOAD: Flag<String> =
+    Flag::new("load", "workload: s (small), m (medium), l (large) or xl (xLarge)").default("s");
 
-const COMPACT: Flag = switch("auto-compact", "compact the history after the test");
+const AUTO_COMPACT: Flag<bool> = Flag::new("auto-compact", "compact the history after the test");
 
-const DEFRAG: Flag = switch("auto-defrag", "defragment the members after the test");
+const AUTO_DEFRAG: Flag<bool> = Flag::new("auto-defrag", "defragment the members after the test");
 
 pub(in crate::cli::ctl) static GROUP: Command =
     command("check", "<subcommand> [flags]", "Checks how a cluster performs");
 
-/// What may be asked for, with its other names.
+/// The values of `--load`, each with its short and long name.
 const LOADS: [[&str; 2]; 4] = [["s", "small"], ["m", "medium"], ["l", "large"], ["xl", "xLarge"]];
 
 pub(in crate::cli::ctl) fn load<T: Copy>(values: &Values, loads: [T; 4]) -> Result<T, Failure> {
-    let wanted = values.text("load");
+    let wanted = values.text(&LOAD);
     let found = LOADS.iter().zip(loads).find(|(names, _)| names.contains(&wanted));
     found
         .map(|(_, load)| load)
         .ok_or_else(|| Failure::new(Exit::BadFeature, format!("unknown load option {wanted}")))
 }
 
-/// What is there already would be deleted with the rest. The original puts the command to type into
-/// quotes in one of the two messages.
-pub(in crate::cli::ctl) async fn refuse_filled(
+/// Fails if there are keys under `prefix`, because the cleanup would delete them. etcd quotes the
+/// suggested command in `check perf` but not in `check datascale`, hence `quote`.
+pub(in crate::cli::ctl) async fn require_empty_prefix(
     session: &Session,
     prefix: &str,
     quote: &str,
 ) -> Result<(), Failure> {
     let (key, range_end) = range(prefix);
     let request = RangeRequest { key, range_end, limit: 1, ..RangeRequest::default() };
-    let answer = session.ask(session.client.kv().range(request)).await?;
-    if answer.kvs.is_empty() {
+    let response = session.request(session.client.kv().range(request)).await?;
+    if response.kvs.is_empty() {
         return Ok(());
     }
     let quoted = go_formats::quote(prefix.as_bytes());
@@ -60,32 +61,26 @@ pub(in crate::cli::ctl) async fn refuse_filled(
 }
 
 fn range(prefix: &str) -> (Bytes, Bytes) {
-    let open = Bytes::from_static(crate::types::range::UNBOUNDED);
-    let key = Bytes::copy_from_slice(prefix.as_bytes());
-    if key.is_empty() {
-        return (open.clone(), open);
-    }
-    let end = prefix_end(&key).unwrap_or(open);
-    (key, end)
+    open_range(Bytes::copy_from_slice(prefix.as_bytes()), true, false)
 }
 
-/// Removes what was written, and its traces if that is wanted.
-pub(in crate::cli::ctl) async fn tidy(
+/// Deletes the written keys, then compacts and defragments if the flags say so.
+pub(in crate::cli::ctl) async fn clean_up(
     session: &Session,
     values: &Values,
     prefix: &str,
 ) -> Result<(), Failure> {
     let (key, range_end) = range(prefix);
     let request = DeleteRangeRequest { key, range_end, prev_kv: false };
-    let deleted = session.ask(session.client.kv().delete_range(request)).await?;
-    if values.on("auto-compact") {
+    let deleted = session.request(session.client.kv().delete_range(request)).await?;
+    if values.get(&AUTO_COMPACT) {
         let revision = deleted.header.map_or(0, |header| header.revision);
         show(format!("Compacting with revision {revision}\n").as_bytes())?;
         let request = CompactionRequest { revision, physical: true };
-        session.ask(session.client.kv().compact(request)).await?;
+        session.request(session.client.kv().compact(request)).await?;
         show(format!("Compacted with revision {revision}\n").as_bytes())?;
     }
-    if values.on("auto-defrag") {
+    if values.get(&AUTO_DEFRAG) {
         for endpoint in session.endpoints() {
             let quoted = go_formats::quote(endpoint.as_bytes());
             show(format!("Defragmenting {quoted}\n").as_bytes())?;

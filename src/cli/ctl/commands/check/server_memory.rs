@@ -1,19 +1,20 @@
-//! How much memory a server has, from its metrics.
+//! Reads the resident memory of the first endpoint's server from its `/metrics`.
 
 use crate::cli::command::failure::{Exit, Failure};
 use crate::client::Client;
 
 const NAME: &str = "process_resident_memory_bytes ";
 
-/// The memory of the server of the first endpoint, in bytes.
 pub(in crate::cli::ctl) async fn memory(client: &Client) -> Result<u64, Failure> {
     let endpoint = client.endpoints().first().map_or("", |endpoint| endpoint.text.as_str());
-    let fault = |why: String| {
+    let to_failure = |why: String| {
         let text = format!("cannot read the memory of {endpoint} from its /metrics: {why}");
         Failure::new(Exit::Error, text)
     };
-    let text = client.page("/metrics").await.map_err(fault)?;
+    let text = client.page("/metrics").await.map_err(to_failure)?;
     let value = text.lines().find_map(|line| line.strip_prefix(NAME));
     let value = value.and_then(|value| value.trim().parse::<f64>().ok());
-    value.map(|bytes| bytes as u64).ok_or_else(|| fault(format!("there is no {}", NAME.trim())))
+    value
+        .map(|bytes| bytes as u64)
+        .ok_or_else(|| to_failure(format!("there is no {}", NAME.trim())))
 }

@@ -1,4 +1,4 @@
-//! Many writes at once, and how long each took.
+//! The load generator of the `check` commands: concurrent puts, with their latencies.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,57 +9,53 @@ use bytes::Bytes;
 use tokio::task::JoinSet;
 
 use crate::cli::command::failure::{Exit, Failure, describe};
-use crate::cli::ctl::commands::check::latencies::Times;
+use crate::cli::ctl::commands::check::latencies::Latencies;
 use crate::cli::ctl::print::progress::Progress;
 use crate::cli::ctl::session::Session;
 use crate::client::Client;
 use crate::proto::etcdserverpb::PutRequest;
 use crate::tasks::{Signal, Signals};
-use crate::types::clock::Clock;
 
-/// Pause between two looks at how far it has come.
-const LOOK: Duration = Duration::from_millis(250);
+/// Interval between updates of the progress line.
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
 
-/// What is written.
-pub(in crate::cli::ctl) struct Work {
+pub(in crate::cli::ctl) struct Workload {
     pub(in crate::cli::ctl) prefix: String,
     pub(in crate::cli::ctl) key: usize,
     pub(in crate::cli::ctl) value: usize,
     pub(in crate::cli::ctl) clients: usize,
-    /// Pairs in all.
     pub(in crate::cli::ctl) pairs: u64,
-    /// Writes per second; as many as can be without it.
+    /// Writes per second; `None` for as fast as possible.
     pub(in crate::cli::ctl) rate: Option<u64>,
 }
 
-/// What came of it.
 #[derive(Default)]
 pub(in crate::cli::ctl) struct Outcome {
-    pub(in crate::cli::ctl) times: Times,
+    pub(in crate::cli::ctl) latencies: Latencies,
     pub(in crate::cli::ctl) errors: BTreeMap<String, u64>,
     pub(in crate::cli::ctl) took: Duration,
-    /// What stopped it before all was written.
+    /// The signal that stopped the run early, if any.
     pub(in crate::cli::ctl) stopped: Option<Signal>,
 }
 
-impl Work {
-    /// Writes all of it through that many connections. A signal ends it before, once the writes that
-    /// are under way are done; a second one does not wait for them.
+impl Workload {
+    /// Runs the workload with one connection per client. A first signal stops it once the puts in
+    /// flight have finished; a second signal stops it at once.
     pub(in crate::cli::ctl) async fn write(&self, session: &Session) -> Result<Outcome, Failure> {
         let failed = |text: String| Failure::new(Exit::Error, text);
         let mut signals = Signals::listen_to_stops()
             .map_err(|error| failed(format!("cannot listen to signals: {error}")))?;
-        let begun = Clock.now();
+        let begun = Instant::now();
         let (next, done) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicU64::new(0)));
         let mut writers = JoinSet::new();
         for _ in 0..self.clients {
-            let client = session.again()?;
+            let client = session.new_connection()?;
             let (next, done) = (Arc::clone(&next), Arc::clone(&done));
             writers.spawn(self.writer(client, next, done, begun).run());
         }
         let mut outcome = Outcome::default();
         let mut progress = Progress::new();
-        let mut tick = tokio::time::interval(LOOK);
+        let mut tick = tokio::time::interval(PROGRESS_INTERVAL);
         loop {
             tokio::select! {
                 one = writers.join_next() => match one {
@@ -77,11 +73,11 @@ impl Work {
                 _ = tick.tick() => {
                     let (done, pairs) = (done.load(Ordering::Relaxed), self.pairs);
                     let percent = (done * 100).checked_div(pairs).unwrap_or(100);
-                    progress.tell(|| format!("{done} / {pairs} writes ({percent} %)"));
+                    progress.update(|| format!("{done} / {pairs} writes ({percent} %)"));
                 }
             }
         }
-        outcome.took = Clock.now().duration_since(begun);
+        outcome.took = Instant::now().duration_since(begun);
         Ok(outcome)
     }
 
@@ -100,52 +96,53 @@ impl Work {
             pairs: self.pairs,
             pause: self.rate.map(|rate| Duration::from_secs(1).div_f64(rate as f64)),
             key: format!("{}{}", self.prefix, "k".repeat(self.key)),
-            room: self.key,
+            key_bytes: self.key,
             value: Bytes::from(vec![b'v'; self.value]),
         }
     }
 }
 
 impl Outcome {
-    fn take(&mut self, (times, errors): (Times, BTreeMap<String, u64>)) {
-        self.times.merge(times);
+    fn take(&mut self, (latencies, errors): (Latencies, BTreeMap<String, u64>)) {
+        self.latencies.merge(latencies);
         for (error, count) in errors {
             *self.errors.entry(error).or_default() += count;
         }
     }
 }
 
-/// One connection that writes whatever is next.
+/// One client of the load generator. All take the number of their next put from a shared counter.
 struct Writer {
     client: Client,
     next: Arc<AtomicU64>,
     done: Arc<AtomicU64>,
     begun: Instant,
     pairs: u64,
-    /// Between two writes of all of them together.
+    /// Interval between two puts, over all writers.
     pause: Option<Duration>,
-    /// A key of the right length, whose end is replaced by the number of the write.
+    /// A key template of full length. Its last bytes, at most `key_bytes`, are replaced by the
+    /// put's number.
     key: String,
-    room: usize,
+    key_bytes: usize,
     value: Bytes,
 }
 
 impl Writer {
-    async fn run(self) -> (Times, BTreeMap<String, u64>) {
-        let (mut times, mut errors) = (Times::default(), BTreeMap::new());
+    async fn run(self) -> (Latencies, BTreeMap<String, u64>) {
+        let (mut latencies, mut errors) = (Latencies::default(), BTreeMap::new());
         let mut kv = self.client.kv();
         loop {
             let number = self.next.fetch_add(1, Ordering::Relaxed);
             if number >= self.pairs {
-                return (times, errors);
+                return (latencies, errors);
             }
             if let Some(pause) = self.pause {
                 let due = self.begun + pause.mul_f64(number as f64);
                 tokio::time::sleep_until(due.into()).await;
             }
-            let begun = Clock.now();
+            let begun = Instant::now();
             match kv.put(self.request(number)).await {
-                Ok(_) => times.note(Clock.now().duration_since(begun)),
+                Ok(_) => latencies.record(Instant::now().duration_since(begun)),
                 Err(status) => *errors.entry(describe(&status)).or_default() += 1,
             }
             self.done.fetch_add(1, Ordering::Relaxed);
@@ -154,8 +151,8 @@ impl Writer {
 
     fn request(&self, number: u64) -> PutRequest {
         let digits = format!("{number:020}");
-        let kept = self.key.len().saturating_sub(self.room.min(digits.len()));
-        let key = format!("{}{digits}", self.key.get(..kept).unwrap_or_default());
+        let prefix_len = self.key.len().saturating_sub(self.key_bytes.min(digits.len()));
+        let key = format!("{}{digits}", self.key.get(..prefix_len).unwrap_or_default());
         PutRequest { key: key.into(), value: self.value.clone(), ..PutRequest::default() }
     }
 }

@@ -1,46 +1,48 @@
-//! When the certificate of a server expires, looked up with a handshake of its own.
+//! Finds the expiry of a server's certificate with a separate TLS handshake.
 
 use std::time::Duration;
 
 use rustls::pki_types::ServerName;
 use tokio::net::TcpStream;
 
-use crate::certs::Facts;
+use crate::certs::CertificateInfo;
 use crate::client::Client;
 use crate::transport::{Material, probe};
-use crate::types::clock::Clock;
+use crate::types::clock::unix_time;
 
-/// How long to wait for it: the table is printed without it otherwise.
-const PATIENCE: Duration = Duration::from_secs(2);
+/// Timeout for connecting, and for the TLS handshake; then the certificate's expiry is "unknown".
+const TIMEOUT: Duration = Duration::from_secs(2);
 const DAY: i64 = 86_400;
 
-/// In words, for the first endpoint of a client; `None` when it is not reached by TLS over TCP.
-pub(in crate::cli::ctl) async fn of(client: &Client) -> Option<String> {
+/// When the certificate of the client's first endpoint expires, such as "in 29 days". `None` unless
+/// the endpoint uses TLS over TCP.
+pub(in crate::cli::ctl) async fn describe(client: &Client) -> Option<String> {
     let url = &client.endpoints().first()?.url;
     if !url.scheme.is_tls() || url.scheme.is_unix() {
         return None;
     }
     Some(
-        look(url.host(), &url.authority, client.material())
+        not_after(url.host(), &url.authority, client.material())
             .await
             .map_or_else(|| "unknown".to_owned(), in_words),
     )
 }
 
-/// The last second of validity, Unix time. Certificates are believed here whatever they say: the
-/// connection that answered was verified, this only reads a date. Servers that demand one are shown ours.
-async fn look(host: &str, authority: &str, material: Option<&Material>) -> Option<i64> {
+/// The notAfter of a server's certificate as Unix time. The certificate is not verified here: the
+/// status request's connection was, and only a date is read. Our client certificate is sent if the
+/// server requires one.
+async fn not_after(host: &str, address: &str, material: Option<&Material>) -> Option<i64> {
     let host = host.trim_start_matches('[').trim_end_matches(']');
     let name = ServerName::try_from(host.to_owned()).ok()?;
-    let connecting = tokio::time::timeout(PATIENCE, TcpStream::connect(authority));
+    let connecting = tokio::time::timeout(TIMEOUT, TcpStream::connect(address));
     let stream = connecting.await.ok()?.ok()?;
-    let seen = probe(stream, name, material, PATIENCE).await.ok()?;
-    Facts::from_der(authority, seen.chain.first()?).ok().map(|facts| facts.not_after)
+    let handshake = probe(stream, name, material, TIMEOUT).await.ok()?;
+    CertificateInfo::from_der(address, handshake.chain.first()?).ok().map(|facts| facts.not_after)
 }
 
-fn in_words(not_after: i64) -> String {
-    let now = i64::try_from(Clock.unix().as_secs()).unwrap_or(i64::MAX);
-    let left = not_after.saturating_sub(now);
+fn in_words(expiry: i64) -> String {
+    let now = i64::try_from(unix_time().as_secs()).unwrap_or(i64::MAX);
+    let left = expiry.saturating_sub(now);
     match (left, left / DAY) {
         (..0, _) => "EXPIRED".to_owned(),
         (_, 0) => "in less than a day".to_owned(),

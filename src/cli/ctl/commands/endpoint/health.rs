@@ -1,20 +1,21 @@
 //! `endpoint health`.
 
+use std::time::Instant;
+
 use bytes::Bytes;
 use tokio::task::JoinSet;
 use tonic::{Code, Status};
 
+use crate::args::Parsed;
 use crate::cli::command::Command;
 use crate::cli::command::failure::{Exit, Failure, describe};
-use crate::cli::command::flags::Parsed;
 use crate::cli::command::output::show;
 use crate::cli::ctl::commands::command;
-use crate::cli::ctl::commands::endpoint::asked;
+use crate::cli::ctl::commands::endpoint::target_endpoints;
 use crate::cli::ctl::print::{Format, Health, render_health};
 use crate::cli::ctl::session::{Environment, Session, block_on};
 use crate::client::Client;
 use crate::proto::etcdserverpb::{AlarmRequest, AlarmType, RangeRequest};
-use crate::types::clock::Clock;
 use crate::types::go_formats;
 
 pub(in crate::cli::ctl) static COMMAND: Command = Command {
@@ -24,30 +25,30 @@ pub(in crate::cli::ctl) static COMMAND: Command = Command {
     ..command("endpoint health", "[flags]", "Checks the health of the endpoints")
 };
 
-/// The key that is read to see whether a read goes through. It need not exist.
+/// The key whose linearizable read tests the endpoint. It need not exist.
 const PROBE: &[u8] = b"health";
 
 async fn health(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failure> {
-    // Each server gets a line of its own, also when none accepts the login.
+    // Do not log in yet: a failed login must be reported per endpoint.
     let session = Session::prepare(&mut parsed.values, environment).await?;
-    let endpoints = asked(&session, parsed).await?;
+    let endpoints = target_endpoints(&session, parsed).await?;
     let session = std::sync::Arc::new(session);
     let mut probes = JoinSet::new();
     for endpoint in endpoints {
         let session = std::sync::Arc::clone(&session);
         probes.spawn(async move { probe(&session, endpoint).await });
     }
-    // In the order they finish, as the original lists them.
+    // Results are listed in the order of completion, as by etcd's `etcdctl`.
     let mut all = Vec::new();
     while let Some(one) = probes.join_next().await {
         all.extend(one.ok());
     }
-    show(render_health(session.format, &all)?.as_bytes())?;
+    show(render_health(session.output, &all)?.as_bytes())?;
     let mut sick = all.iter().filter(|one| !one.healthy).peekable();
     if sick.peek().is_none() {
         return Ok(());
     }
-    if session.format == Format::Simple {
+    if session.output.format == Format::Simple {
         for Health { endpoint, error, .. } in sick {
             eprintln!("{endpoint} is unhealthy: failed to commit proposal: {error}");
         }
@@ -63,9 +64,9 @@ async fn probe(session: &Session, endpoint: String) -> Health {
             return Health { endpoint, healthy: false, took: String::new(), error };
         }
     };
-    let begun = Clock.now();
+    let begun = Instant::now();
     let error = check(session, &client).await.err().unwrap_or_default();
-    let took = go_formats::duration(Clock.now().duration_since(begun));
+    let took = go_formats::duration(Instant::now().duration_since(begun));
     Health { endpoint, healthy: error.is_empty(), took, error }
 }
 
@@ -73,12 +74,12 @@ async fn check(session: &Session, client: &Client) -> Result<(), String> {
     let request = RangeRequest { key: Bytes::from_static(PROBE), ..RangeRequest::default() };
     match session.call(client, client.kv().range(request)).await {
         Ok(_) => {}
-        // Being refused takes a vote as well, so the cluster works.
+        // A read is denied permission only after consensus, so the cluster is healthy.
         Err(status) if is_denied(&status) => {}
         Err(status) => return Err(describe(&status)),
     }
-    let answer = session.call(client, client.maintenance().alarm(AlarmRequest::default())).await;
-    let alarms = answer.map_err(|_| "Unable to fetch the alarm list".to_owned())?.alarms;
+    let response = session.call(client, client.maintenance().alarm(AlarmRequest::default())).await;
+    let alarms = response.map_err(|_| "Unable to fetch the alarm list".to_owned())?.alarms;
     if alarms.is_empty() {
         return Ok(());
     }

@@ -1,21 +1,23 @@
 //! `endpoint status`.
 
+use crate::args::Parsed;
 use crate::cli::command::Command;
 use crate::cli::command::failure::{Exit, Failure, describe};
-use crate::cli::command::flags::Parsed;
 use crate::cli::command::output::show;
 use crate::cli::ctl::commands::command;
-use crate::cli::ctl::commands::endpoint::{asked, certificate_expiry};
+use crate::cli::ctl::commands::endpoint::{certificate_expiry, target_endpoints};
 use crate::cli::ctl::print::Format;
 use crate::cli::ctl::print::endpoints::{ServerStatus, statuses};
 use crate::cli::ctl::session::{Environment, Session, block_on};
 use crate::proto::etcdserverpb::StatusRequest;
+use crate::types::version::Level;
 
 pub(in crate::cli::ctl) static COMMAND: Command = Command {
     run: Some(|_, parsed, environment| block_on(status(parsed, environment))),
     description: "Prints for each endpoint: endpoint, ID, version, db size, is leader, is learner, raft\n\
-                  term, raft index, raft applied index, errors. The table also tells when the\n\
-                  certificate of a server reached by TLS expires.",
+                  term, raft index, raft applied index, errors. The table also shows when the\n\
+                  certificate of a server reached by TLS expires. With --emulated-version=3.7 the\n\
+                  columns are the sixteen of etcd 3.7.",
     example: "endpoint status --cluster -w table",
     ..command("endpoint status", "[flags]", "Prints the status of the endpoints")
 };
@@ -24,12 +26,12 @@ async fn status(parsed: &mut Parsed, environment: &Environment) -> Result<(), Fa
     let session = Session::open(&mut parsed.values, environment).await?;
     let mut all = Vec::new();
     let mut failed = false;
-    for endpoint in asked(&session, parsed).await? {
+    for endpoint in target_endpoints(&session, parsed).await? {
         let client = session.at(&endpoint)?;
         match session.call(&client, client.maintenance().status(StatusRequest {})).await {
             Ok(status) => {
-                let expiry = match session.format {
-                    Format::Table => certificate_expiry::of(&client).await,
+                let expiry = match (session.output.format, session.output.level) {
+                    (Format::Table, Level::V3_5) => certificate_expiry::describe(&client).await,
                     _ => None,
                 };
                 all.push(ServerStatus { endpoint, status, expiry });
@@ -41,6 +43,6 @@ async fn status(parsed: &mut Parsed, environment: &Environment) -> Result<(), Fa
             }
         }
     }
-    show(statuses(session.format, &all)?.as_bytes())?;
+    show(statuses(session.output, &all)?.as_bytes())?;
     if failed { Err(Failure::silent(Exit::Error)) } else { Ok(()) }
 }

@@ -1,30 +1,64 @@
-//! `snapshot …`.
+//! The `snapshot` commands. `restore` and `status` run the code of `etcdutl`.
 
-pub(super) mod restore;
 pub(super) mod save;
-pub(super) mod status;
 
 use std::path::Path;
 
+use crate::args::{Parsed, Spec};
 use crate::cli::command::Command;
 use crate::cli::command::failure::Failure;
-use crate::cli::command::flags::Parsed;
 use crate::cli::ctl::commands::command;
+use crate::cli::ctl::global_flags::level;
 use crate::cli::ctl::session::Environment;
 use crate::cli::ctl::session::settings::Settings;
-use crate::cli::utl::offline::perform;
+use crate::cli::utl;
+use crate::cli::utl::offline::with_private_umask;
 
-pub(in crate::cli::ctl) static GROUP: Command =
+pub(super) static GROUP: Command =
     command("snapshot", "<subcommand> [flags]", "Snapshots of a member");
 
-/// Runs a command that etcd 3.6 has in `etcdutl` alone.
-pub(in crate::cli::ctl) fn run_deprecated(
-    work: fn(&Parsed) -> Result<(), Failure>,
+/// Runs a command that etcd 3.6 moved to `etcdutl`.
+fn run_deprecated(
+    work: impl FnOnce(&Parsed) -> Result<(), Failure>,
     command: &Command,
     parsed: &mut Parsed,
     environment: &Environment,
 ) -> Result<(), Failure> {
     eprintln!("Deprecated: Use `etcdutl {}` instead.\n", command.path);
     Settings::resolve(&mut parsed.values, environment, Path::new("/"))?;
-    perform(work, parsed)
+    with_private_umask(work, parsed)
 }
+
+static FLAGS: &[Spec] = &utl::restore_flags("0");
+
+pub(super) static RESTORE: Command = Command {
+    flags: FLAGS,
+    run: Some(|command, parsed, environment| {
+        run_deprecated(utl::restore, command, parsed, environment)
+    }),
+    description: "The same as `etcdutl snapshot restore`, which is where etcd 3.6 has it alone.",
+    example: "snapshot restore backup.db --data-dir /var/lib/etcd",
+    ..command(
+        "snapshot restore",
+        "<filename> [options] [flags]",
+        "Restores a snapshot to a data directory (use etcdutl)",
+    )
+};
+
+pub(super) static STATUS: Command = Command {
+    run: Some(|command, parsed, environment| {
+        run_deprecated(
+            |parsed| utl::snapshot_status(parsed, level(&parsed.values)),
+            command,
+            parsed,
+            environment,
+        )
+    }),
+    description: "The same as `etcdutl snapshot status`, which is where etcd 3.6 has it alone.",
+    example: "snapshot status backup.db -w table",
+    ..command(
+        "snapshot status",
+        "<filename> [flags]",
+        "Prints the status of a snapshot file (use etcdutl)",
+    )
+};

@@ -1,51 +1,42 @@
-//! What a watch was asked for: on the command line, in the environment, or typed.
+//! Parses a watch from the command line or an interactive line, and from `ETCDCTL_WATCH_*`.
 
 use std::ffi::OsString;
 
 use bytes::Bytes;
 
+use crate::args;
+use crate::args::{Parsed, Values, flags};
 use crate::cli::command::failure::Failure;
-use crate::cli::command::flags;
-use crate::cli::command::flags::{Flag, Kind, Parsed, Values};
-use crate::cli::command::{number, switch};
-use crate::cli::ctl::commands::key_range::{bytes, open_range};
+use crate::cli::ctl::commands::kv::key_range::{PREFIX, bytes, open_range};
 use crate::cli::ctl::session::Environment;
 use crate::proto::etcdserverpb::WatchCreateRequest;
 
-/// Flags of `watch`, also inside its interactive mode.
-pub(in crate::cli::ctl) static FLAGS: &[Flag] = &[
-    Flag {
-        name: "interactive",
-        short: Some('i'),
-        kind: Kind::Switch,
-        default: "false",
-        help: "interactive mode: reads watch commands from standard input",
-    },
-    switch("prefix", "keys with matching prefix"),
-    switch("prev-kv", "also print the key-value pair before each event"),
-    switch("progress-notify", "get periodic watch progress notifications from the server"),
-    number("rev", "revision to start watching"),
-];
+flags! { pub(in crate::cli::ctl) FLAGS + [PREFIX];
+    INTERACTIVE: bool = "interactive",
+        "interactive mode: reads watch commands from standard input", short('i');
+    PREV_KV: bool = "prev-kv", "also print the key-value pair before each event";
+    PROGRESS_NOTIFY: bool = "progress-notify",
+        "get periodic watch progress notifications from the server";
+    REV: i64 = "rev", "revision to start watching";
+}
 
-/// One watch.
 #[derive(Clone, Debug, Default)]
-pub(in crate::cli::ctl) struct Wanted {
+pub(in crate::cli::ctl) struct WatchSpec {
     pub(in crate::cli::ctl) request: WatchCreateRequest,
-    /// The command to run for each event; nothing when there is none.
+    /// The command to run for each event; empty for none.
     pub(in crate::cli::ctl) command: Vec<OsString>,
 }
 
-/// The key and its end from the environment.
+/// The key and range end from `ETCDCTL_WATCH_KEY` and `ETCDCTL_WATCH_RANGE_END`.
 #[derive(Clone, Debug, Default)]
 pub(in crate::cli::ctl) struct Preset {
     key: String,
     end: String,
 }
 
-const NUMBER: &str = "bad number of arguments";
+const BAD_ARGUMENTS: &str = "bad number of arguments";
 
 impl Preset {
-    /// Where they are read from.
     pub(in crate::cli::ctl) const VARIABLES: [&'static str; 2] =
         ["ETCDCTL_WATCH_KEY", "ETCDCTL_WATCH_RANGE_END"];
 
@@ -65,36 +56,39 @@ impl Preset {
     }
 }
 
-/// What the arguments of the command line, or of a typed line, ask for.
-pub(in crate::cli::ctl) fn wanted(parsed: &Parsed, preset: &Preset) -> Result<Wanted, Failure> {
+/// Builds a watch from the arguments of the command line or of an interactive line.
+pub(in crate::cli::ctl) fn parse_watch(
+    parsed: &Parsed,
+    preset: &Preset,
+) -> Result<WatchSpec, Failure> {
     let all = &parsed.arguments;
     let (keys, command) = match parsed.before_dashes {
-        Some(place) if place == all.len() => {
-            let text = format!("{NUMBER} (found separator --, but no commands)");
+        Some(index) if index == all.len() => {
+            let text = format!("{BAD_ARGUMENTS} (found separator --, but no commands)");
             return Err(Failure::bad_args(text));
         }
-        Some(place) => all.split_at(place),
+        Some(index) => all.split_at(index),
         None => (all.as_slice(), &[][..]),
     };
     let (key, end) = match (keys, preset.is_empty()) {
-        ([], true) => return Err(Failure::bad_args(NUMBER)),
+        ([], true) => return Err(Failure::bad_args(BAD_ARGUMENTS)),
         ([], false) => {
             let end = Some(&preset.end).filter(|end| !end.is_empty());
             (Bytes::from(preset.key.clone()), end.map(|end| Bytes::from(end.clone())))
         }
         (_, false) => {
-            let text = format!("{NUMBER} (found conflicting environment key)");
+            let text = format!("{BAD_ARGUMENTS} (found conflicting environment key)");
             return Err(Failure::bad_args(text));
         }
         ([key, end], true) => (bytes(key), Some(bytes(end))),
         ([key, ..], true) => (bytes(key), None),
     };
     let request = request(&parsed.values, key, end)?;
-    Ok(Wanted { request, command: command.to_vec() })
+    Ok(WatchSpec { request, command: command.to_vec() })
 }
 
 fn request(values: &Values, key: Bytes, end: Option<Bytes>) -> Result<WatchCreateRequest, Failure> {
-    let prefix = values.on("prefix");
+    let prefix = values.get(&PREFIX);
     let (key, range_end) = match end {
         Some(_) if prefix => {
             let text = "`range_end` and `--prefix` are mutually exclusive";
@@ -106,33 +100,32 @@ fn request(values: &Values, key: Bytes, end: Option<Bytes>) -> Result<WatchCreat
     Ok(WatchCreateRequest {
         key,
         range_end,
-        start_revision: values.number("rev"),
-        progress_notify: values.on("progress-notify"),
-        prev_kv: values.on("prev-kv"),
+        start_revision: values.get(&REV),
+        progress_notify: values.get(&PROGRESS_NOTIFY),
+        prev_kv: values.get(&PREV_KV),
         ..WatchCreateRequest::default()
     })
 }
 
-/// The flags and arguments of a typed line, whose first word is `watch`.
+/// Parses an interactive line whose first word is `watch`.
 pub(in crate::cli::ctl) fn parse_line(words: &[OsString]) -> Result<Parsed, Failure> {
-    let flags: Vec<&'static Flag> = FLAGS.iter().collect();
-    flags::parse(words.get(1..).unwrap_or_default(), &flags).map_err(Failure::bad_args)
+    args::parse(words.get(1..).unwrap_or_default(), FLAGS).map_err(Failure::bad_args)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::ctl::commands::interactive_words;
+    use crate::cli::ctl::commands::kv::interactive_words;
 
-    fn want(line: &str, preset: &Preset) -> Result<Wanted, String> {
+    fn want(line: &str, preset: &Preset) -> Result<WatchSpec, String> {
         let parsed = interactive_words::words(format!("watch {line}").as_bytes())
             .and_then(|words| parse_line(&words));
-        let wanted = parsed.and_then(|parsed| wanted(&parsed, preset));
-        wanted.map_err(|failure| failure.message.unwrap_or_default())
+        let spec = parsed.and_then(|parsed| parse_watch(&parsed, preset));
+        spec.map_err(|failure| failure.message.unwrap_or_default())
     }
 
     #[test]
-    fn keys_options_and_commands_are_told_apart() {
+    fn watch_lines_are_split_into_keys_flags_and_command() {
         let none = Preset::default();
         let plain = want("a --prefix --rev 3 --prev-kv", &none).unwrap().request;
         assert_eq!((&plain.key[..], &plain.range_end[..]), (&b"a"[..], &b"b"[..]));
@@ -145,10 +138,10 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_meant_is_refused() {
+    fn invalid_watch_lines_are_rejected() {
         let none = Preset::default();
         let preset = Preset { key: "k".into(), end: String::new() };
-        for (line, preset, fault) in [
+        for (line, preset, error) in [
             ("", &none, "bad number of arguments"),
             ("-- echo", &none, "bad number of arguments"),
             ("a --", &none, "bad number of arguments (found separator --, but no commands)"),
@@ -156,7 +149,7 @@ mod tests {
             ("a b --prefix", &none, "`range_end` and `--prefix` are mutually exclusive"),
             ("--bogus", &none, "unknown flag: --bogus"),
         ] {
-            assert_eq!(want(line, preset).unwrap_err(), fault, "{line}");
+            assert_eq!(want(line, preset).unwrap_err(), error, "{line}");
         }
     }
 }

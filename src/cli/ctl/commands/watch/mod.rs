@@ -1,4 +1,4 @@
-//! `watch`: prints changes as they happen, from one watch or from many typed ones.
+//! `watch`: prints the events of one watch, or of many in interactive mode.
 
 mod arguments;
 
@@ -11,14 +11,17 @@ use tokio::task::JoinSet;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
+use crate::args::Parsed;
 use crate::cli::command::Command;
 use crate::cli::command::failure::{Exit, Failure, describe};
-use crate::cli::command::flags::Parsed;
 use crate::cli::command::output::show;
-use crate::cli::ctl::commands::watch::arguments::{FLAGS, Preset, Wanted, parse_line, wanted};
-use crate::cli::ctl::commands::{command, exec_command, interactive_words};
-use crate::cli::ctl::print::{Answer, Format, Look, render};
-use crate::cli::ctl::session::resume::{is_passing, resume_elsewhere};
+use crate::cli::ctl::commands::kv::interactive_words;
+use crate::cli::ctl::commands::watch::arguments::{
+    FLAGS, INTERACTIVE, Preset, WatchSpec, parse_line, parse_watch,
+};
+use crate::cli::ctl::commands::{command, exec_command};
+use crate::cli::ctl::print::{KvResponse, Output, render};
+use crate::cli::ctl::session::resume::{is_retryable, resume_elsewhere};
 use crate::cli::ctl::session::{Environment, Session, block_on};
 use crate::client::Client;
 use crate::proto::etcdserverpb::watch_request::RequestUnion;
@@ -37,27 +40,27 @@ pub(in crate::cli::ctl) static COMMAND: Command = Command {
     )
 };
 
-/// Requests for progress that may wait; more are the same request again.
+/// Capacity of the queues of progress requests. Further ones are redundant and dropped.
 const PENDING_PROGRESS: usize = 16;
 
 const NO_LEADER: &str = "etcdserver: no leader";
 
-/// How often that is said, each time by another endpoint and after a pause, until it is believed: a cluster
-/// whose leader has died has the next one sooner.
-const LEADERLESS: u32 = 30;
+/// How many "no leader" errors end a watch. Each retry pauses and goes to another endpoint, which
+/// gives a cluster with a quorum time to elect a leader.
+const MAX_NO_LEADER_ERRORS: u32 = 30;
 
 async fn watch(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failure> {
     let preset = Preset::read(environment)?;
-    // Known here, so the session need not wonder about them.
+    // Hide `ETCDCTL_WATCH_*` from the settings loader, which would warn of unknown variables.
     let environment = &without_preset(environment);
-    if parsed.values.on("interactive") {
+    if parsed.values.get(&INTERACTIVE) {
         let session = Session::open(&mut parsed.values, environment).await?;
         return interactive(Arc::new(session), &preset).await;
     }
-    let wanted = wanted(parsed, &preset)?;
+    let spec = parse_watch(parsed, &preset)?;
     let session = Session::open(&mut parsed.values, environment).await?;
-    let (_ask, progress) = broadcast::channel(PENDING_PROGRESS);
-    Watcher::new(&session, wanted, progress).run().await?;
+    let (_progress_requests, progress) = broadcast::channel(PENDING_PROGRESS);
+    Watcher::new(&session, spec, progress).run().await?;
     Err(Failure::new(Exit::Interrupted, "watch is canceled by the server"))
 }
 
@@ -67,16 +70,17 @@ fn without_preset(environment: &Environment) -> Environment {
     rest
 }
 
-/// Reads commands until standard input ends.
+/// Reads `watch` and `progress` commands until standard input ends.
 async fn interactive(session: Arc<Session>, preset: &Preset) -> Result<(), Failure> {
-    let (ask, _) = broadcast::channel(PENDING_PROGRESS);
-    let mut lines = typed_lines()?;
+    let (progress_requests, _) = broadcast::channel(PENDING_PROGRESS);
+    let mut lines = input_lines()?;
     let mut watches = JoinSet::new();
     loop {
         let line = tokio::select! {
             line = lines.recv() => line,
             Some(ended) = watches.join_next() => match ended {
-                // A watch the server ended has said so; only a failed command ends everything.
+                // A watch that the server cancelled has printed its reason; only failures end the
+                // session.
                 Ok(Err(failure)) => return Err(failure),
                 _ => continue,
             },
@@ -91,13 +95,13 @@ async fn interactive(session: Arc<Session>, preset: &Preset) -> Result<(), Failu
                 eprintln!("Invalid command {line} (command type or key is not provided)");
             }
             Some("watch") => {
-                let Some(wanted) = typed_watch(&line, &words, preset)? else { continue };
-                let (session, progress) = (Arc::clone(&session), ask.subscribe());
-                watches.spawn(async move { Watcher::new(&session, wanted, progress).run().await });
+                let Some(spec) = interactive_watch(&line, &words, preset)? else { continue };
+                let (session, progress) = (Arc::clone(&session), progress_requests.subscribe());
+                watches.spawn(async move { Watcher::new(&session, spec, progress).run().await });
             }
             Some("progress") => {
-                // Without a watch there is no progress to report.
-                let _ = ask.send(());
+                // Sending fails only if there is no watch to report progress on.
+                let _ = progress_requests.send(());
             }
             Some(_) => eprintln!("Invalid command {line} (only support watch)"),
             None => eprintln!("Invalid command: {line} (watch and progress supported)"),
@@ -105,10 +109,14 @@ async fn interactive(session: Arc<Session>, preset: &Preset) -> Result<(), Failu
     }
 }
 
-/// A typed watch; `None` when it was refused with a message and typing goes on.
-fn typed_watch(line: &str, words: &[OsString], preset: &Preset) -> Result<Option<Wanted>, Failure> {
-    match wanted(&parse_line(words)?, preset) {
-        Ok(wanted) => Ok(Some(wanted)),
+/// Parses an interactive `watch` line. `None` means that an error was printed and input goes on.
+fn interactive_watch(
+    line: &str,
+    words: &[OsString],
+    preset: &Preset,
+) -> Result<Option<WatchSpec>, Failure> {
+    match parse_watch(&parse_line(words)?, preset) {
+        Ok(spec) => Ok(Some(spec)),
         Err(Failure { message: Some(text), .. }) if text.contains("mutually exclusive") => {
             eprintln!("Invalid command {line} ({text})");
             Ok(None)
@@ -117,8 +125,8 @@ fn typed_watch(line: &str, words: &[OsString], preset: &Preset) -> Result<Option
     }
 }
 
-/// The lines of standard input, read on a thread of its own: reading cannot be interrupted.
-fn typed_lines() -> Result<mpsc::Receiver<String>, Failure> {
+/// Reads the lines of standard input on a separate thread, because a read cannot be cancelled.
+fn input_lines() -> Result<mpsc::Receiver<String>, Failure> {
     let (sender, receiver) = mpsc::channel(1);
     let reader = move || {
         for line in std::io::stdin().lines().map_while(Result::ok) {
@@ -134,30 +142,28 @@ fn typed_lines() -> Result<mpsc::Receiver<String>, Failure> {
     Ok(receiver)
 }
 
-/// One watch, opened again after a broken connection from where it was.
+/// One watch. After a broken connection it resumes from the last revision that it printed.
 struct Watcher {
     client: Client,
-    format: Format,
-    look: Look,
-    wanted: Wanted,
+    output: Output,
+    spec: WatchSpec,
     progress: broadcast::Receiver<()>,
-    /// How many times there was no leader since the watch was last created.
-    leaderless: u32,
+    /// Number of "no leader" errors since the watch was last created.
+    no_leader_errors: u32,
 }
 
 impl Watcher {
-    fn new(session: &Session, wanted: Wanted, progress: broadcast::Receiver<()>) -> Self {
-        let look = Look { hex: session.hex, value_only: false };
+    fn new(session: &Session, spec: WatchSpec, progress: broadcast::Receiver<()>) -> Self {
         let client = session.client.clone().requiring_leader();
-        Self { client, format: session.format, look, wanted, progress, leaderless: 0 }
+        Self { client, output: session.output, spec, progress, no_leader_errors: 0 }
     }
 
-    /// Prints until the server cancels the watch.
+    /// Prints events until the server cancels the watch.
     async fn run(mut self) -> Result<(), Failure> {
         loop {
             let (requests, outgoing) = mpsc::channel(PENDING_PROGRESS);
-            let create = RequestUnion::CreateRequest(self.wanted.request.clone());
-            // The channel is new and has room.
+            let create = RequestUnion::CreateRequest(self.spec.request.clone());
+            // Sending the watch request cannot fail: the channel is empty.
             let _ = requests.try_send(WatchRequest { request_union: Some(create) });
             let opened = self.client.watch().watch(ReceiverStream::new(outgoing)).await;
             let ended = match opened {
@@ -165,8 +171,8 @@ impl Watcher {
                 Err(status) => Err(status),
             };
             let Err(status) = ended else { return Ok(()) };
-            self.leaderless += u32::from(status.message() == NO_LEADER);
-            if !is_passing(&status) || self.leaderless == LEADERLESS {
+            self.no_leader_errors += u32::from(status.message() == NO_LEADER);
+            if !is_retryable(&status) || self.no_leader_errors == MAX_NO_LEADER_ERRORS {
                 eprintln!("watch was canceled ({})", describe(&status));
                 return Ok(());
             }
@@ -174,7 +180,8 @@ impl Watcher {
         }
     }
 
-    /// Prints one stream; `Ok` when the server cancelled the watch, the status when it broke.
+    /// Prints one stream's events. The inner result is `Ok` if the server cancelled the watch, and
+    /// the status if the stream broke.
     async fn follow(
         &mut self,
         mut stream: Streaming<WatchResponse>,
@@ -184,71 +191,72 @@ impl Watcher {
             let message = tokio::select! {
                 message = stream.message() => message,
                 Ok(()) = self.progress.recv() => {
-                    let ask = RequestUnion::ProgressRequest(WatchProgressRequest {});
-                    // A stream that takes no more requests is about to break.
-                    let _ = requests.try_send(WatchRequest { request_union: Some(ask) });
+                    let progress = RequestUnion::ProgressRequest(WatchProgressRequest {});
+                    // If the progress request cannot be sent, the watch stream is about to break.
+                    let _ = requests.try_send(WatchRequest { request_union: Some(progress) });
                     continue;
                 }
             };
-            let answer = match message {
-                Ok(Some(answer)) => answer,
+            let response = match message {
+                Ok(Some(response)) => response,
                 Ok(None) => return Ok(Err(Status::unavailable("the stream ended"))),
                 Err(status) => return Ok(Err(status)),
             };
-            if answer.created && !answer.canceled {
-                self.leaderless = 0;
-                self.note_start(&answer);
+            if response.created && !response.canceled {
+                self.no_leader_errors = 0;
+                self.note_start(&response);
                 continue;
             }
-            self.tell(&answer)?;
-            if answer.canceled {
+            self.print_response(&response)?;
+            if response.canceled {
                 return Ok(Ok(()));
             }
         }
     }
 
-    /// A watch from "now" begins at what was now when it was first created, whatever breaks later.
-    fn note_start(&mut self, answer: &WatchResponse) {
-        let now = answer.header.as_ref().map_or(0, |header| header.revision);
-        if self.wanted.request.start_revision == 0 {
-            self.wanted.request.start_revision = now + 1;
+    /// Pins a watch without `--rev` to the revision of its creation, so that resuming misses no
+    /// event.
+    fn note_start(&mut self, response: &WatchResponse) {
+        let now = response.header.as_ref().map_or(0, |header| header.revision);
+        if self.spec.request.start_revision == 0 {
+            self.spec.request.start_revision = now + 1;
         }
     }
 
-    /// Everything up to this revision was printed; the server may have compacted it.
-    fn resume_behind(&mut self, revision: i64) {
-        let start = &mut self.wanted.request.start_revision;
+    /// Makes the watch resume after `revision`: older events were printed and may be compacted.
+    fn resume_after(&mut self, revision: i64) {
+        let start = &mut self.spec.request.start_revision;
         *start = (*start).max(revision + 1);
     }
 
-    fn tell(&mut self, answer: &WatchResponse) -> Result<(), Failure> {
-        let revision = answer.header.as_ref().map_or(0, |header| header.revision);
-        if answer.canceled {
-            eprintln!("watch was canceled ({})", why(answer));
-        } else if answer.events.is_empty() && answer.compact_revision == 0 && revision != 0 {
+    fn print_response(&mut self, response: &WatchResponse) -> Result<(), Failure> {
+        let revision = response.header.as_ref().map_or(0, |header| header.revision);
+        if response.canceled {
+            eprintln!("watch was canceled ({})", cancel_reason(response));
+        } else if response.events.is_empty() && response.compact_revision == 0 && revision != 0 {
             show(format!("progress notify: {revision}\n").as_bytes())?;
-            self.resume_behind(revision);
+            self.resume_after(revision);
         }
-        show(&render(self.format, self.look, &Answer::Watch(answer))?)?;
-        for event in &answer.events {
+        show(&render(self.output, &KvResponse::Watch(response))?)?;
+        for event in &response.events {
             if let Some(kv) = &event.kv {
-                self.resume_behind(kv.mod_revision);
+                self.resume_after(kv.mod_revision);
             }
-            if !self.wanted.command.is_empty() {
-                run_command(&self.wanted.command, revision, event)?;
+            if !self.spec.command.is_empty() {
+                run_command(&self.spec.command, revision, event)?;
             }
         }
         Ok(())
     }
 }
 
-fn why(answer: &WatchResponse) -> String {
-    if answer.compact_revision != 0 {
+fn cancel_reason(response: &WatchResponse) -> String {
+    if response.compact_revision != 0 {
         "etcdserver: mvcc: required revision has been compacted".to_owned()
-    } else if answer.cancel_reason.is_empty() {
+    } else if response.cancel_reason.is_empty() {
         "etcdserver: mvcc: required revision is a future revision".to_owned()
     } else {
-        answer.cancel_reason.clone()
+        response.cancel_reason.clone()
     }
 }
 
@@ -263,13 +271,13 @@ fn run_command(words: &[OsString], revision: i64, event: &Event) -> Result<(), F
         .env("ETCD_WATCH_VALUE", go_formats::quote(value))
         .stdin(process::Stdio::null())
         .status();
-    let fault = match ended {
-        Ok(status) => exec_command::end_fault(status),
-        Err(error) => Some(exec_command::start_fault(program, &error)),
+    let error = match ended {
+        Ok(status) => exec_command::exit_error(status),
+        Err(error) => Some(exec_command::start_error(program, &error)),
     };
-    let Some(fault) = fault else { return Ok(()) };
+    let Some(error) = error else { return Ok(()) };
     let words: Vec<String> = words.iter().map(quoted).collect();
-    eprintln!("command [{}] error ({fault})", words.join(" "));
+    eprintln!("command [{}] error ({error})", words.join(" "));
     Err(Failure::silent(Exit::Error))
 }
 

@@ -1,48 +1,46 @@
-//! The files: YAML whose keys are the names of the flags all commands have.
+//! Settings files: YAML maps whose keys are the names of the global flags.
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
+use crate::args::Kind;
+use crate::args::suggest::nearest;
 use crate::cli::command::Environment;
-use crate::cli::command::failure::{Exit, Failure};
-use crate::cli::command::flags::{Kind, check};
-use crate::cli::ctl::global_flags::GLOBAL;
-use crate::cli::ctl::session::settings::{Given, Origin};
-use crate::config::nearest;
-use crate::config::yaml::{self, Content, Node};
+use crate::cli::ctl::global_flags::{CACERT, CERT, GLOBAL, KEY};
+use crate::config::stack::{Entry, Origin};
+use crate::config::yaml;
+use crate::config::yaml::{Content, Node};
 use crate::types::go_formats::io_error;
 
-/// Below the root of the file system.
+/// The system-wide settings file of `etcdctl`, relative to the root directory.
 const MACHINE: &str = "etc/etcd/etcdctl.yml";
-/// Below the user's directory of configurations.
+/// The user's settings file of `etcdctl`, relative to `$XDG_CONFIG_HOME`.
 const USER: &str = "etcdctl/config.yml";
-/// A file larger than this is none of ours.
-const LARGEST: u64 = 1 << 20;
-/// Paths among the settings: in a file they begin at the file, which is used from everywhere.
-const PATHS: [&str; 3] = ["cacert", "cert", "key"];
+/// Larger settings files are rejected.
+const MAX_FILE_BYTES: u64 = 1 << 20;
+/// Settings that are paths. In a file they are relative to the file's directory.
+const PATHS: [&str; 3] = [CACERT.spec.name, CERT.spec.name, KEY.spec.name];
 
-/// What the files say, from the bottom up; a file that is not there says nothing.
-///
-/// # Errors
-/// Every fault, each with its place.
+/// Reads the system-wide settings file, then the user's; missing files are skipped. Returns the
+/// valid settings, and all errors with their file and line.
 pub(in crate::cli::ctl) fn read_all(
     environment: &Environment,
     root: &Path,
-) -> Result<Vec<Given>, Failure> {
-    let mut given = Vec::new();
-    let mut faults = Vec::new();
+) -> (Vec<Entry>, Vec<String>) {
+    let mut settings = Vec::new();
+    let mut errors = Vec::new();
     let paths = [Some(root.join(MACHINE)), user_file(environment)];
     for path in paths.into_iter().flatten() {
         match read(&path) {
-            Ok(text) => parse(&path, &text, &mut given, &mut faults),
-            // A file that this user may not read is skipped: every user may run the tool.
+            Ok(text) => parse(&path, &text, &mut settings, &mut errors),
+            // Skip a settings file that this user may not read: every user may run `etcdctl`.
             Err(ErrorKind::NotFound | ErrorKind::NotADirectory | ErrorKind::PermissionDenied) => {}
             Err(kind) => {
-                faults.push(format!("open {}: {}", path.display(), io_error(&kind.into())));
+                errors.push(format!("open {}: {}", path.display(), io_error(&kind.into())));
             }
         }
     }
-    if faults.is_empty() { Ok(given) } else { Err(Failure::new(Exit::BadArgs, faults.join("\n"))) }
+    (settings, errors)
 }
 
 fn user_file(environment: &Environment) -> Option<PathBuf> {
@@ -54,7 +52,7 @@ fn user_file(environment: &Environment) -> Option<PathBuf> {
 
 fn read(path: &Path) -> Result<String, ErrorKind> {
     let size = std::fs::metadata(path).map_err(|error| error.kind())?.len();
-    if size > LARGEST {
+    if size > MAX_FILE_BYTES {
         return Err(ErrorKind::FileTooLarge);
     }
     std::fs::read_to_string(path).map_err(|error| error.kind())
@@ -63,41 +61,40 @@ fn read(path: &Path) -> Result<String, ErrorKind> {
 pub(in crate::cli::ctl) fn parse(
     path: &Path,
     text: &str,
-    given: &mut Vec<Given>,
-    faults: &mut Vec<String>,
+    settings: &mut Vec<Entry>,
+    errors: &mut Vec<String>,
 ) {
-    let mut fault = |line: usize, text: &str| {
-        faults.push(format!("{}:{line}: {text}", path.display()));
+    let mut report = |line: usize, text: &str| {
+        errors.push(format!("{}:{line}: {text}", path.display()));
     };
     let entries = match yaml::parse(text) {
         Ok(Node { content: Content::Map(entries), .. }) => entries,
         Ok(node) if node.is_null() => return,
-        Ok(node) => return fault(node.line, "the file must consist of keys and values"),
-        Err(error) => return fault(error.line, &format!("this is not YAML: {}", error.text)),
+        Ok(node) => return report(node.line, "the file must consist of keys and values"),
+        Err(error) => return report(error.line, &format!("this is not YAML: {}", error.text)),
     };
-    for (place, (key, line, node)) in entries.iter().enumerate() {
-        let before = entries.iter().take(place).find(|(other, ..)| other == key);
+    for (index, (key, line, node)) in entries.iter().enumerate() {
+        let before = entries.iter().take(index).find(|(other, ..)| other == key);
         let Some(flag) = GLOBAL.iter().find(|flag| flag.name == key) else {
             let known = nearest(key, GLOBAL.iter().map(|flag| flag.name));
             let hint = known.map(|known| format!("; did you mean {known}?")).unwrap_or_default();
-            fault(*line, &format!("unknown key {key}{hint}"));
+            report(*line, &format!("unknown key {key}{hint}"));
             continue;
         };
         if let Some((_, first, _)) = before {
-            fault(*line, &format!("{key} is given twice, first in line {first}"));
+            report(*line, &format!("{key} is given twice, first in line {first}"));
             continue;
         }
         if node.is_null() {
             continue;
         }
-        let text = text_of(flag.kind, node).and_then(|text| check(flag, &text));
+        let text = text_of(flag.kind, node).and_then(|text| flag.check(&text));
         match text {
             Ok(text) => {
-                let text = if PATHS.contains(&flag.name) { beside(path, &text) } else { text };
-                let origin = Origin::File { path: path.to_owned(), line: *line };
-                given.push(Given { flag, text, origin });
+                let text = if PATHS.contains(&flag.name) { relative_to(path, &text) } else { text };
+                settings.push(Entry::new(flag.name, text, Origin::file(path.display(), *line)));
             }
-            Err(why) => fault(node.line, &format!("{key}: {why}")),
+            Err(why) => report(node.line, &format!("{key}: {why}")),
         }
     }
 }
@@ -106,7 +103,7 @@ fn text_of(kind: Kind, node: &Node) -> Result<String, String> {
     match (&node.content, kind) {
         (Content::Scalar { text, .. }, _) => Ok(text.clone()),
         (Content::List(nodes), Kind::List) => {
-            let texts = nodes.iter().map(|node| text_of(Kind::Text, node));
+            let texts = nodes.iter().map(|node| text_of(Kind::String, node));
             texts.collect::<Result<Vec<_>, _>>().map(|texts| texts.join(","))
         }
         (Content::List(_), _) => Err("must be one value, not a list".to_owned()),
@@ -114,9 +111,9 @@ fn text_of(kind: Kind, node: &Node) -> Result<String, String> {
     }
 }
 
-fn beside(file: &Path, text: &str) -> String {
+fn relative_to(file: &Path, text: &str) -> String {
     match file.parent() {
-        Some(folder) if !text.is_empty() => folder.join(text).display().to_string(),
+        Some(dir) if !text.is_empty() => dir.join(text).display().to_string(),
         _ => text.to_owned(),
     }
 }

@@ -1,148 +1,124 @@
-//! Settings in layers: what each of them says, what holds in the end, and who said so.
+//! Resolves the global flags of `etcdctl` on the figment stack that the server uses.
 //!
-//! From the top: flags, variables `ETCDCTL_*`, the user's file (`etcdctl/config.yml` in
-//! `$XDG_CONFIG_HOME`, which is `~/.config` if nothing else is set), the machine's file
-//! (`/etc/etcd/etcdctl.yml`), this machine's own certificates ([`local_certificates`]), defaults. Kinder than
-//! etcd's tool, which refuses to work when a flag and a variable set the same thing.
+//! From the highest precedence to the lowest: flags, `ETCDCTL_*` variables, the user's file
+//! (`$XDG_CONFIG_HOME/etcdctl/config.yml`), `/etc/etcd/etcdctl.yml`, this machine's certificates
+//! ([`local_certificates`]), defaults. etcd's `etcdctl` instead fails if a flag and its variable are
+//! both set.
 
 mod file;
 mod local_certificates;
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-use figment::value::{Dict, Map, Value};
-use figment::{Error, Figment, Metadata, Profile, Provider};
-
+use crate::args::{Spec, Values};
 use crate::cli::command::Environment;
 use crate::cli::command::failure::Failure;
-use crate::cli::command::flags::{Flag, Values, check};
-use crate::cli::ctl::global_flags::GLOBAL;
+use crate::cli::ctl::global_flags::{
+    AUTH_JWT_TOKEN, CACERT, CERT, DISCOVERY_SRV, DISCOVERY_SRV_NAME, EMULATED_VERSION, ENDPOINTS,
+    GLOBAL, INSECURE_SKIP_TLS_VERIFY, INSECURE_TRANSPORT, KEY, PASSWORD, USER,
+};
 use crate::cli::ctl::session::client_log::log;
+use crate::config::stack::{Entry, Layer, Origin, Stack};
+use crate::types::version::Level;
 
-/// Settings that the machine's own certificates must not be mixed with.
+/// If any of these flags is set, `etcdctl` does not use this machine's certificates by default.
 const CONNECTION: [&str; 8] = [
-    "cacert",
-    "cert",
-    "discovery-srv",
-    "discovery-srv-name",
-    "endpoints",
-    "insecure-skip-tls-verify",
-    "insecure-transport",
-    "key",
+    CACERT.spec.name,
+    CERT.spec.name,
+    DISCOVERY_SRV.spec.name,
+    DISCOVERY_SRV_NAME.spec.name,
+    ENDPOINTS.spec.name,
+    INSECURE_SKIP_TLS_VERIFY.spec.name,
+    INSECURE_TRANSPORT.spec.name,
+    KEY.spec.name,
 ];
 
-/// Where a value comes from.
-#[derive(Clone, Debug, PartialEq, Eq)]
-enum Origin {
-    /// Certificates that `etcd cert init` made.
-    Identity(PathBuf),
-    /// A line of a file.
-    File {
-        path: PathBuf,
-        /// From one.
-        line: usize,
-    },
-    Variable(String),
-    Flag,
-}
-
-/// One given value, checked and spelt as its flag spells it.
-#[derive(Clone, Debug)]
-struct Given {
-    flag: &'static Flag,
-    text: String,
-    origin: Origin,
-}
-
-impl Provider for Given {
-    fn metadata(&self) -> Metadata {
-        Metadata::named(match &self.origin {
-            Origin::Identity(dir) => format!("follows from {}", dir.display()),
-            Origin::File { path, line } => format!("file {}:{line}", path.display()),
-            Origin::Variable(name) => format!("environment {name}"),
-            Origin::Flag => format!("flag --{}", self.flag.name),
-        })
-    }
-
-    fn data(&self) -> Result<Map<Profile, Dict>, Error> {
-        // As a text whatever it is: the flag's own reader makes a number of it later.
-        let dict = Dict::from([(self.flag.name.to_owned(), Value::from(self.text.clone()))]);
-        Ok(Map::from([(Profile::Default, dict)]))
-    }
-}
-
-/// All layers.
-#[derive(Default)]
-pub(in crate::cli::ctl) struct Settings {
-    figment: Figment,
-}
+/// The merged settings. Values are validated text, in the canonical form of [`Spec::check`].
+pub(in crate::cli::ctl) struct Settings(Stack);
 
 impl Settings {
-    /// Lays the layers on top of each other and puts what holds into `values`. Files are those below
-    /// `root`, which is `/`.
-    ///
-    /// # Errors
-    /// Every fault of the files, each with its place.
+    /// Merges all sources of `etcdctl` settings into `values`, where files only change defaults.
+    /// `root` is `/` outside of tests. Fails with every error of the files.
     pub(in crate::cli::ctl) fn resolve(
         values: &mut Values,
         environment: &Environment,
         root: &Path,
     ) -> Result<Self, Failure> {
-        let below = file::read_all(environment, root)?;
-        let flags = GLOBAL.iter().filter_map(|flag| {
-            let text = values.given(flag.name)?.to_owned();
-            Some(Given { flag, text, origin: Origin::Flag })
-        });
-        let flags: Vec<Given> = flags.collect();
-        let above: Vec<Given> = variables(environment).into_iter().chain(flags).collect();
-        let connects = |given: &Given| CONNECTION.contains(&given.flag.name);
-        let below = if below.iter().chain(&above).any(connects) {
-            below
-        } else {
-            local_certificates::find(root).into_iter().chain(below).collect()
-        };
-        let mut figment = Figment::new();
-        for given in below {
-            figment = figment.merge(&given);
-            values.set_default(given.flag, given.text);
+        let (mut entries, errors) = file::read_all(environment, root);
+        if !errors.is_empty() {
+            return Err(Failure::bad_args(errors.join("\n")));
         }
-        for given in above {
-            figment = figment.merge(&given);
-            values.put(given.flag, given.text);
+        entries.extend(variables(environment));
+        entries.extend(GLOBAL.iter().filter_map(|flag| {
+            Some(Entry::new(flag.name, values.given(flag)?, Origin::flag(flag.name)))
+        }));
+        let mut stack = Stack::default();
+        if !entries.iter().any(|entry| CONNECTION.contains(&entry.key)) {
+            stack.merge(local_certificates::find(root));
         }
-        Ok(Self { figment })
-    }
-
-    /// Who gave the value that holds.
-    fn origin(&self, name: &str) -> String {
-        let source = self.figment.find_metadata(name);
-        source.map_or_else(|| "default".to_owned(), |metadata| metadata.name.to_string())
-    }
-
-    /// Every setting as an assignment, with its origin in a comment behind it.
-    pub(in crate::cli::ctl) fn show(&self, values: &Values) -> Vec<String> {
-        let line = |flag: &Flag| {
-            let value = match flag.name {
-                "endpoints" => format!("[{}]", values.list("endpoints").join(",")),
-                // The one place where the original prints secrets; we do not.
-                "auth-jwt-token" | "password" if !values.text(flag.name).is_empty() => {
-                    "***".to_owned()
-                }
-                "user" => values.text("user").split(':').next().unwrap_or_default().to_owned(),
-                other => values.text(other).to_owned(),
+        stack.merge(entries);
+        let effective = stack.values();
+        for flag in GLOBAL {
+            let Some(text) = effective.get(flag.name).and_then(|value| value.as_str()) else {
+                continue;
             };
-            format!("{}={value} # {}", variable(flag.name), self.origin(flag.name))
+            match stack.origin(flag.name).map(|origin| origin.layer) {
+                Some(Layer::Flag | Layer::Environment) => values.put(flag, text.to_owned()),
+                _ => values.set_default(flag, text.to_owned()),
+            }
+        }
+        Ok(Self(stack))
+    }
+
+    /// The lines of `--debug`: each setting as a variable assignment, with its origin in a comment.
+    /// Unlike etcd's, they hide passwords and tokens.
+    pub(in crate::cli::ctl) fn show(&self, values: &Values) -> Vec<String> {
+        let line = |flag: &Spec| {
+            let is_secret = [AUTH_JWT_TOKEN.name, PASSWORD.name].contains(&flag.name);
+            let value = match values.text(flag) {
+                _ if flag.name == ENDPOINTS.name => {
+                    format!("[{}]", values.get(&ENDPOINTS).join(","))
+                }
+                text if flag.name == USER.name => {
+                    text.split(':').next().unwrap_or_default().to_owned()
+                }
+                text if is_secret && !text.is_empty() => "***".to_owned(),
+                text => text.to_owned(),
+            };
+            format!("{}={value} # {}", variable(flag.name), self.0.describe(flag.name))
         };
         GLOBAL.iter().map(line).collect()
     }
+}
+
+/// Resolves `--emulated-version` on its own, because it also shapes the help and the errors of a
+/// command line that does not parse. Errors in other settings are left to [`Settings::resolve`].
+pub(in crate::cli::ctl) fn emulated_version(
+    flag: Option<String>,
+    environment: &Environment,
+    root: &Path,
+) -> Result<Level, Failure> {
+    let (key, name) = (EMULATED_VERSION.name, variable(EMULATED_VERSION.name));
+    let from_variable = environment.get(&name).filter(|text| !text.is_empty());
+    let mut stack = Stack::default();
+    stack.merge(file::read_all(environment, root).0);
+    stack.merge(from_variable.map(|text| Entry::new(key, text.as_str(), Origin::variable(&name))));
+    stack.merge(flag.map(|text| Entry::new(key, text, Origin::flag(key))));
+    let values = stack.values();
+    let text =
+        values.get(key).and_then(|value| value.as_str()).unwrap_or(EMULATED_VERSION.spec.default);
+    Level::parse(text).ok_or_else(|| {
+        let origin = stack.describe(key);
+        Failure::bad_args(format!("{key} must be 3.5 or 3.7, not {text:?} ({origin})"))
+    })
 }
 
 fn variable(flag: &str) -> String {
     format!("ETCDCTL_{}", flag.to_uppercase().replace('-', "_"))
 }
 
-/// Settings from variables. Invalid ones get a warning and have no effect, as in the original.
-fn variables(environment: &Environment) -> Vec<Given> {
+/// Settings from `ETCDCTL_*` variables. Invalid ones get a warning and are ignored, as in etcd.
+fn variables(environment: &Environment) -> Vec<Entry> {
     let mut given = Vec::new();
     for (name, text) in environment {
         if !name.starts_with("ETCDCTL_") || name == "ETCDCTL_API" {
@@ -157,8 +133,8 @@ fn variables(environment: &Environment) -> Vec<Given> {
         if text.is_empty() {
             continue;
         }
-        match check(flag, text) {
-            Ok(text) => given.push(Given { flag, text, origin: Origin::Variable(name.clone()) }),
+        match flag.check(text) {
+            Ok(text) => given.push(Entry::new(flag.name, text, Origin::variable(name))),
             Err(why) => {
                 let message = ("msg", "environment variable passed over");
                 log("warn", &[message, ("environment-variable", name), ("error", &why)]);
@@ -168,7 +144,7 @@ fn variables(environment: &Environment) -> Vec<Given> {
     given
 }
 
-/// Reads a file for the sake of what could go wrong.
+/// Parses a settings file and discards the result, for fuzzing.
 #[cfg(any(test, fuzzing))]
 pub(in crate::cli::ctl) fn parse_file(path: &Path, text: &str) {
     file::parse(path, text, &mut Vec::new(), &mut Vec::new());

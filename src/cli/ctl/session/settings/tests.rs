@@ -1,4 +1,4 @@
-//! Layers on top of each other, in a file system of the test's own.
+//! Tests of the precedence of settings, with files in a temporary root directory.
 
 use std::ffi::OsString;
 use std::path::Path;
@@ -6,10 +6,10 @@ use std::path::Path;
 use tempfile::TempDir;
 
 use super::*;
+use crate::args::parse;
 use crate::certs::{Layout, Purpose};
-use crate::cli::command::flags::parse;
+use crate::cli::ctl::global_flags::{COMMAND_TIMEOUT, HEX, WRITE_OUT};
 
-/// A root with these files.
 fn root(files: &[(&str, &str)]) -> TempDir {
     let root = tempfile::tempdir().unwrap();
     for (name, text) in files {
@@ -20,15 +20,16 @@ fn root(files: &[(&str, &str)]) -> TempDir {
     root
 }
 
-/// Values and settings of a command line, with `user` for the directory of configurations.
+/// Resolves a command line with `$XDG_CONFIG_HOME` at `root/user`. Returns the values and the
+/// `--debug` text.
 fn resolve(
     root: &Path,
     line: &str,
     variables: &[(&str, &str)],
 ) -> Result<(Values, String), String> {
     let words: Vec<OsString> = line.split_whitespace().map(OsString::from).collect();
-    let flags: Vec<&'static Flag> = GLOBAL.iter().collect();
-    let mut values = parse(&words, &flags).unwrap().values;
+
+    let mut values = parse(&words, GLOBAL).unwrap().values;
     let variables = variables.iter().map(|(name, text)| ((*name).to_owned(), (*text).to_owned()));
     let mut environment: Environment = variables.collect();
     environment.insert("XDG_CONFIG_HOME".into(), root.join("user").display().to_string());
@@ -39,16 +40,16 @@ fn resolve(
 }
 
 const MACHINE: &str = "etc/etcd/etcdctl.yml";
-const USER: &str = "user/etcdctl/config.yml";
+const USER_FILE: &str = "user/etcdctl/config.yml";
 
 #[test]
-fn the_highest_layer_holds_and_is_named() {
+fn the_source_of_highest_precedence_wins_and_debug_names_it() {
     let root = root(&[
         (
             MACHINE,
             "endpoints: [a:1, b:2]\nwrite-out: json\nkeepalive-time: 30s\ndial-timeout: 7s\n",
         ),
-        (USER, "# mine\nwrite-out: fields\ndial-timeout: 8s\nhex: true\ncacert: ca.crt\n"),
+        (USER_FILE, "# mine\nwrite-out: fields\ndial-timeout: 8s\nhex: true\ncacert: ca.crt\n"),
     ]);
     let variables = [
         ("ETCDCTL_WRITE_OUT", "table"),
@@ -59,11 +60,11 @@ fn the_highest_layer_holds_and_is_named() {
         ("ETCDCTL_COMMAND_TIMEOUT", "soon"),
     ];
     let (values, shown) = resolve(root.path(), "-w simple --endpoints=c:3", &variables).unwrap();
-    assert_eq!(values.list("endpoints"), ["c:3"]);
-    assert!(values.on("hex"));
-    assert_eq!(values.text("command-timeout"), "5s", "what cannot be read is passed over");
+    assert_eq!(values.get(&ENDPOINTS), ["c:3"]);
+    assert!(values.get(&HEX));
+    assert_eq!(values.text(&COMMAND_TIMEOUT), "5s", "what cannot be read is passed over");
     let ca = root.path().join("user/etcdctl/ca.crt").display().to_string();
-    assert_eq!(values.text("cacert"), ca, "a path in a file begins at the file");
+    assert_eq!(values.text(&CACERT), ca, "a path in a file begins at the file");
     for line in [
         "ETCDCTL_WRITE_OUT=simple # flag --write-out",
         "ETCDCTL_DIAL_TIMEOUT=9s # environment ETCDCTL_DIAL_TIMEOUT",
@@ -78,19 +79,19 @@ fn the_highest_layer_holds_and_is_named() {
     }
     assert!(!shown.contains("secret"), "{shown}");
     let (values, _) = resolve(root.path(), "", &[]).unwrap();
-    assert_eq!(values.list("endpoints"), ["a:1", "b:2"]);
-    assert!(!values.is_given("write-out"), "a file changes defaults");
+    assert_eq!(values.get(&ENDPOINTS), ["a:1", "b:2"]);
+    assert!(!values.is_given(&WRITE_OUT), "a file changes defaults");
 }
 
 #[test]
-fn what_is_wrong_in_a_file_is_told_with_its_place() {
+fn errors_in_settings_files_are_reported_with_their_lines() {
     let root = root(&[
         (MACHINE, "endpoint: x\nnonsense: 1\n"),
-        (USER, "hex: maybe\nhex: true\nuser: [a]\ndial-timeout: 5\n"),
+        (USER_FILE, "hex: maybe\nhex: true\nuser: [a]\ndial-timeout: 5\n"),
     ]);
-    let told = resolve(root.path(), "", &[]).unwrap_err();
-    let told = told.replace(&root.path().display().to_string(), "");
-    let lines: Vec<&str> = told.lines().collect();
+    let errors = resolve(root.path(), "", &[]).unwrap_err();
+    let errors = errors.replace(&root.path().display().to_string(), "");
+    let lines: Vec<&str> = errors.lines().collect();
     assert_eq!(
         lines,
         [
@@ -102,7 +103,7 @@ fn what_is_wrong_in_a_file_is_told_with_its_place() {
             "/user/etcdctl/config.yml:4: dial-timeout: time: missing unit in duration \"5\"",
         ]
     );
-    let root = self::root(&[(USER, "[x]\n")]);
+    let root = self::root(&[(USER_FILE, "[x]\n")]);
     assert!(
         resolve(root.path(), "", &[])
             .unwrap_err()
@@ -110,7 +111,7 @@ fn what_is_wrong_in_a_file_is_told_with_its_place() {
     );
 }
 
-/// The files of the layout; their contents do not matter here.
+/// A root directory with empty files where `etcd cert init` puts its certificates.
 fn with_certificates(more: &[(&str, &str)]) -> TempDir {
     let root = root(more);
     let layout = Layout::of(&root.path().join("etc/etcd/pki"));
@@ -126,9 +127,9 @@ fn with_certificates(more: &[(&str, &str)]) -> TempDir {
 fn certificates_of_this_machine_are_used_when_nothing_else_is_said() {
     let root = with_certificates(&[]);
     let (values, shown) = resolve(root.path(), "-w json --dial-timeout=1s", &[]).unwrap();
-    assert_eq!(values.list("endpoints"), ["https://localhost:2379"]);
+    assert_eq!(values.get(&ENDPOINTS), ["https://localhost:2379"]);
     let key = root.path().join("etc/etcd/pki/clients/admin.key").display().to_string();
-    assert_eq!(values.text("key"), key);
+    assert_eq!(values.text(&KEY), key);
     let line = "ETCDCTL_CACERT=/etc/etcd/pki/ca.crt # follows from /etc/etcd/pki";
     assert!(shown.lines().any(|shown| shown == line), "{shown}");
     for (line, variables) in [
@@ -141,10 +142,10 @@ fn certificates_of_this_machine_are_used_when_nothing_else_is_said() {
         ("", &[("ETCDCTL_CACERT", "/ca.crt")]),
     ] {
         let (values, _) = resolve(root.path(), line, variables).unwrap();
-        assert_eq!(values.text("cert"), "", "{line} {variables:?}");
+        assert_eq!(values.text(&CERT), "", "{line} {variables:?}");
     }
-    let root = with_certificates(&[(USER, "endpoints: other:2379\n")]);
-    assert_eq!(resolve(root.path(), "", &[]).unwrap().0.text("cert"), "");
+    let root = with_certificates(&[(USER_FILE, "endpoints: other:2379\n")]);
+    assert_eq!(resolve(root.path(), "", &[]).unwrap().0.text(&CERT), "");
 }
 
 #[test]
@@ -155,7 +156,7 @@ fn the_server_of_this_machine_is_where_its_configuration_says() {
     let text = text.replace("auto-tls", "client-transport-security:\n  auto-tls");
     let root = with_certificates(&[("etc/etcd/etcd.conf.yml", &text)]);
     let (values, _) = resolve(root.path(), "", &[]).unwrap();
-    assert_eq!(values.list("endpoints"), ["https://10.0.0.5:3379"]);
+    assert_eq!(values.get(&ENDPOINTS), ["https://10.0.0.5:3379"]);
 }
 
 #[test]
@@ -163,5 +164,5 @@ fn without_all_of_the_certificates_none_is_used() {
     let root = with_certificates(&[]);
     std::fs::remove_file(root.path().join("etc/etcd/pki/clients/admin.key")).unwrap();
     let (values, _) = resolve(root.path(), "", &[]).unwrap();
-    assert_eq!((values.text("cacert"), values.text("endpoints")), ("", "127.0.0.1:2379"));
+    assert_eq!((values.text(&CACERT), values.text(&ENDPOINTS)), ("", "127.0.0.1:2379"));
 }

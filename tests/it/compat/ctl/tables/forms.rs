@@ -1,8 +1,8 @@
-//! Forms of answers, settings from flags and the environment, and what cannot be a command line.
+//! Commands for output formats, settings from flags and variables, and invalid command lines.
 
 use crate::compat::ctl::script::{Line, line};
 
-/// Every form of the answers about keys that the other tables leave out.
+/// Key commands in the output formats that the other tables do not cover.
 pub(super) const FORMS: &[Line] = &[
     line("put a 1 -w json"),
     line("put a 2 -w fields"),
@@ -60,7 +60,7 @@ pub(super) const FORMS: &[Line] = &[
     line("del a b --prefix"),
 ];
 
-/// Where settings come from, and what is said about those that cannot be used.
+/// Sources of settings, and the errors for invalid ones.
 pub(super) const SETTINGS: &[Line] = &[
     line("put a 1"),
     line("get a").with(&[("ETCDCTL_WRITE_OUT", "json")]),

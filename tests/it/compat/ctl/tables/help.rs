@@ -1,8 +1,8 @@
-//! Help of every command the original has.
+//! The help of every command that etcd's `etcdctl` has.
 
 use crate::compat::ctl::script::{Line, line};
 
-/// Names, flags with their defaults, and layout are compared; what is said about them is our own.
+/// Names, flags with their defaults and the layout are compared, but not the descriptions.
 pub(super) const HELP: &[Line] = &[
     line("alarm --help"),
     line("alarm disarm --help"),

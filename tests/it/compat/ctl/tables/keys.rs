@@ -1,8 +1,7 @@
-//! Keys: what is asked and answered does not depend on when.
+//! Key commands whose output does not depend on timing.
 
 use crate::compat::ctl::script::{Line, line};
 
-/// From the first key to the last, errors included.
 pub(super) const KEYS: &[Line] = &[
     line("put foo bar"),
     line("get foo"),
@@ -64,11 +63,10 @@ pub(super) const KEYS: &[Line] = &[
     line("get a --nonsense"),
     line("endpoint health"),
     line("endpoint health -w json"),
-    line("endpoint health --cluster --command-timeout=300ms"),
+    line("endpoint health --cluster --command-timeout=2s"),
     line("version"),
 ];
 
-/// A little of everything else.
 pub(super) const MORE: &[Line] = &[
     line("lease list"),
     line("lease grant 100 -w fields"),

@@ -1,9 +1,9 @@
-//! Members: questions about them and the servers, and how a cluster changes.
+//! Commands that query members and endpoints, and commands that change the membership.
 
 use crate::compat::ctl::script::{Line, line};
 
-/// Asked of a server by both programs, one right after the other.
-pub(super) const QUESTIONS: &[Line] = &[
+/// Queries that both programs send to the same server, one right after the other.
+pub(super) const QUERIES: &[Line] = &[
     line("member list"),
     line("member list -w json"),
     line("member list -w fields"),
@@ -105,7 +105,7 @@ pub(super) const QUESTIONS: &[Line] = &[
     line("role revoke-permission a"),
 ];
 
-/// Learners that come, change and go; the last one is `NEW`.
+/// Adding, updating and removing learners. `NEW` stands for the ID of the latest one.
 pub(super) const MEMBERS: &[Line] = &[
     line("member add n2 --peer-urls=http://127.0.0.1:14480 --learner"),
     line("member list"),

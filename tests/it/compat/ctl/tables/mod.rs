@@ -1,37 +1,38 @@
-//! What the runner plays. A table is one line in a group below.
+//! The tables of commands to compare, in the groups in which they run.
 
 mod forms;
 mod help;
 mod keys;
 mod members;
+mod newer;
 mod tools;
 mod users;
 mod watches;
 
-use super::script::{Keep, Order, Table};
-use crate::compat::{ctl_keys, ctl_leases};
+use super::script::{IdCapture, Order, Table};
+use super::{leases, txn};
 
 const SCRIPT: Table = Table::SCRIPT;
 
-/// Members, whose ids have a time in them.
+/// Options for tables about members, whose IDs depend on the time.
 const MEMBERS: Table = Table {
-    keeps: Some(Keep { command: "member add", name: "NEW", before: "Member " }),
+    captures: Some(IdCapture { command: "member add", name: "NEW", before: "Member " }),
     order: Order::ByMember,
-    apart: Some("etcd's answer to an update forgets that the member is a learner"),
+    apart: Some("etcd's response to an update forgets that the member is a learner"),
     ..SCRIPT
 };
 
-/// Leases, whose ids are chosen by the server.
+/// Options for tables about leases, whose IDs the server chooses.
 const LEASES: Table = Table {
-    keeps: Some(Keep { command: "lease grant", name: "LEASE", before: "lease " }),
+    captures: Some(IdCapture { command: "lease grant", name: "LEASE", before: "lease " }),
     ..SCRIPT
 };
 
-/// Users and roles.
+/// Options for tables about users and roles.
 const USERS: Table =
-    Table { apart: Some("etcd asks for a login in more places since 3.5.28"), ..SCRIPT };
+    Table { apart: Some("etcd requires a login in more places since 3.5.28"), ..SCRIPT };
 
-/// Each group is played in its order, on servers that are fresh before its first line.
+/// Each group runs in order on fresh servers.
 pub(super) const GROUPS: &[&[Table]] = &[
     &[
         Table { name: "keys", lines: keys::KEYS, ..SCRIPT },
@@ -39,11 +40,11 @@ pub(super) const GROUPS: &[&[Table]] = &[
         Table { name: "users", lines: users::USERS, ..USERS },
         Table { name: "members", lines: members::MEMBERS, ..MEMBERS },
     ],
-    &[Table { name: "transactions", lines: ctl_keys::TRANSACTIONS, ..SCRIPT }],
+    &[Table { name: "transactions", lines: txn::TRANSACTIONS, ..SCRIPT }],
     &[
-        Table { name: "compactions", lines: ctl_keys::COMPACTIONS, ..SCRIPT },
-        Table { name: "elections", lines: ctl_leases::ELECTIONS, ..SCRIPT },
-        Table { name: "leases", lines: ctl_leases::LEASES, ..LEASES },
+        Table { name: "compactions", lines: txn::COMPACTIONS, ..SCRIPT },
+        Table { name: "elections", lines: leases::ELECTIONS, ..SCRIPT },
+        Table { name: "leases", lines: leases::LEASES, ..LEASES },
     ],
     &[
         Table { name: "forms", lines: forms::FORMS, ..SCRIPT },
@@ -56,16 +57,29 @@ pub(super) const GROUPS: &[&[Table]] = &[
     &[Table { name: "protobuf", lines: tools::PROTOBUF, ..SCRIPT }],
 ];
 
-/// Played on servers with hardly any room.
-pub(super) const CRAMPED: &[Table] = &[Table { name: "alarms", lines: tools::ALARMS, ..SCRIPT }];
+/// Like [`GROUPS`], for what only etcd 3.7 has.
+pub(super) const GROUPS_3_7: &[&[Table]] = &[&[
+    Table { name: "revision filters", lines: txn::SELECTORS, ..SCRIPT },
+    Table { name: "new in 3.7", lines: newer::COMMANDS, ..SCRIPT },
+    Table {
+        name: "the role root",
+        lines: newer::ROOT_ROLE,
+        apart: Some("a server of etcd 3.7 replaces the permissions of root by one for all keys"),
+        ..SCRIPT
+    },
+    Table { name: "hexadecimal IDs", lines: newer::HEX_MEMBERS, ..MEMBERS },
+]];
 
-/// Asked of a running server with hardly any room.
+/// Tables for servers whose quota is exhausted.
+pub(super) const NO_SPACE: &[Table] = &[Table { name: "alarms", lines: tools::ALARMS, ..SCRIPT }];
+
+/// Queries to a running server that has a NOSPACE alarm.
 pub(super) const ALARMED: &Table = &Table { name: "alarmed", lines: tools::ALARMED, ..SCRIPT };
 
-/// Asked of a running server by both programs, one right after the other.
-pub(super) const QUESTIONS: &[Table] =
-    &[Table { name: "questions", lines: members::QUESTIONS, ..SCRIPT }];
+/// Queries that both programs send to the same server, one right after the other.
+pub(super) const QUERIES: &[Table] =
+    &[Table { name: "questions", lines: members::QUERIES, ..SCRIPT }];
 
-/// Played over mutual TLS as well.
+/// Tables that also run over mutual TLS.
 pub(super) const ENCRYPTED: &[Table] =
     &[Table { name: "keys over TLS", lines: keys::KEYS, ..SCRIPT }];

@@ -1,8 +1,8 @@
-//! Snapshots, copies, measurements and other tools, as far as they end at once.
+//! Commands for snapshots, mirrors, checks and alarms that exit immediately.
 
 use crate::compat::ctl::script::{Line, line};
 
-/// None of them depends on what was there before.
+/// Commands that do not depend on earlier tables.
 pub(super) const TOOLS: &[Line] = &[
     line("put a 1"),
     line("snapshot save --endpoints=127.0.0.1:1 s.db"),
@@ -34,7 +34,6 @@ pub(super) const TOOLS: &[Line] = &[
     line("elect -w json"),
 ];
 
-/// Copies of all data.
 pub(super) const SNAPSHOTS: &[Line] = &[
     line("put a 1"),
     line("snapshot save s.db"),
@@ -46,7 +45,7 @@ pub(super) const SNAPSHOTS: &[Line] = &[
     line("snapshot save a b"),
 ];
 
-/// Every command whose answer has this form.
+/// Every command that supports `-w protobuf`.
 pub(super) const PROTOBUF: &[Line] = &[
     line("put a 1 -w protobuf"),
     line("put a 2 --prev-kv -w protobuf"),
@@ -86,7 +85,7 @@ pub(super) const PROTOBUF: &[Line] = &[
     line("role delete r1 -w protobuf"),
 ];
 
-/// A member without room.
+/// Commands against a member whose quota is exhausted.
 pub(super) const ALARMS: &[Line] = &[
     line("put a 1"),
     line("alarm list"),
@@ -110,7 +109,7 @@ pub(super) const ALARMS: &[Line] = &[
     line("put a 1"),
 ];
 
-/// The state of a member without room, asked of one server by both programs.
+/// Queries that both programs send to the same member while it has a NOSPACE alarm.
 pub(super) const ALARMED: &[Line] = &[
     line("endpoint status"),
     line("endpoint status -w json"),

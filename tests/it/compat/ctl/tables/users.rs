@@ -1,8 +1,5 @@
-//! Users and roles.
-
 use crate::compat::ctl::script::{Line, line};
 
-/// From their first day to their last.
 pub(super) const USERS: &[Line] = &[
     line("auth enable"),
     line("auth enable -w json"),

@@ -1,4 +1,4 @@
-//! Watches that come to an end by themselves: by an error, or because the command they run fails.
+//! Watches that exit by themselves, through an error or because the command that they run fails.
 
 use crate::compat::ctl::script::{Line, line};
 
@@ -22,10 +22,9 @@ macro_rules! until_deleted {
     };
 }
 
-const TELL: &str = "watch w --rev=5 -- /bin/sh -c 'echo $ETCD_WATCH_REVISION $ETCD_WATCH_EVENT_TYPE \
+const PRINT_VARIABLES: &str = "watch w --rev=5 -- /bin/sh -c 'echo $ETCD_WATCH_REVISION $ETCD_WATCH_EVENT_TYPE \
                     $ETCD_WATCH_KEY $ETCD_WATCH_VALUE; exit 7'";
 
-/// From their first event to their last.
 pub(super) const WATCHES: &[Line] = &[
     line("put w 1"),
     line("put w 2"),
@@ -44,7 +43,7 @@ pub(super) const WATCHES: &[Line] = &[
     until_deleted!("watch w --rev=2 --prev-kv -w fields"),
     until_deleted!("watch w --rev=2 --prev-kv"),
     until_last!("watch w wz --rev=3"),
-    line(TELL),
+    line(PRINT_VARIABLES),
     line("watch --rev=2 -- /bin/false").with(&[(KEY, "w")]),
     until_last!("watch --rev=2").with(&[(KEY, "w"), (END, "y")]),
     until_last!("watch --rev=2 --prefix").with(&[(KEY, "w")]),
@@ -52,7 +51,7 @@ pub(super) const WATCHES: &[Line] = &[
     line("watch w --rev=2 -- /bin/sh -c 'kill -9 $$'"),
     line("watch w --rev=2 -- /bin/sh -c 'cat; exit 2'")
         .typing("commands do not read what we could"),
-    // What cannot be watched.
+    // Invalid watches.
     line("watch"),
     line("watch w --"),
     line("watch w x --prefix"),
@@ -67,7 +66,7 @@ pub(super) const WATCHES: &[Line] = &[
     line("watch -i").typing("watch a --rev=x\n"),
     line("watch -i").typing("watch a --\n"),
     line("watch -i").with(&[(KEY, "w")]).typing("watch b\n"),
-    // What is no longer there.
+    // Watches of compacted revisions.
     line("compaction 4"),
     line("watch w --rev=2"),
     line("watch w --rev=2 -w json"),

@@ -1,7 +1,7 @@
-//! The traps, by what they are about.
+//! The quirks of etcd's `etcdctl`, by subject.
 
-use super::Decision::{Kept, Mended};
-use super::Shown::{Both, Lines, Test};
+use super::Decision::{Fixed, Kept};
+use super::Evidence::{Both, Lines, Test};
 use super::{Trap, trap};
 use crate::compat::ctl::script::line;
 
@@ -9,18 +9,16 @@ const SCRIPTS: &str = "scripts compare it, or pick their words from it";
 const CODES: &str = "scripts branch on the exit code";
 const CRASH: &str = "nobody depends on a crash";
 
-const ALIKE: &str = "compat::ctl::scripts_cannot_tell_programs_and_servers_apart";
-const THREE: &str = "compat::ctl::three::three_members_are_asked_alike";
-const LEASE_FAULTS: &str = "compat::ctl_leases::faults_of_leases_that_nobody_depends_on_are_mended";
-const TXN_FAULTS: &str =
-    "compat::ctl_keys::faults_of_transactions_that_nobody_depends_on_are_mended";
+const ALIKE: &str = "compat::ctl::etcdctl_output_matches_etcd_for_every_program_and_server";
+const THREE: &str = "compat::ctl::three::etcdctl_output_matches_etcd_on_three_members";
+const LEASE_BUGS: &str = "compat::ctl::leases::lease_and_lock_bugs_of_etcd_are_fixed";
+const TXN_BUGS: &str = "compat::ctl::txn::txn_bugs_of_etcd_are_fixed";
 
-/// Command lines and settings.
 const SETTINGS: &[Trap] = &[
     trap(
         "a flag and its variable together end the command",
-        Mended,
-        "whoever sets a variable for all and a flag for once means the flag; nobody waits for the refusal",
+        Fixed,
+        "a flag is meant to override the variable, and no script relies on the error",
         Both(
             line("put flag x --hex").with(&[("ETCDCTL_HEX", "false")]),
             "Some(1)\n",
@@ -29,19 +27,19 @@ const SETTINGS: &[Trap] = &[
     ),
     trap("an unknown variable ETCDCTL_… is a warning only", Kept, SCRIPTS, Lines(&["get a"])),
     trap(
-        "variables are looked at only by commands that reach a server",
+        "variables are read only by commands that reach a server",
         Kept,
         "version and help work in whatever environment",
         Lines(&["version", "help get"]),
     ),
     trap(
-        "only the flags of all commands have variables",
+        "only global flags have variables",
         Kept,
         "a variable ETCDCTL_PREFIX that was without effect must not begin to select keys",
         Lines(&["get a"]),
     ),
     trap(
-        "an unknown command and an unknown flag are told of twice",
+        "an unknown command and an unknown flag are reported twice (3.5)",
         Kept,
         SCRIPTS,
         Lines(&["nonsense", "get a --nonsense", "version --bogus"]),
@@ -59,15 +57,15 @@ const SETTINGS: &[Trap] = &[
         Lines(&["snapshot save --endpoints=127.0.0.1:1 s.db"]),
     ),
     trap(
-        "--insecure-skip-tls-verify does nothing unless another flag asks for TLS",
-        Mended,
-        "an https endpoint asks for it as well; without one nothing changes",
-        Test("ctl_connect::whoever_asks_for_no_verification_need_not_ask_for_tls_too"),
+        "--insecure-skip-tls-verify does nothing unless another flag selects TLS (3.5)",
+        Fixed,
+        "an https endpoint selects TLS too; other endpoints are unaffected",
+        Test("ctl::connect::insecure_skip_tls_verify_works_with_an_https_endpoint_alone"),
     ),
     trap(
         "--debug prints the password",
-        Mended,
-        "logs are kept; what comes from where is told instead",
+        Fixed,
+        "the output ends up in logs; we print the origin of each value instead",
         Both(
             line("get a --debug --user=u --password=secret"),
             "ETCDCTL_PASSWORD=secret",
@@ -76,9 +74,9 @@ const SETTINGS: &[Trap] = &[
     ),
     trap(
         "a --discovery-srv whose servers must all be left out goes on with --endpoints",
-        Mended,
-        "it would ask a cluster nobody named",
-        Test("ctl_discovery::servers_are_found_by_their_records"),
+        Fixed,
+        "it would contact a cluster that the user did not name",
+        Test("ctl::srv_discovery::servers_are_found_by_their_records"),
     ),
     trap(
         "ETCDCTL_API=2 brings back the old commands",
@@ -88,34 +86,33 @@ const SETTINGS: &[Trap] = &[
     ),
     trap(
         "a secret that is typed quickly shows on the terminal",
-        Mended,
-        "it is meant not to",
-        Test("compat::ctl_terminal::secrets_are_asked_for_alike"),
+        Fixed,
+        "passwords must not be echoed",
+        Test("compat::ctl::terminal::password_prompts_match_etcd"),
     ),
     trap(
-        "asking for a secret without a terminal complains of stty",
-        Mended,
+        "prompting for a password without a terminal complains of stty",
+        Fixed,
         "the secret is read all the same",
         Lines(&["user add asked", "--user u1 get foo"]),
     ),
     trap(
         "an interrupted command that had begun a file leaves it",
-        Mended,
-        "half a snapshot is none",
-        Test("ctl_tools::an_interrupted_snapshot_leaves_no_file"),
+        Fixed,
+        "a partial snapshot is useless",
+        Test("ctl::tools::an_interrupted_snapshot_leaves_no_file"),
     ),
 ];
 
-/// Forms of answers.
 const FORMS: &[Trap] = &[
     trap(
-        "commands that change something do so and only then refuse the form of their answer, with 4",
+        "commands that change something do so and only then refuse the output format, with 4",
         Kept,
         "the change is what scripts want; some ignore the code",
         Lines(&["put a 6 -w table", "del a -w table", "txn -w table", "role add r4 -w table"]),
     ),
     trap(
-        "get --count-only asks and then refuses every form but fields",
+        "get --count-only sends the request and then refuses every form but fields",
         Kept,
         CODES,
         Lines(&["get a --prefix --count-only", "get a z --count-only -w json"]),
@@ -142,7 +139,7 @@ const FORMS: &[Trap] = &[
         "new members without a name stand as =URL in ETCD_INITIAL_CLUSTER",
         Kept,
         SCRIPTS,
-        Test("compat::ctl::scripts_cannot_tell_programs_and_servers_apart"),
+        Test("compat::ctl::etcdctl_output_matches_etcd_for_every_program_and_server"),
     ),
     trap(
         "a blank ends each alarm, a comma the state of a server without errors",
@@ -158,35 +155,34 @@ const FORMS: &[Trap] = &[
     ),
     trap("move-leader -w json prints {}", Kept, SCRIPTS, Test(THREE)),
     trap(
-        "endpoint health prints servers in the order they answer",
+        "endpoint health prints servers in the order in which they respond",
         Kept,
-        "any order must be reckoned with",
+        "scripts must accept any order",
         Test(THREE),
     ),
-    trap("member promote breaks down in every form but simple", Mended, CRASH, Test(THREE)),
+    trap("member promote panics in every form but simple (3.5)", Fixed, CRASH, Test(THREE)),
     trap(
-        "alarm disarm -w fields breaks down after the alarm is gone",
-        Mended,
+        "alarm disarm -w fields panics after the alarm is gone (3.5)",
+        Fixed,
         CRASH,
         Both(line("alarm disarm -w fields"), "panic: ", "Some(0)\n\"ClusterID\" : "),
     ),
     trap(
         "endpoint status of 3.6 puts new columns between the old",
-        Mended,
-        "scripts count columns: what servers tell more stands behind them, in the table and the fields only",
+        Fixed,
+        "scripts count columns: --emulated-version selects the columns, whatever the server sends",
         Test(
-            "cli::ctl::print::endpoints::tests::what_later_releases_tell_stands_behind_what_scripts_know",
+            "cli::ctl::print::endpoints::tests::the_level_alone_selects_the_layout_of_endpoint_status",
         ),
     ),
     trap(
-        "endpoint hashkv tells of a failed server twice",
+        "endpoint hashkv reports a failed server twice",
         Kept,
         SCRIPTS,
         Lines(&["endpoint hashkv -w simple --endpoints=127.0.0.1:1 --command-timeout=300ms"]),
     ),
 ];
 
-/// Keys and watches.
 const KEYS: &[Trap] = &[
     trap(
         "compaction of what is no number ends with 1, not with 128",
@@ -210,31 +206,30 @@ const KEYS: &[Trap] = &[
         "watch prints progress as a line of its own in every form",
         Kept,
         SCRIPTS,
-        Test("compat::ctl_watches::typed_watches_are_alike"),
+        Test("compat::ctl::watches::interactive_watches_match_etcd"),
     ),
     trap(
-        "txn cuts words in single quotes to the number of words",
-        Mended,
+        "txn cuts words in single quotes to the number of words (3.5)",
+        Fixed,
         "what is stored is not what was typed",
-        Test(TXN_FAULTS),
+        Test(TXN_BUGS),
     ),
-    trap("txn breaks down at conditions about leases", Mended, CRASH, Test(TXN_FAULTS)),
-    trap("txn breaks down at an operator it does not know", Mended, CRASH, Test(TXN_FAULTS)),
+    trap("txn panics at conditions about leases", Fixed, CRASH, Test(TXN_BUGS)),
+    trap("txn panics at an operator it does not know", Fixed, CRASH, Test(TXN_BUGS)),
     trap(
-        "txn prints usage for a wrong flag, and waits for ever when it is asked for help",
-        Mended,
-        "the line that is wrong is told instead",
-        Test(TXN_FAULTS),
+        "txn prints usage for a wrong flag, and waits for ever when it is given --help",
+        Fixed,
+        "we report the invalid line instead",
+        Test(TXN_BUGS),
     ),
     trap(
         "txn passes over words behind a condition, and takes a quote that is never closed",
         Kept,
-        "transactions in files were never looked at more strictly",
+        "transactions in files were never parsed more strictly",
         Test(ALIKE),
     ),
 ];
 
-/// Leases, locks and elections.
 const LEASES: &[Trap] = &[
     trap(
         "timetolive of no lease and keep-alive of one that ends succeed",
@@ -249,50 +244,44 @@ const LEASES: &[Trap] = &[
         Lines(&["lease keep-alive 1234 --once"]),
     ),
     trap(
-        "keep-alive takes a lease for expired when no server answers",
-        Mended,
+        "keep-alive takes a lease for expired when no server responds",
+        Fixed,
         "a lease that lives is not expired; the code is that of a bad connection",
-        Test(LEASE_FAULTS),
+        Test(LEASE_BUGS),
     ),
-    trap(
-        "revoke -w protobuf revokes and then fails",
-        Mended,
-        "it has succeeded",
-        Test(LEASE_FAULTS),
-    ),
+    trap("revoke -w protobuf revokes and then fails", Fixed, "it has succeeded", Test(LEASE_BUGS)),
     trap(
         "lock and elect leave their lease behind",
-        Mended,
-        "it only counts against the server's room",
-        Test(LEASE_FAULTS),
+        Fixed,
+        "the lease only takes up space on the server",
+        Test(LEASE_BUGS),
     ),
     trap(
         "a lock inside a lock sees the key of the outer one",
-        Mended,
-        "a command that looks at its lock looks at the wrong one",
-        Test(LEASE_FAULTS),
+        Fixed,
+        "a command that checks its lock checks the wrong one",
+        Test(LEASE_BUGS),
     ),
     trap(
         "flags behind the name of a lock are etcdctl's unless two dashes stand before",
         Kept,
         "scripts have the dashes",
-        Test("compat::ctl_leases::commands_run_under_locks_alike"),
+        Test("compat::ctl::leases::commands_run_under_locks_alike"),
     ),
 ];
 
-/// Members, users and tools.
 const CLUSTER: &[Trap] = &[
     trap(
-        "--cluster asks for the members without the user (3.5.8)",
-        Mended,
+        "--cluster lists the members without the user (3.5.8)",
+        Fixed,
         "later releases send it as well",
         Lines(&["--user u1:pw1 endpoint status -w table --cluster --command-timeout=300ms"]),
     ),
     trap(
         "a dead first endpoint makes status wait (3.5)",
-        Mended,
-        "every server is asked on a connection of its own",
-        Test("ctl_connect::endpoints_that_hang_refuse_or_are_gone_hold_nothing_up"),
+        Fixed,
+        "every server is queried on a connection of its own",
+        Test("ctl::connect::endpoints_that_hang_refuse_or_are_gone_hold_nothing_up"),
     ),
     trap(
         "a wrong password ends with 2 and not with 1",
@@ -310,29 +299,29 @@ const CLUSTER: &[Trap] = &[
         "make-mirror says nothing when it is stopped, and dies of the signal",
         Kept,
         CODES,
-        Test("compat::ctl_mirror::mirrors_are_alike"),
+        Test("compat::ctl::mirror::make_mirror_matches_etcd"),
     ),
     trap(
         "make-mirror fails at a transaction of more changes than the destination takes (3.5)",
-        Mended,
+        Fixed,
         "--max-txn-ops of 3.6 sends them in parts",
-        Test("ctl_tools::a_mirror_splits_large_transactions"),
+        Test("ctl::tools::a_mirror_splits_large_transactions"),
     ),
     trap(
         "an interrupted check datascale leaves its keys",
-        Mended,
+        Fixed,
         "the next one would refuse to begin",
-        Test("ctl_tools::an_interrupted_check_leaves_nothing"),
+        Test("ctl::tools::an_interrupted_check_leaves_nothing"),
     ),
     trap(
         "check draws its progress into the output",
-        Mended,
+        Fixed,
         "only people at a terminal want it, beside the output",
-        Test("compat::ctl_mirror::checks_say_the_same"),
+        Test("compat::ctl::mirror::check_perf_and_datascale_match_etcd"),
     ),
     trap(
         "completion powershell",
-        Mended,
+        Fixed,
         "refused: it cannot be tried where this tool runs",
         Both(
             line("completion powershell"),
@@ -342,5 +331,4 @@ const CLUSTER: &[Trap] = &[
     ),
 ];
 
-/// All of them.
 pub(super) const ALL: &[&[Trap]] = &[SETTINGS, FORMS, KEYS, LEASES, CLUSTER];

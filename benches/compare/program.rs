@@ -1,0 +1,54 @@
+//! The programs that are compared, and how each is started.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use crate::profile::Perf;
+use crate::{Error, floor, slow_disk};
+
+/// A server program to measure.
+#[derive(Clone, Debug)]
+pub(crate) struct Program {
+    /// Its name in the report.
+    pub(crate) name: String,
+    pub(crate) path: PathBuf,
+    /// A subcommand that goes before the flags.
+    pub(crate) word: Option<&'static str>,
+    pub(crate) perf: Option<Perf>,
+    pub(crate) has_slow_disk: bool,
+}
+
+impl Program {
+    fn new(name: &str, path: PathBuf) -> Self {
+        Self { name: name.to_owned(), path, word: None, perf: None, has_slow_disk: false }
+    }
+
+    /// The `etcd` in `dir`, named after its version.
+    pub(crate) fn rival(dir: &Path) -> Result<Self, Error> {
+        let path = dir.join("etcd");
+        let output = Command::new(&path).arg("--version").env_clear().output()?;
+        let output = String::from_utf8(output.stdout)?;
+        let name = output.lines().next().unwrap_or_default().replace(" Version:", "");
+        Ok(Self::new(&name, path))
+    }
+
+    /// The `etcd` in `dir`, or else the one that was built with this benchmark.
+    pub(crate) fn ours(dir: Option<&Path>, perf: Option<Perf>) -> Self {
+        let path = dir.map_or_else(|| env!("CARGO_BIN_EXE_etcd").into(), |dir| dir.join("etcd"));
+        Self { perf, ..Self::new("ours", path) }
+    }
+
+    pub(crate) fn floor() -> Result<Self, Error> {
+        let word = Some(floor::SUBCOMMAND);
+        Ok(Self { word, ..Self::new("the floor", std::env::current_exe()?) })
+    }
+
+    pub(crate) fn command(&self) -> Command {
+        if self.has_slow_disk { slow_disk::command(&self.path) } else { Command::new(&self.path) }
+    }
+
+    /// The `etcdctl` next to this server program.
+    pub(crate) fn tool(&self) -> PathBuf {
+        self.path.with_file_name("etcdctl")
+    }
+}

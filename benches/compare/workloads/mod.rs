@@ -1,0 +1,204 @@
+//! What a workload is, and which code runs each kind.
+
+pub(crate) mod api_server;
+pub(crate) mod big;
+pub(crate) mod catch_up;
+pub(crate) mod connect;
+pub(crate) mod delete;
+pub(crate) mod distant;
+pub(crate) mod expiry;
+pub(crate) mod failover;
+pub(crate) mod fanout;
+pub(crate) mod idle;
+pub(crate) mod kubernetes;
+pub(crate) mod large;
+pub(crate) mod leases;
+pub(crate) mod plan;
+pub(crate) mod requests;
+pub(crate) mod scaling;
+pub(crate) mod small;
+pub(crate) mod snapshot;
+pub(crate) mod stall;
+pub(crate) mod step;
+pub(crate) mod tool;
+pub(crate) mod values;
+
+use serde::{Deserialize, Serialize};
+
+use crate::Error;
+use crate::client::keys;
+use crate::figures::Outcome;
+use crate::identity::Identity;
+use crate::options::Options;
+use crate::program::Program;
+use crate::server::{Layout, Server};
+use crate::workloads::big::Rows;
+use crate::workloads::large::Store;
+use crate::workloads::requests::Operation;
+use crate::workloads::tool::Verb;
+
+/// The workload in which the floor server responds without a sync.
+pub(crate) const ECHO: &str = "floor: get";
+
+/// Takes a result as soon as it is known: the row's name, its requests in flight, and the outcome.
+pub(crate) type Sink<'a> = dyn FnMut(String, usize, Outcome) + 'a;
+
+/// Workloads that `--sets` selects together. Each set has its own section in the manual.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Set {
+    Small,
+    Heavy,
+    Large,
+    Record,
+    Other,
+}
+
+impl Set {
+    pub(crate) const ALL: [Self; 5] =
+        [Self::Small, Self::Heavy, Self::Large, Self::Record, Self::Other];
+
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Small => "small",
+            Self::Heavy => "heavy",
+            Self::Large => "large",
+            Self::Record => "record",
+            Self::Other => "other",
+        }
+    }
+}
+
+/// What ours is compared with.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Baseline {
+    Rivals,
+    Floor,
+    Nothing,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Kind {
+    Operation(Operation),
+    Kubernetes,
+    FanOut,
+    Idle,
+    Leases,
+    Small(u64),
+    Big(u64),
+    Load(u64),
+    ApiServer,
+    ByConnections,
+    ByKeys,
+    Failover(usize),
+    Tool(Verb),
+    /// Puts of values of so many bytes.
+    Values(usize),
+    CatchUp,
+    Expiry,
+    Delete(u64),
+    Connect,
+    Distant,
+    Large(Store),
+}
+
+impl Kind {
+    /// Whether the workload sends requests continuously.
+    fn is_requests(self) -> bool {
+        matches!(self, Self::Operation(_) | Self::Kubernetes | Self::FanOut | Self::Leases)
+    }
+}
+
+/// One entry of the benchmark plan.
+pub(crate) struct Workload {
+    pub(crate) name: String,
+    /// Whether the workload also runs in plaintext when both transports are selected.
+    pub(crate) plain_too: bool,
+    /// Whether the workload takes too long for more than one round.
+    pub(crate) once: bool,
+    pub(crate) set: Set,
+    pub(crate) layout: Layout,
+    /// Whether a proxy is measured. Every proxy runs in front of the Go etcd.
+    pub(crate) measures_proxy: bool,
+    pub(crate) baseline: Baseline,
+    kind: Kind,
+    pub(crate) in_flight: usize,
+    connections: usize,
+}
+
+impl Workload {
+    /// By default a workload runs on one member, against the rivals, in every round.
+    fn new(name: &str, in_flight: usize, connections: usize, kind: Kind) -> Self {
+        Self {
+            name: name.to_owned(),
+            plain_too: false,
+            once: false,
+            set: Set::Other,
+            layout: Layout::One,
+            measures_proxy: false,
+            baseline: Baseline::Rivals,
+            kind,
+            in_flight,
+            connections,
+        }
+    }
+
+    /// Whether `etcdctl` is measured. Every `etcdctl` runs against the Go etcd.
+    pub(crate) fn measures_etcdctl(&self) -> bool {
+        matches!(self.kind, Kind::Tool(_))
+    }
+
+    /// The store, if the workload takes gigabytes of disk and minutes.
+    pub(crate) fn large_store(&self) -> Option<Store> {
+        if let Kind::Large(store) = self.kind { Some(store) } else { None }
+    }
+
+    pub(crate) async fn play(
+        &self,
+        program: &Program,
+        server: &mut Server,
+        identity: &Identity,
+        options: &Options,
+        sink: &mut Sink<'_>,
+    ) -> Result<(), Error> {
+        let (scale, clients) = (&options.scale, (self.in_flight, self.connections));
+        let all = |rows: Rows| {
+            for (name, in_flight, sample) in rows {
+                sink(name, in_flight, sample.into());
+            }
+        };
+        let outcome = match self.kind {
+            Kind::Operation(operation) => {
+                requests::run(operation, clients, server, identity, scale).await?.into()
+            }
+            Kind::Kubernetes => kubernetes::run(clients, server, identity, scale).await?.into(),
+            Kind::FanOut => fanout::run(clients, server, identity, scale).await?.into(),
+            Kind::Leases => leases::run(clients, server, identity, scale).await?.into(),
+            Kind::Idle => idle::run(server, identity, scale, options.quick).await?.into(),
+            Kind::Small(puts) => small::run(puts, server, identity, options.quick).await?.into(),
+            Kind::Load(keys) => big::fill(keys, server, identity, options.quick).await?.into(),
+            Kind::ApiServer => api_server::run(server, identity, options).await?.into(),
+            Kind::Failover(kills) => failover::run(kills, server, identity).await?.into(),
+            Kind::Tool(verb) => {
+                tool::run(verb, &program.tool(), server, identity, scale.length)?.into()
+            }
+            Kind::Values(bytes) => values::run(bytes, clients.0, server, identity, options).await?,
+            Kind::CatchUp => catch_up::run(server, identity, options).await?,
+            Kind::Expiry => expiry::run(server, identity, options).await?,
+            Kind::Delete(count) => {
+                keys::fill(&server.connect(identity, 1).await?, count).await?;
+                server.idle().await?;
+                delete::run(count, server, identity, options.timeout).await?
+            }
+            Kind::Connect => connect::run(clients.0, server, identity, scale).await?.into(),
+            Kind::Distant => distant::run(clients.0, server, identity, scale).await?.into(),
+            Kind::ByConnections => {
+                return scaling::by_connections(server, identity, scale).await.map(all);
+            }
+            Kind::ByKeys => return scaling::by_keys(server, identity, options).await.map(all),
+            Kind::Big(keys) => return big::run(keys, server, identity, options).await.map(all),
+            Kind::Large(store) => return store.run(server, identity, options, sink).await,
+        };
+        sink(self.name.clone(), self.in_flight, outcome);
+        Ok(())
+    }
+}

@@ -1,0 +1,195 @@
+//! The list of workloads, in the order in which they run.
+
+use crate::options::Options;
+use crate::server::Layout;
+use crate::workloads::big::grouped;
+use crate::workloads::large::{Action, Store};
+use crate::workloads::requests::Operation;
+use crate::workloads::tool::Verb;
+use crate::workloads::{Baseline, ECHO, Kind, Set, Workload};
+
+/// The name prefix of workloads on a three-member cluster.
+const THREE: &str = "three members: ";
+/// Megabytes of resident memory that a member may take in [`Set::Record`].
+const MEMORY_CAP: f64 = 2_000.0;
+
+/// All workloads, each with its requests in flight and its number of connections.
+pub(crate) fn workloads(options: &Options) -> Vec<Workload> {
+    let one = |name: &str, in_flight, connections, kind: Kind| Workload {
+        plain_too: kind.is_requests() && !options.quick,
+        ..Workload::new(name, in_flight, connections, kind)
+    };
+    let scale = &options.scale;
+    let mut plan = Vec::new();
+    for (name, operation) in [
+        ("put 256 B", Operation::Put),
+        ("linearizable get", Operation::Get),
+        ("serializable get", Operation::Serializable),
+    ] {
+        for (in_flight, connections) in [(1, 1), (100, 1), (1_000, 8)] {
+            let is_small = operation != Operation::Serializable && in_flight <= 100;
+            let workload = one(name, in_flight, connections, Kind::Operation(operation));
+            plan.push(Workload { set: if is_small { Set::Small } else { Set::Other }, ..workload });
+        }
+    }
+    plan.extend([
+        one("range of 1,000", 1, 1, Kind::Operation(Operation::Range)),
+        one("range of 1,000", 16, 4, Kind::Operation(Operation::Range)),
+        one("Kubernetes-like mix", 100, 4, Kind::Kubernetes),
+        one(&format!("watch fan-out to {}", scale.fan_out), 1, 4, Kind::FanOut),
+        one(&format!("watch fan-out to {}", scale.fan_out), 16, 4, Kind::FanOut),
+        one(&format!("{} leases kept alive", scale.leases), 100, 4, Kind::Leases),
+        one(&format!("{} idle watchers", scale.idle), 0, 0, Kind::Idle),
+    ]);
+    let small = one(&format!("{} puts", grouped(scale.puts)), 0, 0, Kind::Small(scale.puts));
+    plan.push(Workload { once: true, ..small });
+    for (name, verb) in [("etcdctl get", Verb::Get), ("etcdctl put", Verb::Put)] {
+        plan.push(one(name, 0, 0, Kind::Tool(verb)));
+    }
+    for keys in &scale.keys {
+        let big = one(&format!("{keys} keys"), 0, 0, Kind::Big(*keys));
+        plan.push(Workload { once: true, ..big });
+    }
+    if options.kube_apiserver.is_some() {
+        let name = format!("Kubernetes API server, {} objects", grouped(scale.objects));
+        plan.push(Workload { once: true, ..one(&name, 0, 0, Kind::ApiServer) });
+    }
+    plan.extend(cluster(options));
+    plan.extend(proxy(options));
+    plan.extend(without_rivals());
+    plan.extend(heavy(options));
+    plan.extend(large(options));
+    plan
+}
+
+/// The workloads of the floor server and the scaling curves.
+fn without_rivals() -> Vec<Workload> {
+    let floor = |name, in_flight, operation| Workload {
+        set: if in_flight == 100 { Set::Small } else { Set::Other },
+        baseline: Baseline::Floor,
+        ..Workload::new(name, in_flight, 1, Kind::Operation(operation))
+    };
+    let curve = |name, kind| Workload {
+        baseline: Baseline::Nothing,
+        once: true,
+        ..Workload::new(name, 0, 0, kind)
+    };
+    vec![
+        floor("floor: put", 1, Operation::Put),
+        floor("floor: put", 100, Operation::Put),
+        floor(ECHO, 1, Operation::Get),
+        floor(ECHO, 100, Operation::Get),
+        curve("scaling by connections", Kind::ByConnections),
+        curve("scaling by keys", Kind::ByKeys),
+    ]
+}
+
+/// Large values, requests that touch many keys, handshakes, and members that are far apart.
+fn heavy(options: &Options) -> Vec<Workload> {
+    let heavy = |name: &str, in_flight, kind| Workload {
+        set: Set::Heavy,
+        ..Workload::new(name, in_flight, 1, kind)
+    };
+    let once = |name: String, kind| Workload { once: true, ..heavy(&name, 0, kind) };
+    let distant = |in_flight| Workload {
+        layout: Layout::Distant,
+        ..heavy("distant members: put 256 B", in_flight, Kind::Distant)
+    };
+    let (items, deleted) = (grouped(options.scale.items), 3 * options.scale.items);
+    vec![
+        heavy("put 10 KB", 16, Kind::Values(10_000)),
+        heavy("put 100 KB", 16, Kind::Values(100_000)),
+        heavy("put 1 MB", 16, Kind::Values(1_000_000)),
+        once(format!("catch-up on {items} events"), Kind::CatchUp),
+        heavy(&format!("keys-only list of {items}"), 1, Kind::Operation(Operation::KeysOnly)),
+        heavy("new connection and get", 16, Kind::Connect),
+        once(format!("expiry of {items} leases"), Kind::Expiry),
+        once(format!("delete of {} keys", grouped(deleted)), Kind::Delete(deleted)),
+        distant(1),
+        distant(100),
+    ]
+}
+
+/// The stores of gigabytes.
+fn large(options: &Options) -> Vec<Workload> {
+    use Action::{Compaction, Defragmentation, Delete, Join, List, Restart, Snapshot};
+    let scale = &options.scale;
+    let large = Store {
+        keys: scale.large_keys,
+        members: 1,
+        actions: &[Restart, List, Snapshot, Join, Delete],
+        memory_cap: None,
+    };
+    let record = Store {
+        keys: scale.record_keys,
+        members: 1,
+        actions: &[Restart, Snapshot, Join, Compaction, Defragmentation, Delete],
+        memory_cap: Some(MEMORY_CAP),
+    };
+    let cluster = Store {
+        keys: scale.record_cluster_keys,
+        members: 3,
+        actions: &[Restart, Delete],
+        ..record
+    };
+    let stores = [
+        ("large store", Set::Large, large),
+        ("record on one member", Set::Record, record),
+        ("record on three members", Set::Record, cluster),
+    ];
+    let workload = |(name, set, store): (&str, Set, Store)| Workload {
+        set,
+        once: true,
+        layout: if store.members > 1 { Layout::Three } else { Layout::Growing },
+        baseline: if options.compare_large { Baseline::Rivals } else { Baseline::Nothing },
+        ..Workload::new(name, 0, 0, Kind::Large(store))
+    };
+    stores.into_iter().filter(|(.., store)| store.keys > 0).map(workload).collect()
+}
+
+/// The workloads of the proxy, in front of one member.
+fn proxy(options: &Options) -> Vec<Workload> {
+    let proxy = |name: &str, in_flight, kind| Workload {
+        measures_proxy: true,
+        ..Workload::new(&format!("proxy: {name}"), in_flight, 4, kind)
+    };
+    let fan_out = format!("watch fan-out to {}", options.scale.fan_out);
+    vec![
+        proxy("cached get", 1, Kind::Operation(Operation::Cached)),
+        proxy("cached get", 100, Kind::Operation(Operation::Cached)),
+        proxy("linearizable get", 100, Kind::Operation(Operation::Get)),
+        proxy("put 256 B", 100, Kind::Operation(Operation::Put)),
+        proxy(&fan_out, 1, Kind::FanOut),
+        proxy(&fan_out, 16, Kind::FanOut),
+    ]
+}
+
+/// The workloads of three members. Connections go round robin, starting with the leader.
+fn cluster(options: &Options) -> Vec<Workload> {
+    let scale = &options.scale;
+    let three = |name: &str, in_flight, connections, kind| Workload {
+        layout: Layout::Three,
+        ..Workload::new(&format!("{THREE}{name}"), in_flight, connections, kind)
+    };
+    let mut plan = Vec::new();
+    for (name, operation) in [
+        ("put 256 B", Operation::Put),
+        ("linearizable get", Operation::Get),
+        ("serializable get", Operation::Serializable),
+    ] {
+        for (in_flight, connections) in [(1, 1), (100, 3), (1_000, 9)] {
+            plan.push(three(name, in_flight, connections, Kind::Operation(operation)));
+        }
+    }
+    let fan_out = format!("watch fan-out to {}", scale.fan_out);
+    plan.push(three(&fan_out, 16, 6, Kind::FanOut));
+    plan.push(Workload { once: true, ..three("failover", 0, 0, Kind::Failover(scale.kills)) });
+    let load = three(
+        &format!("{} keys", grouped(scale.cluster_keys)),
+        0,
+        0,
+        Kind::Load(scale.cluster_keys),
+    );
+    plan.push(Workload { once: true, ..load });
+    plan
+}

@@ -1,0 +1,366 @@
+//! Maps errors to etcd's gRPC codes and texts, which are written nowhere else.
+//!
+//! Clients compare the texts and some ignore the codes, so both are etcd's, even where etcd leaves
+//! the code at `Unknown`. Every match is exhaustive: a new error of a lower layer does not compile
+//! until it has a code and a text.
+
+mod auth;
+mod consensus;
+mod state;
+
+use std::time::Duration;
+
+use tonic::{Code, Status};
+
+pub use auth::*;
+pub use consensus::*;
+pub use state::*;
+
+use crate::backup::export::ExportError;
+use crate::maintenance::DefragmentError;
+use crate::transport::Full;
+
+const STOPPED: &str = "etcdserver: server stopped";
+
+pub fn of_defragment(error: DefragmentError) -> Status {
+    match error {
+        DefragmentError::NoSpace { .. } | DefragmentError::Busy => {
+            Status::resource_exhausted(format!("etcdserver: {error}"))
+        }
+        DefragmentError::Stopped => stopped(),
+    }
+}
+
+pub fn no_leader() -> Status {
+    Status::unavailable("etcdserver: no leader")
+}
+
+pub fn stopped() -> Status {
+    Status::unavailable(STOPPED)
+}
+
+/// The client's or the server's timeout has passed. The text is that of Go's `context` package.
+pub fn deadline_exceeded() -> Status {
+    Status::deadline_exceeded("context deadline exceeded")
+}
+
+/// The cluster has a member of an earlier release that cannot apply the request.
+pub fn not_capable() -> Status {
+    Status::unavailable("etcdserver: not capable")
+}
+
+/// Maps an error inside a lock or election call. etcd keeps the text there but loses the code. A
+/// stopping member keeps `Unavailable`, which etcd's clients get from the closed connection.
+pub fn of_recipe(error: Status) -> Status {
+    if error.message().starts_with("etcdserver: ") && error.message() != STOPPED {
+        Status::unknown(error.message())
+    } else {
+        error
+    }
+}
+
+/// The key of a lock's waiter was deleted, usually because its lease expired.
+pub fn lock_expired() -> Status {
+    Status::unknown("mutex: session is expired")
+}
+
+/// The caller is not the election's leader, or lost its key while campaigning.
+pub fn not_elected() -> Status {
+    Status::unknown("election: not leader")
+}
+
+pub fn nobody_elected() -> Status {
+    Status::unknown("election: no leader")
+}
+
+pub fn leader_key_missing() -> Status {
+    Status::unknown("\"leader\" field must be provided")
+}
+
+/// An alarm request with an unknown action, which crashes the Go etcd.
+pub fn unknown_alarm_action(action: i32) -> Status {
+    Status::invalid_argument(format!("etcdserver: unknown alarm action {action}"))
+}
+
+/// An unknown gRPC service. This text and the other gRPC-level ones are grpc-go's.
+pub fn unknown_service(service: &str) -> Status {
+    Status::unimplemented(format!("unknown service {service}"))
+}
+
+pub fn unknown_method(service: &str, method: &str) -> Status {
+    Status::unimplemented(format!("unknown method {method} for service {service}"))
+}
+
+pub fn malformed_method(path: &str) -> Status {
+    Status::unimplemented(format!("malformed method name: {path:?}"))
+}
+
+pub fn unknown_health_service() -> Status {
+    Status::not_found("unknown service")
+}
+
+pub fn no_sorted_stream() -> Status {
+    Status::unimplemented("RangeStream does not support custom sort orders")
+}
+
+pub fn no_filtered_stream() -> Status {
+    Status::unimplemented("RangeStream does not support revision filters")
+}
+
+pub fn message_too_large(size: usize, limit: usize) -> Status {
+    Status::resource_exhausted(format!(
+        "grpc: received message larger than max ({size} vs. {limit})"
+    ))
+}
+
+pub fn unknown_encoding(encoding: &str) -> Status {
+    Status::unimplemented(format!(
+        "grpc: Decompressor is not installed for grpc-encoding {encoding:?}"
+    ))
+}
+
+pub fn undecompressable(error: &std::io::Error) -> Status {
+    Status::internal(format!("grpc: failed to decompress the message: {error}"))
+}
+
+pub fn decompressed_too_large(limit: usize) -> Status {
+    Status::resource_exhausted(format!(
+        "grpc: received message after decompression larger than max {limit}"
+    ))
+}
+
+pub fn unknown_payload_format(flag: u8) -> Status {
+    Status::internal(format!("grpc: received unexpected payload format {flag}"))
+}
+
+pub fn not_post(method: &str) -> Status {
+    Status::internal(format!(
+        "Received a HEADERS frame with :method {method:?} which should be POST"
+    ))
+}
+
+pub fn malformed_timeout(text: &str) -> Status {
+    Status::internal(format!(
+        "malformed grpc-timeout: {text:?} is not up to eight digits and one of H, M, S, m, u, n"
+    ))
+}
+
+pub fn unexpected_compression() -> Status {
+    Status::internal("grpc: compressed flag set with identity or empty encoding")
+}
+
+pub fn undecodable(error: &prost::DecodeError) -> Status {
+    Status::internal(format!("grpc: error unmarshalling request: {error}"))
+}
+
+pub fn one_message_too_many() -> Status {
+    Status::internal("this method takes one message, got another")
+}
+
+pub fn truncated() -> Status {
+    Status::internal("unexpected EOF")
+}
+
+/// The client cancelled the request, or its connection failed while the request was arriving.
+pub fn canceled() -> Status {
+    Status::cancelled("context canceled")
+}
+
+pub fn json_too_large(limit: usize) -> Status {
+    Status::resource_exhausted(format!(
+        "etcdserver: the request has more than {limit} bytes, the most that is taken as JSON"
+    ))
+}
+
+pub fn invalid_json(error: &serde_json::Error) -> Status {
+    let what = if error.is_data() { "invalid request" } else { "invalid JSON" };
+    Status::invalid_argument(format!("{what}: {error}"))
+}
+
+/// A WebSocket handshake that violates RFC 6455.
+pub fn no_websocket(rule: &str) -> Status {
+    Status::invalid_argument(format!("a request for a websocket has to {rule}"))
+}
+
+pub fn request_never_ends(timeout: Duration) -> Status {
+    Status::deadline_exceeded(format!(
+        "etcdserver: the request did not end within {} seconds",
+        timeout.as_secs()
+    ))
+}
+
+pub fn too_many_json_requests(max: u32) -> Status {
+    Status::resource_exhausted(format!(
+        "etcdserver: {max} requests over JSON are under way, the most that --max-concurrent-streams allows"
+    ))
+}
+
+pub fn invalid_timeout(text: &str) -> Status {
+    Status::invalid_argument(format!("invalid grpc-timeout: {text}"))
+}
+
+pub fn response_budget_exhausted(limit: usize) -> Status {
+    Status::resource_exhausted(format!(
+        "etcdserver: large range responses use all of the {limit} bytes kept for them; \
+         use a limit or RangeStream, or try again"
+    ))
+}
+
+pub fn response_not_read() -> Status {
+    Status::resource_exhausted(
+        "etcdserver: the response was read too slowly while others waited for its memory; \
+         use a limit or RangeStream",
+    )
+}
+
+pub fn watch_response_too_large(limit: usize) -> Status {
+    Status::resource_exhausted(format!(
+        "grpc: trying to send message larger than max (more than {limit} bytes); \
+         let the watcher accept fragments"
+    ))
+}
+
+/// Clients resume their watchers after this code, and then learn of the compaction.
+pub fn watch_interrupted() -> Status {
+    Status::unavailable(
+        "etcdserver: a large revision was compacted or became unreadable while it was being sent",
+    )
+}
+
+pub fn snapshot_not_read() -> Status {
+    Status::deadline_exceeded(
+        "etcdserver: the snapshot was read too slowly; save it on a machine nearer to this member",
+    )
+}
+
+pub fn of_export(error: &ExportError) -> Status {
+    match error {
+        ExportError::State(_) | ExportError::Consensus(_) | ExportError::Length { .. } => {
+            internal(error)
+        }
+        ExportError::Unwanted => snapshot_not_read(),
+    }
+}
+
+pub fn response_too_large(limit: usize) -> Status {
+    Status::resource_exhausted(format!(
+        "grpc: trying to send message larger than max (more than {limit} bytes); \
+         use a limit or RangeStream"
+    ))
+}
+
+/// A write was applied, but its response cannot be sent.
+pub fn applied_without_response(revision: i64, reason: &Status) -> Status {
+    let why = reason.message();
+    let text = format!(
+        "etcdserver: the request was applied at revision {revision}; its response is lost: {why}"
+    );
+    Status::new(reason.code(), text)
+}
+
+/// A connection's memory limit is reached; docs/security.md lists the limits.
+pub fn memory_full(full: Full) -> Status {
+    Status::resource_exhausted(format!(
+        "etcdserver: {full}; send less at once and read the responses"
+    ))
+}
+
+pub fn too_many_alarms(limit: usize) -> Status {
+    Status::resource_exhausted(format!(
+        "etcdserver: too many alarms are raised, {limit} are allowed"
+    ))
+}
+
+pub fn internal(error: &impl std::fmt::Display) -> Status {
+    Status::internal(format!("etcdserver: {error}"))
+}
+
+/// Formats a status as grpc-go prints it. etcd uses this form in a watcher's `cancel_reason`.
+pub fn as_go_prints(status: &Status) -> String {
+    let code = code_label(status.code());
+    format!("rpc error: code = {code} desc = {}", status.message())
+}
+
+/// A code as spelt in the metric label `grpc_code`.
+pub fn code_label(code: Code) -> &'static str {
+    match code {
+        Code::Ok => "OK",
+        Code::Cancelled => "Canceled",
+        Code::Unknown => "Unknown",
+        Code::InvalidArgument => "InvalidArgument",
+        Code::DeadlineExceeded => "DeadlineExceeded",
+        Code::NotFound => "NotFound",
+        Code::AlreadyExists => "AlreadyExists",
+        Code::PermissionDenied => "PermissionDenied",
+        Code::ResourceExhausted => "ResourceExhausted",
+        Code::FailedPrecondition => "FailedPrecondition",
+        Code::Aborted => "Aborted",
+        Code::OutOfRange => "OutOfRange",
+        Code::Unimplemented => "Unimplemented",
+        Code::Internal => "Internal",
+        Code::Unavailable => "Unavailable",
+        Code::DataLoss => "DataLoss",
+        Code::Unauthenticated => "Unauthenticated",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::api::check::CheckError;
+    use crate::consensus::{ProposeError, ReadError as LinearError};
+    use crate::lessor::LessorError;
+    use crate::state::{ApplyError, ReadError};
+
+    #[test]
+    fn codes_and_words_are_etcds() {
+        let cases = [
+            (Status::from(CheckError::EmptyOperation), 3, "etcdserver: key not found"),
+            (of_apply(ApplyError::LeaseNotFound), 5, "etcdserver: requested lease not found"),
+            (
+                of_apply(ApplyError::Compacted),
+                11,
+                "etcdserver: mvcc: required revision has been compacted",
+            ),
+            (of_apply(ApplyError::NoSpace), 8, "etcdserver: mvcc: database space exceeded"),
+            (of_apply(ApplyError::Corrupt), 15, "etcdserver: corrupt cluster"),
+            (
+                of_read(&ReadError::FutureRevision),
+                11,
+                "etcdserver: mvcc: required revision is a future revision",
+            ),
+            (of_propose(ProposeError::TooManyRequests), 2, "etcdserver: too many requests"),
+            (
+                of_propose(ProposeError::TooLarge { size: 2, limit: 1 }),
+                3,
+                "etcdserver: request is too large",
+            ),
+            (of_propose(ProposeError::Deadline), 4, "context deadline exceeded"),
+            (
+                of_propose(ProposeError::TimeoutConnectionLost),
+                14,
+                "etcdserver: request timed out, possibly due to connection lost",
+            ),
+            (of_linear(LinearError::Timeout), 14, "etcdserver: request timed out"),
+            (of_lessor(LessorError::NotLeader), 14, "etcdserver: no leader"),
+            (of_renewal(LessorError::Unconfirmed(LinearError::Timeout)), 2, "not a primary lessor"),
+            (message_too_large(3, 2), 8, "grpc: received message larger than max (3 vs. 2)"),
+            (
+                unknown_encoding("zstd"),
+                12,
+                "grpc: Decompressor is not installed for grpc-encoding \"zstd\"",
+            ),
+        ];
+        for (status, code, text) in cases {
+            assert_eq!((status.code() as i32, status.message()), (code, text));
+        }
+    }
+
+    #[test]
+    fn a_disk_that_cannot_be_defragmented_now_is_exhausted() {
+        for error in [DefragmentError::Busy, DefragmentError::NoSpace { needed: 7 }] {
+            let status = of_defragment(error);
+            assert_eq!(status.code(), Code::ResourceExhausted, "{status}");
+        }
+    }
+}

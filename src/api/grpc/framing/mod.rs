@@ -1,0 +1,8 @@
+//! gRPC messages in HTTP/2 bodies: length prefixes, compression, trailers and memory accounting.
+
+pub(super) mod body;
+pub(super) mod decoded_size;
+pub(super) mod encoding;
+pub(super) mod frame;
+pub(super) mod memory_charge;
+pub(super) mod stream;

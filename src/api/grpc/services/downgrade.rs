@@ -1,0 +1,40 @@
+//! `Maintenance.Downgrade`: lowers the cluster version, or restores it.
+
+use std::sync::Arc;
+
+use tonic::Status;
+
+use crate::api::grpc::Shared;
+use crate::api::grpc::identity::CallCredentials;
+use crate::api::{downgrade as rules, errors, header};
+use crate::proto::etcdserverpb::{DowngradeRequest, DowngradeResponse};
+use crate::proto::internal::ClusterVersion;
+use crate::proto::internal::request::Op;
+use crate::types::version::Level;
+
+pub(crate) async fn downgrade(
+    shared: Arc<Shared>,
+    _: CallCredentials,
+    request: DowngradeRequest,
+) -> Result<DowngradeResponse, Status> {
+    let backend = &shared.backend;
+    backend.linear.read_index().await.map_err(errors::of_linear)?;
+    let members = backend.reader.members();
+    let (stored, level) = (members.cluster_version(), backend.settings.emulated_version);
+    if let Some(version) = rules::decide(&request, stored, level).map_err(errors::of_downgrade)? {
+        let op = Op::ClusterVersion(ClusterVersion { version: version.whole() });
+        let outcome = backend.proposer.propose(op).await.map_err(errors::of_propose)?;
+        outcome.result.map_err(errors::of_apply)?;
+        if version == Level::V3_5.current() {
+            tracing::info!("cluster-version" = level.cluster(), "Downgrade cancel success");
+        } else {
+            tracing::warn!(
+                "cluster-version" = level.previous().whole(),
+                "Downgrade enable success; the data directory keeps its format, which no release of the Go etcd reads"
+            );
+        }
+    }
+    // As in etcd, the response has the cluster version from before the downgrade request.
+    let version = level.reported(stored).map(|version| version.to_string());
+    Ok(DowngradeResponse { header: header::now(backend), version: version.unwrap_or_default() })
+}

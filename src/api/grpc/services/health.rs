@@ -1,0 +1,93 @@
+//! The standard `grpc.health.v1.Health` service.
+
+use std::sync::Arc;
+
+use futures::{Stream, stream};
+use tokio::sync::watch as channel;
+use tonic::Status;
+
+use crate::api::backend::Health;
+use crate::api::errors;
+use crate::api::grpc::Shared;
+use crate::api::grpc::identity::CallCredentials;
+use crate::proto::health::health_check_response::ServingStatus;
+use crate::proto::health::{HealthCheckRequest, HealthCheckResponse};
+
+fn response(status: ServingStatus) -> HealthCheckResponse {
+    HealthCheckResponse { status: status as i32 }
+}
+
+fn of(health: Health) -> HealthCheckResponse {
+    response(match health {
+        Health::Serving => ServingStatus::Serving,
+        Health::NotServing => ServingStatus::NotServing,
+    })
+}
+
+pub(crate) async fn check(
+    shared: Arc<Shared>,
+    _: CallCredentials,
+    request: HealthCheckRequest,
+) -> Result<HealthCheckResponse, Status> {
+    if !request.service.is_empty() {
+        return Err(errors::unknown_health_service());
+    }
+    Ok(of(*shared.backend.health.borrow()))
+}
+
+/// Streams the current status and each change. For an unknown service the stream stays open, as the
+/// protocol requires.
+pub(crate) async fn watch(
+    shared: Arc<Shared>,
+    _: CallCredentials,
+    request: HealthCheckRequest,
+) -> Result<impl Stream<Item = Result<HealthCheckResponse, Status>> + Send + Unpin, Status> {
+    let state = Watching {
+        health: shared.backend.health.clone(),
+        known: request.service.is_empty(),
+        last_sent: None,
+    };
+    Ok(Box::pin(stream::unfold(
+        state,
+        |mut state| async move { Some((Ok(state.next().await), state)) },
+    )))
+}
+
+struct Watching {
+    health: channel::Receiver<Health>,
+    known: bool,
+    last_sent: Option<HealthCheckResponse>,
+}
+
+impl Watching {
+    async fn next(&mut self) -> HealthCheckResponse {
+        loop {
+            let current = *self.health.borrow_and_update();
+            let now =
+                if self.known { of(current) } else { response(ServingStatus::ServiceUnknown) };
+            if self.last_sent.as_ref() != Some(&now) {
+                self.last_sent = Some(now);
+                return now;
+            }
+            if self.health.changed().await.is_err() {
+                // The health channel's sender is gone, so the status never changes again.
+                std::future::pending::<()>().await;
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn each_change_is_sent_once() {
+        let (sender, health) = channel::channel(Health::Serving);
+        let mut watching = Watching { health, known: true, last_sent: None };
+        assert_eq!(watching.next().await.status, 1);
+        sender.send_replace(Health::Serving);
+        sender.send_replace(Health::NotServing);
+        assert_eq!(watching.next().await.status, 2);
+    }
+}

@@ -1,0 +1,207 @@
+//! Keep-alive streams. The renewals that arrive while one batch is confirmed form the next, so a stream costs one
+//! round trip to a quorum for thousands of leases. Responses leave in the order of their requests.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::SystemTime;
+
+use bytes::Bytes;
+use futures::Stream;
+use futures::future::BoxFuture;
+use hyper::body::Body;
+use prost::Message;
+use tonic::Status;
+
+use super::lease::at_leader;
+use crate::api::backend::Backend;
+use crate::api::grpc::Shared;
+use crate::api::grpc::call::{Call, Reply};
+use crate::api::grpc::framing::frame::Frames;
+use crate::api::grpc::identity::CallCredentials;
+use crate::api::{errors, header};
+use crate::proto::etcdserverpb::{LeaseKeepAliveRequest, LeaseKeepAliveResponse, ResponseHeader};
+use crate::state::Demand;
+use crate::transport::{Account, Charge};
+use crate::types::ids::LeaseId;
+use crate::types::method::Method;
+
+/// The most renewals in one batch. Further requests wait under HTTP/2 flow control.
+const MAX_BATCH: usize = 8192;
+/// Memory is reserved for this many lease renewals at a time; the gRPC call prepays the first step.
+const STEP: usize = 16;
+/// The memory per renewal: its ID and TTL, and their copies in the messages to and from the leader.
+const RENEWAL_BYTES: usize = 64;
+
+pub(crate) fn keep_alive<B>(call: Call<B>) -> Reply
+where
+    B: Body<Data = Bytes> + Send + Unpin + 'static,
+{
+    let Call { frames, context: call_context } = call;
+    let renewals = Renewals {
+        shared: Arc::clone(&call_context.shared),
+        credentials: call_context.credentials.clone(),
+        account: call_context.account.clone(),
+        frames,
+        next: Batch::default(),
+        end: None,
+        in_flight: None,
+        renewed: Renewed::default(),
+    };
+    Box::pin(std::future::ready(call_context.stream(renewals)))
+}
+
+struct Renewals<B> {
+    shared: Arc<Shared>,
+    credentials: CallCredentials,
+    account: Account,
+    frames: Frames<B>,
+    next: Batch,
+    /// How the keep-alive request stream ended; reported after the renewals queued in `next`.
+    end: Option<Result<(), Status>>,
+    in_flight: Option<BoxFuture<'static, Renewed>>,
+    renewed: Renewed,
+}
+
+#[derive(Default)]
+struct Batch {
+    ids: Vec<LeaseId>,
+    charge: Option<Charge>,
+}
+
+impl Batch {
+    /// Reserves memory for one more lease renewal. Failing only makes the batch smaller.
+    fn reserve(&mut self, account: &Account) -> bool {
+        let bytes = self.ids.len() / STEP * STEP * RENEWAL_BYTES;
+        match &mut self.charge {
+            _ if self.ids.len() >= MAX_BATCH => false,
+            None if bytes == 0 => true,
+            None => account.charge(bytes).map(|charge| self.charge = Some(charge)).is_ok(),
+            Some(charge) => charge.bytes() == bytes || charge.resize(bytes).is_ok(),
+        }
+    }
+}
+
+#[derive(Default)]
+struct Renewed {
+    header: Option<ResponseHeader>,
+    ids: std::vec::IntoIter<LeaseId>,
+    ttls: std::vec::IntoIter<i64>,
+    /// An error that ends the keep-alive stream after the batch's successful renewals are sent.
+    error: Option<Status>,
+    _charge: Option<Charge>,
+}
+
+impl Iterator for Renewed {
+    type Item = Result<LeaseKeepAliveResponse, Status>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        match self.ids.next().zip(self.ttls.next()) {
+            Some((id, ttl)) => {
+                Some(Ok(LeaseKeepAliveResponse { header: self.header, id: id.0, ttl }))
+            }
+            // An idle keep-alive stream holds no memory of its last batch of renewals.
+            None => std::mem::take(self).error.map(Err),
+        }
+    }
+}
+
+impl<B: Body<Data = Bytes> + Unpin> Renewals<B> {
+    /// Moves the requests that have arrived into the next batch.
+    fn read_requests(&mut self, context: &mut Context<'_>) {
+        while self.end.is_none() && self.next.reserve(&self.account) {
+            let Poll::Ready(message) = self.frames.poll_next(context) else { return };
+            match message.map(|message| self.decode(message?)) {
+                Some(Ok(id)) => self.next.ids.push(id),
+                Some(Err(status)) => self.end = Some(Err(status)),
+                None => self.end = Some(Ok(())),
+            }
+        }
+    }
+
+    fn decode(&self, message: Bytes) -> Result<LeaseId, Status> {
+        self.shared.metrics.received(Method::LeaseKeepAlive, message.len());
+        let request = LeaseKeepAliveRequest::decode(message);
+        request.map(|request| LeaseId(request.id)).map_err(|error| errors::undecodable(&error))
+    }
+}
+
+impl<B: Body<Data = Bytes> + Unpin> Stream for Renewals<B> {
+    type Item = Result<LeaseKeepAliveResponse, Status>;
+
+    fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        let this = self.get_mut();
+        loop {
+            if let Some(response) = this.renewed.next() {
+                return Poll::Ready(Some(response));
+            }
+            // Read even while a batch is in flight: a WebSocket hands over one request at a time.
+            this.read_requests(context);
+            if let Some(in_flight) = &mut this.in_flight {
+                this.renewed = ready!(in_flight.as_mut().poll(context));
+                this.in_flight = None;
+            } else if this.next.ids.is_empty() {
+                let Some(end) = &this.end else { return Poll::Pending };
+                return Poll::Ready(end.clone().err().map(Err));
+            } else {
+                let (shared, credentials) = (Arc::clone(&this.shared), this.credentials.clone());
+                let batch = std::mem::take(&mut this.next);
+                this.in_flight = Some(match credentials.trace() {
+                    None => Box::pin(renew(shared, credentials, batch)),
+                    Some(_) => Box::pin(renew_traced(shared, credentials, batch)),
+                });
+            }
+        }
+    }
+}
+
+/// [`renew`] with a span for each renewed lease.
+async fn renew_traced(shared: Arc<Shared>, credentials: CallCredentials, batch: Batch) -> Renewed {
+    let began = SystemTime::now();
+    let renewed = renew(shared, credentials.clone(), batch).await;
+    if let Some(trace) = credentials.trace() {
+        renewed.ids.as_slice().iter().for_each(|id| trace.lease_renewed(id.0, began));
+    }
+    renewed
+}
+
+/// Renews the leases of a batch up to the first that the caller may not renew.
+async fn renew(shared: Arc<Shared>, credentials: CallCredentials, batch: Batch) -> Renewed {
+    let Batch { mut ids, charge } = batch;
+    let backend = &shared.backend;
+    // As in etcd, the header is taken before the renewal, so that its revision is not newer than
+    // the renewal.
+    let header = header::now(backend);
+    let mut error = None;
+    if let Some((index, status)) = first_denied(backend, &credentials, &ids).await {
+        ids.truncate(index);
+        error = Some(status);
+    }
+    let mut ttls = Vec::new();
+    if !ids.is_empty() {
+        match at_leader(backend, || backend.lessor.renew(&ids)).await {
+            Ok(renewed) => ttls = renewed,
+            Err(failure) => error = Some(errors::of_renewal(failure)),
+        }
+    }
+    Renewed { header, ids: ids.into_iter(), ttls: ttls.into_iter(), error, _charge: charge }
+}
+
+/// Finds the first lease that the caller may not renew. The token is verified once per batch.
+async fn first_denied(
+    backend: &Backend,
+    credentials: &CallCredentials,
+    ids: &[LeaseId],
+) -> Option<(usize, Status)> {
+    if !backend.reader.is_auth_enabled() {
+        return None;
+    }
+    let caller = match credentials.resolve(backend).await {
+        Ok(caller) => caller,
+        Err(status) => return Some((0, status)),
+    };
+    ids.iter().enumerate().find_map(|(index, id)| {
+        let denied = backend.reader.authorize(&caller, Demand::RenewLease(*id)).err()?;
+        Some((index, errors::of_apply(denied)))
+    })
+}

@@ -1,0 +1,276 @@
+//! The `KV` service.
+
+use std::future::ready;
+use std::sync::Arc;
+use std::time::Instant;
+
+use bytes::BytesMut;
+use futures::{Stream, StreamExt, stream};
+use prost::Message;
+use tokio::task::spawn_blocking;
+use tonic::Status;
+
+use super::read_only_txn::{is_read_only, is_serializable};
+use crate::api::backend::Backend;
+use crate::api::grpc::Shared;
+use crate::api::grpc::framing::body::Encoded;
+use crate::api::grpc::framing::frame;
+use crate::api::grpc::framing::stream::Yield;
+use crate::api::grpc::identity::CallCredentials;
+use crate::api::grpc::large_responses;
+use crate::api::grpc::large_responses::WithHeader;
+use crate::api::grpc::propose::{mismatch, propose};
+use crate::api::metrics::Read;
+use crate::api::response_budget::Share;
+use crate::api::{check, errors, header};
+use crate::proto::etcdserverpb::range_request::{SortOrder, SortTarget};
+use crate::proto::etcdserverpb::{
+    CompactionRequest, CompactionResponse, DeleteRangeRequest, PutRequest, RangeRequest,
+    RangeResponse, RangeStreamResponse, TxnRequest,
+};
+use crate::proto::internal::request::Op;
+use crate::state::reader::RangeStream;
+use crate::state::{Demand, Outcome, ReadError, Reader, Response, has_filters};
+
+/// The size limit of a `RangeStream` that must be sorted in memory.
+const MAX_SORTED_BYTES: usize = 16 << 20;
+
+/// Waits for a ReadIndex round, unless the read is serializable.
+pub(crate) async fn wait_until_current(
+    backend: &Backend,
+    serializable: bool,
+) -> Result<(), Status> {
+    if serializable {
+        return Ok(());
+    }
+    if backend.node.status().is_learner {
+        return Err(errors::not_for_learners());
+    }
+    backend.linear.read_index().await.map_err(errors::of_linear)
+}
+
+pub(crate) async fn range(
+    shared: Arc<Shared>,
+    credentials: CallCredentials,
+    request: RangeRequest,
+) -> Result<Encoded, Status> {
+    check::range(&request)?;
+    wait_until_current(&shared.backend, request.serializable).await?;
+    let admitted = credentials.admit(&shared, demand(&request)).await?;
+    let effort = large_responses::effort(&shared.backend.reader, &request);
+    let read = move |reader: &Reader, max_bytes| reader.range_stored(&request, max_bytes);
+    let encoded = large_responses::read(&shared, effort, read).await?;
+    admitted.recheck(&shared.backend)?;
+    Ok(encoded)
+}
+
+fn demand(request: &RangeRequest) -> Demand<'_> {
+    Demand::Read { key: &request.key, range_end: &request.range_end }
+}
+
+pub(crate) async fn range_stream(
+    shared: Arc<Shared>,
+    credentials: CallCredentials,
+    request: RangeRequest,
+) -> Result<impl Stream<Item = Result<RangeChunk, Status>> + Send + Unpin, Status> {
+    check::range(&request)?;
+    if !is_streamable_order(&request) {
+        return Err(errors::no_sorted_stream());
+    }
+    if has_filters(&request) {
+        return Err(errors::no_filtered_stream());
+    }
+    wait_until_current(&shared.backend, request.serializable).await?;
+    let admitted = credentials.admit(&shared, demand(&request)).await?;
+    let chunks = if request.sort_target == SortTarget::Key as i32 {
+        let chunk_bytes = shared.backend.settings.max_request_bytes;
+        let read = shared.backend.reader.range_stream(request, chunk_bytes);
+        in_order(Arc::clone(&shared), read.map_err(|error| errors::of_read(&error))?).boxed()
+    } else {
+        let all = read_sorted(&shared, request).await?;
+        stream::once(ready(Ok(all))).boxed()
+    };
+    // All `RangeStream` chunks are read at one revision, so one permission recheck covers them.
+    admitted.recheck(&shared.backend)?;
+    Ok(chunks)
+}
+
+/// Whether `RangeStream` supports the order: ascending by key, or none. A sort target without an
+/// order means ascending.
+fn is_streamable_order(request: &RangeRequest) -> bool {
+    let rises_by_key = request.sort_order == SortOrder::Ascend as i32
+        && request.sort_target == SortTarget::Key as i32;
+    rises_by_key || request.sort_order == SortOrder::None as i32
+}
+
+/// Reads a range that is not sorted by key as one chunk, since sorting needs all keys first.
+async fn read_sorted(shared: &Arc<Shared>, request: RangeRequest) -> Result<RangeChunk, Status> {
+    let share = shared.budget.take(MAX_SORTED_BYTES).await?;
+    let reader = shared.backend.reader.clone();
+    let read = spawn_blocking(move || reader.range_within(&request, MAX_SORTED_BYTES)).await;
+    match read.map_err(|error| errors::internal(&error))? {
+        Err(ReadError::TooLarge(_)) => Err(errors::no_sorted_stream()),
+        read => Ok(RangeChunk::of(shared, read.map_err(|error| errors::of_read(&error))?, share)),
+    }
+}
+
+/// A chunk of a `RangeStream`, with its memory reserved from the budget of large responses.
+pub(crate) struct RangeChunk {
+    message: RangeStreamResponse,
+    share: Share,
+}
+
+impl RangeChunk {
+    fn of(shared: &Shared, mut range: RangeResponse, mut share: Share) -> Self {
+        if range.header.is_some() {
+            range.header = header::complete(&shared.backend, range.header.take());
+        }
+        let message = RangeStreamResponse { range_response: Some(range) };
+        share.shrink(message.encoded_len());
+        Self { message, share }
+    }
+}
+
+impl Yield for RangeChunk {
+    type Message = RangeStreamResponse;
+
+    fn into_parts(self) -> (RangeStreamResponse, Option<Share>) {
+        (self.message, Some(self.share))
+    }
+}
+
+/// Streams a range in key order. Each chunk is read once the connection has taken the previous one.
+fn in_order(
+    shared: Arc<Shared>,
+    chunks: RangeStream,
+) -> impl Stream<Item = Result<RangeChunk, Status>> + Send {
+    stream::try_unfold((shared, chunks), |(shared, mut chunks)| async move {
+        let expected = shared.backend.settings.max_request_bytes;
+        let share = shared.budget.take(expected).await?;
+        let read = spawn_blocking(move || chunks.next_chunk().map(|chunk| (chunk, chunks)));
+        let read = read.await.map_err(|error| errors::internal(&error))?;
+        let (chunk, chunks) = read.map_err(|error| errors::of_read(&error))?;
+        Ok(chunk.map(|chunk| (RangeChunk::of(&shared, chunk, share), (shared, chunks))))
+    })
+}
+
+pub(crate) async fn put(
+    shared: Arc<Shared>,
+    credentials: CallCredentials,
+    request: PutRequest,
+) -> Result<Encoded, Status> {
+    write(&shared, &credentials, Op::Put(request)).await
+}
+
+pub(crate) async fn delete_range(
+    shared: Arc<Shared>,
+    credentials: CallCredentials,
+    request: DeleteRangeRequest,
+) -> Result<Encoded, Status> {
+    write(&shared, &credentials, Op::DeleteRange(request)).await
+}
+
+/// Proposes a write and builds its response, reading any parts that were too large to read while
+/// applying.
+async fn write(
+    shared: &Arc<Shared>,
+    credentials: &CallCredentials,
+    op: Op,
+) -> Result<Encoded, Status> {
+    let Outcome { revision, result, late, .. } = propose(&shared.backend, credentials, op).await?;
+    let response = result.map_err(errors::of_apply)?;
+    if late.is_empty() {
+        return large_responses::encode(&shared.backend, Ok(Written { response, revision }))
+            .map(|encoded| Encoded::Applied(encoded, revision));
+    }
+    let read = move |reader: &Reader, max_bytes| {
+        let response = reader.complete(&response, &late, max_bytes)?;
+        Ok(Written { response, revision })
+    };
+    large_responses::read_large(shared, read)
+        .await
+        .map_err(|error| errors::applied_without_response(revision, &error))
+}
+
+struct Written {
+    response: Response,
+    revision: i64,
+}
+
+impl WithHeader for Written {
+    fn complete(&mut self, backend: &Backend) {
+        let header = header::at(backend, self.revision);
+        match &mut self.response {
+            Response::Put(put) => put.header = header,
+            Response::DeleteRange(delete) => delete.header = header,
+            Response::Txn(txn) => txn.header = header,
+            _ => {}
+        }
+    }
+
+    fn write(self, out: &mut BytesMut) -> Result<(), Status> {
+        match &self.response {
+            Response::Put(put) => frame::write(put, out),
+            Response::DeleteRange(delete) => frame::write(delete, out),
+            Response::Txn(txn) => frame::write(txn, out),
+            _ => Err(mismatch()),
+        }
+    }
+}
+
+pub(crate) async fn txn(
+    shared: Arc<Shared>,
+    credentials: CallCredentials,
+    request: TxnRequest,
+) -> Result<Encoded, Status> {
+    if is_read_only(&request) {
+        let began = Instant::now();
+        let encoded = read_txn(&shared, &credentials, request).await;
+        shared.metrics.read(Read::Txn, encoded.is_ok(), Instant::now() - began);
+        return encoded;
+    }
+    write(&shared, &credentials, Op::Txn(request)).await
+}
+
+async fn read_txn(
+    shared: &Arc<Shared>,
+    credentials: &CallCredentials,
+    request: TxnRequest,
+) -> Result<Encoded, Status> {
+    check::txn(&request, shared.backend.settings.max_txn_ops)?;
+    wait_until_current(&shared.backend, is_serializable(&request)).await?;
+    let admitted = credentials.admit(shared, Demand::Txn(&request)).await?;
+    let effort = large_responses::effort_of_txn(&shared.backend.reader, &request);
+    let read = move |reader: &Reader, max_bytes| reader.txn_readonly(&request, max_bytes);
+    let encoded = large_responses::read(shared, effort, read).await?;
+    admitted.recheck(&shared.backend)?;
+    Ok(encoded)
+}
+
+pub(crate) async fn compact(
+    shared: Arc<Shared>,
+    credentials: CallCredentials,
+    request: CompactionRequest,
+) -> Result<CompactionResponse, Status> {
+    let outcome = propose(&shared.backend, &credentials, Op::Compaction(request)).await?;
+    outcome.result.map_err(errors::of_apply)?;
+    if let Some(deleted) = outcome.physical {
+        deleted.await.map_err(|_| errors::stopped())?;
+    }
+    Ok(CompactionResponse { header: header::at(&shared.backend, outcome.revision) })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn streams_have_no_order_of_their_own() {
+        let order = |sort_order, sort_target| {
+            is_streamable_order(&RangeRequest { sort_order, sort_target, ..Default::default() })
+        };
+        assert!(order(0, 0) && order(1, 0));
+        assert!(order(0, 3), "a target without an order");
+        assert!(!order(2, 0) && !order(1, 1));
+    }
+}

@@ -1,0 +1,161 @@
+//! The `Maintenance` service: status, alarms, hashes, defragmentation and leadership transfer.
+
+use std::sync::Arc;
+
+use tonic::Status;
+
+use crate::api::backend::Backend;
+use crate::api::grpc::Shared;
+use crate::api::grpc::identity::CallCredentials;
+use crate::api::grpc::propose::{decide, mismatch};
+use crate::api::{errors, header};
+use crate::proto::etcdserverpb::alarm_request::AlarmAction;
+use crate::proto::etcdserverpb::{
+    AlarmMember, AlarmRequest, AlarmResponse, AlarmType, DefragmentRequest, DefragmentResponse,
+    DowngradeInfo, HashKvRequest, HashKvResponse, HashRequest, HashResponse, MoveLeaderRequest,
+    MoveLeaderResponse, StatusRequest, StatusResponse,
+};
+use crate::proto::internal::request::Op;
+use crate::state::quota::reported_size;
+use crate::state::{Demand, Reader, Response};
+use crate::storage::disk_space::FreeSpace;
+use crate::types::ids::MemberId;
+use crate::types::version::is_downgrading;
+
+/// The most alarms that can be active. Clients choose the member ID of an alarm, so the number
+/// needs a limit.
+const MAX_ALARMS: usize = 1_024;
+
+pub(crate) async fn status(
+    shared: Arc<Shared>,
+    _: CallCredentials,
+    _: StatusRequest,
+) -> Result<StatusResponse, Status> {
+    let backend = &shared.backend;
+    let (now, sizes) = (backend.node.status(), backend.reader.sizes());
+    let level = backend.settings.emulated_version;
+    let enabled = is_downgrading(backend.reader.members().cluster_version());
+    let target_version = if enabled { level.previous().whole() } else { String::new() };
+    Ok(StatusResponse {
+        header: header::now(backend),
+        version: level.release().to_owned(),
+        db_size: reported_size(sizes.allocated),
+        db_size_in_use: reported_size(sizes.in_use),
+        leader: now.leader.map_or(0, |leader| leader.0),
+        raft_index: now.committed,
+        raft_applied_index: now.applied,
+        raft_term: now.term,
+        errors: status_errors(backend, now.leader.is_none()),
+        is_learner: now.is_learner,
+        storage_version: level.cluster().to_owned(),
+        db_size_quota: i64::try_from(backend.reader.quota()).unwrap_or(i64::MAX),
+        downgrade_info: Some(DowngradeInfo { enabled, target_version }),
+    })
+}
+
+/// The `errors` of a status response, in etcd's wording.
+fn status_errors(backend: &Backend, leaderless: bool) -> Vec<String> {
+    let no_leader = leaderless.then(|| errors::no_leader().message().to_owned());
+    let mut alarms = backend.reader.alarms().list(AlarmType::None);
+    let full = AlarmMember { member_id: backend.member.0, alarm: AlarmType::Nospace as i32 };
+    if backend.disk.room() < FreeSpace::Ample && !alarms.contains(&full) {
+        alarms.push(full);
+    }
+    no_leader.into_iter().chain(alarms.iter().map(alarm_text)).collect()
+}
+
+/// An alarm in protobuf text format, with the space that etcd leaves after each field.
+fn alarm_text(alarm: &AlarmMember) -> String {
+    let mut text = String::new();
+    if alarm.member_id != 0 {
+        text.push_str(&format!("memberID:{} ", alarm.member_id));
+    }
+    match AlarmType::try_from(alarm.alarm) {
+        Ok(AlarmType::None) => {}
+        Ok(kind) => text.push_str(&format!("alarm:{} ", kind.as_str_name())),
+        Err(_) => text.push_str(&format!("alarm:{} ", alarm.alarm)),
+    }
+    text
+}
+
+pub(crate) async fn alarm(
+    shared: Arc<Shared>,
+    credentials: CallCredentials,
+    request: AlarmRequest,
+) -> Result<AlarmResponse, Status> {
+    if AlarmAction::try_from(request.action).is_err() {
+        return Err(errors::unknown_alarm_action(request.action));
+    }
+    if request.action != AlarmAction::Get as i32 {
+        credentials.admit(&shared, Demand::Administer).await?.recheck(&shared.backend)?;
+    }
+    let raises = request.action == AlarmAction::Activate as i32;
+    if raises && shared.backend.reader.alarms().list(AlarmType::None).len() >= MAX_ALARMS {
+        return Err(errors::too_many_alarms(MAX_ALARMS));
+    }
+    match decide(&shared, &credentials, Op::Alarm(request)).await? {
+        (revision, Response::Alarm(mut response)) => {
+            response.header = header::at(&shared.backend, revision);
+            Ok(response)
+        }
+        _ => Err(mismatch()),
+    }
+}
+
+pub(crate) async fn defragment(
+    shared: Arc<Shared>,
+    _: CallCredentials,
+    _: DefragmentRequest,
+) -> Result<DefragmentResponse, Status> {
+    shared.backend.defragmenter.run().await.map_err(errors::of_defragment)?;
+    Ok(DefragmentResponse { header: None })
+}
+
+pub(crate) async fn hash_kv(
+    shared: Arc<Shared>,
+    _: CallCredentials,
+    request: HashKvRequest,
+) -> Result<HashKvResponse, Status> {
+    let hashed = shared.backend.hash(move |reader| reader.report_hash(request.revision)).await?;
+    Ok(HashKvResponse {
+        header: header::at(&shared.backend, hashed.current),
+        hash: hashed.hash,
+        compact_revision: hashed.compacted,
+        hash_revision: hashed.revision,
+    })
+}
+
+pub(crate) async fn hash(
+    shared: Arc<Shared>,
+    _: CallCredentials,
+    _: HashRequest,
+) -> Result<HashResponse, Status> {
+    let hashed = shared.backend.hash(Reader::hash).await?;
+    // Clients treat a hash of zero as missing.
+    Ok(HashResponse {
+        header: header::at(&shared.backend, hashed.current),
+        hash: hashed.hash.max(1),
+    })
+}
+
+pub(crate) async fn move_leader(
+    shared: Arc<Shared>,
+    _: CallCredentials,
+    request: MoveLeaderRequest,
+) -> Result<MoveLeaderResponse, Status> {
+    let node = &shared.backend.node;
+    node.move_leader(MemberId(request.target_id)).await.map_err(errors::of_move)?;
+    Ok(MoveLeaderResponse { header: None })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn alarms_read_as_etcdctl_prints_them() {
+        let alarm = |member_id, alarm| alarm_text(&AlarmMember { member_id, alarm });
+        assert_eq!(alarm(123, 1), "memberID:123 alarm:NOSPACE ");
+        assert_eq!(alarm(0, 2), "alarm:CORRUPT ");
+    }
+}

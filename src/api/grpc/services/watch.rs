@@ -1,0 +1,220 @@
+//! The `Watch` service. One task reads the requests and writes the responses of a stream.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Instant;
+
+use bytes::{Bytes, BytesMut};
+use futures::Stream;
+use futures::future::BoxFuture;
+use prost::Message;
+use tokio::task::coop::poll_proceed;
+use tonic::Status;
+
+use crate::api::grpc::call::{Call, Reply};
+use crate::api::grpc::framing::frame::{self, Frames};
+use crate::api::grpc::framing::stream::{Outgoing, Yield, prefix};
+use crate::api::grpc::identity::CallCredentials;
+use crate::api::grpc::{Shared, refused};
+use crate::api::response_budget::Share;
+use crate::api::{errors, header};
+use crate::proto::etcdserverpb::watch_request::RequestUnion;
+use crate::proto::etcdserverpb::{WatchCreateRequest, WatchRequest};
+use crate::state::Demand;
+use crate::state::auth::Caller;
+use crate::transport::Charge;
+use crate::types::method::Method;
+use crate::types::range::UNBOUNDED;
+use crate::watch::limits::MAX_MESSAGE_BYTES;
+use crate::watch::{Failure, Output, WatchStream};
+
+pub(crate) fn watch<B>(call: Call<B>) -> Reply
+where
+    B: hyper::body::Body<Data = Bytes> + Send + Unpin + 'static,
+{
+    let Call { frames, context: call_context } = call;
+    let stream = call_context.shared.backend.watch_stream();
+    let shared = Arc::clone(&call_context.shared);
+    let watchers = match call_context.account.charge(0) {
+        Ok(charge) => charge,
+        Err(full) => return refused(&errors::memory_full(full)),
+    };
+    let credentials = call_context.credentials.clone();
+    let watch_call =
+        WatchCall { shared, credentials, frames: Some(frames), stream, watchers, waiting: None };
+    Box::pin(std::future::ready(call_context.stream(watch_call)))
+}
+
+struct WatchCall<B> {
+    shared: Arc<Shared>,
+    credentials: CallCredentials,
+    /// The watch requests; `None` once the client has half-closed, which does not end its watchers.
+    frames: Option<Frames<B>>,
+    stream: WatchStream,
+    /// The memory charge for the stream's watchers.
+    watchers: Charge,
+    /// A watch create request that waits for this member to apply the entry that issued its token.
+    waiting: Option<Waiting>,
+}
+
+struct Waiting {
+    request: WatchCreateRequest,
+    caller: BoxFuture<'static, Result<Caller, Status>>,
+}
+
+impl<B> WatchCall<B>
+where
+    B: hyper::body::Body<Data = Bytes> + Unpin,
+{
+    /// Reads watch requests while the stream has room for their responses.
+    fn read_requests(&mut self, context: &mut Context<'_>) -> Result<(), Status> {
+        while self.stream.is_open_for_requests() {
+            // One request may scan all watchers of the stream, so yield to other tasks by tokio's
+            // cooperative budget.
+            let Poll::Ready(turn) = poll_proceed(context) else { break };
+            if let Some(waiting) = &mut self.waiting {
+                let Poll::Ready(caller) = waiting.caller.as_mut().poll(context) else { break };
+                if let Some(Waiting { request, .. }) = self.waiting.take() {
+                    self.create_for(caller, &request)?;
+                }
+            }
+            let Some(frames) = &mut self.frames else { break };
+            match frames.poll_next(context) {
+                Poll::Pending => break,
+                Poll::Ready(None) => self.frames = None,
+                Poll::Ready(Some(message)) => {
+                    turn.made_progress();
+                    self.handle(message?)?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn create(&mut self, request: WatchCreateRequest) -> Result<(), Status> {
+        if let Some(caller) = self.credentials.at_once(&self.shared.backend) {
+            return self.create_for(caller, &request);
+        }
+        let (credentials, shared) = (self.credentials.clone(), Arc::clone(&self.shared));
+        let caller = Box::pin(async move { credentials.resolve(&shared.backend).await });
+        self.waiting = Some(Waiting { request, caller });
+        Ok(())
+    }
+
+    /// Creates a watcher if the caller may read its range. Otherwise it sends a cancellation and
+    /// the stream continues.
+    fn create_for(
+        &mut self,
+        caller: Result<Caller, Status>,
+        request: &WatchCreateRequest,
+    ) -> Result<(), Status> {
+        let _span = self.credentials.trace().map(|trace| trace.watch(request));
+        // A watcher treats an empty key as the smallest key, so check the permission for that.
+        let key = if request.key.is_empty() { UNBOUNDED } else { request.key.as_ref() };
+        let demand = Demand::Read { key, range_end: &request.range_end };
+        let authorized = caller.and_then(|caller| {
+            let authorized = self.shared.backend.reader.authorize(&caller, demand);
+            authorized.map_err(errors::of_apply)
+        });
+        if let Err(refused) = authorized {
+            self.stream.refuse(errors::as_go_prints(&refused));
+            return Ok(());
+        }
+        let cost = WatchStream::cost(request);
+        if let Err(full) = self.watchers.resize(self.watchers.bytes() + cost) {
+            self.stream.refuse(format!("mvcc: {full}"));
+            return Ok(());
+        }
+        self.stream.create(request);
+        self.resize_charge()
+    }
+
+    /// Adjusts the connection's memory charge to the stream's current watchers.
+    fn resize_charge(&mut self) -> Result<(), Status> {
+        self.watchers.resize(self.stream.bytes()).map_err(errors::memory_full)
+    }
+
+    fn handle(&mut self, message: Bytes) -> Result<(), Status> {
+        self.shared.metrics.received(Method::Watch, message.len());
+        let request = WatchRequest::decode(message).map_err(|e| errors::undecodable(&e))?;
+        match request.request_union {
+            Some(RequestUnion::CreateRequest(create)) => self.create(create)?,
+            Some(RequestUnion::CancelRequest(cancel)) => {
+                self.stream.cancel(cancel.watch_id);
+                self.resize_charge()?;
+            }
+            Some(RequestUnion::ProgressRequest(_)) => self.stream.request_progress(),
+            // etcd ignores an empty watch request.
+            None => {}
+        }
+        Ok(())
+    }
+}
+
+impl<B> Stream for WatchCall<B>
+where
+    B: hyper::body::Body<Data = Bytes> + Unpin,
+{
+    type Item = Result<Output, Status>;
+
+    fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        let (this, began) = (self.get_mut(), Instant::now());
+        if let Err(status) = this.read_requests(context) {
+            return Poll::Ready(Some(Err(status)));
+        }
+        this.stream.poll_output(context).map(|output| {
+            let mut output = match output {
+                None => return Some(Err(errors::stopped())),
+                Some(Err(Failure::Interrupted)) => return Some(Err(errors::watch_interrupted())),
+                Some(Err(Failure::TooLarge)) => {
+                    return Some(Err(errors::watch_response_too_large(MAX_MESSAGE_BYTES)));
+                }
+                Some(Ok(output)) => output,
+            };
+            let events = output.count();
+            if let Output::Response(response) | Output::Encoded { response, .. } = &mut output {
+                response.header = header::complete(&this.shared.backend, response.header.take());
+                this.shared.metrics.watch_send.observe(response, events, began.elapsed());
+            }
+            Some(Ok(output))
+        })
+    }
+}
+
+impl Yield for Output {
+    type Message = Self;
+
+    fn into_parts(self) -> (Self, Option<Share>) {
+        (self, None)
+    }
+}
+
+impl Outgoing for Output {
+    fn bytes(&self) -> usize {
+        match self {
+            Self::Response(response) => response.encoded_len(),
+            Self::Encoded { response, events, .. } => response.encoded_len() + events.len(),
+            Self::More(events) => events.len(),
+        }
+    }
+
+    fn write(&self, out: &mut BytesMut) -> Result<(), Status> {
+        match self {
+            Self::Response(response) => frame::write(response, out)?,
+            Self::Encoded { response, events, rest } => {
+                let (bytes, prefix) = (self.bytes(), prefix(self.bytes() + rest)?);
+                out.reserve(prefix.len() + bytes);
+                out.extend_from_slice(&prefix);
+                frame::append(response, out)?;
+                out.extend_from_slice(events);
+            }
+            Self::More(events) => out.extend_from_slice(events),
+        }
+        Ok(())
+    }
+
+    fn is_continuation(&self) -> bool {
+        matches!(self, Self::More(_))
+    }
+}

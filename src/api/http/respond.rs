@@ -1,0 +1,86 @@
+//! HTTP responses with the headers that Go's `net/http` gives them.
+
+use axum::body::Body;
+use axum::http::header::{ALLOW, CONTENT_TYPE, LOCATION, X_CONTENT_TYPE_OPTIONS};
+use axum::http::{HeaderName, HeaderValue, StatusCode, Uri};
+use axum::response::Response;
+use serde::Serialize;
+
+const PLAIN: HeaderValue = HeaderValue::from_static("text/plain; charset=utf-8");
+const NOSNIFF: (HeaderName, HeaderValue) =
+    (X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+
+pub(crate) fn with<const N: usize>(
+    status: StatusCode,
+    headers: [(HeaderName, HeaderValue); N],
+    body: impl Into<Body>,
+) -> Response {
+    let mut response = Response::new(body.into());
+    *response.status_mut() = status;
+    response.headers_mut().extend(headers);
+    response
+}
+
+/// Plain text with `X-Content-Type-Options: nosniff`, as from Go's `http.Error`.
+pub(crate) fn text(status: StatusCode, body: impl Into<Body>) -> Response {
+    with(status, [(CONTENT_TYPE, PLAIN), NOSNIFF], body)
+}
+
+/// Plain text without `nosniff`, as Go sends a body whose type it has detected.
+pub(crate) fn bare_text(body: String) -> Response {
+    with(StatusCode::OK, [(CONTENT_TYPE, PLAIN)], body)
+}
+
+pub(crate) fn html(body: &'static str) -> Response {
+    let kind = HeaderValue::from_static("text/html; charset=utf-8");
+    with(StatusCode::OK, [(CONTENT_TYPE, kind), NOSNIFF], body)
+}
+
+/// A 200 response whose JSON body has no trailing newline.
+pub(crate) fn json(body: &impl Serialize) -> Response {
+    let kind = HeaderValue::from_static("application/json");
+    // The bodies are plain structs, whose serialization cannot fail.
+    let text = serde_json::to_string(body).unwrap_or_default();
+    with(StatusCode::OK, [(CONTENT_TYPE, kind)], text)
+}
+
+/// A 200 response whose JSON body ends with a newline.
+pub(crate) fn json_line(body: &impl Serialize) -> Response {
+    let kind = HeaderValue::from_static("application/json");
+    let text = serde_json::to_string(body).unwrap_or_default();
+    with(StatusCode::OK, [(CONTENT_TYPE, kind)], text + "\n")
+}
+
+pub(crate) fn not_found() -> Response {
+    text(StatusCode::NOT_FOUND, "404 page not found\n")
+}
+
+/// A redirect if the path has repeated slashes, and otherwise 404.
+pub(crate) async fn not_found_for(uri: Uri) -> Response {
+    moved(&uri).unwrap_or_else(not_found)
+}
+
+/// Redirects a path with repeated slashes to its clean form, as when a script joins
+/// `http://host:2379/` and `/v3/kv/range`.
+pub(in crate::api) fn moved(uri: &Uri) -> Option<Response> {
+    let path = uri.path();
+    let mut clean = String::with_capacity(path.len());
+    for character in path.chars() {
+        if character != '/' || !clean.ends_with('/') {
+            clean.push(character);
+        }
+    }
+    if clean == path {
+        return None;
+    }
+    let query = uri.query().map(|query| format!("?{query}")).unwrap_or_default();
+    let location = HeaderValue::from_str(&(clean + &query)).ok()?;
+    Some(with(StatusCode::TEMPORARY_REDIRECT, [(LOCATION, location)], Body::empty()))
+}
+
+/// 405 for an endpoint that serves only GET. As in etcd, HEAD is rejected too.
+pub(crate) fn method_not_allowed() -> Response {
+    let mut response = text(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed\n");
+    response.headers_mut().insert(ALLOW, HeaderValue::from_static("GET"));
+    response
+}

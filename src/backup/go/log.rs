@@ -1,0 +1,267 @@
+//! Reads the WAL of a stopped Go etcd member (etcd's `server/wal/decoder.go`).
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io::{BufRead, BufReader, Read};
+use std::path::{Path, PathBuf};
+
+use bytes::Bytes;
+use prost::Message;
+
+use super::entry::v2_request;
+use crate::backup::error::BackupError;
+use crate::types::ids::{ClusterId, MemberId};
+
+/// The unit that disks write atomically; a torn write leaves whole sectors zero.
+const SECTOR: usize = 512;
+/// The most that a torn last write can leave. If a record overruns its segment with more bytes than
+/// this remaining, the segment is damaged.
+const LONGEST_REST: u64 = 16 << 20;
+
+/// `walpb.Record`.
+#[derive(Clone, PartialEq, Message)]
+pub(in crate::backup) struct Record {
+    #[prost(int64, tag = "1")]
+    pub(in crate::backup) kind: i64,
+    #[prost(uint32, tag = "2")]
+    pub(in crate::backup) crc: u32,
+    #[prost(bytes = "bytes", optional, tag = "3")]
+    pub(in crate::backup) data: Option<Bytes>,
+}
+
+pub(in crate::backup) const METADATA: i64 = 1;
+pub(in crate::backup) const ENTRY: i64 = 2;
+const STATE: i64 = 3;
+pub(in crate::backup) const CRC: i64 = 4;
+const SNAPSHOT: i64 = 5;
+
+/// `etcdserverpb.Metadata`: the member and cluster that wrote the WAL.
+#[derive(Clone, Copy, PartialEq, Message)]
+pub(in crate::backup) struct Metadata {
+    #[prost(uint64, tag = "1")]
+    pub(in crate::backup) node: u64,
+    #[prost(uint64, tag = "2")]
+    pub(in crate::backup) cluster: u64,
+}
+
+/// `walpb.Snapshot`: the entry at which a `.snap` file was taken.
+#[derive(Clone, PartialEq, Message)]
+struct Mark {
+    #[prost(uint64, tag = "1")]
+    index: u64,
+    #[prost(uint64, tag = "2")]
+    term: u64,
+}
+
+/// `raftpb.Entry`.
+#[derive(Clone, PartialEq, Message)]
+pub(in crate::backup) struct Entry {
+    #[prost(int32, tag = "1")]
+    pub(in crate::backup) kind: i32,
+    #[prost(uint64, tag = "2")]
+    pub(in crate::backup) term: u64,
+    #[prost(uint64, tag = "3")]
+    pub(in crate::backup) index: u64,
+    #[prost(bytes = "bytes", tag = "4")]
+    pub(in crate::backup) data: Bytes,
+}
+
+impl Entry {
+    /// Whether the entry is a Raft configuration change.
+    pub(in crate::backup) fn is_change_of_members(&self) -> bool {
+        self.kind != 0
+    }
+}
+
+/// The parts of a Go etcd's WAL that an import needs.
+#[derive(Debug, Default)]
+pub(in crate::backup) struct GoLog {
+    pub(in crate::backup) member: MemberId,
+    pub(in crate::backup) cluster: ClusterId,
+    /// The WAL entries to replay: membership changes, v2 writes, and all after the applied index.
+    pub(in crate::backup) entries: BTreeMap<u64, Entry>,
+    /// The term of the entry at the applied index, if the WAL still has it.
+    pub(in crate::backup) applied_term: u64,
+    /// Term and index of the newest WAL entry.
+    pub(in crate::backup) last: (u64, u64),
+    /// The log index from which on the WAL has no missing entry.
+    pub(in crate::backup) complete_from: u64,
+    /// Index of the most recently decoded entry.
+    read: u64,
+    /// Term and index of each snapshot record.
+    pub(in crate::backup) marks: Vec<(u64, u64)>,
+}
+
+impl GoLog {
+    /// Reads all segments in a directory. Entries up to `applied` are dropped, except membership
+    /// changes and v2 writes. Tolerates a torn last write.
+    pub(in crate::backup) fn read(folder: &Path, applied: u64) -> Result<Self, BackupError> {
+        let mut log = Self::default();
+        let segments = segments(folder)?;
+        if segments.is_empty() {
+            let (path, source) = (folder.to_path_buf(), std::io::ErrorKind::NotFound.into());
+            return Err(BackupError::Open { what: "find a log in", path, source });
+        }
+        let (mut crc, newest) = (0, segments.len() - 1);
+        for (number, path) in segments.iter().enumerate() {
+            let failed = BackupError::io("read", path);
+            let file = File::open(path).map_err(failed)?;
+            let left = file.metadata().map_err(failed)?.len();
+            let mut frames = Frames { file: BufReader::new(file), left, at: 0 };
+            loop {
+                let at = frames.at;
+                let damaged =
+                    |why: &str| BackupError::Log { path: path.clone(), at, why: why.to_owned() };
+                let record = match frames.next().map_err(failed)? {
+                    Frame::End => break,
+                    // A record cut off by a power loss was never acknowledged.
+                    Frame::Cut if number == newest && frames.left <= LONGEST_REST => break,
+                    Frame::Cut => return Err(damaged("a record is cut off")),
+                    Frame::Whole(record) => record,
+                };
+                // Only the last record of the last segment can be torn.
+                let torn = number == newest
+                    && is_torn(&record, at)
+                    && frames.is_at_end().map_err(failed)?;
+                let Ok(record) = Record::decode(record) else {
+                    if torn {
+                        break;
+                    }
+                    return Err(damaged("a record cannot be read"));
+                };
+                let data = record.data.unwrap_or_default();
+                if record.kind == CRC {
+                    if crc != 0 && record.crc != crc {
+                        return Err(damaged("it does not continue the segment before it"));
+                    }
+                    crc = record.crc;
+                    continue;
+                }
+                crc = crc32c::crc32c_append(crc, &data);
+                if crc != record.crc {
+                    if torn {
+                        break;
+                    }
+                    return Err(damaged("the checksum of a record is wrong"));
+                }
+                log.take(record.kind, data, applied).map_err(|why| damaged(&why))?;
+            }
+        }
+        if log.read < log.last.1 {
+            log.complete_from = log.last.1.saturating_add(1);
+        }
+        Ok(log)
+    }
+
+    fn take(&mut self, kind: i64, data: Bytes, applied: u64) -> Result<(), String> {
+        let failed = |error: prost::DecodeError| error.to_string();
+        match kind {
+            METADATA => {
+                let Metadata { node, cluster } = Metadata::decode(data).map_err(failed)?;
+                (self.member, self.cluster) = (MemberId(node), ClusterId(cluster));
+            }
+            ENTRY => {
+                let entry = Entry::decode(data).map_err(failed)?;
+                // No release of etcd writes Raft's joint changes of members, type 2.
+                if !matches!(entry.kind, 0 | 1) {
+                    return Err(format!(
+                        "entry {} has the unknown type {}",
+                        entry.index, entry.kind
+                    ));
+                }
+                if entry.index > self.read.saturating_add(1) || entry.index < self.complete_from {
+                    self.complete_from = entry.index;
+                }
+                self.read = entry.index;
+                self.last = (entry.term, entry.index);
+                if entry.index == applied {
+                    self.applied_term = entry.term;
+                }
+                // An entry with an index seen before replaces that entry and all later ones.
+                drop(self.entries.split_off(&entry.index));
+                let is_v2_write = || v2_request(&entry).is_some_and(|it| it.method != "QGET");
+                if entry.index > applied || entry.is_change_of_members() || is_v2_write() {
+                    self.entries.insert(entry.index, entry);
+                }
+            }
+            SNAPSHOT => {
+                let mark = Mark::decode(data).map_err(failed)?;
+                self.marks.push((mark.term, mark.index));
+                self.last = self.last.max((mark.term, mark.index));
+            }
+            // Ignore `HardState`: its commit index lags, so an import uses later entries too.
+            STATE => {}
+            _ => return Err(format!("a record has the unknown type {kind}")),
+        }
+        Ok(())
+    }
+}
+
+/// The WAL's segment files, oldest first.
+fn segments(folder: &Path) -> Result<Vec<PathBuf>, BackupError> {
+    let failed = BackupError::io("open", folder);
+    let mut segments = Vec::new();
+    for entry in fs::read_dir(folder).map_err(failed)? {
+        let path = entry.map_err(failed)?.path();
+        let is_segment = path.extension().is_some_and(|extension| extension == "wal");
+        segments.extend(is_segment.then_some(path));
+    }
+    // Segment names are fixed-width hexadecimal numbers, so they sort as strings.
+    segments.sort();
+    Ok(segments)
+}
+
+enum Frame {
+    Whole(Bytes),
+    /// The WAL segment file ends in the middle of a record.
+    Cut,
+    End,
+}
+
+/// Reads a segment's frames: 8 bytes of length and padding size, the record, then padding to a
+/// multiple of 8.
+struct Frames {
+    file: BufReader<File>,
+    left: u64,
+    at: u64,
+}
+
+impl Frames {
+    fn is_at_end(&mut self) -> std::io::Result<bool> {
+        let next = self.file.fill_buf()?;
+        Ok(next.iter().take(8).all(|byte| *byte == 0))
+    }
+
+    fn next(&mut self) -> std::io::Result<Frame> {
+        let mut head = [0; 8];
+        if self.left < head.len() as u64 {
+            return Ok(Frame::End);
+        }
+        self.file.read_exact(&mut head)?;
+        let word = u64::from_le_bytes(head);
+        if word == 0 {
+            return Ok(Frame::End);
+        }
+        let length = word & ((1 << 56) - 1);
+        let padding = if word >> 63 == 1 { (word >> 56) & 7 } else { 0 };
+        self.left -= head.len() as u64;
+        if length + padding > self.left {
+            return Ok(Frame::Cut);
+        }
+        // The allocation is bounded, because the length was checked against the file's size.
+        let mut record = vec![0; usize::try_from(length + padding).unwrap_or_default()];
+        self.file.read_exact(&mut record)?;
+        self.left -= length + padding;
+        self.at += head.len() as u64 + length + padding;
+        record.truncate(usize::try_from(length).unwrap_or_default());
+        Ok(Frame::Whole(record.into()))
+    }
+}
+
+/// Whether the record whose frame starts at offset `at` has an all-zero sector, as a torn write
+/// leaves.
+fn is_torn(record: &[u8], at: u64) -> bool {
+    let offset = usize::try_from((at + 8) % SECTOR as u64).unwrap_or_default();
+    let (first, rest) = record.split_at((SECTOR - offset).min(record.len()));
+    std::iter::once(first).chain(rest.chunks(SECTOR)).any(|part| part.iter().all(|byte| *byte == 0))
+}

@@ -1,0 +1,194 @@
+//! Reconstructs a Go etcd cluster's membership from one member's `.snap` file and the WAL entries
+//! after it. The database's `members` bucket is not kept up to date before etcd 3.5.20.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use prost::Message;
+use serde::Deserialize;
+use serde_json::Value;
+
+use super::log::{Entry, GoLog};
+use super::snapshot::GoSnapshot;
+use crate::backup::error::BackupError;
+use crate::consensus::Member;
+use crate::types::ids::MemberId;
+
+/// `raftpb.ConfChange`.
+#[derive(Clone, PartialEq, Message)]
+pub(in crate::backup) struct Change {
+    #[prost(int32, tag = "2")]
+    pub(in crate::backup) kind: i32,
+    #[prost(uint64, tag = "3")]
+    pub(in crate::backup) node: u64,
+    #[prost(bytes = "bytes", tag = "4")]
+    pub(in crate::backup) context: Bytes,
+}
+
+const ADD: i32 = 0;
+const REMOVE: i32 = 1;
+const UPDATE: i32 = 2;
+const ADD_LEARNER: i32 = 3;
+
+/// A member's JSON attributes, as found in a `ConfChange` and in a `.snap` file.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+struct MemberAttributes {
+    #[serde(rename = "peerURLs")]
+    peer_urls: Vec<String>,
+    #[serde(rename = "isLearner")]
+    is_learner: bool,
+    name: String,
+    #[serde(rename = "isPromote")]
+    is_promote: bool,
+}
+
+/// A membership change that etcd accepted, with the member's ID.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::backup) enum MemberChange {
+    Added(u64),
+    /// A learner was promoted, or a member got other peer URLs.
+    Updated,
+    Removed(u64),
+}
+
+/// The present and the removed members of a Go etcd cluster.
+#[derive(Debug, Default)]
+pub(in crate::backup) struct GoMembers {
+    present: BTreeMap<u64, Member>,
+    removed: BTreeSet<u64>,
+    /// The membership changes accepted since the `.snap` file, by log index.
+    pub(in crate::backup) accepted: BTreeMap<u64, MemberChange>,
+}
+
+impl GoMembers {
+    /// Applies the WAL's membership changes to the `.snap` file. `rows` and `removed` come from the
+    /// database.
+    pub(in crate::backup) fn replay(
+        snapshot: Option<&GoSnapshot>,
+        log: &GoLog,
+        rows: Vec<Member>,
+        removed: &[MemberId],
+    ) -> Result<Self, BackupError> {
+        let removed: BTreeSet<u64> = removed.iter().map(|id| id.0).collect();
+        let mut members = match snapshot {
+            Some(GoSnapshot { path, tree, .. }) => {
+                members_in(tree).map_err(|why| BackupError::File { path: path.clone(), why })?
+            }
+            // No `.snap` file is needed: the WAL has every membership change since entry 1.
+            None if log.entries.get(&1).is_some_and(Entry::is_change_of_members) => Self::default(),
+            None => Self {
+                present: rows.iter().map(|row| (row.id.0, row.clone())).collect(),
+                removed: removed.clone(),
+                accepted: BTreeMap::new(),
+            },
+        };
+        let ever_added = rows.iter().map(|row| row.id.0).chain(removed.iter().copied()).collect();
+        let from = snapshot.map_or(0, |snapshot| snapshot.index);
+        for entry in log.entries.values() {
+            if entry.is_change_of_members() && entry.index > from {
+                let damaged = |why: String| BackupError::Entry {
+                    bucket: "the log",
+                    key: entry.index.to_string(),
+                    why,
+                };
+                let change = members.apply(entry.data.clone(), &ever_added).map_err(damaged)?;
+                members.accepted.extend(change.map(|change| (entry.index, change)));
+            }
+        }
+        // Member names are not in `ConfChange` entries, so take them from the bbolt database.
+        for row in rows.into_iter().filter(|row| !row.name.is_empty()) {
+            if let Some(member) = members.present.get_mut(&row.id.0)
+                && (snapshot.is_none() || member.name.is_empty())
+            {
+                member.name = row.name;
+            }
+        }
+        members.present.retain(|id, _| !removed.contains(id));
+        members.removed.extend(removed);
+        Ok(members)
+    }
+
+    /// Applies a `ConfChange` if etcd's validation accepts it; the WAL also holds refused ones.
+    /// `ever_added` lists the members that the database knows.
+    fn apply(
+        &mut self,
+        change: Bytes,
+        ever_added: &BTreeSet<u64>,
+    ) -> Result<Option<MemberChange>, String> {
+        let Change { kind, node, context } =
+            Change::decode(change).map_err(|error| error.to_string())?;
+        if kind == REMOVE {
+            let removed = self.present.remove(&node).map(|_| node);
+            self.removed.extend(removed);
+            return Ok(removed.map(MemberChange::Removed));
+        }
+        let MemberAttributes { peer_urls, name, is_promote, .. } =
+            serde_json::from_slice(&context).map_err(|error| error.to_string())?;
+        let others = || self.present.values().filter(|other| other.id.0 != node);
+        let is_url_taken = others().flat_map(|it| &it.peer_urls).any(|url| peer_urls.contains(url));
+        // etcd refuses a second learner unless a flag raised the limit; if it accepted one, the
+        // bbolt database lists that member.
+        let is_learner = kind == ADD_LEARNER;
+        let is_learner_too_many =
+            is_learner && others().any(|other| other.is_learner) && !ever_added.contains(&node);
+        let is_refused = is_url_taken || is_learner_too_many || self.removed.contains(&node);
+        match (kind, self.present.get_mut(&node)) {
+            (ADD | ADD_LEARNER, Some(member)) if is_promote && member.is_learner => {
+                member.is_learner = false;
+                Ok(Some(MemberChange::Updated))
+            }
+            (ADD | ADD_LEARNER, None) if !is_promote && !is_refused => {
+                self.present
+                    .insert(node, Member { id: MemberId(node), name, peer_urls, is_learner });
+                Ok(Some(MemberChange::Added(node)))
+            }
+            (UPDATE, Some(member)) if !is_url_taken => {
+                member.peer_urls = peer_urls;
+                Ok(Some(MemberChange::Updated))
+            }
+            (ADD | ADD_LEARNER | UPDATE, _) => Ok(None),
+            (other, _) => Err(format!("unknown change of members {other}")),
+        }
+    }
+
+    /// The current members, sorted by ID.
+    pub(in crate::backup) fn present(&self) -> Vec<Member> {
+        self.present.values().cloned().collect()
+    }
+
+    pub(in crate::backup) fn removed(&self) -> Vec<MemberId> {
+        self.removed.iter().map(|id| MemberId(*id)).collect()
+    }
+}
+
+/// Extracts the membership from the v2 tree of a `.snap` file.
+pub(in crate::backup) fn members_in(tree: &Value) -> Result<GoMembers, String> {
+    let below = |name: &str| {
+        tree.pointer(&format!("/Root/Children/0/Children/{name}/Children"))
+            .and_then(Value::as_object)
+            .cloned()
+            .unwrap_or_default()
+    };
+    let id = |text: &str| {
+        u64::from_str_radix(text, 16).map_err(|_| format!("{text:?} is no id of a member"))
+    };
+    let mut members = GoMembers::default();
+    for (text, node) in below("members") {
+        let value = |name: &str| -> Result<MemberAttributes, String> {
+            let value = node.pointer(&format!("/Children/{name}/Value")).and_then(Value::as_str);
+            let Some(value) = value.filter(|value| !value.is_empty()) else {
+                return Ok(MemberAttributes::default());
+            };
+            serde_json::from_str(value).map_err(|error| error.to_string())
+        };
+        let (raft, own) = (value("raftAttributes")?, value("attributes")?);
+        let (id, is_learner) = (id(&text)?, raft.is_learner);
+        let (name, peer_urls) = (own.name, raft.peer_urls);
+        members.present.insert(id, Member { id: MemberId(id), name, peer_urls, is_learner });
+    }
+    for text in below("removed_members").keys() {
+        members.removed.insert(id(text)?);
+    }
+    Ok(members)
+}

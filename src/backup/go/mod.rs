@@ -1,0 +1,12 @@
+//! Readers for the data directory of the Go etcd: its WAL, its `.snap` files and its v2 store.
+//! Its bbolt database has the format of a snapshot file, which [`super::contents`] reads.
+
+pub mod directory;
+pub(super) mod entry;
+pub(super) mod log;
+pub(super) mod members;
+pub(super) mod schema;
+pub(super) mod snapshot;
+pub mod v2;
+mod v2_tree;
+pub(super) mod v2_writes;

@@ -1,0 +1,72 @@
+//! The Go etcd's `.snap` files: the v2 store as a JSON tree, which holds the membership and the v2
+//! keys.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use bytes::Bytes;
+use prost::Message;
+use serde_json::Value;
+
+use super::log::GoLog;
+use crate::backup::error::BackupError;
+
+/// `snappb.Snapshot`: a checksum and a snapshot of Raft.
+#[derive(Clone, PartialEq, Message)]
+pub(in crate::backup) struct Checked {
+    #[prost(uint32, tag = "1")]
+    pub(in crate::backup) crc: u32,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub(in crate::backup) data: Bytes,
+}
+
+/// etcd's protobuf message `raftpb.Snapshot`, as stored in a `.snap` file.
+#[derive(Clone, PartialEq, Message)]
+pub(in crate::backup) struct Written {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub(in crate::backup) data: Bytes,
+}
+
+/// The v2 tree of a `.snap` file, as of log entry `index`.
+pub(in crate::backup) struct GoSnapshot {
+    pub(in crate::backup) path: PathBuf,
+    pub(in crate::backup) index: u64,
+    pub(in crate::backup) tree: Value,
+}
+
+impl GoSnapshot {
+    /// Reads the newest `.snap` file in `folder` for which the WAL has a snapshot record.
+    pub(in crate::backup) fn newest(
+        folder: &Path,
+        log: &GoLog,
+    ) -> Result<Option<Self>, BackupError> {
+        let mut marks = log.marks.clone();
+        marks.sort_unstable();
+        for (term, index) in marks.into_iter().rev().filter(|(_, index)| *index > 0) {
+            let path = folder.join(format!("{term:016x}-{index:016x}.snap"));
+            let bytes = match fs::read(&path) {
+                Ok(bytes) => bytes,
+                // The WAL can have a snapshot record whose file was never written.
+                Err(error) if error.kind() == std::io::ErrorKind::NotFound => continue,
+                Err(source) => return Err(BackupError::Open { what: "read", path, source }),
+            };
+            return match decode(&bytes) {
+                Ok(tree) => Ok(Some(Self { path, index, tree })),
+                Err(why) => Err(BackupError::File { path, why }),
+            };
+        }
+        Ok(None)
+    }
+}
+
+/// Verifies a `.snap` file's checksum and parses its JSON tree.
+pub(in crate::backup) fn decode(bytes: &[u8]) -> Result<Value, String> {
+    let failed = |error: prost::DecodeError| error.to_string();
+    let Checked { crc, data } = Checked::decode(bytes).map_err(failed)?;
+    let got = crc32c::crc32c(&data);
+    if crc != got {
+        return Err(format!("its checksum is {got:08x}, expected {crc:08x}"));
+    }
+    let tree = Written::decode(data).map_err(failed)?.data;
+    serde_json::from_slice(&tree).map_err(|error| error.to_string())
+}

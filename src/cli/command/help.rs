@@ -1,0 +1,84 @@
+//! Help in the default layout of Go's cobra library.
+
+use super::Command;
+use crate::args::help::{Padding, columns, flag_table};
+use crate::args::{HELP, Spec};
+
+/// cobra pads command names to at least this width.
+const MIN_NAME_WIDTH: usize = 11;
+
+/// The description of a command, followed by its [`usage`].
+pub(in crate::cli) fn render(command: &Command) -> String {
+    match command.description {
+        "" => usage(command),
+        description => format!("{description}\n\n{}", usage(command)),
+    }
+}
+
+/// The usage line, examples, subcommands and flags. Also printed after a command-line error.
+pub(in crate::cli) fn usage(command: &Command) -> String {
+    let (tool, is_root, is_group) =
+        (command.tool.name, command.path.is_empty(), command.run.is_none());
+    let full_name = format!("{tool} {}", command.path);
+    let full_name = full_name.trim_end();
+    let mut sections =
+        vec![format!("Usage:\n  {full_name} {}", command.usage).trim_end().to_owned() + "\n"];
+    if !command.example.is_empty() {
+        let lines = command.example.lines().map(|line| format!("  {tool} {line}\n"));
+        sections.push(format!("Examples:\n{}", lines.collect::<String>()));
+    }
+    if is_group {
+        let visible = command.subcommands().into_iter().filter(|sub| !sub.hidden);
+        let rows = visible.map(|sub| (format!("{:MIN_NAME_WIDTH$}", sub.name()), sub.about.into()));
+        sections.push(format!("Available Commands:\n{}", columns("  ", Padding::Spaces(1), rows)));
+    }
+    let (name, own) =
+        if is_root { (tool, command.tool.global) } else { (command.name(), command.flags) };
+    sections.push(format!("Flags:\n{}", sorted_flag_table(own.iter().chain([&HELP.spec]), name)));
+    if !is_root {
+        sections.push(format!("Global Flags:\n{}", sorted_flag_table(command.tool.global, name)));
+    }
+    if is_group {
+        let hint = "for more information about a command";
+        sections.push(format!("Use \"{full_name} [command] --help\" {hint}.\n"));
+    }
+    sections.join("\n")
+}
+
+/// [`flag_table`] in alphabetical order.
+pub(in crate::cli) fn sorted_flag_table<'a>(
+    flags: impl IntoIterator<Item = &'a Spec>,
+    command: &str,
+) -> String {
+    let mut flags: Vec<Spec> = flags.into_iter().copied().collect();
+    flags.sort_by_key(|flag| flag.name);
+    flag_table(&flags, command)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cli::utl::ETCDUTL;
+
+    #[test]
+    fn help_has_the_layout_of_cobra() {
+        let root = render(ETCDUTL.find("").unwrap());
+        assert!(
+            root.starts_with("Usage:\n  etcdutl [command]\n\nAvailable Commands:\n  backup "),
+            "{root}"
+        );
+        assert!(root.contains("\n  snapshot    Manages"), "{root}");
+        assert!(root.contains("\n  -w, --write-out string          output"), "{root}");
+        let restore = render(ETCDUTL.find("snapshot restore").unwrap());
+        for line in [
+            "\n  etcdutl snapshot restore <filename> [flags]\n",
+            "\n      --bump-revision uint                   how much",
+            "\n  -h, --help                                 help for restore\n",
+            "(default \"etcd-cluster\")\n",
+            "\nGlobal Flags:\n      --emulated-version string ",
+            "\n  -w, --write-out string",
+        ] {
+            assert!(restore.contains(line), "{line}: {restore}");
+        }
+    }
+}

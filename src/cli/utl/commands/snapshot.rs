@@ -1,0 +1,283 @@
+//! The commands that read or write a snapshot file: `snapshot save|restore|status` and `hashkv`.
+
+use std::fs::File;
+use std::path::{Path, PathBuf};
+
+use rustix::fs::FlockOperation;
+use rustix::io::Errno;
+
+use super::command;
+use crate::args::{Flag, Parsed, Spec, flags};
+use crate::backup::BackupError;
+use crate::backup::contents::Contents;
+use crate::backup::own_data::snapshot;
+use crate::backup::restore::{self, Snapshot};
+use crate::backup::status::{self, Status};
+use crate::cli::command::failure::{Exit, Failure};
+use crate::cli::command::output::{show, show_help};
+use crate::cli::command::{Arguments, Command};
+use crate::cli::ctl::print::fields::field;
+use crate::cli::ctl::print::{Format, table};
+use crate::cli::utl::data_dir::{WAL_DIR, failed, path};
+use crate::cli::utl::global_flags::{TIMEOUT, WRITE_OUT, level};
+use crate::cli::utl::new_cluster::{
+    ADVERTISE, INITIAL_CLUSTER, NAME, NEW_WAL_DIR, TOKEN, added, new_cluster,
+};
+use crate::cli::utl::offline::{backup_failure, interrupt_flag, with_private_umask};
+use crate::storage::datadir::{StoppedMember, flock_with_timeout};
+use crate::storage::new_data_dir::NewDataDir;
+use crate::types::byte_size::byte_size as size;
+use crate::types::version::Level;
+
+pub(super) static GROUP: Command = command("snapshot", "[command]", "Manages snapshots");
+
+flags! { SAVE_FLAGS + [WAL_DIR];
+    SOURCE_DIR: String = "data-dir",
+        "data directory of a stopped member, or its subdirectory member (required)";
+    SKIP_WAL: bool = "skip-wal", "ignore a lost or damaged WAL; the newest writes may be missing";
+}
+
+pub(super) static SAVE: Command = Command {
+    flags: SAVE_FLAGS,
+    run: Some(|_, parsed, _| with_private_umask(save, parsed)),
+    description: "Saves a snapshot of a member that does not run, with all entries of its log. The member's\n\
+                  files are only read; the work needs room for a copy of them beside the snapshot.\n\
+                  A running member is saved with `etcdctl snapshot save`.",
+    example: "snapshot save backup.db --data-dir /var/lib/etcd",
+    ..command("snapshot save", "<filename> [flags]", "Stores a snapshot of a stopped member")
+};
+
+/// `etcdutl snapshot save`. Without `--data-dir` it only refers to `etcdctl`, as in etcd 3.5.
+fn save(parsed: &Parsed) -> Result<(), Failure> {
+    let Some(data_dir) = path(parsed, &SOURCE_DIR) else {
+        eprintln!(
+            "Command \"save\" is deprecated, Use `etcdctl snapshot save` to download snapshot"
+        );
+        let text = "In order to download snapshot use: `etcdctl snapshot save ...`";
+        return Err(Failure::bad_args(text));
+    };
+    let target = argument(parsed, "snapshot save")?;
+    let member = StoppedMember::open(&data_dir, path(parsed, &WAL_DIR).as_deref());
+    let member = member.map_err(|error| failed(&error))?;
+    let stop = interrupt_flag()?;
+    let revision = snapshot::save(&member, &target, parsed.values.get(&SKIP_WAL), &stop)
+        .map_err(backup_failure)?;
+    eprintln!("saved revision {revision} of {}", data_dir.display());
+    show(format!("Snapshot saved at {}\n", target.display()).as_bytes())
+}
+
+const BUMP_REVISION: Flag<u64> =
+    Flag::new("bump-revision", "how much to increase the latest revision");
+const OUTPUT_DIR: Flag<String> =
+    Flag::new("data-dir", "output data directory (NAME.etcd if not given)");
+const MEMORY_MAP_SIZE: Flag<u64> =
+    Flag::new("initial-memory-map-size", "has no effect: the file is read in chunks, not mapped");
+const MARK_COMPACTED: Flag<bool> =
+    Flag::new("mark-compacted", "mark the latest revision as compacted; needs --bump-revision");
+const SKIP_HASH_CHECK: Flag<bool> =
+    Flag::new("skip-hash-check", "ignore the integrity hash, which a copy of member/snap/db lacks");
+
+/// The flags of `snapshot restore`. `etcdctl` has the same ones, with another default for
+/// `--initial-memory-map-size`.
+pub(in crate::cli) const fn restore_flags(memory_map_size: &'static str) -> [Spec; 10] {
+    [
+        BUMP_REVISION.spec,
+        OUTPUT_DIR.spec,
+        ADVERTISE.spec,
+        INITIAL_CLUSTER.spec,
+        TOKEN.spec,
+        MEMORY_MAP_SIZE.default(memory_map_size).spec,
+        MARK_COMPACTED.spec,
+        NAME.spec,
+        SKIP_HASH_CHECK.spec,
+        NEW_WAL_DIR.spec,
+    ]
+}
+
+pub(super) static RESTORE: Command = Command {
+    flags: &restore_flags("10737418240"),
+    run: Some(|_, parsed, _| with_private_umask(restore, parsed)),
+    description: "Makes the data directory of a member of a new cluster from a snapshot. For a cluster of\n\
+                  several members, run it once for each with the same file and the same --initial-cluster,\n\
+                  and start them together.\n\n\
+                  The data directory of a stopped member may stand for the file, also as DIR/member/snap/db.\n\n\
+                  Clients that remember revisions, as Kubernetes does, need --bump-revision 1000000000\n\
+                  --mark-compacted if anything was written after the snapshot.",
+    example: "snapshot restore backup.db --data-dir /var/lib/etcd",
+    ..command("snapshot restore", "<filename> [flags]", "Restores a snapshot to a data directory")
+};
+
+pub(in crate::cli) fn restore(parsed: &Parsed) -> Result<(), Failure> {
+    let file = argument(parsed, "snapshot restore")?;
+    let values = &parsed.values;
+    let bump = values.get(&BUMP_REVISION);
+    let bump = i64::try_from(bump).map_err(|_| {
+        Failure::bad_args(format!("--bump-revision={bump} is more than a revision can be"))
+    })?;
+    if (bump > 0) != values.get(&MARK_COMPACTED) {
+        let text = "--bump-revision and --mark-compacted need each other: \
+                    --mark-compacted required if --revision-bump > 0";
+        return Err(Failure::bad_args(text));
+    }
+    let failure = |text: String| Failure::new(Exit::Error, text);
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let runtime = runtime.map_err(|error| failure(format!("cannot start the runtime: {error}")))?;
+    let (identity, members) = runtime.block_on(new_cluster(parsed))?;
+    let data_dir =
+        path(parsed, &OUTPUT_DIR).unwrap_or_else(|| format!("{}.etcd", values.text(&NAME)).into());
+    let wal_dir = path(parsed, &NEW_WAL_DIR);
+    let stop = interrupt_flag()?;
+    let new = NewDataDir::begin(&data_dir, wal_dir.as_deref());
+    let new = new.map_err(|error| failure(error.to_string()))?;
+    eprintln!("restoring snapshot {} into {}", file.display(), data_dir.display());
+    let snapshot = Snapshot { path: &file, check_hash: !values.get(&SKIP_HASH_CHECK), bump };
+    let added = added(&members);
+    let restored = restore::restore(&snapshot, new, (identity, members), &stop);
+    let built = restored.map_err(backup_failure)?;
+    eprintln!(
+        "{added}restored snapshot: revision {}, {} records; the directory is of member {} of cluster {}",
+        built.revision, built.records, identity.member, identity.cluster
+    );
+    Ok(())
+}
+
+pub(super) static STATUS: Command = Command {
+    run: Some(|_, parsed, _| {
+        with_private_umask(|parsed| snapshot_status(parsed, level(parsed)), parsed)
+    }),
+    description: "Checks a snapshot, or a copy of member/snap/db, and prints its hash, revision, total keys\n\
+                  and total size. With --emulated-version=3.7 total keys are the live keys instead of all\n\
+                  records, and the storage version follows.",
+    example: "snapshot status backup.db -w table",
+    ..command("snapshot status", "<filename> [flags]", "Prints the status of a snapshot file")
+};
+
+/// etcd 3.5 counts the records of all buckets. etcd 3.7 counts the live keys, and adds the storage
+/// version, which is empty for a file of etcd 3.5. A version that the file has is printed at both
+/// levels, as by our earlier releases.
+pub(in crate::cli) fn snapshot_status(parsed: &Parsed, level: Level) -> Result<(), Failure> {
+    let path = argument(parsed, "snapshot status")?;
+    let format = Format::parse(parsed.values.text(&WRITE_OUT))?;
+    let contents = open(&path)?;
+    let Status { hash, revision, keys, bytes, version } =
+        status::status(&contents).map_err(backup_failure)?;
+    let (keys, version) = match level {
+        Level::V3_5 => (keys, version),
+        Level::V3_7 => (
+            status::live_keys(&contents).map_err(backup_failure)?,
+            Some(version.unwrap_or_default()),
+        ),
+    };
+    let mut row = vec![format!("{hash:x}"), revision.to_string(), keys.to_string(), size(bytes)];
+    row.extend(version.clone());
+    let mut out = String::new();
+    match format {
+        Format::Simple => out = row.join(", ") + "\n",
+        Format::Json => {
+            let version = version.map(|version| format!(",\"version\":{version:?}"));
+            let version = version.unwrap_or_default();
+            out = format!(
+                "{{\"hash\":{hash},\"revision\":{revision},\"totalKey\":{keys},\"totalSize\":{bytes}{version}}}\n"
+            );
+        }
+        Format::Fields => {
+            field(&mut out, "Hash", hash);
+            field(&mut out, "Revision", revision);
+            field(&mut out, "Keys", keys);
+            field(&mut out, "Size", bytes);
+            version.iter().for_each(|version| field(&mut out, "Version", version));
+        }
+        Format::Table => {
+            let mut headers = vec!["hash", "revision", "total keys", "total size"];
+            headers.extend(version.map(|_| "version"));
+            out = table::draw(level, &headers, &[row]);
+        }
+        Format::Protobuf => return Err(Failure::unsupported("protobuf")),
+    }
+    show_help(&out)
+}
+
+flags! { HASHKV_FLAGS;
+    REVISION: i64 = "rev", "maximum revision to hash; 0 is the newest";
+}
+
+pub(super) static HASHKV: Command = Command {
+    flags: HASHKV_FLAGS,
+    arguments: Arguments::One,
+    run: Some(|_, parsed, _| with_private_umask(hash_kv, parsed)),
+    description: "Prints the hash over the history of the keys in a snapshot file. A server with the same\n\
+                  history prints the same with `etcdctl endpoint hashkv`.",
+    example: "hashkv backup.db -w json",
+    ..command("hashkv", "<filename> [flags]", "Prints the KV history hash of a snapshot file")
+};
+
+fn hash_kv(parsed: &Parsed) -> Result<(), Failure> {
+    let path = argument(parsed, "hashkv")?;
+    let format = Format::parse(parsed.values.text(&WRITE_OUT))?;
+    let _lock = if parsed.values.is_given(&TIMEOUT) { lock_database(&path)? } else { None };
+    let contents = open(&path)?;
+    let found = status::hash_kv(&contents, parsed.values.get(&REVISION)).map_err(backup_failure)?;
+    let (hash, revision, compacted) = (found.hash, found.revision, found.compacted);
+    let mut out = String::new();
+    match format {
+        Format::Simple => out = format!("{hash}, {revision}, {compacted}\n"),
+        Format::Json => {
+            out = format!(
+                "{{\"hash\":{hash},\"hashRevision\":{revision},\"compactRevision\":{compacted}}}\n"
+            );
+        }
+        Format::Fields => {
+            field(&mut out, "Hash", hash);
+            field(&mut out, "Hash revision", revision);
+            field(&mut out, "Compact revision", compacted);
+        }
+        Format::Table => {
+            let row = [hash.to_string(), revision.to_string(), compacted.to_string()];
+            out = table::draw(
+                level(parsed),
+                &["hash", "hash revision", "compact revision"],
+                &[row.to_vec()],
+            );
+        }
+        Format::Protobuf => return Err(Failure::unsupported("protobuf")),
+    }
+    show_help(&out)
+}
+
+/// Waits until no running Go etcd holds bbolt's lock on the file, and keeps one from starting.
+/// Errors other than the timeout are left to [`open`], which reports them in etcd's words.
+fn lock_database(path: &Path) -> Result<Option<File>, Failure> {
+    let Ok(file) = File::open(path) else { return Ok(None) };
+    if flock_with_timeout(&file, FlockOperation::NonBlockingLockShared) == Err(Errno::WOULDBLOCK) {
+        let advice = "stop that server, or wait longer with --timeout";
+        let text = format!("{} is locked by another process: {advice}", path.display());
+        return Err(Failure::new(Exit::Error, text));
+    }
+    Ok(Some(file))
+}
+
+/// The snapshot file, which is the command's only argument.
+fn argument(parsed: &Parsed, command: &str) -> Result<PathBuf, Failure> {
+    match parsed.arguments.as_slice() {
+        [path] => Ok(path.into()),
+        _ => Err(Failure::bad_args(format!("{command} requires exactly one argument"))),
+    }
+}
+
+/// Opens a snapshot file read-only.
+fn open(path: &Path) -> Result<Contents, Failure> {
+    if let Some(member) = StoppedMember::locate(path) {
+        let text = format!(
+            "{} is no snapshot file: this etcd keeps a member in another format; stop it and make one with \
+             `etcdutl snapshot save FILE --data-dir {}`",
+            path.display(),
+            member.display()
+        );
+        return Err(Failure::new(Exit::Error, text));
+    }
+    // Stat the snapshot file first, as etcd does, so that a missing one gets the same error.
+    std::fs::metadata(path).map_err(|source| {
+        backup_failure(BackupError::Open { what: "stat", path: path.to_path_buf(), source })
+    })?;
+    Contents::open(path, false).map_err(backup_failure)
+}

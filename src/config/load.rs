@@ -1,0 +1,232 @@
+//! Merges file, environment and flags, and turns the result into a validated [`Config`].
+
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::path::PathBuf;
+
+use super::check::{self, Diagnostics};
+use super::exit::{self, Exit};
+use super::flags::CommandLine;
+use super::settings::member::Member;
+use super::settings::process::General;
+use super::settings::{self, Config};
+use super::stack::{Entry, Layer, Stack};
+use super::{derive, discovery_service, env, file, flags, help, invisible, overrides, pki};
+
+/// A valid configuration, and the messages to log about it.
+#[derive(Clone, Debug)]
+pub struct Loaded {
+    /// The effective settings.
+    pub config: Config,
+    /// Every setting with its value and origin, in the order of the help.
+    pub provenance: Vec<Provenance>,
+    /// Messages to log once as warnings.
+    pub warnings: Vec<String>,
+    /// Messages to log once as information: which sources were used, and what they override.
+    pub notes: Vec<String>,
+}
+
+/// The value and origin of one setting.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Provenance {
+    /// The name of the flag or feature gate.
+    pub name: &'static str,
+    /// The value in flag syntax; secrets are hidden.
+    pub value: String,
+    /// `default`, `file PATH:LINE`, `environment NAME`, `flag --NAME` or `follows from …`.
+    pub origin: String,
+    /// Whether the setting has an effect on this server.
+    pub serves: bool,
+}
+
+/// The result of [`check_file`].
+#[derive(Clone, Debug, Default)]
+pub struct Checked {
+    /// Reasons why a server would not start, and keys that it would ignore.
+    pub errors: Vec<String>,
+    /// The warnings that a server would log.
+    pub warnings: Vec<String>,
+    /// The configuration, if a server would start with it.
+    pub config: Option<Config>,
+}
+
+/// Loads the configuration from `args` (without the program's name) and the environment `env`.
+///
+/// # Errors
+/// An [`Exit`] with etcd's output and exit code for `--help`, `--version` and invalid settings.
+pub fn load(
+    args: &[OsString],
+    env: impl IntoIterator<Item = (String, String)>,
+) -> Result<Loaded, Exit> {
+    Launch::new(args, env).load()
+}
+
+/// Validates the file at `path` on its own, without opening any other file.
+pub fn check_file(path: &str) -> Checked {
+    let file::Contents { entries, errors, warnings, ignored } = file::read(path);
+    match validate(settings::defaults(), &entries, Diagnostics { errors, warnings }) {
+        Ok(Loaded { config, warnings, .. }) => {
+            Checked { errors: ignored, warnings, config: Some(config) }
+        }
+        Err(Diagnostics { errors, warnings }) => {
+            Checked { errors: [ignored, errors].concat(), warnings, config: None }
+        }
+    }
+}
+
+/// The arguments, environment and working directory that a server is started with.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Launch {
+    /// The arguments after the program's name.
+    pub(crate) args: Vec<OsString>,
+    pub(crate) variables: Vec<(String, String)>,
+    /// `PATH:LINE` of each variable that a systemd unit or environment file sets.
+    pub(crate) sources: BTreeMap<String, String>,
+    /// The server's working directory; empty for that of this process.
+    pub(crate) directory: PathBuf,
+}
+
+impl Launch {
+    pub(crate) fn new(args: &[OsString], env: impl IntoIterator<Item = (String, String)>) -> Self {
+        Self { args: args.to_vec(), variables: env.into_iter().collect(), ..Self::default() }
+    }
+
+    pub(crate) fn variable(&self, name: &str) -> Option<&str> {
+        self.variables.iter().rfind(|(known, _)| known == name).map(|(_, value)| value.as_str())
+    }
+
+    /// The first flag or, failing that, the first variable that sets a setting.
+    pub(crate) fn first_setting(&self) -> Option<String> {
+        let flag = self.args.first().map(|word| word.to_string_lossy().into_owned());
+        let flag = flag.and_then(|word| word.split('=').next().map(str::to_owned));
+        let sets = |(name, value): &&(String, String)| {
+            let setting = settings::by_variable(name).filter(|_| !value.is_empty());
+            setting.is_some_and(|(setting, _)| setting.name != General::VERSION.name)
+        };
+        flag.or_else(|| self.variables.iter().find(sets).map(|(name, _)| name.clone()))
+    }
+
+    /// Loads the server's configuration from these arguments and variables; see [`load`].
+    pub(crate) fn load(&self) -> Result<Loaded, Exit> {
+        let service = discovery_service::flags(&self.args)?;
+        let CommandLine { entries: flags, rest, help } =
+            flags::parse(service.unwrap_or(&self.args)).map_err(|error| Exit::misuse(&error))?;
+        if help {
+            return Err(Exit::help(help::help()));
+        }
+        if let Some(word) = rest.first() {
+            let error = format!("'{word}' is not a valid flag{}", invisible::hint(word));
+            return Err(Exit::invalid(&[error]));
+        }
+        let environment = self.environment();
+        let mut notes = Vec::new();
+        let path = self.file_path(&environment.entries, &flags);
+        let file = path.as_deref().map(file::read).unwrap_or_default();
+        notes.extend(path.map(|path| format!("loaded server configuration from {path}")));
+        notes.extend(environment.notes());
+
+        let mut defaults = settings::defaults();
+        if service.is_some() {
+            defaults.merge(discovery_service::defaults());
+        }
+        let above = [environment.entries, flags].concat();
+        let of_file = defaults.with(&file.entries);
+        let all = of_file.with(&above);
+        if General::VERSION.get(&all) {
+            let level = Member::extract(&all, &mut Vec::new()).emulated_version;
+            return Err(Exit::success(exit::version(level)));
+        }
+        let risky = overrides::find(&of_file, &all, &self.directory);
+        let diagnostics = Diagnostics {
+            errors: [file.errors, environment.errors].concat(),
+            warnings: [file.ignored, file.warnings, environment.warnings, risky].concat(),
+        };
+        let mut loaded = validate(defaults, &[file.entries, above].concat(), diagnostics)
+            .map_err(|diagnostics| Exit::invalid(&diagnostics.errors))?;
+        loaded.notes.splice(0..0, notes);
+        loaded.config.member.discovery_only = service.is_some();
+        Ok(loaded)
+    }
+
+    /// Whether the server reads the configuration file at `path`.
+    pub(crate) fn reads(&self, path: &str) -> bool {
+        let used = self.file_path(&self.environment().entries, &self.flags());
+        let used = used.and_then(|used| std::fs::canonicalize(used).ok());
+        used.is_some() && used == std::fs::canonicalize(path).ok()
+    }
+
+    /// A message for each variable that weakens the TLS settings of the file at `path`, or that
+    /// points the server away from that file's data.
+    pub(crate) fn risky_overrides(&self, path: &str) -> Vec<String> {
+        let of_file = settings::defaults().with(&file::read(path).entries);
+        let all = of_file.with(&self.environment().entries).with(&self.flags());
+        overrides::find(&of_file, &all, &self.directory)
+    }
+
+    fn environment(&self) -> env::Environment {
+        env::parse(self.variables.iter().cloned(), &self.sources)
+    }
+
+    fn flags(&self) -> Vec<Entry> {
+        flags::parse(&self.args).unwrap_or_default().entries
+    }
+
+    /// The file that `--config-file` or its variable names, or else the one beside `--pki-dir`.
+    fn file_path(&self, variables: &[Entry], flags: &[Entry]) -> Option<String> {
+        let [variables, flags] = [variables, flags].map(|entries| Stack::default().with(entries));
+        let named = [&flags, &variables].map(|stack| General::CONFIG_FILE.get(stack));
+        let path = named.into_iter().find(|path| !path.is_empty()).or_else(|| {
+            let stack = if General::PKI_DIR.is_set(&flags) { &flags } else { &variables };
+            pki::config_file(&General::PKI_DIR.get(stack))
+        })?;
+        Some(self.directory.join(path).display().to_string())
+    }
+}
+
+impl Default for Config {
+    fn default() -> Self {
+        let mut stack = settings::defaults();
+        derive::derive(&mut stack, || None);
+        Self::extract(&stack, &mut Vec::new())
+    }
+}
+
+/// Merges the user's settings over the defaults in `stack`, derives the remaining values, and
+/// extracts and checks the configuration. `diagnostics` holds what parsing the sources reported.
+fn validate(
+    mut stack: Stack,
+    entries: &[Entry],
+    mut diagnostics: Diagnostics,
+) -> Result<Loaded, Diagnostics> {
+    stack.merge(entries.iter().cloned());
+    let mut notes = overridden(&stack);
+    notes.extend(derive::derive(&mut stack, derive::default_host));
+    let config = Config::extract(&stack, &mut diagnostics.errors);
+    check::check(&stack, &config, &mut diagnostics);
+    diagnostics.errors.extend(check::alias_conflicts(entries));
+    if !diagnostics.errors.is_empty() {
+        return Err(diagnostics);
+    }
+    let values = stack.values();
+    let listed = settings::all().filter(|setting| setting.name != General::VERSION.name);
+    let provenance = listed.filter_map(|setting| {
+        Some(Provenance {
+            name: setting.name,
+            value: setting.kind.display(values.get(setting.name)?),
+            origin: stack.describe(setting.name),
+            serves: setting.no_effect.is_none(),
+        })
+    });
+    Ok(Loaded { config, provenance: provenance.collect(), warnings: diagnostics.warnings, notes })
+}
+
+/// A note for each setting that is set in several layers.
+pub(super) fn overridden(stack: &Stack) -> Vec<String> {
+    let note = |name: &str| {
+        let top = stack.origin(name).filter(|top| top.layer != Layer::Derived)?;
+        let below = stack.origins(name).filter(|(_, origin)| origin.layer != top.layer);
+        let below: Vec<String> = below.map(|(_, origin)| origin.to_string()).collect();
+        (!below.is_empty()).then(|| format!("{name}: {top} holds and covers {}", below.join(", ")))
+    };
+    settings::all().filter_map(|setting| note(setting.name)).collect()
+}

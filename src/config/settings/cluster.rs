@@ -1,0 +1,94 @@
+//! Settings of cluster bootstrap, elections and membership changes.
+
+use super::discovery::Discovery;
+use super::initial_cluster::{self, InitialMember};
+use super::member::Member;
+use crate::config::invisible;
+use crate::config::schema::settings;
+use crate::config::stack::Stack;
+use crate::config::value::{Bool, Int, Text};
+
+/// The value of `--initial-cluster-state`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum ClusterState {
+    /// Bootstrap a new cluster.
+    #[default]
+    New,
+    /// Join a running cluster.
+    Existing,
+}
+
+settings! {
+    /// How a cluster is bootstrapped and reconfigured.
+    pub struct Cluster in Clustering {
+        /// Initial cluster configuration, name=url,name=url; follows from --name when only that is
+        /// given. Ignored once the member has data.
+        pub initial_cluster: String =
+            Text("initial-cluster", "default=http://localhost:2380") as INITIAL_CLUSTER;
+        /// new to bootstrap a cluster, existing to join one to which this member has been added.
+        /// Ignored once the member has data.
+        pub initial_cluster_state: ClusterState = Text("initial-cluster-state", "new")
+            .one_of(&["new", "existing"])
+            => |state| Ok(match state.as_str() {
+                "existing" => ClusterState::Existing,
+                _ => ClusterState::New,
+            });
+        /// Initial cluster token; clusters with different tokens have different IDs and never mix.
+        pub token: String = Text("initial-cluster-token", "etcd-cluster");
+        /// Run an additional election phase (pre-vote), so that a returning member does not disrupt
+        /// the leader.
+        pub pre_vote: bool = Bool("pre-vote", "true");
+        /// Elect a new leader before the election timeout when a quorum finds its connections to
+        /// the leader closed and refused. Turn it off if a proxy between the members may restart.
+        pub early_election: bool = Bool("early-election", "true");
+        /// Force a new one-member cluster from this member's data; for when the quorum is lost for
+        /// good.
+        pub force_new: bool = Bool("force-new-cluster", "false");
+        /// Reject membership changes that would cause quorum loss.
+        pub strict_reconfig_check: bool = Bool("strict-reconfig-check", "true");
+        /// Maximum number of learners in the cluster.
+        pub max_learners: usize = Int("max-learners", "1").aliases(&["experimental-max-learners"])
+            => |max| Ok(usize::try_from(max).unwrap_or(0));
+    }
+    derived {
+        /// `initial_cluster` parsed: names with their peer URLs, sorted.
+        pub initial_members: Vec<InitialMember>,
+        /// How the initial members find each other.
+        pub discovery: Discovery,
+    }
+}
+
+impl Cluster {
+    /// Whether the user set `--initial-cluster`.
+    pub(in crate::config) fn is_explicit(stack: &Stack) -> bool {
+        Self::INITIAL_CLUSTER.is_set(stack) && !Self::INITIAL_CLUSTER.is_derived(stack)
+    }
+
+    pub(super) fn with_members(
+        mut self,
+        discovery: Discovery,
+        stack: &Stack,
+        errors: &mut Vec<String>,
+    ) -> Self {
+        // The default `--initial-cluster` is only this member; it must not replace discovery.
+        if discovery != Discovery::Static && !Self::is_explicit(stack) {
+            self.initial_cluster.clear();
+        }
+        self.discovery = discovery;
+        match initial_cluster::members(&self.initial_cluster) {
+            Ok(members) => self.initial_members = members,
+            Err(error) => {
+                let name = Member::NAME.get(stack);
+                errors.push(match name.chars().find(|letter| [',', '='].contains(letter)) {
+                    Some(letter) => format!(
+                        "{error}; the name {name:?} ({}) contains {letter:?}, which is a separator \
+                         in initial-cluster: choose another name",
+                        stack.describe(Member::NAME.name)
+                    ),
+                    None => error + &invisible::hint(&self.initial_cluster),
+                });
+            }
+        }
+        self
+    }
+}

@@ -1,0 +1,139 @@
+//! Settings of one member: its name, directories, URLs, limits and timers.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use crate::config::schema::{Topic, settings};
+use crate::config::value::{
+    Bool, Int, List, Millis, Origins, PositiveTime, Text, Time, Uint, Uint32, Urls, duration,
+};
+use crate::types::url::Url;
+use crate::types::version::Level;
+
+/// grpc-go's minimum interval between client pings, which etcd leaves in force for zero.
+const GRPC_MIN_PING_INTERVAL: Duration = Duration::from_secs(5 * 60);
+
+/// The level of detail of the metrics.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum MetricsMode {
+    /// The basic metrics: counters, gauges and the cheap histograms.
+    #[default]
+    Basic,
+    /// The basic metrics, plus a latency histogram for every gRPC method.
+    Extensive,
+}
+
+settings! {
+    /// Settings of this member alone.
+    pub struct Member in Member {
+        /// Human-readable name of this member, as in --initial-cluster.
+        pub name: String = Text("name", "default") as NAME;
+        /// Data directory, accessible to its owner only; empty means NAME.etcd in the working
+        /// directory.
+        pub data_dir: PathBuf = Text("data-dir", "") as DATA_DIR;
+        /// Dedicated directory of the write-ahead log (WAL). Every write waits for it, so a disk of
+        /// its own is best.
+        pub wal_dir: Option<PathBuf> = Text("wal-dir", "") as WAL_DIR;
+        /// URLs to listen on for clients: http, https, unix or unixs, with an IP address or
+        /// localhost; 0.0.0.0 is every interface. Needs --advertise-client-urls as well.
+        pub listen_client_urls: Vec<Url> =
+            Urls("listen-client-urls", "http://localhost:2379") as LISTEN_CLIENT_URLS;
+        /// URLs to listen on for HTTP clients only; --listen-client-urls then serve gRPC only.
+        pub listen_client_http_urls: Vec<Url> =
+            Urls("listen-client-http-urls", "") as LISTEN_CLIENT_HTTP_URLS;
+        /// URLs to listen on for other members (peers).
+        pub listen_peer_urls: Vec<Url> =
+            Urls("listen-peer-urls", "http://localhost:2380") as LISTEN_PEER_URLS;
+        /// More URLs to listen on, for /metrics and the health endpoints.
+        pub listen_metrics_urls: Vec<Url> = Urls("listen-metrics-urls", "") as LISTEN_METRICS_URLS;
+        /// Client URLs of this member to advertise to clients and members; host names are allowed.
+        pub advertise_client_urls: Vec<Url> = Urls("advertise-client-urls", "http://localhost:2379")
+            .under(Topic::Clustering) as ADVERTISE_CLIENT_URLS;
+        /// Peer URLs of this member to advertise to other members; they determine its member ID.
+        pub initial_advertise_peer_urls: Vec<Url> =
+            Urls("initial-advertise-peer-urls", "http://localhost:2380")
+            .under(Topic::Clustering) as ADVERTISE_PEER_URLS;
+        /// Space quota in bytes; above it an alarm is raised and only reads and deletes are
+        /// accepted. 0 is 2 GiB, negative is no limit.
+        pub quota_backend_bytes: i64 = Int("quota-backend-bytes", "0");
+        /// Maximum number of operations in one transaction.
+        pub max_txn_ops: usize = Uint("max-txn-ops", "128");
+        /// Maximum size of a client's request in bytes.
+        pub max_request_bytes: usize = Uint("max-request-bytes", "1572864");
+        /// Maximum number of concurrent streams on one client connection; 0 is no limit.
+        pub max_concurrent_streams: u32 = Uint32("max-concurrent-streams", "4294967295")
+            => |max| Ok(if max == 0 { u32::MAX } else { max });
+        /// Minimum interval between pings of a gRPC client. Faster clients are disconnected; over
+        /// TLS only on a port that serves no HTTP.
+        pub grpc_keepalive_min_time: Duration = Time("grpc-keepalive-min-time", "5s")
+            => |nanos| Ok(if nanos > 0 { duration(nanos) } else { GRPC_MIN_PING_INTERVAL });
+        /// Interval between the server's pings to an idle client; 0 resets it and the timeout to
+        /// their defaults.
+        pub grpc_keepalive_interval: Duration = Time("grpc-keepalive-interval", "2h0m0s");
+        /// Timeout for a client's response to a ping, after which it is disconnected; 0 resets it
+        /// and the interval to their defaults.
+        pub grpc_keepalive_timeout: Duration = Time("grpc-keepalive-timeout", "20s");
+        /// Set SO_REUSEPORT on listeners, which allows a port that is already in use.
+        pub socket_reuse_port: bool = Bool("socket-reuse-port", "false")
+            .file_keys(&["socket-options.reuse-port", "SocketOpts.ReusePort"]);
+        /// Set SO_REUSEADDR on listeners, which allows an address in TIME_WAIT.
+        pub socket_reuse_address: bool = Bool("socket-reuse-address", "false")
+            .file_keys(&["socket-options.reuse-address", "SocketOpts.ReuseAddress"]);
+        /// Committed entries that trigger a snapshot of the log; 64 MiB of them do so, too.
+        pub snapshot_count: u64 = Uint("snapshot-count", "100000");
+        /// Log entries kept after a snapshot for slow followers to catch up, at most 32 MiB of
+        /// them.
+        pub snapshot_catchup_entries: u64 = Uint("snapshot-catchup-entries", "5000")
+            .file_keys(&[
+                "snapshot-catchup-entries",
+                "experimental-snapshot-catch-up-entries",
+                "SnapshotCatchUpEntries",
+            ])
+            .aliases(&["experimental-snapshot-catchup-entries"]);
+        /// Heartbeat interval in milliseconds.
+        pub heartbeat_interval: Duration = Millis("heartbeat-interval", "100");
+        /// Milliseconds without a heartbeat until an election; at least five heartbeat intervals.
+        pub election_timeout: Duration = Millis("election-timeout", "1000");
+        /// The etcd version that the server reports to clients, in metrics and in --version. It
+        /// does not change what is accepted, stored or sent to other members.
+        pub emulated_version: Level = Text("emulated-version", "3.7")
+            .one_of(&["3.5", "3.7"]).under(Topic::Other)
+            => |minor| Ok(Level::parse(&minor).unwrap_or_default());
+        /// Serve API version 2, for old clients and for discovery.
+        pub enable_v2: bool = Bool("enable-v2", "false").under(Topic::Other);
+        /// Enable the gRPC gateway, which serves JSON under /v3/.
+        pub enable_grpc_gateway: bool = Bool("enable-grpc-gateway", "true").under(Topic::Other);
+        /// Interval of progress notifications to an idle watch.
+        pub watch_progress_notify_interval: Duration =
+            PositiveTime("watch-progress-notify-interval", "10m0s")
+            .aliases(&["experimental-watch-progress-notify-interval"]).under(Topic::Other);
+        /// Origins that browsers may call from (CORS); * allows all.
+        pub cors: Vec<String> = Origins("cors", "*").under(Topic::Security);
+        /// Acceptable host names of plaintext HTTP requests; * or empty allows all.
+        pub host_whitelist: Vec<String> =
+            List("host-whitelist", "*").under(Topic::Security) as HOST_WHITELIST;
+        /// Level of detail of the metrics: basic, or extensive with histograms of all gRPC methods.
+        pub metrics: MetricsMode = Text("metrics", "basic").under(Topic::Logging)
+            // As in etcd, every other word means basic.
+            => |mode| Ok(match mode.as_str() {
+                "extensive" => MetricsMode::Extensive,
+                _ => MetricsMode::Basic,
+            });
+        /// Serve profiles under /debug/pprof/ to every client that may connect.
+        pub enable_pprof: bool = Bool("enable-pprof", "false").under(Topic::Logging);
+        /// Log a warning if applying a request takes longer.
+        pub warning_apply_duration: Duration = PositiveTime("warning-apply-duration", "100ms")
+            .aliases(&["experimental-warning-apply-duration"]).under(Topic::Logging);
+        /// Log a warning if a unary request takes longer.
+        pub warning_unary_request_duration: Duration =
+            PositiveTime("warning-unary-request-duration", "300ms")
+            .aliases(&["experimental-warning-unary-request-duration"])
+            .under(Topic::Logging) as WARNING_UNARY_REQUEST_DURATION;
+    }
+    derived {
+        /// Whether `data_dir` was derived from the name instead of being configured.
+        pub data_dir_follows: bool,
+        /// Whether this is `etcd discovery serve`, which serves only the discovery protocol.
+        pub discovery_only: bool,
+    }
+}

@@ -1,0 +1,79 @@
+//! Settings of etcd that have no effect on this server. They are parsed and accepted with a
+//! warning, so that existing configurations start.
+
+use crate::config::schema::Setting;
+use crate::config::value::{Kind, Stage};
+
+pub(super) const V2_IN_V3: &str =
+    "the keys of API version 2 are always kept among those of version 3";
+const OWN_SPACE: &str = "the store here manages its own space and files";
+const PINGS: &str = "a silent connection to a member is noticed by its pings here";
+const NO_PROXY_TIMEOUTS: &str =
+    "a proxy goes to another member at once, and a call ends when its client wants it to";
+const UINT: Kind = Kind::Uint(64);
+
+pub(super) const SETTINGS: &[Setting] = &[
+    Setting::new("initial-election-tick-advance", Kind::Bool, "true")
+        .no_effect("a single member leads at once"),
+    Setting::new("max-snapshots", UINT, "5").no_effect(OWN_SPACE),
+    Setting::new("max-wals", UINT, "5").no_effect(OWN_SPACE),
+    Setting::new("backend-bbolt-freelist-type", Kind::Text, "").no_effect(OWN_SPACE),
+    Setting::new("backend-batch-interval", Kind::Duration, "0s").no_effect(OWN_SPACE),
+    Setting::new("backend-batch-limit", Kind::Int, "0").no_effect(OWN_SPACE),
+    Setting::new("raft-read-timeout", Kind::Duration, "5s").file_keys(&[]).no_effect(PINGS),
+    Setting::new("raft-write-timeout", Kind::Duration, "5s").file_keys(&[]).no_effect(PINGS),
+    Setting::new("experimental-enable-v2v3", Kind::Text, "").no_effect(V2_IN_V3),
+    Setting::new("proxy-failure-wait", UINT, "5000").no_effect(NO_PROXY_TIMEOUTS),
+    Setting::new("proxy-write-timeout", UINT, "5000").no_effect(NO_PROXY_TIMEOUTS),
+    Setting::new("proxy-read-timeout", UINT, "0").no_effect(NO_PROXY_TIMEOUTS),
+    Setting::new("downgrade-check-time", Kind::Duration, "5s")
+        .aliases(&["experimental-downgrade-check-time"])
+        .no_effect("a downgrade takes effect at once here"),
+    Setting::new("bootstrap-defrag-threshold-megabytes", UINT, "0")
+        .aliases(&["experimental-bootstrap-defrag-threshold-megabytes"])
+        .no_effect("Skipping defragmentation, as the store here gives space back by itself"),
+    Setting::new("StopGRPCServiceOnDefrag", Kind::Gate(Stage::Alpha), "false")
+        .aliases(&["experimental-stop-grpc-service-on-defrag"])
+        .no_effect("defragmentation never blocks here"),
+    Setting::new("TxnModeWriteWithSharedBuffer", Kind::Gate(Stage::Beta), "true")
+        .aliases(&["experimental-txn-mode-write-with-shared-buffer"])
+        .no_effect("reads never copy a buffer here"),
+    Setting::new("FastLeaseKeepAlive", Kind::Gate(Stage::Beta), "true")
+        .no_effect("renewals never wait for the log here"),
+    removed("cluster-active-size"),
+    removed("cluster-remove-delay"),
+    removed("cluster-sync-interval"),
+    removed("config"),
+    removed("force"),
+    removed("max-result-buffer"),
+    removed("max-retry-attempts"),
+    removed("peer-heartbeat-interval"),
+    removed("peer-election-timeout"),
+    removed("retry-interval"),
+    removed("snapshot"),
+    removed("v"),
+    removed("vv"),
+    removed("test.coverprofile"),
+    removed("test.outputdir"),
+];
+
+/// A flag that etcd itself accepts and ignores.
+const fn removed(name: &'static str) -> Setting {
+    Setting::new(name, Kind::Removed, "")
+        .no_effect("etcd removed it long ago and it means nothing any more")
+}
+
+/// Keys in the configuration files of etcd 3.4 and older, each with its replacement.
+const FORMER_KEYS: &[(&str, &str)] = &[
+    ("debug", "log-level"),
+    ("log-package-levels", "log-level"),
+    ("log-output", "log-outputs"),
+    ("client-transport-security.ca-file", "client-transport-security.trusted-ca-file"),
+    ("peer-transport-security.ca-file", "peer-transport-security.trusted-ca-file"),
+    ("experimental-backend-bbolt-freelist-type", "backend-bbolt-freelist-type"),
+];
+
+/// The key that replaced `path`, if `path` is a key of etcd 3.4 or older. Ignores case.
+pub(in crate::config) fn replacement(path: &str) -> Option<&'static str> {
+    FORMER_KEYS.iter().find(|(key, _)| key.eq_ignore_ascii_case(path)).map(|(_, new)| *new)
+}

@@ -1,0 +1,239 @@
+//! How systemd starts `etcd.service`, read from the unit, its drop-ins and its environment files (systemd.exec(5)).
+//! `systemctl show` would need a running systemd, and does not say which line set a variable.
+
+use std::collections::BTreeMap;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+
+use super::load::Launch;
+use crate::types::go_formats::io_error;
+
+const UNIT: &str = "etcd.service";
+/// Where systemd looks for units; the first directory has precedence.
+const UNIT_PATH: &str = "/etc/systemd/system:/run/systemd/system:/usr/local/lib/systemd/system:\
+                         /usr/lib/systemd/system:/lib/systemd/system";
+
+/// The installed `etcd.service`.
+pub(crate) struct Service {
+    pub(crate) unit: PathBuf,
+    directories: Vec<PathBuf>,
+}
+
+/// An assignment in the section `[Service]`, and its `PATH:LINE`.
+struct Directive {
+    key: String,
+    value: String,
+    source: String,
+}
+
+impl Service {
+    /// Finds the unit, unless it is missing or masked. `unit_path` is systemd's
+    /// `SYSTEMD_UNIT_PATH`.
+    pub(crate) fn find(unit_path: Option<&str>) -> Option<Self> {
+        let path = match unit_path {
+            Some(path) if !path.ends_with(':') => path.to_owned(),
+            first => format!("{}{UNIT_PATH}", first.unwrap_or_default()),
+        };
+        let directories = path.split(':').filter(|directory| !directory.is_empty());
+        let directories: Vec<PathBuf> = directories.map(PathBuf::from).collect();
+        let unit =
+            directories.iter().map(|directory| directory.join(UNIT)).find(|unit| unit.exists())?;
+        unit.is_file().then_some(Self { unit, directories })
+    }
+
+    /// The server's arguments and environment, with a warning if `ExecStart` runs another program.
+    pub(crate) fn launch(&self) -> Result<(Launch, Option<String>), String> {
+        let mut directives = Vec::new();
+        for path in std::iter::once(self.unit.clone()).chain(self.drop_ins()) {
+            directives.extend(directives_of(&path, &read(&path, false)?));
+        }
+        // In a unit file, an empty assignment resets a list.
+        let list = |key: &str| {
+            let all: Vec<&Directive> = directives.iter().filter(|one| one.key == key).collect();
+            all.rsplit(|one| one.value.is_empty()).next().unwrap_or_default().to_vec()
+        };
+        let mut launch = Launch::default();
+        for Directive { value, source, .. } in list("Environment") {
+            for word in words(value) {
+                set(&mut launch, &word, source);
+            }
+        }
+        for Directive { value, .. } in list("EnvironmentFile") {
+            let path = value.trim_start_matches('-');
+            for (line, assignment) in assignments(&read(Path::new(path), value.starts_with('-'))?) {
+                set(&mut launch, &assignment, &format!("{path}:{line}"));
+            }
+        }
+        let directory = list("WorkingDirectory").pop();
+        launch.directory = directory.map_or("/", |one| one.value.trim_start_matches('-')).into();
+        let Some(command) = list("ExecStart").pop() else { return Ok((launch, None)) };
+        let mut words = words(&command.value).into_iter();
+        if !words.next().is_some_and(|program| Path::new(&program).ends_with("etcd")) {
+            let warning = format!(
+                "{}: ExecStart runs another program; flags that it gives to etcd are not shown",
+                command.source
+            );
+            return Ok((launch, Some(warning)));
+        }
+        let args: Vec<String> = words.flat_map(|word| expand(&word, &launch)).collect();
+        launch.args = args.into_iter().map(Into::into).collect();
+        Ok((launch, None))
+    }
+
+    /// The drop-in files sorted by name. Of two with the same name, the earlier directory wins.
+    fn drop_ins(&self) -> Vec<PathBuf> {
+        let mut found = BTreeMap::new();
+        for directory in self.directories.iter().rev() {
+            let entries = std::fs::read_dir(directory.join(format!("{UNIT}.d")));
+            for entry in entries.into_iter().flatten().flatten() {
+                found.insert(entry.file_name(), entry.path());
+            }
+        }
+        found
+            .into_values()
+            .filter(|path| path.extension().is_some_and(|end| end == "conf"))
+            .collect()
+    }
+}
+
+fn read(path: &Path, is_optional: bool) -> Result<String, String> {
+    match std::fs::read(path) {
+        Ok(bytes) => Ok(String::from_utf8_lossy(&bytes).into_owned()),
+        Err(error) if is_optional && error.kind() == ErrorKind::NotFound => Ok(String::new()),
+        Err(error) => {
+            let hint =
+                if error.kind() == ErrorKind::PermissionDenied { "; run this as root" } else { "" };
+            Err(format!(
+                "cannot read {}, a file of {UNIT}: {}{hint}",
+                path.display(),
+                io_error(&error)
+            ))
+        }
+    }
+}
+
+fn set(launch: &mut Launch, assignment: &str, source: &str) {
+    if let Some((name, value)) = assignment.split_once('=') {
+        launch.variables.retain(|(known, _)| known != name);
+        launch.variables.push((name.to_owned(), value.to_owned()));
+        launch.sources.insert(name.to_owned(), source.to_owned());
+    }
+}
+
+fn is_comment(line: &str) -> bool {
+    line.trim_start().starts_with(['#', ';'])
+}
+
+fn directives_of(path: &Path, text: &str) -> Vec<Directive> {
+    let (mut directives, mut in_service) = (Vec::new(), false);
+    let mut lines = (1..).zip(text.lines()).filter(|(_, line)| !is_comment(line));
+    while let Some((number, line)) = lines.next() {
+        let mut line = line.trim().to_owned();
+        while let Some(head) = line.strip_suffix('\\') {
+            line = format!("{head} {}", lines.next().map_or("", |(_, next)| next.trim()));
+        }
+        if line.starts_with('[') {
+            in_service = line == "[Service]";
+        } else if let Some((key, value)) = line.split_once('=').filter(|_| in_service) {
+            let (key, value) = (key.trim().to_owned(), specifiers(value.trim()));
+            directives.push(Directive {
+                key,
+                value,
+                source: format!("{}:{number}", path.display()),
+            });
+        }
+    }
+    directives
+}
+
+/// Expands the `%` specifiers that etcd's units commonly use, and leaves the others.
+fn specifiers(text: &str) -> String {
+    let system = rustix::system::uname();
+    let host = system.nodename().to_string_lossy();
+    let machine = || std::fs::read_to_string("/etc/machine-id").unwrap_or_default();
+    let parts = text.split("%%").map(|part| {
+        let part =
+            part.replace("%H", &host).replace("%l", host.split('.').next().unwrap_or_default());
+        let part = part.replace("%p", "etcd").replace("%N", "etcd").replace("%n", UNIT);
+        if part.contains("%m") { part.replace("%m", machine().trim()) } else { part }
+    });
+    parts.collect::<Vec<_>>().join("%")
+}
+
+/// Splits at blanks outside quotes, and removes quotes and backslashes.
+fn words(text: &str) -> Vec<String> {
+    let (mut words, mut word, mut quote) = (Vec::new(), None::<String>, None);
+    let mut characters = text.chars();
+    while let Some(character) = characters.next() {
+        match (quote, character) {
+            (_, '\\') => word.get_or_insert_default().extend(characters.next()),
+            (None, ' ' | '\t') => words.extend(word.take()),
+            (None, '"' | '\'') => (quote, word) = (Some(character), Some(word.unwrap_or_default())),
+            _ if quote == Some(character) => quote = None,
+            _ => word.get_or_insert_default().push(character),
+        }
+    }
+    words.extend(word);
+    words
+}
+
+/// The arguments that a word of `ExecStart` stands for: `$NAME` is split into words, `${NAME}` is not.
+fn expand(word: &str, launch: &Launch) -> Vec<String> {
+    let value = |name: &str| launch.variable(name).unwrap_or_default();
+    if let Some(name) = word.strip_prefix('$').filter(|name| !name.starts_with(['{', '$'])) {
+        return words(value(name));
+    }
+    let (mut expanded, mut rest) = (String::new(), word);
+    while let Some((head, tail)) = rest.split_once("${")
+        && let Some((name, tail)) = tail.split_once('}')
+    {
+        expanded.extend([head, value(name)]);
+        rest = tail;
+    }
+    vec![expanded + rest]
+}
+
+/// `NAME=value` and its line for each variable of an environment file.
+fn assignments(text: &str) -> Vec<(usize, String)> {
+    let mut found = Vec::new();
+    let mut lines = (1..).zip(text.lines());
+    while let Some((number, line)) = lines.next() {
+        let Some((name, first)) = line.split_once('=').filter(|_| !is_comment(line)) else {
+            continue;
+        };
+        let mut written = first.to_owned();
+        let value = loop {
+            if let Some(value) = unquote(&written) {
+                break value;
+            }
+            let Some((_, next)) = lines.next() else { break written };
+            written.extend(["\n", next]);
+        };
+        found.push((number, format!("{}={value}", name.trim())));
+    }
+    found
+}
+
+/// Unquotes a value of an environment file; `None` if it continues on the next line. Quotes count
+/// only at the start and after other quotes, and `#` starts no comment.
+fn unquote(text: &str) -> Option<String> {
+    let (mut value, mut quote, mut is_bare) = (String::new(), None, false);
+    let mut characters = text.trim_matches([' ', '\t']).chars();
+    while let Some(character) = characters.next() {
+        match (quote, character) {
+            (None | Some('"'), '\\') => match characters.next()? {
+                '\n' => {}
+                escaped if quote.is_none() || "\"\\`$".contains(escaped) => value.push(escaped),
+                other => value.extend(['\\', other]),
+            },
+            (None, '"' | '\'') if !is_bare => quote = Some(character),
+            (None, ' ' | '\t') if !is_bare => {}
+            _ if quote == Some(character) => quote = None,
+            _ => {
+                is_bare |= quote.is_none();
+                value.push(character);
+            }
+        }
+    }
+    quote.is_none().then_some(value)
+}

@@ -1,0 +1,138 @@
+//! Brings a follower's batches to the leader, also across broken connections.
+//!
+//! A call that breaks off may or may not have delivered its batch. So the call is repeated, and the
+//! leader drops the copies (`sessions.rs`). A leader of an earlier release cannot, and gets each
+//! batch only once.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+
+use super::forward_to_leader::{self, Forwarded};
+use super::proposer::Shared;
+use crate::consensus::peers::Links;
+use crate::consensus::raft::types::Proposal;
+use crate::proto::peer::ForwardRequest;
+use crate::types::clock::unix_time;
+use crate::types::ids::MemberId;
+
+/// The pause before a call is first repeated; it doubles up to a quarter of the election timeout.
+const FIRST_PAUSE: Duration = Duration::from_millis(10);
+
+/// This process's session with whichever member leads.
+pub(super) struct Forwarder {
+    shared: Arc<Shared>,
+    links: Links,
+    session: u64,
+    sequences: Mutex<Sequences>,
+    /// The last term whose leader turned out to lack the method `Forward`.
+    unsupported_in: AtomicU64,
+}
+
+#[derive(Default)]
+struct Sequences {
+    last: u64,
+    /// The numbers of the batches that may still be sent.
+    open: BTreeSet<u64>,
+}
+
+/// The number of a batch in its session, open until this is dropped.
+struct Sequence<'a> {
+    all: &'a Mutex<Sequences>,
+    number: u64,
+}
+
+impl<'a> Sequence<'a> {
+    fn next(all: &'a Mutex<Sequences>) -> Self {
+        let mut sequences = all.lock();
+        sequences.last += 1;
+        let number = sequences.last;
+        sequences.open.insert(number);
+        Self { all, number }
+    }
+
+    fn oldest(&self) -> u64 {
+        self.all.lock().open.first().copied().unwrap_or(self.number)
+    }
+}
+
+impl Drop for Sequence<'_> {
+    fn drop(&mut self) {
+        self.all.lock().open.remove(&self.number);
+    }
+}
+
+impl Forwarder {
+    pub(super) fn new(shared: Arc<Shared>, links: Links) -> Self {
+        let session = getrandom::u64().unwrap_or_else(|_| unix_time().as_nanos() as u64);
+        let (sequences, unsupported_in) = Default::default();
+        Self { shared, links, session, sequences, unsupported_in }
+    }
+
+    /// Forwards a batch to the leader of `term`. `None` if that term has ended without a response,
+    /// so that the batch is committed by now or never.
+    pub(super) async fn forward(
+        &self,
+        leader: MemberId,
+        term: u64,
+        proposal: &Proposal,
+    ) -> Option<Forwarded> {
+        if self.unsupported_in.load(Ordering::Relaxed) != term {
+            let forwarded = tokio::select! {
+                biased;
+                () = self.shared.waiters.term_ended(term) => return None,
+                forwarded = self.repeat_until_known(leader, term, proposal) => forwarded,
+            };
+            if forwarded.is_some() {
+                return forwarded;
+            }
+        }
+        Some(forward_to_leader::propose(self.links.to(leader.0), proposal).await)
+    }
+
+    /// Calls `Forward` until the batch is committed, certainly not appended, or no longer awaited.
+    /// `None` if the leader lacks that method and has certainly not got the batch.
+    async fn repeat_until_known(
+        &self,
+        leader: MemberId,
+        term: u64,
+        proposal: &Proposal,
+    ) -> Option<Forwarded> {
+        let sequence = Sequence::next(&self.sequences);
+        let call = || {
+            let request = ForwardRequest {
+                record: proposal.record().clone(),
+                term,
+                session: self.session,
+                sequence: sequence.number,
+                oldest: sequence.oldest(),
+            };
+            forward_to_leader::forward(self.links.to(leader.0), request, proposal)
+        };
+        let mut last = call().await;
+        if last != Some(Forwarded::MayBe) {
+            return self.note_support(term, last);
+        }
+        // From here on a refusal proves nothing: an earlier call may have arrived, or still arrive.
+        let mut pause = FIRST_PAUSE;
+        while matches!(last, Some(Forwarded::MayBe | Forwarded::NotTaken)) {
+            tokio::time::sleep(pause).await;
+            pause = (2 * pause).min(self.shared.limits.election / 4);
+            if !self.shared.waiters.is_awaited(proposal.batch().id) {
+                return Some(Forwarded::MayBe);
+            }
+            last = call().await;
+        }
+        self.note_support(term, last).or(Some(Forwarded::MayBe))
+    }
+
+    fn note_support(&self, term: u64, response: Option<Forwarded>) -> Option<Forwarded> {
+        if response.is_none() {
+            self.unsupported_in.store(term, Ordering::Relaxed);
+        }
+        response
+    }
+}

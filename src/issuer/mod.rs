@@ -1,0 +1,75 @@
+//! Enrolment and renewal of certificates over the network.
+//!
+//! The [`Issuer`] is a separate process on the machine with the CA keys, so that no CA key is ever
+//! in a process that serves clients. Its clients authenticate it by the pin of its root, taken from
+//! a [`Token`] or from the `issuer.json` that joining leaves ([`IssuerAddress`]). A token
+//! authorises one enrolment, and a certificate authorises its own renewal. Each server runs the
+//! tasks in `renewal_task` and `trust_task` to keep its certificates and trusted CAs current.
+
+mod certificates;
+mod client;
+mod failed_attempts;
+#[cfg(any(test, fuzzing))]
+pub(crate) mod fuzz;
+mod issuer_file;
+mod members;
+mod records;
+mod renewal;
+mod renewal_task;
+mod reports;
+mod server;
+mod service;
+mod sign;
+mod token;
+mod trust_task;
+mod trust_updates;
+
+pub use certificates::ensure_own;
+pub use client::{CertificateRequest, EnrolClient, Enrolled, IssuerError};
+pub use issuer_file::IssuerAddress;
+pub use members::Cluster;
+pub use records::{Record, Role, Tokens};
+pub use renewal::{is_from_other_ca, renew_pair};
+pub use renewal_task::{complete_interrupted_renewals, start_renewal};
+pub use reports::Reports;
+pub use server::{Issuer, IssuerOptions};
+pub use token::Token;
+pub use trust_task::start_trust_updates;
+pub use trust_updates::{TrustUpdater, take_trust};
+
+pub use crate::proto::enrol::Trust;
+
+/// The SAN that only the issuer's certificate has. Clients verify it, so that a member cannot
+/// impersonate the issuer with a certificate from the same root. RFC 2606 reserves `.invalid`, so
+/// the name never resolves.
+pub const ISSUER_NAME: &str = "issuer.etcd.invalid";
+
+pub const PORT: u16 = 2382;
+
+/// Size limit of the issuer's responses, which hold a few certificates and CRLs.
+const MAX_RESPONSE_BYTES: usize = 4 << 20;
+/// Size limit of requests to the issuer, which hold at most two CSRs.
+const MAX_REQUEST_BYTES: usize = 64 << 10;
+
+/// The message that the old key signs for a renewal: a domain separator, the old certificate and
+/// the new CSR.
+fn renewal_text(certificate: &[u8], request: &str) -> Vec<u8> {
+    signed_text(b"etcd certificate renewal 1\0", &[certificate, request.as_bytes()])
+}
+
+/// The message that a member signs to report to the issuer: its ID, the version of its trust
+/// bundle, and its certificates.
+fn report_text(member: u64, generation: u64, certificates: &[&[u8]]) -> Vec<u8> {
+    let (member, generation) = (member.to_be_bytes(), generation.to_be_bytes());
+    let parts = [&[&member[..], &generation[..]], certificates].concat();
+    signed_text(b"etcd trust report 1\0", &parts)
+}
+
+fn signed_text(purpose: &[u8], parts: &[&[u8]]) -> Vec<u8> {
+    let mut text = purpose.to_vec();
+    for part in parts {
+        text.extend(u64::try_from(part.len()).unwrap_or(u64::MAX).to_be_bytes());
+        text.extend(*part);
+    }
+    text
+}

@@ -1,0 +1,281 @@
+//! The server's task that renews its certificates at two thirds of their validity, through the
+//! issuer named by `issuer.json` in their directory. Without that file nothing is renewed.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use tokio::task::spawn_blocking;
+
+use super::{IssuerAddress, IssuerError, is_from_other_ca, renew_pair};
+use crate::certs::{CertError, CertificateInfo, Files, Key, Layout, read};
+use crate::config::{Config, Tls};
+use crate::tasks::{Stage, Supervisor};
+use crate::telemetry::metrics::{IntCounterVec, Registry};
+use crate::transport::Credentials;
+use crate::types::clock::unix_time;
+
+/// How often a certificate is reread: it, or its CA, may have been replaced by hand.
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+/// Bounds of the backoff after a failed renewal.
+const MAX_BACKOFF: Duration = Duration::from_secs(300);
+const MIN_BACKOFF: Duration = Duration::from_secs(1);
+
+/// Logged when a freshly renewed certificate is already due again.
+const IN_VAIN: &str = "renewed, and to be renewed again at once; compare the clocks of this machine and the \
+                       issuer's, and put the CA that signed it first in the files of trusted ones";
+
+/// A certificate and key, and the issuer that renews them.
+struct Renewer {
+    files: Files,
+    known: IssuerAddress,
+}
+
+/// Starts a renewal task for each configured certificate that has an `issuer.json` in its
+/// directory.
+pub fn start_renewal(
+    config: &Config,
+    credentials: &[Credentials],
+    registry: &Registry,
+    supervisor: &Supervisor,
+) {
+    let count = registry.counter_vec(
+        "etcd_rs_tls_certificate_renewals_total",
+        "The total number of certificate renewal requests to an issuer, by result.",
+        &["result"],
+    );
+    for files in pairs(config) {
+        let Some(known) = known(&files) else { continue };
+        let (credentials, count) = (credentials.to_vec(), count.clone());
+        let stop = supervisor.stop_token(Stage::Maintenance);
+        let renewer = Renewer { files, known };
+        supervisor.spawn("renewal", Stage::Maintenance, async move {
+            tokio::select! {
+                () = stop.stopped() => {}
+                () = renewer.run(&credentials, &count) => {}
+            }
+        });
+    }
+}
+
+/// Completes renewals that were interrupted between writing the key and renaming the certificate.
+/// Call this before the TLS files are first loaded.
+pub fn complete_interrupted_renewals(config: &Config) {
+    for files in pairs(config) {
+        if known(&files).is_some()
+            && let Err(error) = complete_pair(&files)
+        {
+            let file = files.certificate.display();
+            tracing::warn!(%error, certificate = %file, "cannot complete an interrupted renewal");
+        }
+    }
+}
+
+/// Renames `CERT.tmp` to `CERT` if it matches the key and `CERT` does not. Returns whether it did.
+fn complete_pair(files: &Files) -> Result<bool, CertError> {
+    let mut left = files.certificate.clone().into_os_string();
+    left.push(".tmp");
+    let left = PathBuf::from(left);
+    let fits = |path: &Path, key: &Key| {
+        let text = read(path).ok().flatten().unwrap_or_default();
+        let info = CertificateInfo::from_pem("", &text).ok();
+        info.and_then(|info| Some(info.first()?.public_key == key.public())).unwrap_or_default()
+    };
+    let Some(key) = Key::read(&files.key)? else { return Ok(false) };
+    if fits(&files.certificate, &key) || !fits(&left, &key) {
+        return Ok(false);
+    }
+    let path = files.certificate.clone();
+    let renamed = std::fs::rename(&left, &path);
+    renamed.map(|()| true).map_err(|source| CertError::Write { path, source })
+}
+
+/// The distinct certificate and key pairs that the configuration names.
+pub(super) fn pairs(config: &Config) -> Vec<Files> {
+    let pair = |certificate: &Option<PathBuf>, key: &Option<PathBuf>| {
+        let (certificate, key) = (certificate.clone()?, key.clone()?);
+        Some(Files { certificate, key })
+    };
+    let both = |tls: &Tls| {
+        [pair(&tls.cert_file, &tls.key_file), pair(&tls.client_cert_file, &tls.client_key_file)]
+    };
+    let all = [both(&config.client_tls), both(&config.peer_tls)].into_iter().flatten().flatten();
+    let mut found: Vec<Files> = Vec::new();
+    for files in all {
+        if !found.contains(&files) {
+            found.push(files);
+        }
+    }
+    found
+}
+
+/// Reads the `issuer.json` next to a certificate. An invalid file is logged and treated as missing.
+fn known(files: &Files) -> Option<IssuerAddress> {
+    let dir = files.certificate.parent()?;
+    match IssuerAddress::read(&Layout::of(dir).issuer()) {
+        Ok(known) => known,
+        Err(error) => {
+            tracing::warn!(%error, "certificates here will not be renewed");
+            None
+        }
+    }
+}
+
+impl Renewer {
+    /// Rereads the issuer's address and pinned root key from disk; a CA rotation changes the key.
+    fn known(&self) -> IssuerAddress {
+        known(&self.files).unwrap_or_else(|| self.known.clone())
+    }
+
+    async fn run(&self, credentials: &[Credentials], count: &IntCounterVec) {
+        let file = self.files.certificate.display().to_string();
+        // Renewal attempts since the certificate became due; whether "still due" was warned of.
+        let (mut tries, mut in_vain) = (0_u32, false);
+        loop {
+            let (due, left) = match self.due() {
+                Ok(found) => found,
+                Err(error) => {
+                    tracing::warn!(
+                        error,
+                        certificate = file,
+                        "cannot see when it is to be renewed"
+                    );
+                    tokio::time::sleep(MAX_BACKOFF).await;
+                    continue;
+                }
+            };
+            if !due.is_zero() {
+                (tries, in_vain) = (0, false);
+                tokio::time::sleep(due.clamp(MIN_BACKOFF, CHECK_INTERVAL)).await;
+                continue;
+            }
+            let pause = backoff(tries, left);
+            tries = tries.saturating_add(1);
+            match self.renew().await {
+                Ok(()) => {
+                    count.with_label_values(&["success"]).inc();
+                    tracing::info!(certificate = file, "renewed by the issuer");
+                    for held in credentials {
+                        // Ignore the result: reloading TLS credentials logs its own errors.
+                        let _ = held.reload();
+                    }
+                    if !self.due().is_ok_and(|(due, _)| due.is_zero()) {
+                        continue;
+                    }
+                    if !in_vain {
+                        tracing::warn!(certificate = file, "{IN_VAIN}");
+                    }
+                    in_vain = true;
+                }
+                Err(error) => {
+                    count.with_label_values(&["failure"]).inc();
+                    tracing::warn!(
+                        %error,
+                        certificate = file,
+                        "next-try-in" = ?pause,
+                        "not renewed by the issuer"
+                    );
+                }
+            }
+            tokio::time::sleep(pause).await;
+        }
+    }
+
+    /// Renews the certificate, or completes an interrupted renewal.
+    async fn renew(&self) -> Result<(), IssuerError> {
+        let files = self.files.clone();
+        let completed = spawn_blocking(move || complete_pair(&files)).await;
+        if completed.map_err(|error| IssuerError::BadResponse(error.to_string()))?? {
+            return Ok(());
+        }
+        renew_pair(&self.known(), &self.files).await
+    }
+
+    /// The time until the certificate is due for renewal, and the time until it expires.
+    fn due(&self) -> Result<(Duration, Duration), String> {
+        let path = &self.files.certificate;
+        let text = read(path).map_err(|error| error.to_string())?.unwrap_or_default();
+        let info = CertificateInfo::from_pem(&path.display().to_string(), &text);
+        let info = info.map_err(|error| error.to_string())?;
+        let info = info.first().ok_or("it holds no certificate")?;
+        let now = unix_time().as_secs().cast_signed();
+        if is_from_other_ca(&self.files, info) || now < info.not_before {
+            // Renew at once: the certificate's CA is being replaced, or it was issued by a clock
+            // that was ahead.
+            return Ok((Duration::ZERO, until(info.not_after, now)));
+        }
+        let at = info.due_at().saturating_add(jitter(info).as_secs().cast_signed());
+        Ok((until(at, now), until(info.not_after, now)))
+    }
+}
+
+/// A delay of up to a twentieth of the validity, so that certificates issued together are not
+/// renewed together. It is derived from the serial number, so that every check gets the same value.
+fn jitter(info: &CertificateInfo) -> Duration {
+    let chance = info.serial.last().copied().unwrap_or_default();
+    info.life() / 20 * u32::from(chance) / 256
+}
+
+/// Exponential backoff, capped at a tenth of the time `left` so that about ten attempts remain
+/// before expiry. An expired certificate is retried without that cap.
+fn backoff(tries: u32, left: Duration) -> Duration {
+    let longest = if left.is_zero() { MAX_BACKOFF } else { left / 10 };
+    MIN_BACKOFF
+        .saturating_mul(2_u32.saturating_pow(tries))
+        .min(longest)
+        .clamp(MIN_BACKOFF, MAX_BACKOFF)
+}
+
+fn until(moment: i64, now: i64) -> Duration {
+    Duration::from_secs((moment - now).max(0).cast_unsigned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::certs::{Leaf, Pki, Purpose};
+
+    #[test]
+    fn backoff_grows_but_leaves_ten_attempts_before_expiry() {
+        let day = Duration::from_secs(86_400);
+        let seconds = |tries, left| backoff(tries, left).as_secs();
+        let pauses: Vec<u64> = (0..12).map(|tries| seconds(tries, 30 * day)).collect();
+        assert_eq!(pauses, [1, 2, 4, 8, 16, 32, 64, 128, 256, 300, 300, 300]);
+        assert_eq!((seconds(u32::MAX, 30 * day), seconds(9, day / 864)), (300, 10));
+        let over: Vec<u64> = (0..12).map(|tries| seconds(tries, Duration::ZERO)).collect();
+        assert_eq!(over, pauses, "an expired certificate gets the normal backoff");
+    }
+
+    #[test]
+    fn a_certificate_that_is_not_valid_yet_is_renewed_at_once() {
+        let dir = tempfile::tempdir().unwrap();
+        let layout = Layout::of(dir.path());
+        let files = layout.pair(Purpose::Server, "");
+        let day = Duration::from_secs(86_400);
+        let due_when_made_at = |now: Duration| {
+            let pki = Pki::create(layout.clone(), None, now).unwrap();
+            pki.ensure_cas(365 * day, false).unwrap();
+            let (common_name, validity) = ("db1".to_owned(), pki.validity(90 * day));
+            let (hosts, purpose) = (Vec::new(), Purpose::Server);
+            pki.ensure_leaf(&files, &Leaf { common_name, hosts, purpose, validity }, true).unwrap();
+            let known = IssuerAddress { issuers: Vec::new(), root: Vec::new(), generation: 0 };
+            Renewer { files: files.clone(), known }.due().unwrap().0
+        };
+        assert!(due_when_made_at(unix_time()) > 50 * day);
+        assert_eq!(due_when_made_at(unix_time() + day), Duration::ZERO);
+    }
+
+    #[test]
+    fn many_certificates_of_one_day_are_not_renewed_at_once() {
+        let life = 90 * 86_400;
+        let of = |last: u8| CertificateInfo {
+            serial: vec![1, last],
+            not_after: life,
+            ..CertificateInfo::default()
+        };
+        let jitters: Vec<u64> = (0..=255).map(|last| jitter(&of(last)).as_secs()).collect();
+        let at_once = jitters.iter().filter(|jitter| **jitter < 3600).count();
+        assert!(at_once <= 3, "{at_once} of 256 within an hour");
+        assert!(jitters.iter().all(|jitter| jitter * 20 < life.cast_unsigned()));
+        assert_eq!(jitter(&of(7)), jitter(&of(7)));
+    }
+}

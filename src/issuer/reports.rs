@@ -1,0 +1,63 @@
+//! Which version of the trust bundle each member last reported to the issuer: one JSON file each.
+
+use std::path::{Path, PathBuf};
+
+use serde::{Deserialize, Serialize};
+
+use crate::certs::{CertError, New, Pki, read, write_all};
+
+/// The issuer does not store a member's unchanged trust report again within this time.
+const REWRITE_AFTER_SECONDS: u64 = 60;
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Report {
+    pub member: u64,
+    /// The version of the trust bundle (CAs and CRLs) that the member has loaded.
+    pub generation: u64,
+    /// The serial numbers of the member's certificates, in hex.
+    pub certificates: Vec<String>,
+    /// The time of the report, in Unix seconds.
+    pub at: u64,
+}
+
+/// The directory of the members' trust reports. Writers hold the lock of the CA directory.
+#[derive(Clone, Debug)]
+pub struct Reports {
+    dir: PathBuf,
+}
+
+impl Reports {
+    pub fn beside(ca: &Path) -> Self {
+        Self { dir: ca.join("reports") }
+    }
+
+    fn path(&self, member: u64) -> PathBuf {
+        self.dir.join(format!("{member:x}.json"))
+    }
+
+    /// A member's last report of the trust bundle it has loaded, if there is one.
+    pub fn of(&self, member: u64) -> Result<Option<Report>, CertError> {
+        let path = self.path(member);
+        let Some(text) = read(&path)? else { return Ok(None) };
+        serde_json::from_str(&text).map(Some).map_err(|error| CertError::Content {
+            what: path.display().to_string(),
+            detail: format!("not the report of a member: {error}"),
+        })
+    }
+
+    /// Stores a member's trust report, unless it repeats a recent one.
+    pub fn keep(&self, pki: &Pki, report: &Report) -> Result<(), CertError> {
+        // A stored trust report that cannot be read is overwritten.
+        if let Ok(Some(last)) = self.of(report.member) {
+            let same = Report { at: report.at, ..last.clone() } == *report;
+            if same && report.at.saturating_sub(last.at) < REWRITE_AFTER_SECONDS {
+                return Ok(());
+            }
+        }
+        pki.make_own_dir(&self.dir)?;
+        // Serialising strings and integers cannot fail.
+        let text = serde_json::to_string_pretty(report).unwrap_or_default();
+        write_all(&[New::private(&self.path(report.member), &text, pki.ca_owner())])
+    }
+}

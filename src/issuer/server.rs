@@ -1,0 +1,211 @@
+//! Starts the issuer: its gRPC listeners, the renewal of its own certificates, and the promotion of
+//! learners.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use tokio::task::spawn_blocking;
+use tonic::service::Routes;
+
+use super::MAX_REQUEST_BYTES;
+use super::certificates;
+use super::members::Cluster;
+use super::records::Membership;
+use super::service::Service;
+use super::sign::CsrSigner;
+use crate::certs::{CertError, Layout};
+use crate::config::{Tls, TlsLimits};
+use crate::proto::enrol::issuer_server::IssuerServer;
+use crate::tasks::{Stage, Supervisor};
+use crate::telemetry::metrics::Registry;
+use crate::transport::{
+    BindError, BindOptions, Bound, Credentials, Limits, Memory, Metrics, Serving, TlsError,
+    bind_all, serve,
+};
+use crate::types::clock::unix_time;
+use crate::types::url::Url;
+
+/// How often the issuer tries to promote waiting learners.
+const PROMOTION_INTERVAL: Duration = Duration::from_secs(1);
+/// How often the issuer checks whether its own certificates are due.
+const CERTIFICATE_CHECK_INTERVAL: Duration = Duration::from_secs(10);
+
+#[derive(Clone, Debug)]
+pub struct IssuerOptions {
+    /// The certificate directory with the CA keys.
+    pub layout: Layout,
+    /// The URLs on which the issuer listens; all must use TLS.
+    pub listen: Vec<Url>,
+    /// Client URLs of the cluster that new members join.
+    pub endpoints: Vec<String>,
+    /// Validity period of the certificates issued in exchange for join tokens.
+    pub life: Duration,
+    /// Extra SANs for the issuer's server certificate.
+    pub hosts: Vec<String>,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum IssuerError {
+    #[error(transparent)]
+    Certs(#[from] CertError),
+    #[error(transparent)]
+    Tls(#[from] TlsError),
+    #[error(transparent)]
+    Bind(#[from] BindError),
+    /// One of the issuer's listen URLs does not use TLS.
+    #[error("{0} is not encrypted, and secrets pass here: write https://")]
+    Plaintext(String),
+}
+
+#[derive(Debug)]
+pub struct Issuer {
+    urls: Vec<Url>,
+}
+
+impl Issuer {
+    /// Starts the issuer; `supervisor` owns its tasks.
+    pub async fn start(
+        options: IssuerOptions,
+        supervisor: &Supervisor,
+    ) -> Result<Self, IssuerError> {
+        if let Some(url) = options.listen.iter().find(|url| !url.scheme.is_tls()) {
+            return Err(IssuerError::Plaintext(url.to_string()));
+        }
+        let signer = CsrSigner { layout: options.layout.clone(), life: options.life };
+        let own = certificates::ensure(&signer.open()?, &options.hosts, unix_time())?;
+        let metrics = Metrics::new(&Registry::new());
+        let tls = Tls {
+            cert_file: Some(own.server.certificate.clone()),
+            key_file: Some(own.server.key.clone()),
+            ..Tls::default()
+        };
+        // Recheck the certificate files at every handshake: handshakes are rare, and a machine that
+        // was sent a new root uses it at once.
+        let (allowed, always) = (TlsLimits::default(), Duration::ZERO);
+        let credentials = Credentials::open_rechecking(tls, allowed, metrics.clone(), always)?;
+        let bound = bind_all(&options.listen, BindOptions::default()).await?;
+        let urls = bound.iter().flat_map(Bound::urls).collect();
+        let cluster = Cluster::of(&options.layout, options.endpoints.clone());
+        let serving = Serving {
+            name: "issuer",
+            credentials: Some(credentials.clone()),
+            limits: limits(),
+            memory: Memory::default(),
+            metrics,
+            supervisor: supervisor.clone(),
+            stage: Stage::Serving,
+        };
+        let service = Service::new(signer.clone(), cluster.clone(), credentials.clone());
+        let service = IssuerServer::new(service).max_decoding_message_size(MAX_REQUEST_BYTES);
+        let service = Routes::new(service).into_axum_router();
+        for bound in bound {
+            serve(bound, serving.clone(), service.clone())?;
+        }
+        renew_own_certificates(&signer, options.hosts, credentials, supervisor);
+        promote(signer, cluster, supervisor);
+        Ok(Self { urls })
+    }
+
+    /// The listen URLs, with the ports that the kernel chose.
+    pub fn urls(&self) -> &[Url] {
+        &self.urls
+    }
+}
+
+/// Tight limits, since the issuer has few clients and their connections are short.
+fn limits() -> Limits {
+    Limits {
+        max_handshakes: 64,
+        max_connections: 1024,
+        max_concurrent_streams: 8,
+        stream_window: 64 << 10,
+        connection_window: 256 << 10,
+        max_headers: 16 << 10,
+        keepalive_interval: Duration::from_secs(30),
+        header_timeout: Duration::from_secs(60),
+        ..Limits::default()
+    }
+}
+
+/// Starts the task that renews the issuer's own certificates.
+fn renew_own_certificates(
+    signer: &CsrSigner,
+    hosts: Vec<String>,
+    credentials: Credentials,
+    supervisor: &Supervisor,
+) {
+    let (signer, stop) = (signer.clone(), supervisor.stop_token(Stage::Maintenance));
+    supervisor.spawn("issuer-certificates", Stage::Maintenance, async move {
+        loop {
+            tokio::select! {
+                () = stop.stopped() => return,
+                () = tokio::time::sleep(CERTIFICATE_CHECK_INTERVAL) => {}
+            }
+            let (signer, hosts) = (signer.clone(), hosts.clone());
+            let renewed =
+                spawn_blocking(move || certificates::ensure(&signer.open()?, &hosts, unix_time()));
+            if let Ok(Err(error)) = renewed.await {
+                tracing::error!(%error, "the issuer cannot renew its own certificates");
+            }
+            credentials.refresh();
+        }
+    });
+}
+
+/// Starts the task that promotes the learners that joined with tokens.
+fn promote(signer: CsrSigner, cluster: Cluster, supervisor: &Supervisor) {
+    let stop = supervisor.stop_token(Stage::Maintenance);
+    supervisor.spawn("promoter", Stage::Maintenance, async move {
+        // The last promotion error of each member, so that it is logged only once.
+        let mut last_errors = HashMap::new();
+        loop {
+            tokio::select! {
+                () = stop.stopped() => return,
+                () = tokio::time::sleep(PROMOTION_INTERVAL) => {}
+            }
+            tokio::select! {
+                () = stop.stopped() => return,
+                () = promote_once(&signer, &cluster, &mut last_errors) => {}
+            }
+        }
+    });
+}
+
+async fn promote_once(
+    signer: &CsrSigner,
+    cluster: &Cluster,
+    last_errors: &mut HashMap<u64, String>,
+) {
+    let tokens = signer.tokens();
+    let records = match spawn_blocking(move || tokens.all()).await {
+        Ok(Ok(records)) => records,
+        Ok(Err(error)) => return tracing::error!(%error, "cannot read the tokens"),
+        Err(_) => return,
+    };
+    for record in records {
+        let Some((member, _)) = record.member.filter(|_| record.waits()) else { continue };
+        let id = format!("{member:x}");
+        match cluster.advance(member).await {
+            Ok(Membership::Learner) => {}
+            Ok(state) => {
+                tracing::info!(
+                    "member-id" = id,
+                    name = record.name,
+                    ?state,
+                    "the member is settled"
+                );
+                let signer = signer.clone();
+                let noted = spawn_blocking(move || signer.note(&record.id, member, state)).await;
+                if let Ok(Err(error)) = noted {
+                    tracing::error!(%error, "cannot keep how far the member is");
+                }
+            }
+            Err(error) => {
+                let last = last_errors.insert(member, error.clone());
+                if last.as_ref() != Some(&error) {
+                    tracing::info!("member-id" = id, error, "the member has no vote yet");
+                }
+            }
+        }
+    }
+}

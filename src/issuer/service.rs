@@ -1,0 +1,194 @@
+//! The issuer's gRPC service: rate limits, error mapping and the audit log around [`CsrSigner`].
+
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::time::Instant;
+
+use tokio::sync::{Mutex, Semaphore, SemaphorePermit};
+use tokio::task::spawn_blocking;
+use tonic::{Request, Response, Status};
+
+use super::failed_attempts::Attempts;
+use super::members::{Cluster, NotYet};
+use super::records::Membership;
+use super::sign::{CsrSigner, Refusal};
+use crate::proto::enrol::issuer_server::Issuer;
+use crate::proto::enrol::{
+    EnrolAnswer, EnrolRequest, FollowAnswer, FollowRequest, RegisterAnswer, RegisterRequest,
+    RenewAnswer, RenewRequest,
+};
+use crate::telemetry::rate_limited_log::RateLimitedLog;
+use crate::transport::{Credentials, Identity};
+use crate::types::hosts::site;
+use crate::types::url::{Scheme, Url};
+
+/// Each call takes the lock of the CA directory, so more concurrent calls would only queue.
+const MAX_CONCURRENT_CALLS: usize = 32;
+const MAX_PEER_URLS: usize = 16;
+
+pub(super) struct Service {
+    signer: CsrSigner,
+    cluster: Cluster,
+    /// The issuer's TLS credentials, reloaded when a client is sent a new trust bundle.
+    credentials: Credentials,
+    attempts: Attempts,
+    quiet: RateLimitedLog,
+    calls: Semaphore,
+    /// Serialises registrations: each new member's `--initial-cluster` must include the previous
+    /// one.
+    registering: Mutex<()>,
+}
+
+impl Service {
+    pub(super) fn new(signer: CsrSigner, cluster: Cluster, credentials: Credentials) -> Self {
+        Self {
+            signer,
+            cluster,
+            credentials,
+            attempts: Attempts::default(),
+            quiet: RateLimitedLog::default(),
+            calls: Semaphore::new(MAX_CONCURRENT_CALLS),
+            registering: Mutex::new(()),
+        }
+    }
+
+    /// Admits a call to the certificate issuer, unless its IP is rate-limited or too many are open.
+    fn admit(&self, from: &Caller) -> Result<SemaphorePermit<'_>, Status> {
+        if !self.attempts.may_try(from.ip, Instant::now()) {
+            return Err(Status::resource_exhausted("too many failed attempts; wait a minute"));
+        }
+        self.calls.try_acquire().map_err(|_| Status::resource_exhausted("the issuer is busy"))
+    }
+
+    /// Runs a signer operation on a blocking thread, since it waits for the disk and a file lock.
+    async fn with_signer<T: Send + 'static>(
+        &self,
+        from: &Caller,
+        job: impl FnOnce(&CsrSigner, &str) -> Result<T, Refusal> + Send + 'static,
+    ) -> Result<T, Status> {
+        let (signer, remote) = (self.signer.clone(), Arc::clone(&from.remote));
+        let done = spawn_blocking(move || job(&signer, &remote)).await;
+        let done = done.map_err(|_| Status::internal("the issuer failed"))?;
+        done.map_err(|refusal| self.refuse(from, refusal))
+    }
+
+    fn refuse(&self, from: &Caller, refusal: Refusal) -> Status {
+        let status = match refusal {
+            Refusal::Denied(text) => {
+                self.attempts.failed(from.ip, Instant::now());
+                Status::permission_denied(text)
+            }
+            Refusal::Expired(text) => Status::permission_denied(text),
+            Refusal::Request(text) => Status::invalid_argument(text),
+            Refusal::Broken(error) => {
+                tracing::error!(%error, "the issuer cannot work with its directory");
+                // Keep the error's text from the client, since it may contain local file paths.
+                return Status::unavailable("the issuer cannot sign now; its log says why");
+            }
+        };
+        self.quiet.log(|hidden| {
+            let (remote, error) = (&*from.remote, status.message());
+            tracing::warn!(logger = "audit", "remote-addr" = remote, error, hidden, "refused");
+        });
+        status
+    }
+}
+
+/// The remote address of a call.
+struct Caller {
+    remote: Arc<str>,
+    ip: Option<IpAddr>,
+}
+
+impl Caller {
+    fn of<T>(request: &Request<T>) -> Self {
+        let identity = request.extensions().get::<Identity>();
+        let remote = identity.map_or_else(|| Arc::from("?"), |found| Arc::clone(&found.remote));
+        let ip = remote.parse::<SocketAddr>().ok().map(|address| site(address.ip()));
+        Self { remote, ip }
+    }
+}
+
+#[tonic::async_trait]
+impl Issuer for Service {
+    async fn enrol(&self, request: Request<EnrolRequest>) -> Result<Response<EnrolAnswer>, Status> {
+        let from = Caller::of(&request);
+        let _permit = self.admit(&from)?;
+        let request = request.into_inner();
+        let signed = self.with_signer(&from, move |signer, remote| signer.enrol(&request, remote));
+        let mut response = signed.await?;
+        if !response.client.is_empty() {
+            response.client_urls = self.cluster.client_urls().await;
+        }
+        Ok(Response::new(response))
+    }
+
+    async fn register(
+        &self,
+        request: Request<RegisterRequest>,
+    ) -> Result<Response<RegisterAnswer>, Status> {
+        let from = Caller::of(&request);
+        let _permit = self.admit(&from)?;
+        let RegisterRequest { credential, peer_urls } = request.into_inner();
+        check_urls(&peer_urls)?;
+        let record = self
+            .with_signer(&from, move |signer, _| signer.may_register(credential.as_ref()))
+            .await?;
+        let _one_at_a_time = self.registering.lock().await;
+        let registered = self.cluster.register(&record.name, &peer_urls).await;
+        let (member, initial_cluster) = registered.map_err(|not_yet| match not_yet {
+            NotYet::Wait(text) => Status::aborted(text),
+            NotYet::Never(text) => Status::failed_precondition(text),
+        })?;
+        // A voter that registers again is recorded as a learner too; the promotion task corrects
+        // that.
+        let id = record.id.clone();
+        let note = move |signer: &CsrSigner, _: &str| {
+            signer.note(&id, member, Membership::Learner).map_err(Refusal::Broken)
+        };
+        self.with_signer(&from, note).await?;
+        tracing::info!(
+            logger = "audit",
+            name = record.name,
+            "member-id" = format!("{member:x}"),
+            "peer-urls" = peer_urls.join(","),
+            "remote-addr" = &*from.remote,
+            "registered a member; it votes once it has caught up"
+        );
+        Ok(Response::new(RegisterAnswer { initial_cluster, member_id: member }))
+    }
+
+    async fn renew(&self, request: Request<RenewRequest>) -> Result<Response<RenewAnswer>, Status> {
+        let from = Caller::of(&request);
+        let _permit = self.admit(&from)?;
+        let request = request.into_inner();
+        let signed = self.with_signer(&from, move |signer, remote| signer.renew(&request, remote));
+        signed.await.map(Response::new)
+    }
+
+    async fn follow(
+        &self,
+        request: Request<FollowRequest>,
+    ) -> Result<Response<FollowAnswer>, Status> {
+        let from = Caller::of(&request);
+        let _permit = self.admit(&from)?;
+        let request = request.into_inner();
+        let response = self.with_signer(&from, move |signer, _| signer.follow(&request)).await?;
+        if response.trust.is_some() {
+            // A client that gets a new trust bundle may reconnect trusting a new root CA, so reload
+            // the issuer's own certificate. A reload error shows in that handshake.
+            let _ = self.credentials.reload();
+        }
+        Ok(Response::new(response))
+    }
+}
+
+/// Requires peer URLs to be HTTPS, and limits their number.
+pub(super) fn check_urls(urls: &[String]) -> Result<(), Status> {
+    let good = |url: &String| Url::parse(url).is_ok_and(|url| url.scheme == Scheme::Https);
+    if urls.is_empty() || urls.len() > MAX_PEER_URLS || !urls.iter().all(good) {
+        let text = format!("1 to {MAX_PEER_URLS} peer URLs by https are expected, not {urls:?}");
+        return Err(Status::invalid_argument(text));
+    }
+    Ok(())
+}

@@ -1,0 +1,331 @@
+//! Authorises requests to the issuer and signs them. Every call opens the CA directory and holds
+//! its lock for one operation, so changes made by `etcd cert` commands take effect at once.
+
+use std::net::IpAddr;
+use std::time::Duration;
+
+use super::records::{Membership, Record, Role, Tokens};
+use super::reports::{Report, Reports};
+use super::{ISSUER_NAME, renewal_text, report_text};
+use crate::certs::{CertError, CertificateInfo, Layout, Leaf, Pki, Purpose, Request, Side};
+use crate::proto::enrol::{
+    Credential, EnrolAnswer, EnrolRequest, FollowAnswer, FollowRequest, RenewAnswer, RenewRequest,
+    Trust,
+};
+use crate::transport::{sha256, signed_by};
+use crate::types::clock::unix_time;
+use crate::types::hex::hex;
+
+/// Maximum SANs in an issued certificate.
+const MAX_HOSTS: usize = 64;
+const MAX_REPORTED_CERTIFICATES: usize = 4;
+/// How long after its expiry a token that was redeemed in time can still register its member, which
+/// may have to wait for others to join.
+const REGISTRATION_GRACE_SECONDS: u64 = 3600;
+
+#[derive(Debug)]
+pub(super) enum Refusal {
+    /// The token or certificate is invalid. Counts towards the caller's rate limit.
+    Denied(String),
+    /// The certificate is genuine, but has expired or its CA was replaced. Does not count towards
+    /// the rate limit, so that its owner can enrol with a token next.
+    Expired(String),
+    Request(String),
+    /// The CA directory cannot be read or written.
+    Broken(CertError),
+}
+
+impl From<CertError> for Refusal {
+    fn from(error: CertError) -> Self {
+        Self::Broken(error)
+    }
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct CsrSigner {
+    pub(super) layout: Layout,
+    /// Validity of the certificates issued for tokens.
+    pub(super) life: Duration,
+}
+
+impl CsrSigner {
+    pub(super) fn open(&self) -> Result<Pki, CertError> {
+        Pki::open(self.layout.clone(), unix_time())
+    }
+
+    pub(super) fn tokens(&self) -> Tokens {
+        Tokens::beside(&self.layout.ca_dir())
+    }
+
+    /// Issues the certificates that a token allows. Repeating a request with the same keys costs no
+    /// use, since a response can get lost.
+    pub(super) fn enrol(&self, request: &EnrolRequest, from: &str) -> Result<EnrolAnswer, Refusal> {
+        let (pki, now) = (self.open()?, unix_time());
+        let mut record = self.known(request.credential.as_ref())?;
+        if record.expires <= now.as_secs() {
+            let hint = "make another: etcd cert token create";
+            return Err(Refusal::Denied(format!("the token is over; {hint}")));
+        }
+        let wanted = wanted(request, &record)?;
+        for (_, request) in &wanted {
+            if pki.has_revoked(request.public())? {
+                let hint = "make another token, and join with --force, which makes another key";
+                return Err(Refusal::Denied(format!(
+                    "a certificate for this key was revoked; {hint}"
+                )));
+            }
+        }
+        let keys: Vec<u8> = wanted.iter().flat_map(|(_, one)| one.public()).copied().collect();
+        let keys = hex(&sha256(&keys));
+        if !record.keys.contains(&keys) {
+            if record.uses_left == 0 {
+                let hint = "each key needs its own use; make another: etcd cert token create";
+                return Err(Refusal::Denied(format!("the token was used already; {hint}")));
+            }
+            record.uses_left -= 1;
+            record.keys.push(keys);
+            // Persist the enrolment token's use before signing, so that a crash gives no extra use.
+            self.tokens().write(&pki, &record)?;
+        }
+        let mut response =
+            EnrolAnswer { trust: Some(trust(&pki, record.role)?), ..EnrolAnswer::default() };
+        for (purpose, request) in &wanted {
+            let leaf = Leaf {
+                common_name: record.name.clone(),
+                hosts: hosts(*purpose, &record, request)?,
+                purpose: *purpose,
+                validity: pki.validity(self.life),
+            };
+            let chain = pki.sign_request(request, &leaf, None)?;
+            audit("signed for a token", &chain, &leaf, &format!("token {}", record.id), from)?;
+            *match purpose {
+                Purpose::Server => &mut response.server,
+                Purpose::Peer => &mut response.peer,
+                Purpose::Client => &mut response.client,
+            } = chain;
+        }
+        Ok(response)
+    }
+
+    /// Checks the ID and secret of an enrolment token, and returns the token's stored record.
+    fn known(&self, credential: Option<&Credential>) -> Result<Record, Refusal> {
+        // Unknown ID, wrong secret and revocation get the same error, so that guessing reveals
+        // nothing.
+        let denied = || Refusal::Denied("the token is not known here, or was revoked".to_owned());
+        let credential = credential.ok_or_else(denied)?;
+        let record = self.tokens().find(&credential.id)?.ok_or_else(denied)?;
+        let holds = record.is_secret(&credential.secret) && !record.revoked;
+        if holds { Ok(record) } else { Err(denied()) }
+    }
+
+    /// Checks that an enrolment token was redeemed for member certificates and may add its member.
+    pub(super) fn may_register(&self, credential: Option<&Credential>) -> Result<Record, Refusal> {
+        let record = self.known(credential)?;
+        let denied = |text: &str| Err(Refusal::Denied(text.to_owned()));
+        if record.role != Role::Member {
+            return denied("the token is for a client");
+        }
+        if record.keys.is_empty() {
+            return denied("no certificate was signed for this token yet");
+        }
+        if record.expires.saturating_add(REGISTRATION_GRACE_SECONDS) <= unix_time().as_secs() {
+            return denied("the token is over; make another: etcd cert token create");
+        }
+        Ok(record)
+    }
+
+    /// Stores the membership state of the member that joined with this enrolment token, so that its
+    /// promotion from learner to voter continues after a restart of the issuer.
+    pub(super) fn note(&self, id: &str, member: u64, state: Membership) -> Result<(), CertError> {
+        let (pki, tokens) = (self.open()?, self.tokens());
+        let Some(mut record) = tokens.find(id)? else { return Ok(()) };
+        record.member = Some((member, state));
+        tokens.write(&pki, &record)
+    }
+
+    /// Stores an authenticated member's report, and returns the trust bundle, which is public, if
+    /// the caller's version of it is outdated.
+    pub(super) fn follow(&self, request: &FollowRequest) -> Result<FollowAnswer, Refusal> {
+        let pki = self.open()?;
+        if !request.certificates.is_empty() {
+            let report = reported(&pki, request)?;
+            Reports::beside(&self.layout.ca_dir()).keep(&pki, &report)?;
+        }
+        let last = request.generation == pki.trusted()?.generation;
+        let trust = if last { None } else { Some(trust(&pki, Role::Member)?) };
+        Ok(FollowAnswer { trust })
+    }
+
+    /// Issues a certificate for a new key to the holder of a valid certificate from this CA.
+    pub(super) fn renew(&self, request: &RenewRequest, from: &str) -> Result<RenewAnswer, Refusal> {
+        let (pki, now) = (self.open()?, unix_time().as_secs().cast_signed());
+        let denied = |text: &str| Err(Refusal::Denied(text.to_owned()));
+        let expired = |text: &str| Err(Refusal::Expired(text.to_owned()));
+        let info = CertificateInfo::from_der("the certificate", &request.certificate)
+            .map_err(|error| Refusal::Request(error.to_string()))?;
+        let message = renewal_text(&request.certificate, &request.request);
+        if !pki.has_signed(&info)? {
+            return denied("the certificate was not signed here");
+        }
+        if !signed_by(&info.public_key, &message, &request.signature) {
+            return denied("the request is not signed with the key of the certificate");
+        }
+        let old = hex(&info.serial);
+        if info.not_after < now {
+            return expired(
+                "the certificate has expired; a new token, or `etcd cert renew` beside \
+                           the CAs, brings another",
+            );
+        }
+        let Some(leaf) = pki.renewal_of(&info)? else {
+            return expired("the CA that signed the certificate was replaced");
+        };
+        if pki.is_revoked(&info)? {
+            return denied("the certificate was revoked");
+        }
+        if leaf.hosts.iter().any(|host| is_reserved(host)) {
+            return denied("the issuer renews its own certificate");
+        }
+        let wanted = Request::read("the request", &request.request)
+            .map_err(|error| Refusal::Request(error.to_string()))?;
+        if wanted.public() == info.public_key {
+            return Err(Refusal::Request("a renewal brings a new key".to_owned()));
+        }
+        let certificate = pki.sign_request(&wanted, &leaf, Some(&info))?;
+        audit("renewed", &certificate, &leaf, &format!("certificate {old}"), from)?;
+        Ok(RenewAnswer { certificate })
+    }
+}
+
+/// Authenticates a trust report: its first certificate must be a valid peer certificate from this
+/// CA, whose key signed the report.
+fn reported(pki: &Pki, request: &FollowRequest) -> Result<Report, Refusal> {
+    let denied = |text: &str| Err(Refusal::Denied(text.to_owned()));
+    if request.certificates.len() > MAX_REPORTED_CERTIFICATES {
+        return Err(Refusal::Request(format!(
+            "more than {MAX_REPORTED_CERTIFICATES} certificates"
+        )));
+    }
+    let mut serials = Vec::new();
+    for (index, der) in request.certificates.iter().enumerate() {
+        let info = CertificateInfo::from_der("a certificate of the report", der)
+            .map_err(|error| Refusal::Request(error.to_string()))?;
+        if !pki.has_signed(&info)? {
+            return denied("a certificate of the report was not signed here");
+        }
+        if index == 0 {
+            let parts: Vec<&[u8]> = request.certificates.iter().map(|der| &der[..]).collect();
+            let text = report_text(request.member_id, request.generation, &parts);
+            let expired = info.not_after < unix_time().as_secs().cast_signed();
+            if expired || pki.purpose(&info)? != Some(Purpose::Peer) || pki.is_revoked(&info)? {
+                return denied("the report is not shown to be a member's");
+            }
+            if !signed_by(&info.public_key, &text, &request.signature) {
+                return denied("the report is not signed with the key of the certificate");
+            }
+        }
+        serials.push(hex(&info.serial));
+    }
+    let (member, generation, at) = (request.member_id, request.generation, unix_time().as_secs());
+    Ok(Report { member, generation, certificates: serials, at })
+}
+
+/// The CA certificates and CRLs that a machine with this role needs.
+fn trust(pki: &Pki, role: Role) -> Result<Trust, CertError> {
+    let generation = pki.trusted()?.generation;
+    let mut trust = Trust { root: pki.roots()?, generation, ..Trust::default() };
+    if role == Role::Member {
+        trust.client_authority = pki.ca_certificates(Side::Client)?;
+        trust.peer_authority = pki.ca_certificates(Side::Peer)?;
+        trust.client_revocations = pki.lists(Side::Client)?;
+        trust.peer_revocations = pki.lists(Side::Peer)?;
+    }
+    Ok(trust)
+}
+
+/// Parses the CSRs of an enrolment; they must be exactly those that the token's role needs.
+pub(super) fn wanted(
+    request: &EnrolRequest,
+    record: &Record,
+) -> Result<Vec<(Purpose, Request)>, Refusal> {
+    let all = [
+        (Purpose::Server, &request.server, Role::Member),
+        (Purpose::Peer, &request.peer, Role::Member),
+        (Purpose::Client, &request.client, Role::Client),
+    ];
+    let mut wanted = Vec::new();
+    for (purpose, text, role) in all {
+        match (role == record.role, text.is_empty()) {
+            (true, false) => {
+                let read = Request::read("the request", text);
+                wanted.push((purpose, read.map_err(|error| Refusal::Request(error.to_string()))?));
+            }
+            (false, true) => {}
+            _ => {
+                let role = record.role.as_str();
+                return Err(Refusal::Request(format!("the token is for a {role}")));
+            }
+        }
+    }
+    Ok(wanted)
+}
+
+/// The SANs for a new certificate. Rejects wildcards and the issuer's own name.
+pub(super) fn hosts(
+    purpose: Purpose,
+    record: &Record,
+    request: &Request,
+) -> Result<Vec<String>, Refusal> {
+    if purpose == Purpose::Client {
+        return Ok(Vec::new());
+    }
+    let hosts = if record.hosts.is_empty() {
+        request.hosts.clone()
+    } else {
+        let local = ["localhost", "127.0.0.1", "::1"].map(str::to_owned).to_vec();
+        let name = is_host(&record.name).then(|| record.name.clone());
+        local.into_iter().chain(name).chain(record.hosts.iter().cloned()).collect()
+    };
+    let invalid = |text: String| Err(Refusal::Request(text));
+    if hosts.len() > MAX_HOSTS {
+        return invalid(format!("{} names are more than {MAX_HOSTS}", hosts.len()));
+    }
+    match hosts.iter().find(|host| !is_host(host) || is_reserved(host)) {
+        Some(bad) => invalid(format!("{bad:?} is no name a machine may be certified for")),
+        None => Ok(hosts),
+    }
+}
+
+/// Whether this is an IP address or a plain host name. Wildcards can only be issued by hand.
+fn is_host(host: &str) -> bool {
+    let letter = |letter: char| letter.is_ascii_alphanumeric() || "-_.".contains(letter);
+    host.parse::<IpAddr>().is_ok()
+        || (!host.is_empty() && host.len() <= 253 && host.chars().all(letter))
+}
+
+/// Whether this is [`ISSUER_NAME`], ignoring case and trailing dots.
+fn is_reserved(host: &str) -> bool {
+    host.trim_end_matches('.').eq_ignore_ascii_case(ISSUER_NAME)
+}
+
+/// Writes the audit log line for an issued certificate. `right` names the token or certificate that
+/// authorised it.
+fn audit(what: &str, chain: &str, leaf: &Leaf, right: &str, from: &str) -> Result<(), CertError> {
+    let info = CertificateInfo::from_pem("the new certificate", chain)?;
+    let Some(info) = info.first() else { return Ok(()) };
+    tracing::info!(
+        logger = "audit",
+        name = leaf.common_name,
+        kind = leaf.purpose.describe(),
+        serial = hex(&info.serial),
+        names = leaf.hosts.join(","),
+        "not-after" = info.not_after,
+        right,
+        "remote-addr" = from,
+        "{what}"
+    );
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,21 @@
+//! Background jobs: auto compaction, the quota alarm, disk monitoring, defragmentation, corruption
+//! checks, CRL exchange and publishing this member. They change replicated state only through
+//! proposals.
+
+mod alarm;
+mod compaction;
+mod corruption;
+mod crl_exchange;
+mod defragment;
+pub mod disk;
+pub mod publish;
+
+pub use compaction::AutoCompaction;
+pub use corruption::{CorruptionChecker, CorruptionCheckerParts, HashMismatch};
+pub use defragment::{DefragmentError, DefragmentParts, Defragmenter};
+#[cfg(test)]
+mod tests;
+
+pub use alarm::{QuotaWatch, raise_no_space};
+pub use crl_exchange::{CrlExchange, CrlExchangeParts};
+pub use disk::{DiskParts, DiskWatch};

@@ -1,0 +1,5 @@
+//! Hashes by which members compare their states. `reader/hash.rs` computes `HashKV` itself.
+
+pub(super) mod recent;
+pub(super) mod reported;
+pub(super) mod rolling;

@@ -1,0 +1,98 @@
+//! A rolling hash over every change ever applied, so that members can be compared in constant time.
+//!
+//! It is chained over the changes in log order, so it depends only on the log: not on batching,
+//! restarts or when a compaction deletes records. Members with equal states have equal hashes at
+//! equal Raft indexes, and a member that has diverged once keeps a different hash.
+
+use bytes::Bytes;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use crate::state::error::StateError;
+use crate::state::persistence::progress::{Progress, damaged};
+use crate::storage::engine::{Batch, Engine, Space};
+
+/// The rolling hash at one Raft index. Two are comparable only if `applied` and `since` are equal.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct AppliedHash {
+    /// Raft index of the newest entry that the hash covers.
+    pub applied: u64,
+    /// Raft index after which hashing began: zero, unless a release without the rolling hash
+    /// applied the first entries.
+    pub since: u64,
+    pub hash: u64,
+}
+
+/// The current value of the rolling hash.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(in crate::state) struct RollingHash {
+    since: u64,
+    hash: u64,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(in crate::state) enum Change {
+    Put(Space),
+    Delete(Space),
+    /// A compaction was accepted. Its later deletions are not hashed, because their timing differs
+    /// between members.
+    Compaction,
+}
+
+/// Tags for the kind of change, chosen not to collide with keyspace numbers.
+const DELETION: u64 = 0x80;
+const COMPACTION: u64 = 0x40;
+
+const KEY: &[u8] = b"rolling_hash";
+
+impl RollingHash {
+    /// Loads the rolling hash. It restarts at the applied index if it is missing or stale, which
+    /// means that an earlier release without it has run.
+    pub(in crate::state) fn load(engine: &Engine, progress: &Progress) -> Result<Self, StateError> {
+        let Some(bytes) = engine.get(Space::Meta, KEY)? else { return Ok(Self::after(progress)) };
+        let stored =
+            Self::decode(&bytes).ok_or_else(|| damaged("the record of the hash", &bytes))?;
+        let covers = stored.applied == progress.applied;
+        let rolling = Self { since: stored.since, hash: stored.hash };
+        Ok(if covers { rolling } else { Self::after(progress) })
+    }
+
+    /// Starts a new rolling hash after the entries applied so far.
+    pub(in crate::state) fn after(progress: &Progress) -> Self {
+        Self { since: progress.applied, hash: 0 }
+    }
+
+    pub(in crate::state) fn add(&mut self, change: Change, key: &[u8], value: &[u8]) {
+        let kind = match change {
+            Change::Put(space) => space.slot() as u64,
+            Change::Delete(space) => DELETION | space.slot() as u64,
+            Change::Compaction => COMPACTION,
+        };
+        // Hash key and value separately, so that moving bytes from one to the other changes the
+        // result.
+        let key = xxh3_64_with_seed(key, self.hash.wrapping_add(kind));
+        self.hash = xxh3_64_with_seed(value, key);
+    }
+
+    /// Labels the current rolling hash with the Raft index `applied`.
+    pub(in crate::state) fn at(self, applied: u64) -> AppliedHash {
+        AppliedHash { applied, since: self.since, hash: self.hash }
+    }
+
+    pub(in crate::state) fn store(self, applied: u64, batch: &mut Batch) {
+        let mut bytes = [0; 24];
+        bytes[..8].copy_from_slice(&applied.to_be_bytes());
+        bytes[8..16].copy_from_slice(&self.since.to_be_bytes());
+        bytes[16..].copy_from_slice(&self.hash.to_be_bytes());
+        batch.put(Space::Meta, KEY, &bytes);
+    }
+
+    pub(in crate::state) fn decode(bytes: &Bytes) -> Option<AppliedHash> {
+        let (applied, rest) = bytes.split_first_chunk::<8>()?;
+        let (since, hash) = rest.split_first_chunk::<8>()?;
+        Some(AppliedHash {
+            applied: u64::from_be_bytes(*applied),
+            since: u64::from_be_bytes(*since),
+            hash: u64::from_be_bytes(hash.try_into().ok()?),
+        })
+    }
+}

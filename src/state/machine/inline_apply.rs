@@ -1,0 +1,74 @@
+//! Recognizes requests that take only microseconds, so that they can be applied without a thread
+//! switch.
+
+use crate::proto::etcdserverpb::compare::CompareTarget;
+use crate::proto::etcdserverpb::request_op::Request as OpRequest;
+use crate::proto::etcdserverpb::{Compare, DeleteRangeRequest, PutRequest, RequestOp, TxnRequest};
+use crate::proto::internal::request::Op;
+use crate::proto::internal::{ProposalBatch, Request};
+use crate::state::apply::branch;
+use crate::state::machine::Machine;
+
+/// Max Txn comparisons, or operations per branch on average, to apply without a thread switch.
+const MAX_OPS: usize = 4;
+
+impl Machine {
+    /// Whether the batch would probably apply in microseconds without disk I/O: its requests are
+    /// small, read no record, and no background work is pending.
+    pub fn is_quick(&self, batch: &ProposalBatch) -> bool {
+        let is_light = |request: &Request| match &request.op {
+            Some(Op::Put(put)) => puts_one(put),
+            Some(Op::Txn(txn)) => self.is_light(txn),
+            Some(Op::DeleteRange(delete)) => deletes_one(delete),
+            _ => false,
+        };
+        batch.requests.iter().all(is_light) && self.is_idle()
+    }
+
+    /// Whether a transaction is cheap to apply, judged by the branch it would take now. Neither
+    /// branch may be heavy: permissions are checked in both, and an earlier request may flip the
+    /// comparison, after which a few single keys are read at most.
+    fn is_light(&self, txn: &TxnRequest) -> bool {
+        let writer = &self.tables.writer;
+        let mut both = txn.success.iter().chain(&txn.failure);
+        txn.compare.len() <= MAX_OPS
+            && txn.compare.iter().all(compares_one_key)
+            && both.clone().count() <= 2 * MAX_OPS
+            && both.all(|op| !is_heavy(op))
+            && branch(writer.view(), writer, txn)
+                .is_ok_and(|branch| branch.operations.iter().all(is_light_op))
+    }
+}
+
+/// Whether a comparison needs only one index entry. Comparing a value needs a record.
+fn compares_one_key(compare: &Compare) -> bool {
+    compare.target != CompareTarget::Value as i32 && compare.range_end.is_empty()
+}
+
+/// Whether an operation may touch an unbounded number of keys.
+fn is_heavy(op: &RequestOp) -> bool {
+    match &op.request {
+        Some(OpRequest::RequestPut(put)) => put.lease != 0,
+        Some(OpRequest::RequestRange(range)) => !range.range_end.is_empty(),
+        Some(OpRequest::RequestDeleteRange(delete)) => !delete.range_end.is_empty(),
+        Some(OpRequest::RequestTxn(_)) => true,
+        None => false,
+    }
+}
+
+fn is_light_op(op: &RequestOp) -> bool {
+    match &op.request {
+        Some(OpRequest::RequestPut(put)) => puts_one(put),
+        Some(OpRequest::RequestDeleteRange(delete)) => deletes_one(delete),
+        Some(OpRequest::RequestRange(_) | OpRequest::RequestTxn(_)) | None => false,
+    }
+}
+
+/// A put with a lease is not cheap: permissions are checked for every key on the lease.
+fn puts_one(put: &PutRequest) -> bool {
+    put.lease == 0 && !put.prev_kv && !put.ignore_value
+}
+
+fn deletes_one(delete: &DeleteRangeRequest) -> bool {
+    delete.range_end.is_empty() && !delete.prev_kv
+}

@@ -1,0 +1,448 @@
+//! [`Machine`], the single writer of the replicated state.
+
+mod inline_apply;
+pub(super) mod options;
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use arc_swap::ArcSwap;
+use bytes::Bytes;
+use tokio::sync::broadcast;
+
+use super::alarm::Alarms;
+use super::apply::deferred_reads::INLINE_READ_BYTES;
+use super::apply::{self, Tables, TokenEvent};
+use super::command::{Entry, Payload};
+use super::error::StateError;
+use super::hash::reported::ReportedHashes;
+use super::metrics::{DiskMetrics, Metrics};
+use super::mvcc::compaction::{CompactionThrottle, Scope, Step, Sweep};
+use super::mvcc::read::ByteBudget;
+use super::mvcc::recent_events::RecentEvents;
+use super::persistence::changes::Changes;
+use super::persistence::index_checkpoints::Checkpoints;
+use super::persistence::load::{Loaded, LogState};
+
+use super::hash::recent::RecentHashes;
+use super::hash::rolling::AppliedHash;
+use super::outcome::Outcome;
+use super::persistence::progress;
+use super::persistence::write_behind::WriteBehind;
+use super::published::Published;
+use super::quota;
+use super::reader::Reader;
+use super::shared::Shared;
+use super::snapshot::receive::SnapshotInbox;
+use super::snapshot::replaced_states::ReplacedStates;
+use crate::failpoint::{self, Point};
+use crate::storage::engine::{Batch, Engine};
+use crate::tasks::Supervisor;
+use crate::telemetry::metrics::Registry;
+use crate::types::clock::unix_time;
+
+use options::Options;
+
+/// Capacity of the lease event channel. A subscriber that lags further must reload the lease table.
+const LEASE_EVENTS: usize = 8192;
+/// Polling interval while a compaction or an index checkpoint waits for the checkpoint before it.
+const CHECKPOINT_POLL_INTERVAL: Duration = Duration::from_millis(5);
+
+/// When [`Machine::maintain`] should be called again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Maintenance {
+    /// No background work is due before the next applied entry.
+    Done,
+    /// Background work is pending and should continue immediately.
+    More,
+    /// Background work should continue at this instant, or after the next applied entry.
+    Rest(Instant),
+}
+
+/// The replicated state and its single writer.
+pub struct Machine {
+    pub(super) engine: Engine,
+    pub(super) write_behind: WriteBehind,
+    pub(super) tables: Tables,
+    pub(super) log_state: LogState,
+    pub(super) sweep: Option<Sweep>,
+    pace: CompactionThrottle,
+    pub(super) cache_bytes: usize,
+    intake: Option<SnapshotInbox>,
+    pub(super) checkpoints: Checkpoints,
+    pub(super) replaced_states: ReplacedStates,
+    pub(super) supervisor: Option<Supervisor>,
+    pub(super) shared: Arc<Shared>,
+}
+
+impl Machine {
+    /// Opens the state in an engine: rebuilds the index and resumes an unfinished compaction.
+    pub fn open(
+        engine: Engine,
+        options: &Options,
+        registry: &Registry,
+    ) -> Result<(Self, Reader), StateError> {
+        Self::open_with(|| Ok(engine), options, registry)
+    }
+
+    /// As [`Self::open`], reading the index checkpoint while `open` opens the engine.
+    pub fn open_with<E: From<StateError>>(
+        open: impl FnOnce() -> Result<Engine, E>,
+        options: &Options,
+        registry: &Registry,
+    ) -> Result<(Self, Reader), E> {
+        let (engine, loaded) = Loaded::open(open, options.checkpoint.as_deref())?;
+        tracing::info!(
+            "current-rev" = loaded.log_state.progress.revision,
+            "applied-index" = loaded.log_state.progress.applied,
+            "replayed-records" = loaded.origin.replayed,
+            "from-checkpoint" = loaded.origin.chain.is_some(),
+            "kvstore restored"
+        );
+        let (origin, quota) = (loaded.origin, quota::bytes(options.quota));
+        let (log_state, tables) =
+            loaded.into_tables(&engine, Arc::default(), options.cache_bytes, quota);
+        let (revision, compacted) = (log_state.progress.revision, tables.compactions.scheduled);
+        let shared = Arc::new(Shared {
+            published: ArcSwap::from_pointee(snapshot(&tables, &log_state)),
+            recent_hashes: RecentHashes::new(log_state.rolling.at(log_state.progress.applied)),
+            reported_hashes: ReportedHashes::default(),
+            leases: Arc::clone(&tables.leases),
+            lease_events: broadcast::Sender::new(LEASE_EVENTS),
+            recent: RecentEvents::new(revision, compacted, options.recent_bytes),
+            tokens: Arc::clone(&options.tokens),
+            quota,
+            metrics: Metrics::new(registry),
+        });
+
+        shared.metrics.alarms(&Alarms::default(), &tables.alarms);
+        let reader = Reader::new(Arc::clone(&shared));
+        let supervisor = options.supervisor.clone();
+        let machine = Self {
+            engine,
+            write_behind: WriteBehind::new(
+                &tables.records,
+                &shared.metrics.disk,
+                supervisor.as_ref(),
+            ),
+            checkpoints: Checkpoints::new(options, origin, &tables.writer),
+            tables,
+            log_state,
+            sweep: None,
+            pace: options.pace,
+            cache_bytes: options.cache_bytes,
+            intake: options.intake.clone(),
+            replaced_states: ReplacedStates::new(supervisor.clone()),
+            supervisor,
+            shared,
+        };
+        Ok((machine, reader))
+    }
+
+    /// Log ID of the newest applied Raft entry; `None` before the first.
+    pub fn applied(&self) -> Option<Bytes> {
+        self.log_state.started.then(|| self.log_state.progress.log_id.clone())
+    }
+
+    /// The newest applied Raft membership, in the consensus layer's encoding.
+    pub fn membership(&self) -> Option<Bytes> {
+        self.log_state.membership.clone()
+    }
+
+    /// Log ID of the last snapshot installed from another member. Equals [`Self::applied`] until
+    /// the next entry is applied.
+    pub fn received(&self) -> Option<Bytes> {
+        self.log_state.received.clone()
+    }
+
+    /// The inbox that stores Raft snapshots arriving from other members, if one is configured.
+    pub fn intake(&self) -> Option<SnapshotInbox> {
+        self.intake.clone()
+    }
+
+    /// Applies entries in order, in one storage batch, skipping those already applied. Returns the
+    /// outcomes of each entry that holds requests.
+    ///
+    /// An error means that storage failed or entries are missing: the process must stop, and the
+    /// in-memory state must not be used again.
+    pub fn apply(&mut self, entries: Vec<Entry>) -> Result<Vec<Option<Vec<Outcome>>>, StateError> {
+        let mut changes = Changes::new(self.engine.batch(), self.log_state.rolling);
+        let compacted = self.tables.compactions.scheduled;
+        let mut outcomes = Vec::with_capacity(entries.len());
+        let mut passed = Vec::with_capacity(entries.len());
+        let early = ByteBudget::new(INLINE_READ_BYTES);
+        for entry in entries {
+            if !self.follows(entry.index)? {
+                outcomes.push(None);
+                continue;
+            }
+            outcomes.push(self.apply_entry(&entry, &mut changes, &early)?);
+            self.tables.writer.fold(&mut changes.rolling);
+            self.log_state.progress.applied = entry.index;
+            self.log_state.progress.log_id = entry.log_id;
+            self.log_state.started = true;
+            passed.push(changes.rolling.at(entry.index));
+        }
+        if !passed.is_empty() {
+            let (batch, rolling) = changes.into_parts();
+            self.log_state.rolling = rolling;
+            self.commit(batch, &passed)?;
+        }
+        if self.tables.compactions.scheduled > compacted {
+            self.shared.recent.compacted_to(self.tables.compactions.scheduled);
+        }
+        Ok(outcomes)
+    }
+
+    /// Whether `index` is the next entry to apply; `false` if it was applied already, an error
+    /// after a gap.
+    fn follows(&self, index: u64) -> Result<bool, StateError> {
+        if !self.log_state.started {
+            return Ok(true);
+        }
+        let expected = self.log_state.progress.applied + 1;
+        if index > expected {
+            return Err(StateError::Gap { expected, got: index });
+        }
+        Ok(index == expected)
+    }
+
+    fn apply_entry(
+        &mut self,
+        entry: &Entry,
+        changes: &mut Changes,
+        early: &ByteBudget,
+    ) -> Result<Option<Vec<Outcome>>, StateError> {
+        match &entry.payload {
+            Payload::Blank => Ok(None),
+            Payload::Membership { record, members } => {
+                progress::store_membership(record, changes.unhashed_batch());
+                self.log_state.membership = Some(record.clone());
+                Arc::make_mut(&mut self.tables.members).configure(members, changes);
+                Ok(None)
+            }
+            Payload::Batch(proposal) => {
+                let mut outcomes = Vec::with_capacity(proposal.requests.len());
+                let mut begun = Instant::now();
+                for request in &proposal.requests {
+                    let outcome =
+                        apply::apply(&mut self.tables, changes, (entry.index, request), early)?;
+                    let ended = Instant::now();
+                    self.shared.metrics.applied(request, &outcome, ended - begun);
+                    begun = ended;
+                    outcomes.push(outcome);
+                }
+                Ok(Some(outcomes))
+            }
+        }
+    }
+
+    /// Hands the batch to the write-behind thread and publishes the new state. Readers may see it
+    /// before it is on disk, because it is already in the Raft log.
+    fn commit(&mut self, mut batch: Batch, passed: &[AppliedHash]) -> Result<(), StateError> {
+        self.tables.writer.flush(&mut batch);
+        self.log_state.progress.revision = self.tables.writer.visible();
+        self.log_state.progress.written = self.tables.writer.written();
+        self.log_state.progress.store(&mut batch);
+        self.log_state.rolling.store(self.log_state.progress.applied, &mut batch);
+        self.write_behind.submit(batch)?;
+        let incomplete = self.tables.writer.incomplete_events();
+        let events = self.tables.writer.committed();
+        self.shared.recent_hashes.add(passed);
+        self.update_tokens();
+        self.publish();
+        self.shared.metrics.events(&events, &std::mem::take(&mut self.tables.op_totals));
+        self.shared.recent.push(events, incomplete);
+        for event in self.tables.lease_events.drain(..) {
+            // Sending a lease event fails only when there are no subscribers.
+            let _ = self.shared.lease_events.send(event);
+        }
+        Ok(())
+    }
+
+    /// Issues and invalidates simple tokens. Must run before the corresponding state is published.
+    fn update_tokens(&mut self) {
+        let tokens = &self.shared.tokens;
+        for event in self.tables.token_events.drain(..) {
+            match event {
+                TokenEvent::Issued { user, token } => tokens.issue(&user, token.0),
+                TokenEvent::User(user) => tokens.end_of(&user),
+                TokenEvent::All => tokens.end_all(),
+            }
+        }
+    }
+
+    /// Makes the current state visible to readers.
+    pub(super) fn publish(&self) {
+        let state = Arc::new(snapshot(&self.tables, &self.log_state));
+        let before = self.shared.published.swap(Arc::clone(&state));
+        if !Arc::ptr_eq(&before.alarms, &state.alarms) {
+            self.shared.metrics.alarms(&before.alarms, &state.alarms);
+        }
+        self.shared.metrics.published(&state);
+    }
+
+    /// Does a bounded step of background work: compaction first, then an index checkpoint if one is
+    /// due.
+    pub fn maintain(&mut self) -> Result<Maintenance, StateError> {
+        let compactions = self.tables.compactions;
+        let now = Instant::now();
+        if let Some(sweep) = self.sweep.take().or_else(|| self.due_sweep(now)) {
+            if self.checkpoints.admit(&sweep, &self.engine, &self.tables.writer, compactions)? {
+                return self.sweep(sweep, now);
+            }
+            self.sweep = Some(sweep);
+            return Ok(Maintenance::Rest(now + CHECKPOINT_POLL_INTERVAL));
+        }
+        self.checkpoints.start_if_due(&self.engine, &self.tables.writer, compactions)?;
+        let is_put_off = self.checkpoints.is_due(&self.tables.writer, compactions);
+        let wait = self.replaced_states.tidy().or(is_put_off.then_some(CHECKPOINT_POLL_INTERVAL));
+        Ok(wait.map_or(Maintenance::Done, |wait| Maintenance::Rest(now + wait)))
+    }
+
+    fn due_sweep(&self, now: Instant) -> Option<Sweep> {
+        let (compactions, trim) = (self.tables.compactions, self.tables.v2_trim);
+        if compactions.finished < compactions.scheduled {
+            return Some(Sweep::new(Scope::All, compactions.scheduled, now, self.pace));
+        }
+        // Compacting the v2 API's history is not throttled: it is small, and writes may be waiting
+        // for the quota it frees.
+        let pace = CompactionThrottle::default();
+        trim.is_unfinished().then(|| Sweep::new(Scope::V2, trim.revision, now, pace))
+    }
+
+    /// Whether no background work is pending or running, and fjall keeps up with writes.
+    pub(super) fn is_idle(&self) -> bool {
+        let compactions = self.tables.compactions;
+        self.engine.takes_more()
+            && self.sweep.is_none()
+            && compactions.finished >= compactions.scheduled
+            && !self.tables.v2_trim.is_unfinished()
+            && self.checkpoints.is_idle(&self.tables.writer, compactions)
+            && self.replaced_states.is_empty()
+    }
+
+    /// Does the next step of a compaction.
+    fn sweep(&mut self, mut sweep: Sweep, begun: Instant) -> Result<Maintenance, StateError> {
+        let dropped = sweep.dropped;
+        let step = sweep.step(begun, &mut self.tables.writer, &mut self.write_behind)?;
+        self.checkpoints.swept(sweep.dropped - dropped, step == Step::Complete);
+        match step {
+            Step::Searched => {
+                self.shared.metrics.compaction_index_step(Instant::now() - begun);
+                self.publish();
+            }
+            Step::Deleted => self.publish(),
+            Step::Complete => {
+                match sweep.scope {
+                    Scope::All => self.finish(&sweep)?,
+                    Scope::V2 => self.tables.v2_trim.finished = sweep.at,
+                }
+                self.publish();
+                return Ok(Maintenance::More);
+            }
+            Step::Begun | Step::Waits(_) => {}
+        }
+        self.sweep = Some(sweep);
+        Ok(if let Step::Waits(end) = step { Maintenance::Rest(end) } else { Maintenance::More })
+    }
+
+    /// Records that a compaction has finished and wakes the clients waiting for it.
+    fn finish(&mut self, sweep: &Sweep) -> Result<(), StateError> {
+        self.tables.compactions.finished = sweep.at;
+        let mut batch = self.engine.batch();
+        self.tables.compactions.store(&mut batch);
+        progress::store_swept(sweep.at, self.tables.writer.freed(), &mut batch);
+        self.write_behind.submit(batch)?;
+        failpoint::hit(Point::CompactionDone);
+        let took = Instant::now() - sweep.begun;
+        self.shared.metrics.compaction(took, unix_time());
+        let in_use = self.tables.writer.live();
+        tracing::info!(
+            "compact-revision" = sweep.at,
+            ?took,
+            "deleted-records" = sweep.deleted,
+            "current-db-size-bytes" = self.engine.disk_bytes().max(in_use),
+            "current-db-size-in-use-bytes" = in_use,
+            "finished scheduled compaction"
+        );
+        self.release(sweep.at);
+        Ok(())
+    }
+
+    /// Wakes the clients waiting for a physical compaction at or below `finished`.
+    pub(super) fn release(&mut self, finished: i64) {
+        let waiters = std::mem::take(&mut self.tables.waiters);
+        for waiter in waiters {
+            if waiter.at <= finished {
+                // Sending fails only if the client no longer waits for the compaction.
+                let _ = waiter.done.send(());
+            } else {
+                self.tables.waiters.push(waiter);
+            }
+        }
+    }
+
+    /// Syncs everything applied so far to disk. Returns the log ID of the newest entry covered; the
+    /// Raft log may be purged up to it.
+    pub fn persist(&mut self) -> Result<Option<Bytes>, StateError> {
+        self.persisting().finish()?;
+        Ok(self.applied())
+    }
+
+    /// Like [`Self::persist`], but returns a handle with which another thread waits for the sync.
+    pub fn persisting(&self) -> Persisting {
+        Persisting { engine: self.engine.clone(), disk: self.shared.metrics.disk.clone() }
+    }
+
+    /// Shuts down cleanly: syncs, writes an index checkpoint and flushes fjall's memtables, so that
+    /// the next start is fast. A failed flush is only logged.
+    pub fn close(mut self) -> Result<(), StateError> {
+        if self.sweep.is_none() {
+            let compactions = self.tables.compactions;
+            self.checkpoints.write_now(&self.engine, &self.tables.writer, compactions)?;
+        }
+        self.engine.persist()?;
+        if let Err(error) = self.engine.flush() {
+            tracing::warn!(%error, "memtables are not flushed; the next start replays them");
+        }
+        Ok(())
+    }
+}
+
+/// A pending sync of everything that was applied before this handle was created.
+pub struct Persisting {
+    engine: Engine,
+    disk: DiskMetrics,
+}
+
+impl Persisting {
+    /// Blocks until the state is synced to disk.
+    pub fn finish(self) -> Result<(), StateError> {
+        failpoint::hit(Point::PersistBefore);
+        let begun = Instant::now();
+        self.engine.persist()?;
+        self.disk.snapshot(Instant::now() - begun);
+        failpoint::hit(Point::PersistAfter);
+        Ok(())
+    }
+}
+
+fn snapshot(tables: &Tables, log_state: &LogState) -> Published {
+    let progress = &log_state.progress;
+    Published {
+        records: Arc::clone(&tables.records),
+        root: tables.writer.root(),
+        revision: progress.revision,
+        compacted: tables.writer.compacted(),
+        v2_trim: tables.v2_trim,
+        applied: progress.applied,
+        hash: log_state.rolling.at(progress.applied),
+        live: tables.writer.live(),
+        freed: tables.writer.freed(),
+        compacting: tables.compactions.finished < tables.compactions.scheduled,
+        alarms: Arc::clone(&tables.alarms),
+        members: Arc::clone(&tables.members),
+        auth: Arc::clone(&tables.auth),
+    }
+}

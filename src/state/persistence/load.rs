@@ -1,0 +1,246 @@
+//! Loads the whole state from storage.
+
+use std::ops::{Bound, ControlFlow};
+use std::panic::resume_unwind;
+use std::path::Path;
+use std::sync::Arc;
+use std::thread;
+
+use bytes::Bytes;
+
+use crate::state::alarm::Alarms;
+use crate::state::apply::Tables;
+use crate::state::auth::Auth;
+use crate::state::error::StateError;
+use crate::state::hash::rolling::RollingHash;
+use crate::state::lease::{Lease, Leases};
+use crate::state::membership::Members;
+use crate::state::metrics::OpTotals;
+use crate::state::mvcc::cache::ValueCache;
+use crate::state::mvcc::index::{Index, Root};
+use crate::state::mvcc::rebuild_index::{self, Origin, Reopened};
+use crate::state::mvcc::record::Records;
+use crate::state::mvcc::write::{Start, Writer};
+use crate::state::persistence::progress;
+use crate::state::persistence::progress::{Compactions, Progress, V2Trim};
+use crate::storage::engine::{Engine, Space, View};
+use crate::types::ids::LeaseId;
+use crate::types::range::KeyRange;
+
+/// How far the Raft log is applied, with the rolling hash and the membership at that point.
+#[derive(Clone)]
+pub(in crate::state) struct LogState {
+    pub(in crate::state) progress: Progress,
+    pub(in crate::state) rolling: RollingHash,
+    /// Whether any Raft entry was ever applied.
+    pub(in crate::state) started: bool,
+    /// The newest membership, as consensus encodes it.
+    pub(in crate::state) membership: Option<Bytes>,
+    /// Log ID of the last snapshot installed from another member, as consensus encodes it.
+    pub(in crate::state) received: Option<Bytes>,
+}
+
+/// A state loaded from storage and checked for consistency.
+pub(in crate::state) struct Loaded {
+    pub(in crate::state) log_state: LogState,
+    pub(in crate::state) origin: Origin,
+    compactions: Compactions,
+    v2_trim: V2Trim,
+    /// Bytes of all records that compactions have deleted.
+    freed: u64,
+    index: Index,
+    leases: Leases,
+    alarms: Alarms,
+    members: Members,
+    auth: Auth,
+}
+
+impl Loaded {
+    /// Loads the state from the engine that `open` returns, starting the index from `checkpoint` if
+    /// that is usable. The checkpoint is read meanwhile, since either can take seconds.
+    pub(in crate::state) fn open<E: From<StateError>>(
+        open: impl FnOnce() -> Result<Engine, E>,
+        checkpoint: Option<&Path>,
+    ) -> Result<(Engine, Self), E> {
+        let read = || checkpoint.and_then(rebuild_index::read_checkpoint);
+        let (engine, index) = thread::scope(|scope| {
+            let named = thread::Builder::new().name("index-load".to_owned());
+            let reading = checkpoint.and_then(|_| named.spawn_scoped(scope, read).ok());
+            let engine = open();
+            let index = reading.map_or_else(read, |reading| {
+                reading.join().unwrap_or_else(|panic| resume_unwind(panic))
+            });
+            (engine, index)
+        });
+        let engine = engine?;
+        let loaded = Self::around(&engine, |progress, compactions, v2_trim| {
+            rebuild_index::reopen(&engine, index, progress, compactions, v2_trim)
+        })?;
+        Ok((engine, loaded))
+    }
+
+    /// As [`Self::open`], for an engine that is open already.
+    #[cfg(test)]
+    pub(in crate::state) fn load(
+        engine: &Engine,
+        checkpoint: Option<&Path>,
+    ) -> Result<Self, StateError> {
+        Self::open(|| Ok(engine.clone()), checkpoint).map(|(_, loaded)| loaded)
+    }
+
+    /// Loads the state from an engine whose `records` records are all in `index` already.
+    pub(in crate::state) fn with_index(
+        engine: &Engine,
+        index: Index,
+        records: u64,
+    ) -> Result<Self, StateError> {
+        let origin = Origin { replayed: records, ..Origin::default() };
+        Self::around(engine, |_, _, _| Ok(Reopened { index, origin }))
+    }
+
+    /// Loads everything but the index, which `reopen` provides.
+    fn around(
+        engine: &Engine,
+        reopen: impl FnOnce(&Progress, Compactions, V2Trim) -> Result<Reopened, StateError>,
+    ) -> Result<Self, StateError> {
+        let view = engine.view();
+        let stored = Progress::load(&view)?;
+        let started = stored.is_some();
+        let progress = stored.unwrap_or_default();
+        let mut compactions = Compactions::load(&view)?;
+        let v2_trim = V2Trim::load(&view)?;
+        let reopened = reopen(&progress, compactions, v2_trim)?;
+        if let Some(chain) = reopened.origin.chain {
+            // The index checkpoint may predate the last compaction and still list deleted records;
+            // compact again from the checkpoint's compacted revision.
+            compactions.finished = compactions.finished.min(chain.stamp.compacted);
+        }
+        let leases = leases(&view)?;
+        attach(reopened.index.view(), &leases)?;
+        let log_state = LogState {
+            rolling: RollingHash::load(engine, &progress)?,
+            progress,
+            started,
+            membership: progress::membership(&view)?,
+            received: progress::received(&view)?,
+        };
+        Ok(Self {
+            log_state,
+            origin: reopened.origin,
+            compactions,
+            v2_trim,
+            freed: progress::freed(&view)?,
+            index: reopened.index,
+            leases,
+            alarms: alarms(&view)?,
+            members: members(&view)?,
+            auth: auth(&view)?,
+        })
+    }
+
+    /// Converts the loaded state to the tables that apply works on. The loaded leases replace the
+    /// contents of `leases`; `quota` is in bytes.
+    pub(in crate::state) fn into_tables(
+        self,
+        engine: &Engine,
+        leases: Arc<Leases>,
+        cache_bytes: usize,
+        quota: u64,
+    ) -> (LogState, Tables) {
+        let records = Arc::new(Records::new(engine.clone(), ValueCache::new(cache_bytes)));
+        let start = Start {
+            index: self.index,
+            revision: self.log_state.progress.revision,
+            compacted: self.compactions.scheduled,
+            written: self.log_state.progress.written,
+            freed: self.freed,
+        };
+        leases.replace(self.leases);
+        let tables = Tables {
+            writer: Writer::new(start, Arc::clone(&records)),
+            records,
+            leases,
+            alarms: Arc::new(self.alarms),
+            members: Arc::new(self.members),
+            auth: Arc::new(self.auth),
+            compactions: self.compactions,
+            v2_trim: self.v2_trim,
+            lease_events: Vec::new(),
+            token_events: Vec::new(),
+            waiters: Vec::new(),
+            op_totals: OpTotals::default(),
+            quota,
+        };
+        (self.log_state, tables)
+    }
+}
+
+fn leases(view: &View) -> Result<Leases, StateError> {
+    let leases = Leases::default();
+    for pair in view.scan(Space::Leases, Bound::Unbounded, Bound::Unbounded) {
+        let (key, value) = pair?;
+        let lease = Lease::decode(value);
+        leases.restore(lease.map_err(|error| damaged("a lease", &key, &error.to_string()))?);
+    }
+    Ok(leases)
+}
+
+pub(in crate::state) fn alarms(view: &View) -> Result<Alarms, StateError> {
+    let mut alarms = Alarms::default();
+    for pair in view.scan(Space::Alarms, Bound::Unbounded, Bound::Unbounded) {
+        let (key, _) = pair?;
+        if !alarms.restore(&key) {
+            return Err(damaged("an alarm", &key, "the key has another length"));
+        }
+    }
+    Ok(alarms)
+}
+
+pub(in crate::state) fn members(view: &View) -> Result<Members, StateError> {
+    let mut members = Members::default();
+    for pair in view.scan(Space::Members, Bound::Unbounded, Bound::Unbounded) {
+        let (key, value) = pair?;
+        if !members.restore(&key, &value) {
+            return Err(damaged("a member", &key, "neither attributes nor a version"));
+        }
+    }
+    Ok(members)
+}
+
+pub(in crate::state) fn auth(view: &View) -> Result<Auth, StateError> {
+    let mut auth = Auth::default();
+    for pair in view.scan(Space::Auth, Bound::Unbounded, Bound::Unbounded) {
+        let (key, value) = pair?;
+        if !auth.restore(&key, &value) {
+            return Err(damaged(
+                "a user or a role",
+                &key,
+                "neither of them, nor what is beside them",
+            ));
+        }
+    }
+    Ok(auth)
+}
+
+fn damaged(what: &str, key: &[u8], why: &str) -> StateError {
+    StateError::Damaged { what: format!("{what} stored under {key:02x?}"), why: why.into() }
+}
+
+/// Reattaches every live key to its lease. Revoking a lease deletes its keys, so a key without its
+/// lease means lost data.
+fn attach(root: &Root, leases: &Leases) -> Result<(), StateError> {
+    let mut lost = None;
+    root.for_each(&KeyRange::From(Bytes::new()), |key, meta| {
+        if meta.lease != 0 && !leases.attach(&Bytes::copy_from_slice(key), 0, meta.lease) {
+            lost = Some(LeaseId(meta.lease));
+            return ControlFlow::Break(());
+        }
+        ControlFlow::Continue(())
+    });
+    match lost {
+        None => Ok(()),
+        Some(id) => {
+            Err(StateError::Incomplete(format!("lease {id} has keys but is not there itself")))
+        }
+    }
+}

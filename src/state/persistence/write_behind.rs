@@ -1,0 +1,202 @@
+//! Write-behind of applied changes to fjall.
+//!
+//! fjall blocks writers for 50 ms and more while it merges millions of records. Applied entries are
+//! already in the Raft log, so responses need not wait for that: a separate thread commits the
+//! accumulated changes as one batch and deletes compacted records. Changes lost in a crash are
+//! applied again from the log.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
+use std::time::{Duration, Instant};
+
+use tokio::sync::{OwnedRwLockWriteGuard, oneshot};
+
+use crate::failpoint::{self, Point};
+use crate::state::error::StateError;
+use crate::state::metrics::DiskMetrics;
+use crate::state::mvcc::batched_reads;
+use crate::state::mvcc::record::Records;
+use crate::state::persistence::background_thread::spawn_or_warn;
+use crate::state::persistence::progress;
+use crate::storage::engine::Batch;
+use crate::tasks::Supervisor;
+use crate::types::revision::Revision;
+
+/// How long applied changes accumulate before they are committed to fjall together.
+const COMMIT_DELAY: Duration = Duration::from_millis(50);
+/// How often a commit that waits for more large records checks whether there are enough.
+const GATHER_STEP: Duration = Duration::from_millis(10);
+/// Interval for sampling the size on disk, which walks all of fjall's tables.
+const SIZE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Records to delete, ascending, and whether each is a tombstone.
+pub(in crate::state) type PendingDeletes = Vec<(Revision, bool)>;
+
+/// The lock that compaction holds while it deletes MVCC records.
+pub(in crate::state) type DeletionLock = OwnedRwLockWriteGuard<()>;
+
+enum Job {
+    /// Applied changes are waiting since this instant to be committed to fjall.
+    Commit(Instant),
+    Delete(Deletion),
+}
+
+struct Deletion {
+    to_delete: PendingDeletes,
+    /// Total bytes that earlier deletions of compacted records have freed.
+    freed: u64,
+    /// Receives the number of bytes that deleting these records freed.
+    done: oneshot::Sender<u64>,
+    lock: DeletionLock,
+}
+
+/// Queues applied changes and deletions for fjall.
+pub(in crate::state) struct WriteBehind {
+    committer: Committer,
+    /// The write-behind thread. With `None`, writes happen inline.
+    thread: Option<Thread>,
+}
+
+struct Thread {
+    jobs: Sender<Job>,
+    /// Whether the write-behind thread has a commit scheduled that it has not yet begun.
+    commit_scheduled: Arc<AtomicBool>,
+}
+
+impl WriteBehind {
+    /// Creates the writer for the database of `records`; without a supervisor it writes inline.
+    pub(in crate::state) fn new(
+        records: &Arc<Records>,
+        disk: &DiskMetrics,
+        supervisor: Option<&Supervisor>,
+    ) -> Self {
+        let committer =
+            Committer { records: Arc::clone(records), disk: disk.clone(), measured: None };
+        let thread = supervisor.and_then(|supervisor| committer.clone().on_thread(supervisor));
+        Self { committer, thread }
+    }
+
+    /// Makes a batch of applied changes visible to reads and schedules its commit to fjall.
+    pub(in crate::state) fn submit(&mut self, batch: Batch) -> Result<(), StateError> {
+        batch.stage()?;
+        match &self.thread {
+            None => self.committer.commit(),
+            Some(thread) => {
+                if !thread.commit_scheduled.swap(true, Ordering::AcqRel) {
+                    // Sending fails only if the commit thread has failed, which stops the process.
+                    let _ = thread.jobs.send(Job::Commit(Instant::now()));
+                }
+                Ok(())
+            }
+        }
+    }
+
+    /// Takes the lock for deleting records. Returns `None` during defragmentation or a snapshot
+    /// export.
+    pub(in crate::state) fn may_delete(&self) -> Option<DeletionLock> {
+        let records = &self.committer.records;
+        let is_merging = records.engine.is_merging();
+        (!is_merging).then(|| Arc::clone(&records.deletion_lock).try_write_owned().ok()).flatten()
+    }
+
+    /// Schedules the deletion of records and returns a receiver for the bytes freed. `freed` is the
+    /// total from earlier deletions.
+    pub(in crate::state) fn delete(
+        &mut self,
+        to_delete: PendingDeletes,
+        freed: u64,
+        lock: DeletionLock,
+    ) -> Result<oneshot::Receiver<u64>, StateError> {
+        let (done, deleted) = oneshot::channel();
+        let deletion = Deletion { to_delete, freed, done, lock };
+        match &self.thread {
+            None => self.committer.delete(deletion)?,
+            Some(thread) => drop(thread.jobs.send(Job::Delete(deletion))),
+        }
+        Ok(deleted)
+    }
+}
+
+/// Performs the commits and deletions, on the write-behind thread or inline.
+#[derive(Clone)]
+struct Committer {
+    records: Arc<Records>,
+    disk: DiskMetrics,
+    measured: Option<Instant>,
+}
+
+impl Committer {
+    /// Starts the write-behind thread. If that fails, inline writes are only slower.
+    fn on_thread(mut self, supervisor: &Supervisor) -> Option<Thread> {
+        let (jobs, queue) = mpsc::channel();
+        let commit_scheduled = Arc::new(AtomicBool::new(false));
+        let scheduled = Arc::clone(&commit_scheduled);
+        let serve = move || self.serve(&queue, &scheduled);
+        spawn_or_warn(supervisor, "state", serve).then_some(Thread { jobs, commit_scheduled })
+    }
+
+    /// The write-behind thread's loop: runs commits and deletions until the job queue closes.
+    fn serve(
+        &mut self,
+        queue: &Receiver<Job>,
+        commit_scheduled: &AtomicBool,
+    ) -> Result<(), StateError> {
+        let (mut since, mut due) = (Instant::now(), None);
+        loop {
+            let job = match due {
+                None => queue.recv().map_err(|_| RecvTimeoutError::Disconnected),
+                Some(due) => {
+                    queue.recv_timeout(Instant::saturating_duration_since(&due, Instant::now()))
+                }
+            };
+            match job {
+                Ok(Job::Commit(staged)) => (since, due) = (staged, Some(staged + COMMIT_DELAY)),
+                Ok(Job::Delete(deletion)) => self.delete(deletion)?,
+                Err(RecvTimeoutError::Timeout)
+                    if self.records.engine.gathers(Instant::now() - since) =>
+                {
+                    due = Some(Instant::now() + GATHER_STEP);
+                }
+                Err(RecvTimeoutError::Timeout) => {
+                    due = None;
+                    // Clear `commit_scheduled` first, so that later changes schedule a new commit.
+                    commit_scheduled.store(false, Ordering::Release);
+                    self.commit()?;
+                }
+                Err(RecvTimeoutError::Disconnected) => return Ok(()),
+            }
+        }
+    }
+
+    fn commit(&mut self) -> Result<(), StateError> {
+        let begun = Instant::now();
+        self.records.engine.commit_pending()?;
+        let ended = Instant::now();
+        self.disk.committed(ended - begun);
+        if self.measured.is_none_or(|then| ended - then > SIZE_INTERVAL) {
+            self.measured = Some(ended);
+            self.disk.allocated(self.records.engine.disk_bytes());
+        }
+        Ok(())
+    }
+
+    fn delete(&self, deletion: Deletion) -> Result<(), StateError> {
+        let Deletion { to_delete, freed, done, lock } = deletion;
+        let begun = Instant::now();
+        let mut batch = self.records.engine.batch();
+        let bytes = batched_reads::delete_each(&self.records, &to_delete, &mut batch)?;
+        // Store the total of freed bytes in the same batch as the deletions, so that a repeated
+        // compaction cannot count them twice.
+        progress::store_freed(freed + bytes, &mut batch);
+        failpoint::hit(Point::CompactionUncommitted);
+        batch.commit()?;
+        failpoint::hit(Point::CompactionCommitted);
+        self.disk.deleted(Instant::now() - begun, to_delete.len() as u64);
+        // Unlock before reporting the freed bytes: compaction may then delete its next batch.
+        drop(lock);
+        // Reporting the freed bytes fails only if a snapshot has replaced the state.
+        let _ = done.send(bytes);
+        Ok(())
+    }
+}

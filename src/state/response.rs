@@ -1,0 +1,35 @@
+//! The response to an applied request.
+
+use std::fmt;
+
+use crate::proto::etcdserverpb::{
+    AlarmResponse, DeleteRangeResponse, LeaseGrantResponse, PutResponse, TxnResponse,
+};
+
+/// An applied request's response. Only `ResponseHeader`s nested in a Txn are filled, as in etcd.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Response {
+    Put(PutResponse),
+    DeleteRange(DeleteRangeResponse),
+    Txn(TxnResponse),
+    Compact,
+    LeaseGrant(LeaseGrantResponse),
+    LeaseRevoke,
+    LeaseCheckpoint,
+    Alarm(AlarmResponse),
+    /// The simple token issued for an Authenticate request.
+    Authenticate(Issued),
+    /// Success of a request without response data: member attributes, cluster version, changes to
+    /// users and roles.
+    Done,
+}
+
+/// An issued auth token. It is a secret, so `Debug` hides it.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Issued(pub String);
+
+impl fmt::Debug for Issued {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str("Issued(..)")
+    }
+}

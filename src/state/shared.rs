@@ -1,0 +1,29 @@
+//! What the state machine shares with its readers.
+
+use std::sync::Arc;
+
+use arc_swap::ArcSwap;
+use tokio::sync::broadcast;
+
+use super::hash::recent::RecentHashes;
+use super::hash::reported::ReportedHashes;
+use super::lease::{LeaseEvent, Leases};
+use super::metrics::Metrics;
+use super::mvcc::recent_events::RecentEvents;
+use super::published::Published;
+use crate::tokens::SimpleTokens;
+
+pub(super) struct Shared {
+    /// The current state; swapping this pointer is the only way a new state becomes visible.
+    pub(super) published: ArcSwap<Published>,
+    /// The rolling hash after each of the newest Raft entries.
+    pub(super) recent_hashes: RecentHashes,
+    /// Cached `HashKV` results for explicitly requested revisions.
+    pub(super) reported_hashes: ReportedHashes,
+    pub(super) leases: Arc<Leases>,
+    pub(super) lease_events: broadcast::Sender<LeaseEvent>,
+    pub(super) recent: RecentEvents,
+    pub(super) tokens: Arc<SimpleTokens>,
+    pub(super) quota: u64,
+    pub(super) metrics: Metrics,
+}

@@ -1,0 +1,154 @@
+//! Consistent snapshots of the state database, and range scans over them.
+
+use std::collections::btree_map;
+use std::iter::Peekable;
+use std::ops::Bound;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use fjall::{Readable, Snapshot};
+
+use super::runs::{RunScan, UnwrittenRuns};
+use super::{Database, Engine};
+use crate::storage::error::StorageError;
+use crate::storage::fjall_workarounds::pending_writes::Layers;
+use crate::storage::keyspace::Space;
+
+/// The snapshot must be dropped first: fjall is reopened as soon as the last `Arc<Database>` is
+/// gone.
+type Stored = (Snapshot, Arc<Database>);
+
+/// A consistent snapshot of all keyspaces, including staged changes.
+#[derive(Clone)]
+pub struct View {
+    /// `None` if the database could not be reopened; every read then fails.
+    stored: Option<Stored>,
+    pending: Layers,
+    runs: UnwrittenRuns,
+    // Declared last, so that the fjall snapshot is dropped before this engine handle.
+    engine: Engine,
+}
+
+impl View {
+    pub(super) fn new(
+        engine: Engine,
+        stored: Option<Stored>,
+        pending: Layers,
+        runs: UnwrittenRuns,
+    ) -> Self {
+        Self { stored, pending, runs, engine }
+    }
+
+    pub fn get(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, StorageError> {
+        if let Some(value) = self.pending.get(space, key) {
+            return Ok(value);
+        }
+        if let Some(value) = self.runs.get(space, key) {
+            return Ok(Some(value));
+        }
+        let (snapshot, database) = self.stored.as_ref().ok_or_else(|| self.engine.closed())?;
+        let value = snapshot.get(database.space(space), key);
+        Ok(value.map_err(|error| self.engine.read_error(database, "read", error))?.map(Bytes::from))
+    }
+
+    /// An upper bound on the number of keys in a keyspace, unless some were deleted since this view
+    /// was taken. It counts overwritten and deleted keys, too.
+    pub fn max_len(&self, space: Space) -> Result<u64, StorageError> {
+        let (_, database) = self.stored.as_ref().ok_or_else(|| self.engine.closed())?;
+        let pending = self.pending.range(space, Bound::Unbounded, Bound::Unbounded).len();
+        Ok((database.space(space).approximate_len() + pending) as u64 + self.runs.pairs())
+    }
+
+    /// Iterates over a key range of the snapshot in key order.
+    pub fn scan(&self, space: Space, from: Bound<&[u8]>, to: Bound<&[u8]>) -> Scan {
+        let (mut stored, mut pending) = (None, btree_map::BTreeMap::new());
+        if let Some((snapshot, database)) = &self.stored
+            && !is_empty_range(from, to)
+        {
+            let pairs = snapshot.range::<&[u8], _>(database.space(space), (from, to));
+            stored = Some((pairs, Arc::clone(database)));
+            pending = self.pending.range(space, from, to);
+        }
+        let pending = pending.into_iter().peekable();
+        let is_closed = self.stored.is_none();
+        let runs = self.runs.scan(space, from, to).map(Box::new);
+        Scan { stored, is_closed, runs, ahead: None, pending, engine: self.engine.clone() }
+    }
+}
+
+/// Whether the bounds select nothing. fjall panics on inverted bounds.
+fn is_empty_range(from: Bound<&[u8]>, to: Bound<&[u8]>) -> bool {
+    match (from, to) {
+        (Bound::Unbounded, _) | (_, Bound::Unbounded) => false,
+        (Bound::Included(from), Bound::Included(to)) => from > to,
+        (
+            Bound::Included(from) | Bound::Excluded(from),
+            Bound::Included(to) | Bound::Excluded(to),
+        ) => from >= to,
+    }
+}
+
+type Pair = (Bytes, Bytes);
+
+/// An iterator that merges staged changes with fjall's contents, in key order.
+pub struct Scan {
+    // Fields drop in order: fjall's iterator must go before the database handle.
+    stored: Option<(fjall::Iter, Arc<Database>)>,
+    is_closed: bool,
+    runs: Option<Box<RunScan>>,
+    /// fjall's next key-value pair, held back while keys of pending writes sort before it.
+    ahead: Option<Pair>,
+    pending: Peekable<btree_map::IntoIter<Bytes, Option<Bytes>>>,
+    engine: Engine,
+}
+
+impl Scan {
+    /// The next pair that is in fjall or in a run on its way there.
+    fn stored(&mut self) -> Result<Option<Pair>, StorageError> {
+        if let Some(pair) = self.ahead.take() {
+            return Ok(Some(pair));
+        }
+        let Some(mut runs) = self.runs.take() else { return self.in_fjall() };
+        let pair = runs.merge(|| self.in_fjall());
+        self.runs = Some(runs);
+        pair
+    }
+
+    fn in_fjall(&mut self) -> Result<Option<Pair>, StorageError> {
+        if std::mem::take(&mut self.is_closed) {
+            return Err(self.engine.closed());
+        }
+        let Some((pairs, database)) = &mut self.stored else { return Ok(None) };
+        let Some(guard) = pairs.next() else {
+            self.stored = None;
+            return Ok(None);
+        };
+        let (key, value) =
+            guard.into_inner().map_err(|error| self.engine.read_error(database, "scan", error))?;
+        Ok(Some((key.into(), value.into())))
+    }
+
+    /// Returns the next key-value pair. A write not yet passed to fjall overrides fjall's value.
+    fn pair(&mut self) -> Result<Option<Pair>, StorageError> {
+        loop {
+            let stored = self.stored()?;
+            let Some((changed, _)) = self.pending.peek() else { return Ok(stored) };
+            match stored {
+                Some(stored) if stored.0 < *changed => return Ok(Some(stored)),
+                Some(stored) if stored.0 == *changed => {}
+                later => self.ahead = later,
+            }
+            if let Some((key, Some(value))) = self.pending.next() {
+                return Ok(Some((key, value)));
+            }
+        }
+    }
+}
+
+impl Iterator for Scan {
+    type Item = Result<Pair, StorageError>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        self.pair().transpose()
+    }
+}

@@ -1,0 +1,36 @@
+//! Workarounds for fjall. Several parse its private file formats or call its hidden API, so the
+//! compiler does not notice when they stop fitting. `docs/decisions.md` says when each can go.
+//!
+//! | module | what fjall does | what the workaround relies on |
+//! |---|---|---|
+//! | `journal` | refuses a torn batch, and takes damage for the end | journal encoding, `N.jnl`, `version` |
+//! | `journal_repair` | trusts a journal after a failed fsync | foreign files in its directory are ignored |
+//! | `table_archive` | allocates before it verifies a section list | the `sfa` trailer, the manifest's `tables` section |
+//! | `verify` | does not verify manifests, names no damaged file | `keyspaces/N/{current,vN,tables}`, error variants |
+//! | `write_stall` | can stall a commit for ever | its limits of 4 sealed memtables and 30 runs |
+//! | `pending_writes` | syncs under the locks that commits need | the public API only |
+//! | `memtable_release` | frees memtables under those locks | `active_memtable` returns an `Arc` |
+//! | `writeback` | syncs and deletes large files at once | files grow sequentially; tables are in `tables` |
+//!
+//! # Upgrading fjall
+//!
+//! 1. Diff the sources of `fjall`, `lsm-tree` and `sfa` against the last column.
+//! 2. Check the order of journal sync and flush that `engine/writing.rs` describes, the recovery
+//!    from a full disk in `engine/reopen.rs`, the writes to a memtable in `engine/journal_bypass.rs`,
+//!    and the names of tables and journals that `backup/live_copy.rs` uses.
+//! 3. Check the log messages that `telemetry/engine_errors.rs` matches.
+//! 4. Run `cargo test --lib storage::`, `cargo test --test it durability::` (which opens the stores
+//!    of released versions), `.ci/run faults`, and the long crash and decay runs of
+//!    `docs/testing.md`.
+//! 5. If fjall's format has changed, earlier releases cannot read the new files: raise
+//!    `format::VERSION`, and update `docs/format.md`.
+//! 6. Remove each workaround that the new version makes unnecessary.
+
+pub(super) mod journal;
+pub(super) mod journal_repair;
+pub(super) mod memtable_release;
+pub(super) mod pending_writes;
+mod table_archive;
+pub(super) mod verify;
+pub(super) mod write_stall;
+pub(super) mod writeback;

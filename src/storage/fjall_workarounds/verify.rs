@@ -1,0 +1,136 @@
+//! Finds and names the damaged file of a state database.
+//!
+//! fjall verifies every block it reads, but its error names no file. It also reads a manifest
+//! without verifying the checksum stored in `current`, and trusts a table's section list
+//! (`table_archive.rs`).
+
+use std::fs::{self, File};
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+
+use fjall::{AbstractTree, Keyspace};
+use xxhash_rust::xxh3::Xxh3;
+
+use super::table_archive;
+use crate::storage::datadir::list;
+use crate::storage::error::StorageError;
+
+const KEYSPACES: &str = "keyspaces";
+const TABLES: &str = "tables";
+/// fjall's pointer file: manifest number u64 | XXH3 of the manifest u128 | checksum type u8.
+const CURRENT: &str = "current";
+const CURRENT_BYTES: usize = 25;
+
+/// Verifies the manifest of every keyspace in `dir`, and the section lists of its tables.
+pub(crate) fn manifests(dir: &Path) -> Result<(), StorageError> {
+    for keyspace in list(&dir.join(KEYSPACES))? {
+        // fjall panics on a non-numeric directory name, without saying which.
+        let name = keyspace.file_name().and_then(|name| name.to_str());
+        if keyspace.is_dir() && name.is_none_or(|name| name.parse::<u64>().is_err()) {
+            return Err(StorageError::Stray { path: keyspace });
+        }
+        let current = keyspace.join(CURRENT);
+        match fs::read(&current) {
+            Ok(bytes) => manifest(&keyspace, current, &bytes)?,
+            // Without its `current` file, fjall would start an empty keyspace and drop the tables.
+            Err(e) if e.kind() == io::ErrorKind::NotFound && has_versions(&keyspace)? => {
+                let why = "it is missing, and it says which tables are valid".to_owned();
+                return Err(StorageError::Damaged { path: current, why });
+            }
+            // The first start was interrupted while this keyspace was being created.
+            Err(e)
+                if matches!(e.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {}
+            Err(e) => return Err(StorageError::io("read", &current)(e)),
+        }
+    }
+    Ok(())
+}
+
+/// Whether a keyspace directory holds a manifest, that is, has been used.
+fn has_versions(keyspace: &Path) -> Result<bool, StorageError> {
+    let number =
+        |path: &PathBuf| path.file_name()?.to_str()?.strip_prefix('v')?.parse::<u64>().ok();
+    Ok(list(keyspace)?.iter().any(|path| number(path).is_some()))
+}
+
+pub(crate) fn manifest(
+    keyspace: &Path,
+    current: PathBuf,
+    bytes: &[u8],
+) -> Result<(), StorageError> {
+    let parts = bytes.split_first_chunk::<8>().filter(|_| bytes.len() == CURRENT_BYTES);
+    let Some((number, Some((expected, _)))) =
+        parts.map(|(number, rest)| (number, rest.split_first_chunk::<16>()))
+    else {
+        let why = format!("{} bytes long, expected {CURRENT_BYTES}", bytes.len());
+        return Err(StorageError::Damaged { path: current, why });
+    };
+    let path = keyspace.join(format!("v{}", u64::from_le_bytes(*number)));
+    let found = match checksum(&path) {
+        Ok(found) => found,
+        Err(e) if e.kind() == io::ErrorKind::NotFound => {
+            let why = format!("it names {}, which is not there", path.display());
+            return Err(StorageError::Damaged { path: current, why });
+        }
+        Err(e) => return Err(StorageError::io("read", &path)(e)),
+    };
+    if found != u128::from_le_bytes(*expected) {
+        let why = format!("its checksum does not match the one in {}", current.display());
+        return Err(StorageError::Damaged { path, why });
+    }
+    // A manifest in an unknown format is left for fjall to refuse.
+    let tables = table_archive::tables(&path).unwrap_or_default();
+    let folder = keyspace.join(TABLES);
+    tables.iter().try_for_each(|table| table_archive::check_table(&folder.join(table.to_string())))
+}
+
+/// Finds the first table whose checksum is wrong. Reads every table, so call it only after a read
+/// has failed.
+pub(crate) fn damaged_table(spaces: &[Keyspace]) -> Option<PathBuf> {
+    spaces.iter().find_map(|space| {
+        let version = space.tree.current_version();
+        let damaged = version.iter_tables().find(|table| {
+            checksum(&table.path).map_or(true, |found| found != table.checksum().into_u128())
+        });
+        damaged.map(|table| table.path.to_path_buf())
+    })
+}
+
+/// Whether a fjall error indicates corrupt or missing data.
+pub(crate) fn is_damage(error: &fjall::Error) -> bool {
+    use fjall::{Error, LsmError};
+    match error {
+        Error::Io(error) | Error::Storage(LsmError::Io(error)) => matches!(
+            error.kind(),
+            io::ErrorKind::UnexpectedEof
+                | io::ErrorKind::InvalidData
+                | io::ErrorKind::NotFound
+                // Seeking to the trailer of an empty table gives a negative offset.
+                | io::ErrorKind::InvalidInput
+                // Without its `version` file fjall tries to create the database anew, and finds
+                // existing files.
+                | io::ErrorKind::AlreadyExists
+        ),
+        Error::Storage(_)
+        | Error::JournalRecovery(_)
+        | Error::InvalidVersion(_)
+        | Error::Decompress(_)
+        | Error::InvalidTrailer
+        | Error::InvalidTag(_)
+        | Error::Unrecoverable => true,
+        _ => false,
+    }
+}
+
+fn checksum(path: &Path) -> io::Result<u128> {
+    let mut file = File::open(path)?;
+    let (mut sum, mut chunk) = (Xxh3::new(), vec![0; 256 << 10]);
+    loop {
+        match file.read(&mut chunk) {
+            Ok(0) => return Ok(sum.digest128()),
+            Ok(n) => sum.update(chunk.get(..n).unwrap_or_default()),
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            Err(error) => return Err(error),
+        }
+    }
+}

@@ -1,0 +1,197 @@
+//! An HTTP/2 server connection that polls its requests in its own task.
+//!
+//! A group commit completes many requests at once. As separate tokio tasks, each would be woken
+//! through the scheduler's lock and then wake its connection. Here they take one wake-up, and their
+//! responses one system call. Long work such as a large range runs on other threads anyway, and the
+//! rest of a request costs less than its encryption, which is also serial per connection.
+
+use std::future::{pending, poll_fn};
+use std::pin::pin;
+use std::task::{Context, Poll, Waker};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
+use h2::server::SendResponse;
+use h2::{Reason, RecvStream};
+use http::{Request, Response};
+use hyper::body::Body;
+use tower::Service;
+
+use self::pacing::{Paced, Pacer, pace};
+use self::rapid_reset::{EARLY, EarlyResets};
+use super::authority::AnyAuthority;
+use super::keepalive_pings::PingPolicy;
+use super::response::{self, Revocation};
+use super::server_pings::{LastRead, ReadTimer};
+use super::write_coalescing::{Coalescing, Outbox, gather};
+use crate::transport::BoxError;
+use crate::transport::limits::Limits;
+use crate::transport::request_body::RequestBody;
+use crate::transport::socket::stream::{Prefixed, Stream};
+
+mod pacing;
+mod rapid_reset;
+
+/// The cap on concurrent streams, whatever is configured. etcd's default is no limit, and its
+/// clients wait when they hit one; busy clients have about a thousand streams.
+const MAX_STREAMS: u32 = 32_768;
+
+/// A client's socket, wrapped in the adapters that its incoming bytes pass before h2 parses them.
+type Reads = ReadTimer<AnyAuthority<Prefixed<Stream>>>;
+
+/// An established HTTP/2 connection. Dropping it drops its requests in flight.
+pub(crate) struct Http2Connection {
+    protocol: h2::server::Connection<Paced<PingPolicy<Coalescing<Reads>>>, Bytes>,
+    pacer: Pacer,
+    early_resets: EarlyResets,
+    outbox: Outbox<Reads>,
+    last_read: LastRead,
+    /// The requests in flight; each resolves to whether the client reset it early.
+    running: FuturesUnordered<BoxFuture<'static, bool>>,
+    revocation: Revocation,
+}
+
+impl Http2Connection {
+    /// Sends our SETTINGS and then waits for the client's preface; in this order, because some
+    /// clients wait for a sign that their certificate was accepted. `window` is the connection's
+    /// receive window, and `ping_interval` the minimum time between the client's pings.
+    pub(crate) async fn open(
+        stream: Prefixed<Stream>,
+        limits: &Limits,
+        window: u32,
+        ping_interval: Option<Duration>,
+    ) -> Result<Self, h2::Error> {
+        let (stream, last_read) = ReadTimer::of(AnyAuthority::of(stream));
+        let (stream, outbox) = gather(stream);
+        let (stream, pacer) = pace(PingPolicy::new(stream, ping_interval), max_backlog(window));
+        let mut opening = pin!(builder(limits, window).handshake(stream));
+        let protocol = poll_fn(|context| {
+            let opened = opening.as_mut().poll(context);
+            outbox.send(context);
+            opened
+        });
+        let (protocol, running) = (protocol.await?, FuturesUnordered::new());
+        let early_resets = EarlyResets::new(limits.max_pending_resets, Instant::now());
+        Ok(Self {
+            protocol,
+            pacer,
+            early_resets,
+            outbox,
+            last_read,
+            running,
+            revocation: Revocation::default(),
+        })
+    }
+
+    /// Resolves when the client fails a keepalive ping. Only the first call's future does; h2 hands
+    /// out its ping handle once.
+    pub(crate) fn until_dead(&mut self, limits: &Limits) -> impl Future<Output = ()> + use<> {
+        let (pings, last_read) = (self.protocol.ping_pong(), self.last_read.clone());
+        let (interval, timeout) = (limits.keepalive_interval, limits.keepalive_timeout);
+        async move {
+            match pings {
+                Some(pings) => last_read.until_dead(pings, interval, timeout).await,
+                None => pending().await,
+            }
+        }
+    }
+
+    /// Sends GOAWAY; the connection ends with its last request.
+    pub(crate) fn close(&mut self) {
+        self.protocol.graceful_shutdown();
+    }
+
+    /// Like [`Self::close`], for a client whose certificate was revoked; see [`Revocation`].
+    pub(crate) fn close_revoked(&mut self) {
+        self.revocation.set();
+        // Reinsert the running requests, so that each is polled again and sees the revocation.
+        self.running = std::mem::take(&mut self.running).into_iter().collect();
+        self.close();
+    }
+
+    /// Serves requests until the connection ends. The future is cancel-safe: no request is lost.
+    pub(crate) async fn serve<S, B>(&mut self, service: &mut S) -> Result<(), h2::Error>
+    where
+        S: Service<Request<RequestBody>, Response = Response<B>, Error: Into<BoxError>> + 'static,
+        S::Future: Send + 'static,
+        B: Body<Data = Bytes, Error: Into<BoxError>> + Send + 'static,
+    {
+        poll_fn(|context| {
+            loop {
+                // Poll the responses first, so that h2 writes all of them in one go.
+                while let Poll::Ready(Some(is_early)) = self.running.poll_next_unpin(context) {
+                    if is_early { self.count_early_reset() } else { self.early_resets.forgive() }
+                }
+                let known = self.running.len();
+                while let Poll::Ready(accepted) = self.protocol.poll_accept(context)? {
+                    let Some((request, stream)) = accepted else { return Poll::Ready(Ok(())) };
+                    self.begin(service, request, stream, context);
+                }
+                if self.running.len() == known {
+                    self.outbox.send(context);
+                    self.pacer.end_turn(context);
+                    return Poll::Pending;
+                }
+            }
+        })
+        .await
+    }
+
+    fn begin<S, B>(
+        &mut self,
+        service: &mut S,
+        request: Request<RecvStream>,
+        mut stream: SendResponse<Bytes>,
+        context: &mut Context<'_>,
+    ) where
+        S: Service<Request<RequestBody>, Response = Response<B>, Error: Into<BoxError>> + 'static,
+        S::Future: Send + 'static,
+        B: Body<Data = Bytes, Error: Into<BoxError>> + Send + 'static,
+    {
+        if stream.poll_reset(&mut Context::from_waker(Waker::noop())).is_ready() {
+            return self.count_early_reset();
+        }
+        if self.revocation.is_set() || !matches!(service.poll_ready(context), Poll::Ready(Ok(()))) {
+            return stream.send_reset(Reason::REFUSED_STREAM);
+        }
+        let call = service.call(request.map(RequestBody::Http2));
+        let began = Instant::now();
+        let is_early = move |sent: Option<()>| sent.is_none() && Instant::now() - began < EARLY;
+        self.running
+            .push(response::send(call, stream, self.revocation.clone()).map(is_early).boxed());
+    }
+
+    fn count_early_reset(&mut self) {
+        if self.early_resets.add(Instant::now()) {
+            self.protocol.abrupt_shutdown(Reason::ENHANCE_YOUR_CALM);
+        }
+    }
+}
+
+fn builder(limits: &Limits, window: u32) -> h2::server::Builder {
+    let mut builder = h2::server::Builder::new();
+    builder
+        .max_concurrent_streams(limits.max_concurrent_streams.min(MAX_STREAMS))
+        .initial_window_size(limits.stream_window)
+        .initial_connection_window_size(window)
+        .max_frame_size(limits.max_frame)
+        .max_send_buffer_size(limits.send_buffer)
+        .max_header_list_size(limits.max_headers)
+        // Disable h2's two stream reset limits; `pacing` and `rapid_reset` replace them.
+        .max_pending_accept_reset_streams(usize::MAX)
+        .max_local_error_reset_streams(None);
+    builder
+}
+
+/// How many frames to read from a client that does not read its responses. Each may queue half a
+/// KiB, which in sum stays below the receive window.
+fn max_backlog(window: u32) -> usize {
+    const FRAME: u32 = 1 << 10;
+    usize::try_from(window / FRAME).unwrap_or(usize::MAX)
+}
+
+#[cfg(test)]
+mod tests;

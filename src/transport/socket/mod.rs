@@ -1,0 +1,8 @@
+//! TCP and Unix sockets: listening, socket activation, dialling and stream helpers.
+
+pub(super) mod dialer;
+pub(super) mod forward;
+pub(super) mod inherited;
+pub(super) mod listener;
+pub mod open_file_limit;
+pub(super) mod stream;

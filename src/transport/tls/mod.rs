@@ -1,0 +1,18 @@
+//! TLS on rustls: certificate files and their reloading, verification, revocation and diagnostics.
+
+pub(super) mod certificate_errors;
+pub(super) mod chain;
+pub(super) mod client_expiry;
+pub(super) mod credentials;
+pub(super) mod crl;
+pub(super) mod file_expiry;
+pub(super) mod key_exchange;
+pub(super) mod material;
+pub(super) mod peer_address;
+pub(super) mod pem;
+pub(super) mod pinned;
+pub(super) mod probe;
+pub(super) mod provider;
+pub(super) mod server_name;
+pub(super) mod system_roots;
+pub(super) mod verify;

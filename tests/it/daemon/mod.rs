@@ -1,0 +1,5 @@
+//! The daemon as a process: configuration, hardening and background jobs.
+
+mod background_jobs;
+mod configuration;
+mod hardening;

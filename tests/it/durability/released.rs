@@ -1,0 +1,138 @@
+//! Stores written by released versions must open with all their data.
+//!
+//! They are packed in `tests/released`, one directory per commit, and their expected contents are
+//! listed below. Stores in `../shared/released` are opened too, if that directory exists.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use etcd::state::{Machine, Options};
+use etcd::storage::datadir::DataDir;
+use etcd::storage::engine::{self, Engine};
+use etcd::telemetry::metrics::Registry;
+
+use crate::support::process::Process;
+use crate::support::server::{ALONE, Kind};
+
+const STORES: &str = "tests/released";
+const MORE_STORES: &str = "../shared/released";
+
+const ONE: &str = "revision 166 compacted at 60, 102 keys with hash 56839531; leases \
+                   [\"619fa29f2bd04201 of 86400 s with 1 keys\", \"619fa29f2bd04202 of 864000000 s with 0 keys\"]; \
+                   users [\"ann\", \"root\"], roles [\"reader\"], enabled: true";
+const THREE: &str = "revision 61 compacted at -1, 60 keys with hash 1006109146; leases []; users [], roles [], \
+                     enabled: false";
+
+/// Each archive under [`STORES`], with the expected contents of its data directories.
+const NOTES: [(&str, &str); 5] = [
+    ("0e19d5d/killed.tgz", ONE),
+    ("0e19d5d/stopped.tgz", ONE),
+    ("0e19d5d/three.tgz", THREE),
+    ("e9a5c84/member-alone.tgz", ONE),
+    ("e9a5c84/restored.tgz", ONE),
+];
+
+fn listed(folder: &Path) -> Vec<PathBuf> {
+    let mut paths: Vec<_> =
+        fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()).collect();
+    paths.sort();
+    paths
+}
+
+/// The data directories in a directory.
+fn data_dirs(folder: &Path) -> Vec<PathBuf> {
+    if folder.join("member").is_dir() {
+        return vec![folder.to_path_buf()];
+    }
+    let folders = listed(folder).into_iter().filter(|path| path.is_dir());
+    folders.flat_map(|folder| data_dirs(&folder)).collect()
+}
+
+/// Runs a single member once, so that it replays its WAL. Returns the new path of its data
+/// directory.
+fn served(data: &Path) -> PathBuf {
+    let home = data.with_extension("home");
+    fs::create_dir(&home).unwrap();
+    fs::rename(data, home.join("data")).unwrap();
+    let mut member = Process::start(&mut Kind::Ours.daemon(&home, "http", ALONE));
+    member.wait_line("a start", |line| line.contains("serving client traffic").then_some(()));
+    member.signal("TERM");
+    member.wait_end();
+    home.join("data")
+}
+
+/// A one-line summary of a stopped member's state.
+fn held(data: &Path) -> String {
+    let data = DataDir::open(data, None).unwrap();
+    let engine = Engine::open(&data.state(), &engine::Options::default()).unwrap();
+    let (_machine, reader) = Machine::open(engine, &Options::default(), &Registry::new()).unwrap();
+    let (keys, _) = reader.key_counts();
+    let leases = reader.leases().into_iter().map(|lease| {
+        let keys = reader.lease_keys(lease.id).len();
+        format!("{:x} of {} s with {keys} keys", lease.id.0, lease.ttl)
+    });
+    let auth = reader.auth();
+    let (users, roles) = (auth.users().collect::<Vec<_>>(), auth.roles().collect::<Vec<_>>());
+    format!(
+        "revision {} compacted at {}, {keys} keys with hash {}; leases {:?}; users {users:?}, \
+         roles {roles:?}, enabled: {}",
+        reader.revision(),
+        reader.compacted(),
+        reader.hash_kv(0).unwrap().hash,
+        leases.collect::<Vec<_>>(),
+        auth.is_enabled(),
+    )
+}
+
+#[test]
+fn stores_of_released_versions_open_whole() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let own = root.join(STORES);
+    for (name, _) in NOTES {
+        assert!(own.join(name).is_file(), "{name} is missing");
+    }
+    open_all(&own);
+    if root.join(MORE_STORES).is_dir() {
+        open_all(&root.join(MORE_STORES));
+    }
+}
+
+/// Asserts that `etcdutl wal` accepts the WAL of a store, and dumps it up to its last entry.
+fn inspect_wal(data: &Path) {
+    let run = |command: &str| -> Vec<serde_json::Value> {
+        let mut etcdutl = Command::new(Kind::Ours.program("etcdutl"));
+        etcdutl.env_clear().args(["wal", command, "-w", "json", "--data-dir"]).arg(data);
+        let ended = etcdutl.output().unwrap();
+        assert!(ended.status.success(), "{}: {ended:?}", data.display());
+        let text = String::from_utf8(ended.stdout).unwrap();
+        text.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
+    };
+    let (summary, lines) = (run("verify"), run("dump"));
+    assert_eq!(
+        lines.last().map(|line| line["index"].clone()).unwrap_or_default(),
+        summary[0]["last_index"]
+    );
+    assert!(lines.iter().all(|line| line["type"] != "Unknown"), "{lines:?}");
+}
+
+fn open_all(stores: &Path) {
+    let packed: Vec<_> = listed(stores).iter().flat_map(|version| listed(version)).collect();
+    assert!(!packed.is_empty(), "{} is empty", stores.display());
+    for store in packed {
+        let unpacked = tempfile::tempdir().unwrap();
+        let mut tar = Command::new("tar");
+        tar.arg("-xzf").arg(&store).arg("-C").arg(unpacked.path()).arg("--no-same-owner");
+        assert!(tar.status().unwrap().success(), "{}", store.display());
+        let members = data_dirs(unpacked.path());
+        assert!(!members.is_empty(), "{} holds no data directory", store.display());
+        let name = store.strip_prefix(stores).unwrap();
+        let note = NOTES.iter().find(|(noted, _)| Path::new(noted) == name);
+        for member in &members {
+            inspect_wal(member);
+            let held = if members.len() == 1 { held(&served(member)) } else { held(member) };
+            eprintln!("{}: {held}", name.display());
+            assert!(note.is_none_or(|(_, note)| *note == held), "{}: {held}", name.display());
+        }
+    }
+}

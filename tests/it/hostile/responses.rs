@@ -1,0 +1,151 @@
+//! Large responses that many clients request and few read.
+
+use bytes::Bytes;
+use etcd::proto::etcdserverpb::request_op::Request as Inner;
+use etcd::proto::etcdserverpb::{PutRequest, RangeRequest, RequestOp, TxnRequest};
+use hyper::Response;
+use hyper::body::Incoming;
+use tokio::task::JoinSet;
+
+use super::raw::Raw;
+use super::{Connection, MIB, Neighbour, RESOURCE_EXHAUSTED, framed, outcome, peak, server, whole};
+use crate::support::server::{Kind, Server};
+use crate::support::session::{Session, put};
+
+const RANGE: &str = "/etcdserverpb.KV/Range";
+const TXN: &str = "/etcdserverpb.KV/Txn";
+/// The budget for large responses, plus the server's other memory: value and block caches,
+/// memtables, and what the allocator retains, which varies by 100 MiB between runs.
+const BOUND: usize = 512 * MIB + 256 * MIB;
+/// The number of keys, each with a value of 1 MiB.
+const KEYS: usize = 100;
+
+async fn fill(server: &Server, keys: usize) {
+    let mut session = Session::connect(&server.url()).await;
+    let value = "v".repeat(MIB);
+    for number in 0..keys {
+        session.kv.put(put(&format!("k{number:04}"), &value)).await.unwrap();
+    }
+}
+
+/// The size of the range in MiB: 100, or `ETCD_HOSTILE_MEGABYTES` (at most 2047).
+fn megabytes() -> usize {
+    match std::env::var("ETCD_HOSTILE_MEGABYTES") {
+        Ok(text) => text.parse().unwrap_or_else(|_| panic!("{text} megabytes")),
+        Err(_) => KEYS,
+    }
+}
+
+fn everything() -> RangeRequest {
+    RangeRequest {
+        key: "k".into(),
+        range_end: "l".into(),
+        serializable: true,
+        ..Default::default()
+    }
+}
+
+/// Makes the same call on twenty connections without reading; returns the accepted responses and
+/// the number of refusals.
+async fn twenty(
+    server: &Server,
+    path: &'static str,
+    body: Bytes,
+) -> (Vec<Response<Incoming>>, usize) {
+    let mut requested = JoinSet::new();
+    for _ in 0..20 {
+        let mut connection = Connection::open(server, 64 << 10).await;
+        let body = whole(body.clone());
+        requested.spawn(async move { connection.call(path, body).await.unwrap() });
+    }
+    let (mut served, mut refused) = (Vec::new(), 0);
+    while let Some(response) = requested.join_next().await {
+        let response = response.unwrap();
+        if response.headers().contains_key("grpc-status") {
+            let (code, reason) = outcome(response).await;
+            assert_eq!(code, RESOURCE_EXHAUSTED, "{reason}");
+            assert!(
+                reason.contains("large range responses use all of the 536870912 bytes"),
+                "{reason}"
+            );
+            refused += 1;
+        } else {
+            served.push(response);
+        }
+    }
+    (served, refused)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn twenty_large_ranges_share_the_response_memory_limit() {
+    let server = Server::start_with(&Kind::Ours, "http", &["--quota-backend-bytes=8000000000"]);
+    let megabytes = megabytes();
+    fill(&server, megabytes).await;
+    let neighbour = Neighbour::start(&server).await;
+    let (served, refused) = twenty(&server, RANGE, framed(&everything())).await;
+    assert!(!served.is_empty() && refused > 0, "{} served, {refused} refused", served.len());
+    neighbour.served(20).await;
+    // A response larger than the whole budget is admitted alone, and takes twice its size while it
+    // is encoded.
+    let bound = BOUND.max(2 * megabytes * MIB + 256 * MIB);
+    assert!(peak(&server) < bound, "{} MiB", peak(&server) / MIB);
+    eprintln!(
+        "{megabytes} MiB each: {} served, {refused} refused, peak {} MiB",
+        served.len(),
+        peak(&server) / MIB
+    );
+    // The accepted responses arrive complete once they are read.
+    for response in served {
+        assert_eq!(outcome(response).await, (0, String::new()));
+    }
+    let mut connection = Connection::open(&server, 1 << 30).await;
+    assert_eq!(connection.call_to_end(RANGE, framed(&everything())).await.0, 0);
+    neighbour.leave().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn transactions_that_write_and_range_over_everything_share_it_too() {
+    let server = server();
+    fill(&server, KEYS).await;
+    let neighbour = Neighbour::start(&server).await;
+    let written = PutRequest { key: "x".into(), ..Default::default() };
+    let op = |request| RequestOp { request: Some(request) };
+    let success = vec![op(Inner::RequestPut(written)), op(Inner::RequestRange(everything()))];
+    let txn = TxnRequest { success, ..Default::default() };
+    let (served, refused) = twenty(&server, TXN, framed(&txn)).await;
+    assert!(!served.is_empty() && refused > 0, "{} served, {refused} refused", served.len());
+    neighbour.served(20).await;
+    assert!(peak(&server) < BOUND, "{} MiB", peak(&server) / MIB);
+    // All twenty transactions were applied, even those whose response was refused.
+    let mut session = Session::connect(&server.url()).await;
+    let x = session.kv.range(RangeRequest { key: "x".into(), ..Default::default() }).await.unwrap();
+    assert_eq!(x.into_inner().kvs[0].version, 20);
+    for response in served {
+        assert_eq!(outcome(response).await, (0, String::new()));
+    }
+    neighbour.leave().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn large_values_got_one_by_one_and_never_read_are_bounded_by_their_connection() {
+    let server = server();
+    fill(&server, KEYS).await;
+    let neighbour = Neighbour::start(&server).await;
+    let before = peak(&server);
+    let get = framed(&RangeRequest { key: "k0007".into(), ..Default::default() });
+    // Use eight connections in turn: each must release its memory when it closes.
+    for turn in 0..8 {
+        let mut raw = Raw::open(&server);
+        // Request 1 GB in total, with windows that would let the server send it all at once.
+        for number in 0..1_000_u32 {
+            raw.call(2 * number + 1, RANGE, &get, true).unwrap();
+        }
+        neighbour.served(50).await;
+        let taken = (peak(&server) - before) / MIB;
+        assert!(turn > 0 || taken < 128 + 128, "{taken} MiB");
+    }
+    // If closed connections kept their memory, this would be 1 GB by now.
+    let taken = (peak(&server) - before) / MIB;
+    assert!(taken < 512, "{taken} MiB after eight");
+    neighbour.leave().await;
+}

@@ -1,0 +1,76 @@
+//! Tests that the alerts and the dashboard in `packaging/` use exported metrics, and that the
+//! alerts fire.
+
+use std::collections::BTreeSet;
+use std::process::Command;
+
+use etcd::certs::Purpose;
+
+use crate::support::cluster::address;
+use crate::support::http;
+use crate::support::pki::{Pki, valid};
+use crate::support::reference;
+use crate::support::server::{Kind, Server};
+use crate::support::wait::eventually;
+
+const RULES: &str = include_str!("../../../packaging/alerts.yml");
+const DASHBOARD: &str = include_str!("../../../packaging/dashboard.json");
+const PREFIXES: [&str; 4] = ["etcd_", "process_", "grpc_server_", "os_"];
+
+/// The metric names in `text`, without the `_bucket` suffix of histograms.
+fn metrics(text: &str) -> BTreeSet<&str> {
+    let words = text.split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '_');
+    let named = words.filter(|word| PREFIXES.iter().any(|prefix| word.starts_with(prefix)));
+    named.map(|word| word.strip_suffix("_bucket").unwrap_or(word)).collect()
+}
+
+#[test]
+fn every_metric_of_alerts_and_dashboard_is_exported() {
+    let pki = Pki::new();
+    pki.issue("server", Purpose::Server, &["127.0.0.1"], valid());
+    let plain = address::reserve().to_string();
+    let mut flags = pki.server_flags();
+    flags.push(format!("--listen-metrics-urls=http://{plain}"));
+    let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
+    let server = Server::start_with(&Kind::Ours, "https", &flags);
+    // Labelled series appear only after their first event.
+    let mut put = Command::new(Kind::Ours.program("etcdctl"));
+    put.env_clear().arg(format!("--endpoints={}", server.url())).args(["put", "k", "v"]);
+    assert!(put.args(pki.client_flags("client")).output().unwrap().status.success());
+    http::request(server.address(), "GET", "/metrics");
+    let mut wanted = metrics(RULES);
+    assert!(wanted.len() > 15, "{wanted:?}");
+    let shown = metrics(DASHBOARD);
+    assert!(shown.len() > 15, "{shown:?}");
+    wanted.extend(shown);
+    eventually("every metric", || {
+        let page = http::request(&plain, "GET", "/metrics").body;
+        let typed = page.lines().filter_map(|line| line.strip_prefix("# TYPE "));
+        let exported: BTreeSet<&str> = typed.filter_map(|line| line.split(' ').next()).collect();
+        let missing: Vec<_> = wanted.difference(&exported).collect();
+        if !missing.is_empty() {
+            eprintln!("not yet: {missing:?}");
+        }
+        missing.is_empty().then_some(())
+    });
+}
+
+/// PromQL's `count` of no series is empty rather than 0, so `count(...) < N` would not fire when
+/// every member is down.
+#[test]
+fn no_alert_waits_for_a_count_to_fall_to_none() {
+    for rule in RULES.lines().filter_map(|line| line.trim().strip_prefix("expr: ")) {
+        let counted = rule.split(" < ").next().filter(|_| rule.contains(" < ")).unwrap_or_default();
+        assert!(!(counted.starts_with("count") && counted.contains("==")), "{rule}");
+    }
+}
+
+#[test]
+#[ignore = "needs promtool"]
+fn alerts_fire_when_they_should() {
+    let promtool = reference::tool("promtool");
+    let cases = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/it/monitoring/alerts.yml");
+    let done = Command::new(promtool).args(["test", "rules", cases]).output().unwrap();
+    let said = [done.stdout, done.stderr].concat();
+    assert!(done.status.success(), "{}", String::from_utf8_lossy(&said));
+}

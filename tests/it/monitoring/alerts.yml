@@ -1,0 +1,55 @@
+# Test cases for `promtool test rules`, which alerts.rs runs.
+rule_files: [../../../packaging/alerts.yml]
+evaluation_interval: 30s
+tests:
+  - name: all members are up
+    interval: 30s
+    input_series: &all
+      - {series: 'up{job="etcd", instance="a"}', values: 1x20}
+      - {series: 'up{job="etcd", instance="b"}', values: 1x20}
+      - {series: 'up{job="etcd", instance="c"}', values: 1x20}
+      - {series: 'etcd_rs_tls_reload_total{job="etcd", instance="a", result="failure"}', values: 0x20}
+    promql_expr_test: [{expr: &firing 'count by (alertname) (ALERTS{alertstate="firing"})', eval_time: 8m}]
+  - name: one of three is down
+    interval: 30s
+    input_series:
+      - {series: 'up{job="etcd", instance="a"}', values: 1x20}
+      - {series: 'up{job="etcd", instance="b"}', values: 1x20}
+      - {series: 'up{job="etcd", instance="c"}', values: 0x20}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 8m, exp_samples: [{labels: '{alertname="EtcdMembersDown"}', value: 1}]}
+  - name: two of three are down
+    interval: 30s
+    input_series:
+      - {series: 'up{job="etcd", instance="a"}', values: 1x20}
+      - {series: 'up{job="etcd", instance="b"}', values: 0x20}
+      - {series: 'up{job="etcd", instance="c"}', values: 0x20}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 8m
+        exp_samples: &lost
+          - {labels: '{alertname="EtcdMembersDown"}', value: 1}
+          - {labels: '{alertname="EtcdQuorumLost"}', value: 1}
+  - name: all are down
+    interval: 30s
+    input_series:
+      - {series: 'up{job="etcd", instance="a"}', values: 0x20}
+      - {series: 'up{job="etcd", instance="b"}', values: 0x20}
+      - {series: 'up{job="etcd", instance="c"}', values: 0x20}
+    promql_expr_test: [{expr: *firing, eval_time: 8m, exp_samples: *lost}]
+  - name: the only member is down
+    interval: 30s
+    input_series: [{series: 'up{job="etcd", instance="a"}', values: 0x20}]
+    promql_expr_test: [{expr: *firing, eval_time: 8m, exp_samples: *lost}]
+  - name: no member is scraped
+    interval: 30s
+    input_series: [{series: 'up{job="other", instance="a"}', values: 1x20}]
+    promql_expr_test:
+      - {expr: *firing, eval_time: 8m, exp_samples: [{labels: '{alertname="EtcdNotScraped"}', value: 1}]}
+  - name: certificate files are refused once
+    interval: 30s
+    input_series:
+      - {series: 'up{job="etcd", instance="a"}', values: 1x20}
+      - {series: 'etcd_rs_tls_reload_total{job="etcd", instance="a", result="failure"}', values: 0x10 1x10}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 8m, exp_samples: [{labels: '{alertname="EtcdTlsReloadFails"}', value: 1}]}

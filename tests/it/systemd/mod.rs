@@ -1,0 +1,7 @@
+//! The unit file, and the daemon under a service manager.
+
+mod cis;
+mod first_start;
+mod notify;
+mod status;
+mod unit_file;

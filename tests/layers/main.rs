@@ -1,0 +1,249 @@
+//! Checks that a file imports only from its own module and from lower layers, according to the
+//! table in `src/lib.rs`. Also confines some crates, and etcd's error texts, to the modules that
+//! own them.
+
+mod vocabulary;
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+/// Crates that may be used only under these paths of `src`.
+const LIBRARIES: [(&str, &[&str]); 3] = [
+    ("openraft", &["consensus/"]),
+    ("fjall", &["storage/"]),
+    ("aws_lc_rs", &["transport/tls/provider.rs", "types/keys.rs", "types/signatures"]),
+];
+
+/// The prefix of etcd's error texts, and the paths that may contain it outside tests: the API, and
+/// the tools that recognise these errors.
+const WIRE: (&str, [&str; 2]) = ("etcdserver: ", ["api/errors/", "cli/"]);
+
+type Layers = BTreeMap<String, u32>;
+
+#[test]
+fn imports_only_go_down() {
+    let src = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
+    let layers = layers(&fs::read_to_string(src.join("lib.rs")).unwrap());
+    let mut files = Vec::new();
+    rust_files(&src, &mut files).unwrap();
+    assert!(files.len() > layers.len(), "only {} files found in {}", files.len(), src.display());
+    let mut violations = Vec::new();
+    for path in files {
+        let name = path.strip_prefix(&src).unwrap().to_str().unwrap();
+        if name != "lib.rs" {
+            violations.extend(check(&layers, name, &fs::read_to_string(&path).unwrap()));
+        }
+    }
+    assert!(
+        violations.is_empty(),
+        "{} broken rule(s):\n{}",
+        violations.len(),
+        violations.join("\n")
+    );
+}
+
+#[test]
+fn a_broken_rule_is_found_and_a_kept_one_is_not() {
+    let layers = layers("//! | 9 | `bin/`: x |\n//! | 7 | `api` |\n//! | 2 | `storage`, `certs` |");
+    for (file, text, violations) in [
+        ("storage/a.rs", "use crate::api::X;", 1),
+        ("storage/a.rs", "fn f() {}\nfn g() { crate::certs::h(); }", 1),
+        ("api/a.rs", "use crate::{certs::{A, b::C}, api, attic};", 1),
+        ("bin/etcd.rs", "fn main() { etcd::api::run(); another_etcd::x(); etcd::attic::f(); }", 1),
+        ("attic/a.rs", "fn f() {}", 1),
+        ("storage/a.rs", "let c = '\"'; use crate::api::X; let d = '\"';", 1),
+        ("storage/a.rs", "let s = r#\"crate::api \"\"#; crate::attic::f();", 1),
+        ("storage/a.rs", "let s = \"crate::api, \\\" openraft::\"; fjall::open();", 0),
+        ("storage/a.rs", "// crate::api\n/* /**/ crate::api */ fn f<'a>(x: &'a str) {}", 0),
+        ("storage/a.rs", "use openraft::Raft;", 1),
+        ("api/a.rs", "use rustls::crypto::{CryptoProvider, aws_lc_rs};", 1),
+        ("api/a.rs", "let fjall = 1; self.fjall.len();", 0),
+        ("api/a.rs", "format!(\"etcdserver: {x}\")", 1),
+        ("api/errors/auth.rs", "\"etcdserver: x\"", 0),
+        ("api/a.rs", "fn f() {}\n#[cfg(test)]\nmod tests { f(\"etcdserver: x\"); }", 0),
+        ("api/a/tests.rs", "use crate::storage; f(\"etcdserver: x\");", 0),
+    ] {
+        let found = check(&layers, file, text);
+        assert_eq!(found.len(), violations, "{file}: {text}: {found:?}");
+    }
+}
+
+/// Parses the rows ``//! | layer | `module` … |`` of the table in `src/lib.rs`.
+fn layers(lib: &str) -> Layers {
+    let mut layers = Layers::new();
+    for row in lib.lines().filter_map(|line| line.strip_prefix("//! | ")) {
+        let Some((layer, modules)) = row.split_once(" | ") else { continue };
+        let Ok(layer) = layer.parse() else { continue };
+        for module in modules.split('`').skip(1).step_by(2) {
+            layers.insert(module.trim_end_matches('/').to_owned(), layer);
+        }
+    }
+    layers
+}
+
+fn rust_files(dir: &Path, found: &mut Vec<PathBuf>) -> io::Result<()> {
+    for entry in fs::read_dir(dir)? {
+        let path = entry?.path();
+        if path.is_dir() {
+            rust_files(&path, found)?;
+        } else if path.extension().is_some_and(|extension| extension == "rs") {
+            found.push(path);
+        }
+    }
+    Ok(())
+}
+
+/// The violations in one file, each as `src/FILE:LINE: rule`.
+fn check(layers: &Layers, file: &str, text: &str) -> Vec<String> {
+    let module = file.split(['/', '.']).next().unwrap_or_default();
+    let Some(&layer) = layers.get(module) else {
+        return vec![format!("src/{file}:1: `{module}` is not in the table of src/lib.rs")];
+    };
+    let (code, texts) = split(text);
+    let mut violations = Vec::new();
+    let mut report = |at: usize, rule: String| {
+        violations.push(format!("src/{file}:{}: {rule}", text[..at].matches('\n').count() + 1));
+    };
+    for (at, other) in modules_named(&code, if module == "bin" { "etcd" } else { "crate" }) {
+        match layers.get(other) {
+            Some(&below) if other == module || below < layer => {}
+            Some(level) => report(
+                at,
+                format!(
+                    "`{module}` (layer {layer}) uses `{other}` (layer {level}); imports only go down"
+                ),
+            ),
+            None => report(at, format!("`{other}` is not in the table of src/lib.rs")),
+        }
+    }
+    let is_in = |homes: &[&str]| homes.iter().any(|home| file.starts_with(home));
+    for (library, homes) in LIBRARIES.iter().filter(|(_, homes)| !is_in(homes)) {
+        let home = homes.join(", src/");
+        for at in words(&code, library).filter(|&at| in_path(&code, at, library.len())) {
+            report(at, format!("`{library}` may be named in src/{home} only"));
+        }
+    }
+    let in_tests = file.ends_with("/tests.rs") || file.contains("/tests/");
+    let tests = code.find("#[cfg(test)]\nmod tests").filter(|_| !in_tests);
+    let end = if in_tests { 0 } else { tests.unwrap_or(code.len()) };
+    let (prefix, homes) = WIRE;
+    for (at, _) in texts.iter().filter(|(at, text)| *at < end && text.starts_with(prefix)) {
+        if !is_in(&homes) {
+            report(*at, format!("texts that begin with `{prefix}` belong in src/{}", homes[0]));
+        }
+    }
+    violations
+}
+
+/// Every module named after `root::`, also inside nested braces, with its byte offset.
+fn modules_named<'a>(code: &'a str, root: &'a str) -> Vec<(usize, &'a str)> {
+    let mut modules = Vec::new();
+    for start in words(code, root) {
+        let Some(rest) = code[start + root.len()..].strip_prefix("::") else { continue };
+        let from = code.len() - rest.len();
+        let (mut depth, mut wanted) = (0, true);
+        for (at, letter) in rest.bytes().enumerate() {
+            match letter {
+                b'{' => depth += 1,
+                b'}' => depth -= 1,
+                b',' if depth == 1 => wanted = true,
+                _ if wanted && in_word(letter) => {
+                    modules.push((
+                        from + at,
+                        rest[at..]
+                            .split(|c: char| !c.is_alphanumeric() && c != '_')
+                            .next()
+                            .unwrap_or_default(),
+                    ));
+                    wanted = false;
+                }
+                _ => {}
+            }
+            if depth == 0 {
+                break;
+            }
+        }
+    }
+    modules
+}
+
+fn in_word(letter: u8) -> bool {
+    letter.is_ascii_alphanumeric() || letter == b'_'
+}
+
+/// The byte offsets at which `word` occurs as a whole identifier.
+fn words<'a>(code: &'a str, word: &'a str) -> impl Iterator<Item = usize> + 'a {
+    let bytes = code.as_bytes();
+    code.match_indices(word).map(|(at, _)| at).filter(move |&at| {
+        !bytes[..at].last().is_some_and(|&letter| in_word(letter))
+            && !bytes.get(at + word.len()).is_some_and(|&letter| in_word(letter))
+    })
+}
+
+/// Whether the identifier at `at` is part of a path: `word::…`, `…::word` or `use …word`.
+fn in_path(code: &str, at: usize, length: usize) -> bool {
+    let before = code[..at].rsplit(['\n', ';']).next().unwrap_or_default().trim_start();
+    code[at + length..].starts_with("::") || before.ends_with("::") || before.starts_with("use ")
+}
+
+/// Returns the code with comments and literals blanked out, and the string literals with their
+/// offsets.
+fn split(text: &str) -> (String, Vec<(usize, &str)>) {
+    let (mut code, mut texts, mut at) = (String::with_capacity(text.len()), Vec::new(), 0);
+    while let Some(letter) = text[at..].chars().next() {
+        let rest = &text[at..];
+        let length = match letter {
+            '/' if rest.starts_with("//") => rest.find('\n').unwrap_or(rest.len()),
+            '/' if rest.starts_with("/*") => comment(rest),
+            '\'' if rest.starts_with("'\\") => 3 + rest[3..].find('\'').map_or(0, |end| end + 1),
+            '\'' if rest.chars().nth(2) == Some('\'') => {
+                rest.chars().take(3).map(char::len_utf8).sum()
+            }
+            '"' => quoted(&text[..at], rest),
+            _ => 0,
+        };
+        if letter == '"' {
+            texts.push((at, &rest[1..length]));
+        }
+        let blank = |c: char| if c == '\n' { "\n".to_owned() } else { " ".repeat(c.len_utf8()) };
+        code.extend(rest[..length].chars().map(blank));
+        if length == 0 {
+            code.push(letter);
+        }
+        at = text.len().min(at + length.max(letter.len_utf8()));
+    }
+    (code, texts)
+}
+
+/// Length of a block comment; they nest.
+fn comment(rest: &str) -> usize {
+    let (mut at, mut depth) = (0, 0);
+    while at < rest.len() {
+        match &rest.as_bytes()[at..rest.len().min(at + 2)] {
+            b"/*" => (at, depth) = (at + 2, depth + 1),
+            b"*/" => (at, depth) = (at + 2, depth - 1),
+            _ => at += 1,
+        }
+        if depth == 0 {
+            break;
+        }
+    }
+    at
+}
+
+/// The length of a string literal, raw or escaped, at the start of `rest`.
+fn quoted(before: &str, rest: &str) -> usize {
+    let bare = before.trim_end_matches('#');
+    if bare.ends_with('r') {
+        let close = format!("\"{}", &before[bare.len()..]);
+        return rest[1..].find(&close).map_or(rest.len(), |end| 1 + end + close.len());
+    }
+    let mut escaped = false;
+    let close = rest[1..].bytes().position(|letter| {
+        let ends = letter == b'"' && !escaped;
+        escaped = letter == b'\\' && !escaped;
+        ends
+    });
+    close.map_or(rest.len(), |end| end + 2)
+}
