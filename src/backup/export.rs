@@ -11,6 +11,10 @@ use crate::storage::bbolt::write::{Writer, max_pages};
 use crate::transport::Sha256;
 use crate::types::revision::TOMBSTONE_BYTES;
 
+/// The gRPC metadata by which a client requests a snapshot without the bucket `key`, to read users
+/// and roles cheaply. No tool restores such a file.
+pub const WITHOUT_KEYS: &str = "snapshot-without-keys";
+
 /// Size of a chunk of the snapshot stream, as in etcd.
 const BLOB: usize = 32 << 10;
 /// Pages added to an estimate, for the empty records that mark a raised revision and are not counted.
@@ -43,6 +47,7 @@ pub struct Export {
     guard: CompactionGuard,
     contents: Contents,
     pages: u64,
+    has_keys: bool,
 }
 
 impl Export {
@@ -57,7 +62,16 @@ impl Export {
         schema::write(&contents, &mut file)?;
         history(&guard, contents.revision, &mut file)?;
         let pages = file.finish()?;
-        Ok(Self { guard, contents, pages })
+        Ok(Self { guard, contents, pages, has_keys: true })
+    }
+
+    /// A snapshot [without keys](WITHOUT_KEYS). Blocks on disk I/O.
+    pub fn without_keys(guard: CompactionGuard) -> Result<Self, ExportError> {
+        let contents = guard.contents()?;
+        let mut file = Writer::begin(0, |_: &[u8]| Ok::<(), ExportError>(()))?;
+        schema::write(&contents, &mut file)?;
+        let pages = file.finish()?;
+        Ok(Self { guard, contents, pages, has_keys: false })
     }
 
     /// Chooses the snapshot file's length from the state's counters, without reading any record.
@@ -68,7 +82,7 @@ impl Export {
         schema::write(&contents, &mut file)?;
         let records = max_pages(contents.max_records()?, contents.record_bytes, TOMBSTONE_BYTES);
         let pages = file.finish()? + records + SPARE_PAGES;
-        Ok(Self { guard, contents, pages })
+        Ok(Self { guard, contents, pages, has_keys: true })
     }
 
     /// Size in bytes of the snapshot's bbolt database, without the trailing SHA-256.
@@ -82,7 +96,7 @@ impl Export {
         out: impl FnMut(Blob) -> Result<(), ExportError>,
     ) -> Result<Vec<u8>, ExportError> {
         let remaining = self.bytes();
-        let Self { guard, contents, pages } = self;
+        let Self { guard, contents, pages, has_keys } = self;
         let mut blobs = Blobs { out, remaining, sum: Sha256::new(), next: BytesMut::new() };
         let mut file = Writer::begin(pages, |bytes: &[u8]| blobs.add(bytes))?;
         schema::write(&contents, &mut file)?;
@@ -90,7 +104,9 @@ impl Export {
         // Release the fjall snapshot early: it pins memory, and streaming the records can take
         // long.
         drop(contents);
-        history(&guard, revision, &mut file)?;
+        if has_keys {
+            history(&guard, revision, &mut file)?;
+        }
         let got = file.finish()?;
         if got != pages {
             return Err(ExportError::Length { expected: pages, got });

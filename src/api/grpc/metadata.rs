@@ -13,6 +13,8 @@ pub(super) struct CallOptions {
     pub(super) deadline: Deadline,
     /// Set by `hasleader`: the call fails while no leader is known.
     pub(super) needs_leader: bool,
+    /// The call is for a snapshot without keys.
+    pub(super) omits_keys: bool,
 }
 
 /// Whether the call has `hasleader: true`, as set by `WithRequireLeader` of etcd's Go client.

@@ -47,12 +47,28 @@ pub(crate) async fn snapshot(
     _: CallCredentials,
     _: SnapshotRequest,
 ) -> Result<impl Stream<Item = Result<SnapshotResponse, Status>> + Send + Unpin, Status> {
+    export(shared, true).await
+}
+
+pub(crate) async fn without_keys(
+    shared: Arc<Shared>,
+    _: CallCredentials,
+    _: SnapshotRequest,
+) -> Result<impl Stream<Item = Result<SnapshotResponse, Status>> + Send + Unpin, Status> {
+    export(shared, false).await
+}
+
+async fn export(
+    shared: Arc<Shared>,
+    has_keys: bool,
+) -> Result<impl Stream<Item = Result<SnapshotResponse, Status>> + Send + Unpin, Status> {
     let permit = Arc::clone(&shared.backend.snapshots).acquire_owned().await;
     let permit = permit.map_err(|_| errors::stopped())?;
     let guard = shared.backend.reader.keep().await;
     let version = shared.backend.settings.emulated_version.cluster();
     let (messages, produced) = mpsc::channel(READ_AHEAD);
-    let client = Client { messages, version, began: Instant::now(), sent: 0, batch: Vec::new() };
+    let client =
+        Client { messages, version, has_keys, began: Instant::now(), sent: 0, batch: Vec::new() };
     spawn_blocking(move || {
         // Hold the download's permit until the export thread ends, even if the client cancels.
         let _permit = permit;
@@ -78,6 +94,7 @@ struct Client {
     /// When the download began, after the snapshot's size was measured.
     began: Instant,
     sent: u64,
+    has_keys: bool,
     batch: Vec<SnapshotResponse>,
     /// The storage version that is reported to the client. The file itself is always in the format of etcd 3.5.
     version: &'static str,
@@ -104,7 +121,9 @@ impl Client {
 
     fn send(&mut self, guard: CompactionGuard, is_estimated: bool) -> Result<(), ExportError> {
         let begun = Instant::now();
-        let export = if is_estimated {
+        let export = if !self.has_keys {
+            Export::without_keys(guard)?
+        } else if is_estimated {
             Export::estimate(guard)?
         } else {
             Export::measure(guard, || !self.messages.is_closed())?

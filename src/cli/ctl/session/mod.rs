@@ -112,6 +112,11 @@ impl Session {
         &self.options
     }
 
+    /// The options without malformed endpoints, for a command that makes its own clients.
+    pub(in crate::cli::ctl) fn usable_options(&self) -> Options {
+        usable(&self.options).0
+    }
+
     /// A client for one endpoint, with this session's settings and auth token.
     pub(in crate::cli::ctl) fn at(&self, endpoint: &str) -> Result<Client, Failure> {
         Ok(self.alone(endpoint)?.with_token_of(&self.client))

@@ -1,0 +1,280 @@
+//! Records what no watch reports: leases, users and roles, compactions, and hashes to verify by.
+
+use std::collections::{BTreeSet, HashMap};
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use tokio::sync::watch;
+use tokio::time::timeout;
+
+use super::monitor::Operation;
+use super::timeline::Timeline;
+use super::{limited, within};
+use crate::backup::BackupError;
+use crate::backup::archive::ArchiveError;
+use crate::backup::archive::scratch::scratch_file;
+use crate::backup::cluster::Cluster;
+use crate::backup::contents::Contents;
+use crate::backup::live_migration::blocking;
+use crate::proto::archive::record::Kind;
+use crate::proto::archive::{Auth, Hash, Lease, Leases};
+use crate::proto::mvccpb::Event;
+use crate::types::range::V2_PREFIX;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// A poll is followed by a pause of this many times its duration, so that many leases or a large
+/// snapshot cost the cluster little.
+const POLL_PAUSE_FACTOR: u32 = 10;
+const HASH_INTERVAL: Duration = Duration::from_secs(10);
+/// The same for a hash, which reads the whole store.
+const HASH_PAUSE_FACTOR: u32 = 500;
+const MAX_POLL_PAUSE: Duration = Duration::from_secs(60);
+/// How long revisions wait for the time to live of their new leases.
+const GRANT_TIMEOUT: Duration = Duration::from_millis(400);
+/// Timeout of requests whose duration grows with the store.
+const LONG_TIMEOUT: Duration = Duration::from_secs(3600);
+
+#[derive(Default)]
+struct Known {
+    /// The time to live of each lease, zero if it was gone too soon, and the poll during which it
+    /// was found.
+    leases: HashMap<i64, (i64, u64)>,
+    polls: u64,
+    /// The users and roles, and the cluster's auth status from before they were read.
+    auth: Option<((bool, u64), Auth)>,
+    compacted: i64,
+    /// The cluster sends snapshots without keys, which cost it next to nothing.
+    omits_keys: bool,
+    is_v2_used: bool,
+    /// The rounds in which leases, users and compaction were last written whole.
+    rounds: [u64; 3],
+    last_hash: Option<(Instant, i64)>,
+    hash_pause: Duration,
+}
+
+pub(super) struct Metadata<'a> {
+    timeline: &'a Timeline<'a>,
+    known: Mutex<Known>,
+    /// Counts the demands to write everything again.
+    round: watch::Sender<u64>,
+    /// The round of the last hash.
+    hashed: watch::Sender<u64>,
+    /// Held while a whole snapshot is downloaded.
+    pub(super) downloading: tokio::sync::Mutex<()>,
+}
+
+pub(super) fn auth_of(contents: &Contents) -> Result<Auth, BackupError> {
+    let ((users, roles), (enabled, revision)) =
+        (contents.users_and_roles()?, contents.auth_state()?);
+    Ok(Auth { enabled, revision, users, roles })
+}
+
+impl<'a> Metadata<'a> {
+    pub(super) fn new(timeline: &'a Timeline<'a>) -> Self {
+        let known = Mutex::new(Known { compacted: -1, ..Known::default() });
+        let (round, hashed) = (watch::Sender::new(1), watch::Sender::new(0));
+        Self { timeline, known, round, hashed, downloading: tokio::sync::Mutex::new(()) }
+    }
+
+    /// Takes what a new snapshot shows, and has everything written again: the snapshot may be of a
+    /// member that lagged. Returns the round for [`Self::hashed`].
+    pub(super) fn after_snapshot(&self, auth: Auth, v2_trimmed: i64) -> u64 {
+        let mut known = self.known.lock();
+        known.auth.get_or_insert(((auth.enabled, auth.revision), auth));
+        known.is_v2_used |= v2_trimmed > 0;
+        self.round.send_modify(|round| *round += 1);
+        *self.round.borrow()
+    }
+
+    pub(super) async fn hashed(&self, round: u64) {
+        let _ = self.hashed.subscribe().wait_for(|hashed| *hashed >= round).await;
+    }
+
+    /// Returns the leases of these events that are not known yet.
+    pub(super) fn inspect(&self, events: &[Event]) -> BTreeSet<i64> {
+        let mut known = self.known.lock();
+        let pairs = || events.iter().filter_map(|event| event.kv.as_ref());
+        known.is_v2_used |= pairs().any(|kv| kv.key.starts_with(V2_PREFIX));
+        pairs().map(|kv| kv.lease).filter(|id| *id != 0 && !known.leases.contains_key(id)).collect()
+    }
+
+    /// Records leases ahead of the revisions that use them. If that fails, the next poll does it.
+    pub(super) async fn add_leases(&self, cluster: &Cluster, ids: BTreeSet<i64>) {
+        if ids.is_empty() {
+            return;
+        }
+        let fetch = cluster.granted(ids.iter().copied().collect());
+        let found = timeout(GRANT_TIMEOUT, fetch).await.ok().and_then(Result::ok);
+        let granted = found.iter().flatten().map(|lease| Lease { id: lease.id.0, ttl: lease.ttl });
+        let granted: Vec<Lease> = granted.collect();
+        let mut known = self.known.lock();
+        let poll = known.polls;
+        for id in ids {
+            known.leases.entry(id).or_insert((0, poll));
+        }
+        known.leases.extend(granted.iter().map(|lease| (lease.id, (lease.ttl, poll))));
+        self.timeline.add(Kind::Leases(Leases { granted, ..Leases::default() }));
+    }
+
+    /// Polls through one connection, as long as its watch lasts.
+    pub(super) async fn poll(&self, cluster: &Cluster) -> ! {
+        tokio::select! {
+            never = self.repeat(async || self.poll_leases(cluster).await) => never,
+            never = self.repeat(async || self.poll_auth(cluster).await) => never,
+            never = self.repeat(async || self.poll_compaction(cluster).await) => never,
+            never = self.repeat(async || self.poll_hash(cluster).await) => never,
+        }
+    }
+
+    /// Repeats a poll, which returns how long it kept the cluster busy.
+    async fn repeat(&self, poll: impl AsyncFn() -> Result<Duration, ArchiveError>) -> ! {
+        let mut round = self.round.subscribe();
+        loop {
+            let began = Instant::now();
+            let took = poll().await.unwrap_or_else(|error| {
+                self.timeline.agent.monitor.failed(Operation::Cluster, &error);
+                began.elapsed()
+            });
+            let pause = (took * POLL_PAUSE_FACTOR).clamp(POLL_INTERVAL, MAX_POLL_PAUSE);
+            let _ = timeout(pause, round.changed()).await;
+        }
+    }
+
+    async fn poll_leases(&self, cluster: &Cluster) -> Result<Duration, ArchiveError> {
+        let round = *self.round.borrow();
+        let poll = {
+            let mut known = self.known.lock();
+            known.polls += 1;
+            known.polls
+        };
+        let began = Instant::now();
+        let (revision, mut ids) = limited(LONG_TIMEOUT, cluster.lease_ids()).await?;
+        let took = began.elapsed();
+        ids.sort_unstable();
+        let new = {
+            let known = self.known.lock();
+            let is_new = |id: &i64| known.leases.get(id).is_none_or(|(ttl, _)| *ttl == 0);
+            ids.iter().copied().filter(is_new).collect()
+        };
+        let found = limited(LONG_TIMEOUT, cluster.granted(new)).await?;
+        self.timeline.reached(revision).await;
+
+        let mut known = self.known.lock();
+        let mut leases = Leases { complete: known.rounds[0] < round, ..Leases::default() };
+        known.leases.retain(|id, (_, found_in)| {
+            // One that the watch has shown during this poll may be newer than the list.
+            let stays = *found_in == poll || ids.binary_search(id).is_ok();
+            leases.revoked.extend((!stays).then_some(*id));
+            stays
+        });
+        known.leases.extend(found.iter().map(|lease| (lease.id.0, (lease.ttl, poll))));
+        leases.granted = if leases.complete {
+            let all = known.leases.iter().map(|(id, (ttl, _))| Lease { id: *id, ttl: *ttl });
+            all.filter(|lease| lease.ttl > 0).collect()
+        } else {
+            found.iter().map(|lease| Lease { id: lease.id.0, ttl: lease.ttl }).collect()
+        };
+        known.rounds[0] = round;
+        if leases != Leases::default() {
+            self.timeline.add(Kind::Leases(leases));
+            self.timeline.flush_soon();
+        }
+        Ok(took)
+    }
+
+    async fn poll_auth(&self, cluster: &Cluster) -> Result<Duration, ArchiveError> {
+        let round = *self.round.borrow();
+        let status = within(cluster.auth_state()).await?;
+        let is_known = || self.known.lock().auth.as_ref().is_some_and(|(at, _)| *at == status);
+        let (is_changed, mut took) = (!is_known(), Duration::ZERO);
+        if is_changed && matches!(status, (false, ..=1)) {
+            let auth = Auth { revision: status.1, ..Auth::default() };
+            self.known.lock().auth = Some((status, auth));
+        } else if is_changed {
+            let omits_keys = self.known.lock().omits_keys;
+            let _turn = if omits_keys { None } else { Some(self.downloading.lock().await) };
+            if !is_known() {
+                let began = Instant::now();
+                let (auth, _) = self.read_without_keys(cluster).await?;
+                self.known.lock().auth = Some((status, auth));
+                took = began.elapsed();
+            }
+        }
+        let mut known = self.known.lock();
+        if let Some((_, auth)) =
+            known.auth.as_ref().filter(|_| is_changed || known.rounds[1] < round)
+        {
+            self.timeline.add(Kind::Auth(auth.clone()));
+            self.timeline.flush_soon();
+        }
+        known.rounds[1] = round;
+        Ok(took)
+    }
+
+    /// Reads the users and the trim of API version 2, which only a snapshot has.
+    async fn read_without_keys(&self, cluster: &Cluster) -> Result<(Auth, i64), ArchiveError> {
+        let file = scratch_file(&self.timeline.agent.settings.scratch_dir)?;
+        limited(LONG_TIMEOUT, cluster.snapshot_without_keys(&file)).await?;
+        let (auth, v2_trimmed, omits_keys) = blocking(move || {
+            let path = Path::new("the snapshot");
+            let contents = Contents::read(file, path, false)?;
+            Ok((
+                auth_of(&contents)?,
+                contents.v2_trimmed()?,
+                contents.check_is_etcds(path).is_err(),
+            ))
+        })
+        .await?;
+        let mut known = self.known.lock();
+        known.omits_keys = omits_keys;
+        known.is_v2_used |= v2_trimmed > 0;
+        Ok((auth, v2_trimmed))
+    }
+
+    async fn poll_compaction(&self, cluster: &Cluster) -> Result<Duration, ArchiveError> {
+        let (round, before) = (*self.round.borrow(), self.known.lock().compacted);
+        let compacted = within(cluster.compacted_since(before)).await?;
+        self.timeline.reached(compacted).await;
+        let mut known = self.known.lock();
+        if compacted > before || (compacted > 0 && known.rounds[2] < round) {
+            self.timeline.add(Kind::Compacted(compacted));
+        }
+        (known.compacted, known.rounds[2]) = (compacted, round);
+        Ok(Duration::ZERO)
+    }
+
+    async fn poll_hash(&self, cluster: &Cluster) -> Result<Duration, ArchiveError> {
+        let (round, began) = (*self.round.borrow(), Instant::now());
+        let (last, pause, is_v2_used) = {
+            let known = self.known.lock();
+            (known.last_hash, known.hash_pause, known.is_v2_used)
+        };
+        let is_due = last.is_some_and(|(at, revision)| {
+            at.elapsed() >= pause.max(HASH_INTERVAL) && revision < self.timeline.revision()
+        });
+        // The first round begins with each run; only a snapshot needs a hash at once.
+        if !is_due && round <= (*self.hashed.borrow()).max(1) {
+            self.known.lock().last_hash.get_or_insert((began, 0));
+            return Ok(Duration::ZERO);
+        }
+        let trim = async || match is_v2_used {
+            true => self.read_without_keys(cluster).await.map(|(_, v2_trimmed)| v2_trimmed),
+            false => Ok(0),
+        };
+        let v2_trimmed = trim().await?;
+        let hash = limited(LONG_TIMEOUT, cluster.newest_hash()).await?;
+        let (took, is_same_trim) = (began.elapsed(), trim().await? == v2_trimmed);
+        if !is_same_trim {
+            return Ok(took);
+        }
+        let revision = hash.header.map_or(0, |header| header.revision);
+        self.timeline.reached(revision).await;
+        let (compacted, hash) = (hash.compact_revision, hash.hash);
+        self.timeline.add(Kind::Hash(Hash { revision, compacted, hash, v2_trimmed }));
+        let mut known = self.known.lock();
+        (known.last_hash, known.hash_pause) = (Some((began, revision)), took * HASH_PAUSE_FACTOR);
+        self.hashed.send_replace(round);
+        Ok(Duration::ZERO)
+    }
+}

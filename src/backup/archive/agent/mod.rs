@@ -1,0 +1,264 @@
+//! The agent that keeps an archive. It only reads the cluster, and runs on one thread.
+//!
+//! `election` makes it the active one. `changes` then feeds a watch into the `timeline`, `metadata`
+//! adds what no watch reports, `uploads` takes the sealed segments to the store, and `snapshots`
+//! saves the whole state from time to time.
+
+mod changes;
+mod continuity;
+mod election;
+mod metadata;
+mod monitor;
+mod revisions;
+mod snapshots;
+mod timeline;
+mod uploads;
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use tokio::time::{sleep, timeout};
+use tonic::{Code, Status};
+
+use super::ArchiveError;
+use super::names::{Time, TimelineId};
+use super::retention::Retention;
+use super::scratch::scratch_file;
+use super::store::Store;
+use crate::backup::BackupError;
+use crate::backup::cluster::Cluster;
+use crate::backup::seal::Recipients;
+use crate::client::{Client, Options};
+use crate::proto::etcdserverpb::ResponseHeader;
+use crate::tasks::Stop;
+use changes::Changes;
+use continuity::{Divergence, Tail};
+use election::Election;
+use metadata::Metadata;
+use monitor::Operation;
+use revisions::Salt;
+use snapshots::Snapshots;
+use timeline::Timeline;
+use uploads::Uploads;
+
+pub use monitor::{Event, Monitor};
+
+/// Timeout of small requests, after which the agent tries another member.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
+const RETRY_PAUSE: Duration = Duration::from_millis(500);
+/// How long a stopping agent waits for the last changes, and then for the store.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(20);
+/// A new timeline begins this many revisions in the past, so that it can recognise its history
+/// from the start.
+const FIRST_REVISIONS: i64 = 100;
+
+pub struct Settings {
+    /// How to reach the cluster. Each connection reads the certificate files anew.
+    pub cluster: Options,
+    pub name: String,
+    pub recipients: Recipients,
+    pub flush_interval: Duration,
+    pub snapshot_interval: Duration,
+    pub takeover_timeout: Duration,
+    pub retention: Retention,
+    pub scratch_dir: PathBuf,
+    pub max_spool_bytes: u64,
+}
+
+pub struct Agent {
+    settings: Settings,
+    store: Store,
+    monitor: Arc<Monitor>,
+    salt: Salt,
+    /// When the cluster last responded, and its ID.
+    seen: Mutex<(Instant, u64)>,
+}
+
+async fn within<T>(
+    request: impl Future<Output = Result<T, BackupError>>,
+) -> Result<T, BackupError> {
+    limited(REQUEST_TIMEOUT, request).await
+}
+
+async fn limited<T>(
+    limit: Duration,
+    request: impl Future<Output = Result<T, BackupError>>,
+) -> Result<T, BackupError> {
+    timeout(limit, request).await.unwrap_or_else(|_| {
+        let status = Box::new(Status::deadline_exceeded(format!("none came within {limit:?}")));
+        Err(BackupError::Rpc { what: "get a response", status })
+    })
+}
+
+impl Agent {
+    pub fn new(settings: Settings, store: Store, monitor: Arc<Monitor>) -> Self {
+        let (salt, seen) = (Salt::new(&settings.recipients), Mutex::new((Instant::now(), 0)));
+        Self { settings, store, monitor, salt, seen }
+    }
+
+    /// Runs until `stop`. Fails on wrong settings at its start; later it repeats whatever fails.
+    pub async fn run(&self, stop: &Stop) -> Result<(), ArchiveError> {
+        let mut election = Election::new(self);
+        tokio::select! {
+            checked = self.check_settings() => checked?,
+            () = stop.stopped() => return Ok(()),
+        }
+        let uploads = Uploads::new(self)?;
+        let taking_turns = async {
+            loop {
+                tokio::select! {
+                    () = election.win() => {}
+                    () = stop.stopped() => return self.drain(&uploads).await,
+                }
+                self.monitor.active.set(1);
+                self.monitor.info(&format!("writes the archive {}", self.store.location()));
+                let ending = Stop::new();
+                let holding = async {
+                    let rival = tokio::select! {
+                        rival = election.hold(&uploads) => Some(rival),
+                        () = stop.stopped() => None,
+                    };
+                    ending.stop();
+                    rival
+                };
+                let (rival, ()) = tokio::join!(holding, self.record(&uploads, &ending));
+                self.monitor.active.set(0);
+                self.monitor.has_snapshot(Time(0));
+                let Some(rival) = rival else { break };
+                self.monitor.warn(&format!("the agent {rival:?} has taken over"));
+            }
+            self.drain(&uploads).await?;
+            // Without the release, another agent only waits for the takeover timeout.
+            let _ = timeout(REQUEST_TIMEOUT, election.release(&uploads)).await;
+            Ok(())
+        };
+        tokio::select! {
+            ended = taking_turns => ended,
+            never = uploads.run() => never,
+        }
+    }
+
+    async fn check_settings(&self) -> Result<(), ArchiveError> {
+        scratch_file(&self.settings.scratch_dir)?;
+        self.store.create().await?;
+        let reading = async {
+            let (cluster, _) = self.connect().await?;
+            within(cluster.auth_state()).await?;
+            within(cluster.check_is_root()).await
+        };
+        let is_final = |code| {
+            matches!(code, Code::PermissionDenied | Code::Unauthenticated | Code::InvalidArgument)
+        };
+        match reading.await {
+            Err(BackupError::Rpc { status, .. }) if is_final(status.code()) => {
+                Err(ArchiveError::Refused(status.message().to_owned()))
+            }
+            Err(BackupError::TooOld) => Err(ArchiveError::TooOld),
+            // The cluster may still be starting.
+            _ => Ok(()),
+        }
+    }
+
+    async fn drain(&self, uploads: &Uploads<'_>) -> Result<(), ArchiveError> {
+        timeout(DRAIN_TIMEOUT, uploads.drained()).await.map_err(|_| ArchiveError::Unsaved)
+    }
+
+    /// Connects to any member that has a leader.
+    async fn connect(&self) -> Result<(Cluster, ResponseHeader), BackupError> {
+        let failed = |what, status| BackupError::Rpc { what, status: Box::new(status) };
+        let unusable =
+            |error| failed("reach a member", Status::invalid_argument(format!("{error}")));
+        let client = Client::lazy(&self.settings.cluster).map_err(unusable)?.requiring_leader();
+        let cluster = Cluster { client };
+        let connecting = async {
+            cluster.client.log_in().await.map_err(|status| failed("log in as a user", status))?;
+            cluster.header().await
+        };
+        let header = within(connecting).await.map_err(|error| {
+            let unreached = cluster.client.last_dial_error();
+            unreached.map_or(error, |why| failed("reach a member", Status::unavailable(why)))
+        })?;
+        self.saw(&header);
+        Ok((cluster, header))
+    }
+
+    fn saw(&self, header: &ResponseHeader) {
+        *self.seen.lock() = (Instant::now(), header.cluster_id);
+    }
+
+    fn last_seen(&self) -> (Instant, u64) {
+        *self.seen.lock()
+    }
+
+    /// Writes one timeline after the other, until `ending`.
+    async fn record(&self, uploads: &Uploads<'_>, ending: &Stop) {
+        let mut ended = None;
+        loop {
+            let (tail, is_new) = tokio::select! {
+                found = self.next_timeline(uploads, ended) => found,
+                () = ending.stopped() => return,
+            };
+            let timeline = Timeline::new(self, uploads, tail);
+            let metadata = Metadata::new(&timeline);
+            let snapshots = Snapshots { timeline: &timeline, metadata: &metadata };
+            let stall_timeout = REQUEST_TIMEOUT;
+            let changes =
+                Changes { timeline: &timeline, metadata: &metadata, is_new, stall_timeout };
+            let catching_up = async {
+                ending.stopped().await;
+                let _ = timeout(CATCH_UP_TIMEOUT, timeline.caught_up()).await;
+            };
+            let divergence = tokio::select! {
+                // The first snapshot must begin before a poll downloads one only for the users.
+                biased;
+                () = catching_up => return timeline.flush_or_mark(),
+                never = snapshots.run() => never,
+                never = timeline.flush_regularly() => never,
+                divergence = changes.record() => divergence,
+            };
+            let (id, revision) = (timeline.id, timeline.revision());
+            self.monitor.warn(&format!("timeline {id} ends at revision {revision}: {divergence}"));
+            self.monitor.timelines.inc();
+            self.monitor.has_snapshot(Time(0));
+            ended = Some(divergence);
+        }
+    }
+
+    /// The archive's newest timeline, or a new one (`true`) if there is none or it has `ended`.
+    async fn next_timeline(
+        &self,
+        uploads: &Uploads<'_>,
+        ended: Option<Divergence>,
+    ) -> (Tail, bool) {
+        while ended.is_none() {
+            uploads.drained().await;
+            match Tail::load(&self.store, &self.salt).await {
+                Ok(Some(tail)) => return (tail, false),
+                Ok(None) => break,
+                Err(error) => self.monitor.failed(Operation::Store, &error),
+            }
+            sleep(RETRY_PAUSE).await;
+        }
+        // Where revisions are missing, a timeline that began in the past would end at once.
+        let past = if matches!(ended, Some(Divergence::Missing(_))) { 0 } else { FIRST_REVISIONS };
+        loop {
+            match self.begin_timeline(past).await {
+                Ok(tail) => return (tail, true),
+                Err(error) => self.monitor.failed(Operation::Cluster, &error),
+            }
+            sleep(RETRY_PAUSE).await;
+        }
+    }
+
+    async fn begin_timeline(&self, past: i64) -> Result<Tail, BackupError> {
+        let (cluster, header) = self.connect().await?;
+        let compacted = within(cluster.compacted()).await?;
+        let (began, nonce) = (Time::now(), fastrand::u16(..));
+        let timeline = TimelineId { began, cluster: header.cluster_id, nonce };
+        self.monitor.info(&format!("begins timeline {timeline} at revision {}", header.revision));
+        Ok(Tail::new(timeline, (header.revision - past).max(compacted).max(1), header.raft_term))
+    }
+}

@@ -1,0 +1,239 @@
+//! The timeline that the active agent writes: its open segment, and how far it is confirmed.
+
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use prost::Message;
+use tokio::sync::{Notify, watch};
+use tokio::time::{sleep, timeout};
+
+use super::Agent;
+use super::continuity::{Divergence, Overlap, Tail};
+use super::revisions::{Body, Revision, encode};
+use super::uploads::{Position, Uploads};
+use crate::backup::archive::names::{Folder, SegmentName, Time, TimelineId};
+use crate::proto::archive::Segment;
+use crate::proto::archive::record::Kind;
+use crate::proto::etcdserverpb::ResponseHeader;
+
+/// Size at which a segment is sealed before its time.
+const SEGMENT_BYTES: usize = 4 << 20;
+/// How long a segment stays open while earlier ones wait for the store.
+const MAX_OPEN: Duration = Duration::from_secs(30);
+/// How often an idle timeline gets an empty segment, which extends the times that it covers.
+const IDLE_INTERVAL: Duration = Duration::from_secs(600);
+/// A change counts as late if the agent has not been up to date for this long.
+const LATE: Duration = Duration::from_secs(2);
+
+struct Open {
+    /// The timeline up to the last sealed segment.
+    tail: Tail,
+    records: Vec<u8>,
+    last: i64,
+    digest: u32,
+    last_digest: u32,
+    sequence: u64,
+    folder: Folder,
+    sealed: Instant,
+    /// The newest time handed out; it does not fall when the system's clock does.
+    now: Time,
+    /// Bytes of all segments of this run, before compression.
+    written: u64,
+}
+
+/// What the timeline is known to have.
+#[derive(Clone, Copy)]
+pub(super) struct Progress {
+    pub(super) revision: i64,
+    /// Every change that was acknowledged before this time.
+    pub(super) confirmed: Time,
+}
+
+pub(super) struct Timeline<'a> {
+    pub(super) agent: &'a Agent,
+    pub(super) uploads: &'a Uploads<'a>,
+    pub(super) id: TimelineId,
+    /// The revision after which this run began.
+    pub(super) start: i64,
+    open: Mutex<Open>,
+    pub(super) progress: watch::Sender<Progress>,
+    urgent: Notify,
+}
+
+impl<'a> Timeline<'a> {
+    pub(super) fn new(agent: &'a Agent, uploads: &'a Uploads<'a>, tail: Tail) -> Self {
+        let (id, start, empty) = (tail.timeline, tail.revision, agent.salt.empty());
+        let now = Time::now();
+        let open = Open {
+            tail,
+            records: Vec::new(),
+            last: start,
+            digest: empty,
+            last_digest: empty,
+            sequence: 0,
+            folder: Folder { began: now, run: fastrand::u64(..) },
+            sealed: Instant::now(),
+            now,
+            written: 0,
+        };
+        let progress = watch::Sender::new(Progress { revision: start, confirmed: Time(0) });
+        Self { agent, uploads, id, start, open: Mutex::new(open), progress, urgent: Notify::new() }
+    }
+
+    pub(super) fn now(&self) -> Time {
+        self.open.lock().now()
+    }
+
+    pub(super) fn revision(&self) -> i64 {
+        self.progress.borrow().revision
+    }
+
+    pub(super) fn written(&self) -> u64 {
+        self.open.lock().written
+    }
+
+    /// Whether a change that arrives now may have been made much earlier.
+    pub(super) fn is_late(&self) -> bool {
+        let confirmed = self.progress.borrow().confirmed;
+        self.now().since(confirmed) > LATE
+    }
+
+    /// Checks a linearizable read that was sent at `revision`, and notes its term.
+    pub(super) fn check(&self, header: &ResponseHeader, revision: i64) -> Result<(), Divergence> {
+        let mut open = self.open.lock();
+        open.tail.check(header, revision)?;
+        open.tail.term = header.raft_term;
+        Ok(())
+    }
+
+    /// Whether a linearizable read through another connection, sent at `revision`, fits.
+    pub(super) fn accepts(&self, header: &ResponseHeader, revision: i64) -> bool {
+        self.open.lock().tail.check(header, revision).is_ok()
+    }
+
+    /// What a new watch must deliver again. The open segment must have no revisions.
+    pub(super) fn overlap(
+        &self,
+        header: &ResponseHeader,
+        compacted: i64,
+    ) -> Result<Overlap, Divergence> {
+        self.open.lock().tail.overlap(header, compacted, &self.agent.salt)
+    }
+
+    pub(super) fn add_revisions(&self, revisions: Vec<Revision>) {
+        let mut open = self.open.lock();
+        for revision in revisions {
+            if matches!(revision.body, Body::File(_)) && !open.records.is_empty() {
+                self.seal_records(&mut open);
+            }
+            open.last = revision.number;
+            open.digest = revision.digest_after(open.digest);
+            open.last_digest = revision.digest_after(self.agent.salt.empty());
+            match revision.body {
+                Body::Memory(bytes) => open.records.extend(bytes),
+                file @ Body::File(_) => self.seal(&mut open, file),
+            }
+            if open.records.len() >= SEGMENT_BYTES {
+                self.seal_records(&mut open);
+            }
+        }
+        self.progress.send_modify(|progress| progress.revision = open.last);
+    }
+
+    /// Adds a record other than a revision.
+    pub(super) fn add(&self, kind: Kind) {
+        let mut open = self.open.lock();
+        let record = encode(open.now(), false, kind);
+        open.records.extend(record);
+    }
+
+    /// Seals the open segment without waiting for the flush interval.
+    pub(super) fn flush_soon(&self) {
+        self.urgent.notify_one();
+    }
+
+    pub(super) async fn reached(&self, revision: i64) {
+        let _ = self.progress.subscribe().wait_for(|progress| progress.revision >= revision).await;
+    }
+
+    /// Waits until the timeline has every change that was acknowledged before this call.
+    pub(super) async fn caught_up(&self) {
+        let now = self.now();
+        let _ = self.progress.subscribe().wait_for(|progress| progress.confirmed > now).await;
+    }
+
+    /// Notes that the timeline has every change that was acknowledged before `time`.
+    pub(super) fn confirm(&self, time: Time) {
+        self.progress.send_modify(|progress| progress.confirmed = time);
+        let open = self.open.lock();
+        if open.records.is_empty() && open.sequence > 0 {
+            self.uploads.unchanged_until(Position { timeline: self.id, revision: open.last, time });
+        }
+    }
+
+    /// Seals the open segment if it has records.
+    pub(super) fn flush(&self) {
+        let mut open = self.open.lock();
+        if !open.records.is_empty() {
+            self.seal_records(&mut open);
+        }
+    }
+
+    /// Seals the open segment; an empty one only if it can vouch for the time up to now.
+    pub(super) fn flush_or_mark(&self) {
+        if self.is_late() { self.flush() } else { self.seal_records(&mut self.open.lock()) }
+    }
+
+    pub(super) async fn flush_regularly(&self) -> ! {
+        loop {
+            tokio::select! {
+                () = sleep(self.agent.settings.flush_interval) => {}
+                () = self.urgent.notified() => {}
+            }
+            // A slow store gets fewer and larger objects.
+            let _ = timeout(MAX_OPEN, self.uploads.drained()).await;
+            let is_due = self.open.lock().sealed.elapsed() >= IDLE_INTERVAL;
+            if is_due { self.flush_or_mark() } else { self.flush() }
+        }
+    }
+
+    fn seal_records(&self, open: &mut Open) {
+        let records = std::mem::take(&mut open.records);
+        self.seal(open, Body::Memory(records));
+    }
+
+    fn seal(&self, open: &mut Open, body: Body) {
+        let (time, sequence, after, last) =
+            (open.now(), open.sequence, open.tail.revision, open.last);
+        if sequence % Folder::MAX_SEGMENTS == 0 {
+            open.folder.began = time;
+        }
+        let name = SegmentName {
+            folder: open.folder,
+            sequence,
+            after,
+            last,
+            time,
+            term: open.tail.term,
+            digest: open.digest,
+            last_digest: open.last_digest,
+            is_encrypted: !self.agent.settings.recipients.is_empty(),
+        };
+        open.tail.extend(&name);
+        (open.digest, open.last_digest) = (self.agent.salt.empty(), self.agent.salt.empty());
+        (open.sequence, open.sealed) = (sequence + 1, Instant::now());
+        open.written += body.len();
+        let (timeline, run) = (self.id.to_string(), open.folder.run);
+        let header = Segment { timeline, run, sequence, after, last, records: Vec::new() };
+        let time = self.progress.borrow().confirmed;
+        let position = Position { timeline: self.id, revision: last, time };
+        self.uploads.push(&name, body, &header.encode_to_vec(), position);
+    }
+}
+
+impl Open {
+    fn now(&mut self) -> Time {
+        self.now = self.now.max(Time::now());
+        self.now
+    }
+}

@@ -1,0 +1,241 @@
+//! The names of an archive's objects. They are its catalog: a listing shows what can be restored
+//! without reading or decrypting anything.
+
+use std::fmt;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use serde::{Deserialize, Serialize};
+use time::format_description::BorrowedFormatItem;
+use time::macros::format_description;
+use time::{OffsetDateTime, PrimitiveDateTime};
+
+/// The object that names the archive's format version.
+pub const FORMAT: &str = "format";
+/// The object that holds the [`Heartbeat`].
+pub const HEARTBEAT: &str = "active.json";
+
+/// ISO 8601 basic format, which sorts by time and needs no escaping in S3.
+const TIME: &[BorrowedFormatItem<'_>] =
+    format_description!("[year][month][day]T[hour][minute][second].[subsecond digits:3]Z");
+
+/// Milliseconds since 1970.
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
+)]
+pub struct Time(pub i64);
+
+impl Time {
+    pub fn now() -> Self {
+        let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        Self(i64::try_from(since.as_millis()).unwrap_or(i64::MAX))
+    }
+
+    /// The time from `earlier` to this one; zero if `earlier` is later.
+    pub fn since(self, earlier: Self) -> Duration {
+        Duration::from_millis(u64::try_from(self.0.saturating_sub(earlier.0)).unwrap_or(0))
+    }
+
+    fn parse(text: &str) -> Option<Self> {
+        let nanos = PrimitiveDateTime::parse(text, TIME).ok()?.assume_utc().unix_timestamp_nanos();
+        i64::try_from(nanos / 1_000_000).ok().map(Self)
+    }
+}
+
+/// The form that object names have.
+impl fmt::Display for Time {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let time = OffsetDateTime::from_unix_timestamp_nanos(i128::from(self.0) * 1_000_000);
+        let text = time.ok().and_then(|time| time.format(TIME).ok());
+        f.write_str(&text.unwrap_or_else(|| self.0.to_string()))
+    }
+}
+
+/// One unbroken history of one cluster. Its text is the name of its folder.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct TimelineId {
+    pub began: Time,
+    pub cluster: u64,
+    /// Tells apart timelines that began at the same time.
+    pub nonce: u16,
+}
+
+impl TimelineId {
+    pub fn parse(text: &str) -> Option<Self> {
+        let [began, cluster, nonce] = fields(text)?;
+        let (cluster, nonce) = (hex(cluster)?, hex(nonce)?.try_into().ok()?);
+        let id = Self { began: Time::parse(began)?, cluster, nonce };
+        (id.to_string() == text).then_some(id)
+    }
+
+    /// The folder of its snapshots.
+    pub fn snapshots(self) -> String {
+        format!("{self}/snapshots")
+    }
+
+    /// The folder of its [`Folder`]s.
+    pub fn changes(self) -> String {
+        format!("{self}/changes")
+    }
+}
+
+impl fmt::Display for TimelineId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}-{:016x}-{:04x}", self.began, self.cluster, self.nonce)
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct SnapshotName {
+    pub revision: i64,
+    /// When the cluster began to send it.
+    pub time: Time,
+    pub is_encrypted: bool,
+}
+
+impl SnapshotName {
+    /// Parses the last part of a path.
+    pub fn parse(text: &str) -> Option<Self> {
+        let (stem, is_encrypted) = stem(text)?;
+        let [revision, time] = fields(stem.strip_suffix(".db")?)?;
+        Some(Self { revision: revision.parse().ok()?, time: Time::parse(time)?, is_encrypted })
+    }
+
+    pub fn path(&self, timeline: TimelineId) -> String {
+        let (folder, suffix) = (timeline.snapshots(), suffix(self.is_encrypted));
+        format!("{folder}/{:012}-{}.db{suffix}", self.revision, self.time)
+    }
+}
+
+/// Consecutive segments of one run, few enough for one or two list requests.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Folder {
+    /// The time of its first segment.
+    pub began: Time,
+    /// A random number that an agent draws whenever it becomes the active one.
+    pub run: u64,
+}
+
+impl Folder {
+    pub const MAX_SEGMENTS: u64 = 1024;
+
+    /// Parses the last part of a path.
+    pub fn parse(text: &str) -> Option<Self> {
+        let [began, run] = fields(text)?;
+        Some(Self { began: Time::parse(began)?, run: hex(run)? })
+    }
+
+    pub fn path(self, timeline: TimelineId) -> String {
+        format!("{}/{}-{:016x}", timeline.changes(), self.began, self.run)
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SegmentName {
+    pub folder: Folder,
+    /// Counts the segments of a run, from zero.
+    pub sequence: u64,
+    /// The segment holds every revision above `after`, up to and including `last`.
+    pub after: i64,
+    pub last: i64,
+    /// When it was sealed.
+    pub time: Time,
+    /// The cluster's Raft term at that time.
+    pub term: u64,
+    /// Digests of all its revisions and of the last one, by which an agent recognises the history.
+    pub digest: u32,
+    pub last_digest: u32,
+    pub is_encrypted: bool,
+}
+
+impl SegmentName {
+    /// Parses the last part of a path in `folder`.
+    pub fn parse(folder: Folder, text: &str) -> Option<Self> {
+        let (stem, is_encrypted) = stem(text)?;
+        let [sequence, after, last, time, term, digest, last_digest] = fields(stem)?;
+        let name = Self {
+            folder,
+            sequence: sequence.parse().ok()?,
+            after: after.parse().ok()?,
+            last: last.parse().ok()?,
+            time: Time::parse(time)?,
+            term: term.parse().ok()?,
+            digest: hex(digest)?.try_into().ok()?,
+            last_digest: hex(last_digest)?.try_into().ok()?,
+            is_encrypted,
+        };
+        (name.after <= name.last).then_some(name)
+    }
+
+    pub fn path(&self, timeline: TimelineId) -> String {
+        let Self { sequence, after, last, time, term, digest, last_digest, .. } = self;
+        let (folder, suffix) = (self.folder.path(timeline), suffix(self.is_encrypted));
+        format!(
+            "{folder}/{sequence:010}-{after}-{last}-{time}-{term}-{digest:08x}-{last_digest:08x}{suffix}"
+        )
+    }
+}
+
+/// What the active agent writes every few seconds.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Heartbeat {
+    /// The agent's name, for people.
+    pub agent: String,
+    /// The random number of the agent's process.
+    pub process: u64,
+    /// Counts heartbeats, so that other agents need no clock to see that this one lives.
+    pub count: u64,
+    /// The agent has stopped, and another one need not wait.
+    pub released: bool,
+    pub cluster: u64,
+    /// The timeline that it writes; empty before the first segment.
+    pub timeline: String,
+    /// The newest revision in the store.
+    pub revision: i64,
+    /// Every change up to this time is in the store.
+    pub time: Time,
+}
+
+fn suffix(is_encrypted: bool) -> &'static str {
+    if is_encrypted { ".zst.age" } else { ".zst" }
+}
+
+/// A name without its suffix, and whether the object is encrypted.
+fn stem(name: &str) -> Option<(&str, bool)> {
+    [true, false].into_iter().find_map(|is| Some((name.strip_suffix(suffix(is))?, is)))
+}
+
+fn fields<const N: usize>(text: &str) -> Option<[&str; N]> {
+    text.split('-').collect::<Vec<_>>().try_into().ok()
+}
+
+fn hex(text: &str) -> Option<u64> {
+    u64::from_str_radix(text, 16).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_are_those_of_format_1_and_read_back() {
+        let time = Time(1_798_293_900_007);
+        let timeline = TimelineId { began: time, cluster: 0xabc, nonce: 1 };
+        let top = "20261226T140500.007Z-0000000000000abc-0001";
+        assert_eq!(TimelineId::parse(top), Some(timeline));
+
+        let snapshot = SnapshotName { revision: 42, time, is_encrypted: true };
+        let name = "000000000042-20261226T140500.007Z.db.zst.age";
+        assert_eq!(snapshot.path(timeline), format!("{top}/snapshots/{name}"));
+        assert_eq!(SnapshotName::parse(name), Some(snapshot));
+        assert_eq!(SnapshotName::parse(&format!("{name}#1")), None);
+
+        let (folder, name) = (
+            "20261226T140500.007Z-00000000000000ff",
+            "0000000003-42-45-20261226T140500.007Z-2-0000000a-0000000b.zst",
+        );
+        let segment = SegmentName::parse(Folder::parse(folder).unwrap(), name).unwrap();
+        assert_eq!((segment.sequence, segment.after, segment.last, segment.term), (3, 42, 45, 2));
+        assert_eq!(segment.path(timeline), format!("{top}/changes/{folder}/{name}"));
+    }
+}
