@@ -1,5 +1,5 @@
-# Alerts for Prometheus: load with `rule_files`. Every metric named here is one the daemon exports; a test
-# compares. Scrapes are expected every 30 seconds or oftener. `job="etcd"` is what the scrape is called.
+# Alerts for Prometheus: load with `rule_files`. Every metric named here is one that the daemon or the archive's agent
+# exports; a test compares. Scrapes are expected every 30 seconds or oftener. `job="etcd"` is the members' scrape.
 groups:
   - name: etcd
     rules:
@@ -150,3 +150,42 @@ groups:
         labels: {severity: info}
         annotations:
           summary: "{{ $labels.instance }} serves {{ $labels.listener }} unencrypted to other machines"
+
+  # The agents of `etcdctl archive run`, scraped as `job="etcd-archive"`. Without that scrape none of these fires.
+  - name: etcd-archive
+    rules:
+      - alert: EtcdArchiveAgentsDown
+        expr: sum by (job) (up{job="etcd-archive"}) == 0
+        for: 3m
+        labels: {severity: critical}
+        annotations:
+          summary: "no agent of {{ $labels.job }} can be scraped; changes may not be backed up"
+      - alert: EtcdArchiveLags
+        expr: etcd_rs_archive_lag_seconds{job="etcd-archive"} > 30 and etcd_rs_archive_active{job="etcd-archive"} == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}: the changes of the last {{ $value }} s are not in the archive"
+      - alert: EtcdArchiveStalled
+        expr: time() - max by (job) (etcd_rs_archive_last_success_timestamp_seconds{job="etcd-archive"}) > 900
+        for: 3m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }} has archived nothing for 15 minutes; the agents' logs say why"
+      # Four times the default of --snapshot-interval. The first snapshot of a large store takes a while.
+      - alert: EtcdArchiveSnapshotOld
+        expr: time() - max by (job) (etcd_rs_archive_last_snapshot_timestamp_seconds{job="etcd-archive"}) > 86400
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }} has archived no snapshot for a day; restores get slower and the archive grows"
+      - alert: EtcdArchivePruneFails
+        expr: increase(etcd_rs_archive_failures_total{job="etcd-archive", operation="prune"}[1h]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot delete old objects of the archive; its log says why"
+      - alert: EtcdArchiveNewTimeline
+        expr: increase(etcd_rs_archive_timelines_started_total{job="etcd-archive"}[1h]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} began a new timeline; etcdctl archive list shows what cannot be restored"

@@ -39,6 +39,7 @@ find usr/share/doc -type f -printf '%%%%doc /%%p\n' >>%{_topdir}/completions
 %{_unitdir}/etcd.service
 %{_unitdir}/etcd-renew.service
 %{_unitdir}/etcd-renew.timer
+%{_unitdir}/etcd-archive.service
 %{_unitdir}/etcd-backup.service
 %{_unitdir}/etcd-backup.timer
 %{_unitdir}/etcd-discovery.service
@@ -53,6 +54,7 @@ find usr/share/doc -type f -printf '%%%%doc /%%p\n' >>%{_topdir}/completions
 %config(noreplace) /etc/etcd/etcd.conf
 %attr(0700,etcd,etcd) %dir /etc/etcd/pki
 %attr(0700,etcd,etcd) %dir /var/lib/etcd
+%attr(0700,etcd,etcd) %dir /var/lib/etcd-archive
 
 %pre
 # CentOS 7's Go etcd has this package's name, so any yum update comes here. This program cannot open its data or join
@@ -94,9 +96,9 @@ done
 
 %preun
 if [ $1 -eq 0 ]; then
-  systemctl --no-reload disable etcd.service etcd-backup.timer etcd-discovery.service >/dev/null 2>&1 || :
+  systemctl --no-reload disable etcd.service etcd-archive.service etcd-backup.timer etcd-discovery.service >/dev/null 2>&1 || :
   if [ -d /run/systemd/system ]; then
-    systemctl stop etcd-backup.timer etcd-discovery.service etcd.service >/dev/null 2>&1 || :
+    systemctl stop etcd-archive.service etcd-backup.timer etcd-discovery.service etcd.service >/dev/null 2>&1 || :
   fi
 fi
 
@@ -106,7 +108,7 @@ if [ -d /run/systemd/system ]; then
   # Whoever upgrades one host after the other counts on this one to serve again; but without a quorum that
   # may take for ever, with the lock of rpm held.
   if [ $1 -ge 1 ]; then
-    timeout 20 systemctl try-restart etcd.service etcd-discovery.service >/dev/null 2>&1 || :
+    timeout 20 systemctl try-restart etcd.service etcd-discovery.service etcd-archive.service >/dev/null 2>&1 || :
   fi
 fi
 # Data, certificates and the user that owns them stay when the package goes.

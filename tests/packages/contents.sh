@@ -7,6 +7,7 @@ check_contents() {
   for row in "-rwxr-xr-x root /usr/bin/etcd" "-rwxr-xr-x root /usr/bin/etcdctl" "-rwxr-xr-x root /usr/bin/etcdutl" \
     "-rw-r--r-- root /usr/lib/systemd/system/etcd.service" \
     "-rw-r--r-- root /usr/lib/systemd/system/etcd-renew.service" \
+    "-rw-r--r-- root /usr/lib/systemd/system/etcd-archive.service" \
     "-rw-r--r-- root /usr/lib/systemd/system/etcd-backup.service" \
     "-rw-r--r-- root /usr/lib/systemd/system/etcd-backup.timer" \
     "-rw-r--r-- root /usr/lib/systemd/system/etcd-discovery.service" \
@@ -20,7 +21,7 @@ check_contents() {
     "-rw-r--r-- root /usr/share/doc/etcd/alerts.yml" "-rw-r--r-- root /usr/share/doc/etcd/dashboard.json" \
     "-rw-r--r-- root /usr/share/doc/etcd/THIRD-PARTY.gz" "-rw-r--r-- root /usr/share/doc/etcd/LICENSE" \
     "-rw-r--r-- root /usr/share/doc/etcd/etcd.cdx.json" "-rw-r--r-- root /usr/share/doc/etcd/docs/troubleshooting.md" \
-    "drwx------ etcd /var/lib/etcd" "drwx------ etcd /etc/etcd/pki"; do
+    "drwx------ etcd /var/lib/etcd" "drwx------ etcd /var/lib/etcd-archive" "drwx------ etcd /etc/etcd/pki"; do
     contains "$list" "$row" || fail "the rpm lacks what it must contain"
   done
   check "the rpm's only setting is etcd.conf" test "$(awk '$3 ~ "^/etc/etcd/[^/]*\\." { print $3 }' <<<"$list")" = /etc/etcd/etcd.conf
@@ -29,7 +30,7 @@ check_contents() {
   for name in etcd etcdctl etcdutl; do
     contains "$list" "-rwxr-xr-x root/root /usr/bin/$name" || fail "the deb lacks $name"
   done
-  for name in /usr/lib/systemd/system/etcd{,-discovery}.service /usr/lib/systemd/system/etcd-{renew,backup}.{service,timer} /etc/etcd/etcd.conf \
+  for name in /usr/lib/systemd/system/etcd{,-archive,-discovery}.service /usr/lib/systemd/system/etcd-{renew,backup}.{service,timer} /etc/etcd/etcd.conf \
     /usr/lib/sysusers.d/etcd.conf /usr/share/doc/etcd/{copyright,THIRD-PARTY.gz,alerts.yml,dashboard.json,etcd.cdx.json,docs/troubleshooting.md} \
     /usr/share/man/man{8/etcd.8,1/etcd.1,1/etcdctl.1,1/etcdutl.1}.gz /usr/share/zsh/vendor-completions/_etcdctl \
     /usr/share/bash-completion/completions/etcdctl /usr/share/fish/vendor_completions.d/etcdctl.fish; do
@@ -106,7 +107,7 @@ check_tar() {
   check "the bill of materials names the crates" python3 -c '
 import json, sys
 bill = json.load(open(sys.argv[1]))
-assert bill["bomFormat"] == "CycloneDX" and {"rustls", "tokio"} <= {c["name"] for c in bill["components"]}' \
+assert bill["bomFormat"] == "CycloneDX" and {"age", "rustls", "tokio", "zstd-sys"} <= {c["name"] for c in bill["components"]}' \
     "$first"/*.cdx.json
   check "the same bill is in the tar" cmp "$folder/etcd.cdx.json" "$first"/*.cdx.json
   check "the checksums are right" sh -c "cd '$first' && sha256sum --check --strict SHA256SUMS"

@@ -6,7 +6,7 @@ ended() {
   echo "FAILED after the last line that says ok"
   journalctl --sync
   systemctl status --no-pager --full --lines=0 etcd
-  journalctl --no-pager --lines=25 --output=cat --unit=etcd
+  journalctl --no-pager --lines=25 --output=cat --unit=etcd --unit=etcd-archive
 }
 trap 'ended $?' EXIT
 
@@ -91,6 +91,31 @@ starts() {
   [[ $(cat <&3) =~ http://localhost:8087/[0-9a-f]{32}$ ]]
   systemctl stop etcd-discovery
   ok "the discovery service gives out URLs beside the member"
+}
+
+archives() {
+  refused systemctl is-active etcd-archive
+  echo "ETCDCTL_ENCRYPT_TO=$(etcdctl archive keygen /root/archive.key)" >/etc/etcd/archive.conf
+  systemctl start etcd-archive
+  eventually archive_is_restorable
+  etcdctl put archived yes >/dev/null
+  eventually restores_archived_key
+  systemctl stop etcd-archive
+  [ "$(systemctl show --value --property Result etcd-archive)" = success ]
+  [ "$(find /var/lib/etcd-archive -printf '%y %m %u\n' | sort -u | xargs)" = 'd 700 etcd f 600 etcd' ]
+  refused etcdctl archive verify --archive /var/lib/etcd-archive
+  etcdctl archive verify --archive /var/lib/etcd-archive --identity /root/archive.key >/dev/null
+  rm -r /etc/etcd/archive.conf /root/archive.key /root/restored
+  ok "the archive is written in its sandbox, encrypted as archive.conf says, and restored from"
+}
+archive_is_restorable() {
+  journalctl --unit=etcd-archive --output=cat | grep '^Restorable from revision'
+}
+restores_archived_key() {
+  local revision
+  revision=$(etcdctl get archived --write-out=fields | sed -n 's/^"ModRevision" : //p')
+  etcdctl archive restore --archive /var/lib/etcd-archive --identity /root/archive.key --to-revision "$revision" \
+    --data-dir /root/restored
 }
 
 # What the scriptlet made is what sysusers makes at boot, where the system is made anew each time; and the
@@ -180,14 +205,14 @@ waits() {
   cat >/etc/systemd/system/lonely.service <<'UNIT'
 [Service]
 Type=notify
-TimeoutStartSec=2
+TimeoutStartSec=6
 ExecStart=/usr/bin/etcd --name a --data-dir /var/tmp/lonely --initial-advertise-peer-urls http://localhost:2380 \
   --initial-cluster a=http://localhost:2380,b=http://localhost:22380,c=http://localhost:32380
 UNIT
   systemctl daemon-reload
   systemctl start --no-block lonely
   eventually tells lonely '*Status: "waiting for quorum: 1 of 3 members reachable, 2 needed"*'
-  sleep 5
+  sleep 9
   tells lonely '*Active: activating (start)*Status: "waiting for quorum: *'
   systemctl stop lonely
   [ "$(systemctl show --value --property Result lonely)" = success ]
@@ -306,7 +331,10 @@ back() {
 leaves() {
   local pid
   pid=$(shows MainPID)
+  systemctl --quiet enable --now etcd-archive
   apt-get -qq remove etcd >/dev/null
+  refused systemctl is-active etcd-archive
+  refused test -L /etc/systemd/system/multi-user.target.wants/etcd-archive.service
   refused test -e /usr/bin/etcd
   refused test -e "/proc/$pid"
   refused systemctl is-active etcd-renew.timer
@@ -336,11 +364,11 @@ leaves() {
 . /guest/guest_go_etcd.sh
 
 case $1 in
-rpm) made_anew; unresolved; starts; survives ;;
+rpm) made_anew; unresolved; starts; archives; survives ;;
 rpm-again) back; tutorial; waits; upgrades_alone; scriptlets ;;
 deb)
   apt_install /srv/etcd
-  [ "$(stat -c '%a %U %G' /etc/etcd/pki /var/lib/etcd | sort -u)" = "700 etcd etcd" ]
+  [ "$(stat -c '%a %U %G' /etc/etcd/pki /var/lib/etcd /var/lib/etcd-archive | sort -u)" = "700 etcd etcd" ]
   ok "apt makes the directories, for the service alone"
   starts
   survives

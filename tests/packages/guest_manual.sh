@@ -25,12 +25,12 @@ stop_issuer() {
 
 back_to_installed() {
   stop_issuer
-  systemctl disable --quiet --now etcd
+  systemctl disable --quiet --now etcd-archive etcd
   # Starts in quick succession are this test's, not a reader's.
   systemctl reset-failed
   rm -r /etc/etcd
   cp -a /guest/etc-etcd /etc/etcd
-  find /var/lib/etcd -mindepth 1 -delete
+  find /var/lib/etcd /var/lib/etcd-archive -mindepth 1 -delete
 }
 
 # After every block the service serves as before, and nothing of its files is another user's.

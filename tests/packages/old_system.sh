@@ -27,6 +27,16 @@ start
 [[ $("${inside[@]}" /usr/bin/etcdctl put foo bar) == OK ]]
 [[ $("${inside[@]}" /usr/bin/etcdctl get foo | xargs) == "foo bar" ]]
 "${inside[@]}" /usr/bin/etcdctl endpoint health
+# The archive's libraries, too, do without newer calls.
+archive=(--archive /archive --scratch-dir /)
+recipient=$("${inside[@]}" /usr/bin/etcdctl archive keygen /archive.key)
+exec 3< <(exec "${inside[@]}" /usr/bin/etcdctl archive run "${archive[@]}" --encrypt-to "$recipient")
+agent=$!
+read -r -t 60 -u 3 line
+[[ $line == "Restorable from revision "* ]]
+kill -TERM "$agent"
+wait "$agent"
+"${inside[@]}" /usr/bin/etcdctl archive verify "${archive[@]}" --identity /archive.key
 # The client's certificate is what lets it in.
 mv "$root/etc/etcd/pki/clients" "$root/clients"
 if "${inside[@]}" /usr/bin/etcdctl --endpoints https://localhost:2379 --cacert /etc/etcd/pki/ca.crt --command-timeout 1s get foo; then

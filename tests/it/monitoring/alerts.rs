@@ -9,6 +9,7 @@ use etcd::certs::Purpose;
 use crate::support::cluster::address;
 use crate::support::http;
 use crate::support::pki::{Pki, valid};
+use crate::support::process::Process;
 use crate::support::reference;
 use crate::support::server::{Kind, Server};
 use crate::support::wait::eventually;
@@ -38,13 +39,24 @@ fn every_metric_of_alerts_and_dashboard_is_exported() {
     put.env_clear().arg(format!("--endpoints={}", server.url())).args(["put", "k", "v"]);
     assert!(put.args(pki.client_flags("client")).output().unwrap().status.success());
     http::request(server.address(), "GET", "/metrics");
+    let (archive, of_agent) = (tempfile::tempdir().unwrap(), address::reserve().to_string());
+    let mut agent = Command::new(Kind::Ours.program("etcdctl"));
+    agent.env_clear().args(["archive", "run"]).args(pki.client_flags("client"));
+    // The variables with which the packaged unit is configured.
+    agent.env("ETCDCTL_ENDPOINTS", server.url()).env("ETCDCTL_LISTEN_METRICS", &of_agent);
+    agent.env("ETCDCTL_ARCHIVE", archive.path()).env("ETCDCTL_SCRATCH_DIR", archive.path());
+    let agent = Process::start(&mut agent);
+    let has_printed = |text: &str| agent.output().iter().any(|line| line.contains(text));
+    eventually("the first snapshot", || has_printed("Restorable from revision").then_some(()));
+    assert!(!has_printed("unrecognized environment variable"));
     let mut wanted = metrics(RULES);
     assert!(wanted.len() > 15, "{wanted:?}");
     let shown = metrics(DASHBOARD);
     assert!(shown.len() > 15, "{shown:?}");
     wanted.extend(shown);
     eventually("every metric", || {
-        let page = http::request(&plain, "GET", "/metrics").body;
+        let pages = [&plain, &of_agent].map(|at| http::request(at, "GET", "/metrics").body);
+        let page = pages.concat();
         let typed = page.lines().filter_map(|line| line.strip_prefix("# TYPE "));
         let exported: BTreeSet<&str> = typed.filter_map(|line| line.split(' ').next()).collect();
         let missing: Vec<_> = wanted.difference(&exported).collect();

@@ -53,3 +53,71 @@ tests:
       - {series: 'etcd_rs_tls_reload_total{job="etcd", instance="a", result="failure"}', values: 0x10 1x10}
     promql_expr_test:
       - {expr: *firing, eval_time: 8m, exp_samples: [{labels: '{alertname="EtcdTlsReloadFails"}', value: 1}]}
+  - name: one agent archives, one stands by and one is down
+    interval: 1m
+    input_series:
+      - {series: 'up{job="etcd", instance="a"}', values: 1x40}
+      - {series: 'up{job="etcd-archive", instance="a"}', values: 1x40}
+      - {series: 'up{job="etcd-archive", instance="b"}', values: 1x40}
+      - {series: 'up{job="etcd-archive", instance="c"}', values: 0x40}
+      - {series: 'etcd_rs_archive_active{job="etcd-archive", instance="a"}', values: 1x40}
+      - {series: 'etcd_rs_archive_active{job="etcd-archive", instance="b"}', values: 0x40}
+      - {series: 'etcd_rs_archive_lag_seconds{job="etcd-archive", instance="a"}', values: 1x40}
+      - {series: 'etcd_rs_archive_lag_seconds{job="etcd-archive", instance="b"}', values: 0+60x40}
+      - {series: 'etcd_rs_archive_last_success_timestamp_seconds{job="etcd-archive", instance="a"}', values: 0+60x40}
+      - {series: 'etcd_rs_archive_last_success_timestamp_seconds{job="etcd-archive", instance="b"}', values: 0x40}
+      - {series: 'etcd_rs_archive_last_snapshot_timestamp_seconds{job="etcd-archive", instance="a"}', values: 0x40}
+      - {series: 'etcd_rs_archive_timelines_started_total{job="etcd-archive", instance="a"}', values: 1x40}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 35m
+  - name: all agents are down
+    interval: 1m
+    input_series:
+      - {series: 'up{job="etcd", instance="a"}', values: 1x40}
+      - {series: 'up{job="etcd-archive", instance="a"}', values: 0x40}
+      - {series: 'up{job="etcd-archive", instance="b"}', values: 0x40}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 8m
+        exp_samples:
+          - {labels: '{alertname="EtcdArchiveAgentsDown"}', value: 1}
+  - name: the archive is unreachable
+    interval: 1m
+    input_series:
+      - {series: 'up{job="etcd", instance="a"}', values: 1x40}
+      - {series: 'etcd_rs_archive_active{job="etcd-archive", instance="a"}', values: 1x40}
+      - {series: 'etcd_rs_archive_lag_seconds{job="etcd-archive", instance="a"}', values: 0+60x40}
+      - {series: 'etcd_rs_archive_last_success_timestamp_seconds{job="etcd-archive", instance="a"}', values: 0x40}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 8m
+        exp_samples:
+          - {labels: '{alertname="EtcdArchiveLags"}', value: 1}
+      - expr: *firing
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="EtcdArchiveLags"}', value: 1}
+          - {labels: '{alertname="EtcdArchiveStalled"}', value: 1}
+  - name: the last snapshot is a day old
+    interval: 1m
+    input_series:
+      - {series: 'up{job="etcd", instance="a"}', values: 1x40}
+      - {series: 'etcd_rs_archive_last_snapshot_timestamp_seconds{job="etcd-archive", instance="a"}', values: '-90000x40'}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 35m
+        exp_samples:
+          - {labels: '{alertname="EtcdArchiveSnapshotOld"}', value: 1}
+  - name: pruning fails and a timeline begins
+    interval: 1m
+    input_series:
+      - {series: 'up{job="etcd", instance="a"}', values: 1x40}
+      - {series: 'etcd_rs_archive_failures_total{job="etcd-archive", instance="a", operation="prune"}', values: 0x4 1x35}
+      - {series: 'etcd_rs_archive_timelines_started_total{job="etcd-archive", instance="a"}', values: 1x4 2x35}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 8m
+        exp_samples:
+          - {labels: '{alertname="EtcdArchivePruneFails"}', value: 1}
+          - {labels: '{alertname="EtcdArchiveNewTimeline"}', value: 1}

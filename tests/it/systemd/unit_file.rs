@@ -8,10 +8,11 @@ use crate::support::allowed::skip;
 use crate::support::cluster::address;
 use crate::support::server::{Kind, Server};
 
-const UNITS: [&str; 6] = [
+const UNITS: [&str; 7] = [
     "etcd.service",
     "etcd-renew.service",
     "etcd-renew.timer",
+    "etcd-archive.service",
     "etcd-backup.service",
     "etcd-backup.timer",
     "etcd-discovery.service",
@@ -49,7 +50,7 @@ fn root() -> tempfile::TempDir {
         let text = "[Unit]\nDescription=x\nDefaultDependencies=no\n";
         std::fs::write(units.join(format!("{target}.target")), text).unwrap();
     }
-    for program in ["usr/bin/etcd", "bin/sh"] {
+    for program in ["usr/bin/etcd", "usr/bin/etcdctl", "bin/sh"] {
         let path = root.path().join(program);
         std::fs::create_dir_all(path.parent().unwrap()).unwrap();
         std::fs::copy("/bin/true", path).unwrap();
@@ -135,6 +136,7 @@ const KNOWN_TO_219: &[&str] = &[
     "Documentation",
     "After",
     "Wants",
+    "RequiresMountsFor",
     "ConditionPathExists",
     "Type",
     "NotifyAccess",
