@@ -67,7 +67,8 @@ fn complete(typed: &str, known: &[&'static Command]) -> Option<&'static Command>
         return Some(named);
     }
     let visible = known.iter().copied().filter(|command| !command.hidden);
-    let mut candidates = visible.filter(|command| command.name().starts_with(typed));
+    let mut candidates = visible
+        .filter(|command| command.name().starts_with(typed) && typed.len() >= command.min_prefix);
     match (candidates.next(), candidates.next()) {
         (Some(only), None) => Some(only),
         _ => None,
@@ -112,6 +113,7 @@ mod tests {
         assert_eq!(find("-wjson g a").0, "get");
         assert_eq!(find("memb li -w table").0, "member list");
         assert_eq!(find("member re 1").0, "member", "remove or replace");
+        assert_eq!([find("u list").0, find("un a").0], ["user list", "undo"]);
         assert_eq!(find("man").0, "man");
         assert_eq!(find("follow --data-dir x").0, "follow");
         assert_eq!(find("--debug").0, "");

@@ -58,6 +58,8 @@ pub(in crate::cli) struct Command {
     pub(in crate::cli) arguments: Arguments,
     /// Whether the command is left out of all help texts, and found only by its full name.
     pub(in crate::cli) hidden: bool,
+    /// The fewest letters that abbreviate the name. Fewer go on meaning a command of etcd's.
+    pub(in crate::cli) min_prefix: usize,
     /// The function that runs the command; `None` for a group of subcommands.
     pub(in crate::cli) run: Option<Run>,
 }
@@ -93,6 +95,7 @@ impl Command {
             required: &[],
             arguments: Arguments::Any,
             hidden: false,
+            min_prefix: 0,
             run: None,
         }
     }

@@ -13,10 +13,19 @@ use crate::cli::command::help::sorted_flag_table;
 
 /// The headings of the top-level help, with their commands. All others are utility commands.
 const GROUPS: [(&str, &[&str]); 4] = [
-    ("Key-value commands", &["compaction", "del", "get", "lease", "put", "txn", "watch"]),
+    ("Key-value commands", &["compaction", "del", "get", "lease", "put", "txn", "undo", "watch"]),
     (
         "Cluster maintenance commands",
-        &["alarm", "defrag", "downgrade", "endpoint", "member", "move-leader", "snapshot"],
+        &[
+            "alarm",
+            "archive",
+            "defrag",
+            "downgrade",
+            "endpoint",
+            "member",
+            "move-leader",
+            "snapshot",
+        ],
     ),
     ("Concurrency commands", &["elect", "lock"]),
     ("Authentication commands", &["auth", "role", "user"]),

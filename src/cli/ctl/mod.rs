@@ -93,6 +93,7 @@ fn run_v3(api: &str, arguments: &[OsString], environment: &Environment) -> Resul
     })?;
     let Some((command, run, mut parsed)) = resolved else { return Ok(()) };
     parsed.values.set_default(&EMULATED_VERSION, level.minor().to_owned());
+    session::settings::apply_archive_variables(&mut parsed.values, environment)?;
     run(command, &mut parsed, environment)
 }
 

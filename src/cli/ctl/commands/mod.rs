@@ -2,6 +2,7 @@
 //! [`COMMANDS`].
 
 mod alarm;
+pub(super) mod archive;
 mod auth;
 mod check;
 mod defrag;
@@ -19,6 +20,7 @@ mod migration;
 mod move_leader;
 mod role;
 mod snapshot;
+mod undo;
 mod user;
 mod watch;
 
@@ -43,6 +45,7 @@ pub(super) static COMMANDS: &[&Command] = &[
     &endpoint::health::COMMAND,
     &endpoint::status::COMMAND,
     &endpoint::hashkv::COMMAND,
+    &endpoint::encryption::COMMAND,
     &move_leader::COMMAND,
     &watch::COMMAND,
     &help::VERSION,
@@ -63,6 +66,14 @@ pub(super) static COMMANDS: &[&Command] = &[
     &snapshot::save::COMMAND,
     &snapshot::RESTORE,
     &snapshot::STATUS,
+    &archive::GROUP,
+    &archive::run::COMMAND,
+    &archive::list::COMMAND,
+    &archive::restore::COMMAND,
+    &archive::verify::COMMAND,
+    &archive::prune::COMMAND,
+    &archive::keygen::COMMAND,
+    &undo::COMMAND,
     &migration::make_mirror::COMMAND,
     &migration::follow::COMMAND,
     &migration::freeze::COMMAND,

@@ -12,10 +12,20 @@ type Entries = &'static [(&'static str, &'static str)];
 const OURS: Entries = &[
     ("", "--emulated-version"),
     ("check perf", "--duration"),
+    ("defrag", "--encryption-key"),
+    ("endpoint", "encryption"),
+    ("etcdctl", "endpoint encryption"),
+    ("etcdctl", "archive"),
     ("etcdctl", "follow"),
     ("etcdctl", "freeze"),
     ("etcdctl", "member replace"),
+    ("etcdctl", "undo"),
     ("member", "replace"),
+    ("snapshot restore", "--encryption-key"),
+    ("snapshot restore", "--encryption-old-keys"),
+    ("snapshot restore", "--identity"),
+    ("snapshot save", "--encrypt-to"),
+    ("snapshot status", "--identity"),
 ];
 
 /// Added by etcd 3.6 and 3.7. We offer them at level 3.5 too.

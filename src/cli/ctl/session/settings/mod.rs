@@ -13,6 +13,7 @@ use std::path::Path;
 use crate::args::{Spec, Values};
 use crate::cli::command::Environment;
 use crate::cli::command::failure::Failure;
+use crate::cli::ctl::commands::archive;
 use crate::cli::ctl::global_flags::{
     AUTH_JWT_TOKEN, CACERT, CERT, DISCOVERY_SRV, DISCOVERY_SRV_NAME, EMULATED_VERSION, ENDPOINTS,
     GLOBAL, INSECURE_SKIP_TLS_VERIFY, INSECURE_TRANSPORT, KEY, PASSWORD, USER,
@@ -113,6 +114,22 @@ pub(in crate::cli::ctl) fn emulated_version(
     })
 }
 
+/// Sets the command's flags among [`archive::settings`] from their variables, unless they are given.
+/// An invalid value is an error: a backup must not run with other settings than were meant.
+pub(in crate::cli::ctl) fn apply_archive_variables(
+    values: &mut Values,
+    environment: &Environment,
+) -> Result<(), Failure> {
+    for flag in archive::settings() {
+        let name = variable(flag.name);
+        let Some(text) = environment.get(&name).filter(|text| !text.is_empty()) else { continue };
+        if values.declares(flag) && !values.is_given(flag) {
+            values.set(flag, text).map_err(|why| Failure::bad_args(format!("{name}: {why}")))?;
+        }
+    }
+    Ok(())
+}
+
 fn variable(flag: &str) -> String {
     format!("ETCDCTL_{}", flag.to_uppercase().replace('-', "_"))
 }
@@ -122,6 +139,9 @@ fn variables(environment: &Environment) -> Vec<Entry> {
     let mut given = Vec::new();
     for (name, text) in environment {
         if !name.starts_with("ETCDCTL_") || name == "ETCDCTL_API" {
+            continue;
+        }
+        if archive::settings().any(|flag| variable(flag.name) == *name) {
             continue;
         }
         let Some(flag) = GLOBAL.iter().find(|flag| variable(flag.name) == *name) else {

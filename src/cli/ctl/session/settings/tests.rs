@@ -166,3 +166,33 @@ fn without_all_of_the_certificates_none_is_used() {
     let (values, _) = resolve(root.path(), "", &[]).unwrap();
     assert_eq!((values.text(&CACERT), values.text(&ENDPOINTS)), ("", "127.0.0.1:2379"));
 }
+
+#[test]
+fn variables_describe_an_archive_but_not_what_to_restore() {
+    let applied = |path: &str, line: &str, variables: &[(&str, &str)]| {
+        let flags = crate::cli::ctl::ETCDCTL.find(path).unwrap().all_flags();
+        let words: Vec<OsString> = line.split_whitespace().map(OsString::from).collect();
+        let mut values = parse(&words, &flags).unwrap().values;
+        let variables = variables.iter().map(|(name, text)| (variable(name), (*text).to_owned()));
+        apply_archive_variables(&mut values, &variables.collect())
+            .map_err(|e| e.message.unwrap())?;
+        let given = |flag: &Spec| Some(format!("{}={}", flag.name, values.given(flag)?));
+        let mut given: Vec<String> = flags.iter().filter_map(given).collect();
+        given.sort();
+        Ok::<_, String>(given.join(" "))
+    };
+    let variables = [
+        ("archive", "a"),
+        ("encrypt-to", "b"),
+        ("flush-interval", "1000ms"),
+        ("identity", "c"),
+        ("scratch-dir", ""),
+        ("to-revision", "5"),
+    ];
+    let given = |path, line| applied(path, line, &variables).unwrap();
+    assert_eq!(given("archive run", "--encrypt-to=d"), "archive=a encrypt-to=d flush-interval=1s");
+    assert_eq!(given("archive restore", ""), "archive=a identity=c");
+    assert_eq!(given("get", ""), "");
+    let error = applied("archive run", "", &[("flush-interval", "soon")]).unwrap_err();
+    assert!(error.starts_with("ETCDCTL_FLUSH_INTERVAL: invalid argument \"soon\""), "{error}");
+}

@@ -1,0 +1,239 @@
+//! The directory or S3 bucket that holds an archive's objects.
+
+mod directory;
+mod s3;
+#[cfg(test)]
+mod tests;
+mod transfer;
+
+use std::collections::BTreeMap;
+use std::error::Error;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::StreamExt;
+use object_store::path::Path;
+use object_store::{ListResult, ObjectStore, ObjectStoreExt};
+
+use super::ArchiveError;
+use super::names::{FORMAT, HEARTBEAT, Heartbeat};
+use directory::Directory;
+
+/// The contents of the object [`FORMAT`].
+const VERSION: &str = "etcd archive 1\n";
+/// Bounds a request with all its retries, and a file system that hangs.
+const TIMEOUT: Duration = Duration::from_secs(150);
+/// A proxy may respond with a whole web page.
+const MAX_ERROR_CHARS: usize = 1000;
+
+type Cause = Box<dyn Error + Send + Sync>;
+
+#[derive(Clone)]
+pub struct Store {
+    location: Arc<str>,
+    backend: Backend,
+}
+
+#[derive(Clone)]
+enum Backend {
+    Directory(Directory),
+    Bucket(s3::Bucket),
+}
+
+impl Store {
+    /// `location` is a directory or `s3://BUCKET/PREFIX`, for which the process's `AWS_*` variables
+    /// apply. Sends no request.
+    pub fn open(location: &str) -> Result<Self, ArchiveError> {
+        let variables = std::env::vars_os().filter_map(|(name, value)| {
+            Some((name.into_string().ok()?, value.into_string().ok()?))
+        });
+        Self::open_with(location, &variables.collect())
+    }
+
+    /// As [`Store::open`], with these variables instead of the process's.
+    pub fn open_with(
+        location: &str,
+        variables: &BTreeMap<String, String>,
+    ) -> Result<Self, ArchiveError> {
+        let backend = match location.split_once("://") {
+            _ if location.is_empty() || location.contains(char::is_control) => {
+                Err("it is empty or has a control character".to_owned())
+            }
+            Some(("s3", rest)) => s3::Bucket::open(rest, variables).map(Backend::Bucket),
+            Some(_) => {
+                Err("give a directory or s3://BUCKET/PREFIX; AWS_ENDPOINT_URL names a server \
+                            other than Amazon's"
+                    .to_owned())
+            }
+            None if location.starts_with("s3:") => Err("write s3://BUCKET/PREFIX".to_owned()),
+            None => Directory::open(location).map(Backend::Directory),
+        };
+        let invalid = |why| ArchiveError::Location { location: location.to_owned(), why };
+        Ok(Self { location: location.into(), backend: backend.map_err(invalid)? })
+    }
+
+    pub fn location(&self) -> &str {
+        &self.location
+    }
+
+    /// Makes the location an archive, unless it is one.
+    pub async fn create(&self) -> Result<(), ArchiveError> {
+        if let Backend::Directory(directory) = &self.backend {
+            self.request("create", "", directory.create()).await?;
+        }
+        match self.check().await {
+            Err(ArchiveError::NotAnArchive { .. }) => self.put(FORMAT, VERSION.into()).await,
+            checked => checked,
+        }
+    }
+
+    /// Checks that the location is an archive in the format of this release.
+    pub async fn check(&self) -> Result<(), ArchiveError> {
+        let location = self.location().to_owned();
+        match self.get(FORMAT).await? {
+            Some(found) if found == VERSION => Ok(()),
+            Some(found) => {
+                let found = String::from_utf8_lossy(&found).trim().chars().take(40).collect();
+                Err(ArchiveError::Version { location, found })
+            }
+            None => Err(ArchiveError::NotAnArchive { location }),
+        }
+    }
+
+    /// Writes an object atomically and durably.
+    pub async fn put(&self, name: &str, bytes: Bytes) -> Result<(), ArchiveError> {
+        self.request("write", name, async {
+            self.client(name).await?.put(&Path::parse(name)?, bytes.into()).await?;
+            Ok(())
+        })
+        .await
+    }
+
+    pub async fn get(&self, name: &str) -> Result<Option<Bytes>, ArchiveError> {
+        self.request("read", name, async {
+            if name == FORMAT
+                && let Backend::Directory(directory) = &self.backend
+                && !directory.exists().await?
+            {
+                return Ok(None);
+            }
+            match self.client(name).await?.get(&Path::parse(name)?).await {
+                Err(object_store::Error::NotFound { .. }) => Ok(None),
+                found => Ok(Some(found?.bytes().await?)),
+            }
+        })
+        .await
+    }
+
+    /// The sorted names of the folders in `folder`; `""` is the top. Some S3 servers go on listing a
+    /// folder whose objects are deleted.
+    pub async fn folders(&self, folder: &str) -> Result<Vec<String>, ArchiveError> {
+        let listed = self.list(folder).await?.common_prefixes;
+        let mut names: Vec<String> = listed.iter().filter_map(last_part).collect();
+        names.sort_unstable();
+        Ok(names)
+    }
+
+    /// The sorted names and the sizes of the objects directly in `folder`.
+    pub async fn objects(&self, folder: &str) -> Result<Vec<(String, u64)>, ArchiveError> {
+        let listed = self.list(folder).await?.objects.into_iter();
+        let mut objects: Vec<_> =
+            listed.filter_map(|object| Some((last_part(&object.location)?, object.size))).collect();
+        objects.sort_unstable();
+        Ok(objects)
+    }
+
+    /// Deletes objects in no particular order. One that is missing counts as deleted.
+    pub async fn delete(&self, names: &[String]) -> Result<(), ArchiveError> {
+        let Some(first) = names.first() else { return Ok(()) };
+        let mut paths = Vec::with_capacity(names.len());
+        for name in names {
+            paths.push(Path::parse(name).map_err(object_store::Error::from));
+        }
+        let client = self.request("delete", first, self.client(first)).await?;
+        let mut results = client.delete_stream(futures::stream::iter(paths).boxed());
+        for name in names {
+            self.request("delete", name, async {
+                match results.next().await {
+                    Some(Ok(_) | Err(object_store::Error::NotFound { .. })) | None => Ok(()),
+                    Some(Err(error)) => Err(error.into()),
+                }
+            })
+            .await?;
+        }
+        Ok(())
+    }
+
+    /// Removes the half-written files and empty folders that killed agents left in a directory. In a
+    /// bucket that is the job of a lifecycle rule, since the library cannot list unfinished uploads.
+    pub async fn remove_leftovers(&self) -> Result<(), ArchiveError> {
+        match &self.backend {
+            Backend::Directory(directory) => {
+                self.request("clean up", "", directory.remove_leftovers()).await
+            }
+            Backend::Bucket(_) => Ok(()),
+        }
+    }
+
+    /// The last heartbeat of the active agent; `None` if there never was one.
+    pub async fn heartbeat(&self) -> Result<Option<Heartbeat>, ArchiveError> {
+        let Some(json) = self.get(HEARTBEAT).await? else { return Ok(None) };
+        serde_json::from_slice(&json).map(Some).map_err(|error| ArchiveError::Damaged {
+            object: HEARTBEAT.to_owned(),
+            why: describe(&error),
+        })
+    }
+
+    async fn list(&self, folder: &str) -> Result<ListResult, ArchiveError> {
+        self.request("list", folder, async {
+            let client = self.client(folder).await?;
+            Ok(client.list_with_delimiter(Some(&Path::parse(folder)?)).await?)
+        })
+        .await
+    }
+
+    /// The client for a request about `name`.
+    async fn client(&self, name: &str) -> Result<Arc<dyn ObjectStore>, Cause> {
+        match &self.backend {
+            Backend::Directory(directory) => directory.client(name != FORMAT).await,
+            Backend::Bucket(bucket) => Ok(Arc::clone(&bucket.client)),
+        }
+    }
+
+    /// Gives a request its timeout, and its error the object's full name.
+    async fn request<T>(
+        &self,
+        what: &'static str,
+        name: &str,
+        request: impl Future<Output = Result<T, Cause>>,
+    ) -> Result<T, ArchiveError> {
+        let mut why = match tokio::time::timeout(TIMEOUT, request).await {
+            Ok(Ok(response)) => return Ok(response),
+            Ok(Err(cause)) => describe(cause.as_ref()),
+            Err(_) => format!("no response within {} s", TIMEOUT.as_secs()),
+        };
+        if let Backend::Bucket(bucket) = &self.backend {
+            why.push_str(bucket.hint);
+        }
+        let object = format!("{}/{name}", self.location.trim_end_matches('/'));
+        Err(ArchiveError::Store { what, object, why })
+    }
+}
+
+fn last_part(path: &Path) -> Option<String> {
+    path.filename().map(str::to_owned)
+}
+
+/// An error with those of its causes that it does not quote, on one line.
+fn describe(error: &(dyn Error + 'static)) -> String {
+    let mut text = error.to_string();
+    for cause in std::iter::successors(error.source(), |&cause| cause.source()) {
+        let cause = cause.to_string();
+        if !text.contains(&cause) {
+            text = format!("{text}: {cause}");
+        }
+    }
+    let printable = |letter: char| if letter.is_control() { ' ' } else { letter };
+    text.chars().take(MAX_ERROR_CHARS).map(printable).collect()
+}

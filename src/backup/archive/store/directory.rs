@@ -1,0 +1,130 @@
+//! An archive in a directory. The library writes an object as `NAME#1`, syncs it and renames it;
+//! the modes of what it creates follow the umask.
+
+use std::fs::{self, DirBuilder, File};
+use std::io;
+use std::os::unix::fs::DirBuilderExt;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use object_store::ObjectStore;
+use object_store::local::LocalFileSystem;
+use rustix::fs::{Advice, fadvise};
+use tokio::task::spawn_blocking;
+
+use super::Cause;
+use crate::backup::archive::names::{FORMAT, HEARTBEAT, TimelineId};
+
+/// A half-written file that has not changed for this long has no writer any more.
+pub(super) const ABANDONED_AFTER: Duration = Duration::from_secs(600);
+
+#[derive(Clone)]
+pub(super) struct Directory(Arc<Path>);
+
+impl Directory {
+    pub(super) fn open(location: &str) -> Result<Self, String> {
+        let root = std::path::absolute(location).map_err(|error| error.to_string())?;
+        if fs::metadata(&root).is_ok_and(|found| !found.is_dir()) {
+            return Err("it is not a directory".to_owned());
+        }
+        Ok(Self(root.into()))
+    }
+
+    pub(super) async fn exists(&self) -> Result<bool, Cause> {
+        self.blocking(|root| Ok(root.try_exists()?)).await
+    }
+
+    pub(super) async fn create(&self) -> Result<(), Cause> {
+        self.blocking(|root| {
+            let missing = root.ancestors().take_while(|dir| !dir.exists()).count();
+            DirBuilder::new().recursive(true).mode(0o700).create(root)?;
+            for parent in root.ancestors().skip(1).take(missing) {
+                File::open(parent)?.sync_all()?;
+            }
+            Ok(())
+        })
+        .await
+    }
+
+    /// With `needs_format`, fails unless the archive is still there. The library would take an
+    /// unmounted file system for an empty archive, and write onto the disk below it.
+    pub(super) async fn client(&self, needs_format: bool) -> Result<Arc<dyn ObjectStore>, Cause> {
+        self.blocking(move |root| {
+            if needs_format && !root.join(FORMAT).try_exists()? {
+                return Err(
+                    "the archive's file `format` is gone: is its file system mounted?".into()
+                );
+            }
+            let client = LocalFileSystem::new_with_prefix(root)?;
+            Ok(Arc::new(client.with_fsync(true).with_automatic_cleanup(true))
+                as Arc<dyn ObjectStore>)
+        })
+        .await
+    }
+
+    /// Syncs what an upload has written so far. A member on the same disk would otherwise wait for
+    /// the whole snapshot at its next sync.
+    pub(super) async fn sync_upload(&self, name: &str) -> Result<(), Cause> {
+        let staged = format!("{name}#1");
+        self.blocking(move |root| {
+            let Some(file) = unless_missing(File::open(root.join(staged)))? else { return Ok(()) };
+            file.sync_data()?;
+            // Advice only: a backup should not push the member's tables out of the page cache.
+            let _ = fadvise(&file, 0, None, Advice::DontNeed);
+            Ok(())
+        })
+        .await
+    }
+
+    pub(super) async fn remove_leftovers(&self) -> Result<(), Cause> {
+        // The directory may hold other people's files too.
+        let is_ours = |name: &str| match staged_object(name) {
+            Some(object) => [FORMAT, HEARTBEAT].contains(&object),
+            None => TimelineId::parse(name).is_some(),
+        };
+        self.blocking(move |root| Ok(sweep(root, is_ours)?)).await
+    }
+
+    async fn blocking<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Path) -> Result<T, Cause> + Send + 'static,
+    ) -> Result<T, Cause> {
+        let root = Arc::clone(&self.0);
+        spawn_blocking(move || work(&root)).await?
+    }
+}
+
+/// Removes abandoned files and empty folders among the selected entries of `dir`, and below them.
+fn sweep(dir: &Path, is_selected: fn(&str) -> bool) -> io::Result<()> {
+    for entry in fs::read_dir(dir)? {
+        let entry = entry?;
+        let name = entry.file_name();
+        let Some(name) = name.to_str().filter(|name| is_selected(name)) else { continue };
+        if entry.file_type()?.is_dir() {
+            unless_missing(sweep(&entry.path(), |_| true))?;
+            // Fails unless it is empty.
+            let _ = fs::remove_dir(entry.path());
+        } else if staged_object(name).is_some()
+            && let Some(found) = unless_missing(entry.metadata())?
+            && found.modified()?.elapsed().is_ok_and(|age| age >= ABANDONED_AFTER)
+        {
+            unless_missing(fs::remove_file(entry.path()))?;
+        }
+    }
+    Ok(())
+}
+
+/// The object that a file with this name was to become, if it is a half-written one.
+fn staged_object(name: &str) -> Option<&str> {
+    let (object, number) = name.split_once('#')?;
+    number.parse::<u64>().is_ok().then_some(object)
+}
+
+/// Other agents rename and remove files at any time.
+fn unless_missing<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        result => result.map(Some),
+    }
+}

@@ -1,0 +1,133 @@
+//! An archive in an S3 bucket, configured by the usual `AWS_*` variables.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use object_store::aws::AmazonS3Builder;
+use object_store::path::Path;
+use object_store::prefix::PrefixStore;
+use object_store::{BackoffConfig, Certificate, ClientOptions, ObjectStore, RetryConfig};
+
+use super::describe;
+
+/// The longest silence of the server. Sending a request's body counts as silence.
+const READ_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The variables that name the server, by precedence.
+const ENDPOINTS: [&str; 3] = ["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT"];
+/// Without any of these, the library requests credentials from the machine's metadata service.
+const CREDENTIALS: [&str; 6] = [
+    "AWS_ACCESS_KEY_ID",
+    "AWS_SECRET_ACCESS_KEY",
+    "AWS_WEB_IDENTITY_TOKEN_FILE",
+    "AWS_CONTAINER_CREDENTIALS_RELATIVE_URI",
+    "AWS_CONTAINER_CREDENTIALS_FULL_URI",
+    "AWS_SKIP_SIGNATURE",
+];
+const SET_CREDENTIALS: &str = "set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY";
+
+type Variables<'a> = BTreeMap<&'a str, &'a str>;
+
+#[derive(Clone)]
+pub(super) struct Bucket {
+    pub(super) client: Arc<dyn ObjectStore>,
+    /// Advice to append to the error of a request; may be empty.
+    pub(super) hint: &'static str,
+}
+
+impl Bucket {
+    /// `location` is `BUCKET` or `BUCKET/PREFIX`.
+    pub(super) fn open(location: &str, all: &BTreeMap<String, String>) -> Result<Self, String> {
+        let (bucket, prefix) = location.split_once('/').unwrap_or((location, ""));
+        if !is_name(bucket) {
+            return Err("a bucket's name consists of letters, digits, `.`, `_` and `-`".to_owned());
+        }
+        let prefix = Path::parse(prefix).map_err(|error| describe(&error))?;
+        let variables = all.iter().map(|(name, value)| (name.as_str(), value.trim()));
+        let variables: Variables<'_> = variables
+            .filter(|(name, value)| name.starts_with("AWS_") && !value.is_empty())
+            .collect();
+        let hint = check_credentials(&variables)?;
+        let builder = configure(&variables)?.with_bucket_name(bucket);
+        let client = builder.build().map_err(|error| match describe(&error) {
+            why if why.contains("No CA certificates") => format!("{why}: set AWS_CA_BUNDLE"),
+            why => why,
+        })?;
+        Ok(Self { client: Arc::new(PrefixStore::new(client, prefix)), hint })
+    }
+}
+
+fn is_name(text: &str) -> bool {
+    !text.is_empty() && text.chars().all(|c| c.is_ascii_alphanumeric() || "._-".contains(c))
+}
+
+/// Returns the hint for failed requests.
+fn check_credentials(variables: &Variables<'_>) -> Result<&'static str, String> {
+    let is_true = |name| variables.get(name).is_some_and(|text| text.eq_ignore_ascii_case("true"));
+    if CREDENTIALS.iter().any(|name| variables.contains_key(name)) {
+        Ok("")
+    } else if variables.contains_key("AWS_PROFILE") {
+        Err(format!("AWS_PROFILE and the files in ~/.aws are not read: {SET_CREDENTIALS}"))
+    } else if is_true("AWS_EC2_METADATA_DISABLED") {
+        Err(format!("there are no credentials: {SET_CREDENTIALS}"))
+    } else {
+        Ok("; unless this machine has an IAM role, set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY")
+    }
+}
+
+fn configure(variables: &Variables<'_>) -> Result<AmazonS3Builder, String> {
+    let endpoint = endpoint(variables)?;
+    let is_plain = endpoint.is_some_and(|url| url.starts_with("http://"));
+    let backoff = BackoffConfig { max_backoff: Duration::from_secs(2), ..BackoffConfig::default() };
+    let mut builder = AmazonS3Builder::new()
+        .with_client_options(client_options(variables, is_plain)?)
+        .with_retry(RetryConfig { backoff, max_retries: 6, retry_timeout: READ_TIMEOUT * 3 / 2 })
+        // Not every compatible server has DeleteObjects.
+        .with_disable_bulk_delete(endpoint.is_some());
+    for (name, value) in variables {
+        let Ok(key) = name.to_ascii_lowercase().parse() else { continue };
+        // The library panics on what it cannot put into a header or a URL.
+        if value.contains(char::is_control) || name.ends_with("_REGION") && !is_name(value) {
+            return Err(format!("{name} has a character that is not allowed there"));
+        }
+        builder = builder.with_config(key, *value);
+    }
+    Ok(builder)
+}
+
+fn endpoint<'a>(variables: &Variables<'a>) -> Result<Option<&'a str>, String> {
+    let named = ENDPOINTS.iter().find_map(|name| Some((name, *variables.get(name)?)));
+    let Some((name, text)) = named else { return Ok(None) };
+    let uri = text.parse::<http::Uri>().ok();
+    let is_valid = uri.as_ref().and_then(http::Uri::authority).is_some_and(|authority| {
+        let (host, has_port) = (authority.host(), authority.as_str() != authority.host());
+        !host.is_empty() && (!has_port || authority.port_u16().is_some())
+    });
+    let has_scheme = text.starts_with("http://") || text.starts_with("https://");
+    if !is_valid || !has_scheme || text.contains(['@', '?', '#']) {
+        return Err(format!("{name} must be a URL such as https://s3.example.com:9000"));
+    }
+    Ok(Some(text))
+}
+
+fn client_options(variables: &Variables<'_>, is_plain: bool) -> Result<ClientOptions, String> {
+    let mut options = ClientOptions::new()
+        .with_timeout_disabled()
+        .with_read_timeout(READ_TIMEOUT)
+        .with_allow_http(is_plain)
+        // The library fails on a system without CA certificates, even if it will need none.
+        .with_no_system_certificates(is_plain && variables.contains_key("AWS_ACCESS_KEY_ID"));
+    if let Some(path) = variables.get("AWS_CA_BUNDLE") {
+        let invalid = |why: String| format!("AWS_CA_BUNDLE {path:?}: {why}");
+        let pem = std::fs::read(path).map_err(|error| invalid(error.to_string()))?;
+        let bundle =
+            Certificate::from_pem_bundle(&pem).map_err(|error| invalid(describe(&error)))?;
+        if bundle.is_empty() {
+            return Err(invalid("it holds no PEM certificate".to_owned()));
+        }
+        options = options.with_no_system_certificates(true);
+        options = bundle.into_iter().fold(options, ClientOptions::with_root_certificate);
+    }
+    Ok(options)
+}

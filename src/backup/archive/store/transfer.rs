@@ -1,0 +1,216 @@
+//! Uploads and downloads of snapshots, a part at a time. A blocking thread seals or unseals one part
+//! while another is on its way.
+
+use std::io::{self, BufRead, Read, Write};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use bytes::{Buf, Bytes};
+use object_store::path::Path;
+use object_store::{MultipartUpload, ObjectStoreExt};
+use tokio::runtime::Handle;
+use tokio::sync::mpsc::{self, Receiver, Sender};
+use tokio::task::{JoinError, spawn_blocking};
+
+use super::{Backend, Store, TIMEOUT};
+use crate::backup::archive::ArchiveError;
+use crate::backup::seal::{self, Identities, Recipients};
+use crate::storage::scratch::ScratchFile;
+
+/// The smallest part that S3 takes. Three parts are in memory at a time.
+pub(super) const PART_BYTES: u64 = 5 << 20;
+/// S3 takes 10,000 parts; the rest is left for what sealing adds to data that does not compress.
+const MAX_PARTS: u64 = 9_900;
+const COPY_BYTES: usize = 256 << 10;
+
+impl Store {
+    /// Seals `file` into the object `name`, and returns the object's size. Calls `progress` with the
+    /// bytes of `file` that are done and its length. A failure leaves no object.
+    pub async fn upload(
+        &self,
+        name: &str,
+        file: ScratchFile,
+        recipients: &Recipients,
+        mut progress: impl FnMut(u64, u64) + Send,
+    ) -> Result<u64, ArchiveError> {
+        let begin =
+            async { Ok(self.client(name).await?.put_multipart(&Path::parse(name)?).await?) };
+        let mut unfinished = Unfinished(None);
+        let upload = unfinished.0.insert(self.request("write", name, begin).await?);
+
+        let (length, done) = (file.len(), Arc::new(AtomicU64::new(0)));
+        let (sender, mut parts) = mpsc::channel(1);
+        let (recipients, count) = (recipients.clone(), Arc::clone(&done));
+        let sealing = spawn_blocking(move || {
+            let plain = io::BufReader::with_capacity(COPY_BYTES, Counted(file.reader(), count));
+            let size =
+                usize::try_from(PART_BYTES.max(length / MAX_PARTS)).map_err(io::Error::other)?;
+            let output = Parts { sender, part: Vec::new(), size };
+            seal::seal_into(plain, length, output, &recipients)?.send()
+        });
+        let mut size = 0;
+        while let Some(part) = parts.recv().await {
+            size += part.len() as u64;
+            self.request("write", name, async {
+                upload.put_part(part.into()).await?;
+                match &self.backend {
+                    Backend::Directory(directory) => directory.sync_upload(name).await,
+                    Backend::Bucket(_) => Ok(()),
+                }
+            })
+            .await?;
+            progress(done.load(Ordering::Relaxed), length);
+        }
+        let sealed = sealing.await.map_err(lost_thread)?;
+        sealed.map_err(|source| ArchiveError::Io { what: "seal the snapshot", source })?;
+        self.request("write", name, async { Ok(upload.complete().await?) }).await?;
+        unfinished.0 = None;
+        Ok(size)
+    }
+
+    /// Replaces the contents of `file` with the unsealed object `name`. Calls `progress` with the
+    /// bytes of the object that have arrived and its size.
+    pub async fn download(
+        &self,
+        name: &str,
+        file: &ScratchFile,
+        identities: &Identities,
+        progress: impl FnMut(u64, u64) + Send,
+    ) -> Result<(), ArchiveError> {
+        let (sender, receiver) = mpsc::channel(1);
+        let (object, file, identities) = (name.to_owned(), file.clone(), identities.clone());
+        let unsealing = spawn_blocking(move || {
+            unseal_into(&object, Received { receiver, part: Bytes::new() }, &file, &identities)
+        });
+        let fetched = self.fetch(name, sender, progress).await;
+        let unsealed = unsealing.await.map_err(lost_thread)?;
+        // To the thread, a failed request is an object that is cut off.
+        fetched.and(unsealed)
+    }
+
+    /// Each part is a request with retries of its own, so a download of any length survives faults.
+    async fn fetch(
+        &self,
+        name: &str,
+        parts: Sender<Bytes>,
+        mut progress: impl FnMut(u64, u64) + Send,
+    ) -> Result<(), ArchiveError> {
+        let find = async {
+            let (client, path) = (self.client(name).await?, Path::parse(name)?);
+            let size = client.head(&path).await?.size;
+            Ok((client, path, size))
+        };
+        let (client, path, size) = self.request("read", name, find).await?;
+        let mut start = 0;
+        while start < size {
+            let end = size.min(start + PART_BYTES);
+            let get = async { Ok(client.get_range(&path, start..end).await?) };
+            if parts.send(self.request("read", name, get).await?).await.is_err() {
+                break;
+            }
+            progress(end, size);
+            start = end;
+        }
+        Ok(())
+    }
+}
+
+fn unseal_into(
+    name: &str,
+    sealed: Received,
+    file: &ScratchFile,
+    identities: &Identities,
+) -> Result<(), ArchiveError> {
+    let unwritable = |source| ArchiveError::Io { what: "write a scratch file", source };
+    file.clear().map_err(unwritable)?;
+    let mut plain = seal::unsealing(name, sealed, identities)?;
+    let mut buffer = vec![0; COPY_BYTES];
+    loop {
+        match plain.read(&mut buffer).map_err(|error| seal::damaged(name, &error))? {
+            0 => return Ok(()),
+            read => file.append(&buffer[..read]).map_err(unwritable)?,
+        };
+    }
+}
+
+fn lost_thread(error: JoinError) -> ArchiveError {
+    ArchiveError::Io { what: "transfer a snapshot", source: io::Error::other(error) }
+}
+
+/// Aborts an upload that failed or was dropped: S3 keeps its parts, and charges for them.
+struct Unfinished(Option<Box<dyn MultipartUpload>>);
+
+impl Drop for Unfinished {
+    fn drop(&mut self) {
+        if let (Some(mut upload), Ok(runtime)) = (self.0.take(), Handle::try_current()) {
+            // Nobody waits for it, since the store may be what failed.
+            runtime.spawn(async move { tokio::time::timeout(TIMEOUT, upload.abort()).await });
+        }
+    }
+}
+
+struct Counted<R>(R, Arc<AtomicU64>);
+
+impl<R: Read> Read for Counted<R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let read = self.0.read(buffer)?;
+        self.1.fetch_add(read as u64, Ordering::Relaxed);
+        Ok(read)
+    }
+}
+
+/// Cuts what is written into parts of exactly `size` bytes, as some servers demand.
+struct Parts {
+    sender: Sender<Bytes>,
+    part: Vec<u8>,
+    size: usize,
+}
+
+impl Parts {
+    fn send(&mut self) -> io::Result<()> {
+        let part = std::mem::take(&mut self.part).into();
+        self.sender.blocking_send(part).map_err(|_| io::ErrorKind::BrokenPipe.into())
+    }
+}
+
+impl Write for Parts {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if self.part.len() == self.size {
+            self.send()?;
+        }
+        let room = self.size - self.part.len();
+        self.part.reserve_exact(room);
+        self.part.write(&bytes[..bytes.len().min(room)])
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// Reads the parts of a download as one stream.
+struct Received {
+    receiver: Receiver<Bytes>,
+    part: Bytes,
+}
+
+impl BufRead for Received {
+    fn fill_buf(&mut self) -> io::Result<&[u8]> {
+        if self.part.is_empty() {
+            self.part = self.receiver.blocking_recv().unwrap_or_default();
+        }
+        Ok(&self.part)
+    }
+
+    fn consume(&mut self, amount: usize) {
+        self.part.advance(amount);
+    }
+}
+
+impl Read for Received {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let read = self.fill_buf()?.read(buffer)?;
+        self.consume(read);
+        Ok(read)
+    }
+}

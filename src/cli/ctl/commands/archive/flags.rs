@@ -1,0 +1,135 @@
+//! The flags that the `archive` commands and `undo` share.
+
+use std::path::{Path, PathBuf};
+
+use rustix::fs::Mode;
+use rustix::process::umask;
+
+use crate::args::{Flag, Values};
+use crate::backup::BackupError;
+use crate::backup::archive::history::{Source, Target};
+use crate::backup::archive::names::Time;
+use crate::backup::archive::retention::Retention;
+use crate::backup::archive::store::Store;
+use crate::backup::archive::{ArchiveError, moment};
+use crate::cli::command::failure::{Exit, Failure};
+pub(in crate::cli::ctl) use crate::cli::utl::encryption::{
+    ENCRYPT_TO, IDENTITY, identities, recipients,
+};
+use crate::cli::utl::offline::backup_failure;
+
+pub(in crate::cli::ctl) const ARCHIVE: Flag<String> =
+    Flag::new("archive", "the archive: a directory, or s3://BUCKET/PREFIX");
+pub(in crate::cli::ctl) const SCRATCH_DIR: Flag<String> =
+    Flag::new("scratch-dir", "directory with room for a snapshot; $TMPDIR or /var/tmp if empty");
+pub(in crate::cli::ctl) const TO_REVISION: Flag<i64> =
+    Flag::new("to-revision", "the revision to go back to");
+pub(in crate::cli::ctl) const TO_TIME: Flag<String> =
+    Flag::new("to-time", "the time to go back to: '2026-12-26 14:05', RFC 3339 or '10m ago'");
+pub(in crate::cli::ctl) const TIMELINE: Flag<String> =
+    Flag::new("timeline", "the timeline to read, or the start of its name");
+pub(in crate::cli::ctl) const KEEP_FOR: Flag<String> =
+    Flag::new("keep-for", "how long every moment stays restorable, such as 36h").default("7d");
+pub(in crate::cli::ctl) const KEEP_SNAPSHOTS: Flag<u64> =
+    Flag::new("keep-snapshots", "number of newest snapshots to keep at any age").default("2");
+
+/// Opens `--archive`. From then on the process creates files for their owner only, since archives
+/// and data directories hold all keys.
+pub(in crate::cli::ctl) fn store(values: &Values) -> Result<Store, Failure> {
+    let location = values.non_empty(&ARCHIVE).ok_or_else(|| {
+        Failure::bad_args("give --archive or ETCDCTL_ARCHIVE: a directory, or s3://BUCKET/PREFIX")
+    })?;
+    let _inherited = umask(Mode::from_raw_mode(0o077));
+    Store::open(location).map_err(failed)
+}
+
+/// Reads `--archive`, `--identity`, `--timeline` and `--scratch-dir`.
+pub(in crate::cli::ctl) fn source(values: &Values) -> Result<Source, Failure> {
+    Ok(Source {
+        store: store(values)?,
+        identities: identities(values)?,
+        timeline: values.non_empty(&TIMELINE).map(str::to_owned),
+        scratch: scratch_dir(values),
+    })
+}
+
+pub(in crate::cli::ctl) fn target(values: &Values) -> Result<Target, Failure> {
+    match (values.is_given(&TO_REVISION), values.given(&TO_TIME)) {
+        (true, Some(_)) => Err(Failure::bad_args("give --to-revision or --to-time, not both")),
+        (true, None) => match values.get(&TO_REVISION) {
+            ..1 => Err(Failure::bad_args("--to-revision must be at least 1")),
+            revision => Ok(Target::Revision(revision)),
+        },
+        (false, Some(text)) => moment::parse(text, Time::now())
+            .map(Target::Time)
+            .map_err(|why| Failure::bad_args(format!("--to-time: {why}"))),
+        (false, None) => Ok(Target::Newest),
+    }
+}
+
+pub(in crate::cli::ctl) fn retention(values: &Values) -> Result<Retention, Failure> {
+    let age = moment::parse_age(values.text(&KEEP_FOR))
+        .map_err(|why| Failure::bad_args(format!("--keep-for: {why}")))?;
+    match values.get(&KEEP_SNAPSHOTS) {
+        0 => Err(Failure::bad_args("--keep-snapshots must be at least 1")),
+        count => Ok(Retention { age, count: usize::try_from(count).unwrap_or(usize::MAX) }),
+    }
+}
+
+/// Prefers `/var/tmp` to `/tmp`, which is often in memory.
+pub(in crate::cli::ctl) fn scratch_dir(values: &Values) -> PathBuf {
+    let chosen = values.non_empty(&SCRATCH_DIR).map(PathBuf::from);
+    let from_variable = std::env::var_os("TMPDIR").filter(|dir| !dir.is_empty());
+    let fallback = || if Path::new("/var/tmp").is_dir() { "/var/tmp" } else { "/tmp" };
+    chosen.or(from_variable.map(PathBuf::from)).unwrap_or_else(|| fallback().into())
+}
+
+pub(in crate::cli::ctl) fn failed(error: ArchiveError) -> Failure {
+    match error {
+        ArchiveError::Interrupted | ArchiveError::Backup(BackupError::Interrupted) => {
+            Failure::new(Exit::Interrupted, error.to_string())
+        }
+        ArchiveError::Backup(error) => backup_failure(error),
+        ArchiveError::Location { .. } => Failure::bad_args(error.to_string()),
+        error => Failure::new(Exit::Error, error.to_string()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::ffi::OsString;
+
+    use super::*;
+
+    fn values(line: &str) -> Values {
+        let words: Vec<OsString> = line.split_whitespace().map(OsString::from).collect();
+        let flags = [*ARCHIVE, *ENCRYPT_TO, *TO_REVISION, *TO_TIME, *KEEP_FOR, *KEEP_SNAPSHOTS];
+        crate::args::parse(&words, &flags).unwrap().values
+    }
+
+    #[test]
+    fn the_target_is_the_newest_unless_one_flag_names_another() {
+        assert!(matches!(target(&values("")), Ok(Target::Newest)));
+        assert!(matches!(target(&values("--to-revision=7")), Ok(Target::Revision(7))));
+        let time = target(&values("--to-time=1970-01-01T00:00:01Z"));
+        assert!(matches!(time, Ok(Target::Time(Time(1000)))));
+    }
+
+    #[test]
+    fn empty_and_contradictory_values_are_refused() {
+        let refusals = [
+            (target(&values("--to-revision=0")).err(), "at least 1"),
+            (target(&values("--to-time=")).err(), "--to-time: \"\" is not a time"),
+            (target(&values("--to-time=14:05 --to-revision=1")).err(), "not both"),
+            (retention(&values("--keep-for=7")).err(), "--keep-for: \"7\" is not"),
+            (retention(&values("--keep-snapshots=0")).err(), "at least 1"),
+            (recipients(&values("--encrypt-to=")).err(), "--encrypt-to is empty"),
+            (store(&values("")).err(), "ETCDCTL_ARCHIVE"),
+        ];
+        for (failure, expected) in refusals {
+            let Failure { exit, message } = failure.expect(expected);
+            assert_eq!(exit, Exit::BadArgs);
+            assert!(message.as_ref().unwrap().contains(expected), "{message:?}");
+        }
+    }
+}

@@ -1,0 +1,27 @@
+//! The `archive` commands: continuous backup, and restores from it.
+
+pub(super) mod flags;
+pub(super) mod keygen;
+pub(super) mod list;
+pub(super) mod prune;
+mod report;
+pub(super) mod restore;
+pub(super) mod run;
+pub(super) mod verify;
+
+use crate::args::Spec;
+use crate::cli::command::Command;
+use crate::cli::ctl::commands::command;
+
+pub(super) static GROUP: Command = command(
+    "archive",
+    "<subcommand> [flags]",
+    "Continuous backup, and restores to any revision or time",
+);
+
+/// The flags that `ETCDCTL_*` variables set besides the global ones: those that describe an archive
+/// and its agent, and none that chooses what a command restores.
+pub(in crate::cli::ctl) fn settings() -> impl Iterator<Item = &'static Spec> {
+    static IDENTITY: Spec = flags::IDENTITY.spec;
+    run::COMMAND.flags.iter().chain([&IDENTITY])
+}
