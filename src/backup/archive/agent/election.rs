@@ -160,7 +160,9 @@ impl<'a> Election<'a> {
 
     /// Lets another agent take over at once.
     pub(super) async fn release(&mut self, uploads: &Uploads<'_>) -> Result<(), ArchiveError> {
-        if self.read().await?.is_some_and(|other| self.is_rival(&other)) {
+        if self.last.process != self.process
+            || self.read().await?.is_some_and(|other| self.is_rival(&other))
+        {
             return Ok(());
         }
         self.write(Some(uploads), true).await

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use tokio::sync::watch;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use super::monitor::Operation;
 use super::timeline::Timeline;
@@ -29,6 +29,9 @@ const POLL_PAUSE_FACTOR: u32 = 10;
 const HASH_INTERVAL: Duration = Duration::from_secs(10);
 /// The same for a hash, which reads the whole store.
 const HASH_PAUSE_FACTOR: u32 = 500;
+/// A hash that takes no longer is also taken when the agent stops.
+const QUICK_HASH: Duration = Duration::from_millis(500);
+const REFRESH_INTERVAL: Duration = Duration::from_millis(10);
 const MAX_POLL_PAUSE: Duration = Duration::from_secs(60);
 /// How long revisions wait for the time to live of their new leases.
 const GRANT_TIMEOUT: Duration = Duration::from_millis(400);
@@ -49,6 +52,8 @@ struct Known {
     is_v2_used: bool,
     /// The rounds in which leases, users and compaction were last written whole.
     rounds: [u64; 3],
+    /// The newest round that needs a hash at once.
+    hash_round: u64,
     last_hash: Option<(Instant, i64)>,
     hash_pause: Duration,
 }
@@ -84,7 +89,22 @@ impl<'a> Metadata<'a> {
         known.auth.get_or_insert(((auth.enabled, auth.revision), auth));
         known.is_v2_used |= v2_trimmed > 0;
         self.round.send_modify(|round| *round += 1);
-        *self.round.borrow()
+        known.hash_round = *self.round.borrow();
+        known.hash_round
+    }
+
+    /// Waits until leases, users and the compaction have been read once more, and a hash if that is
+    /// quick.
+    pub(super) async fn refresh(&self) {
+        self.round.send_modify(|round| *round += 1);
+        let round = *self.round.borrow();
+        if self.known.lock().hash_pause <= QUICK_HASH * HASH_PAUSE_FACTOR {
+            self.known.lock().hash_round = round;
+            self.hashed(round).await;
+        }
+        while self.known.lock().rounds.iter().any(|done| *done < round) {
+            sleep(REFRESH_INTERVAL).await;
+        }
     }
 
     pub(super) async fn hashed(&self, round: u64) {
@@ -245,7 +265,7 @@ impl<'a> Metadata<'a> {
     }
 
     async fn poll_hash(&self, cluster: &Cluster) -> Result<Duration, ArchiveError> {
-        let (round, began) = (*self.round.borrow(), Instant::now());
+        let (round, began) = (self.known.lock().hash_round, Instant::now());
         let (last, pause, is_v2_used) = {
             let known = self.known.lock();
             (known.last_hash, known.hash_pause, known.is_v2_used)
@@ -253,8 +273,7 @@ impl<'a> Metadata<'a> {
         let is_due = last.is_some_and(|(at, revision)| {
             at.elapsed() >= pause.max(HASH_INTERVAL) && revision < self.timeline.revision()
         });
-        // The first round begins with each run; only a snapshot needs a hash at once.
-        if !is_due && round <= (*self.hashed.borrow()).max(1) {
+        if !is_due && round <= *self.hashed.borrow() {
             self.known.lock().last_hash.get_or_insert((began, 0));
             return Ok(Duration::ZERO);
         }

@@ -49,7 +49,7 @@ pub use monitor::{Event, Monitor};
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 /// How long a stopping agent waits for the last changes, and then for the store.
-const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(4);
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(20);
 /// A new timeline begins this many revisions in the past, so that it can recognise its history
 /// from the start.
@@ -111,7 +111,7 @@ impl Agent {
             loop {
                 tokio::select! {
                     () = election.win() => {}
-                    () = stop.stopped() => return self.drain(&uploads).await,
+                    () = stop.stopped() => break,
                 }
                 self.monitor.active.set(1);
                 self.monitor.info(&format!("writes the archive {}", self.store.location()));
@@ -209,7 +209,8 @@ impl Agent {
                 Changes { timeline: &timeline, metadata: &metadata, is_new, stall_timeout };
             let catching_up = async {
                 ending.stopped().await;
-                let _ = timeout(CATCH_UP_TIMEOUT, timeline.caught_up()).await;
+                let last = async { tokio::join!(timeline.caught_up(), metadata.refresh()) };
+                let _ = timeout(CATCH_UP_TIMEOUT, last).await;
             };
             let divergence = tokio::select! {
                 // The first snapshot must begin before a poll downloads one only for the users.
