@@ -11,6 +11,7 @@ pub(in crate::cli::ctl) mod members;
 pub(in crate::cli::ctl) mod progress;
 mod simple;
 pub(in crate::cli) mod table;
+pub(in crate::cli::ctl) mod undo;
 
 use prost::Message;
 

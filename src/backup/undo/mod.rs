@@ -1,0 +1,164 @@
+//! Brings the keys of a prefix back to an earlier state, in a running cluster.
+//!
+//! [`plan`] only reads. [`apply`] guards each write by the mod revision that the plan saw, so that
+//! a transaction whose outcome is unknown can be sent again.
+
+mod calls;
+mod deletion;
+mod diff;
+mod earlier;
+mod write;
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use tonic::Status;
+
+use super::archive::ArchiveError;
+use super::archive::history::{Point, Source, Target};
+use super::archive::names::TimelineId;
+use crate::client::Client;
+use crate::proto::mvccpb::KeyValue;
+use crate::types::range::KeyRange;
+
+pub use write::apply;
+
+#[derive(Debug, thiserror::Error)]
+pub enum UndoError {
+    #[error("cannot {what}: {}", status.message())]
+    Rpc { what: &'static str, status: Box<Status> },
+    #[error(transparent)]
+    Archive(#[from] ArchiveError),
+    #[error("no key with this prefix was ever deleted; to undo other changes, give --to-revision")]
+    NeverDeleted,
+    #[error(
+        "no key with this prefix was deleted after revision {compacted}, up to which the cluster has compacted its \
+         history; to go back further, give --archive with --to-revision or --to-time"
+    )]
+    NoDeletionSince { compacted: i64 },
+    #[error(
+        "etcd {} does not report reliably where its history ends, so the newest deletion cannot be found: give \
+         --to-revision",
+        version.escape_debug()
+    )]
+    TooOld { version: String },
+    #[error("the cluster has compacted revision {revision}: give --archive to read it from there")]
+    Compacted { revision: i64 },
+    #[error("the cluster compacted its history while it was read: run the command again")]
+    Overtaken,
+    #[error("revision {revision} is in the future: the cluster is at revision {newest}")]
+    Future { revision: i64, newest: i64 },
+    #[error("a cluster does not record when keys change: --to-time needs --archive")]
+    NeedsArchive,
+    #[error(
+        "the archive has that moment in timeline {timeline}, {why}; to use it all the same, give \
+         --timeline={timeline}"
+    )]
+    OtherHistory { timeline: TimelineId, why: &'static str },
+}
+
+/// The cluster to change, and how.
+pub struct Undo {
+    pub client: Client,
+    /// The timeout of one request.
+    pub timeout: Duration,
+    pub range: KeyRange,
+    /// Whether keys that conflict are overwritten.
+    pub force: bool,
+    /// Whether keys whose lease has ended come back, without a lease.
+    pub restore_expired: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Action {
+    Recreate,
+    Revert,
+    Delete,
+}
+
+/// A key that is not as it was.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Change {
+    pub key: Bytes,
+    /// The earlier value and lease; `None` if the key did not exist.
+    wanted: Option<(Bytes, i64)>,
+    /// The key's mod revision when the plan was made; 0 if it did not exist.
+    seen: i64,
+    /// Whether the write would overwrite something that is not part of what is undone.
+    pub is_conflict: bool,
+    /// Whether the earlier lease has ended.
+    pub is_expired: bool,
+}
+
+impl Change {
+    pub fn action(&self) -> Action {
+        match (&self.wanted, self.seen) {
+            (None, _) => Action::Delete,
+            (Some(_), 0) => Action::Recreate,
+            (Some(_), _) => Action::Revert,
+        }
+    }
+
+    /// The lease to attach the key to; 0 for none.
+    fn lease(&self) -> i64 {
+        self.wanted.as_ref().filter(|_| !self.is_expired).map_or(0, |(_, lease)| *lease)
+    }
+
+    /// Whether a key in the state `current` needs no write.
+    fn is_met_by(&self, current: Option<&KeyValue>) -> bool {
+        let wanted = self.wanted.as_ref().map(|(value, _)| (value, self.lease()));
+        wanted == current.map(|pair| (&pair.value, pair.lease))
+    }
+}
+
+/// Why a key is left as it is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Reason {
+    Conflict,
+    Expired,
+    /// The cluster refuses a request with its value.
+    TooLarge,
+}
+
+/// Where the earlier state is from.
+#[derive(Clone, Copy)]
+pub enum Origin {
+    /// The cluster's history, before the newest deletion.
+    Deletion,
+    History,
+    Archive,
+}
+
+pub struct Plan {
+    pub origin: Origin,
+    /// The revision whose state the keys get.
+    pub revision: i64,
+    /// That revision in the archive, if the archive was used.
+    pub point: Option<Point>,
+    /// In the order of their keys, as are those left.
+    pub changes: Vec<Change>,
+    pub left: Vec<(Bytes, Reason)>,
+}
+
+/// What [`apply`] has done so far.
+#[derive(Default)]
+pub struct Applied {
+    /// The number of keys that now have their earlier state.
+    pub changed: usize,
+    /// Planned changes that were not made.
+    pub left: Vec<(Bytes, Reason)>,
+}
+
+/// Works out what brings the keys back to `target`, or without one, what reverts the newest
+/// deletion among them.
+pub async fn plan(
+    undo: &Undo,
+    target: Option<Target>,
+    archive: Option<&Source>,
+) -> Result<Plan, UndoError> {
+    let earlier = match target {
+        Some(target) => earlier::at(undo, target, archive).await?,
+        None => deletion::before_newest(undo).await?,
+    };
+    diff::plan(undo, earlier).await
+}

@@ -1,0 +1,65 @@
+//! A TCP relay that lets one request time out although the server has got it.
+
+use std::sync::Arc;
+
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::runtime::Runtime;
+use tokio::sync::watch;
+
+/// Stops when dropped.
+pub(super) struct Relay {
+    pub(super) address: String,
+    _runtime: Runtime,
+}
+
+impl Relay {
+    /// Holds back the server's bytes from when a client first sends `marker` until it does so again.
+    pub(super) fn holding_responses_until_repeated(server: &str, marker: &'static str) -> Self {
+        let mut builder = tokio::runtime::Builder::new_multi_thread();
+        let runtime = builder.worker_threads(1).enable_all().build().unwrap();
+        let listener = runtime.block_on(TcpListener::bind("127.0.0.1:0")).unwrap();
+        let (address, server) = (listener.local_addr().unwrap().to_string(), server.to_owned());
+        let (count, handle) = (Arc::new(watch::channel(0).0), runtime.handle().clone());
+        runtime.spawn(async move {
+            while let Ok((client, _)) = listener.accept().await {
+                let server = TcpStream::connect(&server).await.unwrap();
+                handle.spawn(relay(client, server, marker, Arc::clone(&count)));
+            }
+        });
+        Self { address, _runtime: runtime }
+    }
+}
+
+async fn relay(
+    mut client: TcpStream,
+    mut server: TcpStream,
+    marker: &str,
+    count: Arc<watch::Sender<usize>>,
+) -> std::io::Result<()> {
+    let ((mut requests, mut to_client), (mut responses, mut to_server)) =
+        (client.split(), server.split());
+    let upstream = async {
+        let (mut chunk, mut sent, mut known) = ([0; 4096], Vec::new(), 0);
+        while let length @ 1.. = requests.read(&mut chunk).await? {
+            sent.extend_from_slice(&chunk[..length]);
+            let found =
+                sent.windows(marker.len()).filter(|part| *part == marker.as_bytes()).count();
+            count.send_modify(|count| *count += found - std::mem::replace(&mut known, found));
+            to_server.write_all(&chunk[..length]).await?;
+        }
+        Ok(())
+    };
+    let downstream = async {
+        let (mut chunk, mut count) = ([0; 4096], count.subscribe());
+        while let length @ 1.. = responses.read(&mut chunk).await? {
+            count.wait_for(|count| *count != 1).await.unwrap();
+            to_client.write_all(&chunk[..length]).await?;
+        }
+        Ok(())
+    };
+    tokio::select! {
+        ended = upstream => ended,
+        ended = downstream => ended,
+    }
+}
