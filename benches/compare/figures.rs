@@ -59,6 +59,10 @@ pub(crate) enum Figure {
     RoundTrip,
     Sync,
     OverLimit,
+    AgentCpu,
+    AgentPeak,
+    AgentLag,
+    Dropped,
 }
 
 /// The figures of one run of one server.
@@ -119,6 +123,10 @@ impl Figure {
             Self::RoundTrip => "round trip, µs",
             Self::Sync => "sync, µs",
             Self::OverLimit => "p50 / (round trip + sync)",
+            Self::AgentCpu => "agent CPU µs/op",
+            Self::AgentPeak => "agent's peak memory, MB",
+            Self::AgentLag => "from the last put until the archive has it, s",
+            Self::Dropped => "dropped audit lines",
         }
     }
 

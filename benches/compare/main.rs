@@ -7,6 +7,8 @@
 
 mod client;
 mod cores;
+mod etcdctl;
+mod feature;
 mod figures;
 mod floor;
 mod identity;
@@ -84,9 +86,13 @@ async fn compare(options: &Options, cores: Option<&Cores>) -> Result<(), Error> 
                 call_graph: options.call_graph.clone(),
             });
             let ours = Program::ours(options.ours.as_deref(), perf);
+            let without = Program { name: "without".to_owned(), perf: None, ..ours.clone() };
+            let with =
+                Program { name: "with".to_owned(), feature: workload.feature, ..ours.clone() };
             let programs: Vec<&Program> = match workload.baseline {
                 Baseline::Rivals => rivals.iter().chain([&ours]).collect(),
                 Baseline::Floor => vec![&floor, &ours],
+                Baseline::Without => vec![&without, &with],
                 Baseline::Nothing => vec![&ours],
             };
             let known = results.rows.len();

@@ -111,6 +111,11 @@ impl Member {
         &self.address
     }
 
+    /// The rest of the flag that starts with `start`.
+    pub(crate) fn flag(&self, start: &str) -> Option<&str> {
+        self.flags.iter().find_map(|flag| flag.strip_prefix(start))
+    }
+
     pub(crate) fn usage(&self) -> Result<Usage, Error> {
         Usage::of(&self.child.id().to_string())
     }

@@ -18,10 +18,12 @@ usage: cargo bench --bench compare -- [OPTIONS]
   --rounds N         how often etcd and ours take turns; the median counts (3)
   --sets NAME,NAME   small: puts and gets of 256 bytes, with the floor; heavy: large values, requests
                      that touch many keys, handshakes, distant members; large: a store of gigabytes;
-                     record: the largest, within 2 GB of resident memory; other. Default: all but record
+                     record: the largest, within 2 GB of resident memory; archive, audit,
+                     encryption: ours with and without each; restore: an archive's snapshot and
+                     restore; other. Default: all but record
   --only TEXT        only workloads with TEXT in `^NAME, N in flight`; may be given several times
   --keys N,N         sizes of the big loads (1000000,5000000)
-  --megabytes N      what each load of large values writes (1000)
+  --megabytes N      what each load of large values writes, and the archive's snapshot holds (1000)
   --items N          events to catch up on, keys to list, leases to end; a third of the keys to
                      delete (100000)
   --large-keys N     keys of 2 KiB in the set large (4000000)
@@ -130,7 +132,7 @@ impl Options {
             proxy_apart: false,
             perf: None,
             call_graph: "dwarf".to_owned(),
-            sets: vec![Set::Small, Set::Heavy, Set::Large, Set::Other],
+            sets: Set::ALL.into_iter().filter(|set| *set != Set::Record).collect(),
             only: Vec::new(),
             steps: None,
             compare_large: false,

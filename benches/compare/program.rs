@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use crate::feature::Feature;
 use crate::profile::Perf;
 use crate::{Error, floor, slow_disk};
 
@@ -16,11 +17,19 @@ pub(crate) struct Program {
     pub(crate) word: Option<&'static str>,
     pub(crate) perf: Option<Perf>,
     pub(crate) has_slow_disk: bool,
+    pub(crate) feature: Option<Feature>,
 }
 
 impl Program {
     fn new(name: &str, path: PathBuf) -> Self {
-        Self { name: name.to_owned(), path, word: None, perf: None, has_slow_disk: false }
+        Self {
+            name: name.to_owned(),
+            path,
+            word: None,
+            perf: None,
+            has_slow_disk: false,
+            feature: None,
+        }
     }
 
     /// The `etcd` in `dir`, named after its version.

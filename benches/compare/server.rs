@@ -131,6 +131,9 @@ impl Server {
         ]);
         let home = self.dir.path().join(format!("m{number}"));
         std::fs::create_dir(&home)?;
+        if let Some(feature) = self.program.feature {
+            flags.extend(feature.prepare(&home)?);
+        }
         Starting::new(&self.program, home, flags)
     }
 
@@ -236,6 +239,11 @@ impl Server {
 
     pub(crate) fn address(&self) -> Result<&str, Error> {
         Ok(self.members.first().ok_or("no member")?.address())
+    }
+
+    /// [`Member::flag`] of the first member.
+    pub(crate) fn flag(&self, start: &str) -> Option<&str> {
+        self.members.first()?.flag(start)
     }
 
     fn member(&mut self, member: usize) -> Result<&mut Member, Error> {

@@ -1,8 +1,8 @@
 //! The summary tables for `docs/figures.md`.
 
 use crate::figures::{Figure, Row};
-use crate::workloads::Set;
 use crate::workloads::big::grouped;
+use crate::workloads::{Baseline, Set};
 
 /// A table line: part of the workload's title, the figure, and the line's label.
 type Line = (&'static str, Figure, &'static str);
@@ -78,6 +78,46 @@ const SNAPSHOT: &[Table] = &[(
     &[("snapshot:", Figure::FileSize, "file, MB"), ("snapshot:", Figure::DiskSpeed, "disk, MB/s")],
 )];
 
+const ARCHIVE: &[Table] = &[(
+    "the agent",
+    &[
+        ("offered", Figure::Rate, "20,000 offered: puts/s"),
+        ("offered", Figure::P99, "20,000 offered: p99, µs"),
+        ("offered", Figure::Cpu, "20,000 offered: server CPU, µs/put"),
+        ("offered", Figure::AgentCpu, "20,000 offered: agent CPU, µs/put"),
+        ("offered", Figure::AgentPeak, "20,000 offered: agent's peak memory, MB"),
+        ("put 256 B", Figure::Rate, "100 in flight: puts/s"),
+    ],
+)];
+
+const RESTORE: &[Table] = &[(
+    "an archive in a directory",
+    &[
+        ("snapshot", Figure::Duration, "snapshot: time, s"),
+        ("snapshot", Figure::AgentPeak, "snapshot: agent's peak memory, MB"),
+        ("snapshot", Figure::Wait, "snapshot: longest put, ms"),
+        ("restore", Figure::Rate, "restore: changes/s"),
+    ],
+)];
+
+const AUDIT: &[Table] = &[(
+    "all writes to a file, 100 in flight",
+    &[
+        ("put", Figure::Rate, "puts/s"),
+        ("put", Figure::Cpu, "server CPU, µs/put"),
+        ("put", Figure::Dropped, "dropped lines"),
+    ],
+)];
+
+const ENCRYPTION: &[Table] = &[(
+    "operations/s, 100 in flight",
+    &[
+        ("put", Figure::Rate, "put"),
+        ("linearizable get", Figure::Rate, "get"),
+        ("get after a restart", Figure::Rate, "get after a restart"),
+    ],
+)];
+
 const OTHER: &[Table] = &[
     (
         "operations/s",
@@ -109,6 +149,10 @@ pub(crate) fn heading(set: Set) -> &'static str {
         Set::Heavy => "Heavy requests",
         Set::Large => "A large store",
         Set::Record => "The largest store",
+        Set::Archive => "Continuous backup",
+        Set::Restore => "Snapshot and restore of an archive",
+        Set::Audit => "Audit log",
+        Set::Encryption => "Encryption at rest",
         Set::Other => "Other loads",
     }
 }
@@ -119,6 +163,10 @@ pub(crate) fn tables(set: Set, rows: &[&Row]) -> String {
         Set::Small => (String::new(), SMALL),
         Set::Heavy => (String::new(), HEAVY),
         Set::Large | Set::Record => (steps(rows), SNAPSHOT),
+        Set::Archive => (String::new(), ARCHIVE),
+        Set::Restore => (String::new(), RESTORE),
+        Set::Audit => (String::new(), AUDIT),
+        Set::Encryption => (String::new(), ENCRYPTION),
         Set::Other => (String::new(), OTHER),
     };
     tables.iter().filter_map(|table| by_program(rows, table)).fold(steps, |all, one| all + &one)
@@ -133,8 +181,14 @@ fn by_program(rows: &[&Row], (corner, lines): &Table) -> Option<String> {
             row.title().contains(title) && is_known
         };
         let Some(row) = rows.iter().find(has) else { continue };
-        let table = text.get_or_insert_with(|| head(corner, &row.subject.programs));
-        *table += &format!("| {label} | {} |\n", cells(row, *figure).join(" | "));
+        let (mut columns, mut cells) = (row.subject.programs.clone(), cells(row, *figure));
+        if row.subject.baseline == Baseline::Without {
+            let ratio = row.ratios(*figure).pop().filter(|ratio| ratio.is_finite());
+            columns.push("ratio".to_owned());
+            cells.push(ratio.map_or_else(|| "-".to_owned(), |ratio| format!("{ratio:.2}")));
+        }
+        let table = text.get_or_insert_with(|| head(corner, &columns));
+        *table += &format!("| {label} | {} |\n", cells.join(" | "));
     }
     text
 }

@@ -1,9 +1,11 @@
 //! What a workload is, and which code runs each kind.
 
 pub(crate) mod api_server;
+pub(crate) mod archive;
 pub(crate) mod big;
 pub(crate) mod catch_up;
 pub(crate) mod connect;
+pub(crate) mod cost;
 pub(crate) mod delete;
 pub(crate) mod distant;
 pub(crate) mod expiry;
@@ -27,12 +29,14 @@ use serde::{Deserialize, Serialize};
 
 use crate::Error;
 use crate::client::keys;
+use crate::feature::Feature;
 use crate::figures::Outcome;
 use crate::identity::Identity;
 use crate::options::Options;
 use crate::program::Program;
 use crate::server::{Layout, Server};
 use crate::workloads::big::Rows;
+use crate::workloads::cost::Load;
 use crate::workloads::large::Store;
 use crate::workloads::requests::Operation;
 use crate::workloads::tool::Verb;
@@ -50,12 +54,25 @@ pub(crate) enum Set {
     Heavy,
     Large,
     Record,
+    Archive,
+    Restore,
+    Audit,
+    Encryption,
     Other,
 }
 
 impl Set {
-    pub(crate) const ALL: [Self; 5] =
-        [Self::Small, Self::Heavy, Self::Large, Self::Record, Self::Other];
+    pub(crate) const ALL: [Self; 9] = [
+        Self::Small,
+        Self::Heavy,
+        Self::Large,
+        Self::Record,
+        Self::Archive,
+        Self::Restore,
+        Self::Audit,
+        Self::Encryption,
+        Self::Other,
+    ];
 
     pub(crate) fn name(self) -> &'static str {
         match self {
@@ -63,6 +80,10 @@ impl Set {
             Self::Heavy => "heavy",
             Self::Large => "large",
             Self::Record => "record",
+            Self::Archive => "archive",
+            Self::Restore => "restore",
+            Self::Audit => "audit",
+            Self::Encryption => "encryption",
             Self::Other => "other",
         }
     }
@@ -73,6 +94,8 @@ impl Set {
 pub(crate) enum Baseline {
     Rivals,
     Floor,
+    /// Ours without the workload's feature.
+    Without,
     Nothing,
 }
 
@@ -99,6 +122,10 @@ enum Kind {
     Connect,
     Distant,
     Large(Store),
+    Cost(Load),
+    ArchiveSnapshot,
+    /// A restore of so many changes.
+    ArchiveRestore(u64),
 }
 
 impl Kind {
@@ -120,6 +147,7 @@ pub(crate) struct Workload {
     /// Whether a proxy is measured. Every proxy runs in front of the Go etcd.
     pub(crate) measures_proxy: bool,
     pub(crate) baseline: Baseline,
+    pub(crate) feature: Option<Feature>,
     kind: Kind,
     pub(crate) in_flight: usize,
     connections: usize,
@@ -136,6 +164,7 @@ impl Workload {
             layout: Layout::One,
             measures_proxy: false,
             baseline: Baseline::Rivals,
+            feature: None,
             kind,
             in_flight,
             connections,
@@ -191,6 +220,15 @@ impl Workload {
             }
             Kind::Connect => connect::run(clients.0, server, identity, scale).await?.into(),
             Kind::Distant => distant::run(clients.0, server, identity, scale).await?.into(),
+            Kind::Cost(load) => {
+                cost::run((load, program.feature), clients.0, server, identity, options)
+                    .await?
+                    .into()
+            }
+            Kind::ArchiveSnapshot => archive::snapshot(server, identity, options).await?,
+            Kind::ArchiveRestore(count) => {
+                archive::restore(count, server, identity, options).await?.into()
+            }
             Kind::ByConnections => {
                 return scaling::by_connections(server, identity, scale).await.map(all);
             }

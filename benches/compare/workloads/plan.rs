@@ -1,8 +1,10 @@
 //! The list of workloads, in the order in which they run.
 
+use crate::feature::Feature;
 use crate::options::Options;
 use crate::server::Layout;
 use crate::workloads::big::grouped;
+use crate::workloads::cost::Load;
 use crate::workloads::large::{Action, Store};
 use crate::workloads::requests::Operation;
 use crate::workloads::tool::Verb;
@@ -59,6 +61,7 @@ pub(crate) fn workloads(options: &Options) -> Vec<Workload> {
     plan.extend(without_rivals());
     plan.extend(heavy(options));
     plan.extend(large(options));
+    plan.extend(features(options));
     plan
 }
 
@@ -145,6 +148,36 @@ fn large(options: &Options) -> Vec<Workload> {
         ..Workload::new(name, 0, 0, Kind::Large(store))
     };
     stores.into_iter().filter(|(.., store)| store.keys > 0).map(workload).collect()
+}
+
+/// What an archive, an audit log and encryption at rest cost.
+fn features(options: &Options) -> Vec<Workload> {
+    let cost = |(set, feature): (Set, Feature), name: &str, in_flight, load| Workload {
+        set,
+        baseline: Baseline::Without,
+        feature: Some(feature),
+        ..Workload::new(&format!("{}: {name}", set.name()), in_flight, 1, Kind::Cost(load))
+    };
+    let once = |name: String, kind| Workload {
+        set: Set::Restore,
+        baseline: Baseline::Nothing,
+        once: true,
+        ..Workload::new(&name, 0, 0, kind)
+    };
+    let (archive, encryption) =
+        ((Set::Archive, Feature::Archive), (Set::Encryption, Feature::Encryption));
+    let (put, get) = (Load::Unlimited(Operation::Put), Load::Unlimited(Operation::Get));
+    let (scale, changes) = (&options.scale, 2 * options.scale.puts);
+    vec![
+        cost(archive, "20,000 puts/s offered", 500, Load::Offered(20_000)),
+        cost(archive, "put 256 B", 100, put),
+        once(format!("archive: snapshot of {} MB", scale.megabytes), Kind::ArchiveSnapshot),
+        once(format!("archive: restore of {}", grouped(changes)), Kind::ArchiveRestore(changes)),
+        cost((Set::Audit, Feature::Audit), "put 256 B", 100, put),
+        cost(encryption, "put 256 B", 100, put),
+        cost(encryption, "linearizable get", 100, get),
+        cost(encryption, "get after a restart", 100, Load::ColdGets(3 * scale.items)),
+    ]
 }
 
 /// The workloads of the proxy, in front of one member.
