@@ -9,6 +9,7 @@ use prost::Message;
 
 use crate::api::grpc::fuzz as api;
 use crate::api::json_gateway::fuzz as gateway;
+use crate::backup::archive::fuzz as archive;
 use crate::backup::fuzz as backup;
 use crate::bootstrap::{Identity, fuzz as bootstrap};
 use crate::certs::fuzz as certs;
@@ -30,7 +31,7 @@ use crate::types::url::Url;
 /// A fuzz target: feeds arbitrary bytes to one decoder.
 pub type Target = fn(&[u8]);
 
-pub const TARGETS: [(&str, Target); 36] = [
+pub const TARGETS: [(&str, Target); 37] = [
     ("wal_header", wal::header),
     ("wal_frame", wal::frame),
     ("wal_segment", wal::segment),
@@ -38,6 +39,7 @@ pub const TARGETS: [(&str, Target); 36] = [
     ("journal", storage::journal),
     ("go_log", backup::log),
     ("go_members", backup::members),
+    ("archive_segment", archive::segment),
     ("bolt", storage::bolt),
     ("identity", identity),
     ("record", state::record),

@@ -11,8 +11,8 @@ use proptest::sample::Index;
 use prost::Message;
 
 use super::{
-    TARGETS, Target, api, backup, config, consensus, ctl, dns, gateway, issuer, state, storage,
-    tokens, transport, wal,
+    TARGETS, Target, api, archive, backup, config, consensus, ctl, dns, gateway, issuer, state,
+    storage, tokens, transport, wal,
 };
 use crate::certs::{Ca, Key, Leaf, Purpose, Request, Validity};
 use crate::proto::peer;
@@ -76,6 +76,7 @@ fn seeds() -> Vec<Seed> {
         wal::seeds(),
         storage::seeds(),
         backup::seeds(),
+        archive::seeds(),
         state::seeds(),
         tokens::seeds(),
         consensus::seeds(),

@@ -45,7 +45,7 @@ pub use response::Response;
 
 pub use hash::rolling::AppliedHash;
 pub use request_text::{KINDS, RequestText, kind};
-pub use snapshot::build::{Built, StateMetadata, build};
+pub use snapshot::build::{Built, LoadedRecords, StateMetadata, build, load_records};
 pub use snapshot::capture::Image;
 pub use snapshot::chunk::ChunkError;
 pub use snapshot::contents::{CompactionGuard, Contents, History};

@@ -1,10 +1,15 @@
 //! The flags that describe the new cluster for which a data directory is created.
 
-use crate::args::{Flag, Parsed};
+use std::path::PathBuf;
+
+use super::data_dir::path;
+use crate::args::{Flag, Parsed, Values};
 use crate::bootstrap;
 use crate::cli::command::failure::{Exit, Failure};
 use crate::config::{self, Config};
 use crate::consensus::Member;
+use crate::storage::encryption::MasterKeys;
+use crate::storage::new_data_dir::NewDataDir;
 use crate::types::identity::Identity;
 use crate::types::url::Url;
 
@@ -21,6 +26,37 @@ pub(in crate::cli) const NAME: Flag<String> =
     Flag::new("name", "human-readable name of this member").default("default");
 pub(in crate::cli) const NEW_WAL_DIR: Flag<String> =
     Flag::new("wal-dir", "WAL directory (DATA-DIR/member/wal if not given)");
+pub(in crate::cli) const BUMP_REVISION: Flag<u64> =
+    Flag::new("bump-revision", "how much to increase the latest revision");
+pub(in crate::cli) const MARK_COMPACTED: Flag<bool> =
+    Flag::new("mark-compacted", "mark the latest revision as compacted; needs --bump-revision");
+pub(in crate::cli) const OUTPUT_DIR: Flag<String> =
+    Flag::new("data-dir", "output data directory (NAME.etcd if not given)");
+
+/// The number of revisions that a restore skips; zero for none.
+pub(in crate::cli) fn bump(values: &Values) -> Result<i64, Failure> {
+    let bump = values.get(&BUMP_REVISION);
+    let bump = i64::try_from(bump).map_err(|_| {
+        Failure::bad_args(format!("--bump-revision={bump} is more than a revision can be"))
+    })?;
+    if (bump > 0) != values.get(&MARK_COMPACTED) {
+        let text = "--bump-revision and --mark-compacted need each other: \
+                    --mark-compacted required if --revision-bump > 0";
+        return Err(Failure::bad_args(text));
+    }
+    Ok(bump)
+}
+
+/// Starts to fill the data directory of a restore, and returns its path too.
+pub(in crate::cli) fn begin_output_dir(
+    parsed: &Parsed,
+    keys: &MasterKeys,
+) -> Result<(PathBuf, NewDataDir), Failure> {
+    let default = || format!("{}.etcd", parsed.values.text(&NAME)).into();
+    let data_dir = path(parsed, &OUTPUT_DIR).unwrap_or_else(default);
+    let new = NewDataDir::begin_with(&data_dir, path(parsed, &NEW_WAL_DIR).as_deref(), keys);
+    Ok((data_dir, new.map_err(|error| Failure::new(Exit::Error, error.to_string()))?))
+}
 
 /// Computes the IDs of this member and its cluster, and the initial members, from the flags.
 pub(in crate::cli) async fn new_cluster(

@@ -18,7 +18,7 @@ use crate::state::persistence::changes::Changes;
 use crate::state::persistence::progress::{self, Compactions, Progress, V2Trim};
 use crate::storage::StorageError;
 use crate::storage::engine::{Batch, Engine, Space};
-use crate::types::ids::MemberId;
+use crate::types::ids::{LeaseId, MemberId};
 use crate::types::revision::Revision;
 
 /// TTL of a lease that is recreated because keys refer to it: the maximum, since the Go etcd keeps
@@ -72,7 +72,26 @@ pub fn build<E: From<StateError> + From<StorageError>>(
     records: impl Iterator<Item = Result<(Bytes, Bytes), E>>,
     metadata: &StateMetadata,
 ) -> Result<Built, E> {
-    let (written, revision) = (Cell::new(0), Cell::new(1.max(metadata.compacted)));
+    let loaded = load_records(engine, records, metadata.compacted, metadata.bump)?;
+    Ok(loaded.finish(engine, metadata, |_| LOST_LEASE_TTL)?)
+}
+
+/// A state that has its MVCC records, but no metadata yet.
+#[derive(Clone, Copy, Debug)]
+pub struct LoadedRecords {
+    built: Built,
+    written: u64,
+}
+
+/// The first half of [`build`], for a caller that learns the metadata while it reads the records.
+/// The revision is at least `compacted`, and is raised by `bump`.
+pub fn load_records<E: From<StateError> + From<StorageError>>(
+    engine: &Engine,
+    records: impl Iterator<Item = Result<(Bytes, Bytes), E>>,
+    compacted: i64,
+    bump: i64,
+) -> Result<LoadedRecords, E> {
+    let (written, revision) = (Cell::new(0), Cell::new(1.max(compacted)));
     let checked = records.map(|pair| {
         let (key, value) = pair?;
         let (at, _) = record::read_key(&key)?;
@@ -81,20 +100,33 @@ pub fn build<E: From<StateError> + From<StorageError>>(
         Ok::<_, E>((key, value))
     });
     // As with etcdutl's `--bump-revision`, an empty record marks the last skipped revision.
-    let mut bump = Some(metadata.bump).filter(|bump| *bump > 0);
+    let mut bump = Some(bump).filter(|bump| *bump > 0);
     let last = std::iter::from_fn(|| {
         revision.set(revision.get().saturating_add(bump.take()?));
         let key = Revision::new(revision.get(), 0).to_bytes();
         Some(Ok((Bytes::copy_from_slice(&key), Bytes::new())))
     });
     let records = engine.load(Space::Records, checked.chain(last))?;
-    let (revision, written) = (revision.get(), written.get());
-    let (applied, log_id) = (metadata.applied, metadata.log_id.clone());
-    let progress = Progress { applied, revision, written, log_id };
-    let scheduled = if metadata.bump > 0 { revision } else { metadata.compacted };
-    let compactions = Compactions { scheduled, finished: metadata.swept };
-    finish(engine, &progress, compactions, metadata)?;
-    Ok(Built { revision, records })
+    Ok(LoadedRecords { built: Built { revision: revision.get(), records }, written: written.get() })
+}
+
+impl LoadedRecords {
+    /// The second half of [`build`]. `lost_ttl` gives the TTL of a lease that has keys, but is not
+    /// in `metadata`.
+    pub fn finish(
+        self,
+        engine: &Engine,
+        metadata: &StateMetadata,
+        lost_ttl: impl Fn(LeaseId) -> i64,
+    ) -> Result<Built, StateError> {
+        let (revision, written) = (self.built.revision, self.written);
+        let (applied, log_id) = (metadata.applied, metadata.log_id.clone());
+        let progress = Progress { applied, revision, written, log_id };
+        let scheduled = if metadata.bump > 0 { revision } else { metadata.compacted };
+        let compactions = Compactions { scheduled, finished: metadata.swept };
+        finish(engine, &progress, compactions, metadata, lost_ttl)?;
+        Ok(self.built)
+    }
 }
 
 fn finish(
@@ -102,6 +134,7 @@ fn finish(
     progress: &Progress,
     compactions: Compactions,
     metadata: &StateMetadata,
+    lost_ttl: impl Fn(LeaseId) -> i64,
 ) -> Result<(), StateError> {
     let mut changes = Changes::new(engine.batch(), RollingHash::default());
     let leases = Leases::default();
@@ -112,7 +145,7 @@ fn finish(
     // The search for missing leases reads all imported MVCC records, and so also verifies them.
     for id in rebuild_index::lost_leases(engine, &leases, progress, compactions, v2_trim)? {
         tracing::warn!(lease = %id, "a lease that has keys is missing; it is granted anew");
-        leases.store(Lease { id, ttl: LOST_LEASE_TTL, remaining: 0 }, &mut changes);
+        leases.store(Lease { id, ttl: lost_ttl(id), remaining: 0 }, &mut changes);
     }
     // No rolling hash is stored, so every member that starts from this state begins hashing at the
     // next entry.

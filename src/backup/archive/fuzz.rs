@@ -1,0 +1,73 @@
+//! The fuzz target for an archive's segments and their names.
+
+use bytes::Bytes;
+use prost::Message;
+
+use super::decode::decode;
+use super::names::{Folder, SegmentName, SnapshotName, Time, TimelineId};
+use crate::proto::archive::record::Kind;
+use crate::proto::archive::{Record, Revision, Segment};
+use crate::proto::mvccpb::{Event, KeyValue};
+use crate::types::fuzz::Seed;
+
+const TIMELINE: TimelineId = TimelineId { began: Time(0), cluster: 1, nonce: 2 };
+const NAME: SegmentName = SegmentName {
+    folder: Folder { began: Time(0), run: 3 },
+    sequence: 4,
+    after: 5,
+    last: 7,
+    time: Time(0),
+    term: 2,
+    digest: 0,
+    last_digest: 0,
+    is_encrypted: false,
+};
+
+pub(crate) fn segment(bytes: &[u8]) {
+    let _ = decode(TIMELINE, &NAME, Bytes::copy_from_slice(bytes));
+    let text = String::from_utf8_lossy(bytes);
+    let _ = (TimelineId::parse(&text), Folder::parse(&text), SnapshotName::parse(&text));
+    let _ = SegmentName::parse(NAME.folder, &text);
+}
+
+/// The segment [`NAME`] with a record for each of `revisions`.
+fn encode(revisions: &[i64]) -> Vec<u8> {
+    let records = revisions.iter().map(|&mod_revision| {
+        let kv = KeyValue { key: "a".into(), mod_revision, ..KeyValue::default() };
+        let events = vec![Event { kv: Some(kv), ..Event::default() }];
+        Record { time: 1, late: false, kind: Some(Kind::Revision(Revision { events })) }
+    });
+    let SegmentName { folder: Folder { run, .. }, sequence, after, last, .. } = NAME;
+    let (timeline, records) = (TIMELINE.to_string(), records.collect());
+    Segment { timeline, run, sequence, after, last, records }.encode_to_vec()
+}
+
+pub(crate) fn seeds() -> Vec<Seed> {
+    let name = b"0000000004-5-7-19700101T000000.000Z-2-00000000-00000000.zst".to_vec();
+    vec![
+        Seed::new("archive_segment", "changes", encode(&[6, 7, 7])),
+        Seed::new("archive_segment", "name", name),
+    ]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_segment_must_hold_exactly_the_revisions_of_its_name() {
+        let read = |revisions: &[i64]| decode(TIMELINE, &NAME, encode(revisions).into());
+        assert_eq!(read(&[6, 7, 7]).unwrap().len(), 3);
+        for wrong in [&[][..], &[6], &[7], &[5, 6, 7], &[6, 7, 6, 7], &[6, 7, 8]] {
+            assert!(read(wrong).is_err(), "{wrong:?}");
+        }
+    }
+
+    #[test]
+    fn a_segment_that_was_copied_from_another_timeline_or_run_is_refused() {
+        let bytes = Bytes::from(encode(&[6, 7]));
+        assert!(decode(TimelineId { nonce: 9, ..TIMELINE }, &NAME, bytes.clone()).is_err());
+        let folder = Folder { run: 9, ..NAME.folder };
+        assert!(decode(TIMELINE, &SegmentName { folder, ..NAME }, bytes).is_err());
+    }
+}

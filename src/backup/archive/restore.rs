@@ -1,0 +1,186 @@
+//! Restores a revision or a time of an archive into the data directory of a member of a new cluster.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::time::Instant;
+
+use prost::Message;
+use xxhash_rust::xxh3::Xxh3;
+
+use super::ArchiveError;
+use super::chain::Chain;
+use super::history::{Point, Source, Target, download_base, find};
+use super::job::{Job, Step};
+use super::replay::{Limit, Replay, Replayed};
+use super::scratch::scratch_file;
+use crate::backup::contents::Contents;
+use crate::backup::{BackupError, restore as snapshot};
+use crate::consensus::{Member, RestorePoint};
+use crate::proto::etcdserverpb::AlarmType;
+use crate::state::{self, LoadedRecords, Machine, Maintenance, Reader, StateError, StateMetadata};
+use crate::storage::StorageError;
+use crate::storage::engine::{self, Engine};
+use crate::storage::new_data_dir::NewDataDir;
+use crate::telemetry::metrics::Registry;
+use crate::types::identity::Identity;
+use crate::types::ids::ClusterId;
+
+/// The member that a restore makes.
+pub struct NewMember {
+    pub dir: NewDataDir,
+    pub identity: Identity,
+    pub members: Vec<Member>,
+    /// As [`Snapshot::bump`](crate::backup::restore::Snapshot::bump).
+    pub bump: i64,
+    /// Whether the snapshot is downloaded to the source's scratch directory instead of beside `dir`.
+    pub uses_scratch_dir: bool,
+}
+
+#[derive(Clone, Debug)]
+pub struct Restored {
+    pub point: Point,
+    /// The revision that the member starts with, including the bump.
+    pub revision: i64,
+    /// The revision of the snapshot that was used, and the number of changes after it.
+    pub base: i64,
+    pub changes: u64,
+    pub identity: Identity,
+    /// A target that gives the same state again, also after the archive has grown.
+    pub exact: Target,
+}
+
+/// Fills a new data directory. Leaves nothing behind on failure.
+pub async fn restore(
+    source: &Source,
+    target: Target,
+    member: NewMember,
+    stop: Arc<AtomicBool>,
+    report: impl Fn(Step) + Send + Sync + 'static,
+) -> Result<Restored, ArchiveError> {
+    Job::run(source, stop, report, move |job| run(job, target, member)).await
+}
+
+fn run(job: &Job, target: Target, member: NewMember) -> Result<Restored, ArchiveError> {
+    let NewMember { dir, identity, members, bump, uses_scratch_dir } = member;
+    let catalog = job.catalog()?;
+    let (timeline, point) = find(job, &catalog, target)?;
+    job.report(Step::Found(point.clone()));
+    let others = (target == Target::Newest && job.source.timeline.is_none())
+        .then_some(catalog.timelines.len())
+        .filter(|count| *count > 1)
+        .map(|count| {
+            format!("this is the newest of {count} timelines: see `etcdctl archive list`")
+        });
+    let warnings = [point.warning.clone(), catalog.heartbeat_damage.clone(), others];
+    warnings.into_iter().flatten().for_each(|warning| job.report(Step::Warning(warning)));
+
+    let scratch =
+        || if uses_scratch_dir { scratch_file(&job.source.scratch) } else { Ok(dir.scratch()?) };
+    let (chain, contents) = download_base(job, timeline, (target, point.revision), scratch)?;
+    let (term, index) = contents.applied()?;
+    let origin = RestorePoint::after(index, members);
+    let engine = snapshot::open(&dir)?;
+    let limit = Limit::new(target, point.revision);
+    let (loaded, replayed) = load(job, &engine, (&chain, &contents), &origin, (limit, bump))?;
+    drop(contents);
+    let (compacted, v2_trimmed) = replayed.compactions();
+    let metadata = StateMetadata { compacted, v2_trimmed, bump, ..replayed.metadata() };
+    let built = loaded.finish(&engine, &metadata, |lease| replayed.ttl(lease))?;
+    drop(engine);
+    if replayed.changes > 0 && (compacted > metadata.swept || bump > 0) {
+        delete_compacted(job, &dir)?;
+    }
+    job.check_stop()?;
+    origin.begin_log(&dir, term, identity.member).map_err(BackupError::from)?;
+    let cluster = ClusterId(identity.cluster.0 ^ digest(&chain, built.revision, &metadata));
+    let identity = Identity { cluster, ..identity };
+    dir.finish(identity.to_text().as_bytes())?;
+    let exact = match target {
+        Target::Time(_) => target,
+        // Leases and users may still change before the next revision, but not before this time.
+        _ if !replayed.has_later_revision
+            && replayed.time < chain.end.time
+            && chain.gap.is_none() =>
+        {
+            Target::Time(replayed.time)
+        }
+        _ => Target::Revision(point.revision),
+    };
+    let (base, changes) = (chain.base.revision, replayed.changes);
+    Ok(Restored { point, revision: built.revision, base, changes, identity, exact })
+}
+
+/// Writes the MVCC records of a chain up to a limit into an empty engine.
+pub(super) fn load(
+    job: &Job,
+    engine: &Engine,
+    (chain, contents): (&Chain<'_>, &Contents),
+    origin: &RestorePoint,
+    (limit, bump): (Limit, i64),
+) -> Result<(LoadedRecords, Replayed), ArchiveError> {
+    let mut metadata = snapshot::metadata(contents, origin)?;
+    metadata.v2_trimmed = contents.v2_trimmed()?;
+    // The archive does not record when alarms were disarmed. A full member raises NOSPACE again.
+    if metadata.alarms.drain(..).any(|(_, kind)| kind == AlarmType::Corrupt) {
+        let text =
+            "the cluster had the alarm CORRUPT when the snapshot was taken: its data may be wrong";
+        job.report(Step::Warning(text.to_owned()));
+    }
+    let compacted = metadata.compacted;
+    let mut replay = Replay::new(job, chain, contents, metadata, limit)?;
+    let loaded = state::load_records(engine, &mut replay, compacted, bump)?;
+    Ok((loaded, replay.finish()))
+}
+
+pub(super) fn open_machine(engine: Engine) -> Result<(Machine, Reader), StateError> {
+    let options = state::Options { quota: -1, cache_bytes: 0, ..state::Options::default() };
+    Machine::open(engine, &options, &Registry::new())
+}
+
+/// Deletes the replayed records that the cluster had compacted. Hours of them may exceed the quota,
+/// so that a member that started with them would refuse writes.
+fn delete_compacted(job: &Job, dir: &NewDataDir) -> Result<(), ArchiveError> {
+    job.report(Step::Compacts);
+    let options = engine::Options { cipher: dir.cipher(), ..engine::Options::default() };
+    let (mut machine, reader) = open_machine(Engine::open(&dir.state(), &options)?)?;
+    loop {
+        job.check_stop()?;
+        match machine.maintain()? {
+            Maintenance::Done => break,
+            Maintenance::More => {}
+            Maintenance::Rest(end) => {
+                std::thread::park_timeout(end.saturating_duration_since(Instant::now()));
+            }
+        }
+    }
+    drop(reader);
+    Ok(machine.close()?)
+}
+
+/// A digest of what was restored. It is mixed into the cluster ID, so that members that were
+/// restored to different states refuse each other.
+fn digest(chain: &Chain<'_>, revision: i64, metadata: &StateMetadata) -> u64 {
+    let StateMetadata { compacted, v2_trimmed, bump, auth_enabled, auth_revision, .. } = metadata;
+    let mut digest = Xxh3::new();
+    digest.update(chain.base.path(chain.timeline.id).as_bytes());
+    let leases = metadata.leases.iter().flat_map(|lease| [lease.id.0, lease.ttl]);
+    let auth = [i64::from(*auth_enabled), auth_revision.cast_signed()];
+    for number in [revision, *compacted, *v2_trimmed, *bump].into_iter().chain(auth).chain(leases) {
+        digest.update(&number.to_be_bytes());
+    }
+    metadata.users.iter().for_each(|user| digest.update(&user.encode_length_delimited_to_vec()));
+    metadata.roles.iter().for_each(|role| digest.update(&role.encode_length_delimited_to_vec()));
+    digest.digest()
+}
+
+impl From<StateError> for ArchiveError {
+    fn from(error: StateError) -> Self {
+        BackupError::from(error).into()
+    }
+}
+
+impl From<StorageError> for ArchiveError {
+    fn from(error: StorageError) -> Self {
+        BackupError::from(error).into()
+    }
+}

@@ -1,0 +1,146 @@
+//! Chooses the timeline and the chains for a target, or explains why it cannot be restored.
+
+use super::ArchiveError;
+use super::catalog::{Catalog, Position, Timeline};
+use super::chain::{Chain, Span};
+use super::history::Target;
+use super::moment::display;
+
+impl Catalog {
+    /// The timelines that `--timeline` allows: all, or the one whose name begins with `prefix`.
+    pub(super) fn named(&self, prefix: Option<&str>) -> Result<Vec<&Timeline>, ArchiveError> {
+        let all: Vec<&Timeline> = self.timelines.iter().collect();
+        if all.is_empty() {
+            return Err(refusal("the archive is empty: `etcdctl archive run` fills it".to_owned()));
+        }
+        let Some(prefix) = prefix else { return Ok(all) };
+        let is_named = |timeline: &&Timeline| timeline.id.to_string().starts_with(prefix);
+        let named: Vec<&Timeline> = all.iter().copied().filter(is_named).collect();
+        match named.len() {
+            0 => Err(refusal(format!(
+                "there is no timeline {prefix:?}; there are:{}",
+                describe(&all)
+            ))),
+            1 => Ok(named),
+            _ => Err(refusal(format!(
+                "several timelines begin with {prefix:?}: give --timeline more of the name:{}",
+                describe(&named)
+            ))),
+        }
+    }
+
+    /// The one timeline that has the target, even if it lies in a gap there.
+    pub(super) fn select(
+        &self,
+        prefix: Option<&str>,
+        target: Target,
+    ) -> Result<&Timeline, ArchiveError> {
+        let named = self.named(prefix)?;
+        let mut found = named.clone();
+        found.retain(|timeline| timeline.extent().is_some_and(|extent| extent.has(target)));
+        match (target, named.last(), found.as_slice()) {
+            (Target::Newest, Some(&timeline), _) | (_, _, &[timeline]) => Ok(timeline),
+            (_, _, []) => Err(outside(&named, target)),
+            _ => Err(refusal(format!(
+                "{} is in several timelines, whose histories may differ: choose one with --timeline:{}",
+                name(target),
+                describe(&found)
+            ))),
+        }
+    }
+}
+
+impl Timeline {
+    /// The chains that reach the target, that of the newest snapshot first.
+    pub(super) fn chains_to(&self, target: Target) -> impl Iterator<Item = Chain<'_>> {
+        let newest = self.extent().map_or(0, |extent| extent.to.revision);
+        self.chains().rev().filter(move |chain| match target {
+            Target::Newest => chain.gap.is_none() && chain.end.revision >= newest,
+            _ => chain.span().has(target),
+        })
+    }
+
+    /// Explains why no chain reaches the target.
+    pub(super) fn refusal(&self, target: Target) -> ArchiveError {
+        let (id, spans) = (self.id, self.spans());
+        let is_before = |span: &&Span| match target {
+            Target::Newest => true,
+            Target::Revision(revision) => span.to.revision < revision,
+            Target::Time(time) => span.to.time < time,
+        };
+        match spans.iter().rfind(is_before) {
+            Some(Span { gap: Some(gap), to, .. }) => refusal(format!(
+                "{} cannot be restored because of a gap in timeline {id}: {gap}; --to-revision {} is the last one \
+                 before it; restorable are:{}",
+                name(target),
+                to.revision,
+                describe(&[self])
+            )),
+            _ if spans.is_empty() => refusal(format!(
+                "timeline {id} has no snapshot: wait for the agent's first one, or choose another timeline of \
+                 `etcdctl archive list` with --timeline"
+            )),
+            _ => outside(&[self], target),
+        }
+    }
+
+    /// From its first snapshot to the last thing known to have been written, gaps included.
+    fn extent(&self) -> Option<Span> {
+        let snapshots = || self.snapshots.iter().map(|it| (it.name.revision, it.name.time));
+        let segments = self.segments.iter().map(|it| (it.name.last, it.name.time));
+        let written = self.written.map(|it| (it.revision, it.time));
+        let from = snapshots().reduce(|a, b| (a.0.min(b.0), a.1.min(b.1)))?;
+        let all = snapshots().chain(segments).chain(written);
+        let to = all.fold(from, |a, b| (a.0.max(b.0), a.1.max(b.1)));
+        let [from, to] = [from, to].map(|(revision, time)| Position { revision, time });
+        Some(Span { from, to, gap: None })
+    }
+}
+
+impl Span {
+    pub(super) fn has(&self, target: Target) -> bool {
+        self.distance(target) == 0
+    }
+
+    /// How far outside the target lies, in revisions or milliseconds.
+    fn distance(&self, target: Target) -> i64 {
+        let (at, from, to) = match target {
+            Target::Newest => return 0,
+            Target::Revision(revision) => (revision, self.from.revision, self.to.revision),
+            Target::Time(time) => (time.0, self.from.time.0, self.to.time.0),
+        };
+        from.saturating_sub(at).max(at.saturating_sub(to)).max(0)
+    }
+}
+
+fn outside(timelines: &[&Timeline], target: Target) -> ArchiveError {
+    let spans = timelines.iter().flat_map(|it| it.spans().into_iter().map(|span| (it.id, span)));
+    let nearest = match spans.min_by_key(|(_, span)| span.distance(target)) {
+        Some((id, span)) => format!("the nearest span has {span} in timeline {id}"),
+        None => "it has no snapshot yet".to_owned(),
+    };
+    refusal(format!("{} is not in the archive: {nearest}", name(target)))
+}
+
+fn name(target: Target) -> String {
+    match target {
+        Target::Newest => "the newest revision".to_owned(),
+        Target::Revision(revision) => format!("revision {revision}"),
+        Target::Time(time) => format!("the time {}", display(time)),
+    }
+}
+
+/// An indented line for each span.
+fn describe(timelines: &[&Timeline]) -> String {
+    let mut lines = String::new();
+    for timeline in timelines {
+        let (id, spans) = (timeline.id, timeline.spans());
+        lines.extend(spans.is_empty().then(|| format!("\n  {id}: no snapshot")));
+        lines.extend(spans.iter().map(|span| format!("\n  {id}: {span}")));
+    }
+    lines
+}
+
+fn refusal(text: String) -> ArchiveError {
+    ArchiveError::Unrestorable(text)
+}

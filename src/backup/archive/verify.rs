@@ -1,0 +1,240 @@
+//! Verifies an archive: restores each snapshot with the changes after it, and compares the result
+//! with the hashes that the cluster reported.
+
+use std::collections::HashSet;
+use std::fmt;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+
+use super::ArchiveError;
+use super::catalog::{self, Timeline};
+use super::chain::Chain;
+use super::history::{Source, Target};
+use super::job::{Job, Step};
+use super::names::SegmentName;
+use super::replay::{Limit, Replayed};
+use super::restore::{load, open_machine};
+use super::scratch::scratch_file;
+use crate::backup::appender::Appender;
+use crate::backup::{BackupError, restore as snapshot};
+use crate::consensus::{Member, RestorePoint};
+use crate::proto::archive::Hash;
+use crate::proto::etcdserverpb::CompactionRequest;
+use crate::proto::internal::TrimV2;
+use crate::proto::internal::request::Op;
+use crate::state::Reader;
+use crate::storage::key_sources::ephemeral;
+use crate::storage::new_data_dir::NewDataDir;
+use crate::types::ids::MemberId;
+
+/// The result of one check.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Verdict {
+    pub is_ok: bool,
+    pub text: String,
+}
+
+impl fmt::Display for Verdict {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: {}", if self.is_ok { "ok" } else { "FAILED" }, self.text)
+    }
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Verified {
+    /// Snapshots that were restored with their changes.
+    pub snapshots: usize,
+    /// Recorded hashes that were found equal.
+    pub hashes: usize,
+    pub failures: usize,
+}
+
+/// Reports a [`Verdict`] for each snapshot, and one for each gap or other damaged object. An error
+/// means that the archive could not be judged.
+pub async fn verify(
+    source: &Source,
+    stop: Arc<AtomicBool>,
+    report: impl Fn(Step) + Send + Sync + 'static,
+) -> Result<Verified, ArchiveError> {
+    Job::run(source, stop, report, |job| {
+        let catalog = job.catalog()?;
+        let timelines = catalog.named(job.source.timeline.as_deref())?;
+        let mut verifier = Verifier { job, read: HashSet::new(), verified: Verified::default() };
+        catalog.heartbeat_damage.iter().for_each(|damage| verifier.fail(damage));
+        for timeline in &timelines {
+            let is_newest = timelines.last().is_some_and(|newest| newest.id == timeline.id);
+            if !timeline.snapshots.is_empty() {
+                verifier.timeline(timeline)?;
+            } else if is_newest {
+                verifier.fail(&timeline.refusal(Target::Newest));
+            } else {
+                let id = timeline.id;
+                job.report(Step::Warning(format!("timeline {id} has no snapshot and is skipped")));
+            }
+        }
+        Ok(verifier.verified)
+    })
+    .await
+}
+
+struct Verifier<'a> {
+    job: &'a Job,
+    /// Run and sequence number of the current timeline's segments that a restore has read.
+    read: HashSet<(u64, u64)>,
+    verified: Verified,
+}
+
+impl Verifier<'_> {
+    fn fail(&mut self, why: &impl fmt::Display) {
+        self.verified.failures += 1;
+        self.job.report(Step::Verified(Verdict { is_ok: false, text: why.to_string() }));
+    }
+
+    fn timeline(&mut self, timeline: &Timeline) -> Result<(), ArchiveError> {
+        self.read.clear();
+        let revision = |index: usize| timeline.snapshots.get(index).map(|it| it.name.revision);
+        let mut gaps = Vec::new();
+        for (index, chain) in timeline.chains().enumerate() {
+            // Go on to the hash that follows the next snapshot, which covers all changes before it.
+            let last = revision(index + 2).unwrap_or(i64::MAX);
+            let mut limit =
+                Limit::new(Target::Newest, last.clamp(chain.base.revision, chain.end.revision));
+            limit.hash_from = revision(index + 1);
+            self.chain(&chain, limit)?;
+            if let Some(gap) = chain.gap.filter(|gap| !gaps.contains(&gap.to)) {
+                gaps.push(gap.to);
+                self.fail(&format!("gap in timeline {}: {gap}", timeline.id));
+            }
+        }
+        let is_read = |name: &SegmentName| self.read.contains(&(name.folder.run, name.sequence));
+        let unread = timeline.segments.iter().filter(|it| !is_read(&it.name)).copied();
+        let job = self.job;
+        for (name, records) in job.segments(timeline.id, unread) {
+            match records {
+                Err(error @ ArchiveError::Damaged { .. }) => {
+                    // Retention may have deleted it; a needed one would have failed its restore.
+                    if job.wait(job.source.store.get(&name.path(timeline.id)))?.is_some() {
+                        self.fail(&error);
+                    }
+                }
+                records => drop(records?),
+            }
+        }
+        Ok(())
+    }
+
+    fn chain(&mut self, chain: &Chain<'_>, limit: Limit) -> Result<(), ArchiveError> {
+        let (id, base) = (chain.timeline.id, chain.base.revision);
+        let error = match self.restore(chain, limit) {
+            Ok((revision, equal)) => {
+                self.verified.snapshots += 1;
+                self.verified.hashes += equal.len();
+                let hashes = match equal.iter().max() {
+                    Some(newest) => format!("hashes are equal up to revision {newest}"),
+                    None => "no hash was recorded to compare with".to_owned(),
+                };
+                let text =
+                    format!("timeline {id}: restored revisions {base} to {revision}; {hashes}");
+                self.job.report(Step::Verified(Verdict { is_ok: true, text }));
+                return Ok(());
+            }
+            Err(error @ ArchiveError::Interrupted) => return Err(error),
+            Err(error) => error,
+        };
+        let name = format!("timeline {id}, snapshot of revision {base}");
+        let listed = self.job.wait(catalog::snapshots(&self.job.source.store, id))?;
+        if listed.iter().all(|it| it.name.time > chain.base.time) && !listed.is_empty() {
+            self.job.report(Step::Warning(format!("{name}: it was pruned meanwhile")));
+            return Ok(());
+        }
+        match error {
+            ArchiveError::Damaged { .. }
+            | ArchiveError::Unrestorable(_)
+            | ArchiveError::Backup(BackupError::Entry { .. } | BackupError::Unknown { .. }) => {
+                self.fail(&format!("{name}: {error}"));
+                Ok(())
+            }
+            error => Err(error),
+        }
+    }
+
+    /// Restores a chain into a temporary directory. Returns the revision that it reached, and those
+    /// of the hashes that it compared.
+    fn restore(
+        &mut self,
+        chain: &Chain<'_>,
+        limit: Limit,
+    ) -> Result<(i64, Vec<i64>), ArchiveError> {
+        let job = self.job;
+        let name = format!("etcd-archive-verify-{:016x}", fastrand::u64(..));
+        let file = scratch_file(&job.source.scratch)?;
+        let keys = ephemeral().map_err(|error| ArchiveError::Io {
+            what: "make a key for temporary files",
+            source: std::io::Error::other(error.to_string()),
+        })?;
+        // It is never finished, so dropping it deletes it.
+        let dir = NewDataDir::begin_with(&job.source.scratch.join(name), None, &keys)?;
+        let contents = job.snapshot(chain.timeline.id, chain.base, file)?;
+        let engine = snapshot::open(&dir)?;
+        let member = Member {
+            id: MemberId(1),
+            name: String::new(),
+            peer_urls: Vec::new(),
+            is_learner: false,
+        };
+        let mut last = RestorePoint::after(contents.applied()?.1, vec![member]);
+        let (loaded, replayed) = load(job, &engine, (chain, &contents), &last, (limit, 0))?;
+        drop(contents);
+        self.read.extend(replayed.segments.iter().map(|name| (name.folder.run, name.sequence)));
+        job.report(Step::Hashes);
+        loaded.finish(&engine, &replayed.metadata(), |lease| replayed.ttl(lease))?;
+        let (mut machine, reader) = open_machine(engine)?;
+        let mut appender = Appender { machine: &mut machine, last: &mut last };
+        Ok((replayed.revision, compare(job, &replayed, &reader, &mut appender)?))
+    }
+}
+
+/// Compares the recorded hashes with the restored state's, and returns their revisions.
+fn compare(
+    job: &Job,
+    replayed: &Replayed,
+    reader: &Reader,
+    appender: &mut Appender<'_>,
+) -> Result<Vec<i64>, ArchiveError> {
+    let mut equal = Vec::new();
+    for recorded in &replayed.hashes {
+        job.check_stop()?;
+        let Hash { revision, hash: expected, .. } = *recorded;
+        if !prepare(recorded, reader, appender)? {
+            continue;
+        }
+        let got = reader.hash_kv(revision).map_err(BackupError::from)?.hash;
+        if got != expected {
+            return Err(ArchiveError::Unrestorable(format!(
+                "the restored history up to revision {revision} has the hash {got}, but the cluster's had {expected}"
+            )));
+        }
+        equal.push(revision);
+    }
+    Ok(equal)
+}
+
+/// Compacts the state as the cluster was when it computed a hash. Returns `false` if the state
+/// cannot give that hash, as when a lagging member computed it.
+fn prepare(hash: &Hash, reader: &Reader, appender: &mut Appender<'_>) -> Result<bool, BackupError> {
+    let Hash { revision, compacted, v2_trimmed, .. } = *hash;
+    // A trim up to the compacted revision does not change the hash.
+    let is_trimmed_further = reader.v2_trimmed() > v2_trimmed.max(compacted).max(0);
+    if compacted.max(0) < reader.compacted()
+        || is_trimmed_further
+        || !(compacted.max(1)..=reader.revision()).contains(&revision)
+        || v2_trimmed >= reader.revision()
+    {
+        return Ok(false);
+    }
+    let compaction = CompactionRequest { revision: compacted, physical: false };
+    let compaction = (compacted > reader.compacted()).then_some(Op::Compaction(compaction));
+    let trim = (v2_trimmed > 0).then_some(Op::TrimV2(TrimV2 { revision: v2_trimmed }));
+    appender.append(compaction.into_iter().chain(trim).collect())?;
+    Ok(reader.is_hash_comparable(revision)?)
+}

@@ -1,0 +1,148 @@
+//! `archive list`: shows what can be restored.
+
+use std::path::Path;
+
+use serde_json::{Value, json};
+
+use super::flags::{ARCHIVE, failed, store};
+use crate::args::{Parsed, flags};
+use crate::backup::archive::catalog::{Catalog, Position, Timeline};
+use crate::backup::archive::moment::display;
+use crate::backup::archive::names::Heartbeat;
+use crate::cli::command::failure::Failure;
+use crate::cli::command::output::show;
+use crate::cli::command::{Arguments, Command};
+use crate::cli::ctl::commands::command;
+use crate::cli::ctl::global_flags::{WRITE_OUT, level};
+use crate::cli::ctl::print::{Format, table};
+use crate::cli::ctl::session::settings::Settings;
+use crate::cli::ctl::session::{Environment, block_on};
+use crate::types::byte_size::byte_size as size;
+use crate::types::version::Level;
+
+flags! { FLAGS + [ARCHIVE]; }
+
+pub(in crate::cli::ctl) static COMMAND: Command = Command {
+    flags: FLAGS,
+    arguments: Arguments::None,
+    run: Some(|_, parsed, environment| block_on(list(parsed, environment))),
+    description: "Prints the spans of revisions and times that can be restored, the gaps between them, and the\n\
+                  agent that wrote last. It reads only the names of objects, and needs no key;\n\
+                  `archive verify` checks their contents.",
+    example: "archive list --archive s3://backups/etcd -w table",
+    ..command("archive list", "[flags]", "Lists what can be restored")
+};
+
+async fn list(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failure> {
+    Settings::resolve(&mut parsed.values, environment, Path::new("/"))?;
+    let values = &parsed.values;
+    let render: fn(&Catalog, Level) -> String = match Format::parse(values.text(&WRITE_OUT))? {
+        Format::Simple => |catalog, _| simple(catalog),
+        Format::Table => table,
+        Format::Json => |catalog, _| format!("{}\n", json(catalog)),
+        Format::Fields | Format::Protobuf => {
+            return Err(Failure::unsupported(values.text(&WRITE_OUT)));
+        }
+    };
+    let catalog = Catalog::read(&store(values)?).await.map_err(failed)?;
+    catalog.heartbeat_damage.iter().for_each(|damage| eprintln!("warning: {damage}"));
+    show(render(&catalog, level(values)).as_bytes())
+}
+
+fn simple(catalog: &Catalog) -> String {
+    let mut out = String::new();
+    for timeline in &catalog.timelines {
+        out.extend(catalog.gap_before(timeline).map(|(from, to)| {
+            format!("  gap: no timeline covers {} to {}\n", display(from), display(to))
+        }));
+        let (id, bytes) = (timeline.id, size(timeline.bytes()));
+        let (snapshots, segments) = (timeline.snapshots.len(), timeline.segments.len());
+        out += &format!("Timeline {id}: {snapshots} snapshots, {segments} segments, {bytes}\n");
+        for span in timeline.spans() {
+            out += &format!("  restorable: {span}\n");
+            out.extend(span.gap.map(|gap| format!("  gap: {gap}\n")));
+        }
+        if snapshots == 0 {
+            out += "  nothing is restorable without a snapshot\n";
+        }
+    }
+    if catalog.timelines.is_empty() {
+        out += "The archive is empty\n";
+    }
+    out.extend(catalog.heartbeat.as_ref().map(agent));
+    out
+}
+
+fn agent(heartbeat: &Heartbeat) -> String {
+    let Heartbeat { agent, released, revision, time, timeline, .. } = heartbeat;
+    let state = if *released { " has stopped and" } else { "" };
+    if timeline.is_empty() {
+        return format!("Agent {agent:?}{state} has archived nothing yet\n");
+    }
+    let time = display(*time);
+    format!("Agent {agent:?}{state} has archived everything up to {time}, revision {revision}\n")
+}
+
+fn table(catalog: &Catalog, level: Level) -> String {
+    let mut rows = Vec::new();
+    for timeline in &catalog.timelines {
+        let row = |state: &str, from: Position, to: Position| {
+            let (id, state) = (timeline.id.to_string(), state.to_owned());
+            let (first, last) = (from.revision.to_string(), to.revision.to_string());
+            vec![id, state, first, last, display(from.time), display(to.time)]
+        };
+        rows.extend(catalog.gap_before(timeline).map(|(from, to)| {
+            ["", "gap", "", "", &display(from), &display(to)].map(str::to_owned).to_vec()
+        }));
+        for span in timeline.spans() {
+            rows.push(row("restorable", span.from, span.to));
+            rows.extend(span.gap.map(|gap| {
+                let revision = gap.from.revision.saturating_add(1).min(gap.to.revision);
+                row("gap", Position { revision, ..gap.from }, gap.to)
+            }));
+        }
+        if timeline.snapshots.is_empty() {
+            let mut row = vec![timeline.id.to_string(), "no snapshot".to_owned()];
+            row.resize(6, String::new());
+            rows.push(row);
+        }
+    }
+    let headers = ["timeline", "state", "from revision", "to revision", "from time", "to time"];
+    let mut out = table::draw(level, &headers, &rows);
+    out.extend(catalog.heartbeat.as_ref().map(agent));
+    out
+}
+
+fn json(catalog: &Catalog) -> Value {
+    let agent = catalog.heartbeat.as_ref().map(|heartbeat| {
+        let Heartbeat { agent, released, timeline, revision, time, .. } = heartbeat;
+        let time = display(*time);
+        json!({"name": agent, "stopped": released, "timeline": timeline, "revision": revision, "time": time})
+    });
+    let timelines: Vec<Value> = catalog.timelines.iter().map(timeline_json).collect();
+    let gaps = catalog.timelines.iter().filter_map(|timeline| catalog.gap_before(timeline));
+    let gaps: Vec<Value> = gaps
+        .map(|(from, to)| json!({"from": {"time": display(from)}, "to": {"time": display(to)}}))
+        .collect();
+    json!({"timelines": timelines, "gaps": gaps, "agent": agent})
+}
+
+fn timeline_json(timeline: &Timeline) -> Value {
+    let position = |at: Position| json!({"revision": at.revision, "time": display(at.time)});
+    let between = |from, to| json!({"from": position(from), "to": position(to)});
+    let spans = timeline.spans();
+    let gaps = spans.iter().filter_map(|span| span.gap).map(|gap| between(gap.from, gap.to));
+    let snapshots = timeline.snapshots.iter().map(|snapshot| {
+        let (revision, time) = (snapshot.name.revision, display(snapshot.name.time));
+        json!({"revision": revision, "time": time, "object": snapshot.name.path(timeline.id)})
+    });
+    json!({
+        "id": timeline.id.to_string(),
+        "cluster": format!("{:x}", timeline.id.cluster),
+        "spans": spans.iter().map(|span| between(span.from, span.to)).collect::<Vec<_>>(),
+        "gaps": gaps.collect::<Vec<_>>(),
+        "snapshots": snapshots.collect::<Vec<_>>(),
+        "segments": timeline.segments.len(),
+        "bytes": timeline.bytes(),
+    })
+}
