@@ -145,11 +145,28 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }}: {{ $value }} handshakes a second fail on the {{ $labels.listener }} port: {{ $labels.reason }}"
+      - alert: EtcdMemberNotEncrypted
+        expr: etcd_rs_encryption_at_rest{job="etcd"} == 0 and on (job) max by (job) (etcd_rs_encryption_at_rest{job="etcd"}) == 1
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} stores its data in plaintext, while other members encrypt theirs"
       - alert: EtcdPlaintext
         expr: etcd_rs_network_plaintext_listeners{job="etcd"} > 0
         labels: {severity: info}
         annotations:
           summary: "{{ $labels.instance }} serves {{ $labels.listener }} unencrypted to other machines"
+      - alert: EtcdAuditLogFails
+        expr: etcd_rs_audit_output_failing{job="etcd"} == 1 or increase(etcd_rs_audit_refused_requests_total{job="etcd"}[2m]) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} cannot write its audit log, or too slowly; it will drop lines or refuses requests"
+      - alert: EtcdAuditLinesDropped
+        expr: increase(etcd_rs_audit_dropped_lines_total{job="etcd"}[1h]) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has dropped lines of its audit log"
 
   # The agents of `etcdctl archive run`, scraped as `job="etcd-archive"`. Without that scrape none of these fires.
   - name: etcd-archive

@@ -15,7 +15,7 @@
 //! | 7 | `bootstrap` discovery and joining; `lessor` lease expiry; `maintenance` compaction, alarms and other background jobs; `issuer` certificate enrolment and renewal; `backup` etcd's own database files |
 //! | 6 | `consensus` the only module that uses openraft |
 //! | 5 | `watch` events for watchers; `client` gRPC client |
-//! | 4 | `state` the replicated state machine |
+//! | 4 | `state` the replicated state machine; `audit` the audit log |
 //! | 3 | `transport` sockets and TLS; `storage` log and state database; `certs` certificates; `tokens` passwords and tokens |
 //! | 2 | `config`, `tasks`, `systemd`, `telemetry`, `files` change detection, `failpoint` where tests let a process die |
 //! | 1 | `args` the command-line parser |
@@ -59,6 +59,7 @@ pub mod types;
 
 mod api;
 mod args;
+mod audit;
 mod backup;
 mod bootstrap;
 mod consensus;

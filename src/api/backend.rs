@@ -9,6 +9,7 @@ use tokio::task::spawn_blocking;
 use tonic::Status;
 
 use super::{Tracer, errors};
+use crate::audit::AuditLog;
 use crate::config;
 use crate::consensus::{self, LinearReader, Node, Proposer};
 use crate::lessor::Lessor;
@@ -58,6 +59,8 @@ pub struct Backend {
     pub settings: config::Member,
     /// Creates tracing spans; present only with `--enable-distributed-tracing`.
     pub tracer: Option<Tracer>,
+    /// Present only with `--audit-log-output`.
+    pub audit: Option<AuditLog>,
     pub health: watch::Receiver<Health>,
     pub registry: Registry,
     /// Limits concurrent hash computations, across the client and peer ports.

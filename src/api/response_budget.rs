@@ -140,6 +140,12 @@ impl Share {
 }
 
 impl Slot {
+    /// The first buffer of a response that is not being sent yet.
+    pub(super) fn head(&self) -> Bytes {
+        let content = self.content.lock();
+        content.as_ref().and_then(|(chunks, _)| chunks.front().cloned()).unwrap_or_default()
+    }
+
     /// The response's next chunk, its part of the reserved memory, and whether it is the last.
     /// `None` if the response was dropped because its client read too slowly.
     pub(super) fn next(&self, max: usize) -> Option<(Bytes, Option<Share>, bool)> {

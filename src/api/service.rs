@@ -9,6 +9,7 @@ use axum::Router;
 use futures::future::BoxFuture;
 use http::header::{CONTENT_TYPE, DATE};
 use http::{Request, Response, StatusCode, Version};
+use tonic::Status;
 use tower::ServiceExt;
 use tower::util::Oneshot;
 
@@ -32,11 +33,21 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(70);
 pub trait GrpcHandler: Clone {
     /// Serves one request. Errors are sent as the gRPC status of the response.
     fn call(&self, request: Request<RequestBody>, deadline: Deadline) -> Reply;
+
+    /// Learns of a request that is rejected instead of being passed to [`Self::call`].
+    fn rejected(&self, _request: &Request<RequestBody>, _status: &Status) {}
 }
 
 impl GrpcHandler for Grpc {
     fn call(&self, request: Request<RequestBody>, deadline: Deadline) -> Reply {
         Self::call(self, request, deadline)
+    }
+
+    fn rejected(&self, request: &Request<RequestBody>, status: &Status) {
+        let method = Method::find(request.uri().path());
+        if let Some(mut call) = self.audit(method, request.headers(), request.extensions()) {
+            call.refuse(status);
+        }
     }
 }
 
@@ -77,7 +88,8 @@ impl<G: GrpcHandler> tower::Service<Request<RequestBody>> for Service<G> {
 
     fn call(&mut self, request: Request<RequestBody>) -> Self::Future {
         if let Some(grpc) = self.grpc.as_ref().filter(|_| is_grpc(&request)) {
-            return ResponseFuture::Grpc(match check_head(&request) {
+            let checked = check_head(&request, |status| grpc.rejected(&request, status));
+            return ResponseFuture::Grpc(match checked {
                 Ok(deadline) => grpc.call(request, deadline),
                 Err(rejection) => rejection,
             });

@@ -6,6 +6,7 @@
 //! authorises one enrolment, and a certificate authorises its own renewal. Each server runs the
 //! tasks in `renewal_task` and `trust_task` to keep its certificates and trusted CAs current.
 
+mod audit;
 mod certificates;
 mod client;
 mod failed_attempts;

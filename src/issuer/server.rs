@@ -13,6 +13,7 @@ use super::members::Cluster;
 use super::records::Membership;
 use super::service::Service;
 use super::sign::CsrSigner;
+use crate::audit::AuditLog;
 use crate::certs::{CertError, Layout};
 use crate::config::{Tls, TlsLimits};
 use crate::proto::enrol::issuer_server::IssuerServer;
@@ -66,6 +67,7 @@ impl Issuer {
     /// Starts the issuer; `supervisor` owns its tasks.
     pub async fn start(
         options: IssuerOptions,
+        audit: Option<AuditLog>,
         supervisor: &Supervisor,
     ) -> Result<Self, IssuerError> {
         if let Some(url) = options.listen.iter().find(|url| !url.scheme.is_tls()) {
@@ -95,7 +97,7 @@ impl Issuer {
             supervisor: supervisor.clone(),
             stage: Stage::Serving,
         };
-        let service = Service::new(signer.clone(), cluster.clone(), credentials.clone());
+        let service = Service::new(signer.clone(), cluster.clone(), credentials.clone(), audit);
         let service = IssuerServer::new(service).max_decoding_message_size(MAX_REQUEST_BYTES);
         let service = Routes::new(service).into_axum_router();
         for bound in bound {

@@ -8,10 +8,12 @@ use tokio::sync::{Mutex, Semaphore, SemaphorePermit};
 use tokio::task::spawn_blocking;
 use tonic::{Request, Response, Status};
 
+use super::audit::AuditedCall;
 use super::failed_attempts::Attempts;
 use super::members::{Cluster, NotYet};
 use super::records::Membership;
 use super::sign::{CsrSigner, Refusal};
+use crate::audit::AuditLog;
 use crate::proto::enrol::issuer_server::Issuer;
 use crate::proto::enrol::{
     EnrolAnswer, EnrolRequest, FollowAnswer, FollowRequest, RegisterAnswer, RegisterRequest,
@@ -31,6 +33,7 @@ pub(super) struct Service {
     cluster: Cluster,
     /// The issuer's TLS credentials, reloaded when a client is sent a new trust bundle.
     credentials: Credentials,
+    audit: Option<AuditLog>,
     attempts: Attempts,
     quiet: RateLimitedLog,
     calls: Semaphore,
@@ -40,11 +43,17 @@ pub(super) struct Service {
 }
 
 impl Service {
-    pub(super) fn new(signer: CsrSigner, cluster: Cluster, credentials: Credentials) -> Self {
+    pub(super) fn new(
+        signer: CsrSigner,
+        cluster: Cluster,
+        credentials: Credentials,
+        audit: Option<AuditLog>,
+    ) -> Self {
         Self {
             signer,
             cluster,
             credentials,
+            audit,
             attempts: Attempts::default(),
             quiet: RateLimitedLog::default(),
             calls: Semaphore::new(MAX_CONCURRENT_CALLS),
@@ -109,9 +118,8 @@ impl Caller {
     }
 }
 
-#[tonic::async_trait]
-impl Issuer for Service {
-    async fn enrol(&self, request: Request<EnrolRequest>) -> Result<Response<EnrolAnswer>, Status> {
+impl Service {
+    async fn sign_for_token(&self, request: Request<EnrolRequest>) -> Result<EnrolAnswer, Status> {
         let from = Caller::of(&request);
         let _permit = self.admit(&from)?;
         let request = request.into_inner();
@@ -120,13 +128,13 @@ impl Issuer for Service {
         if !response.client.is_empty() {
             response.client_urls = self.cluster.client_urls().await;
         }
-        Ok(Response::new(response))
+        Ok(response)
     }
 
-    async fn register(
+    async fn add_member(
         &self,
         request: Request<RegisterRequest>,
-    ) -> Result<Response<RegisterAnswer>, Status> {
+    ) -> Result<RegisterAnswer, Status> {
         let from = Caller::of(&request);
         let _permit = self.admit(&from)?;
         let RegisterRequest { credential, peer_urls } = request.into_inner();
@@ -155,14 +163,49 @@ impl Issuer for Service {
             "remote-addr" = &*from.remote,
             "registered a member; it votes once it has caught up"
         );
-        Ok(Response::new(RegisterAnswer { initial_cluster, member_id: member }))
+        Ok(RegisterAnswer { initial_cluster, member_id: member })
     }
 
-    async fn renew(&self, request: Request<RenewRequest>) -> Result<Response<RenewAnswer>, Status> {
+    async fn sign_again(&self, request: Request<RenewRequest>) -> Result<RenewAnswer, Status> {
         let from = Caller::of(&request);
         let _permit = self.admit(&from)?;
         let request = request.into_inner();
-        let signed = self.with_signer(&from, move |signer, remote| signer.renew(&request, remote));
+        self.with_signer(&from, move |signer, remote| signer.renew(&request, remote)).await
+    }
+}
+
+#[tonic::async_trait]
+impl Issuer for Service {
+    async fn enrol(&self, request: Request<EnrolRequest>) -> Result<Response<EnrolAnswer>, Status> {
+        let mut call = AuditedCall::new(self.audit.as_ref(), "Enrol", &request);
+        call.token(request.get_ref().credential.as_ref());
+        let signed = call.run(self.sign_for_token(request), |call, response| {
+            call.signed("server", &response.server);
+            call.signed("peer", &response.peer);
+            call.signed("client", &response.client);
+        });
+        signed.await.map(Response::new)
+    }
+
+    async fn register(
+        &self,
+        request: Request<RegisterRequest>,
+    ) -> Result<Response<RegisterAnswer>, Status> {
+        let mut call = AuditedCall::new(self.audit.as_ref(), "Register", &request);
+        call.token(request.get_ref().credential.as_ref());
+        call.text("peer_urls", &request.get_ref().peer_urls.join(","));
+        let added = call.run(self.add_member(request), |call, response| {
+            call.text("target_member", &format!("{:x}", response.member_id));
+        });
+        added.await.map(Response::new)
+    }
+
+    async fn renew(&self, request: Request<RenewRequest>) -> Result<Response<RenewAnswer>, Status> {
+        let mut call = AuditedCall::new(self.audit.as_ref(), "Renew", &request);
+        call.presented(&request.get_ref().certificate);
+        let signed = call.run(self.sign_again(request), |call, response| {
+            call.signed("new", &response.certificate);
+        });
         signed.await.map(Response::new)
     }
 

@@ -21,6 +21,7 @@ mod tests;
 
 pub use remote::LeaseService;
 
+use crate::audit::AuditLog;
 use crate::consensus::{
     Leadership, LinearReader, Node, PeerChannel, PeerService, Proposer, ReadError,
 };
@@ -44,6 +45,7 @@ pub struct LessorParts {
     pub election: Duration,
     /// Whether remaining TTLs are checkpointed (feature gate `LeaseCheckpoint`).
     pub checkpoint: bool,
+    pub audit: Option<AuditLog>,
     pub supervisor: Supervisor,
     pub registry: Registry,
 }
@@ -95,6 +97,7 @@ struct Inner {
     election: Duration,
     renewed: IntCounter,
     expired: IntCounter,
+    audit: Option<AuditLog>,
 }
 
 impl Lessor {
@@ -119,6 +122,7 @@ impl Lessor {
             linear: parts.linear,
             node: parts.node,
             election: parts.election,
+            audit: parts.audit,
             renewed: registry.counter("etcd_debugging_lease_renewed_total", "Renewals of leases."),
             expired: registry
                 .counter("etcd_debugging_server_lease_expired_total", "Expired leases."),

@@ -11,9 +11,10 @@ use futures::stream::{FuturesUnordered, StreamExt};
 use tokio::time::{Duration, MissedTickBehavior};
 
 use super::Inner;
+use crate::audit::{Entry, Kind, OK};
 use crate::proto::etcdserverpb::LeaseRevokeRequest;
 use crate::proto::internal::request::Op;
-use crate::state::ApplyError;
+use crate::state::{ApplyError, Outcome};
 use crate::types::ids::LeaseId;
 
 /// Maximum revocations that are proposed at once; as many as a log entry holds.
@@ -138,7 +139,11 @@ impl Inner {
             let request = LeaseRevokeRequest { id: id.0 };
             proposals.push(self.proposer.propose_in(term, Op::LeaseRevoke(request)));
         }
-        for (id, outcome) in ids.iter().zip(join_all(proposals).await) {
+        let outcomes = join_all(proposals).await;
+        for (id, outcome) in ids.iter().zip(&outcomes) {
+            self.record_expiry(*id, outcome.as_ref().ok());
+        }
+        for (id, outcome) in ids.iter().zip(outcomes) {
             let error = match outcome.map(|outcome| outcome.result) {
                 // The client may have revoked the lease first.
                 Ok(Ok(_) | Err(ApplyError::LeaseNotFound)) => continue,
@@ -149,6 +154,22 @@ impl Inner {
             return Err(RevokeFailed);
         }
         Ok(())
+    }
+
+    /// Without an outcome, the next leader may still apply the revocation.
+    fn record_expiry(&self, id: LeaseId, outcome: Option<&Outcome>) {
+        let Some(log) = &self.audit else { return };
+        let mut entry = Entry::new(Kind::Write, "server", "LeaseExpire", None);
+        entry.may_touch_any_key();
+        entry.text("lease", &id.to_string());
+        match outcome {
+            Some(Outcome { result: Ok(_), revision, .. }) => {
+                entry.number("revision", *revision);
+                log.record(&entry, OK);
+            }
+            Some(_) => {}
+            None => log.record(&entry, "Unavailable"),
+        }
     }
 }
 

@@ -23,6 +23,7 @@ fn lessor(running: &Running) -> Lessor {
         node: running.node.clone(),
         election: Duration::from_millis(100),
         checkpoint: false,
+        audit: None,
         supervisor: running.supervisor.clone(),
         registry: running.registry.clone(),
     })

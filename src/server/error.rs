@@ -2,15 +2,16 @@
 
 use std::path::PathBuf;
 
+use crate::audit::AuditError;
 use crate::bootstrap::{DiscoveryError, PlanError};
 use crate::certs::CertError;
 use crate::consensus::{ConsensusError, ProposeError};
 use crate::maintenance::HashMismatch;
 use crate::proxy::ProxyError;
 use crate::state::StateError;
-use crate::storage::StorageError;
 use crate::storage::go_etcd_data::KEEP_KEYS;
 use crate::storage::wal::WalError;
+use crate::storage::{StorageError, encryption};
 use crate::telemetry::logging::LogError;
 use crate::tokens::KeyError;
 use crate::transport::{BindError, TlsError};
@@ -21,6 +22,9 @@ pub enum ServerError {
     /// Logging cannot be set up.
     #[error(transparent)]
     Log(#[from] LogError),
+    /// The audit log cannot be opened, or its policy is invalid.
+    #[error(transparent)]
+    Audit(#[from] AuditError),
     /// The tokio runtime or one of its helper threads cannot be started.
     #[error("cannot start the runtime: {0}")]
     Runtime(#[source] std::io::Error),
@@ -39,6 +43,9 @@ pub enum ServerError {
     /// The data directory or the state database cannot be opened.
     #[error(transparent)]
     Storage(#[from] StorageError),
+    /// A master key of encryption at rest is unusable.
+    #[error(transparent)]
+    MasterKey(#[from] encryption::KeyError),
     /// Other users can access a data directory, and `--allow-loose-modes` is false.
     #[error(
         "the directory {directory} has mode {mode:04o}, so that other users of this machine can reach \

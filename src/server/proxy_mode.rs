@@ -103,6 +103,10 @@ async fn start(
     inherited: Inherited,
     supervisor: &Supervisor,
 ) -> Result<Running, ServerError> {
+    if config.audit.output.is_some() {
+        let message = "a proxy writes no audit log: set --audit-log-output on the members instead";
+        return Err(ServerError::Failed(message.to_owned()));
+    }
     let dir = ProxyDir::open(&config.member.data_dir, config.member.wal_dir.as_deref())?;
     let (listening, tls) = listeners::bind_for_proxy(config, inherited).await?;
     let credentials = listeners::credentials_of_proxy(config)?;

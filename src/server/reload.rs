@@ -1,9 +1,11 @@
-//! Handles SIGHUP: reloads certificates, JWT keys and the log level, and reopens the log files.
+//! Handles SIGHUP: reloads certificates, JWT keys, the log level and the audit policy, and
+//! reopens the log files.
 
 use super::Reread;
 use super::auth_tokens::Authenticators;
 use super::service_status::StatusReporter;
 use super::start::Running;
+use crate::audit::AuditLog;
 use crate::telemetry::logging::LogHandle;
 use crate::transport::Credentials;
 
@@ -11,6 +13,7 @@ pub(super) struct Reloader<'a> {
     log: LogHandle,
     credentials: Vec<Credentials>,
     access: Authenticators,
+    audit: Option<AuditLog>,
     reporter: StatusReporter,
     reread: &'a Reread<'a>,
 }
@@ -18,8 +21,8 @@ pub(super) struct Reloader<'a> {
 impl<'a> Reloader<'a> {
     pub(super) fn new(log: LogHandle, running: &Running, reread: &'a Reread<'a>) -> Self {
         let (credentials, reporter) = (running.credentials.clone(), running.reporter.clone());
-        let access = running.access.clone();
-        Self { log, credentials, access, reporter, reread }
+        let (access, audit) = (running.access.clone(), running.audit.clone());
+        Self { log, credentials, access, audit, reporter, reread }
     }
 
     /// Reloads log and credentials; a part that fails to load is logged and keeps its old value.
@@ -27,7 +30,7 @@ impl<'a> Reloader<'a> {
         self.reporter.reloading();
         tracing::info!("received signal; reloading certificates, log level and log files");
         self.log.reopen();
-        let renewed = [self.level(), self.certificates(), self.keys()];
+        let renewed = [self.audit(), self.level(), self.certificates(), self.keys()];
         self.reporter.ready(if renewed.contains(&false) {
             "; the last reload failed, see the log"
         } else {
@@ -53,6 +56,12 @@ impl<'a> Reloader<'a> {
                 false
             }
         }
+    }
+
+    fn audit(&self) -> bool {
+        let Some(Err(error)) = self.audit.as_ref().map(AuditLog::reload) else { return true };
+        tracing::error!(%error, "kept the old audit policy");
+        false
     }
 
     fn keys(&self) -> bool {

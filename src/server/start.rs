@@ -10,8 +10,9 @@ use super::error::ServerError;
 use super::listeners::Listeners;
 use super::open_stores::{check_for_go_etcd_data, open_state, open_wal, wait_for_space};
 use super::service_status::{Phase, Serving, StatusReporter};
-use super::{certificates, hardening, listeners, start_log, watchdog};
+use super::{certificates, encryption, hardening, listeners, master_keys, start_log, watchdog};
 use crate::api::{Backend, Health, Tracer, peer};
+use crate::audit::AuditLog;
 use crate::bootstrap::{Identity, Plan, local_address, peer_url_mismatch, plan};
 use crate::config::Config;
 use crate::consensus::{self, Node, PeerIdentity, Settings};
@@ -40,6 +41,7 @@ pub(super) struct Running {
     pub(super) data_dir: DataDir,
     pub(super) credentials: Vec<Credentials>,
     pub(super) access: Authenticators,
+    pub(super) audit: Option<AuditLog>,
     /// The status that health checks report.
     pub(super) health: watch::Sender<Health>,
     pub(super) member: MemberId,
@@ -57,8 +59,8 @@ pub(super) async fn start(
 ) -> Result<Running, ServerError> {
     let registry = registry(config);
     let reporter = StatusReporter::start(Arc::clone(notifier), supervisor);
-    let opened = open(config, &registry, &reporter, inherited).await?;
-    let Opened { mut data_dir, mut bound, plan, space, wal, recovered, access } = opened;
+    let opened = open(config, &registry, &reporter, inherited, supervisor).await?;
+    let Opened { mut data_dir, mut bound, plan, space, wal, recovered, access, audit } = opened;
     let identity = plan.identity();
     let (machine, reader) = open_state(config, &data_dir, &space, &access, supervisor, &registry)?;
     let logged = recovered.last.as_ref().map_or(0, |last| last.index + 1);
@@ -89,6 +91,7 @@ pub(super) async fn start(
         registry: &registry,
         credentials: bound.credentials(),
         access: &access,
+        audit: audit.clone(),
     };
     let backend = Arc::new(backend(config, identity, &parts, health_receiver)?);
     // Start the certificate tasks before waiting for a quorum, because the cluster's CAs may have
@@ -111,6 +114,7 @@ pub(super) async fn start(
         data_dir,
         credentials,
         access,
+        audit,
         health,
         member: identity.member,
         election_timeout: config.member.election_timeout,
@@ -143,6 +147,7 @@ struct Opened {
     wal: Wal,
     recovered: Recovered,
     access: Authenticators,
+    audit: Option<AuditLog>,
 }
 
 async fn open(
@@ -150,24 +155,31 @@ async fn open(
     registry: &Registry,
     reporter: &StatusReporter,
     inherited: Inherited,
+    supervisor: &Supervisor,
 ) -> Result<Opened, ServerError> {
     let access = Authenticators::open(config, registry)?;
     check_for_go_etcd_data(config)?;
-    let data_dir = hardening::open_data_dir(config)?;
+    let mut data_dir =
+        hardening::open_data_dir(config, &master_keys::load(config, reporter).await?)?;
     // Bind before the WAL is written, so that a port in use does not leave a half-bootstrapped
     // member.
     let bound = listeners::bind(config, registry, inherited).await?;
+    let audit = AuditLog::start(&config.audit, &config.member.name, registry, supervisor)?;
+    if let Some(log) = audit.clone() {
+        bound.counters().events.observe(move |event| log.record_certificate_event(event));
+    }
     let peer_credentials = bound.peer_credentials();
     reporter.set_phase(Phase::Waiting("looking for the other members"));
     let plan = plan(config, data_dir.identity(), peer_credentials).await?;
     let space = Space::new(&data_dir.state(), &data_dir.wal());
     wait_for_space(&space, reporter).await;
+    encryption::apply(&mut data_dir, reporter, registry)?;
     reporter.set_phase(Phase::Working("opening the log"));
     let (wal, recovered) = open_wal(config, &data_dir, registry)?;
     let plan = plan.with_log(recovered.is_empty(), config, peer_credentials).await?;
     start_log::member_ids(plan.identity(), !plan.is_new(), registry);
     reporter.set_phase(Phase::Working("opening the state"));
-    Ok(Opened { data_dir, bound, plan, space, wal, recovered, access })
+    Ok(Opened { data_dir, bound, plan, space, wal, recovered, access, audit })
 }
 
 /// Starts the peer and metrics listeners, which must work before there is a leader.
@@ -355,6 +367,7 @@ fn start_maintenance(config: &Config, parts: &Shared<'_>) -> Lessor {
         node: parts.node.clone(),
         election: config.member.election_timeout,
         checkpoint: config.features.lease_checkpoint,
+        audit: parts.audit.clone(),
         supervisor: parts.supervisor.clone(),
         registry: parts.registry.clone(),
     })
@@ -370,6 +383,7 @@ struct Shared<'a> {
     registry: &'a Registry,
     credentials: Vec<Credentials>,
     access: &'a Authenticators,
+    audit: Option<AuditLog>,
 }
 
 fn backend(
@@ -404,6 +418,7 @@ fn backend(
         ids: RequestIds::new(identity.member, started),
         settings: config.member.clone(),
         tracer: start_tracer(config, parts)?,
+        audit: parts.audit.clone(),
         health,
         registry: parts.registry.clone(),
         hashes: Arc::new(Semaphore::new(Backend::HASHES)),

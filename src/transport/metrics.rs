@@ -2,6 +2,7 @@
 
 use std::time::Instant;
 
+use super::events::CertificateEvents;
 use super::tls::client_expiry::ClientExpiries;
 use crate::telemetry::metrics::{
     HistogramVec, IntCounterVec, IntGauge, IntGaugeVec, Registry, buckets,
@@ -23,6 +24,8 @@ pub struct Metrics {
     pub(super) revoked: IntCounterVec,
     pub(super) clients: ClientExpiries,
     plaintext: IntGaugeVec,
+    /// What is counted about certificates is also reported here, one event at a time.
+    pub events: CertificateEvents,
 }
 
 impl Metrics {
@@ -61,6 +64,7 @@ impl Metrics {
                 &["listener"],
             ),
             reloads,
+            events: CertificateEvents::default(),
             generation: registry.gauge(
                 "etcd_rs_tls_generation",
                 "The number of TLS credential sets taken into use since start.",

@@ -7,6 +7,7 @@
 mod connection_memory;
 pub(crate) mod dns;
 mod error;
+mod events;
 #[cfg(any(test, fuzzing))]
 pub(crate) mod fuzz;
 mod handshake;
@@ -25,6 +26,7 @@ pub use crate::types::signatures::signed_by;
 pub use connection_memory::{Account, Charge, Full, Memory, MemoryLimits};
 pub use dns::{Resolver, Service};
 pub use error::{BindError, TlsError};
+pub use events::CertificateEvent;
 pub use http1::disconnect::{Departure, DisconnectGuard};
 pub use http1::upgrade::Takeover;
 pub use http2::write_coalescing::{Coalescing, Outbox, gather};

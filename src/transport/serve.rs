@@ -227,6 +227,12 @@ impl<S> Shared<S> {
     fn report_revoked(&self, remote: &str, serial: &str) {
         let listener = self.serving.name;
         self.serving.metrics.revoked.with_label_values(&[listener]).inc();
+        self.serving.metrics.events.emit(&super::CertificateEvent {
+            name: "ConnectionRevoked",
+            is_refusal: true,
+            certificate: None,
+            fields: &[("serial", serial), ("address", remote), ("listener", listener)],
+        });
         tracing::warn!(
             "remote-addr" = remote,
             listener,
@@ -246,6 +252,12 @@ impl<S> Shared<S> {
         if self.accepts.credentials.is_some() || rejected.reason == "tls_on_plaintext" {
             let labels = &[listener, rejected.reason];
             self.serving.metrics.handshake_failures.with_label_values(labels).inc();
+            self.serving.metrics.events.emit(&super::CertificateEvent {
+                name: "Handshake",
+                is_refusal: true,
+                certificate: rejected.certificate.as_deref(),
+                fields: &[("address", remote), ("listener", listener), ("error", rejected.reason)],
+            });
         }
         self.quiet.log(|hidden| {
             let info = rejected.certificate.as_deref();

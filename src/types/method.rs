@@ -39,10 +39,10 @@ pub enum Guard {
     PerKey,
 }
 
-/// Whether the audit log has a line for every call.
+/// Whether the server's own log has a line for every call, also without an audit log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Audit {
-    /// Calls are audit-logged, as the method changes members or users, or copies all data.
+    /// Calls are logged, as the method changes members or users, or copies all data.
     Logged,
     Silent,
 }

@@ -7,6 +7,8 @@
     reason = "a test fails by panicking; helpers outside of #[test] functions are part of the tests"
 )]
 
+mod archive;
+mod audit;
 mod auth;
 mod cert;
 mod cluster;
@@ -16,6 +18,7 @@ mod daemon;
 mod differential;
 mod discovery;
 mod durability;
+mod encryption;
 mod grpc_proxy;
 mod hostile;
 mod json_gateway;

@@ -4,6 +4,7 @@
 //! the code at `Unknown`. Every match is exhaustive: a new error of a lower layer does not compile
 //! until it has a code and a text.
 
+mod audit;
 mod auth;
 mod consensus;
 mod state;
@@ -12,6 +13,7 @@ use std::time::Duration;
 
 use tonic::{Code, Status};
 
+pub use audit::*;
 pub use auth::*;
 pub use consensus::*;
 pub use state::*;

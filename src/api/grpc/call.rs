@@ -14,6 +14,7 @@ use tokio::sync::watch as channel;
 use tonic::{Code, Status};
 
 use super::Shared;
+use super::audit::AuditedCall;
 use super::framing::body::{Body, Encoded, IntoEncoded, refuse, respond};
 use super::framing::frame::Frames;
 use super::framing::stream::{Messages, StreamMemory, Yield};
@@ -39,6 +40,8 @@ pub(super) struct CallContext {
     pub(super) account: Account,
     /// The memory charged to the connection for the open call, see [`super::CALL_BYTES`].
     pub(super) charge: Charge,
+    /// The entry of a call with one request, if the audit log wants it.
+    pub(super) audit: Option<Box<AuditedCall>>,
 }
 
 /// The context of a handler that may block on other clients, such as `Lock`.
@@ -87,16 +90,23 @@ where
     {
         Box::pin(async move {
             let deadline = self.context.options.deadline;
-            let result = deadline
+            let mut result = deadline
                 .limit(pin!(async {
                     let request = self.only().await?;
                     self.context.guard().await?;
+                    self.context.announce().await?;
                     deadline.check()?;
                     handler(&mut self.context, request).await?.encode()
                 }))
                 .await;
             // Free the request's memory charge before the response is charged.
             drop(self.frames);
+            if let Some(receipt) =
+                self.context.audit.take().and_then(|mut audit| audit.respond(&result))
+                && let Err(error) = Box::pin(receipt.stored()).await
+            {
+                result = Err(errors::unrecorded(error));
+            }
             self.context.finish(result)
         })
     }
@@ -136,13 +146,18 @@ where
     {
         Box::pin(async move {
             let deadline = self.context.options.deadline;
-            let started = deadline
+            let mut started = deadline
                 .limit(pin!(async {
                     let request = self.only().await?;
                     self.context.guard().await?;
+                    self.context.announce().await?;
                     handler(&mut self.context, request).await
                 }))
                 .await;
+            if let Some(mut audit) = self.context.audit.take() {
+                let error = started.as_ref().err().cloned();
+                started = Box::pin(audit.open(error.as_ref())).await.and(started);
+            }
             match started {
                 Ok(source) => self.context.stream(source),
                 Err(status) => self.context.finish(Err(status)),
@@ -152,7 +167,7 @@ where
 
     async fn only<Q: Message + Default>(&mut self) -> Result<Q, Status> {
         let message = self.frames.only().await?;
-        let CallContext { meter, shared, .. } = &mut self.context;
+        let CallContext { meter, shared, audit, .. } = &mut self.context;
         meter.received(message.len());
         meter.request = message.len();
         self.frames.charge_decoded(meter.method, &message, shared.backend.settings.max_txn_ops)?;
@@ -161,6 +176,9 @@ where
         meter.message = (meter.method.kind() == Kind::Unary).then(|| message.clone());
         if let Some(trace) = meter.trace() {
             trace.start_operation(meter.method, &message);
+        }
+        if let Some(audit) = audit {
+            audit.describe(&message);
         }
         Q::decode(message).map_err(|error| errors::undecodable(&error))
     }
@@ -174,6 +192,14 @@ impl CallContext {
     fn waiting_caller(&mut self) -> WaitingCaller {
         let (shared, account) = (Arc::clone(&self.shared), self.account.clone());
         WaitingCaller { shared, credentials: self.credentials(), account }
+    }
+
+    /// If the audit log refuses what it cannot record, waits until the call may be executed.
+    async fn announce(&mut self) -> Result<(), Status> {
+        match &mut self.audit {
+            Some(audit) if audit.refuses() => Box::pin(audit.begin()).await,
+            _ => Ok(()),
+        }
     }
 
     /// Rejects callers who lack the login or the role that the method's [`Guard`] requires.

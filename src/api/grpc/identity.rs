@@ -54,6 +54,16 @@ impl CallCredentials {
         self.record.as_ref()?.trace.as_ref()
     }
 
+    /// The user that a permission check of an audited call has found.
+    pub(super) fn identified(&self) -> Option<&Arc<str>> {
+        self.record.as_ref()?.user.get()
+    }
+
+    /// The user for the audit log, also if the call ended before any permission check.
+    pub(super) fn user(&self, backend: &Backend) -> Option<Arc<str>> {
+        self.identified().cloned().or_else(|| self.caller(backend).ok()?.name().cloned())
+    }
+
     /// The client's address, for per-address limits; `None` on a Unix socket.
     pub(super) fn address(&self) -> Option<IpAddr> {
         let remote = self.remote.as_deref()?.parse::<SocketAddr>().ok()?;

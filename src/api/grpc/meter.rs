@@ -4,9 +4,10 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
-use tonic::Code;
+use tonic::{Code, Status};
 
 use super::Shared;
+use super::audit::Auditor;
 use super::record::CallRecord;
 use super::slow_log::FinishedCall;
 use super::spans::CallTrace;
@@ -18,6 +19,8 @@ pub(super) struct Meter {
     shared: Arc<Shared>,
     pub(super) method: Method,
     record: Option<Arc<CallRecord>>,
+    /// Records the requests and the end of a stream in the audit log.
+    pub(super) auditor: Option<Box<Auditor>>,
     began: Option<Instant>,
     /// The request of a unary call, for the slow-request log. It shares memory with the decoded
     /// request.
@@ -47,6 +50,7 @@ impl Meter {
             shared,
             method,
             record,
+            auditor: None,
             began,
             message: None,
             request: 0,
@@ -74,6 +78,13 @@ impl Meter {
     /// Counts further bytes of a message that is counted already.
     pub(super) fn sent_more(&self, bytes: usize) {
         self.shared.metrics.sent_bytes.inc_by(bytes as u64);
+    }
+
+    pub(super) fn end_stream(&mut self, status: &Status) {
+        if let Some(auditor) = self.auditor.take() {
+            auditor.end_stream(status);
+        }
+        self.finish(status.code());
     }
 
     pub(super) fn finish(&mut self, code: Code) {

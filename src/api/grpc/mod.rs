@@ -1,5 +1,6 @@
 //! The gRPC server: admits a call by its path and metadata, and routes it to its handler.
 
+mod audit;
 mod call;
 mod deadline;
 mod framing;
@@ -23,10 +24,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use http::{HeaderMap, Request, StatusCode};
+use http::{Extensions, HeaderMap, Request, StatusCode};
 use tokio::sync::watch as channel;
-use tonic::{Code, Status};
+use tonic::Status;
 
+use audit::Auditor;
+pub(in crate::api) use audit::request::kind as audit_kind;
+pub(in crate::api) use audit::{AuditedCall, Via};
 pub(crate) use call::Reply;
 use call::{Call, CallContext};
 pub(crate) use deadline::{Deadline, parse_timeout};
@@ -53,10 +57,11 @@ use super::backend::Backend;
 use super::errors;
 use super::metrics::Metrics;
 use super::response_budget::Budget;
+use crate::backup::export::WITHOUT_KEYS;
 use crate::config::MetricsMode;
 use crate::tasks::{Stage, Stop, Supervisor};
-use crate::transport::Memory;
-use crate::types::method::{Method, ServedBy, Source};
+use crate::transport::{Account, Memory};
+use crate::types::method::{Kind, Method, ServedBy, Source};
 
 /// Streams that require a leader end after this many consecutive checks without one, an election
 /// timeout apart, as in etcd.
@@ -123,27 +128,42 @@ impl Grpc {
     {
         let (mut head, body) = request.into_parts();
         let Some(method) = Method::find(head.uri.path()) else {
-            return refused(&unknown(head.uri.path()));
+            let status = unknown(head.uri.path());
+            if let Some(mut call) = self.audit(None, &head.headers, &head.extensions) {
+                call.refuse(&status);
+            }
+            return refused(&status);
         };
-        let record = CallRecord::start(&self.shared.backend, method, &head);
+        let backend = &self.shared.backend;
+        let is_audited = audit::is_wanted(backend, method);
+        let record = CallRecord::start(backend, method, &head, is_audited);
         let credentials = CallCredentials::of(&head.headers, head.extensions.get(), record.clone());
+        let auditor = || Auditor::new(backend, Some(method), &head.extensions, credentials.clone());
+        let auditor = is_audited.then(auditor).flatten();
         let mut meter = Meter::start(Arc::clone(&self.shared), method, record);
-        let options = CallOptions { deadline, needs_leader: needs_leader(&head.headers) };
-        let encoding = match self.admit(method, options, &head.headers) {
-            Ok(encoding) => encoding,
+        let omits_keys = method == Method::Snapshot && head.headers.contains_key(WITHOUT_KEYS);
+        let options =
+            CallOptions { deadline, needs_leader: needs_leader(&head.headers), omits_keys };
+        let account: Account =
+            head.extensions.remove().unwrap_or_else(|| Memory::default().account());
+        let admitted = self.admit(method, options, &head.headers).and_then(|encoding| {
+            Ok((encoding, account.charge(CALL_BYTES).map_err(errors::memory_full)?))
+        });
+        let (encoding, charge) = match admitted {
+            Ok(admitted) => admitted,
             Err(status) => {
+                if let Some(auditor) = auditor {
+                    auditor.into_call().refuse(&status);
+                }
                 meter.finish(status.code());
                 return refused(&status);
             }
         };
-        let account = head.extensions.remove().unwrap_or_else(|| Memory::default().account());
-        let charge = match account.charge(CALL_BYTES) {
-            Ok(charge) => charge,
-            Err(full) => {
-                meter.finish(Code::ResourceExhausted);
-                return refused(&errors::memory_full(full));
-            }
-        };
+        if method.kind() != Kind::Unary {
+            meter.auditor = auditor.clone().map(Box::new);
+        }
+        // A stream of requests has an entry for each of them instead.
+        let auditor = auditor.filter(|_| method.kind() != Kind::BidiStream);
         let limit = self.shared.backend.max_message_bytes();
         let frames = Frames::new(body, limit, account.clone()).with_encoding(encoding);
         let context = CallContext {
@@ -153,8 +173,22 @@ impl Grpc {
             credentials,
             account,
             charge,
+            audit: auditor.map(|auditor| Box::new(auditor.into_call())),
         };
         route(method, Call { frames, context })
+    }
+
+    /// Starts the audit log's entry of a request that may be refused before [`Self::call`].
+    pub(in crate::api) fn audit(
+        &self,
+        method: Option<Method>,
+        headers: &HeaderMap,
+        extensions: &Extensions,
+    ) -> Option<AuditedCall> {
+        let backend = &self.shared.backend;
+        backend.audit.as_ref()?;
+        let credentials = CallCredentials::of(headers, extensions.get(), None);
+        Auditor::new(backend, method, extensions, credentials).map(Auditor::into_call)
     }
 
     /// Checks whether a gRPC call may start, by its metadata alone; returns its compression.
@@ -182,8 +216,11 @@ impl Grpc {
 }
 
 /// Checks the HTTP method and `grpc-timeout` of a call. Returns its deadline, or the response that
-/// rejects it.
-pub(super) fn check_head<B>(request: &Request<B>) -> Result<Deadline, Reply> {
+/// rejects it, whose status `rejected` gets first.
+pub(super) fn check_head<B>(
+    request: &Request<B>,
+    rejected: impl FnOnce(&Status),
+) -> Result<Deadline, Reply> {
     let (code, status) = match deadline::timeout(request.headers()) {
         Err(malformed) => (StatusCode::BAD_REQUEST, malformed),
         Ok(_) if request.method() != http::Method::POST => {
@@ -192,6 +229,7 @@ pub(super) fn check_head<B>(request: &Request<B>) -> Result<Deadline, Reply> {
         Ok(Some(Duration::ZERO)) => (StatusCode::OK, errors::deadline_exceeded()),
         Ok(timeout) => return Ok(Deadline::after(timeout)),
     };
+    rejected(&status);
     let mut response = refuse(&status);
     *response.status_mut() = code;
     Err(Box::pin(std::future::ready(response)))
@@ -240,6 +278,9 @@ where
         Method::Defragment => call.unary(maintenance::defragment),
         Method::Hash => call.unary(maintenance::hash),
         Method::HashKv => call.unary(maintenance::hash_kv),
+        Method::Snapshot if call.context.options.omits_keys => {
+            call.server_stream(snapshot::without_keys)
+        }
         Method::Snapshot => call.server_stream(snapshot::snapshot),
         Method::MoveLeader => call.unary(maintenance::move_leader),
         Method::Downgrade => call.unary(downgrade::downgrade),

@@ -1,4 +1,5 @@
-//! What is recorded about a call besides metrics: its audit log line and its trace.
+//! What is recorded about a call besides metrics: its user, its trace, and the log line of an
+//! administrative call.
 
 use std::sync::{Arc, OnceLock};
 
@@ -20,16 +21,23 @@ pub(super) struct CallRecord {
 }
 
 impl CallRecord {
-    pub(super) fn start(backend: &Backend, method: Method, head: &Parts) -> Option<Arc<Self>> {
+    /// `is_audited` says that the audit log wants to know the user.
+    pub(super) fn start(
+        backend: &Backend,
+        method: Method,
+        head: &Parts,
+        is_audited: bool,
+    ) -> Option<Arc<Self>> {
         let trace =
             backend.tracer.as_ref().and_then(|tracer| CallTrace::start(tracer, method, head));
-        (trace.is_some() || method.audit() == Audit::Logged).then(|| {
-            let caller = head.extensions.get().cloned();
+        let is_logged = method.audit() == Audit::Logged;
+        (trace.is_some() || is_logged || is_audited).then(|| {
+            let caller = is_logged.then(|| head.extensions.get().cloned()).flatten();
             Arc::new(Self { method, caller, user: OnceLock::new(), trace })
         })
     }
 
-    /// Ends the trace and writes the audit log line, whether the call succeeded or not.
+    /// Ends the trace and logs an administrative call, whether the call succeeded or not.
     pub(super) fn finish(&self, code: Code) {
         if let Some(trace) = &self.trace {
             trace.finish(code);

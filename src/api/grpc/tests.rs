@@ -127,6 +127,7 @@ fn backend(running: &Running, health: watch::Receiver<Health>) -> Backend {
         node: node.clone(),
         election: Duration::from_secs(1),
         checkpoint: false,
+        audit: None,
         supervisor: running.supervisor.clone(),
         registry: running.registry.clone(),
     });
@@ -169,6 +170,7 @@ fn backend(running: &Running, health: watch::Receiver<Health>) -> Backend {
         ids: RequestIds::new(MemberId(1), 1),
         settings: crate::config::Member::default(),
         tracer: None,
+        audit: None,
         health,
         disk,
         registry: running.registry.clone(),
@@ -259,7 +261,7 @@ async fn malformed_calls_get_grpc_go_errors() {
     }
     let silent = StreamBody::new(futures::stream::pending::<Result<Frame<Bytes>, Infallible>>());
     let late = Request::post(put).header("grpc-timeout", "1m").body(silent).unwrap();
-    let deadline = check_head(&late).ok().unwrap();
+    let deadline = check_head(&late, |_| {}).ok().unwrap();
     let late = member.grpc.call(late, deadline).await;
     assert_eq!(late.headers()["grpc-status"], "4");
     member.running.stop().await;

@@ -1,5 +1,6 @@
 //! The HTTP endpoints beside gRPC: version, health checks, metrics and profiles.
 
+mod audit;
 mod checks;
 mod cross_origin;
 mod health;
@@ -21,6 +22,7 @@ use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
 use super::Backend;
+pub(in crate::api) use audit::Recorded;
 
 use crate::types::clock::unix_time;
 use crate::types::version::{Level, Minor};
@@ -37,13 +39,13 @@ pub fn client_router(backend: &Arc<Backend>, more: Router) -> Router {
         router = router.merge(pprof::router());
     }
     let gate = middleware::from_fn_with_state(Arc::clone(backend), cross_origin::gate);
-    router.fallback(respond::not_found_for).layer(gate)
+    audit::around(router.fallback(respond::not_found_for).layer(gate), backend)
 }
 
 /// The routes of a standalone discovery service: its directories and `/health`.
 pub fn discovery_router(backend: &Arc<Backend>, discovery: Router) -> Router {
     let health = health::Health::new(Arc::clone(backend));
-    discovery.merge(health.router()).fallback(respond::not_found_for)
+    audit::around(discovery.merge(health.router()).fallback(respond::not_found_for), backend)
 }
 
 /// The routes of `--listen-metrics-urls`: metrics and health checks, without CORS or host checks.

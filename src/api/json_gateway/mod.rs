@@ -36,8 +36,8 @@ use schema::Method;
 
 use super::backend::Backend;
 use super::errors;
-use super::grpc::{Deadline, Grpc, parse_timeout};
-use super::http::respond;
+use super::grpc::{AuditedCall, Deadline, Grpc, Via, parse_timeout};
+use super::http::{Recorded, respond};
 use crate::transport::{Departure, Memory};
 use crate::types;
 
@@ -88,6 +88,14 @@ impl Gateway {
         paths.into_iter().fold(Router::new(), route).with_state(self)
     }
 
+    /// Marks a response whose request [`Self::call`] records in the audit log.
+    fn recorded(&self, mut response: Response) -> Response {
+        if self.backend.audit.is_some() {
+            response.extensions_mut().insert(Recorded);
+        }
+        response
+    }
+
     /// Waits until the JSON gateway's concurrency limit admits another request.
     async fn permit(&self, departure: Option<&Departure>) -> Result<OwnedSemaphorePermit, Status> {
         if let Ok(permit) = Arc::clone(&self.permits).try_acquire_owned() {
@@ -102,18 +110,47 @@ impl Gateway {
             .ok_or_else(|| errors::too_many_json_requests(self.max_requests))
     }
 
-    async fn call(&self, method: &'static Method, request: Request) -> Result<Response, Status> {
+    /// `via` names the API for the audit log.
+    async fn call(
+        &self,
+        method: &'static Method,
+        request: Request,
+        via: Via,
+    ) -> Result<Response, Status> {
         let (head, body) = request.into_parts();
         let mut call = http::Request::new(());
         *call.uri_mut() = grpc_uri(method, &head);
         *call.headers_mut() = metadata(&head.headers);
-        let call_timeout = grpc_timeout(&head.headers)?;
         if !login::is_by_certificate(&head) {
             // grpc-gateway's marker header, which makes the gRPC layer ignore the client
             // certificate.
             call.headers_mut().insert("grpcgateway-accept", HeaderValue::from_static("*/*"));
         }
         call.extensions_mut().extend(head.extensions.clone());
+        let mut audit = None;
+        if self.backend.audit.is_some() {
+            call.extensions_mut().insert(via);
+            let known = types::method::Method::find(method.path);
+            audit = self.grpc.audit(known, call.headers(), call.extensions()).map(Box::new);
+        }
+        let result = self.forward(method, &head, call.map(|()| body), &mut audit).await;
+        if let (Some(mut audit), Err(status)) = (audit, &result) {
+            audit.refuse(status);
+        }
+        result
+    }
+
+    /// Converts the request, calls gRPC and converts the response. `audit` stands for the request
+    /// until the gRPC layer records it.
+    async fn forward(
+        &self,
+        method: &'static Method,
+        head: &http::request::Parts,
+        call: Request,
+        audit: &mut Option<Box<AuditedCall>>,
+    ) -> Result<Response, Status> {
+        let (call, body) = call.into_parts();
+        let call_timeout = grpc_timeout(&head.headers)?;
         let account = head.extensions.get().cloned().unwrap_or_else(|| Memory::default().account());
         let limit = self.backend.max_message_bytes().saturating_mul(JSON_BYTES);
         let requests = RequestStream::new(body, method, limit, REQUEST_TIMEOUT, &account)?;
@@ -126,7 +163,11 @@ impl Gateway {
         let departure = head.extensions.get::<Departure>();
         let permit = self.permit(departure).await?;
         let disconnect = departure.filter(|_| paths::may_last(method)).map(Departure::heed);
-        let reply = self.grpc.call(call.map(|()| body), Deadline::after(call_timeout)).await;
+        if let Some(audit) = audit.take() {
+            audit.discard();
+        }
+        let reply =
+            self.grpc.call(Request::from_parts(call, body), Deadline::after(call_timeout)).await;
         if let Some(status) = Status::from_header_map(reply.headers()) {
             return Err(request_error.get().cloned().unwrap_or(status));
         }
@@ -149,13 +190,13 @@ async fn serve(State(gateway): State<Gateway>, mut request: Request) -> Response
     let method = paths::method(request.uri().path());
     let refusal = if let Some(method) = method.filter(|_| websocket::is_wanted(request.headers())) {
         let accepted = websocket::accept(&gateway, method, &mut request);
-        accepted.unwrap_or_else(|status| refuse(&status))
+        accepted.map_or_else(|status| refuse(&status), |response| gateway.recorded(response))
     } else if request.method() != Verb::POST && method.is_some() {
         let status = Status::unimplemented("Method Not Allowed");
         error::refuse_with(StatusCode::METHOD_NOT_ALLOWED, &status)
     } else if let Some(method) = method {
-        let response = gateway.call(method, request).await;
-        return response.unwrap_or_else(|status| refuse(&status));
+        let response = gateway.call(method, request, Via("json")).await;
+        return gateway.recorded(response.unwrap_or_else(|status| refuse(&status)));
     } else {
         let elsewhere = respond::moved(request.uri());
         elsewhere.unwrap_or_else(|| refuse(&Status::not_found("Not Found")))

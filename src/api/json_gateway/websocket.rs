@@ -22,6 +22,7 @@ use tonic::Status;
 use super::schema::Method;
 use super::{Gateway, JSON_BYTES, error};
 use crate::api::errors;
+use crate::api::grpc::Via;
 use crate::api::http::respond;
 use crate::transport::{Departure, Memory, Takeover};
 use session::{IDLE_TIMEOUT, Session};
@@ -77,7 +78,7 @@ pub(super) fn accept(
     let gateway = gateway.clone();
     takeover.plan(request, move |stream, stop| {
         session.run(stream, stop, async move |body: Body| {
-            let result = gateway.call(method, call.map(|()| body)).await;
+            let result = gateway.call(method, call.map(|()| body), Via("websocket")).await;
             result.unwrap_or_else(|status| error::refuse(&status)).into_body()
         })
     });

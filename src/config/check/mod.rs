@@ -4,6 +4,7 @@ mod listeners;
 
 use serde::Deserialize;
 
+use super::settings::audit::Audit;
 use super::settings::auth::{self, Auth};
 use super::settings::cluster::Cluster;
 use super::settings::compaction::CorruptionChecks;
@@ -41,6 +42,7 @@ pub(super) const UNADVERTISED: &str =
 /// Runs all checks, in etcd's order.
 pub(super) fn check(stack: &Stack, config: &Config, found: &mut Diagnostics) {
     logs(stack, config, found);
+    audit(config, found);
     listeners::check(stack, config, found);
     discovery(stack, found);
     timers(config, found);
@@ -150,6 +152,29 @@ fn logs(stack: &Stack, config: &Config, found: &mut Diagnostics) {
         for key in log_outputs::rotation(Log::ROTATION.get(stack)).1 {
             found.warn(format!("log-rotation-config-json: unknown key {key} is ignored"));
         }
+    }
+}
+
+fn audit(config: &Config, found: &mut Diagnostics) {
+    let audit = &config.audit;
+    if audit.output.is_none() && *audit != Audit::default() {
+        found.error(
+            "the audit log settings need --audit-log-output; without it nothing is recorded",
+        );
+    }
+    let Some(file) = audit.file() else {
+        if audit.output.is_some()
+            && audit.rotation_config_json != Audit::default().rotation_config_json
+        {
+            found.warn("--audit-log-rotation-config-json changes nothing: the output is no file");
+        }
+        return;
+    };
+    if config.log.outputs.iter().any(|output| file == std::path::Path::new(output)) {
+        found.error("--audit-log-output is among --log-outputs; give the audit log its own file");
+    }
+    if let Err(error) = serde_json::from_str::<Rotation>(&audit.rotation_config_json) {
+        found.error(format!("invalid --audit-log-rotation-config-json: {error}"));
     }
 }
 

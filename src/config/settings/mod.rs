@@ -3,11 +3,13 @@
 //! To add a setting, add a field to one of the `settings!` blocks in this directory. Then
 //! `ETCD_WRITE_DOCS=1 cargo test --lib config::generated` updates the manual and the sample file.
 
+pub(super) mod audit;
 pub(super) mod auth;
 pub(super) mod cipher_suites;
 pub(super) mod cluster;
 pub(super) mod compaction;
 pub(super) mod discovery;
+pub(super) mod encryption;
 pub(super) mod features;
 pub(super) mod initial_cluster;
 pub(super) mod log_outputs;
@@ -26,10 +28,12 @@ use super::invisible;
 use super::schema::{self, Setting};
 use super::stack::{Entry, Origin, Stack};
 use super::value::Kind;
+use audit::Audit;
 use auth::Auth;
 use cluster::Cluster;
 use compaction::{AutoCompaction, CorruptionChecks, RetentionFlags};
 use discovery::{DiscoveryFlags, Proxying};
+use encryption::Encryption;
 use features::Features;
 use logging::{Log, Tracing};
 use member::Member;
@@ -55,6 +59,8 @@ pub struct Config {
     pub pki_dir: Option<PathBuf>,
     /// Log level, format and outputs.
     pub log: Log,
+    /// The audit log.
+    pub audit: Audit,
     /// Distributed tracing.
     pub tracing: Tracing,
     /// Automatic compaction, and the pace of all compactions.
@@ -67,6 +73,8 @@ pub struct Config {
     pub hardening: Hardening,
     /// Authentication tokens and password hashing.
     pub auth: Auth,
+    /// The master keys of encryption at rest.
+    pub encryption: Encryption,
 }
 
 const SECTIONS: &[&[Setting]] = &[
@@ -78,10 +86,12 @@ const SECTIONS: &[&[Setting]] = &[
     PeerTls::SETTINGS,
     TlsLimits::SETTINGS,
     Log::SETTINGS,
+    Audit::SETTINGS,
     Tracing::SETTINGS,
     General::SETTINGS,
     Hardening::SETTINGS,
     Auth::SETTINGS,
+    Encryption::SETTINGS,
     RetentionFlags::SETTINGS,
     AutoCompaction::SETTINGS,
     Features::SETTINGS,
@@ -113,6 +123,7 @@ impl Config {
             tls,
             pki_dir: General::extract(stack, errors).pki_dir,
             log,
+            audit: Audit::extract(stack, errors),
             tracing: Tracing::extract(stack, errors),
             compaction,
             features: Features {
@@ -124,6 +135,7 @@ impl Config {
             comparisons: CorruptionChecks::extract(stack, errors),
             hardening,
             auth: Auth::extract(stack, errors),
+            encryption: Encryption::extract(stack, errors),
         }
     }
 }

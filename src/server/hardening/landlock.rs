@@ -57,6 +57,7 @@ fn create_directories(config: &Config) -> Result<(), String> {
     let member = &config.member;
     let data = [Some(member.data_dir.clone()), member.wal_dir.clone()].into_iter().flatten();
     let rotated = log_files(config).into_iter().filter(|_| config.log.enable_rotation);
+    let rotated = rotated.chain(config.audit.file().map(Path::to_path_buf));
     for path in data.chain(rotated.map(|file| parent(&file))) {
         let made = DirBuilder::new().recursive(true).mode(0o700).create(&path);
         // Failing to create the directory only disables Landlock; startup fails later, opening it.
@@ -66,7 +67,7 @@ fn create_directories(config: &Config) -> Result<(), String> {
 }
 
 /// The directories in which the server writes: data and WAL, certificates (renewed in place), log
-/// files (rotated), and the temporary directory if the profiler needs it.
+/// files and the audit log (rotated), and the temporary directory if the profiler needs it.
 fn writable(config: &Config) -> Vec<PathBuf> {
     let member = &config.member;
     let mut found = vec![member.data_dir.clone()];
@@ -80,6 +81,7 @@ fn writable(config: &Config) -> Vec<PathBuf> {
     for path in certificates.cloned().chain(log_files(config)).chain(resolved) {
         found.push(parent(&path));
     }
+    found.extend(config.audit.file().map(parent));
     existing_directories(found)
 }
 

@@ -49,6 +49,12 @@ impl CleanupThread {
     }
 }
 
+/// The backups of a log file, oldest first. Of one that is being compressed, the plain file.
+pub(crate) fn backups_of(log: &Path) -> Vec<PathBuf> {
+    let found = Backups::of(log, Rotation::default()).found();
+    found.into_values().filter_map(|files| files.into_iter().min()).collect()
+}
+
 impl Backups {
     pub(super) fn of(log: &Path, rotation: Rotation) -> Self {
         Self { log: log.to_path_buf(), rotation }
@@ -59,6 +65,14 @@ impl Backups {
     pub(super) fn next(&self, now: Duration) -> PathBuf {
         let (prefix, suffix) = self.name_parts();
         self.log.with_file_name(format!("{prefix}{}{suffix}", self.stamp(now)))
+    }
+
+    /// Like [`Self::next`], but never the name of an existing backup.
+    pub(super) fn unused(&self, mut now: Duration) -> PathBuf {
+        while self.next(now).exists() {
+            now += Duration::from_millis(1);
+        }
+        self.next(now)
     }
 
     fn run(&self, woken: &Receiver<()>) {

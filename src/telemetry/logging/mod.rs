@@ -25,9 +25,11 @@ use std::{io, path::PathBuf};
 
 pub use severity::Severity;
 
+pub(crate) use backups::backups_of;
 use output::Output;
+pub(crate) use output::journal_message;
 use queue::Queue;
-use rotate::Rotation;
+pub(crate) use rotate::{Rotating, Rotation};
 
 /// The value of `--log-format`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

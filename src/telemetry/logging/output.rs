@@ -78,7 +78,7 @@ impl Output {
         {
             *file = new;
         } else if let Self::Rotating(file) = self {
-            file.reopen();
+            let _ = file.reopen();
         }
     }
 }
@@ -114,18 +114,22 @@ fn journal(path: &Path) -> io::Result<Output> {
     Ok(Output::Journal { socket, identifier: name.unwrap_or_else(|| String::from("etcd")) })
 }
 
-/// Encodes an entry in the journal's native protocol. The message is length-prefixed, as it may
-/// contain newlines.
 fn journal_entry(line: &Line, identifier: &str) -> Vec<u8> {
-    let message = line.text.trim_end_matches('\n').as_bytes();
+    let (priority, package) = (line.severity.priority(), line.package.as_str());
+    let fields =
+        format!("PRIORITY={priority}\nPACKAGE={package}\nSYSLOG_IDENTIFIER={identifier}\n");
+    journal_message(line.text.trim_end_matches('\n').as_bytes(), &fields)
+}
+
+/// Encodes an entry in the journal's native protocol. The message is length-prefixed, as it may
+/// contain newlines; `fields` are lines of `NAME=value`.
+pub(crate) fn journal_message(message: &[u8], fields: &str) -> Vec<u8> {
     let mut entry = Vec::with_capacity(message.len() + 128);
     entry.extend_from_slice(b"MESSAGE\n");
     entry.extend_from_slice(&u64::try_from(message.len()).unwrap_or_default().to_le_bytes());
     entry.extend_from_slice(message);
-    let (priority, package) = (line.severity.priority(), line.package.as_str());
-    let rest =
-        format!("\nPRIORITY={priority}\nPACKAGE={package}\nSYSLOG_IDENTIFIER={identifier}\n");
-    entry.extend_from_slice(rest.as_bytes());
+    entry.push(b'\n');
+    entry.extend_from_slice(fields.as_bytes());
     entry
 }
 

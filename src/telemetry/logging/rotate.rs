@@ -19,7 +19,7 @@ const DEFAULT_MEGABYTES: u64 = 100;
 /// The settings of `--log-rotation-config-json`.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub(super) struct Rotation {
+pub(crate) struct Rotation {
     /// The size limit of the log file in megabytes; zero means 100.
     maxsize: u64,
     /// How many days backups are kept; zero means forever.
@@ -33,7 +33,7 @@ pub(super) struct Rotation {
 }
 
 impl Rotation {
-    pub(super) fn parse(json: &str) -> Result<Self, LogError> {
+    pub(crate) fn parse(json: &str) -> Result<Self, LogError> {
         serde_json::from_str(json).map_err(|error| LogError::Rotation {
             json: String::from(json),
             reason: error.to_string(),
@@ -47,7 +47,7 @@ impl Rotation {
 }
 
 /// A log file that is rotated when it reaches its size limit.
-pub(super) struct Rotating {
+pub(crate) struct Rotating {
     path: PathBuf,
     file: File,
     size: u64,
@@ -57,7 +57,7 @@ pub(super) struct Rotating {
 }
 
 impl Rotating {
-    pub(super) fn open(path: &Path, rotation: &Rotation) -> io::Result<Self> {
+    pub(crate) fn open(path: &Path, rotation: &Rotation) -> io::Result<Self> {
         let (file, size) = open(path)?;
         let backups = Backups::of(path, rotation.clone());
         let cleanup = CleanupThread::start(backups.clone())?;
@@ -67,23 +67,42 @@ impl Rotating {
 
     /// Writes a line, rotating first if it would exceed the size limit.
     pub(super) fn write(&mut self, text: &[u8]) -> io::Result<()> {
-        let more = u64::try_from(text.len()).unwrap_or(u64::MAX);
-        let full = self.size > 0 && self.size.saturating_add(more) > self.max_bytes;
         // If rotation fails, the line is still written to the oversized file.
-        let rotated = if full { self.rotate() } else { Ok(()) };
-        self.file.write_all(text)?;
-        self.size += more;
+        let rotated = if self.is_full(text.len()) { self.rotate() } else { Ok(()) };
+        self.append(text, &mut 0)?;
         rotated
     }
 
-    pub(super) fn reopen(&mut self) {
-        if let Ok((file, size)) = open(&self.path) {
-            (self.file, self.size) = (file, size);
-        }
+    /// Whether `more` bytes would take a file that is not empty beyond the size limit.
+    pub(crate) fn is_full(&self, more: usize) -> bool {
+        self.size > 0 && self.size.saturating_add(more as u64) > self.max_bytes
     }
 
-    fn rotate(&mut self) -> io::Result<()> {
-        match fs::rename(&self.path, self.backups.next(unix_time())) {
+    /// Writes `text` from the byte `*written` on, and advances that also if only a part succeeds.
+    pub(crate) fn append(&mut self, text: &[u8], written: &mut usize) -> io::Result<()> {
+        while *written < text.len() {
+            match self.file.write(&text[*written..]) {
+                Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
+                Ok(bytes) => (*written, self.size) = (*written + bytes, self.size + bytes as u64),
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(())
+    }
+
+    pub(crate) fn file(&self) -> &File {
+        &self.file
+    }
+
+    /// Opens the file anew by its path. If that fails, the old file stays in use.
+    pub(crate) fn reopen(&mut self) -> io::Result<()> {
+        (self.file, self.size) = open(&self.path)?;
+        Ok(())
+    }
+
+    pub(crate) fn rotate(&mut self) -> io::Result<()> {
+        match fs::rename(&self.path, self.backups.unused(unix_time())) {
             // Another program has already moved the log file.
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             renamed => renamed?,

@@ -19,6 +19,7 @@ use super::material::Material;
 use crate::config::{Tls, TlsLimits};
 use crate::files::Stamp;
 use crate::transport::error::TlsError;
+use crate::transport::events::CertificateEvent;
 use crate::transport::metrics::Metrics;
 use crate::types::certificate::CertificateInfo;
 use crate::types::clock::unix_time;
@@ -223,6 +224,7 @@ impl Credentials {
                 self.publish(live);
                 inner.metrics.reloads.with_label_values(&["success"]).inc();
                 tracing::info!(generation, "TLS credentials reloaded");
+                self.report("CertificatesReload", &state.material, None);
                 Ok(())
             }
             Err(error) => {
@@ -230,12 +232,28 @@ impl Credentials {
                 let text = error.to_string();
                 if state.fault.as_ref() != Some(&text) {
                     tracing::error!(error = %text, "TLS reload refused; credentials in use are kept");
+                    self.report("CertificatesReload", &state.material, Some(&text));
                     state.fault = Some(text);
                 }
                 self.reload_crls_only(state, generation);
                 Err(error)
             }
         }
+    }
+
+    /// Reports a reload, with the certificate that is in use after it.
+    fn report(&self, name: &'static str, material: &Material, error: Option<&str>) {
+        let certificate = material.certificate();
+        let file = self.inner.tls.cert_file.as_ref().map(|file| file.display().to_string());
+        let revoked = material.revoked().len().to_string();
+        let fields = [("file", file.as_deref()), ("revoked", Some(&*revoked)), ("error", error)];
+        let fields: Vec<_> = fields.iter().filter_map(|(name, it)| Some((*name, (*it)?))).collect();
+        self.inner.metrics.events.emit(&CertificateEvent {
+            name,
+            is_refusal: error.is_some(),
+            certificate: certificate.map(|(_, info)| info),
+            fields: &fields,
+        });
     }
 
     fn publish(&self, live: Live) {
@@ -261,6 +279,7 @@ impl Credentials {
                 state.material = material;
                 self.publish(live);
                 tracing::info!(generation, "TLS revocation lists reloaded, and nothing else");
+                self.report("RevocationsReload", &state.material, None);
             }
             Err(error) => tracing::error!(%error, "cannot enforce a newer revocation list"),
         }

@@ -17,7 +17,13 @@ use crate::support::wait::eventually;
 const CLOSED: &str = "closed a connection: its certificate was revoked";
 
 /// Our or the real `etcdctl`, with the certificate of the client `name`.
-fn ctl(kind: &Kind, certs: &CertDir, address: &str, name: &str, words: &[&str]) -> Command {
+pub(super) fn ctl(
+    kind: &Kind,
+    certs: &CertDir,
+    address: &str,
+    name: &str,
+    words: &[&str],
+) -> Command {
     let pair = certs.path(&format!("clients/{name}"));
     let mut command = Command::new(kind.program("etcdctl"));
     command.env_clear().args(["--dial-timeout=2s", "--command-timeout=4s"]);
@@ -33,7 +39,7 @@ fn watch(kind: &Kind, certs: &CertDir, address: &str, name: &str) -> Process {
     Process::start(&mut ctl(kind, certs, address, name, &["watch", "k"]))
 }
 
-fn put(certs: &CertDir, address: &str, name: &str, value: &str) -> bool {
+pub(super) fn put(certs: &CertDir, address: &str, name: &str, value: &str) -> bool {
     ctl(&Kind::Ours, certs, address, name, &["put", "k", value]).output().unwrap().status.success()
 }
 

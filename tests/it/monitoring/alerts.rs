@@ -32,6 +32,7 @@ fn every_metric_of_alerts_and_dashboard_is_exported() {
     let plain = address::reserve().to_string();
     let mut flags = pki.server_flags();
     flags.push(format!("--listen-metrics-urls=http://{plain}"));
+    flags.push("--audit-log-output=audit.log".to_owned());
     let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
     let server = Server::start_with(&Kind::Ours, "https", &flags);
     // Labelled series appear only after their first event.

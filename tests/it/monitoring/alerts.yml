@@ -10,6 +10,18 @@ tests:
       - {series: 'up{job="etcd", instance="c"}', values: 1x20}
       - {series: 'etcd_rs_tls_reload_total{job="etcd", instance="a", result="failure"}', values: 0x20}
     promql_expr_test: [{expr: &firing 'count by (alertname) (ALERTS{alertstate="firing"})', eval_time: 8m}]
+  - name: the audit log fails and drops lines
+    interval: 1m
+    input_series:
+      - {series: 'up{job="etcd", instance="a"}', values: 1x20}
+      - {series: 'etcd_rs_audit_output_failing{job="etcd", instance="a"}', values: 0x2 1x17}
+      - {series: 'etcd_rs_audit_dropped_lines_total{job="etcd", instance="a"}', values: 0x4 9x15}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 8m
+        exp_samples:
+          - {labels: '{alertname="EtcdAuditLogFails"}', value: 1}
+          - {labels: '{alertname="EtcdAuditLinesDropped"}', value: 1}
   - name: one of three is down
     interval: 30s
     input_series:

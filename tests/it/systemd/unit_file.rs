@@ -173,6 +173,8 @@ const KNOWN_TO_219: &[&str] = &[
 const NEWER_THAN_219: &[&str] = &[
     "StateDirectory",
     "StateDirectoryMode",
+    "LogsDirectory",
+    "LogsDirectoryMode",
     "ProtectKernelTunables",
     "ProtectKernelModules",
     "ProtectKernelLogs",

@@ -62,6 +62,14 @@ impl Encoded {
         Self::Large(Large { slot, length })
     }
 
+    /// Calls `read` with the start of the response, which includes its header.
+    pub(crate) fn with_head<T>(&self, read: impl FnOnce(&[u8]) -> T) -> T {
+        match self {
+            Self::Small(bytes) | Self::Applied(bytes, _) => read(bytes),
+            Self::Large(large) => read(&large.slot.head()),
+        }
+    }
+
     pub(crate) fn len(&self) -> usize {
         match self {
             Self::Small(bytes) | Self::Applied(bytes, _) => bytes.len(),

@@ -261,7 +261,7 @@ where
                 Poll::Pending
             }
             End::With(status) => {
-                this.meter.finish(status.code());
+                this.meter.end_stream(&status);
                 Poll::Ready(Some(Ok(Frame::trailers(trailers(&status)))))
             }
             End::Sent => Poll::Ready(None),

@@ -16,6 +16,7 @@ use tonic::Status;
 use super::lease::at_leader;
 use crate::api::backend::Backend;
 use crate::api::grpc::Shared;
+use crate::api::grpc::audit::Auditor;
 use crate::api::grpc::call::{Call, Reply};
 use crate::api::grpc::framing::frame::Frames;
 use crate::api::grpc::identity::CallCredentials;
@@ -41,6 +42,7 @@ where
     let renewals = Renewals {
         shared: Arc::clone(&call_context.shared),
         credentials: call_context.credentials.clone(),
+        auditor: call_context.meter.auditor.clone().map(Arc::from),
         account: call_context.account.clone(),
         frames,
         next: Batch::default(),
@@ -54,6 +56,7 @@ where
 struct Renewals<B> {
     shared: Arc<Shared>,
     credentials: CallCredentials,
+    auditor: Option<Arc<Auditor>>,
     account: Account,
     frames: Frames<B>,
     next: Batch,
@@ -146,9 +149,10 @@ impl<B: Body<Data = Bytes> + Unpin> Stream for Renewals<B> {
             } else {
                 let (shared, credentials) = (Arc::clone(&this.shared), this.credentials.clone());
                 let batch = std::mem::take(&mut this.next);
+                let auditor = this.auditor.clone();
                 this.in_flight = Some(match credentials.trace() {
-                    None => Box::pin(renew(shared, credentials, batch)),
-                    Some(_) => Box::pin(renew_traced(shared, credentials, batch)),
+                    None => Box::pin(renew(shared, credentials, auditor, batch)),
+                    Some(_) => Box::pin(renew_traced(shared, credentials, auditor, batch)),
                 });
             }
         }
@@ -156,9 +160,14 @@ impl<B: Body<Data = Bytes> + Unpin> Stream for Renewals<B> {
 }
 
 /// [`renew`] with a span for each renewed lease.
-async fn renew_traced(shared: Arc<Shared>, credentials: CallCredentials, batch: Batch) -> Renewed {
+async fn renew_traced(
+    shared: Arc<Shared>,
+    credentials: CallCredentials,
+    auditor: Option<Arc<Auditor>>,
+    batch: Batch,
+) -> Renewed {
     let began = SystemTime::now();
-    let renewed = renew(shared, credentials.clone(), batch).await;
+    let renewed = renew(shared, credentials.clone(), auditor, batch).await;
     if let Some(trace) = credentials.trace() {
         renewed.ids.as_slice().iter().for_each(|id| trace.lease_renewed(id.0, began));
     }
@@ -166,7 +175,12 @@ async fn renew_traced(shared: Arc<Shared>, credentials: CallCredentials, batch: 
 }
 
 /// Renews the leases of a batch up to the first that the caller may not renew.
-async fn renew(shared: Arc<Shared>, credentials: CallCredentials, batch: Batch) -> Renewed {
+async fn renew(
+    shared: Arc<Shared>,
+    credentials: CallCredentials,
+    auditor: Option<Arc<Auditor>>,
+    batch: Batch,
+) -> Renewed {
     let Batch { mut ids, charge } = batch;
     let backend = &shared.backend;
     // As in etcd, the header is taken before the renewal, so that its revision is not newer than
@@ -175,6 +189,12 @@ async fn renew(shared: Arc<Shared>, credentials: CallCredentials, batch: Batch) 
     let mut error = None;
     if let Some((index, status)) = first_denied(backend, &credentials, &ids).await {
         ids.truncate(index);
+        error = Some(status);
+    }
+    if let Some(auditor) = auditor
+        && let Err(status) = Box::pin(auditor.renewals(&ids)).await
+    {
+        ids.clear();
         error = Some(status);
     }
     let mut ttls = Vec::new();

@@ -12,6 +12,7 @@ use prost::Message;
 use tokio::task::coop::poll_proceed;
 use tonic::Status;
 
+use crate::api::grpc::audit::{AuditedCall, Auditor};
 use crate::api::grpc::call::{Call, Reply};
 use crate::api::grpc::framing::frame::{self, Frames};
 use crate::api::grpc::framing::stream::{Outgoing, Yield, prefix};
@@ -19,6 +20,7 @@ use crate::api::grpc::identity::CallCredentials;
 use crate::api::grpc::{Shared, refused};
 use crate::api::response_budget::Share;
 use crate::api::{errors, header};
+use crate::audit::Access;
 use crate::proto::etcdserverpb::watch_request::RequestUnion;
 use crate::proto::etcdserverpb::{WatchCreateRequest, WatchRequest};
 use crate::state::Demand;
@@ -41,26 +43,65 @@ where
         Err(full) => return refused(&errors::memory_full(full)),
     };
     let credentials = call_context.credentials.clone();
-    let watch_call =
-        WatchCall { shared, credentials, frames: Some(frames), stream, watchers, waiting: None };
+    let auditor = call_context.meter.auditor.clone();
+    let watch_call = WatchCall {
+        shared,
+        credentials,
+        auditor,
+        frames: Some(frames),
+        stream,
+        watchers,
+        waiting: None,
+    };
     Box::pin(std::future::ready(call_context.stream(watch_call)))
 }
 
 struct WatchCall<B> {
     shared: Arc<Shared>,
     credentials: CallCredentials,
+    auditor: Option<Box<Auditor>>,
     /// The watch requests; `None` once the client has half-closed, which does not end its watchers.
     frames: Option<Frames<B>>,
     stream: WatchStream,
     /// The memory charge for the stream's watchers.
     watchers: Charge,
-    /// A watch create request that waits for this member to apply the entry that issued its token.
+    /// A watch create request that waits for this member to apply the entry that issued its token,
+    /// or for its line in the audit log.
     waiting: Option<Waiting>,
 }
 
 struct Waiting {
     request: WatchCreateRequest,
-    caller: BoxFuture<'static, Result<Caller, Status>>,
+    admitted: BoxFuture<'static, Result<(), Status>>,
+}
+
+/// Checks that the caller may read the range of a watcher.
+fn admit(
+    shared: &Shared,
+    caller: Result<Caller, Status>,
+    request: &WatchCreateRequest,
+) -> Result<(), Status> {
+    let demand = Demand::Read { key: &first_key(request), range_end: &request.range_end };
+    shared.backend.reader.authorize(&caller?, demand).map_err(errors::of_apply)
+}
+
+/// A watcher treats an empty key as the smallest key.
+fn first_key(request: &WatchCreateRequest) -> Bytes {
+    if request.key.is_empty() { Bytes::from_static(UNBOUNDED) } else { request.key.clone() }
+}
+
+/// Records the verdict on a watcher, and returns it once the client may know.
+async fn record(
+    mut audit: AuditedCall,
+    request: &WatchCreateRequest,
+    admitted: Result<(), Status>,
+) -> Result<(), Status> {
+    audit.entry().key(Access::Watch, first_key(request), request.range_end.clone());
+    if request.start_revision > 0 {
+        audit.entry().number("at_revision", request.start_revision);
+    }
+    audit.begin().await?;
+    audit.open(admitted.as_ref().err()).await.and(admitted)
 }
 
 impl<B> WatchCall<B>
@@ -74,9 +115,9 @@ where
             // cooperative budget.
             let Poll::Ready(turn) = poll_proceed(context) else { break };
             if let Some(waiting) = &mut self.waiting {
-                let Poll::Ready(caller) = waiting.caller.as_mut().poll(context) else { break };
+                let Poll::Ready(admitted) = waiting.admitted.as_mut().poll(context) else { break };
                 if let Some(Waiting { request, .. }) = self.waiting.take() {
-                    self.create_for(caller, &request)?;
+                    self.create_if(admitted, &request)?;
                 }
             }
             let Some(frames) = &mut self.frames else { break };
@@ -93,31 +134,34 @@ where
     }
 
     fn create(&mut self, request: WatchCreateRequest) -> Result<(), Status> {
-        if let Some(caller) = self.credentials.at_once(&self.shared.backend) {
-            return self.create_for(caller, &request);
+        let audit = self.auditor.as_ref().and_then(|auditor| auditor.stream_request());
+        if audit.is_none()
+            && let Some(caller) = self.credentials.at_once(&self.shared.backend)
+        {
+            return self.create_if(admit(&self.shared, caller, &request), &request);
         }
         let (credentials, shared) = (self.credentials.clone(), Arc::clone(&self.shared));
-        let caller = Box::pin(async move { credentials.resolve(&shared.backend).await });
-        self.waiting = Some(Waiting { request, caller });
+        let wanted = request.clone();
+        let admitted = Box::pin(async move {
+            let admitted = admit(&shared, credentials.resolve(&shared.backend).await, &wanted);
+            match audit {
+                Some(audit) => record(audit, &wanted, admitted).await,
+                None => admitted,
+            }
+        });
+        self.waiting = Some(Waiting { request, admitted });
         Ok(())
     }
 
     /// Creates a watcher if the caller may read its range. Otherwise it sends a cancellation and
     /// the stream continues.
-    fn create_for(
+    fn create_if(
         &mut self,
-        caller: Result<Caller, Status>,
+        admitted: Result<(), Status>,
         request: &WatchCreateRequest,
     ) -> Result<(), Status> {
         let _span = self.credentials.trace().map(|trace| trace.watch(request));
-        // A watcher treats an empty key as the smallest key, so check the permission for that.
-        let key = if request.key.is_empty() { UNBOUNDED } else { request.key.as_ref() };
-        let demand = Demand::Read { key, range_end: &request.range_end };
-        let authorized = caller.and_then(|caller| {
-            let authorized = self.shared.backend.reader.authorize(&caller, demand);
-            authorized.map_err(errors::of_apply)
-        });
-        if let Err(refused) = authorized {
+        if let Err(refused) = admitted {
             self.stream.refuse(errors::as_go_prints(&refused));
             return Ok(());
         }

@@ -4,6 +4,7 @@
 //! other keys. An index is a revision, a TTL is a lease, and a long poll is a watcher. Old v2
 //! values are trimmed without a compaction, which preserves the history of other keys.
 
+mod audit;
 mod cluster;
 mod discovery;
 mod error;
@@ -29,6 +30,7 @@ use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
 use axum::response::Response;
 use axum::routing::any;
 
+pub(super) use self::audit::{describe_request, revision_of};
 use self::error::{Code, V2Error};
 use self::event::Event;
 use self::form::Form;

@@ -9,15 +9,20 @@ use super::form::Form;
 use super::path::{Path, is_hidden};
 use super::store::Store;
 use crate::proto::etcdserverpb::RangeRequest;
+use crate::state::Reader;
 use crate::state::v2::{NUMBERING_KEY, Numbering};
+
+pub(super) fn numbering(reader: &Reader) -> Numbering {
+    let request = RangeRequest { key: NUMBERING_KEY.into(), ..RangeRequest::default() };
+    let stored = reader.range(&request).ok().and_then(|mut read| read.kvs.pop());
+    stored.and_then(|kv| Numbering::decode(kv.value).ok()).unwrap_or_default()
+}
 
 impl Store {
     /// The offset between revisions and v2 indexes. It is read on each request, because a joining
     /// member receives it with a snapshot.
     pub(super) fn numbering(&self) -> Numbering {
-        let request = RangeRequest { key: NUMBERING_KEY.into(), ..RangeRequest::default() };
-        let stored = self.backend.reader.range(&request).ok().and_then(|mut read| read.kvs.pop());
-        stored.and_then(|kv| Numbering::decode(kv.value).ok()).unwrap_or_default()
+        numbering(&self.backend.reader)
     }
 }
 

@@ -3,14 +3,17 @@
 use std::net::IpAddr;
 
 use crate::args::flags;
+use crate::audit::AuditLog;
 use crate::certs::Layout;
 use crate::cli::cert::command::{Args, Command, ENDPOINTS};
 use crate::cli::cert::context::{self, Context, dir_flag};
 use crate::cli::cert::report::{CommandError, Report};
+use crate::config::{Audit, AuditMode, AuditOutput};
 use crate::issuer::{Issuer, IssuerOptions, PORT};
 use crate::systemd::Notifier;
 use crate::tasks::{Signal, Signals, Supervisor};
 use crate::telemetry::logging;
+use crate::telemetry::metrics::Registry;
 use crate::types::url::Url;
 
 flags! { FLAGS + [ENDPOINTS];
@@ -19,6 +22,10 @@ flags! { FLAGS + [ENDPOINTS];
     SAN: Vec<String> = "san",
         "More SANs for the issuer's own certificate.", placeholder("NAME,…");
     TTL: String = "ttl", "Validity of the certificates it signs for tokens.", placeholder("90d");
+    AUDIT_OUTPUT: String = "audit-log-output",
+        "Write an audit log: a file, systemd/journal or syslog.", placeholder("FILE");
+    AUDIT_MODE: String = "audit-log-mode",
+        "While it cannot be written: drop (the default) or refuse.", placeholder("MODE");
 }
 
 pub(in crate::cli::cert) const COMMAND: Command = Command {
@@ -46,6 +53,7 @@ pub(in crate::cli::cert) fn run(args: &Args, _context: &Context) -> Result<Repor
     }
     let layout = context::layout(args)?;
     let options = options(args, layout.clone())?;
+    let audit = audit_settings(args).map_err(CommandError::Usage)?;
     let failed = |text: String| CommandError::Failed(text);
     // With this umask, files that the issuer service creates are readable only by their owner.
     let _inherited = rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o077));
@@ -53,7 +61,7 @@ pub(in crate::cli::cert) fn run(args: &Args, _context: &Context) -> Result<Repor
     let log = log.map_err(|error| failed(error.to_string()))?;
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
     let runtime = runtime.map_err(|error| failed(format!("cannot start the runtime: {error}")))?;
-    let served = runtime.block_on(serve(options, &layout));
+    let served = runtime.block_on(serve(options, &audit, &layout));
     log.flush();
     served?;
     Ok(Report::default())
@@ -70,16 +78,27 @@ fn options(args: &Args, layout: Layout) -> Result<IssuerOptions, CommandError> {
     Ok(IssuerOptions { layout, listen, endpoints, life: context::leaf_ttl(args, &TTL)?, hosts })
 }
 
+fn audit_settings(args: &Args) -> Result<Audit, String> {
+    let output = AuditOutput::parse(args.get(&AUDIT_OUTPUT).unwrap_or_default())?;
+    let mode = args.get(&AUDIT_MODE).map(AuditMode::parse).transpose()?;
+    if mode.is_some() && output.is_none() {
+        return Err("--audit-log-mode needs --audit-log-output".to_owned());
+    }
+    Ok(Audit { output, mode: mode.unwrap_or_default(), ..Audit::default() })
+}
+
 fn is_everywhere(host: &str) -> bool {
     host.is_empty() || host.parse::<IpAddr>().is_ok_and(|address| address.is_unspecified())
 }
 
-async fn serve(options: IssuerOptions, layout: &Layout) -> Result<(), CommandError> {
+async fn serve(options: IssuerOptions, audit: &Audit, layout: &Layout) -> Result<(), CommandError> {
     let failed = |text: String| CommandError::Failed(text);
     let mut signals =
         Signals::listen().map_err(|error| failed(format!("cannot listen for signals: {error}")))?;
     let (supervisor, notifier) = (Supervisor::new(), Notifier::from_env());
-    let started = Issuer::start(options, &supervisor).await;
+    let audit = AuditLog::start(audit, "issuer", &Registry::new(), &supervisor);
+    let audit = audit.map_err(|error| failed(error.to_string()))?;
+    let started = Issuer::start(options, audit.clone(), &supervisor).await;
     let issuer = started.map_err(|error| failed(error.to_string()))?;
     for url in issuer.urls() {
         let next = format!("etcd cert token create --role member --name NAME{}", dir_flag(layout));
@@ -89,8 +108,12 @@ async fn serve(options: IssuerOptions, layout: &Layout) -> Result<(), CommandErr
     let fatal = loop {
         tokio::select! {
             signal = signals.next() => match signal {
-                // SIGHUP has nothing to do, since the issuer rereads its files for every call.
-                Signal::Reload => tracing::info!("nothing to reload: files are read when needed"),
+                // The issuer rereads its other files for every call.
+                Signal::Reload => match audit.as_ref().map(AuditLog::reload) {
+                    Some(Ok(())) => tracing::info!("opened the audit log again"),
+                    Some(Err(error)) => tracing::error!(%error, "cannot reload the audit log"),
+                    None => tracing::info!("nothing to reload: files are read when needed"),
+                },
                 signal => {
                     tracing::info!(signal = signal.name(), "received signal; shutting down");
                     break None;

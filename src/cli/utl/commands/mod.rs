@@ -1,5 +1,7 @@
 //! The command table of `etcdutl`, and the commands that need no file.
 
+mod audit;
+mod encryption;
 mod import;
 pub(super) mod snapshot;
 pub(super) mod stopped_member;
@@ -15,6 +17,8 @@ use crate::cli::command::{Arguments, Command};
 /// The commands of `etcdutl` in alphabetical order, which is how the help lists them.
 pub(super) static COMMANDS: &[&Command] = &[
     &ROOT,
+    &audit::GROUP,
+    &audit::VERIFY,
     &stopped_member::BACKUP,
     &stopped_member::CHECK,
     &stopped_member::CHECK_V2_STORE,
@@ -24,6 +28,9 @@ pub(super) static COMMANDS: &[&Command] = &[
     &POWERSHELL,
     &ZSH,
     &stopped_member::DEFRAG,
+    &encryption::GROUP,
+    &encryption::KEYGEN,
+    &encryption::STATUS,
     &snapshot::HASHKV,
     &HELP,
     &import::COMMAND,

@@ -1,0 +1,146 @@
+//! The audit log as a rotated file. Nothing written is ever changed or cut off.
+
+use std::fs::{File, TryLockError};
+use std::io::{self, BufRead, BufReader, Seek, SeekFrom};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use super::chain::{self, MAX_LINE_BYTES, Tail};
+use super::verify::open_log;
+use super::writer::Output;
+use crate::telemetry::logging::{Rotating, Rotation, backups_of};
+
+/// How much of a file's end is searched first for its last intact line.
+const TAIL_BYTES: u64 = 4 * MAX_LINE_BYTES as u64;
+
+struct LogFile {
+    path: PathBuf,
+    file: Rotating,
+    /// Whether the file ends within a line that will not be completed.
+    is_torn: bool,
+    reopen: bool,
+    /// Whether the file's name may not be durable yet.
+    is_new: bool,
+}
+
+/// Opens the file for appending, and finds where its chain ends.
+pub(super) fn open(path: &Path, rotation: &str) -> io::Result<(Box<dyn Output>, Tail)> {
+    if path.metadata().is_ok_and(|found| !found.is_file()) {
+        return Err(io::Error::other("it is not a regular file"));
+    }
+    let rotation = Rotation::parse(rotation).map_err(io::Error::other)?;
+    let file = Rotating::open(path, &rotation)?;
+    lock(file.file())?;
+    let (tail, is_torn) = tail(path)?;
+    let path = path.to_path_buf();
+    Ok((Box::new(LogFile { path, file, is_torn, reopen: false, is_new: true }), tail))
+}
+
+fn lock(file: &File) -> io::Result<()> {
+    match file.try_lock() {
+        Err(TryLockError::WouldBlock) => {
+            Err(io::Error::other("another process writes to it; give each its own file"))
+        }
+        // Some file systems have no locks.
+        Ok(()) | Err(TryLockError::Error(_)) => Ok(()),
+    }
+}
+
+/// The end of the chain, and whether the file lacks its last newline.
+fn tail(path: &Path) -> io::Result<(Tail, bool)> {
+    let mut file = File::open(path)?;
+    let length = file.metadata()?.len();
+    let mut found = (Tail::EMPTY, false);
+    for start in [length.saturating_sub(TAIL_BYTES), 0] {
+        file.seek(SeekFrom::Start(start))?;
+        found = scan(&mut BufReader::new(&file))?;
+        if found.0.last.seq > 0 {
+            return Ok(found);
+        }
+    }
+    // A crash right after a rotation leaves the end of the chain in the newest backup.
+    if let Some(backup) = backups_of(path).pop() {
+        found.0.last = scan(&mut open_log(&backup)?)?.0.last;
+    }
+    Ok(found)
+}
+
+fn scan(input: &mut dyn BufRead) -> io::Result<(Tail, bool)> {
+    let (mut tail, mut is_torn, mut line) = (Tail::EMPTY, false, Vec::new());
+    loop {
+        let (length, is_ended) = chain::read_line(input, &mut line)?;
+        if length == 0 {
+            return Ok((tail, is_torn));
+        }
+        is_torn = !is_ended;
+        match chain::check(&line) {
+            Some((last, _)) => tail = Tail { last, torn_bytes: 0 },
+            // The missing newline counts, as it is added before the next line.
+            None => tail.torn_bytes += length + u64::from(is_torn),
+        }
+    }
+}
+
+impl LogFile {
+    /// Opens the path if it no longer names the open file. Returns whether it did.
+    fn follow_path(&mut self) -> io::Result<bool> {
+        let open = self.file.file().metadata()?;
+        if !self.reopen && open.nlink() > 0 {
+            return Ok(false);
+        }
+        let named = self.path.metadata();
+        let is_same = named.is_ok_and(|it| (it.dev(), it.ino()) == (open.dev(), open.ino()));
+        if !is_same {
+            // The old file may be left because its disk has failed.
+            let _ = self.file.file().sync_data();
+            self.file.reopen()?;
+            (self.is_new, self.is_torn) = (true, false);
+        }
+        lock(self.file.file())?;
+        self.reopen = false;
+        Ok(!is_same)
+    }
+
+    fn rotate(&mut self) -> io::Result<()> {
+        self.file.file().sync_data()?;
+        self.file.rotate()?;
+        self.is_new = true;
+        lock(self.file.file())
+    }
+}
+
+impl Output for LogFile {
+    fn write(&mut self, lines: &[u8], written: &mut usize) -> io::Result<()> {
+        if self.follow_path()? {
+            // A line that the old file has in part begins again.
+            let ended = lines[..*written].iter().rposition(|byte| *byte == b'\n');
+            *written = ended.map_or(0, |newline| newline + 1);
+        }
+        if self.is_torn {
+            self.file.append(b"\n", &mut 0)?;
+            self.is_torn = false;
+        }
+        if *written == 0 && self.file.is_full(lines.len()) {
+            self.rotate()?;
+        }
+        self.file.append(lines, written)
+    }
+
+    fn sync(&mut self) -> io::Result<()> {
+        // Without this, a file whose syncs fail for ever could not be replaced.
+        if self.reopen {
+            self.follow_path()?;
+        }
+        self.file.file().sync_data()?;
+        if self.is_new {
+            let dir = self.path.parent().filter(|dir| !dir.as_os_str().is_empty());
+            File::open(dir.unwrap_or(Path::new(".")))?.sync_all()?;
+            self.is_new = false;
+        }
+        Ok(())
+    }
+
+    fn reopen(&mut self) {
+        self.reopen = true;
+    }
+}

@@ -1,0 +1,85 @@
+//! The audit log: what it records, its outputs and their failures, and `etcdutl audit verify`.
+
+mod outputs;
+mod production;
+mod requests;
+mod settings;
+
+use std::fs;
+use std::path::Path;
+use std::process::{Command, Output};
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use serde_json::{Value, json};
+
+use crate::support::http::{self, HttpResponse};
+use crate::support::server::{Kind, Server};
+use crate::support::wait::eventually;
+
+/// The log's path in a server's directory. Its parent does not exist, and Landlock must allow it.
+const LOG: &str = "audit/audit.log";
+const TO_FILE: &str = "--audit-log-output=audit/audit.log";
+
+fn start(more: &[&str]) -> Server {
+    Server::start_with(&Kind::Ours, "http", &[&[TO_FILE], more].concat())
+}
+
+/// The complete lines of a log.
+fn lines(log: &Path) -> Vec<Value> {
+    let text = fs::read_to_string(log).unwrap_or_default();
+    text.lines().filter_map(|line| serde_json::from_str(line).ok()).collect()
+}
+
+/// Those lines of a log that have all fields of `wanted`.
+fn matching(log: &Path, wanted: &Value) -> Vec<Value> {
+    let fields = wanted.as_object().unwrap();
+    let mut found = lines(log);
+    found.retain(|line| fields.iter().all(|(name, value)| line[name] == *value));
+    found
+}
+
+/// Waits for a line that has all fields of `wanted`.
+pub(crate) fn line(log: &Path, wanted: &Value) -> Value {
+    eventually(&format!("a line with {wanted}"), || matching(log, wanted).pop())
+}
+
+fn run(program: &str, words: &[&str]) -> Output {
+    Command::new(Kind::Ours.program(program)).env_clear().args(words).output().unwrap()
+}
+
+/// Runs `etcdctl` with words that are separated by spaces.
+fn etcdctl(server: &Server, words: &str) -> Output {
+    let endpoints = format!("--endpoints={}", server.url());
+    let first = [endpoints.as_str(), "--dial-timeout=60s", "--command-timeout=60s"];
+    run("etcdctl", &first.into_iter().chain(words.split(' ')).collect::<Vec<_>>())
+}
+
+/// The report of `etcdutl audit verify` on an intact log.
+fn verify(log: &Path) -> Value {
+    let output = run("etcdutl", &["audit", "verify", log.to_str().unwrap(), "-w", "json"]);
+    assert!(output.status.success(), "{output:?}");
+    serde_json::from_slice(&output.stdout).unwrap()
+}
+
+fn stop(server: &mut Server) {
+    server.process.signal("TERM");
+    server.process.wait_end();
+}
+
+fn post(server: &Server, path: &str, body: &Value) -> HttpResponse {
+    http::post(server.address(), path, &[], &body.to_string())
+}
+
+fn put(server: &Server, key: &str) -> HttpResponse {
+    post(server, "/v3/kv/put", &json!({"key": STANDARD.encode(key), "value": "dg=="}))
+}
+
+fn get(server: &Server, key: &str) -> HttpResponse {
+    post(server, "/v3/kv/range", &json!({"key": STANDARD.encode(key)}))
+}
+
+/// The list of keys of a request that names one.
+fn keys(op: &str, key: &str) -> Value {
+    json!([{"op": op, "key": key}])
+}

@@ -1,0 +1,68 @@
+//! The policy, its reload, and settings that are refused.
+
+use std::fs;
+
+use serde_json::json;
+
+use super::{LOG, TO_FILE, get, keys, line, matching, put, start, stop};
+use crate::support::process::Process;
+use crate::support::server::{ALONE, Kind};
+use crate::support::websocket::Socket;
+
+#[test]
+fn sighup_reloads_the_policy_and_a_bad_one_leaves_the_old() {
+    let dir = tempfile::tempdir().unwrap();
+    let policy = dir.path().join("policy.yml");
+    fs::write(&policy, "rules: [{record: true, kinds: [write], prefixes: [/a/]}]").unwrap();
+    let mut server = start(&[&format!("--audit-log-policy-file={}", policy.display())]);
+    let log = server.home().join(LOG);
+    let mut stream = Socket::open(server.address(), "/v3/watch", &[]).unwrap();
+    let mut round = |number: u8| {
+        for key in [format!("/a/{number}"), format!("/b/{number}")] {
+            assert_eq!((put(&server, &key).status, get(&server, &key).status), (200, 200));
+        }
+        stream.send(json!({"create_request": {"key": "eA=="}}).to_string());
+        assert_eq!(stream.next()["result"]["created"], true);
+    };
+    round(1);
+    fs::write(
+        &policy,
+        "rules:\n- {record: false, prefixes: [/a/]}\n- {record: true, kinds: [read]}",
+    )
+    .unwrap();
+    server.process.signal("HUP");
+    let loaded = line(&log, &json!({"method": "Reload", "result": "OK"}));
+    round(2);
+    fs::write(&policy, "rules:\n- {record: true, kinds: [reed]}").unwrap();
+    server.process.signal("HUP");
+    let kept = line(&log, &json!({"method": "Reload", "result": "Refused"}));
+    assert!(kept["error"].as_str().unwrap().contains("line 2: unknown kind"), "{kept}");
+    assert_eq!(kept["policy_sha256"], loaded["policy_sha256"]);
+    round(3);
+    stop(&mut server);
+    let recorded = matching(&log, &json!({"result": "OK"}));
+    let recorded: Vec<_> = recorded.iter().filter_map(|line| line.get("keys").cloned()).collect();
+    let wanted =
+        [("put", "/a/1"), ("get", "/b/2"), ("watch", "x"), ("get", "/b/3"), ("watch", "x")];
+    assert_eq!(recorded, wanted.map(|(op, key)| keys(op, key)));
+}
+
+#[test]
+fn a_server_does_not_start_without_the_audit_log_that_it_was_given() {
+    for (flags, said) in [
+        (&["--audit-log-mode=refuse"][..], "need --audit-log-output"),
+        (&[TO_FILE, "--audit-log-mode=block"], "use drop or refuse"),
+        (&["--audit-log-output=stdout"], "is not supported"),
+        (&["--audit-log-output=syslog:none.sock"], "cannot open the audit log"),
+        (&["--audit-log-output=data"], "not a regular file"),
+        (&[TO_FILE, "--log-outputs=audit/audit.log,stderr"], "its own file"),
+        (&[TO_FILE, "--audit-log-rotation-config-json={\"size\":1}"], "unknown field"),
+        (&[TO_FILE, "--audit-log-policy-file=none.yml"], "cannot use the audit policy"),
+        (&[TO_FILE, "--proxy=on"], "a proxy writes no audit log"),
+    ] {
+        let home = tempfile::tempdir().unwrap();
+        let mut process = Process::start(Kind::Ours.daemon(home.path(), "http", ALONE).args(flags));
+        assert!(!process.wait_end().success());
+        process.wait_line(said, |line| line.contains(said).then_some(()));
+    }
+}
