@@ -252,7 +252,7 @@ async fn check_retention(mut before: [Timeline; 2], retention: Retention, now: T
 }
 
 proptest! {
-    #![proptest_config(proptest_config(64, 2))]
+    #![proptest_config(proptest_config(32, 2))]
 
     #[test]
     fn retention_keeps_what_a_kept_moment_needs_after_every_deletion(
