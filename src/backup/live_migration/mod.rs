@@ -1,9 +1,9 @@
 //! Live migration: fills a new data directory from a running cluster's snapshot, applies every
 //! later change, and completes shortly after an operator freezes the old cluster.
 
+mod comparison;
 mod old_cluster;
 mod replay;
-mod spool;
 mod v2_api;
 mod v2_reader;
 
@@ -16,11 +16,13 @@ use parking_lot::Mutex;
 use tokio::task::spawn_blocking;
 
 use super::carried::Carried;
+use super::cluster::Cluster;
 use super::contents::Contents;
 use super::error::BackupError;
 use super::go::schema;
 use super::go::v2::{V2Auth, V2Content, V2Counts};
 use super::restore::fill;
+use super::spool::Spool;
 use crate::client::Client;
 use crate::consensus::{Member, RestorePoint};
 use crate::proto::authpb::{Role, User};
@@ -28,9 +30,9 @@ use crate::state::StateMetadata;
 use crate::storage::new_data_dir::NewDataDir;
 use crate::types::identity::Identity;
 use crate::types::ids::{ClusterId, MemberId};
-use old_cluster::{ClusterStatus, OldCluster};
+use comparison::Comparison;
+use old_cluster::ClusterStatus;
 use replay::Replay;
-use spool::Spool;
 use v2_reader::V2Reader;
 
 pub use old_cluster::{TAKEOVER, freeze};
@@ -92,7 +94,7 @@ struct Users {
 }
 
 struct Follower<'a, T> {
-    old: &'a OldCluster,
+    old: &'a Cluster,
     v2: V2Reader<'a>,
     /// The old cluster's revision just before the watch started.
     begun: i64,
@@ -115,7 +117,7 @@ pub async fn follow(
     stop: &Arc<AtomicBool>,
     progress: impl FnMut(Step),
 ) -> Result<Followed, BackupError> {
-    let old = OldCluster { client };
+    let old = Cluster { client };
     let begun = old.status().await?.revision;
     let without_v2 = V2Options::default();
     let v2 = V2Reader::new(if old.may_serve_v2().await? { v2 } else { &without_v2 });
@@ -152,7 +154,6 @@ impl<T: FnMut(Step)> Follower<'_, T> {
     async fn receive(&mut self) -> Result<(Contents, Users), BackupError> {
         let state = self.old.auth_state().await?;
         let file = self.new.scratch()?;
-        let copy = file.try_clone().map_err(BackupError::Spool)?;
         let (progress, stop) = (&mut self.progress, &self.stop);
         let interrupted = async {
             while !stop.load(Ordering::Relaxed) {
@@ -160,7 +161,7 @@ impl<T: FnMut(Step)> Follower<'_, T> {
             }
         };
         tokio::select! {
-            received = self.old.snapshot(copy, |bytes, all| progress(Step::Receives { bytes, all })) => received?,
+            received = self.old.snapshot(&file, |bytes, all| progress(Step::Receives { bytes, all })) => received?,
             () = interrupted => return Err(BackupError::Interrupted),
         };
         // Skip the snapshot's SHA-256: the download has verified it already.
@@ -202,7 +203,7 @@ impl<T: FnMut(Step)> Follower<'_, T> {
 
     async fn follow_until_frozen(&mut self) -> Result<(Replay, Users, V2Content), BackupError> {
         let (mut replay, mut users) = self.build().await?;
-        let (mut is_compared, mut polls) = (false, 0);
+        let (mut comparison, mut is_compared, mut polls) = (Comparison::default(), false, 0);
         loop {
             if self.stop.load(Ordering::Relaxed) {
                 return Err(BackupError::Interrupted);
@@ -216,15 +217,10 @@ impl<T: FnMut(Step)> Follower<'_, T> {
                 continue;
             }
             if !is_compared {
-                let revision = replay.revision();
-                let Some(expected) = self.old.hash(revision, replay.compacted()).await? else {
-                    tokio::time::sleep(POLL_INTERVAL).await;
-                    continue;
-                };
-                replay =
-                    blocking(move || replay.compare(revision, &expected).map(|()| replay)).await?;
-                (self.progress)(Step::Ready { revision });
-                is_compared = true;
+                (replay, is_compared) = comparison.attempt(self.old, replay).await?;
+                if is_compared {
+                    (self.progress)(Step::Ready { revision: replay.revision() });
+                }
                 continue;
             }
             let status = match self.old.status().await {
@@ -311,7 +307,7 @@ impl<T: FnMut(Step)> Follower<'_, T> {
             replay.compact(compacted)?;
             metadata.leases.extend(replay.write_v2(&v2)?);
             replay.finalize(&metadata)?;
-            origin.begin_log(&new.wal(), term, member)?;
+            origin.begin_log(&new, term, member)?;
             Ok(followed)
         })
         .await
@@ -319,7 +315,7 @@ impl<T: FnMut(Step)> Follower<'_, T> {
 }
 
 /// Runs disk-bound work on tokio's blocking pool, so that connections keep being served.
-async fn blocking<R: Send + 'static>(
+pub(super) async fn blocking<R: Send + 'static>(
     work: impl FnOnce() -> Result<R, BackupError> + Send + 'static,
 ) -> Result<R, BackupError> {
     match spawn_blocking(work).await {

@@ -13,8 +13,8 @@ use crate::backup::go::v2_writes;
 use crate::consensus::RestorePoint;
 use crate::proto::etcdserverpb::request_op::Request as Inner;
 use crate::proto::etcdserverpb::{
-    CompactionRequest, DeleteRangeRequest, HashKvResponse, LeaseGrantRequest, PutRequest,
-    RequestOp, TxnRequest, WatchResponse,
+    CompactionRequest, DeleteRangeRequest, LeaseGrantRequest, PutRequest, RequestOp, TxnRequest,
+    WatchResponse,
 };
 use crate::proto::internal::request::Op;
 use crate::proto::internal::{ProposalBatch, Request};
@@ -43,7 +43,8 @@ pub(super) struct Replay {
 impl Replay {
     /// Opens the state in a new data directory.
     pub(super) fn open(new: &NewDataDir) -> Result<Self, BackupError> {
-        let engine = Engine::open(&new.state(), &engine::Options::default())?;
+        let options = engine::Options { cipher: new.cipher(), ..engine::Options::default() };
+        let engine = Engine::open(&new.state(), &options)?;
         let checkpoint = new.checkpoint();
         // Disable the quota: everything that the old cluster accepted must be accepted here.
         let options = state::Options { quota: -1, checkpoint, ..state::Options::default() };
@@ -129,19 +130,15 @@ impl Replay {
         self.reader.compacted()
     }
 
-    /// Compares our `HashKV` at `revision` with the old cluster's.
-    pub(super) fn compare(
-        &mut self,
-        revision: i64,
-        expected: &HashKvResponse,
-    ) -> Result<(), BackupError> {
-        self.compact(expected.compact_revision)?;
-        let got = self.reader.hash_kv(revision)?.hash;
-        if got == expected.hash {
-            return Ok(());
-        }
-        let why = format!("the hash up to there is {got}, expected {}", expected.hash);
-        Err(BackupError::Differs { revision, why })
+    /// Whether the Go etcd's `HashKV` at the newest revision is unaffected by a running compaction.
+    pub(super) fn has_stable_hash(&self) -> Result<bool, BackupError> {
+        Ok(self.reader.is_hash_comparable(self.revision())?)
+    }
+
+    /// Our `HashKV` at the newest revision, after the old cluster's compaction at `compacted`.
+    pub(super) fn hash(&mut self, compacted: i64) -> Result<u32, BackupError> {
+        self.compact(compacted)?;
+        Ok(self.reader.hash_kv(self.revision())?.hash)
     }
 
     pub(super) fn keys(&self) -> u64 {

@@ -11,9 +11,9 @@ use crate::state::hash::reported::Hash;
 use crate::state::mvcc::index::{Index, Root};
 use crate::state::mvcc::{rebuild_index, record};
 use crate::state::shared::Shared;
-use crate::storage::engine::Space;
+use crate::storage::engine::{Space, View};
 use crate::types::range::{KeyRange, V2_PREFIX};
-use crate::types::revision::Revision;
+use crate::types::revision::{REVISION_BYTES, Revision};
 
 /// etcd hashes the name of its bbolt bucket before the records.
 const PREFIX: &[u8] = b"key";
@@ -42,17 +42,8 @@ pub(in crate::state) fn hash_kv(shared: &Shared, requested: i64) -> Result<Hash,
             return Err(ReadError::Compacted);
         }
         let (root, compacted, v2_trimmed) = (&state.root, state.compacted, state.v2_trim.revision);
-        // The bytes of a negative revision would sort above all others.
-        let (from, end) = [revision, revision.saturating_add(1)]
-            .map(|main| Revision::new(main.max(0), 0).to_bytes())
-            .into();
-        let mut deleted = Vec::new();
-        for pair in view.scan(Space::Records, Bound::Included(&from), Bound::Excluded(&end)) {
-            let (key, value) = pair.map_err(StateError::from)?;
-            // One revision may delete millions of keys; only those that it wrote again matter.
-            let key = deleted_key(&key, value)?;
-            deleted.extend(key.filter(|key| root.get_at(key, revision).is_some()));
-        }
+        let deleted = rewritten_keys(&view, root, revision)?;
+        let end = first_key(revision.saturating_add(1));
         let mut hasher = Hasher::new(root, compacted, v2_trimmed, revision, deleted);
         for pair in view.scan(Space::Records, Bound::Unbounded, Bound::Excluded(&end)) {
             let (key, value) = pair.map_err(StateError::from)?;
@@ -60,6 +51,37 @@ pub(in crate::state) fn hash_kv(shared: &Shared, requested: i64) -> Result<Hash,
         }
         return Ok(Hash { hash: hasher.hash, compacted, v2_trimmed, revision, current });
     }
+}
+
+/// Whether the Go etcd's `HashKV` at `revision` depends only on the history and the compacted
+/// revision. Without keys to keep, it hashes every record that a compaction has not deleted yet.
+pub(in crate::state) fn is_stable(shared: &Shared, revision: i64) -> Result<bool, ReadError> {
+    let state = shared.published.load_full();
+    if revision > state.revision {
+        return Err(ReadError::FutureRevision);
+    }
+    if revision < state.compacted {
+        return Err(ReadError::Compacted);
+    }
+    let deleted = rewritten_keys(&state.records.engine.view(), &state.root, revision)?;
+    Ok(keeps_any(&state.root, revision, deleted))
+}
+
+/// The lowest stored key of a revision. The bytes of a negative one would sort above all others.
+fn first_key(revision: i64) -> [u8; REVISION_BYTES] {
+    Revision::new(revision.max(0), 0).to_bytes()
+}
+
+/// The keys that `revision` deleted and wrote again. It may have deleted millions of others.
+fn rewritten_keys(view: &View, root: &Root, revision: i64) -> Result<Vec<Bytes>, StateError> {
+    let (from, end) = (first_key(revision), first_key(revision.saturating_add(1)));
+    let mut rewritten = Vec::new();
+    for pair in view.scan(Space::Records, Bound::Included(&from), Bound::Excluded(&end)) {
+        let (key, value) = pair?;
+        let key = deleted_key(&key, value)?;
+        rewritten.extend(key.filter(|key| root.get_at(key, revision).is_some()));
+    }
+    Ok(rewritten)
 }
 
 /// Computes `HashKV` over records from outside the state machine, such as a snapshot file.

@@ -323,6 +323,12 @@ impl Reader {
         Ok(hash)
     }
 
+    /// Whether a Go etcd with this history reports the same [`Self::hash_kv`] at `revision` however
+    /// far its compactions have got. It does not at a revision without keys.
+    pub fn is_hash_comparable(&self, revision: i64) -> Result<bool, ReadError> {
+        hash::is_stable(&self.shared, revision)
+    }
+
     /// Like [`Self::hash_kv`], for clients: a hash already returned for a revision stays the same
     /// after a compaction at that revision.
     pub fn report_hash(&self, revision: i64) -> Result<Hash, ReadError> {

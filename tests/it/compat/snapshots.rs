@@ -14,15 +14,16 @@ use etcd::proto::etcdserverpb::{
 };
 use etcd::storage::engine::{self, Engine, Space};
 use etcd::transport::sha256;
+use etcd::types::version::Level;
 use prost::Message;
 use tonic::{Code, Streaming};
 
-use crate::differential::{go_on, server_with_history};
+use crate::differential::{go_on, server_with_history, wait_for_watchers};
 use crate::support::process::Process;
 use crate::support::reference;
 use crate::support::server::{ALONE, Kind, Server};
 use crate::support::session::{Session, put};
-use crate::support::wait::{comes_true, within};
+use crate::support::wait::{comes_true, eventually, within};
 
 const BLOB: usize = 32 << 10;
 const PAGE: usize = 4096;
@@ -158,7 +159,9 @@ async fn a_server_that_is_written_to_is_taken_over_to_the_last_write() {
         let mut follower = follow(&source, home.path());
         // A compaction of the newest revision would overtake a watch that has not begun yet.
         tokio::task::block_in_place(|| {
-            follower.wait_line("the snapshot", |line| line.contains("builds").then_some(()))
+            follower.wait_line("the snapshot", |line| line.contains("builds").then_some(()));
+            let watchers = || source.metric("etcd_debugging_mvcc_watcher_total");
+            eventually("the watch", || (watchers() > 0.0).then_some(()));
         });
         go_on(&source, seed + 100, 300).await;
         tokio::task::block_in_place(|| {
@@ -167,6 +170,7 @@ async fn a_server_that_is_written_to_is_taken_over_to_the_last_write() {
         go_on(&source, seed + 200, 600).await;
         run_etcdctl(&source, "put newest x");
         let newest = facts(&source).await[0].clone();
+        tokio::task::block_in_place(|| wait_for_watchers(&source));
         run_etcdctl(&source, &format!("compaction {}", newest[9..].split(',').next().unwrap()));
         go_on(&source, seed + 300, 100).await;
         run_etcdctl(&source, "freeze");
@@ -195,6 +199,48 @@ fn a_server_that_is_compacted_at_its_newest_revision_is_followed() {
         let home = tempfile::tempdir().unwrap();
         let mut follower = follow(&source, home.path());
         follower.wait_line("the same history", |line| line.contains("hands over").then_some(()));
+    }
+}
+
+/// Starts a server, deletes all its keys, and begins a compaction that pauses for `pause` after
+/// each record.
+async fn emptied_and_compacting(kind: &Kind, pause: &str) -> Server {
+    let prefix = match kind {
+        Kind::Reference(dir) if reference::level_of(dir) == Level::V3_5 => "--experimental-",
+        _ => "--",
+    };
+    let limit = format!("{prefix}compaction-batch-limit=1");
+    let pause = format!("{prefix}compaction-sleep-interval={pause}");
+    let server = Server::start_with(kind, "http", &[&limit, &pause]);
+    let mut session = Session::connect(&server.url()).await;
+    for number in 0..20 {
+        session.kv.put(put("k", &number.to_string())).await.unwrap();
+    }
+    run_etcdctl(&server, "del k");
+    run_etcdctl(&server, "compaction 21");
+    server
+}
+
+/// Without any key, etcd's hash covers the records that a compaction has not deleted yet.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_server_without_keys_is_followed_in_the_middle_of_a_compaction() {
+    let real = reference::available().into_iter();
+    for kind in real.map(Kind::Reference).chain([Kind::Ours]) {
+        for (pause, gets_a_key) in [("1h", true), ("50ms", false)] {
+            let source = emptied_and_compacting(&kind, pause).await;
+            let home = tempfile::tempdir().unwrap();
+            let mut follower = follow(&source, home.path());
+            if gets_a_key {
+                let hashes = || source.metric("etcd_mvcc_hash_rev_duration_seconds_count");
+                eventually("a first comparison", || (hashes() > 0.0).then_some(()));
+                run_etcdctl(&source, "put k again");
+            }
+            follower.wait_line("readiness", |line| line.starts_with("Ready at ").then_some(()));
+            run_etcdctl(&source, "freeze");
+            assert!(follower.wait_end().success(), "{}", follower.output().join("\n"));
+            let ours = Server::start_on(&Kind::Ours, home, &[]);
+            assert_eq!(facts(&ours).await, facts(&source).await, "{kind:?} {pause}");
+        }
     }
 }
 

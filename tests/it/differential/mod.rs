@@ -21,12 +21,15 @@ mod watching;
 use std::path::Path;
 
 use compare::Verdict;
+use etcd::proto::etcdserverpb::CompactionRequest;
 use revisions::Revisions;
 use step::{Action, Sequence};
+use tokio::task::block_in_place;
 
 use crate::support::reference;
 use crate::support::server::{Kind, Server};
 use crate::support::session::Session;
+use crate::support::wait::eventually;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 #[ignore = "needs real etcd"]
@@ -47,7 +50,8 @@ pub(crate) async fn server_with_history(seed: u64, operations: usize) -> Server 
     server
 }
 
-/// Sends the writes of a seed's sequence to a running server, ignoring errors.
+/// Sends the writes of a seed's sequence to a running server, ignoring errors. Its compactions
+/// overtake no watcher, and have ended when it returns.
 pub(crate) async fn go_on(server: &Server, seed: u64, operations: usize) {
     let mut session = Session::connect(&server.url()).await;
     let mut revisions = Revisions { newest: 1, compacted: -1 };
@@ -67,6 +71,7 @@ pub(crate) async fn go_on(server: &Server, seed: u64, operations: usize) {
                 if request.revision < 1 {
                     continue;
                 }
+                block_in_place(|| wait_for_watchers(server));
                 let response = session.kv.compact(request).await;
                 if response.is_ok() {
                     revisions.compacted = request.revision;
@@ -85,6 +90,18 @@ pub(crate) async fn go_on(server: &Server, seed: u64, operations: usize) {
             revisions.newest = header.revision;
         }
     }
+    if revisions.compacted > 0 {
+        // etcd rejects a repeated physical compaction only after the earlier ones have ended.
+        let request = CompactionRequest { revision: revisions.compacted, physical: true };
+        let _rejected = session.kv.compact(request).await;
+    }
+}
+
+/// Waits until no watcher of a server lags, since a compaction would cancel it.
+pub(crate) fn wait_for_watchers(server: &Server) {
+    eventually("the watchers to catch up", || {
+        (server.metric("etcd_debugging_mvcc_slow_watcher_total") == 0.0).then_some(())
+    });
 }
 
 /// Replays a saved sequence on both servers.

@@ -134,6 +134,14 @@ impl Server {
         self
     }
 
+    /// The value of a plaintext server's first metric series with this prefix.
+    pub(crate) fn metric(&self, prefix: &str) -> f64 {
+        let text = http::request(&self.address, "GET", "/metrics").body;
+        let line = text.lines().find(|line| line.starts_with(prefix));
+        let value = line.and_then(|line| line.rsplit_once(' ')?.1.parse().ok());
+        value.unwrap_or_else(|| panic!("no {prefix} in\n{text}"))
+    }
+
     /// Kills the server if it still runs, and starts it on the same data.
     pub(crate) fn restart(&mut self) {
         self.process.kill();
