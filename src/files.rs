@@ -1,7 +1,9 @@
-//! Change detection and permission checks for externally managed files: certificates, CRLs and
-//! keys.
+//! Change detection, permission checks and creation of externally managed files: certificates, CRLs
+//! and keys.
 
-use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::fs::File;
+use std::io::{self, Write};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::Path;
 
 /// A fingerprint of some files' metadata, which changes when one is replaced, rewritten or
@@ -36,6 +38,19 @@ pub fn loose_mode(path: &Path) -> Option<u32> {
     (mode & 0o006 != 0).then_some(mode)
 }
 
+/// Writes a new file that only its owner can read. It is durable before anything is encrypted under
+/// the key in it.
+pub fn create_private(path: &Path, contents: &[u8]) -> io::Result<()> {
+    let path = std::path::absolute(path)?;
+    let mut file = File::options().write(true).create_new(true).mode(0o600).open(&path)?;
+    let written = file.write_all(contents).and_then(|()| file.sync_all());
+    if written.is_err() {
+        let _ = std::fs::remove_file(&path);
+    }
+    written?;
+    path.parent().map_or(Ok(()), |dir| File::open(dir)?.sync_all())
+}
+
 #[cfg(test)]
 mod tests {
     use std::fs::{self, Permissions};
@@ -61,6 +76,19 @@ mod tests {
             assert!(!stamps[..step].contains(one), "step {step} does not show");
         }
         assert_eq!(stamps.last(), Some(&stamp()), "nothing happened");
+    }
+
+    #[test]
+    fn a_key_is_private_and_never_replaced() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("key");
+        create_private(&path, b"first").unwrap();
+        assert_eq!(
+            create_private(&path, b"second").unwrap_err().kind(),
+            io::ErrorKind::AlreadyExists
+        );
+        assert_eq!(fs::read(&path).unwrap(), b"first");
+        assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
     }
 
     #[test]

@@ -1,16 +1,20 @@
 //! Downloads a snapshot from a server into a file, and verifies its checksum.
 
-use std::io;
+use std::io::{self, Write};
 use std::sync::Arc;
 
+use bytes::Bytes;
 use futures::{Stream, TryStreamExt};
+use parking_lot::Mutex;
 use rustix::fs::{Advice, fadvise};
 use tokio::fs::File;
 use tokio::io::{AsyncWriteExt, BufWriter};
 use tokio::task::{JoinHandle, spawn_blocking};
 use tonic::Status;
 
+use super::seal::Recipients;
 use crate::proto::etcdserverpb::SnapshotResponse;
+use crate::storage::scratch::ScratchFile;
 use crate::transport::Sha256;
 
 /// A bbolt file's length is a multiple of this, so any remainder is the appended checksum.
@@ -35,31 +39,112 @@ pub enum DownloadError {
     Damaged,
 }
 
-/// Writes a snapshot stream to `file`, verifies the trailing SHA-256, and syncs. Calls `progress`
-/// with the bytes received and expected. Returns the size without the checksum.
+/// Writes a snapshot stream to `file`, encrypted if there are `recipients`, verifies the trailing
+/// SHA-256, and syncs. Calls `progress` with the bytes received and expected. Returns the size
+/// without the checksum.
 pub async fn download(
-    mut stream: impl Stream<Item = Result<SnapshotResponse, Status>> + Unpin,
+    stream: impl Stream<Item = Result<SnapshotResponse, Status>> + Unpin,
     file: File,
-    mut progress: impl FnMut(u64, u64),
+    recipients: &Recipients,
+    progress: impl FnMut(u64, u64),
 ) -> Result<u64, DownloadError> {
     let mut file = PacedFile::new(file).await?;
-    let (mut sum, mut bytes) = (TrailingHash::default(), 0);
-    let broken = |status| DownloadError::Call(Box::new(status));
-    while let Some(chunk) = stream.try_next().await.map_err(broken)? {
-        file.write(&chunk.blob).await?;
-        sum.update(&chunk.blob);
-        bytes += chunk.blob.len() as u64;
-        progress(bytes, bytes + chunk.remaining_bytes);
+    let mut chunks = Chunks { stream, progress, sum: TrailingHash::default(), bytes: 0 };
+    let output = Pending::default();
+    let mut encrypting = recipients.encrypt(output.clone())?;
+    while let Some(chunk) = chunks.next().await? {
+        encrypting.write_all(&chunk)?;
+        file.write(&output.take()).await?;
     }
-    let checksum = Sha256::BYTES as u64;
-    if bytes % PAGE != checksum {
-        return Err(DownloadError::NoChecksum(bytes));
-    }
-    if !sum.matches() {
-        return Err(DownloadError::Damaged);
-    }
+    let bytes = chunks.verify()?;
+    encrypting.finish()?;
+    file.write(&output.take()).await?;
     file.finish().await?;
-    Ok(bytes - checksum)
+    Ok(bytes)
+}
+
+/// Like [`download`], into an empty scratch file.
+pub async fn download_to_scratch(
+    stream: impl Stream<Item = Result<SnapshotResponse, Status>> + Unpin,
+    file: &ScratchFile,
+    progress: impl FnMut(u64, u64),
+) -> Result<u64, DownloadError> {
+    let mut chunks = Chunks { stream, progress, sum: TrailingHash::default(), bytes: 0 };
+    let (mut syncing, mut unsynced) = (None, 0);
+    while let Some(chunk) = chunks.next().await? {
+        file.append(&chunk)?;
+        unsynced += chunk.len();
+        if unsynced >= SYNC_BYTES {
+            wait_for_sync(syncing.take()).await?;
+            let file = file.clone();
+            (syncing, unsynced) = (Some(spawn_blocking(move || file.write_back())), 0);
+        }
+    }
+    wait_for_sync(syncing).await?;
+    chunks.verify()
+}
+
+async fn wait_for_sync(syncing: Option<JoinHandle<io::Result<()>>>) -> io::Result<()> {
+    match syncing {
+        Some(syncing) => syncing.await.map_err(io::Error::other)?,
+        None => Ok(()),
+    }
+}
+
+/// The chunks of a snapshot stream, counted and hashed as they arrive.
+struct Chunks<S, P> {
+    stream: S,
+    progress: P,
+    sum: TrailingHash,
+    bytes: u64,
+}
+
+impl<S, P> Chunks<S, P>
+where
+    S: Stream<Item = Result<SnapshotResponse, Status>> + Unpin,
+    P: FnMut(u64, u64),
+{
+    async fn next(&mut self) -> Result<Option<Bytes>, DownloadError> {
+        let broken = |status| DownloadError::Call(Box::new(status));
+        let Some(chunk) = self.stream.try_next().await.map_err(broken)? else { return Ok(None) };
+        self.sum.update(&chunk.blob);
+        self.bytes += chunk.blob.len() as u64;
+        (self.progress)(self.bytes, self.bytes + chunk.remaining_bytes);
+        Ok(Some(chunk.blob))
+    }
+
+    /// Compares the checksum at the end, and returns the size without it.
+    fn verify(self) -> Result<u64, DownloadError> {
+        let checksum = Sha256::BYTES as u64;
+        if self.bytes % PAGE != checksum {
+            return Err(DownloadError::NoChecksum(self.bytes));
+        }
+        if !self.sum.matches() {
+            return Err(DownloadError::Damaged);
+        }
+        Ok(self.bytes - checksum)
+    }
+}
+
+/// Takes the output of a synchronous writer, for a file that is written asynchronously.
+#[derive(Clone, Default)]
+struct Pending(Arc<Mutex<Vec<u8>>>);
+
+impl Pending {
+    fn take(&self) -> Vec<u8> {
+        std::mem::take(&mut self.0.lock())
+    }
+}
+
+impl Write for Pending {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0.lock().extend_from_slice(bytes);
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
 }
 
 /// A file that is written no faster than the disk takes it, so that dirty pages never pile up.
@@ -99,10 +184,7 @@ impl PacedFile {
     /// Waits for the last write and the last sync. No later sync would report their errors.
     async fn flush(&mut self) -> io::Result<()> {
         self.buffered.flush().await?;
-        match self.syncing.take() {
-            Some(syncing) => syncing.await.map_err(io::Error::other)?,
-            None => Ok(()),
-        }
+        wait_for_sync(self.syncing.take()).await
     }
 
     async fn finish(mut self) -> io::Result<()> {
@@ -145,7 +227,8 @@ mod tests {
             |blob: &[u8]| SnapshotResponse { blob: blob.to_vec().into(), ..Default::default() };
         let stream = futures::stream::iter(whole.chunks(30_000).map(message).map(Ok));
         let file = tempfile::NamedTempFile::new().unwrap();
-        let bytes = download(stream, File::from_std(file.reopen().unwrap()), |_, _| {}).await;
+        let target = File::from_std(file.reopen().unwrap());
+        let bytes = download(stream, target, &Recipients::default(), |_, _| {}).await;
         assert_eq!(bytes.unwrap() as usize, whole.len() - Sha256::BYTES);
         assert!(std::fs::read(file.path()).unwrap() == whole);
     }

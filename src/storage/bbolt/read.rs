@@ -1,9 +1,7 @@
 //! Reads a bbolt file in key order, one page at a time. On any input, reading terminates and holds
 //! only a few pages in memory.
 
-use std::fs::File;
 use std::io;
-use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -13,6 +11,7 @@ use super::page::{
     Bucket, ELEMENT_BYTES, HEADER_BYTES, Header, Kind, LeafElement, Meta, MetaError, NESTED_BUCKET,
 };
 use super::tree::{Page, PageError, Tree};
+use crate::storage::read_at::ReadAt;
 
 /// Accepted page sizes. bbolt uses the page size of the machine that created the file: 4 to 64 KiB.
 const PAGES: std::ops::RangeInclusive<u32> = 512..=1 << 20;
@@ -45,7 +44,7 @@ pub struct Bolt {
 
 #[derive(Debug)]
 pub(super) struct Source {
-    file: File,
+    file: Box<dyn ReadAt>,
     path: PathBuf,
     page_bytes: u64,
     /// ID of the first page that was never allocated.
@@ -54,7 +53,7 @@ pub(super) struct Source {
 
 impl Bolt {
     /// Opens the first `length` bytes of `file` as a bbolt database.
-    pub fn open(file: File, length: u64, path: &Path) -> Result<Self, BoltError> {
+    pub fn open(file: impl ReadAt, length: u64, path: &Path) -> Result<Self, BoltError> {
         let meta = newest_meta(&file, path)?;
         let page_bytes = u64::from(meta.page_bytes);
         let expected = meta.high_water.saturating_mul(page_bytes);
@@ -62,7 +61,7 @@ impl Bolt {
             return Err(BoltError::CutOff { path: path.to_path_buf(), expected, got: length });
         }
         let path = path.to_path_buf();
-        let source = Source { file, path, page_bytes, end: meta.high_water };
+        let source = Source { file: Box::new(file), path, page_bytes, end: meta.high_water };
         Ok(Self { source: Arc::new(source), meta })
     }
 
@@ -174,7 +173,7 @@ impl Source {
     }
 
     fn read(&self, page: u64, length: u64) -> Result<Vec<u8>, BoltError> {
-        read_at(&self.file, &self.path, page * self.page_bytes, length)
+        read_at(&*self.file, &self.path, page * self.page_bytes, length)
     }
 }
 
@@ -195,19 +194,19 @@ fn content(kind: Kind, table: &[u8]) -> u64 {
     elements.iter().enumerate().map(end).max().unwrap_or_default()
 }
 
-fn read_at(file: &File, path: &Path, offset: u64, length: u64) -> Result<Vec<u8>, BoltError> {
+fn read_at(file: &dyn ReadAt, path: &Path, offset: u64, length: u64) -> Result<Vec<u8>, BoltError> {
     let mut bytes = vec![0; usize::try_from(length).unwrap_or(usize::MAX)];
-    let read = file.read_exact_at(&mut bytes, offset);
+    let read = file.fill_at(&mut bytes, offset);
     read.map_err(|source| BoltError::Io { path: path.to_path_buf(), source })?;
     Ok(bytes)
 }
 
 /// Returns the valid meta page with the higher transaction ID.
-fn newest_meta(file: &File, path: &Path) -> Result<Meta, BoltError> {
+fn newest_meta(file: &dyn ReadAt, path: &Path) -> Result<Meta, BoltError> {
     let at = |offset: u64| -> Result<Meta, MetaError> {
         let mut bytes = [0; HEADER_BYTES + Meta::BYTES];
         let short = MetaError::Short { got: 0 };
-        file.read_exact_at(&mut bytes, offset).map_err(|_| short)?;
+        file.fill_at(&mut bytes, offset).map_err(|_| short)?;
         let meta = Meta::decode(bytes.get(HEADER_BYTES..).unwrap_or_default())?;
         let usable = PAGES.contains(&meta.page_bytes) && meta.page_bytes.is_power_of_two();
         if usable { Ok(meta) } else { Err(short) }
