@@ -26,6 +26,8 @@ fn main() -> Result<(), Box<dyn Error>> {
         "revocation.proto",
         "members.proto",
         "enrol.proto",
+        "kms.proto",
+        "archive.proto",
     ];
     // These messages contain secrets; `src/proto/secrets.rs` implements `Debug` without them.
     let secret = [
@@ -37,6 +39,8 @@ fn main() -> Result<(), Box<dyn Error>> {
         "internal.Authenticate",
         "enrol.Token",
         "enrol.Credential",
+        "v2.EncryptRequest",
+        "v2.DecryptResponse",
     ];
     println!("cargo:rerun-if-changed={dir}");
     let descriptors = protox::compile(files, [dir])?;

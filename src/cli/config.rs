@@ -4,7 +4,10 @@
 use std::ffi::OsString;
 use std::fmt::Write as _;
 
-use crate::config::{self, Checked, Config, Exit, Launch, Loaded, Service, Tls};
+use crate::config::{
+    self, Checked, Config, Encryption, Exit, KeySource, Launch, Loaded, Service, Tls,
+};
+use crate::storage::key_sources;
 use crate::transport::Material;
 use crate::types::clock::unix_time;
 
@@ -87,6 +90,7 @@ fn check(path: &str, current: &Launch) -> Exit {
     let Checked { mut errors, mut warnings, config } = config::check_file(path);
     if let Some(config) = config {
         certificates(&config, &mut errors, &mut warnings);
+        errors.extend(key_file_error(config.encryption));
     }
     errors.extend(current.risky_overrides(path));
     match service(current).map(|service| service.launch()) {
@@ -108,6 +112,14 @@ fn check(path: &str, current: &Launch) -> Exit {
         1 => end(1, format!("{path}: 1 fault\n"), stderr),
         many => end(1, format!("{path}: {many} faults\n"), stderr),
     }
+}
+
+/// Reads the master keys that are files. A credential exists only inside its service.
+fn key_file_error(mut settings: Encryption) -> Option<String> {
+    let is_file = |source: &KeySource| matches!(source, KeySource::File(_));
+    settings.key = settings.key.filter(is_file);
+    settings.old_keys.retain(is_file);
+    key_sources::load(&settings).err().map(|error| error.to_string())
 }
 
 /// Loads the TLS files as the listeners would, which checks keys, validity periods and cipher
@@ -196,6 +208,8 @@ mod tests {
              peer-transport-security: {auto-tls: true, trusted-ca-file: /nope/peer-ca}\n",
         );
         assert_eq!(made.stderr.matches("cannot read").count(), 2, "{}", made.stderr);
+        assert!(check("encryption-key: /nope/key\n").stderr.contains("cannot read the master key"));
+        assert_eq!(check("encryption-key: credential:key\n").code, 0);
         let suites = check("cipher-suites: [TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA255, FOO]\n");
         assert!(suites.stderr.contains("did you mean TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256?"));
         assert_eq!((suites.code, suites.stderr.lines().count()), (1, 2), "{}", suites.stderr);

@@ -48,6 +48,14 @@ pub mod peer {
 pub mod revocation {
     tonic::include_proto!("revocation");
 }
+/// The change objects of a continuous backup.
+pub mod archive {
+    tonic::include_proto!("archive");
+}
+/// Kubernetes' protocol for key services, KMS v2.
+pub mod kms {
+    tonic::include_proto!("v2");
+}
 /// The standard gRPC health service.
 pub mod health {
     tonic::include_proto!("grpc.health.v1");

@@ -8,6 +8,7 @@ use super::etcdserverpb::{
     AuthUserAddRequest, AuthUserChangePasswordRequest, AuthenticateRequest, AuthenticateResponse,
 };
 use super::internal::Authenticate;
+use super::kms::{DecryptResponse, EncryptRequest};
 
 /// Implements `Debug` with only the listed fields.
 macro_rules! redacted_debug {
@@ -31,6 +32,13 @@ redacted_debug! {
     AuthUserChangePasswordRequest: name;
     Token: issuers, id, role, name;
     Credential: id;
+    EncryptRequest: uid;
+}
+
+impl fmt::Debug for DecryptResponse {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.debug_struct("DecryptResponse").finish_non_exhaustive()
+    }
 }
 
 #[cfg(test)]

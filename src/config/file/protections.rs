@@ -3,11 +3,13 @@
 
 use crate::args::suggest::nearest;
 use crate::config::schema::Setting;
+use crate::config::settings::audit::Audit;
+use crate::config::settings::encryption::Encryption;
 use crate::config::settings::member::Member;
 use crate::config::settings::tls::{ClientTls, PeerTls, TlsLimits};
 use crate::config::{invisible, settings};
 
-/// A setting that restricts who may connect, or how.
+/// A setting that restricts who may connect, or how, or who can read the data, or records that.
 struct Protection {
     /// The security setting's YAML keys in any etcd version or section, after [`normalize`] and
     /// without a leading `peer`.
@@ -16,7 +18,7 @@ struct Protection {
     flags: [&'static str; 2],
 }
 
-const PROTECTIONS: [Protection; 9] = [
+const PROTECTIONS: [Protection; 11] = [
     Protection {
         keys: &["clientcertauth", "certauth"],
         flags: [ClientTls::CERT_AUTH.name, PeerTls::CERT_AUTH.name],
@@ -46,6 +48,8 @@ const PROTECTIONS: [Protection; 9] = [
     Protection { keys: &["tlsminversion"], flags: [TlsLimits::MIN_VERSION.name; 2] },
     Protection { keys: &["requiretls"], flags: [TlsLimits::REQUIRED.name; 2] },
     Protection { keys: &["hostwhitelist"], flags: [Member::HOST_WHITELIST.name; 2] },
+    Protection { keys: &["encryptionkey"], flags: [Encryption::KEY.name; 2] },
+    Protection { keys: &["auditlogoutput"], flags: [Audit::OUTPUT.name; 2] },
 ];
 
 /// The security setting that the operator meant by a YAML key that etcd ignores.

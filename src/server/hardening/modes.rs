@@ -14,6 +14,7 @@ use crate::server::error::ServerError;
 use crate::storage::datadir::{
     DataDir, OWN, holds_files, is_empty, is_ignored, is_same, is_within,
 };
+use crate::storage::encryption::MasterKeys;
 
 const GROUP_AND_OTHERS: u32 = 0o077;
 /// The mode bit that marks a directory shared by many users, such as /tmp.
@@ -24,7 +25,10 @@ const MAX_DEPTH: usize = 4;
 const MAX_NAMES: usize = 8;
 
 /// Applies the `--allow-loose-modes` policy to the data and WAL directories, then opens them.
-pub(in crate::server) fn open_data_dir(config: &Config) -> Result<DataDir, ServerError> {
+pub(in crate::server) fn open_data_dir(
+    config: &Config,
+    keys: &MasterKeys,
+) -> Result<DataDir, ServerError> {
     let member = &config.member;
     let directories = [Some(&member.data_dir), member.wal_dir.as_ref()];
     for directory in directories.into_iter().flatten() {
@@ -36,7 +40,7 @@ pub(in crate::server) fn open_data_dir(config: &Config) -> Result<DataDir, Serve
     }
     let foreign = entries(&member.data_dir).filter(|path| !is_own(path, member.wal_dir.as_deref()));
     warn_of_foreign(&member.data_dir, foreign);
-    Ok(DataDir::open(&member.data_dir, member.wal_dir.as_deref())?)
+    Ok(DataDir::open_with(&member.data_dir, member.wal_dir.as_deref(), keys)?)
 }
 
 /// Refuses a directory open to other users. An empty one has exposed nothing, so it gets mode 0700.

@@ -1,0 +1,76 @@
+//! Loads the master keys of encryption at rest, and waits for a key service that is still starting.
+
+use std::path::Path;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+
+use super::service_status::{Phase, StatusReporter};
+use crate::config::{Config, KeySource};
+use crate::files::loose_mode;
+use crate::storage::datadir::is_within;
+use crate::storage::encryption::{KeyError, MasterKeys};
+use crate::storage::key_sources::{self, KeyService};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+pub(super) async fn load(
+    config: &Config,
+    reporter: &StatusReporter,
+) -> Result<MasterKeys, KeyError> {
+    let settings = &config.encryption;
+    let keys = key_sources::load(settings)?;
+    check_key_files(config)?;
+    // The service of an old key is not waited for: it may be gone for good.
+    if let Some(KeySource::Kms(socket)) = &settings.key {
+        wait_for(socket, settings.kms_timeout, reporter).await?;
+    }
+    Ok(keys)
+}
+
+/// Treats a key file that every user can read as TLS keys are treated, and warns of one that is
+/// stored with the data.
+fn check_key_files(config: &Config) -> Result<(), KeyError> {
+    for source in config.encryption.key.iter().chain(&config.encryption.old_keys) {
+        let KeySource::File(path) = source else { continue };
+        if let Some(mode) = loose_mode(path) {
+            let text = format!(
+                "the master key {source} has mode {mode:04o}, so that other users of this machine can \
+                 reach it: run `chmod 600 {source}`"
+            );
+            if !config.tls.loose_keys {
+                return Err(KeyError(format!("{text}, or set --allow-loose-modes=true")));
+            }
+            tracing::warn!("{text}");
+        }
+        if is_within(path, &config.member.data_dir) {
+            tracing::warn!(
+                "the master key {source} is inside the data directory, so that every copy of the \
+                 directory can be decrypted: move it elsewhere"
+            );
+        }
+    }
+    Ok(())
+}
+
+async fn wait_for(
+    socket: &Path,
+    timeout: Duration,
+    reporter: &StatusReporter,
+) -> Result<(), KeyError> {
+    let (service, begun) = (KeyService::new(socket, timeout), Instant::now());
+    let mut is_reported = false;
+    while let Err(error) = service.status().await {
+        if begun.elapsed() >= timeout {
+            return Err(error);
+        }
+        if !is_reported {
+            reporter.set_phase(Phase::Waiting("the key service is not ready"));
+            tracing::warn!(%error, ?timeout, "the start waits for the key service");
+            is_reported = true;
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+    reporter.set_phase(Phase::Working("opening the data directory"));
+    Ok(())
+}
