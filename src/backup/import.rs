@@ -96,7 +96,7 @@ pub fn import(old: Old<'_>, new: NewDataDir, stop: &AtomicBool) -> Result<Import
     } else {
         (built.revision, carried) = complete(&new, &later, &v2, &mut origin)?;
     }
-    origin.begin_log(&new.wal(), log.last.0, identity.member)?;
+    origin.begin_log(&new, log.last.0, identity.member)?;
     new.finish(identity.to_text().as_bytes())?;
     let newest = (origin.term, origin.position);
     Ok(Imported { identity, members: origin.members, newest, built, carried, dropped })

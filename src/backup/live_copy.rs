@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 use crate::state::{self, Machine};
 use crate::storage::StorageError;
 use crate::storage::datadir::{StoreFiles, is_empty, segments};
+use crate::storage::encryption::MasterKeys;
 use crate::storage::engine::{self, Engine};
 use crate::storage::new_data_dir::NewDataDir;
 use crate::storage::wal::{Wal, WalOptions};
@@ -45,15 +46,16 @@ pub enum CopyError {
 pub fn copy(
     source: (&Path, Option<&Path>),
     (target, target_wal): (&Path, Option<&Path>),
+    keys: &MasterKeys,
 ) -> Result<(), CopyError> {
     let member = target.join(MEMBER);
     if member.exists() || is_empty(target)? {
-        return copy_to_empty(source, (target, target_wal));
+        return copy_to_empty(source, (target, target_wal), keys);
     }
     // Backup scripts keep other files in the target, such as a snapshot, so stage the copy inside
     // it.
     let staging = target.join(STAGING);
-    copy_to_empty(source, (&staging, target_wal))?;
+    copy_to_empty(source, (&staging, target_wal), keys)?;
     fs::rename(staging.join(MEMBER), &member).map_err(failed(&member))?;
     fs::remove_dir_all(&staging).map_err(failed(&staging))?;
     sync(target)
@@ -62,14 +64,16 @@ pub fn copy(
 fn copy_to_empty(
     (root, wal): (&Path, Option<&Path>),
     (target, target_wal): (&Path, Option<&Path>),
+    keys: &MasterKeys,
 ) -> Result<(), CopyError> {
     let mut why = String::new();
     for _ in 0..MAX_ATTEMPTS {
         let source = StoreFiles::read(root, wal)?;
-        let new = NewDataDir::begin(target, target_wal).map_err(|error| match error {
+        let mut new = NewDataDir::begin(target, target_wal).map_err(|error| match error {
             StorageError::NotEmpty { dir, .. } => CopyError::NotEmpty(dir),
             other => other.into(),
         })?;
+        new.share_key_of(&source, keys)?;
         if !copy_state(&source.state, &new.state())? {
             why = "the state keeps changing".to_owned();
             continue;
@@ -183,13 +187,14 @@ fn copy_file(from: &Path, to: &Path) -> Result<(), CopyError> {
 
 /// Verifies a copied data directory by opening it, which reads all records and the whole WAL.
 fn verify(new: &NewDataDir) -> Result<(), Box<dyn std::error::Error>> {
-    let engine = Engine::open(&new.state(), &engine::Options::default())?;
+    let options = engine::Options { cipher: new.cipher(), ..engine::Options::default() };
+    let engine = Engine::open(&new.state(), &options)?;
     let (machine, reader) = Machine::open(engine, &state::Options::default(), &Registry::new())?;
     let applied = reader.applied_index();
     drop(reader);
     machine.close()?;
-    let (_wal, log) =
-        Wal::open(&new.wal(), WalOptions { must_exist: true, ..WalOptions::default() })?;
+    let options = WalOptions { must_exist: true, cipher: new.cipher(), ..WalOptions::default() };
+    let (_wal, log) = Wal::open(&new.wal(), options)?;
     // WAL indexes start at zero; the state's applied index starts at one.
     if log.purged.is_some_and(|purged| purged.index >= applied) {
         return Err("the log was cut beyond the copied state".into());

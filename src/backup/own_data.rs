@@ -8,7 +8,8 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use crate::storage::StorageError;
-use crate::storage::datadir::{DataDir, segments};
+use crate::storage::datadir::{DataDir, StoreFiles, segments};
+use crate::storage::encryption::MasterKeys;
 use crate::storage::engine::{self, Engine, Space};
 use crate::storage::new_data_dir::NewDataDir;
 
@@ -20,22 +21,29 @@ pub struct Sizes {
 }
 
 /// Reclaims the space of deleted records in a stopped member's state database.
-pub fn defragment(root: &Path, wal: Option<&Path>) -> Result<Sizes, StorageError> {
-    let dir = DataDir::open_existing(root, wal)?;
-    let engine = Engine::open(&dir.state(), &engine::Options::default())?;
+pub fn defragment(
+    root: &Path,
+    wal: Option<&Path>,
+    keys: &MasterKeys,
+) -> Result<Sizes, StorageError> {
+    let dir = DataDir::open_existing_with(root, wal, keys)?;
+    let options = engine::Options { cipher: dir.cipher(), ..engine::Options::default() };
+    let engine = Engine::open(&dir.state(), &options)?;
     let before = engine.disk_bytes();
     engine.merge(Space::Records)?;
     engine.persist()?;
     Ok(Sizes { before, after: engine.disk_bytes() })
 }
 
-/// Copies a stopped member's data directory durably and atomically.
+/// Copies a stopped member's data directory durably and atomically. The copy is under the same key.
 pub fn copy(
     (root, wal): (&Path, Option<&Path>),
     (target, target_wal): (&Path, Option<&Path>),
+    keys: &MasterKeys,
 ) -> Result<(), StorageError> {
-    let dir = DataDir::open_existing(root, wal)?;
-    let new = NewDataDir::begin(target, target_wal)?;
+    let dir = DataDir::open_existing_with(root, wal, keys)?;
+    let mut new = NewDataDir::begin(target, target_wal)?;
+    new.share_key_of(&StoreFiles::read(root, wal)?, keys)?;
     copy_folder(&dir.state(), &new.state())?;
     copy_log(&dir.wal(), &new.wal())?;
     new.finish(dir.identity().unwrap_or_default())

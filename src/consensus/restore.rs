@@ -2,7 +2,6 @@
 //! that no log leads up to it.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
 use std::sync::mpsc;
 
 use bytes::Bytes;
@@ -13,6 +12,7 @@ use super::raft::raft_core::founder;
 use super::raft::types::{
     LogId, Membership, StoredMembership, Vote, encode_log_id, encode_membership, encode_vote,
 };
+use crate::storage::new_data_dir::NewDataDir;
 use crate::storage::wal::{LogPos, Wal, WalOptions};
 use crate::types::clock::unix_time;
 use crate::types::ids::MemberId;
@@ -73,16 +73,17 @@ impl RestorePoint {
         Ok(encode_membership(&StoredMembership::new(Some(self.id()), membership)))
     }
 
-    /// Creates the WAL of `member` in an empty directory, as if purged up to the restore point,
+    /// Creates the WAL of `member` in a new data directory, as if purged up to the restore point,
     /// with a term above `old_term`. The member votes for itself: openraft does not survive a vote
     /// for a member that never campaigned in that term.
     pub fn begin_log(
         &self,
-        dir: &Path,
+        new: &NewDataDir,
         old_term: u64,
         member: MemberId,
     ) -> Result<(), ConsensusError> {
-        let (wal, _) = Wal::open(dir, WalOptions::default())?;
+        let options = WalOptions { cipher: new.cipher(), ..WalOptions::default() };
+        let (wal, _) = Wal::open(&new.wal(), options)?;
         let (done, written) = mpsc::channel();
         let purged = LogPos { index: self.id().index, id: self.log_id() };
         let purge_done = done.clone();

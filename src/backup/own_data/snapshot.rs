@@ -12,10 +12,12 @@ use futures::FutureExt;
 use super::{copy_folder, copy_log};
 use crate::backup::BackupError;
 use crate::backup::export::{Blob, Export, ExportError};
+use crate::backup::seal::Recipients;
 use crate::consensus::{self, ConsensusError};
 use crate::state::{self, Machine, Reader};
 use crate::storage::StorageError;
 use crate::storage::datadir::StoppedMember;
+use crate::storage::encryption::MasterKeys;
 use crate::storage::engine::{self, Engine};
 use crate::storage::wal::{Wal, WalOptions};
 use crate::telemetry::metrics::Registry;
@@ -24,7 +26,7 @@ use crate::telemetry::metrics::Registry;
 pub struct MemberCopy {
     pub reader: Reader,
     _machine: Machine,
-    folder: WorkFolder,
+    _folder: WorkFolder,
 }
 
 struct WorkFolder(PathBuf);
@@ -38,30 +40,41 @@ impl Drop for WorkFolder {
 
 impl MemberCopy {
     /// Copies a member's data to the new directory `folder`; applies its WAL unless `skip_wal`.
-    pub fn new(member: &StoppedMember, folder: &Path, skip_wal: bool) -> Result<Self, BackupError> {
+    pub fn new(
+        member: &StoppedMember,
+        keys: &MasterKeys,
+        folder: &Path,
+        skip_wal: bool,
+    ) -> Result<Self, BackupError> {
+        let cipher = member.cipher(keys)?;
         let wal = if skip_wal { None } else { Some(member.wal()?) };
         DirBuilder::new().mode(0o700).create(folder).map_err(StorageError::io("create", folder))?;
         let folder = WorkFolder(folder.to_path_buf());
         let (state_copy, wal_copy) = (folder.0.join("state"), folder.0.join("wal"));
         copy_folder(&member.state()?, &state_copy)?;
-        let engine = Engine::open(&state_copy, &engine::Options::default())?;
+        let options = engine::Options { cipher: cipher.clone(), ..engine::Options::default() };
+        let engine = Engine::open(&state_copy, &options)?;
         // Disable the quota, which affects only responses and never the stored state.
         let options = state::Options { quota: -1, ..state::Options::default() };
         let (mut machine, reader) = Machine::open(engine, &options, &Registry::new())?;
         if let Some(wal) = wal {
             copy_log(wal, &wal_copy)?;
-            let options = WalOptions { must_exist: true, fsync: false, ..WalOptions::default() };
+            let options =
+                WalOptions { must_exist: true, fsync: false, cipher, ..WalOptions::default() };
             let (wal, recovered) = Wal::open(&wal_copy, options).map_err(ConsensusError::from)?;
             consensus::replay(&wal, &recovered, &mut machine)?;
         }
         machine.persist()?;
-        Ok(Self { reader, _machine: machine, folder })
+        Ok(Self { reader, _machine: machine, _folder: folder })
     }
 
-    /// Writes and syncs the snapshot file inside the copy's directory, and returns its path.
-    pub fn export(&self, stop: &AtomicBool) -> Result<PathBuf, BackupError> {
-        let path = self.folder.0.join("snapshot");
-        let mut file = File::create(&path).map_err(StorageError::io("create", &path))?;
+    /// Writes the snapshot to `file`; `path` is used in error messages.
+    pub fn export(
+        &self,
+        file: &mut impl Write,
+        path: &Path,
+        stop: &AtomicBool,
+    ) -> Result<(), BackupError> {
         // Pinning the state for export waits only for a running compaction, and none runs here.
         let guard = self.reader.keep().now_or_never().ok_or(BackupError::Interrupted)?;
         let is_wanted = || !stop.load(Ordering::Relaxed);
@@ -72,22 +85,20 @@ impl MemberCopy {
                 if written.is_ok() && is_wanted() { Ok(()) } else { Err(ExportError::Unwanted) }
             })
         });
-        written.map_err(StorageError::io("write", &path))?;
+        written.map_err(StorageError::io("write", path))?;
         let hash = hash.map_err(|error| match error {
             ExportError::Unwanted => BackupError::Interrupted,
             ExportError::State(error) => error.into(),
-            error => BackupError::File { path: path.clone(), why: error.to_string() },
+            error => BackupError::File { path: path.to_owned(), why: error.to_string() },
         })?;
-        file.write_all(&hash).map_err(StorageError::io("write", &path))?;
-        file.sync_all().map_err(StorageError::io("fsync", &path))?;
-        Ok(path)
+        Ok(file.write_all(&hash).map_err(StorageError::io("write", path))?)
     }
 }
 
 /// Saves a stopped member atomically as the snapshot file `target`. Returns its revision.
 pub fn save(
-    member: &StoppedMember,
-    target: &Path,
+    (member, keys): (&StoppedMember, &MasterKeys),
+    (target, recipients): (&Path, &Recipients),
     skip_wal: bool,
     stop: &AtomicBool,
 ) -> Result<i64, BackupError> {
@@ -97,8 +108,14 @@ pub fn save(
     if folder.exists() {
         return Err(StorageError::Unfinished { path: folder }.into());
     }
-    let copy = MemberCopy::new(member, &folder, skip_wal)?;
-    fs::rename(copy.export(stop)?, target).map_err(StorageError::io("rename to", target))?;
+    let copy = MemberCopy::new(member, keys, &folder, skip_wal)?;
+    let path = folder.join("snapshot");
+    let file = File::create(&path).and_then(|file| recipients.encrypt(file));
+    let mut file = file.map_err(StorageError::io("create", &path))?;
+    copy.export(&mut file, &path, stop)?;
+    let file = file.finish().map_err(StorageError::io("write", &path))?;
+    file.sync_all().map_err(StorageError::io("fsync", &path))?;
+    fs::rename(&path, target).map_err(StorageError::io("rename to", target))?;
     let parent = target.parent().filter(|parent| !parent.as_os_str().is_empty());
     let parent = parent.unwrap_or(Path::new("."));
     File::open(parent).and_then(|it| it.sync_all()).map_err(StorageError::io("fsync", parent))?;

@@ -1,9 +1,10 @@
 //! The `--data-dir` and `--wal-dir` flags of commands that work on an existing data directory.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use crate::args::{Flag, Parsed, Spec};
 use crate::cli::command::failure::{Exit, Failure};
+use crate::cli::utl::encryption::master_keys;
 use crate::storage::StorageError;
 use crate::storage::datadir::DataDir;
 
@@ -28,6 +29,8 @@ pub(in crate::cli) fn failed(error: &StorageError) -> Failure {
 }
 
 /// Opens and locks the data directory of a stopped member.
-pub(in crate::cli) fn open(data_dir: &Path, wal_dir: Option<&Path>) -> Result<DataDir, Failure> {
-    DataDir::open_existing(data_dir, wal_dir).map_err(|error| failed(&error))
+pub(in crate::cli) fn open(parsed: &Parsed) -> Result<DataDir, Failure> {
+    let ((data_dir, wal_dir), keys) = (directory(parsed), master_keys(&parsed.values)?);
+    DataDir::open_existing_with(&data_dir, wal_dir.as_deref(), &keys)
+        .map_err(|error| failed(&error))
 }

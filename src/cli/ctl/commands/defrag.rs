@@ -11,12 +11,13 @@ use crate::cli::ctl::commands::endpoint::{CLUSTER, target_endpoints};
 use crate::cli::ctl::print::progress::Progress;
 use crate::cli::ctl::session::{Environment, Session, block_on};
 use crate::cli::utl;
+use crate::cli::utl::encryption::KEY;
 use crate::cli::utl::offline::with_private_umask;
 use crate::proto::etcdserverpb::DefragmentRequest;
 use crate::types::go_formats;
 use crate::types::version::Level;
 
-flags! { FLAGS + [CLUSTER];
+flags! { FLAGS + [CLUSTER, KEY];
     DATA_DIR: String = "data-dir", "data directory to defragment, of a member that does not run";
 }
 
@@ -33,6 +34,11 @@ async fn defrag(parsed: &mut Parsed, environment: &Environment) -> Result<(), Fa
     if !parsed.values.text(&DATA_DIR).is_empty() {
         eprintln!("Use `etcdutl defrag` instead: etcd 3.6 has --data-dir there alone.\n");
         return with_private_umask(utl::defrag, parsed);
+    }
+    if parsed.values.is_given(&KEY) {
+        return Err(Failure::bad_args(
+            "--encryption-key needs --data-dir: a running member has its key",
+        ));
     }
     let session = Session::open(&mut parsed.values, environment).await?;
     let endpoints = target_endpoints(&session, parsed).await?;

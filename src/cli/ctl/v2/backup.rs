@@ -6,6 +6,7 @@ use crate::backup::live_copy;
 use crate::cli::command::Command;
 use crate::cli::command::failure::{Exit, Failure};
 use crate::cli::utl::data_dir::{DATA_DIR, WAL_DIR, directory, path};
+use crate::cli::utl::encryption::{KEY, master_keys};
 use crate::cli::utl::offline::with_private_umask;
 
 const BACKUP_DIR: Flag<String> = Flag::new("backup-dir", "directory to copy to (required)");
@@ -15,7 +16,14 @@ const WITH_V3: Flag<bool> =
     Flag::new("with-v3", "accepted for scripts: the keys of both versions are always copied");
 
 pub(super) static COMMAND: Command = Command {
-    flags: &[BACKUP_DIR.spec, BACKUP_WAL_DIR.spec, DATA_DIR.spec, WAL_DIR.spec, WITH_V3.spec],
+    flags: &[
+        BACKUP_DIR.spec,
+        BACKUP_WAL_DIR.spec,
+        DATA_DIR.spec,
+        WAL_DIR.spec,
+        WITH_V3.spec,
+        KEY.spec,
+    ],
     required: &[BACKUP_DIR.spec, DATA_DIR.spec],
     description: "The member may be running. The copy is that same member: start it with --force-new-cluster.",
     run: Some(|command, parsed, _| {
@@ -33,6 +41,8 @@ fn backup(parsed: &Parsed) -> Result<(), Failure> {
     let (data_dir, wal_dir) = directory(parsed);
     let (target, target_wal) =
         (path(parsed, &BACKUP_DIR).unwrap_or_default(), path(parsed, &BACKUP_WAL_DIR));
-    let copied = live_copy::copy((&data_dir, wal_dir.as_deref()), (&target, target_wal.as_deref()));
+    let keys = master_keys(&parsed.values)?;
+    let copied =
+        live_copy::copy((&data_dir, wal_dir.as_deref()), (&target, target_wal.as_deref()), &keys);
     copied.map_err(|error| Failure::new(Exit::Error, error.to_string()))
 }

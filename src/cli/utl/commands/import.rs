@@ -9,10 +9,11 @@ use crate::cli::command::failure::{Exit, Failure};
 use crate::cli::command::{Arguments, Command};
 use crate::cli::utl::commands::command;
 use crate::cli::utl::data_dir::path;
+use crate::cli::utl::encryption::{KEY, master_keys};
 use crate::cli::utl::offline::{backup_failure, interrupt_flag, print_carried, with_private_umask};
 use crate::storage::new_data_dir::NewDataDir;
 
-flags! { FLAGS;
+flags! { FLAGS + [KEY];
     DATA_DIR: String = "data-dir", "new data directory (required)";
     DROP_V2: bool = "drop-v2", "leave keys, users and roles of API version 2 behind";
     DROP_V2_AUTH: bool = "drop-v2-auth",
@@ -45,7 +46,7 @@ fn import(parsed: &Parsed) -> Result<(), Failure> {
     let (data_dir, wal) = (path(parsed, &DATA_DIR).unwrap_or_default(), path(parsed, &WAL_DIR));
     let name = parsed.values.non_empty(&NAME);
     let stop = interrupt_flag()?;
-    let new = NewDataDir::begin(&data_dir, wal.as_deref());
+    let new = NewDataDir::begin_with(&data_dir, wal.as_deref(), &master_keys(&parsed.values)?);
     let new = new.map_err(|error| Failure::new(Exit::Error, error.to_string()))?;
     let (drop_v2, drop_v2_auth) = (parsed.values.get(&DROP_V2), parsed.values.get(&DROP_V2_AUTH));
     let old =

@@ -12,6 +12,7 @@ use crate::backup::BackupError;
 use crate::backup::contents::Contents;
 use crate::backup::own_data::snapshot;
 use crate::backup::restore::{self, Snapshot};
+use crate::backup::snapshot_file;
 use crate::backup::status::{self, Status};
 use crate::cli::command::failure::{Exit, Failure};
 use crate::cli::command::output::{show, show_help};
@@ -19,19 +20,22 @@ use crate::cli::command::{Arguments, Command};
 use crate::cli::ctl::print::fields::field;
 use crate::cli::ctl::print::{Format, table};
 use crate::cli::utl::data_dir::{WAL_DIR, failed, path};
+use crate::cli::utl::encryption::{
+    ENCRYPT_TO, IDENTITY, KEY, OLD_KEYS, identities, master_keys, recipients,
+};
 use crate::cli::utl::global_flags::{TIMEOUT, WRITE_OUT, level};
 use crate::cli::utl::new_cluster::{
-    ADVERTISE, INITIAL_CLUSTER, NAME, NEW_WAL_DIR, TOKEN, added, new_cluster,
+    ADVERTISE, BUMP_REVISION, INITIAL_CLUSTER, MARK_COMPACTED, NAME, NEW_WAL_DIR, OUTPUT_DIR,
+    TOKEN, added, begin_output_dir, bump, new_cluster,
 };
 use crate::cli::utl::offline::{backup_failure, interrupt_flag, with_private_umask};
 use crate::storage::datadir::{StoppedMember, flock_with_timeout};
-use crate::storage::new_data_dir::NewDataDir;
 use crate::types::byte_size::byte_size as size;
 use crate::types::version::Level;
 
 pub(super) static GROUP: Command = command("snapshot", "[command]", "Manages snapshots");
 
-flags! { SAVE_FLAGS + [WAL_DIR];
+flags! { SAVE_FLAGS + [WAL_DIR, KEY, OLD_KEYS, ENCRYPT_TO];
     SOURCE_DIR: String = "data-dir",
         "data directory of a stopped member, or its subdirectory member (required)";
     SKIP_WAL: bool = "skip-wal", "ignore a lost or damaged WAL; the newest writes may be missing";
@@ -57,29 +61,32 @@ fn save(parsed: &Parsed) -> Result<(), Failure> {
         return Err(Failure::bad_args(text));
     };
     let target = argument(parsed, "snapshot save")?;
+    let (keys, recipients) = (master_keys(&parsed.values)?, recipients(&parsed.values)?);
     let member = StoppedMember::open(&data_dir, path(parsed, &WAL_DIR).as_deref());
     let member = member.map_err(|error| failed(&error))?;
     let stop = interrupt_flag()?;
-    let revision = snapshot::save(&member, &target, parsed.values.get(&SKIP_WAL), &stop)
-        .map_err(backup_failure)?;
+    let revision = snapshot::save(
+        (&member, &keys),
+        (&target, &recipients),
+        parsed.values.get(&SKIP_WAL),
+        &stop,
+    )
+    .map_err(backup_failure)?;
     eprintln!("saved revision {revision} of {}", data_dir.display());
+    if keys.all().next().is_some() && recipients.is_empty() {
+        eprintln!("the snapshot is in plaintext: --encrypt-to encrypts it");
+    }
     show(format!("Snapshot saved at {}\n", target.display()).as_bytes())
 }
 
-const BUMP_REVISION: Flag<u64> =
-    Flag::new("bump-revision", "how much to increase the latest revision");
-const OUTPUT_DIR: Flag<String> =
-    Flag::new("data-dir", "output data directory (NAME.etcd if not given)");
 const MEMORY_MAP_SIZE: Flag<u64> =
     Flag::new("initial-memory-map-size", "has no effect: the file is read in chunks, not mapped");
-const MARK_COMPACTED: Flag<bool> =
-    Flag::new("mark-compacted", "mark the latest revision as compacted; needs --bump-revision");
 const SKIP_HASH_CHECK: Flag<bool> =
     Flag::new("skip-hash-check", "ignore the integrity hash, which a copy of member/snap/db lacks");
 
 /// The flags of `snapshot restore`. `etcdctl` has the same ones, with another default for
 /// `--initial-memory-map-size`.
-pub(in crate::cli) const fn restore_flags(memory_map_size: &'static str) -> [Spec; 10] {
+pub(in crate::cli) const fn restore_flags(memory_map_size: &'static str) -> [Spec; 13] {
     [
         BUMP_REVISION.spec,
         OUTPUT_DIR.spec,
@@ -91,6 +98,9 @@ pub(in crate::cli) const fn restore_flags(memory_map_size: &'static str) -> [Spe
         NAME.spec,
         SKIP_HASH_CHECK.spec,
         NEW_WAL_DIR.spec,
+        IDENTITY.spec,
+        KEY.spec,
+        OLD_KEYS.spec,
     ]
 }
 
@@ -110,27 +120,17 @@ pub(super) static RESTORE: Command = Command {
 pub(in crate::cli) fn restore(parsed: &Parsed) -> Result<(), Failure> {
     let file = argument(parsed, "snapshot restore")?;
     let values = &parsed.values;
-    let bump = values.get(&BUMP_REVISION);
-    let bump = i64::try_from(bump).map_err(|_| {
-        Failure::bad_args(format!("--bump-revision={bump} is more than a revision can be"))
-    })?;
-    if (bump > 0) != values.get(&MARK_COMPACTED) {
-        let text = "--bump-revision and --mark-compacted need each other: \
-                    --mark-compacted required if --revision-bump > 0";
-        return Err(Failure::bad_args(text));
-    }
+    let bump = bump(values)?;
     let failure = |text: String| Failure::new(Exit::Error, text);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| failure(format!("cannot start the runtime: {error}")))?;
     let (identity, members) = runtime.block_on(new_cluster(parsed))?;
-    let data_dir =
-        path(parsed, &OUTPUT_DIR).unwrap_or_else(|| format!("{}.etcd", values.text(&NAME)).into());
-    let wal_dir = path(parsed, &NEW_WAL_DIR);
     let stop = interrupt_flag()?;
-    let new = NewDataDir::begin(&data_dir, wal_dir.as_deref());
-    let new = new.map_err(|error| failure(error.to_string()))?;
+    let (keys, identities) = (&master_keys(values)?, &identities(values)?);
+    let (data_dir, new) = begin_output_dir(parsed, keys)?;
     eprintln!("restoring snapshot {} into {}", file.display(), data_dir.display());
-    let snapshot = Snapshot { path: &file, check_hash: !values.get(&SKIP_HASH_CHECK), bump };
+    let snapshot =
+        Snapshot { path: &file, check_hash: !values.get(&SKIP_HASH_CHECK), bump, identities, keys };
     let added = added(&members);
     let restored = restore::restore(&snapshot, new, (identity, members), &stop);
     let built = restored.map_err(backup_failure)?;
@@ -142,6 +142,7 @@ pub(in crate::cli) fn restore(parsed: &Parsed) -> Result<(), Failure> {
 }
 
 pub(super) static STATUS: Command = Command {
+    flags: &[IDENTITY.spec],
     run: Some(|_, parsed, _| {
         with_private_umask(|parsed| snapshot_status(parsed, level(parsed)), parsed)
     }),
@@ -158,7 +159,7 @@ pub(super) static STATUS: Command = Command {
 pub(in crate::cli) fn snapshot_status(parsed: &Parsed, level: Level) -> Result<(), Failure> {
     let path = argument(parsed, "snapshot status")?;
     let format = Format::parse(parsed.values.text(&WRITE_OUT))?;
-    let contents = open(&path)?;
+    let contents = open(&path, parsed)?;
     let Status { hash, revision, keys, bytes, version } =
         status::status(&contents).map_err(backup_failure)?;
     let (keys, version) = match level {
@@ -197,7 +198,7 @@ pub(in crate::cli) fn snapshot_status(parsed: &Parsed, level: Level) -> Result<(
     show_help(&out)
 }
 
-flags! { HASHKV_FLAGS;
+flags! { HASHKV_FLAGS + [IDENTITY];
     REVISION: i64 = "rev", "maximum revision to hash; 0 is the newest";
 }
 
@@ -215,7 +216,7 @@ fn hash_kv(parsed: &Parsed) -> Result<(), Failure> {
     let path = argument(parsed, "hashkv")?;
     let format = Format::parse(parsed.values.text(&WRITE_OUT))?;
     let _lock = if parsed.values.is_given(&TIMEOUT) { lock_database(&path)? } else { None };
-    let contents = open(&path)?;
+    let contents = open(&path, parsed)?;
     let found = status::hash_kv(&contents, parsed.values.get(&REVISION)).map_err(backup_failure)?;
     let (hash, revision, compacted) = (found.hash, found.revision, found.compacted);
     let mut out = String::new();
@@ -265,7 +266,7 @@ fn argument(parsed: &Parsed, command: &str) -> Result<PathBuf, Failure> {
 }
 
 /// Opens a snapshot file read-only.
-fn open(path: &Path) -> Result<Contents, Failure> {
+fn open(path: &Path, parsed: &Parsed) -> Result<Contents, Failure> {
     if let Some(member) = StoppedMember::locate(path) {
         let text = format!(
             "{} is no snapshot file: this etcd keeps a member in another format; stop it and make one with \
@@ -279,5 +280,5 @@ fn open(path: &Path) -> Result<Contents, Failure> {
     std::fs::metadata(path).map_err(|source| {
         backup_failure(BackupError::Open { what: "stat", path: path.to_path_buf(), source })
     })?;
-    Contents::open(path, false).map_err(backup_failure)
+    snapshot_file::open(path, &identities(&parsed.values)?, false).map_err(backup_failure)
 }

@@ -14,12 +14,14 @@ use crate::cli::command::Command;
 use crate::cli::command::failure::{Exit, Failure};
 use crate::cli::command::output::show_help;
 use crate::cli::utl::data_dir::{DATA_DIR, WAL_DIR, directory, failed, open, path};
+use crate::cli::utl::encryption::{KEY, OLD_KEYS, master_keys};
 use crate::cli::utl::offline::{backup_failure, with_private_umask};
 use crate::storage::datadir::StoppedMember;
+use crate::storage::encryption::MasterKeys;
 use crate::types::byte_size::byte_size as size;
 use crate::types::range::{KeyRange, V2_PREFIX};
 
-flags! { BACKUP_FLAGS + [DATA_DIR, WAL_DIR];
+flags! { BACKUP_FLAGS + [DATA_DIR, WAL_DIR, KEY, OLD_KEYS];
     BACKUP_DIR: String = "backup-dir", "directory to copy to (required)";
     BACKUP_WAL_DIR: String = "backup-wal-dir",
         "directory to copy the WAL to, if it is a separate one";
@@ -45,7 +47,9 @@ fn backup(parsed: &Parsed) -> Result<(), Failure> {
     let (data_dir, wal_dir) = directory(parsed);
     let target = path(parsed, &BACKUP_DIR).unwrap_or_default();
     let target_wal = path(parsed, &BACKUP_WAL_DIR);
-    let copied = own_data::copy((&data_dir, wal_dir.as_deref()), (&target, target_wal.as_deref()));
+    let keys = master_keys(&parsed.values)?;
+    let copied =
+        own_data::copy((&data_dir, wal_dir.as_deref()), (&target, target_wal.as_deref()), &keys);
     copied.map_err(|error| failed(&error))?;
     eprintln!("copied {} to {}: it is the same member", data_dir.display(), target.display());
     Ok(())
@@ -55,7 +59,7 @@ pub(super) static CHECK: Command =
     command("check", "[command]", "Checks properties of a data directory");
 
 pub(super) static CHECK_V2_STORE: Command = Command {
-    flags: &[DATA_DIR.spec, WAL_DIR.spec],
+    flags: &[DATA_DIR.spec, WAL_DIR.spec, KEY.spec, OLD_KEYS.spec],
     required: &[DATA_DIR.spec],
     run: Some(|_, parsed, _| with_private_umask(check_v2_store, parsed)),
     description: "Fails if a data directory, of the Go etcd or of this program, holds keys, users or roles of API\n\
@@ -73,7 +77,9 @@ fn check_v2_store(parsed: &Parsed) -> Result<(), Failure> {
             return Err(Failure::new(Exit::Error, text));
         }
     } else {
-        let count = count_own_nodes(&data_dir, wal_dir.as_deref()).map_err(backup_failure)?;
+        let keys = master_keys(&parsed.values)?;
+        let count =
+            count_own_nodes(&data_dir, wal_dir.as_deref(), &keys).map_err(backup_failure)?;
         if count > 0 {
             let text = format!("detected custom content in v2store: {count} keys and directories");
             return Err(Failure::new(Exit::Error, text));
@@ -84,14 +90,20 @@ fn check_v2_store(parsed: &Parsed) -> Result<(), Failure> {
 
 /// Counts the v2 store nodes of a stopped member. The newest writes may be only in the WAL, and
 /// replaying it changes the state, so this works on a copy.
-fn count_own_nodes(data_dir: &Path, wal_dir: Option<&Path>) -> Result<u64, BackupError> {
+fn count_own_nodes(
+    data_dir: &Path,
+    wal_dir: Option<&Path>,
+    keys: &MasterKeys,
+) -> Result<u64, BackupError> {
     let member = StoppedMember::open(data_dir, wal_dir)?;
     let dir = env::temp_dir().join(format!("etcdutl-check-{}", process::id()));
-    Ok(MemberCopy::new(&member, &dir, false)?.reader.count(&KeyRange::prefix(V2_PREFIX.into())))
+    Ok(MemberCopy::new(&member, keys, &dir, false)?
+        .reader
+        .count(&KeyRange::prefix(V2_PREFIX.into())))
 }
 
 pub(super) static DEFRAG: Command = Command {
-    flags: &[DATA_DIR.spec, WAL_DIR.spec],
+    flags: &[DATA_DIR.spec, WAL_DIR.spec, KEY.spec, OLD_KEYS.spec],
     required: &[DATA_DIR.spec],
     run: Some(|_, parsed, _| with_private_umask(defrag, parsed)),
     description: "Gives back the space of deleted and compacted keys in the data directory of a member\n\
@@ -103,7 +115,8 @@ pub(super) static DEFRAG: Command = Command {
 pub(in crate::cli) fn defrag(parsed: &Parsed) -> Result<(), Failure> {
     let (data_dir, wal_dir) = directory(parsed);
     let dir = data_dir.display();
-    let sizes = own_data::defragment(&data_dir, wal_dir.as_deref()).map_err(|error| {
+    let keys = master_keys(&parsed.values)?;
+    let sizes = own_data::defragment(&data_dir, wal_dir.as_deref(), &keys).map_err(|error| {
         Failure::new(Exit::Error, format!("Failed to defragment etcd data[{dir}] ({error})"))
     })?;
     let (before, after) = (size(sizes.before), size(sizes.after));
@@ -114,7 +127,7 @@ pub(in crate::cli) fn defrag(parsed: &Parsed) -> Result<(), Failure> {
 /// The oldest target version that etcd's `migrate` accepts.
 const MIN_TARGET_VERSION: (u32, u32) = (3, 5);
 
-flags! { MIGRATE_FLAGS + [DATA_DIR];
+flags! { MIGRATE_FLAGS + [DATA_DIR, KEY, OLD_KEYS];
     FORCE: bool = "force", "has no effect: no version needs another layout";
     TARGET_VERSION: String = "target-version",
         "version of etcd to prepare for, as in 3.6 (required)";
@@ -143,7 +156,7 @@ fn migrate(parsed: &Parsed) -> Result<(), Failure> {
         let text = format!("target version {text:?} not supported. Minimal \"3.5\"");
         return Err(Failure::bad_args(text));
     }
-    open(&directory(parsed).0, None)?;
+    open(parsed)?;
     eprintln!(
         "storage version up-to-date: data directories of this etcd are the same for all versions"
     );

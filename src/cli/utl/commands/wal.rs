@@ -12,6 +12,7 @@ use crate::cli::command::failure::{Exit, Failure};
 use crate::cli::command::output::show;
 use crate::cli::command::{Arguments, Command};
 use crate::cli::utl::data_dir::{DATA_DIR, WAL_DIR, directory, failed};
+use crate::cli::utl::encryption::{KEY, OLD_KEYS, master_keys};
 use crate::consensus::{decode_frame, term_of};
 use crate::state::Entry;
 use crate::storage::StorageError;
@@ -23,7 +24,7 @@ mod describe;
 /// Bytes of WAL entries that are read into memory at a time.
 const BATCH_BYTES: u64 = 1 << 20;
 
-flags! { DUMP_FLAGS + [DATA_DIR, WAL_DIR];
+flags! { DUMP_FLAGS + [DATA_DIR, WAL_DIR, KEY, OLD_KEYS];
     START_INDEX: u64 = "start-index", "first Raft index to print (default: the oldest)";
     END_INDEX: u64 = "end-index", "last Raft index to print (default: the newest)";
     VALUES: bool = "values", "print the values of keys too, not only their sizes";
@@ -46,7 +47,7 @@ pub(super) static DUMP: Command = Command {
 };
 
 pub(super) static VERIFY: Command = Command {
-    flags: &[DATA_DIR.spec, WAL_DIR.spec],
+    flags: &[DATA_DIR.spec, WAL_DIR.spec, KEY.spec, OLD_KEYS.spec],
     required: &[DATA_DIR.spec],
     run: Some(|_, parsed, _| verify(parsed)),
     description: "Checks the write-ahead log as a starting member does, and decodes every entry.\n\
@@ -136,7 +137,8 @@ fn open(parsed: &Parsed) -> Result<(StoppedMember, Inspection), Failure> {
         }
         cause => failed(&cause),
     })?;
-    let wal = Inspection::of(dir).map_err(error)?;
+    let cipher = member.cipher(&master_keys(&parsed.values)?).map_err(|it| failed(&it))?;
+    let wal = Inspection::with_cipher(dir, cipher).map_err(error)?;
     Ok((member, wal))
 }
 

@@ -1,6 +1,7 @@
-//! `endpoint health`, `status` and `hashkv`, which query each endpoint separately.
+//! `endpoint health`, `status`, `hashkv` and `encryption`, which query each endpoint separately.
 
 mod certificate_expiry;
+pub(super) mod encryption;
 pub(super) mod hashkv;
 pub(super) mod health;
 pub(super) mod status;

@@ -16,6 +16,7 @@ use crate::cli::command::output::show;
 use crate::cli::ctl::commands::command;
 use crate::cli::ctl::print::progress::Progress;
 use crate::cli::ctl::session::{Environment, Session, block_on};
+use crate::cli::utl::encryption::{KEY, master_keys};
 use crate::cli::utl::new_cluster::{
     ADVERTISE, INITIAL_CLUSTER, NAME, NEW_WAL_DIR, TOKEN, added, new_cluster,
 };
@@ -23,7 +24,7 @@ use crate::cli::utl::offline::{backup_failure, interrupt_flag, print_carried};
 use crate::storage::new_data_dir::NewDataDir;
 use crate::types::byte_size::byte_size as size;
 
-flags! { FLAGS + [ADVERTISE, INITIAL_CLUSTER, TOKEN, NAME, NEW_WAL_DIR];
+flags! { FLAGS + [ADVERTISE, INITIAL_CLUSTER, TOKEN, NAME, NEW_WAL_DIR, KEY];
     DATA_DIR: String = "data-dir", "new data directory (required)";
     DROP_V2: bool = "drop-v2", "leave keys, users and roles of API version 2 behind";
     DROP_V2_AUTH: bool = "drop-v2-auth",
@@ -61,7 +62,8 @@ async fn follow(parsed: &mut Parsed, environment: &Environment) -> Result<(), Fa
     let stop = interrupt_flag()?;
     // The new data directory holds all keys, so only its owner may read it, as with a server's.
     let _inherited = umask(Mode::from_raw_mode(0o077));
-    let new = NewDataDir::begin(&data_dir, path(&NEW_WAL_DIR).as_deref());
+    let keys = master_keys(&parsed.values)?;
+    let new = NewDataDir::begin_with(&data_dir, path(&NEW_WAL_DIR).as_deref(), &keys);
     let new = new.map_err(|error| Failure::new(Exit::Error, error.to_string()))?;
     let mut report =
         Report { progress: Progress::new(), last: None, endpoints: session.endpoints() };

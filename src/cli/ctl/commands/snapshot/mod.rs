@@ -12,6 +12,7 @@ use crate::cli::ctl::global_flags::level;
 use crate::cli::ctl::session::Environment;
 use crate::cli::ctl::session::settings::Settings;
 use crate::cli::utl;
+use crate::cli::utl::encryption::IDENTITY;
 use crate::cli::utl::offline::with_private_umask;
 
 pub(super) static GROUP: Command =
@@ -46,6 +47,7 @@ pub(super) static RESTORE: Command = Command {
 };
 
 pub(super) static STATUS: Command = Command {
+    flags: &[IDENTITY.spec],
     run: Some(|command, parsed, environment| {
         run_deprecated(
             |parsed| utl::snapshot_status(parsed, level(&parsed.values)),

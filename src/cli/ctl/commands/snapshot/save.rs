@@ -13,6 +13,7 @@ use tonic::Status;
 use crate::api::errors::as_go_prints;
 use crate::args::Parsed;
 use crate::backup::download::{DownloadError, download};
+use crate::backup::seal::Recipients;
 use crate::cli::command::Command;
 use crate::cli::command::failure::{Exit, Failure};
 use crate::cli::command::output::show;
@@ -22,12 +23,14 @@ use crate::cli::ctl::print::endpoints::size;
 use crate::cli::ctl::print::progress::Progress;
 use crate::cli::ctl::session::client_log::log;
 use crate::cli::ctl::session::{Environment, Session, block_on};
+use crate::cli::utl::encryption::{ENCRYPT_TO, recipients};
 use crate::proto::etcdserverpb::SnapshotRequest;
 use crate::tasks::Signals;
 use crate::types::go_formats::io_error;
 use crate::types::version::Level;
 
 pub(in crate::cli::ctl) static COMMAND: Command = Command {
+    flags: &[ENCRYPT_TO.spec],
     run: Some(|_, parsed, environment| block_on(snapshot_save(parsed, environment))),
     description: "Saves all data of one member in a file that only its owner can read. Until the file is\n\
                   complete and its checksum is right, its name ends in .part.",
@@ -43,6 +46,7 @@ async fn snapshot_save(parsed: &mut Parsed, environment: &Environment) -> Result
         }));
     };
     let path = PathBuf::from(name);
+    let recipients = recipients(&parsed.values)?;
     let session = Session::open_without_timeout(&mut parsed.values, environment).await?;
     let endpoints = session.endpoints();
     if endpoints.len() != 1 {
@@ -54,7 +58,7 @@ async fn snapshot_save(parsed: &mut Parsed, environment: &Environment) -> Result
     let mut signals = Signals::listen_to_stops()
         .map_err(|error| interrupted(format!("cannot listen to signals: {error}")))?;
     // On a signal the snapshot download's future is dropped, which removes the `.part` file.
-    let saving = save(&session, &path);
+    let saving = save(&session, &path, &recipients);
     let version = tokio::select! {
         ended = saving => ended?,
         signal = signals.next() => {
@@ -117,7 +121,7 @@ impl Drop for PartFile {
 }
 
 /// Saves a snapshot to `path`. Returns the server's storage version, which etcd sends from 3.6 on.
-async fn save(session: &Session, path: &Path) -> Result<String, Failure> {
+async fn save(session: &Session, path: &Path, recipients: &Recipients) -> Result<String, Failure> {
     let begun = Instant::now();
     let mut part = path.as_os_str().to_owned();
     part.push(".part");
@@ -128,7 +132,7 @@ async fn save(session: &Session, path: &Path) -> Result<String, Failure> {
     let file = File::from_std(partial.file.try_clone().map_err(to_failure)?);
     log("info", &[("msg", "created temporary db file"), ("path", &shown)]);
     let endpoint = session.endpoints().join(",");
-    let (bytes, version) = session.within(fetch(session, file, &to_failure)).await??;
+    let (bytes, version) = session.within(fetch(session, file, recipients, &to_failure)).await??;
     let took = format!("{:.1?}", Instant::now().duration_since(begun));
     let fetched = size(bytes);
     let fields =
@@ -151,6 +155,7 @@ async fn save(session: &Session, path: &Path) -> Result<String, Failure> {
 async fn fetch(
     session: &Session,
     file: File,
+    recipients: &Recipients,
     to_failure: &impl Fn(std::io::Error) -> Failure,
 ) -> Result<(u64, String), Failure> {
     let broken = |status: &Status| interrupted(as_go_prints(status));
@@ -173,7 +178,7 @@ async fn fetch(
             version.clone_from(&chunk.version);
         }
     });
-    let ended = download(stream, file, on_progress).await;
+    let ended = download(stream, file, recipients, on_progress).await;
     drop(progress);
     let bytes = ended.map_err(|error| match error {
         DownloadError::Call(status) => broken(&status),

@@ -1,0 +1,67 @@
+//! `endpoint encryption`: the master key that each member's data is under.
+
+use serde_json::json;
+
+use crate::args::Parsed;
+use crate::cli::command::Command;
+use crate::cli::command::failure::{Exit, Failure};
+use crate::cli::command::output::show;
+use crate::cli::ctl::commands::command;
+use crate::cli::ctl::commands::endpoint::target_endpoints;
+use crate::cli::ctl::print::{Format, table};
+use crate::cli::ctl::session::{Environment, Session, block_on};
+
+/// The start of the member's line in `/metrics`, up to the key's ID.
+const METRIC: &str = "etcd_rs_encryption_at_rest{master_key_id=\"";
+
+pub(in crate::cli::ctl) static COMMAND: Command = Command {
+    run: Some(|_, parsed, environment| block_on(encryption(parsed, environment))),
+    description: "Prints for each endpoint whether its data directory is encrypted, and the ID of the master\n\
+                  key. A member rewrites its data before it serves, so none is left under an earlier key.",
+    example: "endpoint encryption --cluster -w table",
+    ..command("endpoint encryption", "[flags]", "Prints the master key of each endpoint's data")
+};
+
+async fn encryption(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failure> {
+    let session = Session::open(&mut parsed.values, environment).await?;
+    let (mut all, mut failed) = (Vec::new(), false);
+    for endpoint in target_endpoints(&session, parsed).await? {
+        match master_key_id(&session, &endpoint).await {
+            Ok(id) => all.push((endpoint, id)),
+            Err(why) => {
+                failed = true;
+                eprintln!("Failed to get the master key of endpoint {endpoint} ({why})");
+            }
+        }
+    }
+    let rows = all.iter().map(|(endpoint, id)| match id {
+        Some(id) => vec![endpoint.clone(), "encrypted".to_owned(), id.escape_debug().to_string()],
+        None => vec![endpoint.clone(), "plaintext".to_owned(), "-".to_owned()],
+    });
+    let text = match session.output.format {
+        Format::Simple => rows.map(|row| row.join(", ") + "\n").collect(),
+        Format::Table => {
+            let headers = ["endpoint", "data", "master key id"];
+            table::draw(session.output.level, &headers, &rows.collect::<Vec<_>>())
+        }
+        Format::Json => {
+            let all = all.iter().map(|(at, id)| json!({ "endpoint": at, "master_key_id": id }));
+            format!("{}\n", serde_json::Value::from_iter(all))
+        }
+        Format::Fields => return Err(Failure::unsupported("fields")),
+        Format::Protobuf => return Err(Failure::unsupported("protobuf")),
+    };
+    show(text.as_bytes())?;
+    if failed { Err(Failure::silent(Exit::Error)) } else { Ok(()) }
+}
+
+/// `None` if the member's data is in plaintext.
+async fn master_key_id(session: &Session, endpoint: &str) -> Result<Option<String>, String> {
+    let message = |failure: Failure| failure.message.unwrap_or_default();
+    let client = session.at(endpoint).map_err(message)?;
+    let page = session.within(client.page("/metrics")).await.map_err(message)?;
+    let page = page.map_err(|why| format!("GET /metrics: {why}"))?;
+    let id = page.lines().find_map(|line| Some(line.strip_prefix(METRIC)?.rsplit_once("\"}")?.0));
+    let id = id.ok_or("it has no encryption at rest: a Go etcd, an earlier release or a proxy")?;
+    Ok((!id.is_empty()).then(|| id.to_owned()))
+}

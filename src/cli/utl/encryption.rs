@@ -1,0 +1,52 @@
+//! The flags that give a tool keys: master keys for data directories, and age keys for backups.
+
+use std::path::PathBuf;
+
+use crate::args::{Flag, Values};
+use crate::backup::seal::{Identities, Recipients};
+use crate::cli::command::failure::{Exit, Failure};
+use crate::config::{Encryption, KeySource};
+use crate::storage::encryption::MasterKeys;
+use crate::storage::key_sources;
+
+pub(in crate::cli) const KEY: Flag<String> = Flag::new(
+    "encryption-key",
+    "master key of the data directory: a key file, credential:NAME or kms:SOCKET",
+);
+pub(in crate::cli) const OLD_KEYS: Flag<Vec<String>> =
+    Flag::new("encryption-old-keys", "earlier master keys, which only decrypt");
+pub(in crate::cli) const IDENTITY: Flag<Vec<String>> =
+    Flag::new("identity", "files with the age private keys of an encrypted backup");
+pub(in crate::cli) const ENCRYPT_TO: Flag<Vec<String>> =
+    Flag::new("encrypt-to", "age public keys (age1...) to encrypt to");
+
+/// Loads [`KEY`], and [`OLD_KEYS`] if the command has that flag.
+pub(in crate::cli) fn master_keys(values: &Values) -> Result<MasterKeys, Failure> {
+    // An empty value is what an unset shell variable leaves, and must not mean plaintext.
+    if values.given(&KEY) == Some("") {
+        return Err(Failure::bad_args(
+            "--encryption-key is empty: name a key, or leave the flag out",
+        ));
+    }
+    let old_keys = if values.declares(&OLD_KEYS) { values.get(&OLD_KEYS) } else { Vec::new() };
+    let settings = Encryption {
+        key: KeySource::parse_current(values.text(&KEY)).map_err(Failure::bad_args)?,
+        old_keys: KeySource::parse_old(&old_keys).map_err(Failure::bad_args)?,
+        ..Encryption::default()
+    };
+    key_sources::load(&settings).map_err(|error| Failure::new(Exit::Error, error.to_string()))
+}
+
+pub(in crate::cli) fn identities(values: &Values) -> Result<Identities, Failure> {
+    let paths: Vec<PathBuf> = values.get(&IDENTITY).into_iter().map(PathBuf::from).collect();
+    Identities::read(&paths).map_err(Failure::bad_args)
+}
+
+pub(in crate::cli) fn recipients(values: &Values) -> Result<Recipients, Failure> {
+    let keys = values.get(&ENCRYPT_TO);
+    // As from `--encrypt-to=$KEY` with an unset variable, which must not turn encryption off.
+    if keys.is_empty() && values.is_given(&ENCRYPT_TO) {
+        return Err(Failure::bad_args("--encrypt-to is empty: give a public key, or leave it out"));
+    }
+    Recipients::parse(&keys).map_err(|why| Failure::bad_args(format!("--encrypt-to: {why}")))
+}

@@ -1,0 +1,90 @@
+//! Master keys from files and systemd credentials, and the status that names them.
+
+use std::fs::{self, Permissions};
+use std::os::unix::fs::PermissionsExt;
+
+use super::fixture::Home;
+use crate::support::cluster::{Cluster, Plan, requests};
+use crate::support::process::Process;
+use crate::support::session::put;
+use crate::support::wait::comes_true;
+
+#[test]
+fn keygen_makes_a_private_file_and_never_replaces_one() {
+    let home = Home::new();
+    let printed = home.ok("etcdutl encryption keygen c.key");
+    let key = fs::read_to_string(home.path("c.key")).unwrap();
+    assert_eq!(fs::metadata(home.path("c.key")).unwrap().permissions().mode() & 0o777, 0o600);
+    assert_ne!(key, fs::read_to_string(home.path("a.key")).unwrap());
+    assert!(home.error("etcdutl encryption keygen c.key").contains("it exists"));
+    assert_eq!(key, fs::read_to_string(home.path("c.key")).unwrap());
+
+    let member = home.start("--encryption-key=c.key");
+    let id = home.key_id("data").unwrap();
+    assert_eq!(printed, format!("Master key ID: {id}\n"));
+    let status = member.etcdctl("endpoint encryption");
+    assert_eq!(status, format!("{}, encrypted, {id}\n", member.address));
+    assert!(!member.process.output().concat().contains(key.trim()));
+    home.ok("etcdutl encryption status --data-dir=data --encryption-key=c.key");
+    let other = home.error("etcdutl encryption status --data-dir=data --encryption-key=a.key");
+    assert!(other.contains(&id), "{other}");
+}
+
+#[test]
+fn an_unusable_key_is_one_line_and_no_member_is_begun() {
+    let home = Home::new();
+    fs::write(home.path("short.key"), "c2VjcmV0\n").unwrap();
+    fs::set_permissions(home.path("b.key"), Permissions::from_mode(0o644)).unwrap();
+    for (flags, expected) in [
+        ("--encryption-key=none.key", "--encryption-key none.key: cannot read the master key"),
+        ("--encryption-key=short.key", "expected 32 bytes in base64"),
+        ("--encryption-key=/dev/zero", "expected 32 bytes in base64"),
+        ("--encryption-old-keys=a.key,none.key", "--encryption-old-keys none.key: cannot read"),
+        ("--encryption-key=credential:key", "add LoadCredential=key:FILE"),
+        ("--encryption-key=b.key --allow-loose-modes=false", "run `chmod 600 b.key`"),
+    ] {
+        let error = home.refusal(flags);
+        assert!(error.contains(expected) && !error.contains("c2VjcmV0"), "{flags}: {error}");
+        assert!(!home.path("data/member").exists(), "{flags}");
+    }
+}
+
+#[test]
+fn a_misspelt_setting_starts_no_member_in_plaintext() {
+    let home = Home::new();
+    fs::write(home.path("etcd.yml"), "encryptoin-key: a.key\n").unwrap();
+    let output = home.command("etcd config check etcd.yml").output().unwrap();
+    let text = String::from_utf8_lossy(&output.stderr);
+    assert!(!output.status.success() && text.contains("write encryption-key"), "{text}");
+}
+
+#[test]
+fn a_credential_is_the_same_key_as_its_file() {
+    let home = Home::new();
+    let mut command = home.daemon("");
+    command
+        .env("CREDENTIALS_DIRECTORY", home.path(""))
+        .env("ETCD_ENCRYPTION_KEY", "credential:a.key");
+    drop(home.serving(Process::start(&mut command)).fill());
+    assert!(!home.exposes("data"));
+    home.start("--encryption-key=a.key").assert_is_filled();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_status_names_the_key_of_each_member_in_production() {
+    let home = Home::new();
+    let mut cluster = Cluster::start(Plan::production()).await;
+    let client = cluster.client(0);
+    comes_true("a put", async || requests::try_put(&client, put("kept", "yes")).await.ok()).await;
+    cluster.stop(1);
+    cluster.launch_with(1, &[&format!("--encryption-key={}", home.path("a.key").display())]);
+    cluster.wait_ready(1).await;
+    let id = home.key_id(cluster.members[1].data().to_str().unwrap()).unwrap();
+    let timeouts = ["--dial-timeout=1m", "--command-timeout=1m"];
+    for (member, expected) in [(0, "plaintext, -".to_owned()), (1, format!("encrypted, {id}"))] {
+        let status =
+            cluster.etcdctl(member, &[&["endpoint", "encryption"][..], &timeouts].concat());
+        assert_eq!(status, format!("{}, {expected}\n", cluster.members[member].client_url()));
+    }
+    assert_eq!(requests::get(&cluster.client(1), "kept").await.as_deref(), Some("yes"));
+}

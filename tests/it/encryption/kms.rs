@@ -1,0 +1,171 @@
+//! Master keys in a key service that speaks Kubernetes' KMS v2 protocol.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::{Arc, Mutex};
+
+use bytes::Bytes;
+use etcd::proto::kms::key_management_service_server::{
+    KeyManagementService, KeyManagementServiceServer,
+};
+use etcd::proto::kms::{
+    DecryptRequest, DecryptResponse, EncryptRequest, EncryptResponse, StatusRequest, StatusResponse,
+};
+use tokio::net::UnixListener;
+use tokio::runtime::Runtime;
+use tonic::{Request, Response, Status};
+
+use super::fixture::Home;
+use crate::support::process::Process;
+
+const KEY: &str = "--encryption-key=kms:kms.sock";
+const ANNOTATION: &str = "index.kms.example.org";
+
+struct State {
+    status: StatusResponse,
+    /// What was encrypted, and under which key ID. An annotation carries the index.
+    vault: Vec<(String, Bytes)>,
+    may_decrypt: bool,
+}
+
+type Fault = fn(&mut State);
+
+#[derive(Clone)]
+struct Plugin(Arc<Mutex<State>>);
+
+#[tonic::async_trait]
+impl KeyManagementService for Plugin {
+    async fn status(&self, _: Request<StatusRequest>) -> Result<Response<StatusResponse>, Status> {
+        Ok(Response::new(self.0.lock().unwrap().status.clone()))
+    }
+
+    async fn encrypt(
+        &self,
+        request: Request<EncryptRequest>,
+    ) -> Result<Response<EncryptResponse>, Status> {
+        let mut state = self.0.lock().unwrap();
+        let (key_id, index) = (state.status.key_id.clone(), state.vault.len() as u8);
+        state.vault.push((key_id.clone(), request.into_inner().plaintext));
+        let annotations = [(ANNOTATION.to_owned(), vec![index].into())].into();
+        Ok(Response::new(EncryptResponse { ciphertext: "opaque".into(), key_id, annotations }))
+    }
+
+    async fn decrypt(
+        &self,
+        request: Request<DecryptRequest>,
+    ) -> Result<Response<DecryptResponse>, Status> {
+        let (state, request) = (self.0.lock().unwrap(), request.into_inner());
+        let is_valid =
+            state.may_decrypt && request.ciphertext == "opaque" && !request.uid.is_empty();
+        match state.vault.get(usize::from(request.annotations[ANNOTATION][0])) {
+            Some((key_id, plaintext)) if is_valid && *key_id == request.key_id => {
+                Ok(Response::new(DecryptResponse { plaintext: plaintext.clone() }))
+            }
+            _ => Err(Status::permission_denied("access\ndenied")),
+        }
+    }
+}
+
+impl Plugin {
+    fn new() -> Self {
+        let status =
+            StatusResponse { version: "v2".into(), healthz: "ok".into(), key_id: "one".into() };
+        Self(Arc::new(Mutex::new(State { status, vault: Vec::new(), may_decrypt: true })))
+    }
+
+    /// Serves until the runtime is dropped.
+    fn serve(&self, socket: &Path) -> Runtime {
+        let runtime =
+            tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
+        let runtime = runtime.unwrap();
+        let listener = runtime.block_on(async { UnixListener::bind(socket).unwrap() });
+        let incoming = futures::stream::poll_fn(move |context| {
+            listener.poll_accept(context).map(|accepted| Some(accepted.map(|(stream, _)| stream)))
+        });
+        let service = KeyManagementServiceServer::new(self.clone());
+        runtime.spawn(tonic::transport::Server::builder().serve_with_incoming(service, incoming));
+        runtime
+    }
+
+    fn change(&self, change: impl FnOnce(&mut State)) {
+        change(&mut self.0.lock().unwrap());
+    }
+}
+
+#[test]
+fn a_member_waits_for_its_key_service_and_follows_its_rotation() {
+    let (home, plugin) = (Home::new(), Plugin::new());
+    let mut process =
+        Process::start(&mut home.daemon(&format!("{KEY} --encryption-kms-timeout=5m")));
+    process.wait_line("the wait", |line| line.contains("waits for the key service").then_some(()));
+    let serving = plugin.serve(&home.path("kms.sock"));
+    drop(home.serving(process).fill());
+    assert!(!home.exposes("data"));
+    assert_eq!(home.key_id("data").as_deref(), Some("kms:one"));
+    home.ok(&format!("etcdutl wal verify --data-dir=data {KEY}"));
+
+    plugin.change(|state| state.status.key_id = "two \"2\"\n".into());
+    let member = home.start(KEY);
+    // A running member does not need the service.
+    drop(serving);
+    member.assert_is_filled();
+    let status = member.etcdctl("endpoint encryption");
+    assert!(status.ends_with(", encrypted, kms:two%20%222%22%0A\n"), "{status}");
+    drop(member);
+
+    plugin.change(|state| state.vault[0].0 = "retired".into());
+    let _serving = plugin.serve(&home.path("other.sock"));
+    home.start("--encryption-key=a.key --encryption-old-keys=kms:other.sock").assert_is_filled();
+    // The service of an old key may be gone.
+    home.start("--encryption-key=a.key --encryption-old-keys=kms:kms.sock").assert_is_filled();
+}
+
+#[test]
+fn a_key_service_that_is_down_or_silent_is_one_line() {
+    let home = Home::new();
+    drop(home.start(""));
+    let silent = std::os::unix::net::UnixListener::bind(home.path("silent.sock")).unwrap();
+    let error = home.refusal("--encryption-key=kms:silent.sock --encryption-kms-timeout=100ms");
+    assert!(error.contains("silent.sock did not respond to Status in 100ms"), "{error}");
+    drop(silent);
+    let error = home.refusal(&format!("{KEY} --encryption-kms-timeout=100ms"));
+    assert!(error.starts_with("the key service at kms.sock "), "{error}");
+    assert_eq!(home.key_id("data"), None);
+}
+
+#[test]
+fn a_key_service_that_would_lose_the_data_is_refused() {
+    let home = Home::new();
+    home.start("").fill().etcdctl("snapshot save s.db");
+    let faults: [(Fault, &str); 4] = [
+        (|state| state.status.version = "v1beta1".into(), "use a plugin for KMS v2"),
+        (|state| state.status.healthz = "sealed".into(), "is not healthy (\"sealed\")"),
+        (|state| state.status.key_id.clear(), "a key ID of 0 bytes"),
+        (|state| state.may_decrypt = false, "refused Decrypt (\"access\\ndenied\")"),
+    ];
+    let restore = "etcdutl snapshot restore s.db --data-dir=new --encryption-key=kms";
+    for (number, (fault, expected)) in faults.into_iter().enumerate() {
+        let plugin = Plugin::new();
+        plugin.change(fault);
+        let _serving = plugin.serve(&home.path(&format!("{number}.sock")));
+        let error = home.error(&format!("{restore}:{number}.sock"));
+        assert!(error.contains(expected), "{error}");
+        assert!(!home.path("new").exists() && !home.path("new.unfinished").exists());
+    }
+    let error = home.error(&format!("{restore}:none.sock"));
+    assert!(error.contains("is unavailable (\"No such file"), "{error}");
+}
+
+#[test]
+#[ignore = "needs the programs of tests/clients/build"]
+fn a_go_plugin_on_the_server_of_kubernetes_holds_the_key() {
+    let home = Home::new();
+    let clients = PathBuf::from(std::env::var_os("ETCD_CLIENTS_DIR").expect("ETCD_CLIENTS_DIR"));
+    let socket = home.path("kms.sock");
+    let _plugin = Process::start(Command::new(clients.join("go-kms")).arg(&socket));
+    let flag = format!("--encryption-key=kms:unix://{}", socket.display());
+    drop(home.start(&flag).fill());
+    assert!(!home.exposes("data"));
+    assert_eq!(home.key_id("data").as_deref(), Some("kms:go-key-1"));
+    home.start(&flag).assert_is_filled();
+}

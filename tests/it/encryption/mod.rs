@@ -1,0 +1,8 @@
+//! The keys of encryption at rest, and the tools that take them. `durability::encrypted` has the
+//! files of a running member.
+
+mod fixture;
+mod keys;
+mod kms;
+mod snapshots;
+mod tools;
