@@ -245,7 +245,7 @@ pub(super) fn damaged(name: &str, error: &io::Error) -> ArchiveError {
     ArchiveError::Damaged { object: name.to_owned(), why }
 }
 
-#[cfg(all(test, not(feature = "fips")))]
+#[cfg(test)]
 pub(super) mod tests {
     use super::*;
 
@@ -258,7 +258,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn every_recipient_unseals_and_others_are_not_told_of_damage() {
+    fn every_recipient_unseals_and_a_wrong_key_is_not_damage() {
         for is_post_quantum in [false, true] {
             let [(one, first), (two, second), (_, other)] = [is_post_quantum; 3].map(keys);
             let both = Recipients::parse(&[one.text(), two.text()]).unwrap();

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use jiff::civil::{self, DateTime};
-use jiff::fmt::temporal::Pieces;
 use jiff::tz::{AmbiguousOffset, Offset, TimeZone};
 
 use super::names::Time;
@@ -125,7 +124,10 @@ fn split(text: &str) -> Option<(&str, String, Option<Offset>)> {
         "Z" | "z" | "UTC" | "utc" | "GMT" => Some(Offset::UTC),
         // A zone's name in brackets would be ignored.
         _ if !zone.starts_with(['+', '-']) || zone.contains('[') => return None,
-        _ => Some(Pieces::parse(&format!("2000-01-01T00:00{zone}")).ok()?.to_numeric_offset()?),
+        _ => {
+            let epoch: Timestamp = format!("1970-01-01T00:00{zone}").parse().ok()?;
+            Some(Offset::from_seconds((-epoch.as_second()).try_into().ok()?).ok()?)
+        }
     };
     let padding = if clock.find(':') == Some(1) { "0" } else { "" };
     Some((day, format!("{padding}{clock}"), offset))

@@ -214,7 +214,7 @@ impl Store {
             Err(_) => format!("no response within {} s", TIMEOUT.as_secs()),
         };
         if let Backend::Bucket(bucket) = &self.backend {
-            why.push_str(bucket.hint);
+            why.push_str(bucket.hint(&why));
         }
         let object = format!("{}/{name}", self.location.trim_end_matches('/'));
         Err(ArchiveError::Store { what, object, why })

@@ -32,8 +32,7 @@ type Variables<'a> = BTreeMap<&'a str, &'a str>;
 #[derive(Clone)]
 pub(super) struct Bucket {
     pub(super) client: Arc<dyn ObjectStore>,
-    /// Advice to append to the error of a request; may be empty.
-    pub(super) hint: &'static str,
+    credentials_hint: &'static str,
 }
 
 impl Bucket {
@@ -48,13 +47,22 @@ impl Bucket {
         let variables: Variables<'_> = variables
             .filter(|(name, value)| name.starts_with("AWS_") && !value.is_empty())
             .collect();
-        let hint = check_credentials(&variables)?;
+        let credentials_hint = check_credentials(&variables)?;
         let builder = configure(&variables)?.with_bucket_name(bucket);
         let client = builder.build().map_err(|error| match describe(&error) {
             why if why.contains("No CA certificates") => format!("{why}: set AWS_CA_BUNDLE"),
             why => why,
         })?;
-        Ok(Self { client: Arc::new(PrefixStore::new(client, prefix)), hint })
+        Ok(Self { client: Arc::new(PrefixStore::new(client, prefix)), credentials_hint })
+    }
+
+    /// Advice to append to the error of a request; may be empty.
+    pub(super) fn hint(&self, error: &str) -> &'static str {
+        if error.contains("UnknownIssuer") {
+            "; set AWS_CA_BUNDLE to the file with the server's CA"
+        } else {
+            self.credentials_hint
+        }
     }
 }
 

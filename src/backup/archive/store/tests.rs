@@ -1,7 +1,9 @@
 use std::fs::{self, File};
 use std::io::Read;
+use std::panic::AssertUnwindSafe;
 use std::time::SystemTime;
 
+use futures::FutureExt;
 use tempfile::TempDir;
 
 use super::*;
@@ -140,7 +142,6 @@ async fn a_snapshot_of_several_parts_comes_back_or_is_called_damaged() {
     assert!(matches!(missing, Err(ArchiveError::Store { .. })), "{missing:?}");
 }
 
-#[cfg(not(feature = "fips"))]
 #[tokio::test]
 async fn an_encrypted_snapshot_needs_its_identity() {
     let (dir, store) = archive().await;
@@ -157,14 +158,11 @@ async fn an_encrypted_snapshot_needs_its_identity() {
 #[tokio::test]
 async fn a_dropped_upload_leaves_no_file() {
     let (dir, store) = archive().await;
-    let (first_part, recipients) = (tokio::sync::Notify::new(), Recipients::default());
-    let upload =
-        store.upload("t/a.db.zst", noise(&dir).0, &recipients, |_, _| first_part.notify_one());
-    tokio::select! {
-        biased;
-        () = first_part.notified() => {}
-        ended = upload => panic!("{ended:?}"),
-    }
+    let recipients = Recipients::default();
+    // Unwinding drops the upload at an exact point: after its first part.
+    let stop = |_, _| std::panic::resume_unwind(Box::new(()));
+    let upload = store.upload("t/a.db.zst", noise(&dir).0, &recipients, stop);
+    assert!(AssertUnwindSafe(upload).catch_unwind().await.is_err());
     let emptied = async {
         while fs::read_dir(path(&store, "t")).unwrap().count() > 0 {
             tokio::time::sleep(Duration::from_millis(5)).await;
