@@ -4,14 +4,22 @@
 pub mod agent;
 pub mod catalog;
 mod chain;
+mod decode;
 mod error;
+#[cfg(any(test, fuzzing))]
+pub(crate) mod fuzz;
 pub mod history;
+pub mod job;
 pub mod moment;
 pub mod names;
+mod replay;
 pub mod restore;
 pub mod retention;
 mod scratch;
+mod select;
 pub mod store;
+#[cfg(test)]
+mod tests;
 pub mod verify;
 
 pub use error::ArchiveError;
