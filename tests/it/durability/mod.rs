@@ -3,6 +3,7 @@
 mod crash;
 mod damage;
 mod decay;
+mod encrypted;
 mod faults;
 mod first_start;
 mod format_page;
@@ -12,7 +13,7 @@ mod full_in_a_cluster;
 mod history;
 mod killed;
 mod large_batches;
-mod power;
+pub(crate) mod power;
 mod released;
 mod replay;
 pub(crate) mod shim;

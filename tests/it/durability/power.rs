@@ -129,7 +129,7 @@ impl Naming {
 
 /// A model of a data directory: its durable state, and the changes since.
 #[derive(Clone, Default)]
-pub(super) struct Disk {
+pub(crate) struct Disk {
     root: PathBuf,
     files: Vec<FileState>,
     durable: Names,
@@ -139,7 +139,7 @@ pub(super) struct Disk {
 
 impl Disk {
     /// Models the current contents of `root` as fully durable.
-    pub(super) fn settled(root: &Path) -> Self {
+    pub(crate) fn settled(root: &Path) -> Self {
         let mut disk = Self { root: root.to_path_buf(), ..Self::default() };
         for (path, is_folder) in walk(root) {
             let node = if is_folder {
@@ -160,7 +160,7 @@ impl Disk {
 
     /// Replays a process's trace, then adds the changes that it made but was killed before
     /// recording.
-    pub(super) fn replay(&mut self, trace: &Path) {
+    pub(crate) fn replay(&mut self, trace: &Path) {
         self.play_all(&fs::read(trace).unwrap_or_default());
         // The next process's trace restarts at position zero, so date all pending changes before
         // it.
@@ -297,7 +297,7 @@ impl Disk {
 
     /// Simulates a power cut: rewrites the real directory to a random possible outcome, which is
     /// then durable.
-    pub(super) fn cut_power(&mut self, rng: &mut Rng) {
+    pub(crate) fn cut_power(&mut self, rng: &mut Rng) {
         let mut names = self.durable.clone();
         let kept = rng.usize(..self.pending.len() + 1);
         self.pending[..kept].iter().for_each(|(_, change)| change.apply(&mut names));
@@ -318,7 +318,7 @@ impl Disk {
 }
 
 /// Lists `root` and all paths below it, parents first, each with whether it is a directory.
-pub(super) fn walk(root: &Path) -> Vec<(PathBuf, bool)> {
+pub(crate) fn walk(root: &Path) -> Vec<(PathBuf, bool)> {
     let mut found = vec![(root.to_path_buf(), true)];
     let mut next = 0;
     while let Some((path, is_folder)) = found.get(next).cloned() {

@@ -51,7 +51,7 @@ play_server() { # BLOCK
   : > "$top/$1.log"
   terminal "$1" &
   deadline=$(($(date +%s) + timeout))
-  until grep -qE 'ready to (serve|proxy) client requests|started gRPC proxy|serving certificates' "$top/$1.log"; do
+  until grep -qE 'ready to (serve|proxy) client requests|started gRPC proxy|serving certificates|Restorable from' "$top/$1.log"; do
     kill -0 $! 2>/dev/null || failed "$1" "ended instead of serving"
     [ "$(date +%s)" -lt "$deadline" ] || failed "$1" "does not serve"
     sleep 0.05

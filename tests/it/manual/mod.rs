@@ -74,6 +74,7 @@ fn serves_in_foreground(command: &str) -> bool {
         ["runuser", ..] => {
             return serves_in_foreground(&after_dashes.unwrap_or_default().join(" "));
         }
+        ["etcdctl", "archive", "run", ..] => return true,
         [program, arguments @ ..] if program.rsplit('/').next() == Some("etcd") => arguments,
         _ => return false,
     };
@@ -116,6 +117,7 @@ fn a_server_in_the_foreground_is_recognised() {
         "cargo run --release --locked",
         "cargo run --release --locked -- --config-file etcd.conf.yml",
         "runuser -u etcd -- etcd gateway start",
+        "etcdctl archive run --archive backups",
     ] {
         assert!(blocking_command(&format!("{server}\netcdctl get a\n")).is_some(), "{server}");
     }

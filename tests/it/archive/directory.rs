@@ -1,0 +1,109 @@
+//! Faults of the disk below an archive in a directory.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+
+use fastrand::Rng;
+
+use super::agents::assert_unbroken;
+use super::harness::state::{History, compact};
+use super::harness::{Archive, assert_mentions, endpoints, single, write, write_watched};
+use crate::durability::power::{Disk, walk};
+use crate::support::cluster::requests::put;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_full_failing_slow_or_unmounted_disk_costs_no_revision_while_compactions_go_on() {
+    let (cluster, archive) = (single().await, Archive::on_faulty_disk());
+    let (client, mut agent) = (cluster.client(0), archive.agent(&endpoints(&cluster), &[]));
+    let mut during = Vec::new();
+    for rules in ["write / 28", "sync / 5", "rename / 5"] {
+        archive.set_rules(rules);
+        let last = write_watched(&cluster, rules, 10).await;
+        during.push(History::of(&client).await);
+        agent.wait_store_failure();
+        assert!(agent.metric("revision") < last as f64);
+        compact(&client, last).await;
+        archive.set_rules("");
+        agent.wait_revision(last);
+    }
+    assert_mentions(&agent.process.output().join("\n"), &["No space left on device"]);
+
+    archive.set_rules("sync / slow 300");
+    agent.wait_revision(write(&client, "slow", 10).await);
+    archive.set_rules("");
+
+    // Without this file the directory is a mount point whose disk is gone.
+    let (format, elsewhere) = (archive.root.join("format"), archive.file("elsewhere"));
+    fs::rename(&format, &elsewhere).unwrap();
+    let last = write(&client, "unmounted", 10).await;
+    agent.wait_store_failure();
+    assert!(agent.metric("revision") < last as f64);
+    fs::rename(elsewhere, format).unwrap();
+    agent.catch_up();
+    archive.wait_polled(&client).await;
+    agent.stop();
+
+    assert_unbroken(&archive, &cluster, 1).await;
+    let revision = format!("--to-revision={}", during[1].revision);
+    assert_eq!(archive.restored_state(&[&revision]).await.history.keys, during[1].keys);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_full_spool_holds_up_no_write_and_hides_no_gap() {
+    let (cluster, archive) = (single().await, Archive::on_faulty_disk());
+    let client = cluster.client(0);
+    let mut agent = archive.agent(&endpoints(&cluster), &["--max-spool-bytes=1048576"]);
+    agent.wait_revision(write(&client, "before", 3).await);
+    let before = History::of(&client).await;
+    archive.set_rules("write / 28");
+    let mut random = Rng::with_seed(1);
+    let mut last = 0;
+    for _ in 0..40 {
+        let value: String =
+            std::iter::repeat_with(|| random.alphanumeric()).take(200_000).collect();
+        last = put(&client, "large", &value).await;
+    }
+    agent.wait_store_failure();
+    compact(&client, last).await;
+    archive.set_rules("");
+    let last = write(&client, "after", 3).await;
+    agent.wait_revision(last);
+    agent.wait_metric("last_snapshot_timestamp_seconds", |time| time > 0.0);
+    archive.wait_polled(&client).await;
+    agent.stop();
+
+    // Whether the compaction has overtaken the agent depends on what its connection had buffered.
+    let newest = History::of(&client).await;
+    archive.assert_restores(&before, &[]).await;
+    assert_eq!(archive.restored_state(&[]).await.history, newest);
+    assert_eq!(archive.spans().len(), archive.timelines().len());
+    archive.succeeds(&["verify"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn what_the_agent_reports_as_stored_survives_a_power_cut() {
+    let (cluster, mut archive) = (single().await, Archive::on_faulty_disk());
+    fs::create_dir(&archive.root).unwrap();
+    let (mut disk, trace) = (Disk::settled(&archive.root), archive.file("trace"));
+    archive.set("SHIM_TRACE", trace.to_str().unwrap());
+    let (client, mut agent) = (cluster.client(0), archive.agent(&endpoints(&cluster), &[]));
+    agent.wait_revision(write(&client, "stored", 10).await);
+    let stored = History::of(&client).await;
+    write(&client, "under way", 10).await;
+    agent.process.kill();
+    disk.replay(&trace);
+    disk.cut_power(&mut Rng::with_seed(1));
+
+    archive.assert_restores(&stored, &[]).await;
+    archive.agent(&endpoints(&cluster), &[]).stop();
+    assert_unbroken(&archive, &cluster, 1).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_its_owner_can_read_an_archive() {
+    let (cluster, archive) = (single().await, Archive::new());
+    archive.agent(&endpoints(&cluster), &[]).stop();
+    for (path, _) in walk(&archive.root) {
+        assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o077, 0, "{path:?}");
+    }
+}
