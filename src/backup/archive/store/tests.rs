@@ -5,6 +5,8 @@ use std::time::SystemTime;
 
 use futures::FutureExt;
 use tempfile::TempDir;
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+use tokio::net::TcpListener;
 
 use super::*;
 use crate::backup::archive::scratch::scratch_file;
@@ -169,6 +171,58 @@ async fn a_dropped_upload_leaves_no_file() {
         }
     };
     tokio::time::timeout(Duration::from_secs(60), emptied).await.unwrap();
+}
+
+/// Serves `object`, but closes each connection after ten bytes of it, and sends none from `end` on.
+async fn serve_in_fragments(listener: &TcpListener, object: &[u8], end: usize) {
+    loop {
+        let mut socket = BufReader::new(listener.accept().await.unwrap().0);
+        let mut head = String::new();
+        while socket.read_line(&mut head).await.unwrap() > 2 {}
+        let range = head.split_once("range: bytes=").and_then(|(_, rest)| rest.split_once('-'));
+        let (start, size) = (range.map_or(0, |(start, _)| start.parse().unwrap()), object.len());
+        let status = match range {
+            Some(_) => format!("206 Partial\r\ncontent-range: bytes {start}-{}/{size}", size - 1),
+            None => "200 OK".to_owned(),
+        };
+        let length = size - start;
+        let head =
+            format!("HTTP/1.1 {status}\r\nconnection: close\r\ncontent-length: {length}\r\n\r\n");
+        let response = [head.as_bytes(), &object[start..end.min(start + 10)]].concat();
+        socket.write_all(&response).await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn a_broken_download_resumes_while_it_advances_and_is_never_damage() {
+    let plain = b"a snapshot that takes several connections";
+    let object = crate::backup::seal::seal(plain, &Recipients::default()).unwrap();
+    for end in [object.len(), 25] {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("http://{}", listener.local_addr().unwrap());
+        let variables = [
+            ("AWS_ENDPOINT_URL", url.as_str()),
+            ("AWS_ACCESS_KEY_ID", "a"),
+            ("AWS_SECRET_ACCESS_KEY", "b"),
+            // Keeps the requests away from a proxy of the environment.
+            ("AWS_PROXY_URL", url.as_str()),
+            ("AWS_PROXY_EXCLUDES", "127.0.0.1"),
+        ];
+        let variables = variables.map(|(name, value)| (name.to_owned(), value.to_owned()));
+        let store = Store::open_with("s3://bucket", &variables.into()).unwrap();
+        let (dir, no_keys) = (tempfile::tempdir().unwrap(), Identities::default());
+        let file = scratch_file(dir.path()).unwrap();
+        let result = tokio::select! {
+            result = store.download("a.db.zst", &file, &no_keys, |_, _| {}) => result,
+            () = serve_in_fragments(&listener, &object, end) => panic!("the server ended"),
+        };
+        if end == object.len() {
+            result.unwrap();
+            assert_eq!(contents(&file), plain);
+        } else {
+            assert!(matches!(result, Err(ArchiveError::Store { .. })), "{result:?}");
+        }
+    }
 }
 
 /// Opening sends no request, so nothing needs to listen at the endpoint.

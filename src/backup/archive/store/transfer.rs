@@ -6,13 +6,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::{Buf, Bytes};
+use futures::stream::BoxStream;
+use futures::{StreamExt, TryStreamExt};
 use object_store::path::Path;
-use object_store::{MultipartUpload, ObjectStoreExt};
+use object_store::{GetOptions, GetRange, MultipartUpload, ObjectStoreExt};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc::{self, Receiver, Sender};
 use tokio::task::{JoinError, spawn_blocking};
 
-use super::{Backend, Store, TIMEOUT};
+use super::{Backend, Cause, Store, TIMEOUT};
 use crate::backup::archive::ArchiveError;
 use crate::backup::seal::{self, Identities, Recipients};
 use crate::storage::scratch::ScratchFile;
@@ -22,6 +24,8 @@ pub(super) const PART_BYTES: u64 = 5 << 20;
 /// S3 takes 10,000 parts; the rest is left for what sealing adds to data that does not compress.
 const MAX_PARTS: u64 = 9_900;
 const COPY_BYTES: usize = 256 << 10;
+
+type Chunks = BoxStream<'static, object_store::Result<Bytes>>;
 
 impl Store {
     /// Seals `file` into the object `name`, and returns the object's size. Calls `progress` with the
@@ -88,30 +92,54 @@ impl Store {
         fetched.and(unsealed)
     }
 
-    /// Each part is a request with retries of its own, so a download of any length survives faults.
+    /// The library resumes a broken response only for a while after the request. This goes on for as
+    /// long as each attempt brings something.
     async fn fetch(
         &self,
         name: &str,
         parts: Sender<Bytes>,
         mut progress: impl FnMut(u64, u64) + Send,
     ) -> Result<(), ArchiveError> {
-        let find = async {
-            let (client, path) = (self.client(name).await?, Path::parse(name)?);
-            let size = client.head(&path).await?.size;
-            Ok((client, path, size))
-        };
-        let (client, path, size) = self.request("read", name, find).await?;
-        let mut start = 0;
-        while start < size {
-            let end = size.min(start + PART_BYTES);
-            let get = async { Ok(client.get_range(&path, start..end).await?) };
-            if parts.send(self.request("read", name, get).await?).await.is_err() {
-                break;
+        let (size, mut stream) = self.request("read", name, self.read_from(name, 0)).await?;
+        let (mut start, mut done) = (0, 0);
+        while done < size {
+            match self.request("read", name, async { Ok(stream.try_next().await?) }).await {
+                Ok(Some(part)) => {
+                    done += part.len() as u64;
+                    if parts.send(part).await.is_err() {
+                        break;
+                    }
+                    progress(done, size);
+                }
+                Ok(None) => break,
+                Err(error) if done == start => return Err(error),
+                Err(error) => {
+                    start = done;
+                    let resumed = self.request("read", name, self.read_from(name, start)).await;
+                    (_, stream) = resumed.map_err(|_| error)?;
+                }
             }
-            progress(end, size);
-            start = end;
         }
         Ok(())
+    }
+
+    /// An object's size, and its bytes from `start` on.
+    async fn read_from(&self, name: &str, start: u64) -> Result<(u64, Chunks), Cause> {
+        let (client, path) = (self.client(name).await?, Path::parse(name)?);
+        // Not every compatible server responds to a range as the library demands.
+        let range = (start > 0).then_some(GetRange::Offset(start));
+        let found = client.get_opts(&path, GetOptions { range, ..GetOptions::default() }).await?;
+        let size = found.meta.size;
+        if let Backend::Bucket(_) = self.backend {
+            return Ok((size, found.into_stream()));
+        }
+        // The library's stream of a file changes threads every 8 KiB.
+        let starts = futures::stream::iter((start..size).step_by(PART_BYTES as usize));
+        let chunks = starts.then(move |start| {
+            let (client, path) = (Arc::clone(&client), path.clone());
+            async move { client.get_range(&path, start..size.min(start + PART_BYTES)).await }
+        });
+        Ok((size, chunks.boxed()))
     }
 }
 
