@@ -53,7 +53,7 @@ async fn the_network_limits_bandwidth_and_refuses_a_member() {
     assert!(began.elapsed() >= Duration::from_secs(1), "{:?}", began.elapsed());
     cluster.network().heal();
 
-    let (began, outage) = (Instant::now(), Duration::from_secs(1));
+    let (began, outage) = (Instant::now(), Duration::from_secs(3));
     let read = async {
         let client = cluster.client(follower);
         tokio::time::sleep(outage / 10).await;

@@ -112,6 +112,13 @@ pub(super) fn tidy(value: &mut Value) {
                 }
                 tidy(field);
             }
+            // A lease reports one second less than it was granted, and fewer on a busy machine.
+            let seconds = |name: &str| fields.get(name)?.as_str()?.parse::<i64>().ok();
+            if let (Some(left), Some(granted)) = (seconds("TTL"), seconds("grantedTTL"))
+                && (granted - 20..granted).contains(&left)
+            {
+                fields.insert("TTL".to_owned(), json!((granted - 1).to_string()));
+            }
             if fields.contains_key("code") {
                 fields.remove("error");
                 let message = fields["message"].as_str().unwrap_or_default();

@@ -1,14 +1,19 @@
 //! Compares lease grants, attachments, renewals, revocations and expiry with etcd.
 
+use std::time::{Duration, Instant};
+
 use etcd::proto::etcdserverpb::{
     LeaseGrantRequest, LeaseKeepAliveRequest, LeaseLeasesRequest, LeaseRevokeRequest,
     LeaseTimeToLiveRequest, PutRequest, RangeRequest,
 };
 
-use crate::compat::side_by_side;
 use crate::compat::watch::create;
+use crate::compat::{side_by_side, void_after};
 use crate::support::session::{Session, opening, put};
 use crate::support::wait::within;
+
+/// The TTL to which both servers raise a shorter one.
+const MIN_TTL: Duration = Duration::from_secs(2);
 
 side_by_side!(lease_life, play_life);
 side_by_side!(lease_expiry, play_expiry);
@@ -56,6 +61,7 @@ async fn everything(session: &mut Session) {
 }
 
 async fn play_life(session: &mut Session) {
+    let begun = Instant::now();
     for (id, ttl) in
         [(7, 100), (7, 100), (8, 0), (9, -5), (-3, 60), (10, 9_000_000_000), (11, 9_000_000_001)]
     {
@@ -70,6 +76,8 @@ async fn play_life(session: &mut Session) {
     for id in [7, 8, -3, 404, 0] {
         time_to_live(session, id).await;
     }
+    // In its last second, a lease reports a TTL of zero.
+    void_after(session, begun, MIN_TTL / 2);
     let (requests, receiver) = tokio::sync::mpsc::channel(8);
     for id in [7, 404, -3, 0] {
         requests.send(LeaseKeepAliveRequest { id }).await.unwrap();
@@ -90,6 +98,7 @@ async fn play_life(session: &mut Session) {
     let mut left: Vec<i64> = result.unwrap().into_inner().leases.iter().map(|l| l.id).collect();
     left.retain(|id| *id != chosen.id);
     session.note(format!("leases left: {left:?}"));
+    void_after(session, begun, MIN_TTL);
 }
 
 async fn play_expiry(session: &mut Session) {
@@ -97,9 +106,14 @@ async fn play_expiry(session: &mut Session) {
     watch.send(opening(create("k", "\0"))).await;
     let created = watch.next().await;
     session.keep("created", Ok(tonic::Response::new(created)));
+    let begun = Instant::now();
     grant(session, 5, 1).await;
     attach(session, "kb", 5).await;
     attach(session, "ka", 5).await;
+    if begun.elapsed() > MIN_TTL {
+        // The events may never come.
+        return void_after(session, begun, MIN_TTL);
+    }
     for _ in 0..3 {
         let response = watch.next().await;
         session.keep("event", Ok(tonic::Response::new(response)));

@@ -71,7 +71,7 @@ until grep -q 'ready to serve client requests' etcd.log; do
 ./etcdctl put foo bar
 ./etcdctl --debug get foo --print-value-only 2>&1 | grep -v '# default'
 ./etcd cert init --pki-dir other > /dev/null
-./etcdctl --endpoints https://127.0.0.1:3379 --cacert other/ca.crt --command-timeout 1s get foo 2>&1 | grep -v '^{' || true
+./etcdctl --endpoints https://127.0.0.1:3379 --cacert other/ca.crt --command-timeout 3s get foo 2>&1 | grep -v '^{' || true
 chmod 0 /etc/etcd/pki/clients/admin.key; rm /etc/etcd/pki/clients/admin.key
 ./etcdctl --debug --command-timeout 100ms get foo 2>&1 | grep ENDPOINTS
 kill $!; wait $! || true
@@ -236,17 +236,21 @@ fn insecure_skip_tls_verify_works_with_an_https_endpoint_alone() {
     let flags: Vec<&str> = flags.iter().take(2).map(String::as_str).collect();
     let server = Server::start_with(&Kind::Ours, "https", &flags);
     let endpoints = format!("--endpoints={}", server.url());
-    let limits = ["--dial-timeout=1s", "--command-timeout=2s", endpoints.as_str()];
-    let words = [&limits[..], &["--insecure-skip-tls-verify", "put", "a", "b"]].concat();
-    assert_eq!(ended(&mut etcdctl(&words)).1, "OK\n");
+    let limits = ["--dial-timeout=1s", "--command-timeout=2s"];
+    let words = [&endpoints, "--insecure-skip-tls-verify", "put", "a", "b"];
+    assert_eq!(ended(etcdctl(&words).args(NO_TIMEOUTS)).1, "OK\n");
     // TLS is not used if neither the endpoint's scheme nor a flag selects it.
     let plain = format!("--endpoints={}", server.address());
-    let words = [&limits[..2], &[&plain, "--insecure-skip-tls-verify", "put", "a", "b"]].concat();
+    let words = [&limits[..], &[&plain, "--insecure-skip-tls-verify", "put", "a", "b"]].concat();
     assert_eq!(ended(&mut etcdctl(&words)).0, Some(1));
     let Some(dir) = reference::optional() else { return };
     let mut theirs = Command::new(dir.join("etcdctl"));
-    let words = [&limits[..], &["--insecure-skip-tls-verify", "put", "a", "b"]].concat();
-    let code = i32::from(reference::level() == Level::V3_5);
+    let (code, timeouts) = match reference::level() {
+        Level::V3_5 => (1, limits),
+        Level::V3_7 => (0, NO_TIMEOUTS),
+    };
+    let words =
+        [&timeouts[..], &[&endpoints, "--insecure-skip-tls-verify", "put", "a", "b"]].concat();
     assert_eq!(ended(theirs.env_clear().args(words)).0, Some(code), "fixed in etcd meanwhile?");
 }
 

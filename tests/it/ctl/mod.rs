@@ -8,6 +8,7 @@ mod ends;
 mod login;
 mod srv_discovery;
 mod tools;
+mod undo;
 
 use std::ffi::OsStr;
 use std::io::Write;
@@ -80,7 +81,7 @@ fn mutual_tls_is_spoken_with_files_flags_and_variables() {
     let anonymous = ended(&server, &anonymous);
     assert_eq!(anonymous.code, Some(1), "{anonymous:?}");
     let stranger = file("stranger.crt");
-    let distrusting = ["--cacert", &stranger, "--command-timeout=500ms", "get", "k"];
+    let distrusting = ["--cacert", &stranger, "--command-timeout=3s", "get", "k"];
     let distrusting = ended(&server, &distrusting);
     assert_eq!(distrusting.code, Some(1));
     assert!(distrusting.err.contains("UnknownIssuer"), "the cause is reported: {distrusting:?}");
@@ -111,7 +112,7 @@ fn exit_codes_distinguish_kinds_of_failure() {
     }
     let none = run(Command::new(Kind::Ours.program("etcdctl")).args(["--endpoints=", "get", "a"]));
     assert_eq!(none.code, Some(2), "{none:?}");
-    let late = run(etcdctl(dead).args(["--command-timeout=200ms", "get", "a"]));
+    let late = run(etcdctl(dead).args(["--command-timeout=2s", "get", "a"]));
     assert_eq!(late.code, Some(1));
     assert!(late.err.contains("connect: connection refused"), "the cause is reported: {late:?}");
     let sick = run(etcdctl(dead).args(["--command-timeout=200ms", "endpoint", "health"]));

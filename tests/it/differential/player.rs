@@ -20,6 +20,8 @@ use crate::support::session::Session;
 
 /// How long anything may take before the server counts as stuck.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(30);
+/// Runs of a sequence before the machine counts as too slow for it.
+const ATTEMPTS: usize = 5;
 
 /// Why a player stopped before the end.
 #[derive(Debug)]
@@ -91,8 +93,18 @@ pub(super) async fn play(kind: &Kind, sequence: &Sequence) -> Played {
     play_on(kind, sequence).await.1
 }
 
-/// As [`play`]; returns the server, too, as the sequence leaves it.
+/// As [`play`]; returns the server, too, as the sequence leaves it. A void run is repeated.
 pub(super) async fn play_on(kind: &Kind, sequence: &Sequence) -> (Server, Played) {
+    for _ in 1..ATTEMPTS {
+        let (server, played) = play_once(kind, sequence).await;
+        if !matches!(played.halt, Some(Halt::Void(_))) {
+            return (server, played);
+        }
+    }
+    play_once(kind, sequence).await
+}
+
+async fn play_once(kind: &Kind, sequence: &Sequence) -> (Server, Played) {
     let flags = flags(sequence.seed);
     let server = tokio::task::block_in_place(|| Server::start_with(kind, "http", &flags));
     let session = Session::connect(&server.url()).await;

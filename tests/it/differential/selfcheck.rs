@@ -1,7 +1,5 @@
 //! Tests of the differential harness itself: it must detect differences and reproduce them.
 
-use std::os::unix::fs::PermissionsExt;
-
 use etcd::proto::etcdserverpb::request_op::Request;
 use etcd::proto::etcdserverpb::{
     DeleteRangeRequest, PutRequest, RangeRequest, RangeResponse, RequestOp, TxnRequest,
@@ -16,6 +14,7 @@ use super::player::play;
 use super::revisions::{COMPACTED, NEWEST, Revisions};
 use super::shrink::shrink;
 use super::step::{Action, Sequence, Step};
+use crate::support::process::install;
 use crate::support::server::Kind;
 
 fn put(key: &str) -> PutRequest {
@@ -144,9 +143,8 @@ async fn a_corrupted_value_is_detected_and_shrunk_to_a_few_steps() {
     let dir = tempfile::tempdir().unwrap();
     let program = Kind::Ours.program("etcd");
     let script = format!("#!/bin/sh\nFAIL_ALTER=10 exec '{}' \"$@\"\n", program.display());
-    let errs = dir.path().join("etcd");
-    std::fs::write(&errs, script).unwrap();
-    std::fs::set_permissions(&errs, std::fs::Permissions::from_mode(0o755)).unwrap();
+    std::fs::write(dir.path().join("script"), script).unwrap();
+    install(&dir.path().join("script"), &dir.path().join("etcd"));
     let kinds = (Kind::Ours, Kind::Reference(dir.path().to_path_buf()));
     let whole = sequence(3, 150);
     let Verdict::Differs(difference) = side_by_side(&kinds.0, &kinds.1, &whole).await else {

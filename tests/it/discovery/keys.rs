@@ -93,7 +93,8 @@ fn relative(text: &str, first: i64) -> String {
 }
 
 fn play(kind: &Kind) -> Vec<String> {
-    let server = Server::start_with(kind, "http", &["--enable-v2"]);
+    // etcd uses up an index when it sets its cluster version.
+    let server = Server::start_with(kind, "http", &["--enable-v2"]).with_versions();
     let first = index(&send_form(server.address(), "GET", "/v2/keys", ""));
     let responses = REQUESTS.iter().map(|(method, path, form)| {
         let response = send_form(server.address(), method, path, form);

@@ -10,7 +10,7 @@ use crate::support::process::Process;
 use crate::support::reference;
 use crate::support::server::{Kind, Server};
 use crate::support::session::{Session, put};
-use crate::support::wait::within;
+use crate::support::wait::{eventually, within};
 
 /// Reads a key through the server at `url`.
 async fn value(url: &str, key: &str) -> String {
@@ -52,7 +52,8 @@ async fn beyond(kind: &Kind) {
     let found = post(host_of(&late), "/v3/kv/range", &[], &query);
     assert!(found.status == 200 && found.body.contains("c2Vjb25k"), "{}", found.body);
     let version = |server: &Starting| request(host_of(server), "GET", "/version").body;
-    assert_eq!(version(&late), version(&all[0]));
+    // Real etcd may still be deciding its cluster version.
+    eventually("the members' version", || (version(&late) == version(&all[0])).then_some(()));
     let known = request(host_of(&late), "GET", "/v2/config/local/proxy").body;
     assert!(all.iter().all(|member| known.contains(&member.client)), "{known}");
     // With one member killed, the proxy uses the other.

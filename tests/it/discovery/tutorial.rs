@@ -137,7 +137,10 @@ fn assert_as_in_the_tutorial(printed: &str) -> BTreeSet<String> {
         let took = health.strip_prefix(&format!(
             "{url}:2379 is healthy: successfully committed proposal: took = "
         ));
-        assert!(took.is_some_and(|took| took.ends_with("ms")), "{health}");
+        let number = took
+            .and_then(|took| took.strip_suffix('s'))
+            .map(|took| took.trim_end_matches(['m', 'µ']));
+        assert!(number.is_some_and(|number| number.parse::<f64>().is_ok()), "{health}");
     }
     ids
 }

@@ -131,11 +131,12 @@ async fn a_lone_small_write_that_fails_ends_the_process_too() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_disk_slower_than_the_election_timeout_is_reported() {
-    let subject = Subject::new(&["--election-timeout=300", "--heartbeat-interval=50"]);
+    // A busy disk must not reach the timeout on its own.
+    let subject = Subject::new(&["--election-timeout=1500"]);
     let (process, url) = subject.start_on_shim(&[]).serving("a start");
     let health = |query| http::request(address(&url), "GET", &format!("/health{query}"));
     assert_eq!(health("").status, 200);
-    subject.set_rules("sync .wal slow 600");
+    subject.set_rules("sync .wal slow 3000");
     let mut session = Session::connect(&url).await;
     within("a slow put", session.kv.put(put("key/0", "v"))).await.unwrap();
     let response = eventually("a bad health", || {

@@ -52,7 +52,8 @@ fn a_cluster_is_imported_from_the_directory_of_one_member() {
     let folder = reference::folder();
     let daemon = folder.join("etcd").display().to_string();
     let real = Kind::Reference(folder);
-    let mut cluster = Cluster::found(Plan::of(3));
+    // Real etcd sends no heartbeat while it syncs, and an election would fail a write.
+    let mut cluster = Cluster::found(Plan::of(3).paced(100, 2_000));
     for member in &mut cluster.members {
         // The wrapper runs real etcd instead of our daemon, which is its first argument.
         let shell = ["sh", "-c", "real=$0; shift; exec \"$real\" \"$@\" --bcrypt-cost=4", &daemon];

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
 use crate::support::allowed::allowed;
+use crate::support::process::install;
 
 /// Runs a shell script in a new network namespace, in a directory that holds `programs`, and
 /// returns its output. `None` if namespaces are not [`allowed`].
@@ -31,7 +32,7 @@ pub(crate) fn run(script: &str, programs: &[(&str, PathBuf)]) -> Option<String> 
     }
     let folder = tempfile::tempdir().unwrap();
     for (name, program) in programs {
-        std::fs::copy(program, folder.path().join(name)).unwrap();
+        install(program, &folder.path().join(name));
     }
     let script = format!("ip link set lo up\n{script}");
     let output = isolated(&script).current_dir(folder.path()).output().unwrap();

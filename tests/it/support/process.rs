@@ -1,6 +1,7 @@
 //! A child process whose output is captured, and which is killed on drop.
 
 use std::io::{BufRead, BufReader, Read};
+use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, Once};
@@ -25,6 +26,13 @@ pub(crate) fn restore_sigint() {
         let always = Arc::new(AtomicBool::new(true));
         signal_hook::flag::register_conditional_shutdown(SIGINT, 130, always).unwrap();
     });
+}
+
+/// Copies a program. Another process writes the copy: a child that a parallel test forks would
+/// inherit the open file, and running it would fail with "text file busy".
+pub(crate) fn install(from: &Path, to: &Path) {
+    let status = Command::new("install").args([from, to]).status().unwrap();
+    assert!(status.success(), "cannot install {}: {status}", from.display());
 }
 
 /// A memory field of `/proc/PID/status`, in bytes.

@@ -61,28 +61,35 @@ async fn a_deleted_crl_key_or_ca_file_leaves_the_last_good_credentials() {
     }
 }
 
+const SECOND: Duration = Duration::from_secs(1);
+
+/// A validity that ends soon, but leaves a busy machine time for a handshake.
+fn short_validity() -> Validity {
+    let now = unix_time();
+    Validity { from: now - SECOND, until: now + 5 * SECOND }
+}
+
+/// Certificates count whole seconds, and include their last one.
+async fn wait_for_end(validity: Validity) {
+    let has_ended = async || (unix_time() > validity.until + SECOND).then_some(());
+    comes_true("the certificate to expire", has_ended).await;
+}
+
 #[tokio::test]
 async fn a_certificate_that_ends_while_it_is_used_admits_nobody_afterwards() {
     let pki = Fixture::new();
-    let second = Duration::from_secs(1);
-    let now = unix_time();
-    let short = Validity { from: now - second, until: now + 2 * second };
+    let short = short_validity();
     pki.pki.issue("short", Purpose::Client, &[], short);
     let server = Server::start(pki.server()).await;
     assert!(get(&server, &pki.client("short")).await.is_ok());
-    while server.failures("expired") == 0 {
-        // Keep connecting until the certificate has expired.
-        let _ = get(&server, &pki.client("short")).await;
-    }
+    wait_for_end(short).await;
     assert!(get(&server, &pki.client("short")).await.is_err());
+    within("the reason", server.failed_for("expired")).await;
     // When the server's own certificate expires, clients refuse it until it is renewed.
-    let now = unix_time();
-    let short = Validity { from: now - second, until: now + 2 * second };
+    let short = short_validity();
     pki.pki.issue("server", Purpose::Server, &["127.0.0.1"], short);
     assert!(get(&server, &pki.client("client")).await.is_ok());
-    while get(&server, &pki.client("client")).await.is_ok() {
-        tokio::task::yield_now().await;
-    }
+    wait_for_end(short).await;
     let error = get(&server, &pki.client("client")).await.unwrap_err();
     assert!(error.contains("xpired"), "{error}");
     let error = server.credentials.as_ref().unwrap().reload().unwrap_err().to_string();

@@ -12,6 +12,7 @@ use tokio::net::TcpListener;
 use tokio_rustls::TlsAcceptor;
 
 use super::Fixture;
+use crate::support::cluster::address::reserve;
 use crate::support::wait::within;
 
 /// The length of the HTTP/2 connection preface.
@@ -50,7 +51,7 @@ async fn a_proxy_gets_the_preface_first_and_the_endpoint_as_authority() {
 #[tokio::test]
 async fn a_client_that_goes_to_the_next_server_calls_it_by_its_name() {
     let live = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let gone = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
+    let gone = reserve();
     let address = live.local_addr().unwrap();
     let endpoints = vec![gone.to_string(), address.to_string()];
     let client = Client::lazy(&Options { endpoints, ..Options::default() }).unwrap();

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use super::{Trial, leader_soon, others, rounds};
-use crate::support::cluster::requests::move_leader;
+use crate::support::cluster::requests::{move_leader, put};
 use crate::support::cluster::{Cluster, Plan};
 use crate::support::random::RngExt;
 use crate::support::wait::comes_true;
@@ -73,17 +73,18 @@ async fn members_restarted_one_after_the_other_interrupt_nobody_for_long() {
     trial.finish().await;
 }
 
-/// The bound allows for a last heartbeat one interval before the pause, and for a slow machine.
+/// The time counts from a write, which a follower must have heard of; a heartbeat may be late.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "takes long: .ci/run faults"]
 async fn a_silent_leader_is_given_the_whole_election_timeout() {
     let mut cluster = Cluster::start(Plan::of(3).paced(100, 3_000)).await;
     let leader = cluster.leader().await;
     let rest = others(&cluster, leader);
-    let paused = Instant::now();
+    let heard = Instant::now();
+    put(&cluster.client(leader), "k", "v").await;
     cluster.pause(leader);
     cluster.leader_of(&rest).await;
-    let took = paused.elapsed();
+    let took = heard.elapsed();
     assert!(took >= Duration::from_millis(2_800), "another leader after {took:?}");
 }
 

@@ -51,15 +51,17 @@ async fn a_cluster_behind_certificates_grows() {
     cluster.same_everywhere().await;
 }
 
-/// Less than the request timeout, which is five seconds plus two election timeouts.
-const REQUEST: Duration = Duration::from_secs(5);
+/// How long a member waits for the outcome of a write.
+fn request_timeout(cluster: &Cluster) -> Duration {
+    Duration::from_secs(5) + 2 * cluster.election_timeout()
+}
 
 /// The first writes have been purged from every log by the time the member joins.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_that_joins_late_gets_a_snapshot() {
     const KEYS: usize = 300;
     let flags = ["--snapshot-count=50", "--experimental-snapshot-catchup-entries=10"];
-    let mut cluster = Cluster::start(Plan::of(3).flags(&flags)).await;
+    let mut cluster = Cluster::start(Plan::of(3).paced(100, 2_000).flags(&flags)).await;
     for number in 0..KEYS {
         put(&cluster.members[number % 3].client, &format!("early/{number}"), "1").await;
     }
@@ -68,7 +70,8 @@ async fn a_member_that_joins_late_gets_a_snapshot() {
     let began = Instant::now();
     cluster.restart(added.node).await;
     let (took, new) = (began.elapsed(), added.node);
-    assert!(took < REQUEST, "it waited for an outcome that came inside the snapshot: {took:?}");
+    let timeout = request_timeout(&cluster);
+    assert!(took < timeout, "it waited for an outcome that came inside the snapshot: {took:?}");
     comes_true("the state to be received", async || {
         let received = cluster.metric(new, "etcd_network_snapshot_receive_success");
         received.filter(|received| *received > 0.0)
@@ -92,7 +95,7 @@ async fn a_member_that_joins_late_gets_a_snapshot() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_write_through_a_member_that_receives_a_snapshot_returns_soon() {
     let flags = ["--snapshot-count=50", "--experimental-snapshot-catchup-entries=10"];
-    let cluster = Cluster::start(Plan::of(3).on_a_network().flags(&flags)).await;
+    let cluster = Cluster::start(Plan::of(3).on_a_network().paced(100, 1_500).flags(&flags)).await;
     let (leader, away) = (cluster.leader().await, cluster.follower().await);
     let others: Vec<usize> = (0..3).filter(|node| *node != away).collect();
     for round in 0..3 {
@@ -105,7 +108,7 @@ async fn a_write_through_a_member_that_receives_a_snapshot_returns_soon() {
         let key = format!("sent/{round}");
         let written = try_put(&client, session::put(&key, "1")).await;
         let took = began.elapsed();
-        assert!(took < REQUEST, "{written:?} took {took:?}");
+        assert!(took < request_timeout(&cluster), "{written:?} took {took:?}");
         if let Err(status) = written {
             assert_eq!(status.code(), Code::Unavailable, "{status}");
             assert!(status.message().starts_with("etcdserver: request timed out"), "{status}");

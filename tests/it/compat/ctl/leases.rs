@@ -208,6 +208,19 @@ fn wait_for_keys(server: &Server, prefix: &str, count: usize) {
     eventually("keys below the prefix", || (keys(server, prefix).len() == count).then_some(()));
 }
 
+/// Starts a command that queues behind others below `prefix`, and waits until it does. Interrupted
+/// before it watches its predecessor, etcd's `etcdctl` may leave its key behind.
+fn enqueue(program: &Kind, server: &Server, text: &str, prefix: &str) -> Process {
+    let watches = || server.metric("grpc_server_started_total{grpc_method=\"Watch\"");
+    let (keys_before, watches_before) = (keys(server, prefix).len(), watches());
+    let process = start(program, server, text);
+    wait_for_keys(server, prefix, keys_before + 1);
+    if *program != Kind::Ours {
+        eventually("a watch of the predecessor", || (watches() > watches_before).then_some(()));
+    }
+    process
+}
+
 fn key_of(process: &mut Process, prefix: &str) -> String {
     process.wait_line("the key", |line| line.starts_with(prefix).then(|| line.to_owned()))
 }
@@ -218,10 +231,8 @@ fn queue_for_a_lock(holder: &Kind, waiter: &Kind, server: &Kind) -> Vec<String> 
     let mut record = Vec::new();
     let mut holding = start(holder, &server, "lock l");
     key_of(&mut holding, "l/");
-    let mut waiting = start(waiter, &server, "lock l -- /bin/echo mine");
-    wait_for_keys(&server, "l/", 2);
-    let mut interrupted = start(waiter, &server, "lock l");
-    wait_for_keys(&server, "l/", 3);
+    let mut waiting = enqueue(waiter, &server, "lock l -- /bin/echo mine", "l/");
+    let mut interrupted = enqueue(waiter, &server, "lock l", "l/");
     interrupted.signal("INT");
     record.push(ended(&mut interrupted, &server));
     wait_for_keys(&server, "l/", 2);
@@ -258,10 +269,8 @@ fn elect(leader: &Kind, other: &Kind, server: &Kind) -> Vec<String> {
     // `b25l` is "one" in base64, and `dHdv` below is "two".
     let mut coded = start(other, &server, "elect -l e -w json");
     coded.wait_line("the first leader", |line| line.contains("\"b25l\"").then_some(()));
-    let mut second = start(other, &server, "elect e two");
-    wait_for_keys(&server, "e/", 2);
-    let mut interrupted = start(other, &server, "elect e three");
-    wait_for_keys(&server, "e/", 3);
+    let mut second = enqueue(other, &server, "elect e two", "e/");
+    let mut interrupted = enqueue(other, &server, "elect e three", "e/");
     interrupted.signal("INT");
     record.push(ended(&mut interrupted, &server));
     wait_for_keys(&server, "e/", 2);

@@ -31,8 +31,14 @@ mask() {
     s/\b$new\b/NEW/g; s/\b$(decimal $new)\b/NEW/g; s/Member +NEW/Member NEW/
     s/\b$leader\b/LEADER/g; s/\b$follower\b/FOLLOWER/g"
 }
-run() { code=0; "$@" > out 2> err || code=$?; }
+once() { code=0; "$@" > out 2> err || code=$?; }
 messages() { grep -hv -e '^{"level":' -e '^hint: ' "$@" || true; }
+# Repeats a command with long timeouts if it prints what matches `$too_slow`.
+too_slow=
+run() {
+  once "$@"
+  if [ -n "$too_slow" ] && messages out err | grep -Eq "$too_slow"; then once "$@" --command-timeout=15s --dial-timeout=15s; fi
+}
 # For output whose order is not defined.
 show_sorted() {
   echo "$ $*" | mask; run "$@"
@@ -120,7 +126,8 @@ for format in simple json fields table protobuf; do
   new=$(etcdctl $all member list | grep ', unstarted, ' | cut -d, -f1)
   echo "$ member add -w $format"; changed
   show etcdctl $all member promote $new
-  show etcdctl $all member add infra5 --peer-urls=http://127.0.0.1:52380 --learner
+  # Only the first member is known to have been connected to all others for long enough.
+  show etcdctl $one member add infra5 --peer-urls=http://127.0.0.1:52380 --learner
   env $(grep -v INITIAL_ADVERTISE settings | tr '\n' ' ') etcd --data-dir $format.etcd \
     --listen-client-urls http://127.0.0.1:13379 --advertise-client-urls http://127.0.0.1:13379 \
     --listen-peer-urls http://127.0.0.1:13380 --initial-advertise-peer-urls http://127.0.0.1:13380 \
@@ -166,7 +173,9 @@ new=none
 kill -9 $pid3; wait $pid3 || true
 limit="--command-timeout=1s --dial-timeout=1s"
 gone="--endpoints=127.0.0.1:32379,127.0.0.1:12379"
-until etcdctl $one put foo gone > out 2>&1; do sleep 0.1; done
+# Unlike a put, a read that times out cannot change the hash.
+eventually etcdctl $one get foo
+too_slow='[12]2379( is unhealthy|","health":false|[^,]*deadline exceeded)|failed to fetch endpoints'
 show etcdctl $gone put foo baz
 show etcdctl $gone get foo
 show etcdctl $gone member list
@@ -180,5 +189,6 @@ echo "$ endpoint status"; run etcdctl $gone $limit endpoint status
 messages out | cut -d, -f1,2,$is_learner; messages err; echo "=> $code"
 echo "$ endpoint status --cluster"; run etcdctl $one $limit endpoint status --cluster
 messages out | cut -d, -f1,2; messages err; echo "=> $code"
+too_slow=
 show etcdctl --endpoints=127.0.0.1:32379 $limit endpoint status --cluster
 show etcdctl --endpoints=127.0.0.1:32379 $limit move-leader 123

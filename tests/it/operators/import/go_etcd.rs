@@ -72,9 +72,13 @@ impl GoEtcd {
             let (is_done, said) = try_etcdctl(&self.address, "get ready");
             (is_done || said.contains("user name")).then_some(())
         });
-        // Setting the cluster version is the last write that etcd makes on its own.
-        eventually("a cluster version", || {
-            (!request(&self.address, "GET", "/version").body.contains("not_decided")).then_some(())
+        // Setting the cluster version is the last write that etcd makes on its own. A cluster of
+        // several members may first set 3.0, and its own some seconds later.
+        eventually("the cluster version of the release", || {
+            let versions = request(&self.address, "GET", "/version").body;
+            let versions: serde_json::Value = serde_json::from_str(&versions).ok()?;
+            let (minor, _patch) = versions["etcdserver"].as_str()?.rsplit_once('.')?;
+            (versions["etcdcluster"] == format!("{minor}.0")).then_some(())
         });
     }
 
