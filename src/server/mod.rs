@@ -4,10 +4,12 @@
 mod auth_tokens;
 mod certificates;
 mod embedded;
+mod encryption;
 mod error;
 mod free_memory;
 mod hardening;
 mod listeners;
+mod master_keys;
 mod open_stores;
 mod proxy_mode;
 mod reload;

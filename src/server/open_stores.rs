@@ -51,7 +51,8 @@ pub(super) fn open_wal(
     registry: &Registry,
 ) -> Result<(Wal, Recovered), ServerError> {
     let must_exist = data_dir.identity().is_some();
-    let options = WalOptions { must_exist, ..wal_options(config, registry) };
+    let options =
+        WalOptions { must_exist, cipher: data_dir.cipher(), ..wal_options(config, registry) };
     let (wal, recovered) = Wal::open(&data_dir.wal(), options)?;
     if let Some(torn) = &recovered.torn {
         tracing::warn!(
@@ -91,7 +92,8 @@ pub(super) fn open_state(
     supervisor: &Supervisor,
     registry: &Registry,
 ) -> Result<(Machine, Reader), ServerError> {
-    let engine = engine::Options { space: space.clone(), ..engine::Options::default() };
+    let cipher = data_dir.cipher();
+    let engine = engine::Options { space: space.clone(), cipher, ..engine::Options::default() };
     let generations = data_dir.generations();
     let options = state::Options {
         checkpoint: Some(generations.checkpoint()),
@@ -102,7 +104,8 @@ pub(super) fn open_state(
         tokens: Arc::clone(&access.simple),
         ..state::Options::default()
     };
-    Machine::open_with(|| Ok(Engine::open(&data_dir.state(), &engine)?), &options, registry)
+    let open = || Ok(Engine::open(&data_dir.state(), &engine)?);
+    Machine::open_with(open, engine.cipher.as_ref(), &options, registry)
 }
 
 fn pace(config: &Config) -> CompactionThrottle {

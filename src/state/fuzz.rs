@@ -53,7 +53,7 @@ pub(crate) fn checkpoint(bytes: &[u8]) {
     in_temp_dir(|dir| {
         let path = dir.join("checkpoint");
         if std::fs::write(&path, bytes).is_ok() {
-            let _ = checkpoint::load(&path);
+            let _ = checkpoint::load(&path, None);
         }
     });
 }
@@ -123,7 +123,7 @@ pub(crate) fn seeds() -> Vec<Seed> {
     let written = in_temp_dir(|dir| {
         let path = dir.join("checkpoint");
         let stamp = checkpoint::Stamp { revision: 41, compacted: -1 };
-        checkpoint::write(&index.root(), stamp, &path).ok()?;
+        checkpoint::write(&index.root(), stamp, &path, None).ok()?;
         std::fs::read(&path).ok()
     });
     seeds.extend(written.map(|bytes| Seed::new("checkpoint", "ten_keys", bytes)));

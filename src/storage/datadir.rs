@@ -2,6 +2,8 @@
 
 mod first_start;
 mod headers;
+mod key_change;
+mod keys;
 mod layout;
 mod log_owner;
 mod read_only;
@@ -20,6 +22,7 @@ use rustix::fs::{FlockOperation, flock};
 use rustix::io::{Errno, retry_on_intr};
 use tracing::warn;
 
+use super::encryption::{Cipher, Keyring, MasterKeys};
 use super::error::StorageError;
 use super::format::{self, Header, Phase};
 use super::generations::Generations;
@@ -28,6 +31,8 @@ pub use super::wal::segments;
 use crate::failpoint::{self, Point};
 pub(super) use first_start::discard as discard_first_start;
 pub(super) use headers::find as find_member;
+pub use key_change::KeyChangeError;
+use keys::{Key, Keys};
 pub(super) use layout::{Layout, resolve};
 pub(crate) use layout::{is_same, is_within};
 use log_owner::{STORE, STORE_UNFINISHED};
@@ -55,37 +60,59 @@ pub struct DataDir {
     layout: Layout,
     generations: Generations,
     header: Header,
+    keys: Keys,
     _locks: Vec<Lock>,
 }
 
 impl DataDir {
+    /// As [`Self::open_with`], without master keys.
+    pub fn open(root: &Path, wal_dir: Option<&Path>) -> Result<Self, StorageError> {
+        Self::open_with(root, wal_dir, &MasterKeys::default())
+    }
+
     /// Opens or creates the directory; the WAL is in `wal_dir` if given. Removes the remains of an
     /// interrupted first start, and adds `member/format` to a store of an earlier release.
-    pub fn open(root: &Path, wal_dir: Option<&Path>) -> Result<Self, StorageError> {
+    ///
+    /// A new store is encrypted if there is a current master key. An existing one stays under its
+    /// data key until [`Self::change_key`], and is not touched unless one of `masters` unwraps that.
+    pub fn open_with(
+        root: &Path,
+        wal_dir: Option<&Path>,
+        masters: &MasterKeys,
+    ) -> Result<Self, StorageError> {
         let layout = Layout::new(root, wal_dir);
         let (found, locks) = lock_and_find(&layout, wal_dir)?;
-        let Some(mut header) = found else { return Self::begin(layout, locks) };
+        let Some(mut header) = found else { return Self::begin(layout, locks, masters) };
+        let stored = header.keyring.clone();
+        let keys = Keys::for_start(&layout, &mut header.keyring, masters)?;
         header.store = Some(header.store.map_or_else(|| new_store_id(root), Ok)?);
         match headers::write(&layout, &header) {
             // Ignore a full disk: startup waits for space and writes the format header again later.
-            Err(error) if error.is_no_space() => {}
+            // A change of key that is taken back must be so on disk before the state is replaced.
+            Err(error) if error.is_no_space() && header.keyring.previous == stored.previous => {}
             written => written?,
         }
-        Self::with_folders(layout, header, locks)
+        Self::with_folders(layout, header, keys, locks)
     }
 
     /// Opens the data directory of a member that has been started before. Writes no format header,
     /// because a tool may run as root and the member could not read root's files.
-    pub fn open_existing(root: &Path, wal_dir: Option<&Path>) -> Result<Self, StorageError> {
+    pub fn open_existing_with(
+        root: &Path,
+        wal_dir: Option<&Path>,
+        masters: &MasterKeys,
+    ) -> Result<Self, StorageError> {
         let layout = Layout::new(root, wal_dir);
         // Check that a member exists before locking, because locking would create the directory.
         headers::find(&layout)?.ok_or_else(|| no_member(&layout))?;
         let (found, locks) = lock_and_find(&layout, wal_dir)?;
         let header = found.ok_or_else(|| no_member(&layout))?;
-        Self::with_folders(layout, header, locks)
+        let current = Keys::for_tool(&layout, &header.keyring, masters)?;
+        Self::with_folders(layout, header, Keys { current, ..Keys::default() }, locks)
     }
 
-    fn begin(layout: Layout, locks: Vec<Lock>) -> Result<Self, StorageError> {
+    fn begin(layout: Layout, locks: Vec<Lock>, masters: &MasterKeys) -> Result<Self, StorageError> {
+        let current = Keys::generate(masters)?;
         first_start::clear(&layout)?;
         create_private(&layout.member)?;
         create_private(&layout.wal)?;
@@ -93,10 +120,11 @@ impl DataDir {
         for folder in wal.ancestors().skip(1).take_while(|folder| folder.starts_with(&root)) {
             format::sync_dir(folder)?;
         }
-        let header = Header { store: Some(new_store_id(&root)?), ..Phase::Starting.into() };
+        let (store, keyring) = (Some(new_store_id(&root)?), keyring_of(&current));
+        let header = Header { store, keyring, ..Phase::Starting.into() };
         headers::write(&layout, &header)?;
         failpoint::hit(Point::StartClaimed);
-        let dir = Self::with_folders(layout, header, locks)?;
+        let dir = Self::with_folders(layout, header, Keys { current, ..Keys::default() }, locks)?;
         failpoint::hit(Point::StartFolders);
         Ok(dir)
     }
@@ -104,6 +132,7 @@ impl DataDir {
     fn with_folders(
         layout: Layout,
         header: Header,
+        keys: Keys,
         locks: Vec<Lock>,
     ) -> Result<Self, StorageError> {
         let (states, indexes) = (layout.states(), layout.indexes());
@@ -114,7 +143,28 @@ impl DataDir {
         for folder in [&states, &layout.member, &layout.root] {
             format::sync_dir(folder)?;
         }
-        Ok(Self { layout, generations, header, _locks: locks })
+        Ok(Self { layout, generations, header, keys, _locks: locks })
+    }
+
+    /// What the WAL and the state database are encrypted with.
+    pub fn cipher(&self) -> Option<Cipher> {
+        keys::cipher(&self.keys.current).cloned()
+    }
+
+    /// The ID of the master key that wraps the data key; `None` for plaintext.
+    pub fn master_key_id(&self) -> Option<&str> {
+        self.keys.current.as_ref().map(|key| key.wrapped.master_id.as_str())
+    }
+
+    /// Puts a store that is still empty under the data key of `source`.
+    pub(super) fn share_key_of(
+        &mut self,
+        source: &StoreFiles,
+        masters: &MasterKeys,
+    ) -> Result<(), StorageError> {
+        self.keys.current = source.key(masters)?;
+        self.header.keyring = keyring_of(&self.keys.current);
+        headers::write(&self.layout, &self.header)
     }
 
     pub fn root(&self) -> &Path {
@@ -184,6 +234,10 @@ fn lock_and_find(
 /// already.
 fn claim_wal(root: &Path, wal_dir: Option<&Path>) -> Result<Option<Lock>, StorageError> {
     wal_dir.filter(|wal| !is_same(wal, root)).map(|wal| claim(wal, "wal-dir")).transpose()
+}
+
+fn keyring_of(key: &Key) -> Keyring {
+    Keyring { key: key.as_ref().map(|key| key.wrapped.clone()), previous: None }
 }
 
 fn new_store_id(root: &Path) -> Result<u64, StorageError> {

@@ -15,6 +15,7 @@ use fjall::Keyspace;
 use parking_lot::{Mutex, RwLock};
 
 use super::disk_space::Space as DiskSpace;
+use super::encryption::Cipher;
 use super::error::StorageError;
 use super::fjall_workarounds::journal_repair;
 use super::fjall_workarounds::memtable_release::Memtables;
@@ -43,6 +44,8 @@ pub struct Options {
     /// fjall's threads for flushes and compactions; at least 1.
     pub worker_threads: usize,
     pub space: DiskSpace,
+    /// What the database is encrypted with, from its creation on.
+    pub cipher: Option<Cipher>,
 }
 
 impl Default for Options {
@@ -50,7 +53,12 @@ impl Default for Options {
     /// compacts, and one takes further compaction requests, which fjall would otherwise requeue in
     /// a busy loop.
     fn default() -> Self {
-        Self { cache_bytes: 32 << 20, worker_threads: 3, space: DiskSpace::unlimited() }
+        Self {
+            cache_bytes: 32 << 20,
+            worker_threads: 3,
+            space: DiskSpace::unlimited(),
+            cipher: None,
+        }
     }
 }
 
@@ -195,8 +203,10 @@ impl Engine {
             return Ok(Some(value));
         }
         let database = self.database()?;
-        let value = database.space(space).get(key);
-        Ok(value.map_err(|error| self.read_error(&database, "read", error))?.map(Bytes::from))
+        let key = self.stored_key(space, key);
+        let value = database.space(space).get(&*key);
+        let value = value.map_err(|error| self.read_error(&database, "read", error))?;
+        value.map(|value| Ok(self.decrypt_value(space, &key, value.into())?.1)).transpose()
     }
 
     /// Starts an empty write batch.
@@ -251,7 +261,7 @@ impl Engine {
             database.space(space).start_ingestion().map_err(|e| E::from(failed()(e)))?;
         let (mut count, mut last): (u64, Option<Bytes>) = (0, None);
         for pair in pairs {
-            let (key, value) = pair?;
+            let (key, value) = self.encrypt(space, pair?)?;
             // fjall panics on unsorted input, and the input comes from another machine.
             if last.is_some_and(|last| last >= key) {
                 return Err(StorageError::Unsorted { space: space.name(), position: count }.into());
@@ -341,6 +351,7 @@ impl Batch {
 }
 
 mod database;
+mod encrypted;
 mod journal_bypass;
 mod reopen;
 mod runs;

@@ -4,6 +4,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use super::disk_space::is_full;
+use super::encryption::{CipherError, KeyError};
 use super::fjall_workarounds::verify::is_damage;
 use super::go_etcd_data::KEEP_KEYS;
 use crate::telemetry::engine_errors::failed_journal_sync;
@@ -45,9 +46,25 @@ pub enum StorageError {
     #[error("{} belongs to another run: wait for its end, or remove the folder if it was killed", path.display())]
     Unfinished { path: PathBuf },
     #[error(
-        "{} has format version {found}, this build reads version {known}: use the etcd version that wrote it", header.display()
+        "{} has format version {found}, this build reads up to version {known}: use the etcd version that wrote it", header.display()
     )]
     UnknownVersion { header: PathBuf, found: u64, known: u64 },
+    #[error("{} is encrypted, and no key is given: name master key {master_id} with --encryption-key", dir.display())]
+    MissingKey { dir: PathBuf, master_id: String },
+    #[error(
+        "{} is encrypted under master key {master_id}, which is not among those given ({given}): name it with --encryption-key, or with --encryption-old-keys to change to another", dir.display()
+    )]
+    WrongKey { dir: PathBuf, master_id: String, given: String },
+    #[error(transparent)]
+    MasterKey(#[from] KeyError),
+    #[error("encryption at rest: {0}")]
+    Cipher(#[from] CipherError),
+    #[error("{} is in the middle of a change of its encryption key: start its member once to finish that", dir.display())]
+    UnfinishedKeyChange { dir: PathBuf },
+    #[error(
+        "{} has no room for the second copy of the state that a change of encryption needs, and is as it was: free some space, or start with the previous encryption settings", dir.display()
+    )]
+    NoSpaceForKeyChange { dir: PathBuf },
     /// A file fails its checksum or cannot be parsed.
     #[error("{} is damaged ({why}): restore it from a backup, or replace this member", path.display())]
     Damaged { path: PathBuf, why: String },

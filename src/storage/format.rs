@@ -1,5 +1,5 @@
-//! The `format` header of a data directory: format version, progress of the first start, and store
-//! ID.
+//! The `format` header of a data directory: format version, progress of the first start, store ID,
+//! and wrapped data keys.
 //!
 //! It is text for operators to read; the last line is a checksum of the preceding lines.
 
@@ -8,12 +8,15 @@ use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
+use super::encryption::Keyring;
 use super::error::StorageError;
 use crate::failpoint::{self, Point};
 use crate::types::hex::{hex, unhex};
 
-/// The data directory format version that this build reads and writes.
+/// The format version of a data directory in plaintext.
 pub(crate) const VERSION: u64 = 1;
+/// The format version of a data directory of which any part may be encrypted.
+const ENCRYPTED_VERSION: u64 = 2;
 const TITLE: &str = "etcd data directory";
 const CONFIRMED: &str = "confirmed: yes";
 /// Size limit for reading the data directory's `format` file; a valid one is far smaller.
@@ -37,6 +40,7 @@ pub(crate) struct Header {
     pub(crate) store: Option<u64>,
     /// Whether the member has served under the stored IDs, or a tool made the directory with them.
     pub(crate) confirmed: bool,
+    pub(crate) keyring: Keyring,
 }
 
 impl Header {
@@ -51,7 +55,7 @@ impl Header {
 
 impl From<Phase> for Header {
     fn from(phase: Phase) -> Self {
-        Self { phase, store: None, confirmed: false }
+        Self { phase, store: None, confirmed: false, keyring: Keyring::default() }
     }
 }
 
@@ -83,9 +87,9 @@ pub(super) fn decode(path: &Path, text: &str) -> Result<Header, StorageError> {
     let (version, _) = rest.split_once('\n').unwrap_or((rest, ""));
     let found = version.strip_prefix("version: ").and_then(|v| v.parse().ok());
     let found: u64 = found.ok_or_else(|| damaged(path, "the second line names no version"))?;
-    if found != VERSION {
+    if ![VERSION, ENCRYPTED_VERSION].contains(&found) {
         let header = path.to_path_buf();
-        return Err(StorageError::UnknownVersion { header, found, known: VERSION });
+        return Err(StorageError::UnknownVersion { header, found, known: ENCRYPTED_VERSION });
     }
     let (body, sum) = text.rsplit_once("checksum: ").unwrap_or((text, ""));
     if sum != checksum(body) {
@@ -104,7 +108,9 @@ pub(super) fn decode(path: &Path, text: &str) -> Result<Header, StorageError> {
     let store = body.lines().find_map(|line| line.strip_prefix("store: "));
     let store = store.map(str::parse).transpose();
     let store = store.map_err(|_| damaged(path, "the store ID is not a number"))?;
-    Ok(Header { phase, store, confirmed: body.lines().any(|line| line == CONFIRMED) })
+    let keyring = if found == VERSION { Some(Keyring::default()) } else { Keyring::decode(body) };
+    let keyring = keyring.ok_or_else(|| damaged(path, "it has no readable key"))?;
+    Ok(Header { phase, store, confirmed: body.lines().any(|line| line == CONFIRMED), keyring })
 }
 
 pub(super) fn encode(header: &Header) -> String {
@@ -114,7 +120,9 @@ pub(super) fn encode(header: &Header) -> String {
     };
     let store = header.store.map(|store| format!("store: {store}\n")).unwrap_or_default();
     let confirmed = if header.confirmed { format!("{CONFIRMED}\n") } else { String::new() };
-    let body = format!("{TITLE}\nversion: {VERSION}\nphase: {phase}\n{store}{confirmed}");
+    let version = if header.keyring.is_plaintext() { VERSION } else { ENCRYPTED_VERSION };
+    let keys = header.keyring.encode();
+    let body = format!("{TITLE}\nversion: {version}\nphase: {phase}\n{store}{confirmed}{keys}");
     format!("{body}checksum: {}", checksum(&body))
 }
 

@@ -183,7 +183,12 @@ fn checkpoint(number: u64) -> String {
 
 /// The directory of the current state database in `states`, found without changing anything.
 pub(super) fn valid_state(states: &Path) -> Result<PathBuf, StorageError> {
-    Ok(states.join(valid(&states.join(CURRENT), true)?.to_string()))
+    Ok(states.join(valid_number(states)?.to_string()))
+}
+
+/// The number of the current state database in `states`, found without changing anything.
+pub(super) fn valid_number(states: &Path) -> Result<u64, StorageError> {
+    valid(&states.join(CURRENT), true)
 }
 
 fn valid(current: &Path, must_exist: bool) -> Result<u64, StorageError> {

@@ -2,20 +2,23 @@
 
 use std::fs::{self, File};
 use std::io;
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt, lchown};
+use std::os::unix::fs::{MetadataExt, lchown};
 use std::path::{Path, PathBuf};
 
 use super::datadir::{
-    self, DataDir, FORMAT, LOCK, Layout, MEMBER, OWN, PROXY, is_same, is_within, list, resolve,
+    self, DataDir, FORMAT, LOCK, Layout, MEMBER, OWN, PROXY, StoreFiles, is_same, is_within, list,
+    resolve,
 };
+use super::encryption::{Cipher, MasterKeys};
 use super::error::StorageError;
 use super::format;
+use super::scratch::ScratchFile;
 
 /// Name of the staging directory: inside the target if that exists, otherwise a suffix of the
 /// target's name.
 const STAGING: &str = ".unfinished";
-/// Name of a scratch file between its creation and its unlinking.
-const SCRATCH: &str = "scratch";
+/// Name of the scratch directory in the staging directory.
+const SCRATCH: &str = "scratch.d";
 /// Marker file in an external WAL directory while it is filled. After a crash it shows that the WAL
 /// belongs to no member.
 const MARK: &str = "unfinished.tmp";
@@ -39,9 +42,18 @@ pub struct NewDataDir {
 }
 
 impl NewDataDir {
-    /// Starts to fill `target`, with the WAL in `wal` if given. Each must be missing or hold no
-    /// member, and may be a mount point.
+    /// As [`Self::begin_with`], for a store in plaintext.
     pub fn begin(target: &Path, wal: Option<&Path>) -> Result<Self, StorageError> {
+        Self::begin_with(target, wal, &MasterKeys::default())
+    }
+
+    /// Starts to fill `target`, with the WAL in `wal` if given. Each must be missing or hold no
+    /// member, and may be a mount point. The store is encrypted if there is a current master key.
+    pub fn begin_with(
+        target: &Path,
+        wal: Option<&Path>,
+        masters: &MasterKeys,
+    ) -> Result<Self, StorageError> {
         Layout::new(target, wal).check_wal_dir()?;
         // A WAL inside `member/` is built in the staging directory and moves with it.
         let in_member = |wal: &Path| {
@@ -82,13 +94,28 @@ impl NewDataDir {
             is_finished: false,
         };
         let inner_wal = inner_wal.map(|path| new.staging.join(MEMBER).join(path));
-        new.dir = Some(DataDir::open(&new.staging, wal.or(inner_wal.as_deref()))?);
+        new.dir = Some(DataDir::open_with(&new.staging, wal.or(inner_wal.as_deref()), masters)?);
         if let Some(wal) = wal {
             let mark = wal.join(MARK);
             File::create(&mark).map_err(StorageError::io("create", &mark))?;
             format::sync_dir(wal)?;
         }
         Ok(new)
+    }
+
+    /// Takes the data key of `source`, or none if that is in plaintext, so that its files can be
+    /// copied as they are. Call it before anything is written.
+    pub fn share_key_of(
+        &mut self,
+        source: &StoreFiles,
+        masters: &MasterKeys,
+    ) -> Result<(), StorageError> {
+        self.dir.as_mut().map_or(Ok(()), |dir| dir.share_key_of(source, masters))
+    }
+
+    /// What the WAL and the state database must be encrypted with.
+    pub fn cipher(&self) -> Option<Cipher> {
+        self.dir.as_ref()?.cipher()
     }
 
     pub fn state(&self) -> PathBuf {
@@ -105,19 +132,15 @@ impl NewDataDir {
     }
 
     /// Creates an unlinked scratch file on the target's disk; it vanishes when closed.
-    pub fn scratch(&self) -> Result<File, StorageError> {
-        let path = self.staging.join(SCRATCH);
-        let mut options = File::options();
-        let options = options.read(true).write(true).create_new(true).mode(0o600);
-        let file = options.open(&path).map_err(StorageError::io("create", &path))?;
-        fs::remove_file(&path).map_err(StorageError::io("remove", &path))?;
-        Ok(file)
+    pub fn scratch(&self) -> Result<ScratchFile, StorageError> {
+        ScratchFile::create(&self.staging)
+            .map_err(StorageError::io("create a file in", &self.staging))
     }
 
     /// An unused path for a scratch directory on the target's disk. Remove it before
     /// [`Self::finish`].
     pub fn scratch_folder(&self) -> PathBuf {
-        self.staging.join(SCRATCH).with_extension("d")
+        self.staging.join(SCRATCH)
     }
 
     /// Turns the staging directory into the data directory of the member `identity`. Its contents

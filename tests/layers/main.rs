@@ -12,7 +12,15 @@ use std::{fs, io};
 const LIBRARIES: [(&str, &[&str]); 3] = [
     ("openraft", &["consensus/"]),
     ("fjall", &["storage/"]),
-    ("aws_lc_rs", &["transport/tls/provider.rs", "types/keys.rs", "types/signatures"]),
+    (
+        "aws_lc_rs",
+        &[
+            "storage/encryption/cipher.rs",
+            "transport/tls/provider.rs",
+            "types/keys.rs",
+            "types/signatures",
+        ],
+    ),
 ];
 
 /// The prefix of etcd's error texts, and the paths that may contain it outside tests: the API, and

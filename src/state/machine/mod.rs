@@ -36,6 +36,7 @@ use super::shared::Shared;
 use super::snapshot::receive::SnapshotInbox;
 use super::snapshot::replaced_states::ReplacedStates;
 use crate::failpoint::{self, Point};
+use crate::storage::encryption::Cipher;
 use crate::storage::engine::{Batch, Engine};
 use crate::tasks::Supervisor;
 use crate::telemetry::metrics::Registry;
@@ -82,16 +83,19 @@ impl Machine {
         options: &Options,
         registry: &Registry,
     ) -> Result<(Self, Reader), StateError> {
-        Self::open_with(|| Ok(engine), options, registry)
+        let cipher = engine.cipher().cloned();
+        Self::open_with(|| Ok(engine), cipher.as_ref(), options, registry)
     }
 
-    /// As [`Self::open`], reading the index checkpoint while `open` opens the engine.
+    /// As [`Self::open`], reading the index checkpoint while `open` opens the engine, which
+    /// must have `cipher`.
     pub fn open_with<E: From<StateError>>(
         open: impl FnOnce() -> Result<Engine, E>,
+        cipher: Option<&Cipher>,
         options: &Options,
         registry: &Registry,
     ) -> Result<(Self, Reader), E> {
-        let (engine, loaded) = Loaded::open(open, options.checkpoint.as_deref())?;
+        let (engine, loaded) = Loaded::open(open, options.checkpoint.as_deref(), cipher)?;
         tracing::info!(
             "current-rev" = loaded.log_state.progress.revision,
             "applied-index" = loaded.log_state.progress.applied,

@@ -12,6 +12,7 @@ use super::record;
 use crate::state::error::StateError;
 use crate::state::lease::Leases;
 use crate::state::persistence::progress::{Compactions, Progress, V2Trim, deleted_up_to};
+use crate::storage::encryption::Cipher;
 use crate::storage::engine::{Engine, Space};
 use crate::types::ids::LeaseId;
 use crate::types::revision::Revision;
@@ -32,8 +33,11 @@ pub(in crate::state) struct Origin {
 }
 
 /// Loads an index checkpoint with its increments; `None` if it is absent or damaged.
-pub(in crate::state) fn read_checkpoint(path: &Path) -> Option<(Index, Chain)> {
-    checkpoint::load_chain(path).unwrap_or_else(|error| {
+pub(in crate::state) fn read_checkpoint(
+    path: &Path,
+    cipher: Option<&Cipher>,
+) -> Option<(Index, Chain)> {
+    checkpoint::load_chain(path, cipher).unwrap_or_else(|error| {
         tracing::warn!(%error, "index checkpoint is not used, reading all records instead");
         None
     })

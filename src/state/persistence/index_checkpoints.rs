@@ -337,8 +337,10 @@ fn save(
     engine.persist()?;
     failpoint::hit(Point::CheckpointPersisted);
     let written = match part {
-        Part::Full(stamp) => checkpoint::write(root, stamp, path),
-        Part::Increment(increment) => checkpoint::write_increment(root, increment, path),
+        Part::Full(stamp) => checkpoint::write(root, stamp, path, engine.cipher()),
+        Part::Increment(increment) => {
+            checkpoint::write_increment(root, increment, path, engine.cipher())
+        }
     };
     match written {
         Ok(replaced) => {

@@ -23,6 +23,7 @@ use crate::state::mvcc::record::Records;
 use crate::state::mvcc::write::{Start, Writer};
 use crate::state::persistence::progress;
 use crate::state::persistence::progress::{Compactions, Progress, V2Trim};
+use crate::storage::encryption::Cipher;
 use crate::storage::engine::{Engine, Space, View};
 use crate::types::ids::LeaseId;
 use crate::types::range::KeyRange;
@@ -61,8 +62,9 @@ impl Loaded {
     pub(in crate::state) fn open<E: From<StateError>>(
         open: impl FnOnce() -> Result<Engine, E>,
         checkpoint: Option<&Path>,
+        cipher: Option<&Cipher>,
     ) -> Result<(Engine, Self), E> {
-        let read = || checkpoint.and_then(rebuild_index::read_checkpoint);
+        let read = || checkpoint.and_then(|path| rebuild_index::read_checkpoint(path, cipher));
         let (engine, index) = thread::scope(|scope| {
             let named = thread::Builder::new().name("index-load".to_owned());
             let reading = checkpoint.and_then(|_| named.spawn_scoped(scope, read).ok());
@@ -85,7 +87,7 @@ impl Loaded {
         engine: &Engine,
         checkpoint: Option<&Path>,
     ) -> Result<Self, StateError> {
-        Self::open(|| Ok(engine.clone()), checkpoint).map(|(_, loaded)| loaded)
+        Self::open(|| Ok(engine.clone()), checkpoint, engine.cipher()).map(|(_, loaded)| loaded)
     }
 
     /// Loads the state from an engine whose `records` records are all in `index` already.

@@ -5,8 +5,10 @@ use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf, absolute};
 
+use super::keys::{Key, Keys};
 use super::layout::Layout;
 use super::{LOCK, Lock, MEMBER, StorageError, headers, lock_file, log_owner, no_member};
+use crate::storage::encryption::{Cipher, Keyring, MasterKeys};
 use crate::storage::format;
 use crate::storage::generations::{CURRENT, valid_state};
 use crate::storage::wal::segments;
@@ -18,6 +20,8 @@ pub struct StoreFiles {
     pub wal: PathBuf,
     /// The member's identity, as [`super::DataDir::identity`] returns it.
     pub identity: Vec<u8>,
+    layout: Layout,
+    keyring: Keyring,
 }
 
 impl StoreFiles {
@@ -28,7 +32,27 @@ impl StoreFiles {
         let header = headers::find(&layout)?.ok_or_else(|| no_member(&layout))?;
         log_owner::check(&layout, header.store)?;
         let identity = header.identity().unwrap_or_default().to_vec();
-        Ok(Self { state: valid_state(&layout.states())?, wal: layout.wal, identity })
+        let (state, wal) = (valid_state(&layout.states())?, layout.wal.clone());
+        Ok(Self { state, wal, identity, layout, keyring: header.keyring })
+    }
+
+    /// The ID of the master key that the store is under, or is changing to; `None` for plaintext.
+    pub fn master_key_id(&self) -> Option<&str> {
+        self.keyring.key.as_ref().map(|key| key.master_id.as_str())
+    }
+
+    /// Whether a change of key is unfinished, so that some files may be as they were before it.
+    pub fn is_changing_key(&self) -> bool {
+        self.keyring.previous.is_some()
+    }
+
+    pub(super) fn key(&self, masters: &MasterKeys) -> Result<Key, StorageError> {
+        Keys::for_tool(&self.layout, &self.keyring, masters)
+    }
+
+    /// What the WAL and the state database are encrypted with.
+    pub fn cipher(&self, masters: &MasterKeys) -> Result<Option<Cipher>, StorageError> {
+        Ok(self.key(masters)?.map(|key| key.cipher))
     }
 }
 
@@ -38,6 +62,7 @@ impl StoreFiles {
 pub struct StoppedMember {
     layout: Layout,
     store: Option<u64>,
+    keyring: Keyring,
     _lock: Option<Lock>,
 }
 
@@ -67,11 +92,16 @@ impl StoppedMember {
             _ => None,
         };
         let layout = Layout::with_member(&root, member, wal_dir);
-        let store = match format::read(&layout.header())? {
+        let (store, keyring) = match format::read(&layout.header())? {
             Some(header) if header.identity().is_none() => return Err(no_member(&layout)),
-            header => header.and_then(|header| header.store),
+            header => header.map(|header| (header.store, header.keyring)).unwrap_or_default(),
         };
-        Ok(Self { layout, store, _lock: lock })
+        Ok(Self { layout, store, keyring, _lock: lock })
+    }
+
+    /// What the WAL and the state database are encrypted with.
+    pub fn cipher(&self, masters: &MasterKeys) -> Result<Option<Cipher>, StorageError> {
+        Ok(Keys::for_tool(&self.layout, &self.keyring, masters)?.map(|key| key.cipher))
     }
 
     /// The directory of the current state database.

@@ -129,8 +129,10 @@ fn other_versions_and_damage_are_refused() {
     dir.mark_started(b"me").unwrap();
     drop(dir);
     let text = fs::read_to_string(&header).unwrap();
-    fs::write(&header, text.replace("version: 1", "version: 2")).unwrap();
-    assert!(refusal(root.path()).contains("has format version 2, this build reads version 1"));
+    fs::write(&header, text.replace("version: 1", "version: 3")).unwrap();
+    assert!(
+        refusal(root.path()).contains("has format version 3, this build reads up to version 2")
+    );
     for at in 0..text.len() {
         let mut damaged = text.clone().into_bytes();
         damaged[at] ^= 4;

@@ -110,8 +110,9 @@ impl Engine {
         // The records join the batch just committed, so no table is ahead of the journal. A view
         // that sees that batch has all of them among its pending writes anyway.
         let seqno = keyspace.tree.get_highest_seqno().unwrap_or_default();
-        for (key, value) in &bypass.records {
-            keyspace.tree.insert(key.clone(), value.clone(), seqno);
+        for record in &bypass.records {
+            let (key, value) = self.encrypt(Space::Records, record.clone())?;
+            keyspace.tree.insert(key, value, seqno);
         }
         self.seal(database, &[Space::Records])?;
         self.inner.memtables.retain(Space::Records, keyspace);

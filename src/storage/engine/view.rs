@@ -2,7 +2,7 @@
 
 use std::collections::btree_map;
 use std::iter::Peekable;
-use std::ops::Bound;
+use std::ops::{Bound, RangeBounds};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -47,8 +47,10 @@ impl View {
             return Ok(Some(value));
         }
         let (snapshot, database) = self.stored.as_ref().ok_or_else(|| self.engine.closed())?;
-        let value = snapshot.get(database.space(space), key);
-        Ok(value.map_err(|error| self.engine.read_error(database, "read", error))?.map(Bytes::from))
+        let key = self.engine.stored_key(space, key);
+        let value = snapshot.get(database.space(space), &*key);
+        let value = value.map_err(|error| self.engine.read_error(database, "read", error))?;
+        value.map(|value| Ok(self.engine.decrypt_value(space, &key, value.into())?.1)).transpose()
     }
 
     /// An upper bound on the number of keys in a keyspace, unless some were deleted since this view
@@ -61,6 +63,25 @@ impl View {
 
     /// Iterates over a key range of the snapshot in key order.
     pub fn scan(&self, space: Space, from: Bound<&[u8]>, to: Bound<&[u8]>) -> Scan {
+        if !self.engine.hides_keys(space) {
+            return self.scan_as_stored(space, from, to);
+        }
+        // Pseudonyms have another order, so the whole keyspace is read and sorted.
+        let mut scan = self.scan_as_stored(space, Bound::Unbounded, Bound::Unbounded);
+        let stored = std::iter::from_fn(|| scan.in_fjall().transpose());
+        let stored = stored.map(|pair| pair.map(|(key, value)| (key, Some(value))));
+        match stored.collect::<Result<btree_map::BTreeMap<_, _>, _>>() {
+            Ok(mut pairs) => {
+                pairs.extend(&mut scan.pending);
+                pairs.retain(|key, _| RangeBounds::<[u8]>::contains(&(from, to), &key[..]));
+                scan.pending = pairs.into_iter().peekable();
+            }
+            Err(error) => (scan.stored, scan.failure) = (None, Some(Box::new(error))),
+        }
+        scan
+    }
+
+    fn scan_as_stored(&self, space: Space, from: Bound<&[u8]>, to: Bound<&[u8]>) -> Scan {
         let (mut stored, mut pending) = (None, btree_map::BTreeMap::new());
         if let Some((snapshot, database)) = &self.stored
             && !is_empty_range(from, to)
@@ -70,9 +91,9 @@ impl View {
             pending = self.pending.range(space, from, to);
         }
         let pending = pending.into_iter().peekable();
-        let is_closed = self.stored.is_none();
+        let failure = self.stored.is_none().then(|| Box::new(self.engine.closed()));
         let runs = self.runs.scan(space, from, to).map(Box::new);
-        Scan { stored, is_closed, runs, ahead: None, pending, engine: self.engine.clone() }
+        Scan { stored, space, failure, runs, ahead: None, pending, engine: self.engine.clone() }
     }
 }
 
@@ -94,7 +115,9 @@ type Pair = (Bytes, Bytes);
 pub struct Scan {
     // Fields drop in order: fjall's iterator must go before the database handle.
     stored: Option<(fjall::Iter, Arc<Database>)>,
-    is_closed: bool,
+    space: Space,
+    /// An error from before the first pair was requested.
+    failure: Option<Box<StorageError>>,
     runs: Option<Box<RunScan>>,
     /// fjall's next key-value pair, held back while keys of pending writes sort before it.
     ahead: Option<Pair>,
@@ -115,8 +138,8 @@ impl Scan {
     }
 
     fn in_fjall(&mut self) -> Result<Option<Pair>, StorageError> {
-        if std::mem::take(&mut self.is_closed) {
-            return Err(self.engine.closed());
+        if let Some(failure) = self.failure.take() {
+            return Err(*failure);
         }
         let Some((pairs, database)) = &mut self.stored else { return Ok(None) };
         let Some(guard) = pairs.next() else {
@@ -125,7 +148,7 @@ impl Scan {
         };
         let (key, value) =
             guard.into_inner().map_err(|error| self.engine.read_error(database, "scan", error))?;
-        Ok(Some((key.into(), value.into())))
+        self.engine.decrypt(self.space, (key.into(), value.into())).map(Some)
     }
 
     /// Returns the next key-value pair. A write not yet passed to fjall overrides fjall's value.

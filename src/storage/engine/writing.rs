@@ -36,6 +36,8 @@ impl Engine {
         database: &Database,
         changes: &Changes,
     ) -> Result<(), StorageError> {
+        let encrypted = self.encrypt_all(changes)?;
+        let changes = encrypted.as_ref().unwrap_or(changes);
         self.make_room(database, changes)?;
         let mut batch = database.db.batch();
         for (space, keys) in changes.spaces() {

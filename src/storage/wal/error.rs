@@ -17,6 +17,10 @@ pub enum WalError {
     Missing { dir: PathBuf, id: u64, why: String },
     #[error("log folder {} holds {}, which this etcd did not write: choose another folder", dir.display(), found.display())]
     Foreign { dir: PathBuf, found: PathBuf },
+    #[error(
+        "log segment {} is not under the encryption key that member/format names: take both from the same copy of the member", segment.display()
+    )]
+    OtherKey { segment: PathBuf },
     #[error("log: cannot {what} {}: {source}", path.display())]
     Io { what: &'static str, path: PathBuf, source: io::Error },
 }

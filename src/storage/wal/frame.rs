@@ -15,6 +15,7 @@
 //! Padding is nonzero, so the last part is never blank.
 
 use super::types::MAX_PAYLOAD;
+use crate::storage::encryption::Cipher;
 
 /// Size of a frame's head, which precedes its body.
 pub(crate) const HEAD: usize = 48;
@@ -94,7 +95,7 @@ impl Head {
             return None;
         }
         let (id_len, body_len) = (usize::from(*head.get(5)?), u32_at(head, 8)? as usize);
-        if id_len > body_len || body_len > MAX_PAYLOAD + id_len {
+        if id_len > body_len || body_len > MAX_PAYLOAD + Cipher::OVERHEAD + id_len {
             return None;
         }
         Some(Self {

@@ -77,7 +77,7 @@ pub(crate) fn seeds() -> Vec<Seed> {
     let vote = Some(Bytes::from_static(&[7; 17]));
     let marks = Marks { extent, vote, committed: None };
     let size = MIN_SEGMENT;
-    let header = Header { id: 1, size, unzeroed: false, first_seq: 1, marks }.encode();
+    let header = Header { id: 1, size, unzeroed: false, first_seq: 1, marks, key: None }.encode();
     let mut frames = Vec::new();
     for (number, kind) in
         [Kind::Entry, Kind::Entry, Kind::Vote, Kind::Truncate].into_iter().enumerate()

@@ -24,6 +24,7 @@ const VOTE: u32 = 2;
 const COMMITTED: u32 = 4;
 const PURGED: u32 = 8;
 const BOUNDS: u32 = 16;
+const ENCRYPTED: u32 = 32;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Header {
@@ -35,6 +36,8 @@ pub(crate) struct Header {
     /// Sequence number of the segment's first frame.
     pub(crate) first_seq: u64,
     pub(crate) marks: Marks,
+    /// The fingerprint of the data key under which the entries are encrypted.
+    pub(crate) key: Option<u64>,
 }
 
 /// The WAL's metadata: its index range, the Raft vote and the committed mark.
@@ -68,6 +71,7 @@ impl Header {
             (committed.is_some(), COMMITTED),
             (extent.purged.is_some(), PURGED),
             (extent.bounds.is_some(), BOUNDS),
+            (self.key.is_some(), ENCRYPTED),
         ];
         let flags = flags.into_iter().filter(|(set, _)| *set).fold(0, |sum, (_, bit)| sum | bit);
         let (first, next) = extent.bounds.unwrap_or_default();
@@ -84,6 +88,9 @@ impl Header {
             let bytes = bytes.map_or(&[][..], |bytes| bytes);
             block.put_u16_le(u16::try_from(bytes.len()).unwrap_or(u16::MAX));
             block.put_slice(bytes);
+        }
+        if let Some(key) = self.key {
+            block.put_u64_le(key);
         }
         block.resize(CHECKED, FILL);
         block.put_u32_le(crc32c::crc32c(&block));
@@ -147,7 +154,8 @@ fn decode_body(mut body: &[u8]) -> Result<Header, TryGetError> {
         vote: has(VOTE).then_some(vote),
         committed: has(COMMITTED).then_some(committed),
     };
-    Ok(Header { id, size, unzeroed: has(UNZEROED), first_seq, marks })
+    let key = has(ENCRYPTED).then(|| body.try_get_u64_le()).transpose()?;
+    Ok(Header { id, size, unzeroed: has(UNZEROED), first_seq, marks, key })
 }
 
 fn take_bytes(body: &mut &[u8]) -> Result<Bytes, TryGetError> {
@@ -168,8 +176,14 @@ mod tests {
             extent: Extent { purged: None, bounds: Some(bounds) },
             ..Marks::default()
         };
-        let good =
-            Header { id: 1, size: 8192, unzeroed: false, first_seq: 1, marks: bounds((3, 5)) };
+        let good = Header {
+            id: 1,
+            size: 8192,
+            unzeroed: false,
+            first_seq: 1,
+            marks: bounds((3, 5)),
+            key: None,
+        };
         assert_eq!(Header::decode(&good.encode()).as_ref(), Ok(&good));
         for bad in [
             Header { marks: bounds((5, 3)), ..good.clone() },

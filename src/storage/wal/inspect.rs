@@ -15,7 +15,8 @@ use super::map::{Map, Segment};
 use super::scan::Replay;
 use super::types::{Frame, Torn, WalOptions};
 use super::window::Window;
-use super::{read, recover};
+use super::{encrypted, read, recover};
+use crate::storage::encryption::Cipher;
 
 /// The result of scanning a WAL. It holds 8 bytes per entry; the entries stay on disk.
 #[derive(Default)]
@@ -27,18 +28,20 @@ pub struct Inspection {
     /// Why a member would refuse to start on this WAL.
     pub damage: Option<WalError>,
     map: Map,
+    cipher: Option<Cipher>,
 }
 
 impl Inspection {
     /// Scans the WAL in `dir`. Damage is part of the result; only I/O errors and foreign files fail.
-    pub fn of(dir: &Path) -> Result<Self, WalError> {
+    pub fn with_cipher(dir: &Path, cipher: Option<Cipher>) -> Result<Self, WalError> {
         let options = WalOptions { fsync: false, ..WalOptions::default() };
         let error = match recover::recover(&DryRun, dir, &options) {
             Ok(None) => return Ok(Self::default()),
             Ok(Some(opened)) => {
+                encrypted::check_keys(&opened, &[cipher.as_ref()])?;
                 let (entries, torn) =
                     (opened.marks.extent.live(), opened.torn.or(opened.torn_header));
-                return Ok(Self { entries, torn, damage: None, map: opened.map });
+                return Ok(Self { entries, torn, damage: None, map: opened.map, cipher });
             }
             Err(error) => error,
         };
@@ -47,7 +50,7 @@ impl Inspection {
             WalError::Missing { id, .. } => dir.join(recover::segment_name(*id)),
             _ => return Err(error),
         };
-        let mut found = Self { damage: Some(error), ..Self::default() };
+        let mut found = Self { damage: Some(error), cipher, ..Self::default() };
         if let Some(Replay { marks, map, .. }) = replay_up_to(dir, &last)? {
             let live = marks.extent.live();
             found.entries = map.first_index().unwrap_or(live.end).max(live.start)..live.end;
@@ -61,7 +64,7 @@ impl Inspection {
         let range = range.start.max(self.entries.start)..range.end.min(self.entries.end);
         let mut frames = Vec::new();
         for run in read::plan(&self.map, range, read::budget(max_bytes)) {
-            run.read(&mut frames)?;
+            run.read(self.cipher.as_ref(), &mut frames)?;
         }
         Ok(frames)
     }

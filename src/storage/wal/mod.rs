@@ -13,6 +13,7 @@
 //! | `segment_pool.rs` | the helper thread |
 //! | `read.rs` | reading entries of an open WAL |
 //! | `recover.rs`, `scan.rs`, `window.rs` | recovery, which distinguishes torn writes from damage |
+//! | `encrypted.rs` | encryption of entries, and a change of its key |
 //! | `inspect.rs` | read-only recovery for tools |
 //! | `disk.rs` | the interface to the file system |
 //!
@@ -20,6 +21,7 @@
 //! every queued and later call gets it, and nothing is retried.
 
 mod disk;
+mod encrypted;
 mod error;
 mod extent;
 mod folder;
@@ -51,7 +53,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
+use super::encryption::Cipher;
 use disk::{Disk, RealDisk};
+pub(super) use encrypted::change_key;
 pub use error::WalError;
 pub use folder::segments;
 pub(super) use folder::{is_used, remove};
@@ -82,6 +86,7 @@ pub struct Wal {
 struct Inner {
     shared: Arc<Shared>,
     spares: Arc<SegmentPool>,
+    cipher: Option<Cipher>,
     /// Used by the sync thread and by [`Wal::append_here`]. Unset in a stepped WAL.
     writer: OnceLock<Arc<Mutex<Writer>>>,
     /// Join handles of the helper thread and the sync thread, in that order.
@@ -119,7 +124,8 @@ impl Wal {
             Some(opened) => opened,
             None => recover::begin(disk.as_ref(), dir, &options)?,
         };
-        let recovered = describe(&opened)?;
+        encrypted::check_keys(&opened, &[options.cipher.as_ref()])?;
+        let recovered = describe(&opened, options.cipher.as_ref())?;
         let map = std::mem::take(&mut opened.map);
         let log = Log::new(opened.marks.extent.clone(), recovered.last.clone());
         let shared = Arc::new(Shared::new(log, map));
@@ -132,6 +138,7 @@ impl Wal {
             inner: Arc::new(Inner {
                 shared,
                 spares,
+                cipher: options.cipher,
                 writer: OnceLock::new(),
                 threads: Mutex::default(),
             }),
@@ -275,7 +282,7 @@ impl Wal {
         };
         let mut frames = Vec::new();
         for run in runs {
-            run.read(&mut frames)?;
+            run.read(self.inner.cipher.as_ref(), &mut frames)?;
         }
         let size = |frame: &Frame| (frame.id.len() + frame.payload.len()) as u64;
         frames.extend(unwritten.into_iter().take_while(|frame| fits(size(frame))));
@@ -364,12 +371,12 @@ fn invalid(what: String) -> io::Result<()> {
 }
 
 /// Summarizes a recovered WAL for the consensus layer.
-fn describe(opened: &Opened) -> Result<Recovered, WalError> {
+fn describe(opened: &Opened, cipher: Option<&Cipher>) -> Result<Recovered, WalError> {
     let extent = &opened.marks.extent;
     let mut newest = Vec::new();
     if let Some(index) = extent.live().next_back() {
         for run in read::plan(&opened.map, index..index + 1, |_| true) {
-            run.read(&mut newest)?;
+            run.read(cipher, &mut newest)?;
         }
     }
     let newest = newest.pop().map(|frame| LogPos { index: frame.index, id: frame.id });

@@ -1,14 +1,17 @@
 //! Reading entries from segments, outside any lock, with their checksums verified.
 
+use std::borrow::Cow;
 use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::encrypted::decrypt;
 use super::error::WalError;
 use super::frame::{Head, Kind};
 use super::map::{Location, Map, Segment};
 use super::types::Frame;
+use crate::storage::encryption::Cipher;
 
 /// Size limit of one `pread`, unless a single entry is larger.
 const RUN_BYTES: u64 = 1 << 20;
@@ -55,8 +58,12 @@ pub(crate) fn plan(map: &Map, range: Range<u64>, mut fits: impl FnMut(u64) -> bo
 }
 
 impl Run {
-    /// Reads these adjacent WAL entries, verifies them, and appends them to `out`.
-    pub(crate) fn read(&self, out: &mut Vec<Frame>) -> Result<(), WalError> {
+    /// Reads these adjacent WAL entries, verifies and decrypts them, and appends them to `out`.
+    pub(crate) fn read(
+        &self,
+        cipher: Option<&Cipher>,
+        out: &mut Vec<Frame>,
+    ) -> Result<(), WalError> {
         let path = &self.segment.path;
         let len = usize::try_from(self.bytes.end - self.bytes.start).unwrap_or_default();
         let mut buffer = vec![0; len];
@@ -64,12 +71,17 @@ impl Run {
         read.map_err(WalError::io("read", path))?;
         let buffer = Bytes::from(buffer);
         for (index, location) in &self.entries {
-            let frame =
-                self.frame(&buffer, *index, *location).ok_or_else(|| WalError::Damaged {
-                    segment: path.clone(),
-                    offset: location.bytes().start,
-                    why: format!("entry {index} does not match its checksum"),
-                })?;
+            let offset = location.bytes().start;
+            let damaged = |why| WalError::Damaged { segment: path.clone(), offset, why };
+            let mut frame = self
+                .frame(&buffer, *index, *location)
+                .ok_or_else(|| damaged(format!("entry {index} does not match its checksum")))?;
+            let payload = decrypt(cipher, (*index, &frame.id), &frame.payload)
+                .map_err(|error| damaged(format!("entry {index}: {error}")))?;
+            if let Cow::Owned(payload) = payload {
+                // The ID is copied, because it alone would keep the encrypted bytes in memory.
+                (frame.id, frame.payload) = (Bytes::copy_from_slice(&frame.id), payload.into());
+            }
             out.push(frame);
         }
         Ok(())

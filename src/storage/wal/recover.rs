@@ -17,11 +17,14 @@ use super::segment_pool;
 use super::types::{Torn, WalOptions};
 use super::window::Window;
 use crate::failpoint::{self, Point};
+use crate::storage::encryption::Cipher;
 
 /// A recovered WAL, ready for appending.
 pub(crate) struct Opened {
     pub(crate) marks: Marks,
     pub(crate) map: Map,
+    /// The segments that have a header, oldest first.
+    pub(crate) used: Vec<(Arc<Segment>, Header)>,
     pub(crate) active: Arc<Segment>,
     pub(crate) unzeroed: bool,
     /// Offset of the next frame in the active segment.
@@ -44,7 +47,8 @@ pub(crate) fn begin(disk: &dyn Disk, dir: &Path, options: &WalOptions) -> Result
     }
     let marks = Marks::default();
     let size = options.segment_bytes;
-    let header = Header { id: 1, size, unzeroed: true, first_seq: 1, marks: marks.clone() };
+    let key = options.cipher.as_ref().map(Cipher::id);
+    let header = Header { id: 1, size, unzeroed: true, first_seq: 1, marks: marks.clone(), key };
     let block = header.encode();
     let created = segment_pool::create(disk, dir, 1, size, |file| file.write(&block, 0));
     let active = created.map_err(WalError::io("create a log in", dir))?;
@@ -54,6 +58,7 @@ pub(crate) fn begin(disk: &dyn Disk, dir: &Path, options: &WalOptions) -> Result
     Ok(Opened {
         marks,
         map,
+        used: vec![(Arc::clone(&active), header)],
         active,
         unzeroed: true,
         offset: BLOCK as u64,
@@ -77,6 +82,12 @@ pub(crate) const SPARE_UNDER_CONSTRUCTION: &str = "spare.tmp";
 struct Found {
     segment: Arc<Segment>,
     header: Result<Header, HeaderError>,
+}
+
+impl Found {
+    fn with_header(&self) -> Option<(Arc<Segment>, Header)> {
+        Some((Arc::clone(&self.segment), self.header.clone().ok()?))
+    }
 }
 
 /// Recovers the WAL in `dir`, erasing a torn tail and leftover files; `None` if there is no WAL.
@@ -129,6 +140,7 @@ pub(crate) fn recover(
     Ok(Some(Opened {
         marks: replay.marks,
         map: replay.map,
+        used: usable.iter().filter_map(Found::with_header).collect(),
         active: newest,
         unzeroed,
         offset: end.offset,
@@ -140,7 +152,7 @@ pub(crate) fn recover(
     }))
 }
 
-fn missing(dir: &Path, id: u64, why: &str) -> WalError {
+pub(super) fn missing(dir: &Path, id: u64, why: &str) -> WalError {
     WalError::Missing { dir: dir.to_path_buf(), id, why: why.to_owned() }
 }
 

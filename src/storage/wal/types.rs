@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use crate::storage::encryption::Cipher;
+
 /// An entry's index with its encoded log ID, which is opaque to the WAL.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogPos {
@@ -58,6 +60,8 @@ pub struct WalOptions {
     pub confirm_after: Option<Duration>,
     /// Receives the measurements of each fdatasync.
     pub observer: Option<Observer>,
+    /// What the entries are encrypted with.
+    pub cipher: Option<Cipher>,
 }
 
 /// The smallest allowed size of a WAL segment, in bytes.
@@ -73,6 +77,7 @@ impl Default for WalOptions {
             must_exist: false,
             confirm_after: Some(Duration::from_millis(100)),
             observer: None,
+            cipher: None,
         }
     }
 }

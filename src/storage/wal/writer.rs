@@ -9,6 +9,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tracing::error;
 
+use super::encrypted::encrypt;
 use super::frame::{self, Content, Kind, Stamp};
 use super::header::{BLOCK, Header, Marks};
 use super::map::{Location, Segment};
@@ -17,6 +18,7 @@ use super::segment_pool::{SegmentPool, named, wanted};
 use super::shared::{Batch, Call, Failure, Shared, Task};
 use super::types::{Observer, Synced, WalOptions};
 use crate::failpoint::{self, Point};
+use crate::storage::encryption::Cipher;
 
 /// A write buffer with a larger capacity than this is freed after use, or, while writes are
 /// large, once the WAL is idle.
@@ -41,6 +43,7 @@ pub(crate) struct Writer {
     spares: Arc<SegmentPool>,
     fsync: bool,
     observer: Option<Observer>,
+    cipher: Option<Cipher>,
     /// The WAL's state, including the frames still in `buffer`.
     marks: Marks,
     active: Arc<Segment>,
@@ -99,6 +102,7 @@ impl Writer {
             spares,
             fsync: options.fsync,
             observer: options.observer.clone(),
+            cipher: options.cipher.clone(),
             marks: opened.marks,
             active: opened.active,
             unzeroed: opened.unzeroed,
@@ -182,8 +186,10 @@ impl Writer {
             match call {
                 Call::Append(frames) => {
                     for entry in frames {
-                        let (index, id, payload) = (entry.index, &entry.id[..], &entry.payload[..]);
-                        let content = Content { kind: Kind::Entry, index, id, payload };
+                        let (index, id) = (entry.index, &entry.id[..]);
+                        let payload = encrypt(self.cipher.as_ref(), (index, id), &entry.payload)
+                            .map_err(io::Error::other)?;
+                        let content = Content { kind: Kind::Entry, index, id, payload: &payload };
                         let location = self.put(content)?;
                         self.marks.extent.append(index).map_err(|expected| {
                             io::Error::other(format!(
@@ -256,6 +262,7 @@ impl Writer {
             unzeroed: !zeroed,
             first_seq: self.seq,
             marks: self.marks.clone(),
+            key: self.cipher.as_ref().map(Cipher::id),
         };
         self.buffer.extend_from_slice(&header.encode());
         self.offset = 0;

@@ -20,6 +20,7 @@ use super::root::{Root, Totals};
 use crate::failpoint::{self, Point};
 use crate::state::error::CheckpointError;
 use crate::storage::disk_space::is_full;
+use crate::storage::encryption::Cipher;
 use crate::storage::gradual_removal;
 
 #[cfg(any(test, fuzzing))]
@@ -47,7 +48,6 @@ pub struct Increment {
 
 const FULL: [u8; 8] = *b"KEYINDEX";
 const INCREMENT: [u8; 8] = *b"KEYDELTA";
-const FORMAT: u32 = 1;
 const HEADER: usize = 64;
 const CRC: usize = 4;
 /// Block size in bytes: large enough to make the per-block header negligible.
@@ -65,12 +65,22 @@ struct Header {
     totals: Totals,
 }
 
+/// The format version of a file: 2 if its blocks are encrypted.
+fn format(cipher: Option<&Cipher>) -> u32 {
+    if cipher.is_some() { 2 } else { 1 }
+}
+
 impl Header {
-    fn encode(&self) -> Vec<u8> {
+    /// What ties an encrypted block to its file.
+    fn context(&self) -> Vec<u8> {
+        [self.magic, self.revision.to_le_bytes(), self.floor.to_le_bytes()].concat()
+    }
+
+    fn encode(&self, format: u32) -> Vec<u8> {
         let Totals { live, keys, key_bytes, records } = self.totals;
         let mut header = Vec::with_capacity(HEADER);
         header.extend_from_slice(&self.magic);
-        header.extend_from_slice(&FORMAT.to_le_bytes());
+        header.extend_from_slice(&format.to_le_bytes());
         header.extend_from_slice(&self.revision.to_le_bytes());
         header.extend_from_slice(&self.floor.to_le_bytes());
         for sum in [live, keys, key_bytes, records] {
@@ -109,10 +119,15 @@ pub fn size(root: &Root) -> u64 {
 ///
 /// The records must be synced first: otherwise a power cut could bring back compacted records that
 /// the checkpoint no longer lists.
-pub fn write(root: &Root, stamp: Stamp, path: &Path) -> Result<Vec<File>, CheckpointError> {
+pub fn write(
+    root: &Root,
+    stamp: Stamp,
+    path: &Path,
+    cipher: Option<&Cipher>,
+) -> Result<Vec<File>, CheckpointError> {
     let Stamp { revision, compacted: floor } = stamp;
     let header = Header { magic: FULL, revision, floor, ..Header::default() };
-    let mut replaced = replace(root, header, i64::MIN, path)?;
+    let mut replaced = replace(root, header, i64::MIN, path, cipher)?;
     let increments = (1..).map(|number| increment_path(path, number));
     let increments: Vec<_> = increments.take_while(|path| path.exists()).collect();
     // Remove the last first, so that an interruption leaves no gap in the numbers. One that stays
@@ -129,10 +144,11 @@ pub fn write_increment(
     root: &Root,
     increment: Increment,
     path: &Path,
+    cipher: Option<&Cipher>,
 ) -> Result<Vec<File>, CheckpointError> {
     let Increment { number, above, revision } = increment;
     let header = Header { magic: INCREMENT, revision, floor: above, ..Header::default() };
-    replace(root, header, above, &increment_path(path, number))
+    replace(root, header, above, &increment_path(path, number), cipher)
 }
 
 /// Atomically replaces `path` with a file of the records above revision `above`.
@@ -141,13 +157,14 @@ fn replace(
     header: Header,
     above: i64,
     path: &Path,
+    cipher: Option<&Cipher>,
 ) -> Result<Vec<File>, CheckpointError> {
     let temporary = with_suffix(path, ".tmp");
     let at = |action, path: &Path| {
         let path = path.to_owned();
         move |source| CheckpointError::Io { action, path, source }
     };
-    write_file(root, header, above, &temporary).map_err(at("write", &temporary))?;
+    write_file(root, header, above, &temporary, cipher).map_err(at("write", &temporary))?;
     failpoint::hit(Point::CheckpointWritten);
     let replaced = OpenOptions::new().write(true).open(path).ok();
     fs::rename(&temporary, path).map_err(at("put in place", path))?;
@@ -158,15 +175,33 @@ fn replace(
     Ok(replaced.into_iter().collect())
 }
 
-fn write_file(root: &Root, header: Header, above: i64, path: &Path) -> io::Result<()> {
+fn write_file(
+    root: &Root,
+    header: Header,
+    above: i64,
+    path: &Path,
+    cipher: Option<&Cipher>,
+) -> io::Result<()> {
     let mut options = OpenOptions::new();
     let file = options.write(true).create(true).truncate(true).mode(0o600).open(path)?;
     let mut out = BufWriter::with_capacity(BLOCK, SyncingFile { file, unsynced: 0 });
-    let totals = write_all(root, above, &mut out).and_then(|totals| out.flush().map(|()| totals));
+    let room = out.write_all(&[0; HEADER]);
+    let context = header.context();
+    let put_block = |block: &[u8]| match cipher {
+        Some(cipher) => {
+            write_block(&mut out, &cipher.encrypt(&context, block).map_err(io::Error::other)?)
+        }
+        None => write_block(&mut out, block),
+    };
+    let totals = room
+        .and_then(|()| write_all(root, above, put_block))
+        .and_then(|totals| out.flush().map(|()| totals));
     // Dismantle the `BufWriter`, because dropping it would retry the failed write.
     let (SyncingFile { file, .. }, _) = out.into_parts();
     let written = totals
-        .and_then(|totals| file.write_all_at(&Header { totals, ..header }.encode(), 0))
+        .and_then(|totals| {
+            file.write_all_at(&Header { totals, ..header }.encode(format(cipher)), 0)
+        })
         .and_then(|()| file.sync_all());
     if written.as_ref().is_err_and(is_full) {
         // The disk is full, so delete the partial checkpoint now. Other errors stop the process,
@@ -199,9 +234,12 @@ impl Write for SyncingFile {
     }
 }
 
-/// Writes room for the header and all blocks, and returns the totals for the header.
-fn write_all(root: &Root, above: i64, out: &mut impl Write) -> io::Result<Totals> {
-    out.write_all(&[0; HEADER])?;
+/// Passes all blocks to `put_block`, and returns the totals for the header.
+fn write_all(
+    root: &Root,
+    above: i64,
+    mut put_block: impl FnMut(&[u8]) -> io::Result<()>,
+) -> io::Result<Totals> {
     let (mut block, mut last) = (Vec::with_capacity(2 * BLOCK), Vec::new());
     let (mut entry, mut totals) = (Entry::default(), Totals::default());
     let mut result = Ok(());
@@ -211,7 +249,7 @@ fn write_all(root: &Root, above: i64, out: &mut impl Write) -> io::Result<Totals
         count(&mut totals, &entry);
         std::mem::swap(&mut last, &mut entry.key);
         if block.len() >= BLOCK {
-            result = write_block(out, &block);
+            result = put_block(&block);
             block.clear();
             last.clear();
         }
@@ -219,7 +257,7 @@ fn write_all(root: &Root, above: i64, out: &mut impl Write) -> io::Result<Totals
     });
     result?;
     if !block.is_empty() {
-        write_block(out, &block)?;
+        put_block(&block)?;
     }
     Ok(totals)
 }

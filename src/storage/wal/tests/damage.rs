@@ -38,7 +38,7 @@ fn contents(opened: &Opened) -> Contents {
     let marks = &opened.marks;
     let mut entries = Vec::new();
     for run in read::plan(&opened.map, marks.extent.live(), |_| true) {
-        run.read(&mut entries).unwrap();
+        run.read(None, &mut entries).unwrap();
     }
     Contents { vote: marks.vote.clone(), purged: marks.extent.purged.clone(), entries }
 }

@@ -130,7 +130,7 @@ fn run(steps: Vec<Step>) {
                 continue;
             }
         }
-        let inspection = Inspection::of(dir.path()).unwrap();
+        let inspection = Inspection::with_cipher(dir.path(), None).unwrap();
         assert_eq!(inspection.read(0..u64::MAX, u64::MAX).unwrap(), model.all());
         let (reopened, found) = open(dir.path());
         assert_eq!((&found.vote, &found.purged), (&model.vote, &model.purged));

@@ -10,13 +10,14 @@ use std::path::{Path, PathBuf};
 use std::sync::mpsc;
 use std::thread;
 
-use super::{CRC, FORMAT, FRAME, FULL, HEADER, Header, INCREMENT, Stamp, count, increment_path};
+use super::{CRC, FRAME, FULL, HEADER, Header, INCREMENT, Stamp, count, format, increment_path};
 use crate::state::error::CheckpointError;
 use crate::state::mvcc::index::Index;
 use crate::state::mvcc::index::bulk::BulkLoader;
 use crate::state::mvcc::index::codec::{Entry, Reader};
 use crate::state::mvcc::index::key_entry::Slot;
 use crate::state::mvcc::index::root::Totals;
+use crate::storage::encryption::Cipher;
 
 /// Memory of a batch of decoded keys: it should stay in the processor's caches.
 const BATCH_BYTES: usize = 128 << 10;
@@ -35,23 +36,33 @@ pub struct Chain {
 
 /// Loads a full checkpoint alone; `None` if there is no file. After an error the index can be
 /// rebuilt from the records.
-pub fn load(path: &Path) -> Result<Option<(Index, Stamp)>, CheckpointError> {
-    Ok(load_with(path, 0)?.map(|(index, chain)| (index, chain.stamp)))
+pub fn load(
+    path: &Path,
+    cipher: Option<&Cipher>,
+) -> Result<Option<(Index, Stamp)>, CheckpointError> {
+    Ok(load_with(path, cipher, 0)?.map(|(index, chain)| (index, chain.stamp)))
 }
 
 /// As [`load`], with the increments that continue the checkpoint. If one of them is damaged, the
 /// index ends at an earlier revision.
-pub fn load_chain(path: &Path) -> Result<Option<(Index, Chain)>, CheckpointError> {
-    load_with(path, usize::MAX)
+pub fn load_chain(
+    path: &Path,
+    cipher: Option<&Cipher>,
+) -> Result<Option<(Index, Chain)>, CheckpointError> {
+    load_with(path, cipher, usize::MAX)
 }
 
-fn load_with(path: &Path, increments: usize) -> Result<Option<(Index, Chain)>, CheckpointError> {
-    let Some(full) = Source::open(path, FULL)? else { return Ok(None) };
+fn load_with(
+    path: &Path,
+    cipher: Option<&Cipher>,
+    increments: usize,
+) -> Result<Option<(Index, Chain)>, CheckpointError> {
+    let Some(full) = Source::open(path, FULL, cipher)? else { return Ok(None) };
     let stamp = Stamp { revision: full.header.revision, compacted: full.header.floor };
     let mut chain = Chain { stamp, increments: 0, added: 0 };
     let mut sources = vec![full];
     while chain.increments < increments
-        && let Some(next) = next_increment(path, chain)
+        && let Some(next) = next_increment(path, chain, cipher)
     {
         chain.stamp.revision = next.header.revision;
         chain.increments += 1;
@@ -61,7 +72,7 @@ fn load_with(path: &Path, increments: usize) -> Result<Option<(Index, Chain)>, C
     match build(path, sources) {
         Err(error) if chain.increments > 0 => {
             tracing::warn!(%error, "increments of the index checkpoint are not used");
-            load_with(path, 0)
+            load_with(path, cipher, 0)
         }
         merged => Ok(Some((merged?, chain))),
     }
@@ -69,8 +80,8 @@ fn load_with(path: &Path, increments: usize) -> Result<Option<(Index, Chain)>, C
 
 /// Opens the increment that continues `chain`. A crash can leave those of an earlier checkpoint,
 /// which begin at another revision.
-fn next_increment(path: &Path, chain: Chain) -> Option<Source> {
-    let opened = Source::open(&increment_path(path, chain.increments + 1), INCREMENT);
+fn next_increment(path: &Path, chain: Chain, cipher: Option<&Cipher>) -> Option<Source> {
+    let opened = Source::open(&increment_path(path, chain.increments + 1), INCREMENT, cipher);
     let warn = |error: &CheckpointError| {
         tracing::warn!(%error, "an increment of the index checkpoint is not used");
     };
@@ -156,6 +167,7 @@ fn merge(sources: Vec<Source>, mut emit: impl FnMut(&Entry)) -> Result<(), Check
 struct Source {
     path: PathBuf,
     file: File,
+    cipher: Option<Cipher>,
     length: u64,
     header: Header,
     /// Byte offsets in the file of the header or block being read, and of the next block.
@@ -171,7 +183,11 @@ struct Source {
 
 impl Source {
     /// Opens a file that must begin with `magic`, and reads its header; `None` if it is absent.
-    fn open(path: &Path, magic: [u8; 8]) -> Result<Option<Self>, CheckpointError> {
+    fn open(
+        path: &Path,
+        magic: [u8; 8],
+        cipher: Option<&Cipher>,
+    ) -> Result<Option<Self>, CheckpointError> {
         let io = |source| CheckpointError::Io { action: "read", path: path.to_owned(), source };
         let file = match File::open(path) {
             Ok(file) => file,
@@ -182,6 +198,7 @@ impl Source {
             path: path.to_owned(),
             length: file.metadata().map_err(io)?.len(),
             file,
+            cipher: cipher.cloned(),
             header: Header::default(),
             offset: 0,
             next: HEADER as u64,
@@ -215,11 +232,12 @@ impl Source {
         if crc32c::crc32c(body).to_le_bytes() != crc {
             return Err(self.damaged("the checksum of its header does not match"));
         }
+        let supported = format(self.cipher.as_ref());
         let (format, words) = body[magic.len()..].split_at(size_of::<u32>());
         let found = format.iter().rev().fold(0, |word, byte| (word << 8) | u32::from(*byte));
-        if found != FORMAT {
+        if found != supported {
             let path = self.path.clone();
-            return Err(CheckpointError::Format { path, found, supported: FORMAT });
+            return Err(CheckpointError::Format { path, found, supported });
         }
         let mut words = words
             .chunks_exact(8)
@@ -266,6 +284,10 @@ impl Source {
         self.fill(&mut block)?;
         if crc32c::crc32c(&block).to_le_bytes() != crc {
             return Err(self.damaged("the checksum of a block does not match"));
+        }
+        if let Some(cipher) = &self.cipher {
+            let plain = cipher.decrypt(&self.header.context(), &block);
+            block = plain.map_err(|_| self.damaged("a block fails authentication"))?;
         }
         (self.left, self.block) = (block.len(), block);
         self.entry.key.clear();

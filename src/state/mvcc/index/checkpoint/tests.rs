@@ -21,7 +21,7 @@ fn sample(keys: i64) -> Index {
 }
 
 fn bytes(index: &Index, path: &Path) -> Vec<u8> {
-    write(&index.root(), Stamp { revision: 9, compacted: -1 }, path).unwrap();
+    write(&index.root(), Stamp { revision: 9, compacted: -1 }, path, None).unwrap();
     fs::read(path).unwrap()
 }
 
@@ -39,12 +39,12 @@ fn dump(root: &Root) -> Vec<String> {
 fn a_loaded_checkpoint_behaves_like_the_original_index() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("index");
-    assert!(load(&path).unwrap().is_none());
+    assert!(load(&path, None).unwrap().is_none());
     for mut index in [Index::new(), sample(1), sample(20_000)] {
         let stamp = Stamp { revision: 40_001, compacted: 17 };
-        write(&index.root(), stamp, &path).unwrap();
+        write(&index.root(), stamp, &path, None).unwrap();
         assert!(fs::metadata(&path).unwrap().len() <= size(&index.root()));
-        let (mut back, read) = load(&path).unwrap().unwrap();
+        let (mut back, read) = load(&path, None).unwrap().unwrap();
         assert_eq!((read, dump(back.view())), (stamp, dump(index.view())));
         let key = Bytes::from_static(b"/registry/pods/00017");
         let at = Revision::new(50_000, 0);
@@ -67,7 +67,7 @@ fn a_checkpoint_on_a_full_disk_leaves_no_temporary_file() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("index");
     std::os::unix::fs::symlink("/dev/full", directory.path().join("index.tmp")).unwrap();
-    let error = write(&sample(60).root(), Stamp::default(), &path).unwrap_err();
+    let error = write(&sample(60).root(), Stamp::default(), &path, None).unwrap_err();
     assert!(matches!(&error, CheckpointError::Io { source, .. } if is_full(source)), "{error}");
     assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 0);
 }
@@ -81,16 +81,16 @@ fn any_flipped_byte_and_any_cut_is_found_and_named() {
         let mut flipped = whole.clone();
         flipped[at] ^= 1 << (at % 8);
         fs::write(&path, &flipped).unwrap();
-        let error = load(&path).unwrap_err();
+        let error = load(&path, None).unwrap_err();
         assert!(
             matches!(error, CheckpointError::Damaged { offset, .. } if offset <= at as u64),
             "{error}"
         );
         fs::write(&path, &whole[..at]).unwrap();
-        assert!(matches!(load(&path), Err(CheckpointError::Damaged { .. })), "cut at {at}");
+        assert!(matches!(load(&path, None), Err(CheckpointError::Damaged { .. })), "cut at {at}");
     }
     fs::write(&path, [&whole[..], &[0]].concat()).unwrap();
-    assert!(matches!(load(&path), Err(CheckpointError::Damaged { .. })), "a byte too many");
+    assert!(matches!(load(&path, None), Err(CheckpointError::Damaged { .. })), "a byte too many");
 }
 
 #[test]
@@ -109,7 +109,7 @@ fn blocks_missing_doubled_or_exchanged_are_found_though_each_is_sound() {
     let (first, second, tail) = (blocks[0], blocks[1], blocks[2..].concat());
     for wrong in [[second, first], [first, first], [first, &[]], [&[], &[]]] {
         fs::write(&path, [header, wrong[0], wrong[1], &tail].concat()).unwrap();
-        assert!(matches!(load(&path), Err(CheckpointError::Damaged { .. })));
+        assert!(matches!(load(&path, None), Err(CheckpointError::Damaged { .. })));
     }
 }
 
@@ -122,7 +122,7 @@ fn an_unknown_checkpoint_format_is_not_reported_as_damage() {
     let crc = crc32c::crc32c(&whole[..HEADER - CRC]).to_le_bytes();
     whole[HEADER - CRC..].copy_from_slice(&crc);
     fs::write(&path, &whole).unwrap();
-    assert!(matches!(load(&path), Err(CheckpointError::Format { found: 2, .. })));
+    assert!(matches!(load(&path, None), Err(CheckpointError::Format { found: 2, .. })));
 }
 
 #[test]
@@ -158,8 +158,8 @@ fn chain(path: &Path) -> Vec<Vec<String>> {
         }
         let increment = Increment { number: dumps.len(), above: revision - 100, revision };
         match revision {
-            100 => write(index.view(), Stamp { revision, compacted: 5 }, path).unwrap(),
-            _ => write_increment(index.view(), increment, path).unwrap(),
+            100 => write(index.view(), Stamp { revision, compacted: 5 }, path, None).unwrap(),
+            _ => write_increment(index.view(), increment, path, None).unwrap(),
         };
         dumps.push(dump(index.view()));
     }
@@ -168,7 +168,7 @@ fn chain(path: &Path) -> Vec<Vec<String>> {
 
 /// The revision, the number of increments and the dump of what is loaded.
 fn loaded(path: &Path) -> (i64, usize, Vec<String>) {
-    let (index, chain) = load_chain(path).unwrap().unwrap();
+    let (index, chain) = load_chain(path, None).unwrap().unwrap();
     assert_eq!(chain.stamp.compacted, 5);
     (chain.stamp.revision, chain.increments, dump(index.view()))
 }
@@ -178,8 +178,8 @@ fn increments_bring_a_checkpoint_up_to_the_revision_of_the_last() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("index");
     let dumps = chain(&path);
-    let (all, chain) = load_chain(&path).unwrap().unwrap();
-    let (full, _) = load(&path).unwrap().unwrap();
+    let (all, chain) = load_chain(&path, None).unwrap().unwrap();
+    let (full, _) = load(&path, None).unwrap().unwrap();
     assert_eq!(chain.added, all.view().revisions() - full.view().revisions());
     for (revision, increments) in [(400, 3), (300, 2), (200, 1)] {
         assert_eq!(loaded(&path), (revision, increments, dumps[increments].clone()));
@@ -218,8 +218,21 @@ fn a_full_checkpoint_removes_the_increments_and_ignores_those_that_a_crash_leave
     chain(&path);
     let first = fs::read(increment_path(&path, 1)).unwrap();
     let index = sample(10);
-    let replaced = write(index.view(), Stamp { revision: 150, compacted: 5 }, &path).unwrap();
+    let replaced = write(index.view(), Stamp { revision: 150, compacted: 5 }, &path, None).unwrap();
     assert_eq!((replaced.len(), fs::read_dir(directory.path()).unwrap().count()), (4, 1));
     fs::write(increment_path(&path, 1), first).unwrap();
     assert_eq!(loaded(&path), (150, 0, dump(index.view())));
+}
+
+#[test]
+fn an_encrypted_checkpoint_loads_only_with_its_key() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("checkpoint");
+    let [key, other] = [1, 2].map(|byte| Cipher::new(&[byte; 32]).unwrap());
+    let (index, stamp) = (sample(60), Stamp { revision: 9, compacted: -1 });
+    write(&index.root(), stamp, &path, Some(&key)).unwrap();
+    let (back, read) = load(&path, Some(&key)).unwrap().unwrap();
+    assert_eq!((back.root().totals, read), (index.root().totals, stamp));
+    assert!(matches!(load(&path, Some(&other)), Err(CheckpointError::Damaged { .. })));
+    assert!(matches!(load(&path, None), Err(CheckpointError::Format { found: 2, .. })));
 }

@@ -1,0 +1,34 @@
+//! Puts the store under the configured master key at the start, and reports which one that is.
+
+use super::error::ServerError;
+use super::service_status::{Phase, StatusReporter};
+use crate::storage::datadir::{DataDir, KeyChangeError};
+use crate::telemetry::metrics::Registry;
+
+/// Rewrites the store if encryption was turned on or off, or has another master key. The member
+/// serves only afterwards, so the metric holds for all of its files.
+pub(super) fn apply(
+    data_dir: &mut DataDir,
+    reporter: &StatusReporter,
+    registry: &Registry,
+) -> Result<(), ServerError> {
+    if data_dir.needs_key_change() {
+        reporter.set_phase(Phase::Working("rewriting the store for a change of encryption"));
+        tracing::info!("rewriting the store for a change of encryption");
+        data_dir.change_key().map_err(|error| match error {
+            KeyChangeError::Storage(error) => ServerError::from(error),
+            KeyChangeError::Wal(error) => error.into(),
+        })?;
+        tracing::info!(
+            "master-key-id" = data_dir.master_key_id().unwrap_or("none"),
+            "rewrote the store; no file is left as it was before the change of encryption"
+        );
+    }
+    let help = "Whether or not all data of this member is encrypted under the named master key. 1 is yes, 0 is plaintext.";
+    let id = data_dir.master_key_id();
+    registry
+        .gauge_vec("etcd_rs_encryption_at_rest", help, &["master_key_id"])
+        .with_label_values(&[id.unwrap_or_default()])
+        .set(i64::from(id.is_some()));
+    Ok(())
+}
