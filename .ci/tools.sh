@@ -216,7 +216,7 @@ get_postgres() {
 get_earlier() {
   [[ -z ${ETCD_EARLIER_DIR:-} ]] || return 0
   local commits commit
-  mapfile -t commits < <(ls tests/released)
+  mapfile -t commits < <(ls --ignore='format-*' tests/released)
   commit=$(git rev-list --max-count=1 "${commits[@]}") && mkdir -p "$target/earlier" &&
     git archive "$commit" | tar -xm -C "$target/earlier" &&
     cargo build --locked --bins --manifest-path "$target/earlier/Cargo.toml" --target-dir "$target/earlier/target"

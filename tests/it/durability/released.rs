@@ -1,6 +1,6 @@
 //! Stores written by released versions must open with all their data.
 //!
-//! They are packed in `tests/released`, one directory per commit, and their expected contents are
+//! They are packed in `tests/released`, one directory per commit or format, and their expected contents are
 //! listed below. Stores in `../shared/released` are opened too, if that directory exists.
 
 use std::fs;
@@ -12,11 +12,15 @@ use etcd::storage::datadir::DataDir;
 use etcd::storage::engine::{self, Engine};
 use etcd::telemetry::metrics::Registry;
 
+use crate::support::hardened::{OLD_KEYS, key_file};
 use crate::support::process::Process;
 use crate::support::server::{ALONE, Kind};
 
 const STORES: &str = "tests/released";
 const MORE_STORES: &str = "../shared/released";
+
+/// The one store that is encrypted, under test key 1.
+const ENCRYPTED: &str = "format-2/encrypted.tgz";
 
 const ONE: &str = "revision 166 compacted at 60, 102 keys with hash 56839531; leases \
                    [\"619fa29f2bd04201 of 86400 s with 1 keys\", \"619fa29f2bd04202 of 864000000 s with 0 keys\"]; \
@@ -25,12 +29,13 @@ const THREE: &str = "revision 61 compacted at -1, 60 keys with hash 1006109146; 
                      enabled: false";
 
 /// Each archive under [`STORES`], with the expected contents of its data directories.
-const NOTES: [(&str, &str); 5] = [
+const NOTES: [(&str, &str); 6] = [
     ("0e19d5d/killed.tgz", ONE),
     ("0e19d5d/stopped.tgz", ONE),
     ("0e19d5d/three.tgz", THREE),
     ("e9a5c84/member-alone.tgz", ONE),
     ("e9a5c84/restored.tgz", ONE),
+    (ENCRYPTED, ONE),
 ];
 
 fn listed(folder: &Path) -> Vec<PathBuf> {
@@ -49,13 +54,14 @@ fn data_dirs(folder: &Path) -> Vec<PathBuf> {
     folders.flat_map(|folder| data_dirs(&folder)).collect()
 }
 
-/// Runs a single member once, so that it replays its WAL. Returns the new path of its data
-/// directory.
-fn served(data: &Path) -> PathBuf {
+/// Runs a single member once, so that it replays its WAL, and decrypts its store if there is a
+/// `key`. Returns the new path of its data directory.
+fn served(data: &Path, key: Option<&str>) -> PathBuf {
     let home = data.with_extension("home");
     fs::create_dir(&home).unwrap();
     fs::rename(data, home.join("data")).unwrap();
-    let mut member = Process::start(&mut Kind::Ours.daemon(&home, "http", ALONE));
+    let mut command = Kind::Ours.daemon(&home, "http", ALONE);
+    let mut member = Process::start(command.envs(key.map(|key| (OLD_KEYS, key))));
     member.wait_line("a start", |line| line.contains("serving client traffic").then_some(()));
     member.signal("TERM");
     member.wait_end();
@@ -99,10 +105,11 @@ fn stores_of_released_versions_open_whole() {
 }
 
 /// Asserts that `etcdutl wal` accepts the WAL of a store, and dumps it up to its last entry.
-fn inspect_wal(data: &Path) {
+fn inspect_wal(data: &Path, key: Option<&str>) {
     let run = |command: &str| -> Vec<serde_json::Value> {
         let mut etcdutl = Command::new(Kind::Ours.program("etcdutl"));
         etcdutl.env_clear().args(["wal", command, "-w", "json", "--data-dir"]).arg(data);
+        etcdutl.args(key.map(|key| format!("--encryption-key={key}")));
         let ended = etcdutl.output().unwrap();
         assert!(ended.status.success(), "{}: {ended:?}", data.display());
         let text = String::from_utf8(ended.stdout).unwrap();
@@ -128,9 +135,11 @@ fn open_all(stores: &Path) {
         assert!(!members.is_empty(), "{} holds no data directory", store.display());
         let name = store.strip_prefix(stores).unwrap();
         let note = NOTES.iter().find(|(noted, _)| Path::new(noted) == name);
+        let key = (name == Path::new(ENCRYPTED)).then(|| key_file(unpacked.path(), 1));
+        let key = key.as_deref();
         for member in &members {
-            inspect_wal(member);
-            let held = if members.len() == 1 { held(&served(member)) } else { held(member) };
+            inspect_wal(member, key);
+            let held = if members.len() == 1 { held(&served(member, key)) } else { held(member) };
             eprintln!("{}: {held}", name.display());
             assert!(note.is_none_or(|(_, note)| *note == held), "{}: {held}", name.display());
         }

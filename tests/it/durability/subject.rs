@@ -7,6 +7,7 @@ use std::time::Duration;
 use tempfile::TempDir;
 
 use super::shim;
+use crate::support::hardened;
 use crate::support::process::Process;
 use crate::support::server::Kind;
 use crate::support::wait::eventually_for;
@@ -110,6 +111,7 @@ impl Subject {
             .env_clear()
             .env("PATH", path)
             .current_dir(self.home())
+            .envs(hardened::environment(self.home()))
             .envs(environment.iter().copied())
             .args([
                 "--data-dir=data",

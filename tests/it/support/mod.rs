@@ -4,6 +4,7 @@ pub(crate) mod allowed;
 pub(crate) mod bare_http2;
 pub(crate) mod clock;
 pub(crate) mod cluster;
+pub(crate) mod hardened;
 pub(crate) mod http;
 pub(crate) mod manager;
 pub(crate) mod own_network;

@@ -4,6 +4,7 @@
 
 mod crashes;
 mod disk;
+mod encrypted;
 mod leader_transfer;
 mod lost_data;
 mod network;

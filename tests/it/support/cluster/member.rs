@@ -10,6 +10,7 @@ use etcd::config::Tls;
 
 use super::inside::Inside;
 use super::plan::Plan;
+use crate::support::hardened;
 use crate::support::process::Process;
 use crate::support::server::Kind;
 
@@ -82,6 +83,7 @@ impl Member {
             .iter()
             .map(|(name, value)| (name.clone(), value.replace("{home}", dir)))
             .collect();
+        environment.extend(hardened::environment(&home));
         // The network tells members apart by `/proc/PID/fd`, which only root may read of a hardened
         // process.
         if plan.proxied && !rustix::process::geteuid().is_root() {
