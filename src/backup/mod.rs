@@ -2,7 +2,9 @@
 //! them, from data directories of the Go etcd, and from running clusters.
 
 mod appender;
+pub mod archive;
 pub mod carried;
+mod cluster;
 pub mod contents;
 pub mod download;
 mod error;
@@ -16,6 +18,10 @@ pub mod live_migration;
 pub mod own_data;
 pub mod restore;
 mod schema;
+pub mod seal;
+pub mod snapshot_file;
+mod spool;
 pub mod status;
+pub mod undo;
 
 pub use error::BackupError;
