@@ -64,7 +64,7 @@ mod tests {
     fn help_has_the_layout_of_cobra() {
         let root = render(ETCDUTL.find("").unwrap());
         assert!(
-            root.starts_with("Usage:\n  etcdutl [command]\n\nAvailable Commands:\n  backup "),
+            root.starts_with("Usage:\n  etcdutl [command]\n\nAvailable Commands:\n  audit "),
             "{root}"
         );
         assert!(root.contains("\n  snapshot    Manages"), "{root}");

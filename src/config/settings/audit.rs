@@ -86,7 +86,7 @@ settings! {
     pub struct Audit in Logging {
         /// Write an audit log, one JSON line for each request: the path of a file, systemd/journal,
         /// or syslog. The last two may be followed by :SOCKET.
-        pub output: Option<AuditOutput> = Text("audit-log-output", "")
+        pub output: Option<AuditOutput> = Text("audit-log-output", "") as OUTPUT
             => |text| AuditOutput::parse(&text);
         /// While the audit log cannot be written: drop lines and count them, or refuse requests.
         pub mode: AuditMode = Text("audit-log-mode", "drop") => |text| AuditMode::parse(&text);

@@ -6,18 +6,21 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 
-use super::{LOG, etcdctl, get, keys, line, matching, put, start, stop, verify};
+use super::{LOG, get, keys, line, matching, put, start, stop, verify};
 use crate::durability::shim;
 use crate::support::http;
 use crate::support::server::{Kind, Server};
 use crate::support::wait::{LIMIT, eventually};
+use crate::support::websocket::Socket;
 
 const FAILING: &str = "etcd_rs_audit_output_failing";
+/// Beside the log, because the library writes there and Landlock allows no other directory.
+const RULES: &str = "audit/rules";
 
-/// Starts a server whose audit log is in `dir`, where the file `rules` makes calls fail.
+/// Starts a server whose audit log is in `dir`, where [`RULES`] makes calls fail.
 fn start_on_bad_disk(dir: &Path, mode: &str) -> Server {
     let path = |name: &str| dir.join(name).to_str().unwrap().to_owned();
-    let (root, rules, library) = (path("audit"), path("rules"), shim::library());
+    let (root, rules, library) = (path("audit"), path(RULES), shim::library());
     let flags = [format!("--audit-log-output={}", path(LOG)), format!("--audit-log-mode={mode}")];
     let environment =
         [("LD_PRELOAD", library.to_str().unwrap()), ("SHIM_ROOT", &root), ("SHIM_RULES", &rules)];
@@ -32,7 +35,7 @@ fn put_at_last(server: &Server, key: &str) {
 #[test]
 fn in_the_refusing_mode_nothing_happens_that_is_not_recorded() {
     let dir = tempfile::tempdir().unwrap();
-    let (log, rules) = (dir.path().join(LOG), dir.path().join("rules"));
+    let (log, rules) = (dir.path().join(LOG), dir.path().join(RULES));
     let mut server = start_on_bad_disk(dir.path(), "refuse");
     for fault in ["write audit.log 28\n", "sync audit.log 5\n"] {
         put_at_last(&server, "before");
@@ -46,11 +49,10 @@ fn in_the_refusing_mode_nothing_happens_that_is_not_recorded() {
         eventually("the metric", || (server.metric(FAILING) == 1.0).then_some(()));
         assert_eq!(get(&server, "before").status, 503);
         assert_eq!(http::request(server.address(), "PUT", "/v2/keys/refused").status, 503);
-        let watch = etcdctl(&server, "watch before");
-        assert!(
-            String::from_utf8_lossy(&watch.stderr).contains("audit log cannot be written"),
-            "{watch:?}"
-        );
+        let mut watch = Socket::open(server.address(), "/v3/watch", &[]).unwrap();
+        watch.send(json!({"create_request": {"key": "eA=="}}).to_string());
+        let response = watch.next().to_string();
+        assert!(response.contains("audit log cannot be written"), "{response}");
         assert!(server.metric("etcd_rs_audit_refused_requests_total") >= 4.0);
         for path in ["/health", "/readyz", "/livez"] {
             eventually(path, || {
@@ -79,7 +81,7 @@ fn in_the_refusing_mode_nothing_happens_that_is_not_recorded() {
 #[test]
 fn in_the_dropping_mode_requests_go_on_and_lines_wait_for_the_disk() {
     let dir = tempfile::tempdir().unwrap();
-    let (log, rules) = (dir.path().join(LOG), dir.path().join("rules"));
+    let (log, rules) = (dir.path().join(LOG), dir.path().join(RULES));
     let mut server = start_on_bad_disk(dir.path(), "drop");
     fs::write(&rules, "write audit.log 28\n").unwrap();
     assert_eq!(put(&server, "a").status, 200);
@@ -87,7 +89,8 @@ fn in_the_dropping_mode_requests_go_on_and_lines_wait_for_the_disk() {
     assert_eq!(put(&server, "b").status, 200);
     fs::remove_file(&rules).unwrap();
     line(&log, &json!({"keys": keys("put", "b")}));
-    assert_eq!((server.metric(FAILING), &verify(&log)["lines"]), (0.0, &json!(3)));
+    eventually("the recovery", || (server.metric(FAILING) == 0.0).then_some(()));
+    assert_eq!(verify(&log)["lines"], 3);
     fs::write(&rules, "write audit.log 28\n").unwrap();
     stop(&mut server);
     server.process.wait_line("the loss", |it| it.contains("while it was failing").then_some(()));

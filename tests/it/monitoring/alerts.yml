@@ -22,6 +22,15 @@ tests:
         exp_samples:
           - {labels: '{alertname="EtcdAuditLogFails"}', value: 1}
           - {labels: '{alertname="EtcdAuditLinesDropped"}', value: 1}
+  - name: one member is left in plaintext
+    interval: 1m
+    input_series:
+      - {series: 'up{job="etcd", instance="a"}', values: 1x70}
+      - {series: 'etcd_rs_encryption_at_rest{job="etcd", instance="a", master_key_id="1f"}', values: 1x70}
+      - {series: 'etcd_rs_encryption_at_rest{job="etcd", instance="b"}', values: 0x70}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 30m}
+      - {expr: *firing, eval_time: 62m, exp_samples: [{labels: '{alertname="EtcdMemberNotEncrypted"}', value: 1}]}
   - name: one of three is down
     interval: 30s
     input_series:
