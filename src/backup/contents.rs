@@ -2,6 +2,7 @@
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use prost::Message;
@@ -14,6 +15,7 @@ use crate::proto::authpb::{Role, User};
 use crate::proto::etcdserverpb::{AlarmMember, AlarmType};
 use crate::state::lease::Lease;
 use crate::storage::bbolt::read::{Bolt, Pairs};
+use crate::storage::read_at::ReadAt;
 use crate::transport::Sha256;
 use crate::types::ids::MemberId;
 use crate::types::revision::Revision;
@@ -48,22 +50,20 @@ impl Contents {
     }
 
     /// Like [`Self::open`] for an open file; `path` is used in error messages.
-    pub fn read(file: File, path: &Path, check_hash: bool) -> Result<Self, BackupError> {
+    pub fn read(file: impl ReadAt, path: &Path, check_hash: bool) -> Result<Self, BackupError> {
         let io_error = |what| BackupError::io(what, path);
-        let found = file.metadata().map_err(io_error("stat"))?;
-        if found.is_dir() {
-            return Err(io_error("open")(std::io::ErrorKind::IsADirectory.into()));
-        }
+        let size = file.size().map_err(io_error("open"))?;
         let hash_bytes = Sha256::BYTES as u64;
-        let has_hash = found.len() % PAGE == hash_bytes;
-        let length = if has_hash { found.len() - hash_bytes } else { found.len() };
+        let has_hash = size % PAGE == hash_bytes;
+        let length = if has_hash { size - hash_bytes } else { size };
+        let file = Arc::new(file);
         // Parse before checking the SHA-256, so that a non-bbolt file is reported as such.
-        let bolt = Bolt::open(file.try_clone().map_err(io_error("open"))?, length, path)?;
+        let bolt = Bolt::open(Arc::clone(&file), length, path)?;
         if check_hash {
             if !has_hash {
                 return Err(BackupError::NoHash);
             }
-            compare_hash(file, length, &io_error("read"))?;
+            compare_hash(&file, length, &io_error("read"))?;
         }
         Ok(Self { bolt })
     }
@@ -75,6 +75,18 @@ impl Contents {
     /// The revision records of the bucket `key`, oldest first.
     pub fn records(&self) -> Result<Pairs, BackupError> {
         Ok(self.bolt.bucket(b"key")?)
+    }
+
+    /// The revision that a restore begins with. Reads all records.
+    pub fn revision(&self) -> Result<i64, BackupError> {
+        let mut newest = self.compactions()?.0.max(1);
+        for pair in self.records()? {
+            let key = pair?.0;
+            let (at, _) =
+                Revision::from_bytes(&key).ok_or_else(|| entry("key", &key, "no revision"))?;
+            newest = newest.max(at.main);
+        }
+        Ok(newest)
     }
 
     /// Fails unless the file has etcd's buckets `key` and `meta`.
@@ -203,23 +215,20 @@ fn entry(bucket: &'static str, key: &[u8], why: &str) -> BackupError {
 
 /// Verifies the SHA-256 that follows the first `length` bytes of a snapshot.
 fn compare_hash(
-    mut file: File,
+    file: &impl ReadAt,
     length: u64,
     io_error: &impl Fn(std::io::Error) -> BackupError,
 ) -> Result<(), BackupError> {
-    use std::io::{Read, Seek, SeekFrom};
-
-    file.seek(SeekFrom::Start(0)).map_err(io_error)?;
     let (mut sum, mut chunk, mut left) = (Sha256::new(), vec![0; CHUNK], length);
     while left > 0 {
         let count = usize::try_from(left).unwrap_or(CHUNK).min(CHUNK);
         let target = chunk.get_mut(..count).unwrap_or_default();
-        file.read_exact(target).map_err(io_error)?;
+        file.fill_at(target, length - left).map_err(io_error)?;
         sum.update(target);
         left -= count as u64;
     }
     let mut expected = [0; Sha256::BYTES];
-    file.read_exact(&mut expected).map_err(io_error)?;
+    file.fill_at(&mut expected, length).map_err(io_error)?;
     let got = sum.finish();
     if got == expected { Ok(()) } else { Err(BackupError::Hash { expected, got }) }
 }

@@ -26,6 +26,9 @@ pub enum BackupError {
         /// Error messages for the first few damaged bbolt pages.
         lines: Vec<String>,
     },
+    /// An age file cannot be opened with the given identities.
+    #[error("{0}")]
+    Decrypt(String),
     #[error("snapshot missing hash but --skip-hash-check=false")]
     NoHash,
     #[error(
@@ -123,9 +126,9 @@ pub enum BackupError {
         /// Term and index of the newest entry in the Go etcd's WAL.
         newest: (u64, u64),
     },
-    #[error("cannot {what} of the old cluster: {}", status.message())]
+    #[error("cannot {what} of the cluster: {}", status.message())]
     Rpc { what: &'static str, status: Box<Status> },
-    #[error("cannot read the snapshot of the old cluster: {0}")]
+    #[error("cannot read the snapshot of the cluster: {0}")]
     Download(#[from] DownloadError),
     /// Writing or reading the spool file of watch events failed.
     #[error("cannot keep changes of the old cluster on the disk of the new data directory: {0}")]

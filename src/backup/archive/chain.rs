@@ -136,7 +136,11 @@ impl<'a> Chain<'a> {
             let last = chosen.stretch.last().map_or(chosen.next, |last| &last.name);
             at = Position { revision: at.revision.max(last.last), time: at.time.max(last.time) };
         };
-        let mut end = Position { time: at.time.max(base.time), ..at };
+        // A late segment does not show that nothing else had happened by its time.
+        let names =
+            stretches.iter().flat_map(|stretch| stretch.iter().rev().find(|it| !it.name.is_late));
+        let time = names.map(|it| it.name.time).fold(base.time, Time::max);
+        let mut end = Position { time, ..at };
         let next = unreached
             .map(|next| Position { revision: next.after.max(end.revision), time: next.time })
             .or(timeline.written.filter(|written| written.revision > end.revision));

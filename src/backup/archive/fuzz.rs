@@ -20,6 +20,7 @@ const NAME: SegmentName = SegmentName {
     term: 2,
     digest: 0,
     last_digest: 0,
+    is_late: false,
     is_encrypted: false,
 };
 

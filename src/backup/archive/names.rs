@@ -14,6 +14,9 @@ pub const FORMAT: &str = "format";
 /// The object that holds the [`Heartbeat`].
 pub const HEARTBEAT: &str = "active.json";
 
+/// Marks the name of a segment that [is late](SegmentName::is_late).
+const LATE: &str = "-late";
+
 /// ISO 8601 basic format, which sorts by time and needs no escaping in S3.
 const TIME: &[BorrowedFormatItem<'_>] =
     format_description!("[year][month][day]T[hour][minute][second].[subsecond digits:3]Z");
@@ -144,6 +147,8 @@ pub struct SegmentName {
     /// Digests of all its revisions and of the last one, by which an agent recognises the history.
     pub digest: u32,
     pub last_digest: u32,
+    /// The agent was behind the cluster, so changes from before `time` may be in later segments.
+    pub is_late: bool,
     pub is_encrypted: bool,
 }
 
@@ -151,6 +156,7 @@ impl SegmentName {
     /// Parses the last part of a path in `folder`.
     pub fn parse(folder: Folder, text: &str) -> Option<Self> {
         let (stem, is_encrypted) = stem(text)?;
+        let (stem, is_late) = stem.strip_suffix(LATE).map_or((stem, false), |stem| (stem, true));
         let [sequence, after, last, time, term, digest, last_digest] = fields(stem)?;
         let name = Self {
             folder,
@@ -161,6 +167,7 @@ impl SegmentName {
             term: term.parse().ok()?,
             digest: hex(digest)?.try_into().ok()?,
             last_digest: hex(last_digest)?.try_into().ok()?,
+            is_late,
             is_encrypted,
         };
         (name.after <= name.last).then_some(name)
@@ -169,8 +176,9 @@ impl SegmentName {
     pub fn path(&self, timeline: TimelineId) -> String {
         let Self { sequence, after, last, time, term, digest, last_digest, .. } = self;
         let (folder, suffix) = (self.folder.path(timeline), suffix(self.is_encrypted));
+        let late = if self.is_late { LATE } else { "" };
         format!(
-            "{folder}/{sequence:010}-{after}-{last}-{time}-{term}-{digest:08x}-{last_digest:08x}{suffix}"
+            "{folder}/{sequence:010}-{after}-{last}-{time}-{term}-{digest:08x}-{last_digest:08x}{late}{suffix}"
         )
     }
 }
@@ -237,5 +245,9 @@ mod tests {
         let segment = SegmentName::parse(Folder::parse(folder).unwrap(), name).unwrap();
         assert_eq!((segment.sequence, segment.after, segment.last, segment.term), (3, 42, 45, 2));
         assert_eq!(segment.path(timeline), format!("{top}/changes/{folder}/{name}"));
+        let (late, name) =
+            (SegmentName { is_late: true, ..segment }, name.replace(".zst", "-late.zst"));
+        assert_eq!(SegmentName::parse(segment.folder, &name), Some(late));
+        assert!(late.path(timeline).ends_with(&name));
     }
 }

@@ -38,7 +38,12 @@ impl Catalog {
         let named = self.named(prefix)?;
         let mut found = named.clone();
         found.retain(|timeline| timeline.extent().is_some_and(|extent| extent.has(target)));
-        match (target, named.last(), found.as_slice()) {
+        // Of two timelines that agents began at once, the one that goes on need not be the later one.
+        let newest = named.iter().max_by_key(|timeline| {
+            let times = timeline.segments.iter().map(|segment| segment.name.time);
+            times.chain(timeline.written.map(|written| written.time)).max()
+        });
+        match (target, newest, found.as_slice()) {
             (Target::Newest, Some(&timeline), _) | (_, _, &[timeline]) => Ok(timeline),
             (_, _, []) => Err(outside(&named, target)),
             _ => Err(refusal(format!(

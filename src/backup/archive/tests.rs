@@ -52,6 +52,7 @@ impl History {
                     term: 2,
                     digest: 0,
                     last_digest: 0,
+                    is_late: false,
                     is_encrypted: false,
                 };
                 Listed { name, bytes: 1 }
@@ -318,4 +319,19 @@ fn the_newest_is_refused_if_the_last_segment_or_the_only_snapshot_is_missing() {
     let catalog = catalog(vec![steady(0, &[0]), steady(200, &[])]);
     let newest = catalog.select(None, Target::Newest).unwrap();
     assert!(newest.refusal(Target::Newest).to_string().contains("has no snapshot"));
+}
+
+#[test]
+fn late_segments_extend_the_revisions_of_a_span_but_not_its_times() {
+    let mut timeline = Timeline { written: None, ..steady(0, &[0]) };
+    timeline.segments[3..].iter_mut().for_each(|segment| segment.name.is_late = true);
+    let (timely, last) = (timeline.segments[2].name, timeline.segments.last().unwrap().name);
+    assert_eq!(timeline.spans()[0].to, Position { revision: last.last, time: timely.time });
+}
+
+#[test]
+fn the_newest_is_in_the_timeline_that_is_written_even_if_another_began_later() {
+    let (written, abandoned) = (steady(0, &[0]), Timeline { written: None, ..steady(5, &[0]) });
+    let id = written.id;
+    assert_eq!(catalog(vec![written, abandoned]).select(None, Target::Newest).unwrap().id, id);
 }

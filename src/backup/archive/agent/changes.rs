@@ -1,11 +1,13 @@
 //! Writes a watch of all keys into the timeline, through whichever member responds.
 
+use std::cell::Cell;
+use std::convert::Infallible;
 use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
-use tonic::{Status, Streaming};
 
 use super::continuity::{Divergence, Overlap};
+use super::feed::Feed;
 use super::metadata::Metadata;
 use super::monitor::Operation;
 use super::revisions::Assembler;
@@ -14,7 +16,7 @@ use super::{REQUEST_TIMEOUT, within};
 use crate::backup::BackupError;
 use crate::backup::archive::ArchiveError;
 use crate::backup::cluster::Cluster;
-use crate::proto::etcdserverpb::WatchResponse;
+use crate::proto::etcdserverpb::ResponseHeader;
 
 /// Interval of the linearizable reads that show how far the watch is behind.
 const PROBE_INTERVAL: Duration = Duration::from_millis(200);
@@ -22,6 +24,9 @@ const RECONNECT_PAUSE: Duration = Duration::from_millis(200);
 /// The longest wait for a revision that exists. The wait doubles up to this, because the Go etcd
 /// assembles a whole revision before it sends any of it.
 const MAX_STALL: Duration = Duration::from_secs(300);
+
+/// Failed watches in a row after which an agent sends no more heartbeats.
+const MAX_FAILURES: u32 = 3;
 
 /// Why a watch ended.
 enum End {
@@ -49,16 +54,13 @@ impl From<BackupError> for End {
     }
 }
 
-fn watch_failed(status: Status) -> BackupError {
-    BackupError::Rpc { what: "watch the keys", status: Box::new(status) }
-}
-
 pub(super) struct Changes<'a> {
     pub(super) timeline: &'a Timeline<'a>,
     pub(super) metadata: &'a Metadata<'a>,
     /// The timeline has just begun, and there is nothing to recognise yet.
     pub(super) is_new: bool,
-    pub(super) stall_timeout: Duration,
+    /// Watches that have failed since the timeline was last confirmed.
+    pub(super) failures: u32,
 }
 
 impl Changes<'_> {
@@ -66,16 +68,24 @@ impl Changes<'_> {
     pub(super) async fn record(mut self) -> Divergence {
         let (monitor, uploads) = (&self.timeline.agent.monitor, self.timeline.uploads);
         loop {
+            let confirmed = self.timeline.progress.borrow().confirmed;
             let Err(end) = self.connect().await;
+            if self.timeline.progress.borrow().confirmed > confirmed {
+                self.failures = 0;
+            }
             self.is_new = false;
             self.timeline.flush();
             match end {
                 End::Diverged(divergence) => return divergence,
-                End::Failed(error) => monitor.failed(Operation::Cluster, &error),
+                End::Failed(error) => {
+                    self.failures += 1;
+                    monitor.failed(Operation::Cluster, &error);
+                }
                 End::Stalled => {
-                    let why = format!("the watch sent nothing for {:?}", self.stall_timeout);
+                    let mut limit = self.timeline.agent.stall_timeout.lock();
+                    let why = format!("the watch sent nothing for {:?}", *limit);
                     monitor.failed(Operation::Cluster, &why);
-                    self.stall_timeout = (self.stall_timeout * 2).min(MAX_STALL);
+                    *limit = (*limit * 2).min(MAX_STALL);
                 }
                 End::SpoolFull => {
                     monitor.warn(
@@ -88,9 +98,29 @@ impl Changes<'_> {
         }
     }
 
-    async fn connect(&mut self) -> Result<std::convert::Infallible, End> {
+    async fn connect(&self) -> Result<Infallible, End> {
+        let agent = self.timeline.agent;
+        let (cluster, header) = agent.connect().await?;
+        // Catching up may take long. An agent that keeps failing makes way for another instead.
+        let staying_active = async {
+            while self.failures < MAX_FAILURES {
+                sleep(PROBE_INTERVAL).await;
+                if agent.last_seen().0.elapsed() > PROBE_INTERVAL * 2
+                    && let Ok(header) = within(cluster.header()).await
+                {
+                    agent.saw(&header);
+                }
+            }
+            std::future::pending().await
+        };
+        tokio::select! {
+            ended = self.watch(&cluster, header) => ended,
+            never = staying_active => never,
+        }
+    }
+
+    async fn watch(&self, cluster: &Cluster, header: ResponseHeader) -> Result<Infallible, End> {
         let timeline = self.timeline;
-        let (cluster, header) = timeline.agent.connect().await?;
         let compacted = within(cluster.compacted()).await?;
         let mut overlap = if self.is_new {
             timeline.check(&header, timeline.start)?;
@@ -98,11 +128,10 @@ impl Changes<'_> {
         } else {
             timeline.overlap(&header, compacted)?
         };
-        let watch = async { cluster.watch_all(overlap.next, true).await.map_err(watch_failed) };
-        let (_requests, stream) = within(watch).await?;
+        let feed = within(Feed::open(timeline.agent, cluster, overlap.next)).await?;
         let scratch = timeline.agent.settings.scratch_dir.clone();
         let assembler = Assembler::new(timeline.agent.salt.clone(), scratch);
-        let mut watcher = Watcher { cluster: &cluster, stream, assembler };
+        let mut watcher = Watcher { cluster, feed, assembler };
         while !overlap.is_done() {
             match self.receive(&mut watcher, &mut overlap, header.revision).await {
                 // Older Go etcds drop the deletions of the compacted revision.
@@ -112,7 +141,7 @@ impl Changes<'_> {
                 received => received?,
             }
         }
-        let newest = std::cell::Cell::new(header.revision);
+        let newest = Cell::new(header.revision);
         let metadata = self.metadata;
         let receiving = async {
             loop {
@@ -123,41 +152,35 @@ impl Changes<'_> {
         };
         Err(tokio::select! {
             end = receiving => end,
-            Err(end) = probe(timeline, &cluster, &newest) => end,
-            never = metadata.poll(&cluster) => never,
+            Err(end) = probe(timeline, cluster, &newest) => end,
+            never = metadata.poll(cluster) => never,
         })
     }
 
     /// Handles the next response, if one comes in time. One must if `newest` has not arrived yet.
     async fn receive(
-        &mut self,
+        &self,
         watcher: &mut Watcher<'_>,
         overlap: &mut Overlap,
         newest: i64,
     ) -> Result<(), End> {
         let is_due = newest >= overlap.next;
-        let limit = if is_due { self.stall_timeout } else { PROBE_INTERVAL };
-        let Ok(received) = timeout(limit, watcher.stream.message()).await else {
+        let stall_timeout = &self.timeline.agent.stall_timeout;
+        let limit = if is_due { *stall_timeout.lock() } else { PROBE_INTERVAL };
+        let Ok(received) = timeout(limit, watcher.feed.next(overlap.next)).await else {
             return if is_due { Err(End::Stalled) } else { Ok(()) };
         };
-        let ended = || watch_failed(Status::unavailable("the watch ended"));
-        let response = received.map_err(watch_failed)?.ok_or_else(ended)?;
-        if response.compact_revision > 0 {
-            let why = format!("revision {} has been compacted", overlap.next);
-            return Err(watch_failed(Status::out_of_range(why)).into());
-        }
-        if response.canceled {
-            return Err(watch_failed(Status::cancelled(response.cancel_reason)).into());
-        }
+        let response = received?;
         let (time, late) = (self.timeline.now(), self.timeline.is_late());
         let used = self.metadata.inspect(&response.events);
         let mut revisions = Vec::new();
         for revision in watcher.assembler.push(response, time, late)? {
-            self.stall_timeout =
-                if overlap.is_done() { REQUEST_TIMEOUT } else { self.stall_timeout };
             if overlap.accept(&revision)? {
                 revisions.push(revision);
             }
+        }
+        if !revisions.is_empty() {
+            *stall_timeout.lock() = REQUEST_TIMEOUT;
         }
         if overlap.is_done() {
             self.metadata.add_leases(watcher.cluster, used).await;
@@ -169,7 +192,7 @@ impl Changes<'_> {
 
 struct Watcher<'a> {
     cluster: &'a Cluster,
-    stream: Streaming<WatchResponse>,
+    feed: Feed,
     assembler: Assembler,
 }
 
@@ -178,16 +201,16 @@ struct Watcher<'a> {
 async fn probe(
     timeline: &Timeline<'_>,
     cluster: &Cluster,
-    newest: &std::cell::Cell<i64>,
-) -> Result<std::convert::Infallible, End> {
+    newest: &Cell<i64>,
+) -> Result<Infallible, End> {
     loop {
         let (sent, revision) = (timeline.now(), timeline.revision());
         let header = within(cluster.header()).await?;
         timeline.check(&header, revision)?;
-        timeline.agent.saw(&header);
         newest.set(header.revision);
         timeline.reached(header.revision).await;
         timeline.confirm(sent);
+        timeline.agent.saw(&header);
         timeline.agent.monitor.succeeded(Operation::Cluster);
         sleep(PROBE_INTERVAL).await;
     }

@@ -227,6 +227,7 @@ mod tests {
             term: 3,
             digest: all.iter().fold(empty, |digest, revision| revision.digest_after(digest)),
             last_digest: all[all.len() - 1].digest_after(empty),
+            is_late: false,
             is_encrypted: false,
         }
     }

@@ -208,23 +208,27 @@ impl<'a> Metadata<'a> {
         let status = within(cluster.auth_state()).await?;
         let is_known = || self.known.lock().auth.as_ref().is_some_and(|(at, _)| *at == status);
         let (is_changed, mut took) = (!is_known(), Duration::ZERO);
+        let mut found = None;
         if is_changed && matches!(status, (false, ..=1)) {
-            let auth = Auth { revision: status.1, ..Auth::default() };
-            self.known.lock().auth = Some((status, auth));
+            found = Some((status, Auth { revision: status.1, ..Auth::default() }));
         } else if is_changed {
             let omits_keys = self.known.lock().omits_keys;
             let _turn = if omits_keys { None } else { Some(self.downloading.lock().await) };
             if !is_known() {
                 let began = Instant::now();
                 let (auth, _) = self.read_without_keys(cluster).await?;
-                self.known.lock().auth = Some((status, auth));
+                found = Some((status, auth));
                 took = began.elapsed();
             }
         }
+        if !is_changed && self.known.lock().rounds[1] >= round {
+            return Ok(took);
+        }
+        // The users of the present must not precede revisions that the watch has yet to deliver.
+        self.timeline.reached(within(cluster.header()).await?.revision).await;
         let mut known = self.known.lock();
-        if let Some((_, auth)) =
-            known.auth.as_ref().filter(|_| is_changed || known.rounds[1] < round)
-        {
+        known.auth = found.or(known.auth.take());
+        if let Some((_, auth)) = &known.auth {
             self.timeline.add(Kind::Auth(auth.clone()));
             self.timeline.flush_soon();
         }

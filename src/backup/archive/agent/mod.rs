@@ -1,4 +1,4 @@
-//! The agent that keeps an archive. It only reads the cluster, and runs on one thread.
+//! The agent that keeps an archive. It changes nothing in the cluster, and runs on one thread.
 //!
 //! `election` makes it the active one. `changes` then feeds a watch into the `timeline`, `metadata`
 //! adds what no watch reports, `uploads` takes the sealed segments to the store, and `snapshots`
@@ -7,6 +7,7 @@
 mod changes;
 mod continuity;
 mod election;
+mod feed;
 mod metadata;
 mod monitor;
 mod revisions;
@@ -73,8 +74,10 @@ pub struct Agent {
     store: Store,
     monitor: Arc<Monitor>,
     salt: Salt,
-    /// When the cluster last responded, and its ID.
+    /// When the agent last got on with the cluster, and the cluster's ID.
     seen: Mutex<(Instant, u64)>,
+    /// How long to wait for a revision that exists.
+    stall_timeout: Mutex<Duration>,
 }
 
 async fn within<T>(
@@ -96,7 +99,7 @@ async fn limited<T>(
 impl Agent {
     pub fn new(settings: Settings, store: Store, monitor: Arc<Monitor>) -> Self {
         let (salt, seen) = (Salt::new(&settings.recipients), Mutex::new((Instant::now(), 0)));
-        Self { settings, store, monitor, salt, seen }
+        Self { settings, store, monitor, salt, seen, stall_timeout: Mutex::new(REQUEST_TIMEOUT) }
     }
 
     /// Runs until `stop`. Fails on wrong settings at its start; later it repeats whatever fails.
@@ -181,7 +184,6 @@ impl Agent {
             let unreached = cluster.client.last_dial_error();
             unreached.map_or(error, |why| failed("reach a member", Status::unavailable(why)))
         })?;
-        self.saw(&header);
         Ok((cluster, header))
     }
 
@@ -204,9 +206,7 @@ impl Agent {
             let timeline = Timeline::new(self, uploads, tail);
             let metadata = Metadata::new(&timeline);
             let snapshots = Snapshots { timeline: &timeline, metadata: &metadata };
-            let stall_timeout = REQUEST_TIMEOUT;
-            let changes =
-                Changes { timeline: &timeline, metadata: &metadata, is_new, stall_timeout };
+            let changes = Changes { timeline: &timeline, metadata: &metadata, is_new, failures: 0 };
             let catching_up = async {
                 ending.stopped().await;
                 let last = async { tokio::join!(timeline.caught_up(), metadata.refresh()) };
@@ -236,6 +236,8 @@ impl Agent {
     ) -> (Tail, bool) {
         while ended.is_none() {
             uploads.drained().await;
+            // What this agent stored in an earlier turn may be of a timeline that has ended since.
+            uploads.stored.send_replace(None);
             match Tail::load(&self.store, &self.salt).await {
                 Ok(Some(tail)) => return (tail, false),
                 Ok(None) => break,
@@ -243,8 +245,12 @@ impl Agent {
             }
             sleep(RETRY_PAUSE).await;
         }
-        // Where revisions are missing, a timeline that began in the past would end at once.
-        let past = if matches!(ended, Some(Divergence::Missing(_))) { 0 } else { FIRST_REVISIONS };
+        // If past revisions could not be read, a timeline that began with them would end at once.
+        let past = if matches!(ended, Some(Divergence::Missing(_) | Divergence::Unproven)) {
+            0
+        } else {
+            FIRST_REVISIONS
+        };
         loop {
             match self.begin_timeline(past).await {
                 Ok(tail) => return (tail, true),
@@ -256,6 +262,7 @@ impl Agent {
 
     async fn begin_timeline(&self, past: i64) -> Result<Tail, BackupError> {
         let (cluster, header) = self.connect().await?;
+        self.saw(&header);
         let compacted = within(cluster.compacted()).await?;
         let (began, nonce) = (Time::now(), fastrand::u16(..));
         let timeline = TimelineId { began, cluster: header.cluster_id, nonce };

@@ -71,8 +71,9 @@ pub struct Monitor {
     last_snapshot: IntGauge,
     spool: IntGauge,
     failures: IntCounterVec,
-    /// The time up to which the store has everything; at first, when the agent started.
-    stored: Mutex<Time>,
+    /// The time up to which the store has everything, at first the agent's start, and when that was
+    /// noted. The lag grows from then on whatever the system's clock does.
+    stored: Mutex<(Time, Instant)>,
     failed: Mutex<[Option<Failure>; 4]>,
 }
 
@@ -110,14 +111,15 @@ impl Monitor {
             ),
             spool: gauge("etcd_rs_archive_spool_bytes", "Bytes that wait for the store."),
             failures,
-            stored: Mutex::new(Time::now()),
+            stored: Mutex::new((Time::now(), Instant::now())),
             failed: Mutex::default(),
         }
     }
 
     /// The metrics in Prometheus' text format.
     pub fn render(&self) -> String {
-        let lag = Time::now().since(*self.stored.lock());
+        let (time, noted) = *self.stored.lock();
+        let lag = Time::now().since(time).max(noted.elapsed());
         self.lag.set(lag.as_secs().cast_signed());
         self.registry.render()
     }
@@ -136,8 +138,9 @@ impl Monitor {
 
     pub(super) fn stored(&self, revision: i64, time: Time) {
         self.revision.set(revision);
-        if time > Time(0) {
-            *self.stored.lock() = time;
+        let mut stored = self.stored.lock();
+        if time > Time(0) && time != stored.0 {
+            *stored = (time, Instant::now());
             self.last_success.set(time.0 / 1000);
         }
     }

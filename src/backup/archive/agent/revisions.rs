@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use prost::Message;
 
+use super::feed::revision_of;
 use crate::backup::archive::ArchiveError;
 use crate::backup::archive::names::Time;
 use crate::backup::archive::scratch::scratch_file;
@@ -138,10 +139,6 @@ impl Assembler {
         }
         Ok(complete)
     }
-}
-
-fn revision_of(event: &Event) -> i64 {
-    event.kv.as_ref().map_or(0, |kv| kv.mod_revision)
 }
 
 #[cfg(test)]

@@ -35,8 +35,8 @@ struct Open {
     sequence: u64,
     folder: Folder,
     sealed: Instant,
-    /// The newest time handed out; it does not fall when the system's clock does.
-    now: Time,
+    /// The last time taken from the system's clock, and when that was.
+    clock: (Time, Instant),
     /// Bytes of all segments of this run, before compression.
     written: u64,
 }
@@ -73,7 +73,7 @@ impl<'a> Timeline<'a> {
             sequence: 0,
             folder: Folder { began: now, run: fastrand::u64(..) },
             sealed: Instant::now(),
-            now,
+            clock: (now, Instant::now()),
             written: 0,
         };
         let progress = watch::Sender::new(Progress { revision: start, confirmed: Time(0) });
@@ -217,6 +217,7 @@ impl<'a> Timeline<'a> {
             term: open.tail.term,
             digest: open.digest,
             last_digest: open.last_digest,
+            is_late: time.since(self.progress.borrow().confirmed) > LATE,
             is_encrypted: !self.agent.settings.recipients.is_empty(),
         };
         open.tail.extend(&name);
@@ -232,8 +233,14 @@ impl<'a> Timeline<'a> {
 }
 
 impl Open {
+    /// Never falls. After the system's clock was set back, it runs at half speed until they meet.
     fn now(&mut self) -> Time {
-        self.now = self.now.max(Time::now());
-        self.now
+        let (last, taken) = self.clock;
+        let passed = i64::try_from(taken.elapsed().as_millis() / 2).unwrap_or(0);
+        let (system, slowed) = (Time::now(), Time(last.0 + passed));
+        if system >= slowed {
+            self.clock = (system, Instant::now());
+        }
+        system.max(slowed)
     }
 }

@@ -43,7 +43,7 @@ pub(in crate::cli::ctl) static COMMAND: Command = Command {
     run: Some(|_, parsed, environment| block_on(run(parsed, environment))),
     description: "Keeps an archive of a cluster of this etcd or of the Go etcd: a snapshot from time to time, and\n\
                   every change between them. It prints \"Restorable from revision N\" once a restore is possible, and\n\
-                  runs until it is stopped. It only reads the cluster, and needs the role root.\n\n\
+                  runs until it is stopped. It changes nothing in the cluster, and needs the role root.\n\n\
                   Several agents may share an archive: one is active, and another takes over when it is gone.",
     example: "archive run --archive s3://backups/etcd --encrypt-to age1...",
     ..command("archive run", "[flags]", "Backs up every change, continuously")
