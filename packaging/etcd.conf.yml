@@ -262,6 +262,18 @@ PeerTLSInfo:
 # Cost of the bcrypt algorithm that hashes passwords, 4 to 31; each step doubles the work.
 #bcrypt-cost: 10
 
+# Encrypt the data directory under this master key: the path of a file from `etcdutl encryption
+# keygen`, credential:NAME for a systemd credential, or kms:PATH for the socket of a Kubernetes KMS
+# v2 plugin.
+#encryption-key: ""
+
+# Earlier master keys, written like --encryption-key, which only decrypt. Without --encryption-key
+# the data is rewritten in plaintext.
+#encryption-old-keys: []
+
+# How long the start waits for a key service to be ready, and for each of its responses.
+#encryption-kms-timeout: 30s
+
 # ---- Logging, monitoring and profiling -----------------------------------------------------------
 
 # Level of detail of the metrics: basic, or extensive with histograms of all gRPC methods.
@@ -293,6 +305,20 @@ PeerTLSInfo:
 
 # Log rotation: maxsize in MB, maxage in days, maxbackups in files.
 #log-rotation-config-json: '{"maxsize": 100, "maxage": 0, "maxbackups": 0, "localtime": false, "compress": false}'
+
+# Write an audit log, one JSON line for each request: the path of a file, systemd/journal, or
+# syslog. The last two may be followed by :SOCKET.
+#audit-log-output: ""
+
+# While the audit log cannot be written: drop lines and count them, or refuse requests.
+#audit-log-mode: drop
+
+# YAML file with rules that choose what the audit log records, read again at SIGHUP. Without one,
+# everything is recorded.
+#audit-log-policy-file: ""
+
+# Rotation of the audit log's file, with the keys of --log-rotation-config-json.
+#audit-log-rotation-config-json: '{"maxsize": 100, "maxage": 0, "maxbackups": 0, "localtime": false, "compress": false}'
 
 # Send traces of requests to an OpenTelemetry collector, by OTLP over plaintext gRPC.
 #enable-distributed-tracing: false

@@ -7,10 +7,13 @@ use super::contents::Contents;
 use super::error::BackupError;
 use super::live_migration::TAKEOVER;
 use super::own_data::snapshot::MemberCopy;
+use super::seal::Identities;
+use super::snapshot_file;
 use crate::consensus::{Member, RestorePoint};
 use crate::state::{self, Built, StateMetadata};
 use crate::storage::StorageError;
 use crate::storage::datadir::StoppedMember;
+use crate::storage::encryption::MasterKeys;
 use crate::storage::engine::{self, Engine};
 use crate::storage::new_data_dir::NewDataDir;
 use crate::types::identity::Identity;
@@ -18,7 +21,7 @@ use crate::types::identity::Identity;
 /// Block cache size of the state database during a restore.
 const CACHE: u64 = 1 << 20;
 
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct Snapshot<'a> {
     /// The snapshot file to restore, or a stopped member as [`StoppedMember::locate`] finds it.
     pub path: &'a Path,
@@ -28,6 +31,10 @@ pub struct Snapshot<'a> {
     /// revision counts as compacted, so that no client confuses a new revision with one it saw
     /// before the loss.
     pub bump: i64,
+    /// What decrypts the file, if it is encrypted.
+    pub identities: &'a Identities,
+    /// What opens the stopped member, if it is encrypted.
+    pub keys: &'a MasterKeys,
 }
 
 /// Fills a new data directory from a snapshot, for one of `members`. Every member of the new
@@ -40,11 +47,12 @@ pub fn restore(
 ) -> Result<Built, BackupError> {
     let contents = if StoppedMember::locate(snapshot.path).is_some() {
         let member = StoppedMember::open(snapshot.path, None)?;
-        let copy = MemberCopy::new(&member, &new.scratch_folder(), false)?;
-        // The open snapshot file stays readable after its temporary directory is deleted.
-        Contents::open(&copy.export(stop)?, true)?
+        let (folder, mut file) = (new.scratch_folder(), new.scratch()?);
+        let copy = MemberCopy::new(&member, snapshot.keys, &folder, false)?;
+        copy.export(&mut file, &folder, stop)?;
+        Contents::read(file, snapshot.path, true)?
     } else {
-        Contents::open(snapshot.path, snapshot.check_hash)?
+        snapshot_file::open(snapshot.path, snapshot.identities, snapshot.check_hash)?
     };
     contents.check_is_etcds(snapshot.path)?;
     let (term, index) = contents.applied()?;
@@ -53,7 +61,7 @@ pub fn restore(
     // Drop the alarm of `etcdctl freeze`, which was meant for the old cluster only.
     metadata.alarms.retain(|(member, _)| *member != TAKEOVER);
     let built = fill(&new, &contents, &metadata, stop)?;
-    origin.begin_log(&new.wal(), term, identity.member)?;
+    origin.begin_log(&new, term, identity.member)?;
     new.finish(identity.to_text().as_bytes())?;
     Ok(built)
 }
@@ -63,7 +71,7 @@ pub fn restore(
 pub(super) fn open(new: &NewDataDir) -> Result<Engine, StorageError> {
     Engine::open(
         &new.state(),
-        &engine::Options { cache_bytes: CACHE, ..engine::Options::default() },
+        &engine::Options { cache_bytes: CACHE, cipher: new.cipher(), ..engine::Options::default() },
     )
 }
 

@@ -2,6 +2,7 @@
 
 mod commands;
 pub(in crate::cli) mod data_dir;
+pub(in crate::cli) mod encryption;
 mod global_flags;
 pub(in crate::cli) mod new_cluster;
 pub(in crate::cli) mod offline;
