@@ -13,6 +13,7 @@ use super::{Agent, within};
 use crate::backup::archive::ArchiveError;
 use crate::backup::archive::names::{HEARTBEAT, Heartbeat};
 use crate::backup::cluster::Cluster;
+use crate::tasks::Stop;
 
 /// Heartbeats within the takeover timeout.
 const HEARTBEATS: u32 = 4;
@@ -137,14 +138,22 @@ impl<'a> Election<'a> {
         Ok(self.read().await?.is_some_and(|read| read.process == self.process))
     }
 
-    /// Writes heartbeats while the cluster responds. Returns the name of the agent that took over.
-    pub(super) async fn hold(&mut self, uploads: &Uploads<'_>) -> String {
+    /// Writes heartbeats while the cluster responds. Returns the name of the agent that took over,
+    /// or `None` on `stop`. A write is not abandoned, because it might land after the release.
+    pub(super) async fn hold(&mut self, uploads: &Uploads<'_>, stop: &Stop) -> Option<String> {
         let limit = self.agent.settings.takeover_timeout;
         let mut written = Instant::now();
         loop {
-            sleep(limit / HEARTBEATS).await;
-            let result = match self.read().await {
-                Ok(Some(other)) if self.is_rival(&other) => return other.agent,
+            let reading = async {
+                sleep(limit / HEARTBEATS).await;
+                self.read().await
+            };
+            let read = tokio::select! {
+                read = reading => read,
+                () = stop.stopped() => return None,
+            };
+            let result = match read {
+                Ok(Some(other)) if self.is_rival(&other) => return Some(other.agent),
                 Ok(_) if self.agent.last_seen().0 < written => Ok(()),
                 Ok(_) => {
                     written = Instant::now();

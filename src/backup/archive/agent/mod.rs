@@ -120,10 +120,7 @@ impl Agent {
                 self.monitor.info(&format!("writes the archive {}", self.store.location()));
                 let ending = Stop::new();
                 let holding = async {
-                    let rival = tokio::select! {
-                        rival = election.hold(&uploads) => Some(rival),
-                        () = stop.stopped() => None,
-                    };
+                    let rival = election.hold(&uploads, stop).await;
                     ending.stop();
                     rival
                 };
@@ -135,7 +132,7 @@ impl Agent {
             }
             self.drain(&uploads).await?;
             // Without the release, another agent only waits for the takeover timeout.
-            let _ = timeout(REQUEST_TIMEOUT, election.release(&uploads)).await;
+            let _ = timeout(DRAIN_TIMEOUT, election.release(&uploads)).await;
             Ok(())
         };
         tokio::select! {
@@ -147,7 +144,7 @@ impl Agent {
     async fn check_settings(&self) -> Result<(), ArchiveError> {
         scratch_file(&self.settings.scratch_dir)?;
         self.store.create().await?;
-        let reading = async {
+        let reading = async || {
             let (cluster, _) = self.connect().await?;
             within(cluster.auth_state()).await?;
             within(cluster.check_is_root()).await
@@ -155,13 +152,17 @@ impl Agent {
         let is_final = |code| {
             matches!(code, Code::PermissionDenied | Code::Unauthenticated | Code::InvalidArgument)
         };
-        match reading.await {
-            Err(BackupError::Rpc { status, .. }) if is_final(status.code()) => {
-                Err(ArchiveError::Refused(status.message().to_owned()))
+        loop {
+            match reading().await {
+                Ok(()) => return Ok(()),
+                Err(BackupError::Rpc { status, .. }) if is_final(status.code()) => {
+                    return Err(ArchiveError::Refused(status.message().to_owned()));
+                }
+                Err(BackupError::TooOld) => return Err(ArchiveError::TooOld),
+                // The cluster may still be starting.
+                Err(error) => self.monitor.failed(Operation::Cluster, &error),
             }
-            Err(BackupError::TooOld) => Err(ArchiveError::TooOld),
-            // The cluster may still be starting.
-            _ => Ok(()),
+            sleep(RETRY_PAUSE).await;
         }
     }
 

@@ -65,6 +65,7 @@ pub struct Monitor {
     registry: Registry,
     pub(super) active: IntGauge,
     pub(super) timelines: IntCounter,
+    pub(super) received: IntGauge,
     lag: IntGauge,
     revision: IntGauge,
     last_success: IntGauge,
@@ -95,6 +96,10 @@ impl Monitor {
             timelines: registry.counter(
                 "etcd_rs_archive_timelines_started_total",
                 "Timelines that this agent began because the last one could not go on.",
+            ),
+            received: gauge(
+                "etcd_rs_archive_received_revision",
+                "The newest revision that this agent has read; the spool holds what the store lacks.",
             ),
             lag: gauge(
                 "etcd_rs_archive_lag_seconds",

@@ -137,6 +137,7 @@ impl<'a> Timeline<'a> {
                 self.seal_records(&mut open);
             }
         }
+        self.agent.monitor.received.set(open.last);
         self.progress.send_modify(|progress| progress.revision = open.last);
     }
 
