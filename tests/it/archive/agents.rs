@@ -66,12 +66,13 @@ async fn an_agent_that_is_killed_at_any_point_leaves_no_gap() {
     let (endpoints, mut random) = (endpoints(&cluster), Rng::with_seed(49));
     // The agents spend their time within writes, and so die there.
     archive.set_rules("sync / slow 20\nrename / slow 20\n");
-    let flags = ["--snapshot-interval=1s"];
-    drop(archive.agent(&endpoints, &flags));
+    drop(archive.agent(&endpoints, &[]));
     let load = Load::start(&cluster, random.u64(..));
     for round in 0..5 {
-        let mut agent = archive.launch(&endpoints, &flags);
-        if round % 3 == 2 {
+        let takes_snapshots = round == 2;
+        let flags = takes_snapshots.then_some("--snapshot-interval=1s");
+        let mut agent = archive.launch(&endpoints, flags.as_slice());
+        if takes_snapshots {
             let before = unfinished_snapshots(&archive);
             eventually("an upload", || (unfinished_snapshots(&archive) > before).then_some(()));
         } else {

@@ -7,7 +7,7 @@ use fastrand::Rng;
 
 use super::agents::assert_unbroken;
 use super::harness::state::{History, compact};
-use super::harness::{Archive, assert_mentions, endpoints, single, write, write_watched};
+use super::harness::{Archive, assert_mentions, endpoints, single, write};
 use crate::durability::power::{Disk, walk};
 use crate::support::cluster::requests::put;
 
@@ -18,15 +18,18 @@ async fn a_full_failing_slow_or_unmounted_disk_costs_no_revision_while_compactio
     let mut during = Vec::new();
     for rules in ["write / 28", "sync / 5", "rename / 5"] {
         archive.set_rules(rules);
-        let last = write_watched(&cluster, rules, 10).await;
+        let last = write(&client, rules, 10).await;
+        agent.wait_received(last);
         during.push(History::of(&client).await);
         agent.wait_store_failure();
+        // The first fault is logged at once; later ones may fall under the limit of the log's rate.
+        let is_logged = |line: &str| line.contains("No space left on device").then_some(());
+        agent.process.wait_line("the disk's error", is_logged);
         assert!(agent.metric("revision") < last as f64);
         compact(&client, last).await;
         archive.set_rules("");
         agent.wait_revision(last);
     }
-    assert_mentions(&agent.process.output().join("\n"), &["No space left on device"]);
 
     archive.set_rules("sync / slow 300");
     agent.wait_revision(write(&client, "slow", 10).await);
@@ -56,28 +59,27 @@ async fn a_full_spool_holds_up_no_write_and_hides_no_gap() {
     agent.wait_revision(write(&client, "before", 3).await);
     let before = History::of(&client).await;
     archive.set_rules("write / 28");
-    let mut random = Rng::with_seed(1);
-    let mut last = 0;
-    for _ in 0..40 {
-        let value: String =
-            std::iter::repeat_with(|| random.alphanumeric()).take(200_000).collect();
-        last = put(&client, "large", &value).await;
+    // More than one segment takes, so that the agent has to queue them.
+    let value = "v".repeat(1 << 20);
+    for _ in 0..5 {
+        put(&client, "large", &value).await;
     }
-    agent.wait_store_failure();
-    compact(&client, last).await;
+    agent
+        .process
+        .wait_line("a full spool", |line| line.contains("the spool is full").then_some(()));
+    let missed = write(&client, "missed", 3).await;
+    compact(&client, missed).await;
+    let began = write(&client, "first of the next timeline", 1).await;
     archive.set_rules("");
+    agent.wait_timelines(2);
     let last = write(&client, "after", 3).await;
-    agent.wait_revision(last);
-    agent.wait_metric("last_snapshot_timestamp_seconds", |time| time > 0.0);
-    archive.wait_polled(&client).await;
     agent.stop();
 
-    // Whether the compaction has overtaken the agent depends on what its connection had buffered.
-    let newest = History::of(&client).await;
     archive.assert_restores(&before, &[]).await;
-    assert_eq!(archive.restored_state(&[]).await.history, newest);
-    assert_eq!(archive.spans().len(), archive.timelines().len());
-    archive.succeeds(&["verify"]);
+    let [(1, end), second] = archive.spans()[..] else { panic!("{}", archive.list()) };
+    assert!(end > before.revision && end <= missed - 3, "{end}");
+    assert_eq!(second, (began, last));
+    assert_mentions(&archive.succeeds(&["list"]), &["gap"]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -157,12 +157,13 @@ async fn three_members_restored_to_one_revision_form_a_cluster() {
     let agent = archive.agent(&endpoints(&source), &[]);
     let client = source.client(0);
     put_held(&client, "held", grant(&client, 5000).await).await;
+    archive.wait_polled(&client).await;
     write(&client, "wanted", 10).await;
     let wanted = State::of(&client).await;
     write(&client, "unwanted", 10).await;
     agent.stop();
 
-    let mut cluster = Cluster::found(Plan::of(3));
+    let mut cluster = Cluster::found(Plan::of(3).paced(100, 5_000));
     for member in &cluster.members {
         archive.succeeds(&[
             "restore",

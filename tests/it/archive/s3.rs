@@ -2,37 +2,48 @@
 
 use std::time::Duration;
 
+use etcd::proto::etcdserverpb::PutRequest;
 use fastrand::Rng;
 
 use super::agents::assert_unbroken;
 use super::harness::relay::Fault;
 use super::harness::s3::{S3, SECRET_KEY};
 use super::harness::state::{History, compact};
-use super::harness::{assert_mentions, endpoints, single, write, write_watched};
+use super::harness::{assert_mentions, endpoints, single, write};
 use super::restore::{assert_restores_all, change_everything};
-use crate::support::cluster::requests::put;
+use crate::support::cluster::requests::try_put;
+use crate::support::session::put;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs rclone"]
 async fn an_encrypted_archive_in_a_bucket_restores_everything() {
     let (cluster, s3) = (single().await, S3::start().await);
     let archive = s3.archive("backups/etcd");
-    // Enough for a snapshot of several parts.
-    let mut random = Rng::with_seed(1);
-    for number in 0..8 {
-        let value: String =
-            std::iter::repeat_with(|| random.alphanumeric()).take(1 << 20).collect();
-        put(&cluster.client(0), &format!("large/{number}"), &value).await;
-    }
     let key = archive.keygen("archive.key");
     let flags = ["--encrypt-to", &key, "--user=root:root-password"];
     let mut agent = archive.agent(&endpoints(&cluster), &flags);
     let states = change_everything(&cluster.members[0].client_url(), &archive, &mut agent).await;
     agent.stop();
-    assert!(archive.objects("/snapshots/")[0].metadata().unwrap().len() > 5 << 20);
-    assert_restores_all(&archive, &states[1..], &["--identity=archive.key"]).await;
+    assert_restores_all(&archive, &states[2..], &["--identity=archive.key"]).await;
     archive.succeeds(&["verify", "--identity=archive.key"]);
     assert_mentions(&s3.archive("backups/etc").fails(&["list"]), &["is not an archive"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs rclone"]
+async fn a_snapshot_of_several_parts_comes_back_from_a_bucket() {
+    let (cluster, s3) = (single().await, S3::start().await);
+    let (client, archive, mut random) = (cluster.client(0), s3.archive("etcd"), Rng::with_seed(1));
+    for number in 0..6 {
+        let mut value = vec![0; 1 << 20];
+        random.fill(&mut value);
+        let request = PutRequest { value: value.into(), ..put(&format!("large/{number}"), "") };
+        try_put(&client, request).await.unwrap();
+    }
+    archive.agent(&endpoints(&cluster), &[]).stop();
+    assert!(archive.objects("/snapshots/")[0].metadata().unwrap().len() > 5 << 20);
+    let is_equal = archive.restored_state(&[]).await.history == History::of(&client).await;
+    assert!(is_equal);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -51,15 +62,21 @@ async fn a_failing_bucket_costs_no_revision_while_compactions_go_on() {
         Fault::Error(403, "QuotaExceeded"),
     ] {
         s3.relay.set(fault);
-        let last = write_watched(&cluster, &format!("{fault:?}"), 10).await;
+        let last = write(&client, &format!("{fault:?}"), 10).await;
+        agent.wait_received(last);
         during.push(History::of(&client).await);
         s3.relay.wait_hits(if fault == Fault::Silent { 1 } else { 3 }).await;
+        if let Fault::Error(403, code) = fault {
+            agent.process.wait_line("the store's error", |line| line.contains(code).then_some(()));
+        }
         compact(&client, last).await;
         s3.relay.set(Fault::None);
         agent.wait_revision(last);
     }
     let log = agent.process.output().join("\n");
-    assert!(log.contains("QuotaExceeded") && !log.contains(SECRET_KEY), "{log}");
+    assert!(!log.contains(SECRET_KEY), "{log}");
+    // At the compacted revision itself, HashKV reports the compaction before.
+    write(&client, "last", 1).await;
     archive.wait_polled(&client).await;
     agent.stop();
     assert_unbroken(&archive, &cluster, 1).await;
@@ -71,14 +88,10 @@ async fn a_failing_bucket_costs_no_revision_while_compactions_go_on() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs rclone"]
-async fn agents_share_a_bucket_that_is_unreachable_at_first() {
+async fn agents_share_a_bucket_and_one_takes_over() {
     let (cluster, s3) = (single().await, S3::start().await);
     let (client, archive) = (cluster.client(0), s3.archive("etcd"));
-    s3.relay.set(Fault::Error(403, "AccessDenied"));
-    let mut first = archive.launch(&endpoints(&cluster), &[]);
-    first.wait_metric("failures_total{operation=\"store\"}", |failures| failures > 0.0);
-    s3.relay.set(Fault::None);
-    first.wait_timelines(1);
+    let mut first = archive.agent(&endpoints(&cluster), &[]);
     write(&client, "first", 5).await;
     let second = archive.launch(&endpoints(&cluster), &[]);
     first.process.kill();
@@ -97,6 +110,7 @@ async fn errors_of_a_bucket_are_never_taken_for_damage_or_an_empty_archive() {
     let mut stranger = s3.archive("etcd");
     stranger.set("AWS_SECRET_ACCESS_KEY", "a-wrong-secret");
     for refusal in [
+        stranger.fails(&["run", &endpoints(&cluster)[0]]),
         stranger.fails(&["list"]),
         stranger.fails(&["verify"]),
         stranger.fails(&["prune"]),

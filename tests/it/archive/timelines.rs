@@ -21,13 +21,14 @@ async fn a_compaction_that_overtakes_the_agent_leaves_a_gap_that_is_shown() {
     let missed = write(&client, "missed", 10).await;
     let in_the_gap = etcd::types::clock::unix_time().as_secs_f64();
     compact(&client, missed).await;
+    let began = write(&client, "first of the next timeline", 1).await;
 
     let mut agent = archive.agent(&endpoints, &[]);
     assert_eq!(agent.metric("timelines_started_total"), 1.0);
-    assert_mentions(&agent.process.output().join("\n"), &["compact"]);
+    agent.process.wait_line("the reason", |line| line.contains("has overtaken").then_some(()));
     let last = write(&client, "after", 5).await;
     agent.stop();
-    assert_eq!(archive.spans(), [(1, before.revision), (missed, last)]);
+    assert_eq!(archive.spans(), [(1, before.revision), (began, last)]);
     assert_mentions(&archive.succeeds(&["list"]).to_lowercase(), &["gap"]);
     archive.refuses_restore(&[&format!("--to-revision={}", before.revision + 1)]);
     archive.refuses_restore(&[&format!("--to-time=@{in_the_gap:.3}")]);

@@ -12,6 +12,7 @@ use crate::support::server::Kind;
 fn undo(cluster: &Cluster, archive: &Archive, flags: &[&str]) -> Command {
     let mut command = Command::new(Kind::Ours.program("etcdctl"));
     command.env_clear().current_dir(archive.home()).env("ETCDCTL_ARCHIVE", &archive.location);
+    command.args(["--dial-timeout=60s", "--command-timeout=60s"]);
     command.args(["undo", "/p/", "--yes"]).args(endpoints(cluster)).args(flags);
     command
 }

@@ -24,7 +24,12 @@ struct Tool {
 
 impl Tool {
     fn of(server: &Server) -> Self {
-        Self { endpoints: server.address().to_owned(), flags: Vec::new() }
+        Self::at(server.address().to_owned())
+    }
+
+    fn at(endpoints: String) -> Self {
+        let flags = ["--command-timeout=1m", "--dial-timeout=1m"].map(String::from).into();
+        Self { endpoints, flags }
     }
 
     fn command(&self) -> Command {
@@ -222,8 +227,8 @@ async fn undo_needs_only_the_prefix_in_the_production_profile() {
     // A long election timeout: the test's own writes are not retried.
     let cluster = Cluster::start(Plan::production().paced(100, 5_000)).await;
     let urls: Vec<String> = cluster.members.iter().map(|one| one.client_url()).collect();
-    let mut tool = Tool { endpoints: urls.join(","), flags: cluster.client_flags() };
-    tool.flags.extend(["--command-timeout=1m", "--dial-timeout=1m"].map(String::from));
+    let mut tool = Tool::at(urls.join(","));
+    tool.flags.extend(cluster.client_flags());
     tool.ok("role add p");
     tool.ok("role grant-permission p readwrite /p/ --prefix");
     tool.ok("user add p:password");
@@ -252,7 +257,7 @@ fn the_whole_revision_of_a_deletion_is_reverted_unless_written_since() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_deletion_is_found_far_back_in_the_history() {
     let cluster = Cluster::start(Plan::of(1)).await;
-    let tool = Tool { endpoints: cluster.members[0].client_address(), flags: Vec::new() };
+    let tool = Tool::at(cluster.members[0].client_address());
     tool.txn(&["put /p/a 1", "put /p/b 1"]);
     tool.ok("del /p/a");
     tool.ok("del /p/b");

@@ -70,6 +70,11 @@ impl Agent {
         self.wait_metric("revision", |stored| stored >= revision as f64);
     }
 
+    /// Waits until the agent has read a revision, which a compaction then cannot take from it.
+    pub(in crate::archive) fn wait_received(&mut self, revision: i64) {
+        self.wait_metric("received_revision", |received| received >= revision as f64);
+    }
+
     /// Waits until the heartbeat says that the store has every revision up to this call.
     pub(in crate::archive) fn catch_up(&mut self) {
         let called = unix_time().as_millis();

@@ -226,16 +226,6 @@ pub(super) async fn write(client: &Client, label: &str, count: usize) -> i64 {
     revision
 }
 
-/// Like [`write`], and waits until the member has sent the revisions to its only watcher. From then
-/// on a compaction does not take them from the agent.
-pub(super) async fn write_watched(cluster: &Cluster, label: &str, count: usize) -> i64 {
-    let sent = || cluster.metric(0, "etcd_debugging_mvcc_events_total").unwrap();
-    let enough = sent() + count as f64;
-    let revision = write(&cluster.client(0), label, count).await;
-    eventually("the events to be sent", || (sent() >= enough).then_some(()));
-    revision
-}
-
 pub(super) fn succeeds(command: &mut Command) -> String {
     let ended = command.output().unwrap();
     assert!(ended.status.success(), "{command:?}: {}", printed(&ended));

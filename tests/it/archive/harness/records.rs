@@ -14,7 +14,7 @@ use prost::Message;
 use super::Archive;
 use super::state::History;
 use crate::support::cluster::requests::rpc;
-use crate::support::wait::eventually;
+use crate::support::wait::{LIMIT, eventually_for};
 
 /// What the agent finds by polling.
 #[derive(Debug, Default, PartialEq)]
@@ -36,7 +36,8 @@ impl Archive {
             compacted: History::of(client).await.compacted.max(0),
         };
         let mut segments = std::collections::BTreeMap::new();
-        eventually(&format!("the archive to have {expected:?}"), || {
+        // After a slow poll the agent pauses for up to a minute.
+        eventually_for(3 * LIMIT, &format!("the archive to have {expected:?}"), || {
             for object in self.objects(&format!("{}/changes/", self.timelines().last()?)) {
                 if !segments.contains_key(&object) {
                     // The S3 server may still be writing the file.
