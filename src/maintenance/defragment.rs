@@ -132,7 +132,7 @@ impl Defragmenter {
             );
             return Ok(());
         }
-        let needed = sizes.in_use;
+        let needed = sizes.stored();
         if !self.space.takes(needed) {
             return Err(DefragmentError::NoSpace { needed });
         }
@@ -212,7 +212,7 @@ fn refusal(error: StateError, sizes: Sizes) -> Result<DefragmentError, StateErro
     match error {
         StateError::Storage(StorageError::Stalled { .. }) => Ok(DefragmentError::Busy),
         StateError::Storage(StorageError::NoSpaceToMerge) => {
-            Ok(DefragmentError::NoSpace { needed: sizes.in_use })
+            Ok(DefragmentError::NoSpace { needed: sizes.stored() })
         }
         error => Err(error),
     }
@@ -227,12 +227,12 @@ fn next_pause(pause: Duration, is_waste: bool) -> Duration {
 /// Whether defragmenting frees enough: the files exceed the live data, or much was deleted since
 /// the last one, when `merged` bytes had been deleted. Compression can hide the first condition.
 fn is_worth_it(sizes: Sizes, merged: u64) -> bool {
-    let waste = sizes.allocated.saturating_sub(sizes.in_use).max(sizes.freed.abs_diff(merged));
-    waste > (sizes.in_use / 8).max(scaled(MIN_WASTE))
+    let waste = sizes.allocated.saturating_sub(sizes.stored()).max(sizes.freed.abs_diff(merged));
+    waste > (sizes.stored() / 8).max(scaled(MIN_WASTE))
 }
 
 fn is_mostly_waste(sizes: Sizes) -> bool {
-    sizes.allocated.saturating_sub(sizes.in_use) > 2 * sizes.in_use + scaled(MIN_AUTO_WASTE)
+    sizes.allocated.saturating_sub(sizes.stored()) > 2 * sizes.stored() + scaled(MIN_AUTO_WASTE)
 }
 
 #[cfg(test)]
@@ -264,7 +264,8 @@ mod tests {
     #[test]
     fn a_disk_that_cannot_keep_up_is_busy_and_other_failures_end_the_process() {
         let stalled = StorageError::Stalled { space: "records", seconds: 61, sealed: 1, runs: 0 };
-        let refusal = |error| refusal(error, Sizes { allocated: 9, in_use: 7, freed: 0 });
+        let refusal =
+            |error| refusal(error, Sizes { allocated: 9, in_use: 7, freed: 0, overhead: 0 });
         assert!(matches!(refusal(stalled.into()), Ok(DefragmentError::Busy)));
         assert!(refusal(StateError::Incomplete("a lease is gone".to_owned())).is_err());
     }
@@ -284,7 +285,12 @@ mod tests {
     #[test]
     fn defragmentation_needs_enough_waste() {
         let judged = |allocated: u64, in_use: u64| {
-            let sizes = Sizes { allocated: allocated << 20, in_use: in_use << 20, freed: 7 << 20 };
+            let sizes = Sizes {
+                allocated: allocated << 20,
+                in_use: in_use << 20,
+                freed: 7 << 20,
+                overhead: 0,
+            };
             (is_worth_it(sizes, 7 << 20), is_mostly_waste(sizes))
         };
         assert_eq!(judged(1, 1), (false, false));
@@ -293,7 +299,9 @@ mod tests {
         assert_eq!(judged(3_000, 1_000), (true, false));
         assert_eq!(judged(3_100, 1_000), (true, true));
         assert_eq!(judged(100, 0), (true, true));
-        let packed = Sizes { allocated: 10 << 20, in_use: 10 << 20, freed: 9 << 20 };
+        let packed = Sizes { allocated: 10 << 20, in_use: 10 << 20, freed: 9 << 20, overhead: 0 };
         assert_eq!((is_worth_it(packed, 8 << 20), is_worth_it(packed, 0)), (false, true));
+        let encrypted = Sizes { allocated: 15 << 20, overhead: 5 << 20, ..packed };
+        assert!(!is_worth_it(encrypted, 9 << 20));
     }
 }

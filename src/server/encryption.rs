@@ -12,6 +12,7 @@ pub(super) fn apply(
     reporter: &StatusReporter,
     registry: &Registry,
 ) -> Result<(), ServerError> {
+    data_dir.save_keyring()?;
     if data_dir.needs_key_change() {
         reporter.set_phase(Phase::Working("rewriting the store for a change of encryption"));
         tracing::info!("rewriting the store for a change of encryption");

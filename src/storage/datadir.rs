@@ -22,7 +22,7 @@ use rustix::fs::{FlockOperation, flock};
 use rustix::io::{Errno, retry_on_intr};
 use tracing::warn;
 
-use super::encryption::{Cipher, Keyring, MasterKeys};
+use super::encryption::{Cipher, DataKey, Keyring, MasterKeys};
 use super::error::StorageError;
 use super::format::{self, Header, Phase};
 use super::generations::Generations;
@@ -84,12 +84,11 @@ impl DataDir {
         let (found, locks) = lock_and_find(&layout, wal_dir)?;
         let Some(mut header) = found else { return Self::begin(layout, locks, masters) };
         let stored = header.keyring.clone();
-        let keys = Keys::for_start(&layout, &mut header.keyring, masters)?;
+        let mut keys = Keys::for_start(&layout, &mut header.keyring, masters)?;
         header.store = Some(header.store.map_or_else(|| new_store_id(root), Ok)?);
         match headers::write(&layout, &header) {
             // Ignore a full disk: startup waits for space and writes the format header again later.
-            // A change of key that is taken back must be so on disk before the state is replaced.
-            Err(error) if error.is_no_space() && header.keyring.previous == stored.previous => {}
+            Err(error) if error.is_no_space() => keys.is_unsaved = header.keyring != stored,
             written => written?,
         }
         Self::with_folders(layout, header, keys, locks)
@@ -237,7 +236,7 @@ fn claim_wal(root: &Path, wal_dir: Option<&Path>) -> Result<Option<Lock>, Storag
 }
 
 fn keyring_of(key: &Key) -> Keyring {
-    Keyring { key: key.as_ref().map(|key| key.wrapped.clone()), previous: None }
+    Keyring { key: key.as_ref().map(DataKey::stored), previous: None }
 }
 
 fn new_store_id(root: &Path) -> Result<u64, StorageError> {

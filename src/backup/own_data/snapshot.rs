@@ -46,7 +46,7 @@ impl MemberCopy {
         folder: &Path,
         skip_wal: bool,
     ) -> Result<Self, BackupError> {
-        let cipher = member.cipher(keys)?;
+        let cipher = if skip_wal { member.state_cipher(keys)? } else { member.cipher(keys)? };
         let wal = if skip_wal { None } else { Some(member.wal()?) };
         DirBuilder::new().mode(0o700).create(folder).map_err(StorageError::io("create", folder))?;
         let folder = WorkFolder(folder.to_path_buf());

@@ -32,6 +32,7 @@ use super::{apply, quota};
 use crate::proto::etcdserverpb::{RangeRequest, RangeResponse, TxnRequest, TxnResponse};
 use crate::proto::internal::request::Op;
 use crate::proto::mvccpb::KeyValue;
+use crate::storage::encryption::Cipher;
 use crate::storage::engine::Space;
 use crate::types::ids::LeaseId;
 use crate::types::range::KeyRange;
@@ -51,6 +52,15 @@ pub struct Sizes {
     pub in_use: u64,
     /// Bytes of all records that compactions have deleted.
     pub freed: u64,
+    /// Bytes that encryption adds to the live records.
+    pub overhead: u64,
+}
+
+impl Sizes {
+    /// Bytes that the live records take on disk, before compression.
+    pub fn stored(self) -> u64 {
+        self.in_use + self.overhead
+    }
 }
 
 /// The readers' side of the state machine. Clones share it; no call makes apply wait.
@@ -418,7 +428,8 @@ impl Reader {
         let in_use = state.live;
         // Data still in memtables has no disk space yet, so report at least the size in use.
         let allocated = state.records.engine.disk_bytes().max(in_use);
-        Sizes { allocated, in_use, freed: state.freed }
+        let each = state.records.engine.cipher().map_or(0, |_| Cipher::OVERHEAD as u64);
+        Sizes { allocated, in_use, freed: state.freed, overhead: each * state.root.revisions() }
     }
 
     /// Whether records dropped by a compaction or a v2 history trim are still to be deleted.

@@ -15,7 +15,7 @@ use std::path::Path;
 
 use super::keys::{Key, cipher};
 use super::{DataDir, StorageError, headers};
-use crate::storage::encryption::{Cipher, Keyring, Previous};
+use crate::storage::encryption::{Cipher, DataKey, Keyring, Previous};
 use crate::storage::engine::{Engine, Options, Space};
 use crate::storage::format;
 use crate::storage::generations::{Generations, valid_number};
@@ -33,6 +33,16 @@ pub enum KeyChangeError {
 }
 
 impl DataDir {
+    /// Writes the header if opening found no space for a key that was wrapped anew, or for a change
+    /// that was taken back. Call it before the member serves or reports its master key.
+    pub fn save_keyring(&mut self) -> Result<(), StorageError> {
+        if self.keys.is_unsaved {
+            headers::write(&self.layout, &self.header)?;
+            self.keys.is_unsaved = false;
+        }
+        Ok(())
+    }
+
     /// Whether the store is not wholly under the master key that it was opened with.
     pub fn needs_key_change(&self) -> bool {
         self.keys.previous.is_some() || self.keys.next.is_some()
@@ -66,7 +76,7 @@ impl DataDir {
         })?;
         let state = valid_number(&self.layout.states())?;
         let previous = Some(Previous { key: self.header.keyring.key.take(), state });
-        self.header.keyring = Keyring { key: next.as_ref().map(|it| it.wrapped.clone()), previous };
+        self.header.keyring = Keyring { key: next.as_ref().map(DataKey::stored), previous };
         headers::write(&self.layout, &self.header)?;
         fresh.make_valid()?;
         self.keys.previous = Some(std::mem::replace(&mut self.keys.current, next));

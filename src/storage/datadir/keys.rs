@@ -21,6 +21,8 @@ pub(super) struct Keys {
     pub(super) previous: Option<Key>,
     /// The key under which the store is to be rewritten, if that is due.
     pub(super) next: Option<Key>,
+    /// Whether a full disk has kept the header from getting a changed keyring.
+    pub(super) is_unsaved: bool,
 }
 
 impl Keys {
@@ -52,8 +54,8 @@ impl Keys {
             _ => Some(Self::generate(masters)?),
         };
         let current = current.map(|it| it.key);
-        keyring.key = current.as_ref().map(|key| key.wrapped.clone());
-        Ok(Self { current, previous, next })
+        keyring.key = current.as_ref().map(DataKey::stored);
+        Ok(Self { current, previous, next, is_unsaved: false })
     }
 
     /// The one key of a store, for a tool that leaves it under that key.
@@ -67,6 +69,16 @@ impl Keys {
         if keyring.previous.is_some() {
             return Err(StorageError::UnfinishedKeyChange { dir: layout.root.clone() });
         }
+        Self::of_state(layout, keyring, masters)
+    }
+
+    /// The key of the current state database, which has only one even during a change of key.
+    pub(super) fn of_state(
+        layout: &Layout,
+        mut keyring: Keyring,
+        masters: &MasterKeys,
+    ) -> Result<Key, StorageError> {
+        forget_unbegun_change(layout, &mut keyring)?;
         let opened = keyring.key.map(|wrapped| DataKey::open(&wrapped, masters, &layout.root));
         Ok(opened.transpose()?.map(|it| it.key))
     }

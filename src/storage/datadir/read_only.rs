@@ -38,7 +38,7 @@ impl StoreFiles {
 
     /// The ID of the master key that the store is under, or is changing to; `None` for plaintext.
     pub fn master_key_id(&self) -> Option<&str> {
-        self.keyring.key.as_ref().map(|key| key.master_id.as_str())
+        self.keyring.key.as_ref().map(|key| key.wrapped.master_id.as_str())
     }
 
     /// Whether a change of key is unfinished, so that some files may be as they were before it.
@@ -94,7 +94,13 @@ impl StoppedMember {
         let layout = Layout::with_member(&root, member, wal_dir);
         let (store, keyring) = match format::read(&layout.header())? {
             Some(header) if header.identity().is_none() => return Err(no_member(&layout)),
-            header => header.map(|header| (header.store, header.keyring)).unwrap_or_default(),
+            Some(header) => (header.store, header.keyring),
+            // The outer copy has the keys too, but says nothing about a renamed `member/`.
+            None => {
+                let outer = format::read(&layout.outer_header()).ok().flatten();
+                let outer = outer.filter(|_| layout.member.ends_with(MEMBER));
+                (None, outer.map(|header| header.keyring).unwrap_or_default())
+            }
         };
         Ok(Self { layout, store, keyring, _lock: lock })
     }
@@ -102,6 +108,11 @@ impl StoppedMember {
     /// What the WAL and the state database are encrypted with.
     pub fn cipher(&self, masters: &MasterKeys) -> Result<Option<Cipher>, StorageError> {
         Ok(Keys::for_tool(&self.layout, &self.keyring, masters)?.map(|key| key.cipher))
+    }
+
+    /// What the state database is encrypted with; known during a change of key, too.
+    pub fn state_cipher(&self, masters: &MasterKeys) -> Result<Option<Cipher>, StorageError> {
+        Ok(Keys::of_state(&self.layout, self.keyring.clone(), masters)?.map(|key| key.cipher))
     }
 
     /// The directory of the current state database.

@@ -16,7 +16,7 @@ const PLAINTEXT: &str = "none";
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Keyring {
     /// `None` for plaintext.
-    pub(crate) key: Option<WrappedKey>,
+    pub(crate) key: Option<StoredKey>,
     /// Set while some files may not be under `key` yet.
     pub(crate) previous: Option<Previous>,
 }
@@ -24,9 +24,17 @@ pub(crate) struct Keyring {
 /// What a store was under before a change of its key began.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Previous {
-    pub(crate) key: Option<WrappedKey>,
+    pub(crate) key: Option<StoredKey>,
     /// The number of the state database that is under it.
     pub(crate) state: u64,
+}
+
+/// A data key as the header holds it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct StoredKey {
+    pub(crate) wrapped: WrappedKey,
+    /// The key's [`Cipher::id`]. A key service with another key may return wrong bytes and no error.
+    fingerprint: u64,
 }
 
 impl Keyring {
@@ -58,20 +66,25 @@ impl Keyring {
     }
 }
 
-fn encode_key(key: Option<&WrappedKey>) -> String {
+fn encode_key(key: Option<&StoredKey>) -> String {
     key.map_or_else(
         || PLAINTEXT.to_owned(),
-        |key| format!("{} {}", hex(key.master_id.as_bytes()), hex(&key.bytes)),
+        |StoredKey { wrapped, fingerprint }| {
+            let master_id = hex(wrapped.master_id.as_bytes());
+            format!("{master_id} {} {fingerprint:016x}", hex(&wrapped.bytes))
+        },
     )
 }
 
-fn decode_key(text: &str) -> Option<Option<WrappedKey>> {
+fn decode_key(text: &str) -> Option<Option<StoredKey>> {
     if text == PLAINTEXT {
         return Some(None);
     }
-    let (master_id, bytes) = text.split_once(' ')?;
+    let (master_id, rest) = text.split_once(' ')?;
+    let (bytes, fingerprint) = rest.split_once(' ')?;
     let master_id = String::from_utf8(unhex(master_id)?).ok()?;
-    Some(Some(WrappedKey { master_id, bytes: unhex(bytes)? }))
+    let wrapped = WrappedKey { master_id, bytes: unhex(bytes)? };
+    Some(Some(StoredKey { wrapped, fingerprint: u64::from_str_radix(fingerprint, 16).ok()? }))
 }
 
 /// A data key that is ready for use.
@@ -96,17 +109,24 @@ impl DataKey {
         Ok(Self { cipher, wrapped: wrap(master, &bytes)? })
     }
 
+    pub(crate) fn stored(&self) -> StoredKey {
+        StoredKey { wrapped: self.wrapped.clone(), fingerprint: self.cipher.id() }
+    }
+
     /// Unwraps the data key of the store in `dir` with whichever master key fits.
     pub(crate) fn open(
-        wrapped: &WrappedKey,
+        stored: &StoredKey,
         masters: &MasterKeys,
         dir: &Path,
     ) -> Result<Unwrapped, StorageError> {
+        let StoredKey { wrapped, fingerprint } = stored;
         let mut failure = None;
         for (position, master) in masters.all().enumerate() {
             match master.unwrap_key(wrapped) {
                 Ok(Some(bytes)) => {
-                    let key = Self { cipher: Cipher::new(&bytes)?, wrapped: wrapped.clone() };
+                    let cipher = Cipher::new(&bytes).ok().filter(|it| it.id() == *fingerprint);
+                    let Some(cipher) = cipher else { continue };
+                    let key = Self { cipher, wrapped: wrapped.clone() };
                     let by_current = position == 0 && masters.current.is_some();
                     return Ok(Unwrapped { key, by_current, bytes });
                 }
@@ -117,7 +137,10 @@ impl DataKey {
         let (dir, master_id) = (dir.to_path_buf(), wrapped.master_id.escape_debug().to_string());
         let given: Vec<String> = masters.all().map(ToString::to_string).collect();
         Err(match failure {
-            Some(error) => error.into(),
+            Some(error) => {
+                let dir = dir.display();
+                KeyError(format!("{error}; {dir} is encrypted under master key {master_id}")).into()
+            }
             None if given.is_empty() => StorageError::MissingKey { dir, master_id },
             None => StorageError::WrongKey { dir, master_id, given: given.join(", ") },
         })
@@ -145,4 +168,50 @@ fn wrap(master: &dyn MasterKey, data_key: &[u8]) -> Result<WrappedKey, KeyError>
         return Ok(wrapped);
     };
     Err(KeyError(format!("master key {master} cannot be used: {why}; check the key service")))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fmt;
+    use std::sync::Arc;
+
+    use super::*;
+
+    /// A key service that does not authenticate what it decrypts.
+    struct Unauthenticated(u8);
+
+    impl fmt::Display for Unauthenticated {
+        fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+            write!(out, "service {}", self.0)
+        }
+    }
+
+    impl MasterKey for Unauthenticated {
+        fn id(&self) -> Result<String, KeyError> {
+            Ok(self.to_string())
+        }
+
+        fn wrap(&self, data_key: &[u8]) -> Result<WrappedKey, KeyError> {
+            let bytes = data_key.iter().map(|byte| byte ^ self.0).collect();
+            Ok(WrappedKey { master_id: self.id()?, bytes })
+        }
+
+        fn unwrap_key(&self, wrapped: &WrappedKey) -> Result<Option<Zeroizing<Vec<u8>>>, KeyError> {
+            Ok(Some(Zeroizing::new(self.wrap(&wrapped.bytes)?.bytes)))
+        }
+    }
+
+    #[test]
+    fn wrong_bytes_from_a_key_service_are_a_wrong_key() {
+        let key = DataKey::generate(&Unauthenticated(1)).unwrap();
+        let keyring = Keyring { key: Some(key.stored()), previous: None };
+        assert_eq!(Keyring::decode(&keyring.encode()), Some(keyring));
+        let mut masters = MasterKeys::default();
+        masters.current.replace(Arc::new(Unauthenticated(2)));
+        let refused = DataKey::open(&key.stored(), &masters, Path::new("data"));
+        assert!(matches!(refused, Err(StorageError::WrongKey { .. })));
+        masters.previous.push(Arc::new(Unauthenticated(1)));
+        let opened = DataKey::open(&key.stored(), &masters, Path::new("data")).unwrap();
+        assert_eq!((opened.key.cipher.id(), opened.by_current), (key.cipher.id(), false));
+    }
 }
