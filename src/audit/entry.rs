@@ -71,6 +71,7 @@ impl Access {
 }
 
 /// A key or range that a request names.
+#[derive(Clone)]
 pub struct Key {
     pub access: Access,
     pub range: KeyRange,

@@ -4,6 +4,7 @@ use std::fs::{File, TryLockError};
 use std::io::{self, BufRead, BufReader, Seek, SeekFrom};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
 
 use super::chain::{self, MAX_LINE_BYTES, Tail};
 use super::verify::open_log;
@@ -12,6 +13,8 @@ use crate::telemetry::logging::{Rotating, Rotation, backups_of};
 
 /// How much of a file's end is searched first for its last intact line.
 const TAIL_BYTES: u64 = 4 * MAX_LINE_BYTES as u64;
+/// How long after a failed rotation the next is tried.
+const ROTATION_RETRY: Duration = Duration::from_secs(60);
 
 struct LogFile {
     path: PathBuf,
@@ -21,6 +24,7 @@ struct LogFile {
     reopen: bool,
     /// Whether the file's name may not be durable yet.
     is_new: bool,
+    rotation_failed: Option<Instant>,
 }
 
 /// Opens the file for appending, and finds where its chain ends.
@@ -33,7 +37,8 @@ pub(super) fn open(path: &Path, rotation: &str) -> io::Result<(Box<dyn Output>, 
     lock(file.file())?;
     let (tail, is_torn) = tail(path)?;
     let path = path.to_path_buf();
-    Ok((Box::new(LogFile { path, file, is_torn, reopen: false, is_new: true }), tail))
+    let log = LogFile { path, file, is_torn, reopen: false, is_new: true, rotation_failed: None };
+    Ok((Box::new(log), tail))
 }
 
 fn lock(file: &File) -> io::Result<()> {
@@ -103,8 +108,11 @@ impl LogFile {
 
     fn rotate(&mut self) -> io::Result<()> {
         self.file.file().sync_data()?;
-        self.file.rotate()?;
         self.is_new = true;
+        if let Err(error) = self.file.rotate() {
+            tracing::error!(%error, "cannot rotate the audit log; it grows beyond its size limit");
+            self.rotation_failed = Some(Instant::now());
+        }
         lock(self.file.file())
     }
 }
@@ -120,7 +128,8 @@ impl Output for LogFile {
             self.file.append(b"\n", &mut 0)?;
             self.is_torn = false;
         }
-        if *written == 0 && self.file.is_full(lines.len()) {
+        let may_rotate = self.rotation_failed.is_none_or(|at| at.elapsed() >= ROTATION_RETRY);
+        if *written == 0 && may_rotate && self.file.is_full(lines.len()) {
             self.rotate()?;
         }
         self.file.append(lines, written)

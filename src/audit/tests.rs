@@ -157,6 +157,11 @@ fn only_an_anchor_shows_a_cut_end_or_a_rewritten_chain() {
         assert!(verify(&bad, None).is_ok());
         assert!(verify(&bad, Some(&anchor)).unwrap_err().contains(&anchor));
     }
+    let real = lines(&[Entry::of_log(entry::START), put(b"a")]).concat();
+    let anchor = verify(&real, None).unwrap().last_hash;
+    let prepended = good.concat() + &real;
+    assert_eq!(verify(&prepended, None).unwrap().new_chains, 1);
+    assert!(verify(&prepended, Some(&anchor)).unwrap_err().contains("proves nothing"));
 }
 
 #[test]

@@ -143,7 +143,14 @@ impl Verifier {
         }
         report.ends_with_stop = event.method == STOP;
         report.lines += 1;
-        self.anchor.take_if(|anchor| anchor.as_bytes() == link.hash);
+        let is_anchor = self.anchor.take_if(|anchor| anchor.as_bytes() == link.hash).is_some();
+        if is_anchor && report.new_chains > 0 {
+            return Err(format!(
+                "the anchor is {}, but proves nothing about the lines before its chain began at seq 1: \
+                 check each chain alone, with an anchor of its own",
+                position()
+            ));
+        }
         self.last = Some(link);
         Ok(())
     }

@@ -4,7 +4,8 @@ use std::fs;
 
 use serde_json::json;
 
-use super::{LOG, TO_FILE, get, keys, line, matching, put, start, stop};
+use super::{LOG, TO_FILE, get, keys, line, matching, post, put, start, stop};
+use crate::support::http;
 use crate::support::process::Process;
 use crate::support::server::{ALONE, Kind};
 use crate::support::websocket::Socket;
@@ -45,6 +46,33 @@ fn sighup_reloads_the_policy_and_a_bad_one_leaves_the_old() {
     let wanted =
         [("put", "/a/1"), ("get", "/b/2"), ("watch", "x"), ("get", "/b/3"), ("watch", "x")];
     assert_eq!(recorded, wanted.map(|(op, key)| keys(op, key)));
+}
+
+#[test]
+fn a_prefix_selects_previous_values_and_discovery_and_an_invalid_txn_has_one_line() {
+    let dir = tempfile::tempdir().unwrap();
+    let policy = dir.path().join("policy.yml");
+    let rules = "rules:\n- {record: true, kinds: [read], prefixes: [a]}\n\
+                 - {record: true, prefixes: [/_etcd/v2/discovery/]}";
+    fs::write(&policy, rules).unwrap();
+    let flag = format!("--audit-log-policy-file={}", policy.display());
+    let mut server = start(&[&flag, "--enable-v2"]);
+    let log = server.home().join(LOG);
+    let request = json!({"key": "YQ==", "prev_kv": true});
+    assert_eq!(put(&server, "a").status, 200);
+    assert_eq!(post(&server, "/v3/kv/put", &request).status, 200);
+    let txn = json!({"success": [{"request_delete_range": request}]});
+    assert_eq!(post(&server, "/v3/kv/txn", &txn).status, 200);
+    let nested = json!({"compare": vec![json!({"key": "YQ=="}); 5000]});
+    let invalid = json!({"success": [{"request_txn": nested}]});
+    assert_ne!(post(&server, "/v3/kv/txn", &invalid).status, 200);
+    assert_eq!(http::request(server.address(), "GET", "/new").status, 200);
+    stop(&mut server);
+    let recorded = matching(&log, &json!({"kind": "write"}));
+    let methods: Vec<_> = recorded.iter().map(|line| line["method"].as_str().unwrap()).collect();
+    assert_eq!(methods, ["Put", "Txn", "Txn", "GET"]);
+    assert_eq!(recorded[0]["keys"][1], json!({"op": "get", "key": "a"}));
+    assert!(recorded[2]["keys"].is_null());
 }
 
 #[test]

@@ -90,6 +90,13 @@ impl Auditor {
         Ok(())
     }
 
+    pub(super) fn denied_renewal(&self, id: LeaseId, status: &Status) {
+        if let Some(mut call) = self.stream_request() {
+            call.entry().text("lease", &id.to_string());
+            call.refuse(status);
+        }
+    }
+
     /// Records the end of a stream, if an error has ended it.
     pub(super) fn end_stream(self, status: &Status) {
         if !matches!(status.code(), Code::Ok | Code::Cancelled) {
@@ -116,8 +123,10 @@ impl AuditedCall {
     /// Adds what the encoded request names.
     pub(super) fn describe(&mut self, message: &Bytes) {
         if let Some(method) = self.method {
+            let max_txn_ops = self.backend.settings.max_txn_ops;
             // The handler reports a request that cannot be decoded.
-            let _ = request::describe(&mut self.pending.entry, method, message.clone());
+            let _ =
+                request::describe(&mut self.pending.entry, method, message.clone(), max_txn_ops);
         }
     }
 

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use prost::{DecodeError, Message};
 
+use crate::api::check;
 use crate::api::grpc::services::read_only_txn::is_read_only;
 use crate::audit::{Access, Entry, Key, Kind};
 use crate::proto::etcdserverpb::alarm_request::AlarmAction;
@@ -16,6 +17,12 @@ use crate::proto::{v3electionpb as election, v3lockpb as lock};
 use crate::types::ids::{LeaseId, MemberId};
 use crate::types::method::Method;
 use crate::types::range::KeyRange;
+
+/// The keys of a larger transaction are listed only if it is valid: one with too many operations is
+/// refused anyway, and its lines could fill the queue.
+const SMALL_TXN_BYTES: usize = 1024;
+/// Deeper branches are named by their outer ones, since every key repeats the name.
+const MAX_BRANCH_DEPTH: usize = 3;
 
 /// The kind of a method's requests; `None` for health checks, which are never recorded.
 pub(in crate::api) const fn kind(method: Method) -> Option<Kind> {
@@ -42,6 +49,7 @@ pub(super) fn describe(
     entry: &mut Entry,
     method: Method,
     message: Bytes,
+    max_txn_ops: usize,
 ) -> Result<(), DecodeError> {
     match method {
         Method::Range | Method::RangeStream => {
@@ -53,17 +61,23 @@ pub(super) fn describe(
         }
         Method::Put => {
             let request = pb::PutRequest::decode(message)?;
-            entry.key(Access::Put, request.key, Bytes::new());
+            let range = KeyRange::Single(request.key);
+            operation(entry, Key { access: Access::Put, range, branch: None }, request.prev_kv);
             lease(entry, request.lease);
         }
         Method::DeleteRange => {
             let request = pb::DeleteRangeRequest::decode(message)?;
-            entry.key(Access::Delete, request.key, request.range_end);
+            let range = KeyRange::new(request.key, request.range_end);
+            operation(entry, Key { access: Access::Delete, range, branch: None }, request.prev_kv);
         }
         Method::Txn => {
+            let is_large = message.len() > SMALL_TXN_BYTES;
             let request = TxnRequest::decode(message)?;
             if is_read_only(&request) {
                 entry.kind = Kind::Read;
+            }
+            if is_large && check::txn(&request, max_txn_ops).is_err() {
+                return Ok(());
             }
             txn(entry, request, None);
         }
@@ -76,6 +90,13 @@ pub(super) fn describe(
         entry.scope = None;
     }
     Ok(())
+}
+
+/// An operation that returns the previous values also reads its keys.
+fn operation(entry: &mut Entry, key: Key, prev_kv: bool) {
+    let read = prev_kv.then(|| Key { access: Access::Get, ..key.clone() });
+    entry.keys.push(key);
+    entry.keys.extend(read);
 }
 
 fn lease(entry: &mut Entry, id: i64) {
@@ -94,14 +115,17 @@ fn txn(entry: &mut Entry, request: TxnRequest, branch: Option<&Arc<str>>) {
         if ops.is_empty() {
             continue;
         }
-        let branch: Arc<str> =
-            branch.map_or_else(|| name.into(), |outer| format!("{outer}.{name}").into());
+        let branch: Arc<str> = match branch {
+            None => name.into(),
+            Some(outer) if outer.split('.').count() >= MAX_BRANCH_DEPTH => Arc::clone(outer),
+            Some(outer) => format!("{outer}.{name}").into(),
+        };
         for request in ops.into_iter().filter_map(|op| op.request) {
-            let (access, key, end) = match request {
-                Request::RequestRange(get) => (Access::Get, get.key, get.range_end),
-                Request::RequestPut(put) => (Access::Put, put.key, Bytes::new()),
+            let (access, key, end, prev_kv) = match request {
+                Request::RequestRange(get) => (Access::Get, get.key, get.range_end, false),
+                Request::RequestPut(put) => (Access::Put, put.key, Bytes::new(), put.prev_kv),
                 Request::RequestDeleteRange(delete) => {
-                    (Access::Delete, delete.key, delete.range_end)
+                    (Access::Delete, delete.key, delete.range_end, delete.prev_kv)
                 }
                 Request::RequestTxn(nested) => {
                     txn(entry, nested, Some(&branch));
@@ -109,7 +133,7 @@ fn txn(entry: &mut Entry, request: TxnRequest, branch: Option<&Arc<str>>) {
                 }
             };
             let range = KeyRange::new(key, end);
-            entry.keys.push(Key { access, range, branch: Some(Arc::clone(&branch)) });
+            operation(entry, Key { access, range, branch: Some(Arc::clone(&branch)) }, prev_kv);
         }
     }
 }

@@ -188,6 +188,9 @@ async fn renew(
     let header = header::now(backend);
     let mut error = None;
     if let Some((index, status)) = first_denied(backend, &credentials, &ids).await {
+        if let Some((auditor, id)) = auditor.as_ref().zip(ids.get(index)) {
+            auditor.denied_renewal(*id, &status);
+        }
         ids.truncate(index);
         error = Some(status);
     }

@@ -70,7 +70,7 @@ pub(super) fn welcome() -> Router {
     )
 }
 
-fn all() -> Path {
+pub(super) fn all() -> Path {
     Path::parse("discovery")
 }
 
