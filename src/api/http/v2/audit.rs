@@ -14,10 +14,10 @@ use crate::types::range::KeyRange;
 
 /// Adds the v3 key of the node that a request of `/v2/keys` names.
 pub(in crate::api::http) async fn describe_request(entry: &mut Entry, request: &mut Request) {
-    let is_below = |prefix: &str| request.uri().path().starts_with(prefix);
-    if !is_below("/v2/keys") {
+    let target = request.uri().path();
+    if !target.starts_with("/v2/keys") {
         // The paths of the discovery service have no common prefix, and their tokens are secret.
-        if !["/v2/", "/v3", "/debug/"].into_iter().any(is_below) {
+        if !["/v2/", "/v3", "/debug/"].iter().any(|prefix| target.starts_with(prefix)) {
             let (start, end) = super::discovery::all().below();
             entry.scope = Some(KeyRange::Between(start, end));
         }
