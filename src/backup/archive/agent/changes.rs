@@ -103,15 +103,15 @@ impl Changes<'_> {
         let (cluster, header) = agent.connect().await?;
         // Catching up may take long. An agent that keeps failing makes way for another instead.
         let staying_active = async {
-            while self.failures < MAX_FAILURES {
+            loop {
                 sleep(PROBE_INTERVAL).await;
-                if agent.last_seen().0.elapsed() > PROBE_INTERVAL * 2
+                if self.failures < MAX_FAILURES
+                    && agent.last_seen().0.elapsed() > PROBE_INTERVAL * 2
                     && let Ok(header) = within(cluster.header()).await
                 {
                     agent.saw(&header);
                 }
             }
-            std::future::pending().await
         };
         tokio::select! {
             ended = self.watch(&cluster, header) => ended,
