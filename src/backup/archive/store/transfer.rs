@@ -126,7 +126,7 @@ impl Store {
     /// An object's size, and its bytes from `start` on.
     async fn read_from(&self, name: &str, start: u64) -> Result<(u64, Chunks), Cause> {
         let (client, path) = (self.client(name).await?, Path::parse(name)?);
-        // Not every compatible server responds to a range as the library demands.
+        // Not every compatible server responds to a range as object_store demands.
         let range = (start > 0).then_some(GetRange::Offset(start));
         let found = client.get_opts(&path, GetOptions { range, ..GetOptions::default() }).await?;
         let size = found.meta.size;
