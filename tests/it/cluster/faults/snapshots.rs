@@ -167,7 +167,8 @@ async fn a_large_snapshot_is_streamed_in_bounded_memory() {
         received.filter(|received| *received > 0.0)
     });
     let peak = |member: usize| cluster.members[member].process.as_ref().unwrap().memory("VmHWM");
-    let (sender, receiver) = (peak(0) - before, peak(added.node));
+    // Linux reports the larger of a lazily recorded peak and the current size, so `VmHWM` can fall.
+    let (sender, receiver) = (peak(0).saturating_sub(before), peak(added.node));
     eprintln!("sender: {before} bytes and {sender} more; receiver: {receiver}");
     let state = MEGABYTES << 20;
     assert!(sender < state && receiver < state, "{sender} and {receiver} for {state}");
