@@ -98,7 +98,7 @@ async fn http1_heads_are_bounded_and_answered() {
     assert_eq!(http::request(server.address(), "GET", "/version").status, 200);
     assert_eq!(http::request(server.address(), "FETCH", "/version").status, 405);
     neighbour.leave().await;
-    assert!(peak(&server) - before < 32 * MIB);
+    assert!(peak(&server).saturating_sub(before) < 32 * MIB);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -117,7 +117,7 @@ async fn unread_metrics_responses_are_bounded() {
         raw.send(HEADERS, END_HEADERS | END_STREAM, 2 * number + 1, &block).unwrap();
     }
     neighbour.served(50).await;
-    let taken = peak(&server) - before;
+    let taken = peak(&server).saturating_sub(before);
     assert!(taken < 250 * MIB, "{} MiB of metrics", taken / MIB);
     neighbour.leave().await;
 }

@@ -113,7 +113,7 @@ async fn transactions_are_bounded_in_depth_and_in_what_they_decode_to() {
         let (code, status) = status.unwrap();
         assert!(status == reason || code == RESOURCE_EXHAUSTED, "{code}: {status}");
     }
-    let taken = peak(&server) - before;
+    let taken = peak(&server).saturating_sub(before);
     assert!(taken < BOUND, "{} MiB", taken / MIB);
     neighbour.leave().await;
 }
@@ -135,7 +135,7 @@ async fn requests_that_never_end_are_bounded_by_what_their_connection_may_hold()
         assert!(reason.contains("134217728 bytes"), "{reason}");
     }
     neighbour.served(20).await;
-    let taken = peak(&server) - before;
+    let taken = peak(&server).saturating_sub(before);
     assert!(taken < BOUND, "{} MiB", taken / MIB);
     calls.shutdown().await;
     // The connection works again once its memory is released.
@@ -166,7 +166,7 @@ async fn total_memory_is_bounded_and_small_requests_still_pass() {
     let put = PutRequest { key: "k".into(), ..Default::default() };
     let mut other = Connection::open(&server, WINDOW).await;
     assert_eq!(other.call_to_end(PUT, framed(&put)).await.0, 0, "a client that comes later");
-    let taken = peak(&server) - before;
+    let taken = peak(&server).saturating_sub(before);
     assert!(taken < (1024 + 256) * MIB, "{} MiB", taken / MIB);
     calls.shutdown().await;
     put_when_there_is_room(&mut other, &message).await;

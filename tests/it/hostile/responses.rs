@@ -141,11 +141,11 @@ async fn large_values_got_one_by_one_and_never_read_are_bounded_by_their_connect
             raw.call(2 * number + 1, RANGE, &get, true).unwrap();
         }
         neighbour.served(50).await;
-        let taken = (peak(&server) - before) / MIB;
+        let taken = peak(&server).saturating_sub(before) / MIB;
         assert!(turn > 0 || taken < 128 + 128, "{taken} MiB");
     }
     // If closed connections kept their memory, this would be 1 GB by now.
-    let taken = (peak(&server) - before) / MIB;
+    let taken = peak(&server).saturating_sub(before) / MIB;
     assert!(taken < 512, "{taken} MiB after eight");
     neighbour.leave().await;
 }

@@ -66,7 +66,7 @@ async fn watchers_are_bounded_per_connection_and_the_refusal_names_the_bound() {
     assert!(!refused.is_empty(), "144 MiB of keys were taken");
     let expected = "mvcc: the calls of this connection hold all of the 134217728 bytes it may use";
     assert!(refused.iter().all(|reason| reason == expected), "{}", refused[0]);
-    let taken = peak(&server) - before;
+    let taken = peak(&server).saturating_sub(before);
     assert!(taken < (128 + 64) * MIB, "{} MiB", taken / MIB);
     // Another connection has its own memory limit.
     let mut other = Session::connect(&server.url()).await;
@@ -98,7 +98,7 @@ async fn streams_are_bounded_per_connection() {
     // A client that keeps opening streams after that many refusals is disconnected.
     assert!(requested + more >= 32_768, "hung up on after {requested} and {more} streams");
     neighbour.served(20).await;
-    let taken = peak(&server) - before;
+    let taken = peak(&server).saturating_sub(before);
     assert!(taken < 300 * MIB, "{} MiB", taken / MIB);
     neighbour.leave().await;
 }
@@ -121,6 +121,6 @@ async fn events_nobody_reads_are_bounded_and_hold_up_no_other_watcher() {
         session.kv.put(put("k", &value)).await.unwrap();
         assert_eq!(honest.next().await.events.len(), 1);
     }
-    let taken = peak(&server) - before;
+    let taken = peak(&server).saturating_sub(before);
     assert!(taken < 700 * MIB, "{} MiB", taken / MIB);
 }

@@ -157,7 +157,7 @@ fn watches_that_nobody_reads_cost_little_and_hold_up_no_other() {
         assert_eq!(post(address, "/v3/kv/put", &[], &put).status, 200);
         assert_eq!(next()["result"]["events"].as_array().unwrap().len(), 1);
     }
-    let taken = (server.process.memory("VmHWM") - before) >> 20;
+    let taken = server.process.memory("VmHWM").saturating_sub(before) >> 20;
     assert!(taken < 400, "{taken} MiB");
 }
 

@@ -121,7 +121,7 @@ fn pages_that_say_nothing_or_never_read_cost_little() {
         assert_eq!(attentive.next()["result"]["events"].as_array().unwrap().len(), 1);
     }
     // Buffering all events for these watchers would take more than a GiB.
-    let taken = server.process.memory("VmHWM") - before;
+    let taken = server.process.memory("VmHWM").saturating_sub(before);
     assert!(taken < 400 * MIB, "{} MiB", taken / MIB);
     drop((idle, deaf));
 }
