@@ -28,6 +28,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         "enrol.proto",
         "kms.proto",
         "archive.proto",
+        "load.proto",
     ];
     // These messages contain secrets; `src/proto/secrets.rs` implements `Debug` without them.
     let secret = [

@@ -64,3 +64,7 @@ pub mod health {
 pub mod enrol {
     tonic::include_proto!("enrol");
 }
+/// Space by prefix, load by client, and limits: this implementation's own service.
+pub mod load {
+    tonic::include_proto!("load");
+}
