@@ -201,7 +201,7 @@ fn reached(mut process: Process) -> bool {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_was_acknowledged_survives_death_anywhere() {
     let rounds = number("CRASH_ROUNDS", fail_points().count());
-    let seed = number("CRASH_SEED", usize::try_from(std::process::id()).unwrap());
+    let seed = super::seed("CRASH_SEED", "CRASH_ROUNDS");
     eprintln!("CRASH_SEED={seed} CRASH_ROUNDS={rounds}");
     let mut rng = Rng::with_seed(seed as u64);
     let (mut deck, mut old) = (Deck::default(), Member::new());

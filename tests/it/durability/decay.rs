@@ -47,7 +47,7 @@ fn harm(path: &Path, rng: &mut Rng) -> String {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn damage_anywhere_in_the_state_is_named_or_does_no_harm() {
     let rounds = number("DECAY_ROUNDS", ROUNDS);
-    let seed = number("DECAY_SEED", usize::try_from(std::process::id()).unwrap());
+    let seed = super::seed("DECAY_SEED", "DECAY_ROUNDS");
     eprintln!("DECAY_SEED={seed} DECAY_ROUNDS={rounds}");
     let mut rng = Rng::with_seed(seed as u64);
     let killed = Subject::new(&[]);

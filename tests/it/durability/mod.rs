@@ -29,3 +29,10 @@ fn number(name: &str, default: usize) -> usize {
         Err(_) => default,
     }
 }
+
+/// The seed in the variable `name`. Without it, a run whose length the variable `rounds` sets makes
+/// new choices, and any other makes the same ones every time.
+fn seed(name: &str, rounds: &str) -> usize {
+    let is_long = std::env::var_os(rounds).is_some();
+    number(name, if is_long { usize::try_from(std::process::id()).unwrap() } else { 1 })
+}

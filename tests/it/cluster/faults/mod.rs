@@ -72,7 +72,9 @@ impl Trial {
     /// Wraps a cluster that is already serving.
     fn of(cluster: Cluster) -> Self {
         let fresh = || u64::try_from(unix_time().as_micros()).unwrap();
-        let seed = number("ETCD_FAULT_SEED").unwrap_or_else(fresh);
+        // Only long runs make new choices, so that CI plays the same faults every time.
+        let is_long = number("ETCD_SOAK_SECONDS").or(number("ETCD_FAULT_ROUNDS")).is_some();
+        let seed = number("ETCD_FAULT_SEED").unwrap_or_else(|| if is_long { fresh() } else { 1 });
         eprintln!("ETCD_FAULT_SEED={seed}");
         Self { cluster, random: Rng::with_seed(seed), played: 0, pace: PACE, leases: None }
     }

@@ -170,10 +170,6 @@ async fn random_faults_break_no_guarantee() {
     let members = usize::try_from(number("ETCD_SOAK_MEMBERS").unwrap_or(3)).unwrap();
     let mut trial = Trial::checked(Plan::production().members(members).flags(&FLAGS)).await;
     trial.pace = PACE;
-    if number("ETCD_SOAK_SECONDS").or(number("ETCD_FAULT_SEED")).is_none() {
-        // The short run among the other tests plays the same faults every time.
-        trial.random = Rng::with_seed(1);
-    }
     let began = Instant::now();
     while began.elapsed() < length {
         let fault = trial.random.weighted(&WEIGHTS);
