@@ -211,7 +211,7 @@ async fn without_a_quorum_that_agrees_nobody_is_named() {
 async fn equal_members_are_compared_under_load_and_at_every_start_without_an_alarm() {
     let checks =
         [&KEPT[..1], &["--compact-hash-check-time=20ms", "--corrupt-check-time=50ms"]].concat();
-    let mut cluster = Cluster::start(Plan::of(3).flags(&checks)).await;
+    let mut cluster = Cluster::start(Plan::of(3).steady().flags(&checks)).await;
     let client = cluster.client(cluster.leader().await);
     let writing = async {
         for number in 0..400 {

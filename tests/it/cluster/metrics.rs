@@ -104,7 +104,7 @@ fn status(cluster: &Cluster, member: usize) -> serde_json::Value {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn raft_status_shows_the_progress_of_every_member() {
-    let cluster = Cluster::start(Plan::of(3)).await;
+    let cluster = Cluster::start(Plan::of(3).steady()).await;
     let leader = cluster.leader().await;
     put(&cluster.members[leader].client, "k", "v").await;
     let mut ids = BTreeSet::new();
@@ -160,7 +160,7 @@ async fn a_paused_leader_counts_late_heartbeats() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn linearizable_reads_write_nothing_to_disk() {
     const READS: usize = 100;
-    let cluster = Cluster::start(Plan::of(3)).await;
+    let cluster = Cluster::start(Plan::of(3).steady()).await;
     put(&cluster.members[0].client, "k", "v").await;
     let syncs = || {
         let name = "etcd_disk_wal_fsync_duration_seconds_count";

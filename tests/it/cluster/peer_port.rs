@@ -19,7 +19,7 @@ fn address(cluster: &Cluster, member: usize) -> String {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_peer_port_serves_members_version_and_health() {
-    let mut cluster = Cluster::start(Plan::of(3)).await;
+    let mut cluster = Cluster::start(Plan::of(3).steady()).await;
     let leader = cluster.leader().await;
     let learner = cluster.add(leader, true).await;
     let listed = cluster.list(leader).await;

@@ -71,7 +71,7 @@ async fn stays_outside(cluster: &mut Cluster, certificate: &Path, key: &Path, wh
         put(&cluster.members[node].client, "inside", "1").await;
     }
     let refused = try_put(&cluster.members[outside].client, session::put("outside", "1"));
-    let refused = tokio::time::timeout(cluster.election_timeout() * 4, refused).await;
+    let refused = tokio::time::timeout(cluster.election_timeout() * 2, refused).await;
     assert!(!matches!(refused, Ok(Ok(_))), "{refused:?}");
     assert_eq!(cluster.status(leader).await.raft_term, term);
     cluster.kill(outside);
@@ -86,7 +86,8 @@ async fn stays_outside(cluster: &mut Cluster, certificate: &Path, key: &Path, wh
 async fn members_whose_certificates_name_somebody_else_stay_outside() {
     let host = address::host().to_string();
     for flag in ["--peer-cert-allowed-cn=peer", "--peer-cert-allowed-hostname=localhost"] {
-        let mut cluster = Cluster::start(Plan::of(3).with_mutual_tls().flags(&[flag])).await;
+        let mut cluster =
+            Cluster::start(Plan::of(3).steady().with_mutual_tls().flags(&[flag])).await;
         let pki = cluster.pki();
         pki.issue("other", Purpose::Peer, &["127.0.0.1", &host], valid());
         let (certificate, key) = (pki.file("other.crt"), pki.file("other.key"));
@@ -96,7 +97,7 @@ async fn members_whose_certificates_name_somebody_else_stay_outside() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn members_with_certificates_of_a_stranger_stay_outside() {
-    let mut cluster = Cluster::start(Plan::of(3).with_mutual_tls()).await;
+    let mut cluster = Cluster::start(Plan::of(3).steady().with_mutual_tls()).await;
     let stranger = Pki::new();
     let host = address::host().to_string();
     stranger.issue("peer", Purpose::Peer, &["localhost", "127.0.0.1", &host], valid());
@@ -142,7 +143,7 @@ async fn a_member_is_rejected_where_it_calls_from_another_address_and_takes_part
 /// nothing, and the revoked member rejoins without a restart once its certificate is replaced.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_whose_certificate_is_revoked_under_load_is_shut_out_until_it_has_another() {
-    let mut cluster = Cluster::start(Plan::of(3).with_mutual_tls()).await;
+    let mut cluster = Cluster::start(Plan::of(3).steady().with_mutual_tls()).await;
     let (leader, outside) = (cluster.leader().await, cluster.follower().await);
     let host = address::host().to_string();
     let issue = |pki: &Pki| pki.issue("own", Purpose::Peer, &["127.0.0.1", &host], valid());

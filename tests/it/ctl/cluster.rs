@@ -82,7 +82,7 @@ async fn member_add_warns_about_a_duplicate_name() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn reads_go_through_while_leadership_moves() {
-    let cluster = Cluster::start(Plan::of(3)).await;
+    let cluster = Cluster::start(Plan::of(3).steady()).await;
     let endpoints = all_endpoints(&cluster);
     for _ in 0..5 {
         let (leader, follower) = (cluster.leader().await, cluster.follower().await);

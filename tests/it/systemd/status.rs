@@ -38,7 +38,7 @@ fn status(manager: &Manager, begins: &str) -> String {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_status_distinguishes_leader_follower_and_lost_quorum() {
-    let (mut cluster, managers) = managed(Plan::of(3)).await;
+    let (mut cluster, managers) = managed(Plan::of(3).steady()).await;
     let leader = cluster.leader().await;
     let follower = cluster.follower().await;
     let third = 3 - leader - follower;
@@ -97,6 +97,7 @@ fn metrics_and_health_are_served_before_there_is_a_quorum() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_that_receives_a_snapshot_reports_it_and_extends_its_timeout() {
     let plan = Plan::of(3)
+        .steady()
         .flags(&["--snapshot-count=50", "--experimental-snapshot-catchup-entries=10"])
         .variable("FAIL_STALL", "adopt-before:1");
     let (mut cluster, managers) = managed(plan).await;

@@ -59,7 +59,7 @@ async fn half_received(cluster: &mut Cluster, workload: &Workload) -> (usize, us
 #[ignore = "takes long: .ci/run faults"]
 async fn a_member_that_missed_too_much_gets_a_snapshot() {
     for _ in 0..rounds() {
-        let mut trial = Trial::start(Plan::of(3).flags(&FLAGS)).await;
+        let mut trial = Trial::start(Plan::of(3).steady().flags(&FLAGS)).await;
         trial
             .run_fault("long-absence", async |cluster, workload, _| {
                 let away = falls_behind(cluster, workload).await;
@@ -83,7 +83,7 @@ async fn a_member_that_missed_too_much_gets_a_snapshot() {
 async fn a_snapshot_is_sent_once_though_the_log_is_purged_meanwhile() {
     for _ in 0..rounds() {
         let often = ["--snapshot-count=10", "--experimental-snapshot-catchup-entries=5"];
-        let mut trial = Trial::start(Plan::of(3).on_a_network().flags(&often)).await;
+        let mut trial = Trial::start(Plan::of(3).steady().on_a_network().flags(&often)).await;
         trial
             .run_fault("slow-response", async |cluster, workload, _| {
                 let away = cluster.follower().await;
@@ -185,7 +185,10 @@ async fn a_snapshot_transfer_to_a_paused_receiver_is_abandoned() {
             .run_fault("paused-receiver", async |cluster, workload, _| {
                 let (leader, away, id) = half_received(cluster, workload).await;
                 let sent = |cluster: &Cluster| {
-                    cluster.counted(leader, "etcd_network_snapshot_send_success", id)
+                    // The timers are short, so another member may lead by then.
+                    let by =
+                        |member| cluster.counted(member, "etcd_network_snapshot_send_success", id);
+                    others(cluster, away).into_iter().map(by).sum::<f64>()
                 };
                 // The failure counter is already above zero from when the member was down.
                 let failed = |cluster: &Cluster| {
@@ -216,7 +219,7 @@ async fn a_snapshot_transfer_to_a_paused_receiver_is_abandoned() {
 #[ignore = "takes long: .ci/run faults"]
 async fn a_new_leader_replaces_a_paused_snapshot_sender() {
     for _ in 0..rounds() {
-        let mut trial = Trial::start(Plan::of(3).on_a_network().flags(&FLAGS)).await;
+        let mut trial = Trial::start(Plan::of(3).steady().on_a_network().flags(&FLAGS)).await;
         trial
             .run_fault("paused-sender", async |cluster, workload, _| {
                 let (leader, _, _) = half_received(cluster, workload).await;

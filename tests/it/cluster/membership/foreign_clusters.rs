@@ -18,7 +18,7 @@ fn stranger(cluster: &mut Cluster, token: &str) -> usize {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_of_another_cluster_is_refused_and_causes_no_election() {
-    let mut cluster = Cluster::start(Plan::of(3).on_a_network()).await;
+    let mut cluster = Cluster::start(Plan::of(3).steady().on_a_network()).await;
     put(&cluster.members[0].client, "ours", "1").await;
     let (term, listed) = (cluster.term().await, cluster.list(0).await);
     let stranger = stranger(&mut cluster, "another-token");

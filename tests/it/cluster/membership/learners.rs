@@ -9,7 +9,7 @@ use crate::support::wait::comes_true;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_learner_gets_a_vote_once_it_has_caught_up() {
-    let mut cluster = Cluster::start(Plan::of(3)).await;
+    let mut cluster = Cluster::start(Plan::of(3).steady()).await;
     let (leader, follower) = (cluster.leader().await, cluster.follower().await);
     let client = cluster.client(leader);
     for number in 0..200 {

@@ -11,9 +11,14 @@ const FREE: &str = "http://127.0.0.1:1";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cluster_that_has_just_met_is_not_changed() {
-    let cluster = Cluster::start(Plan::of(3)).await;
+    let mut cluster = Cluster::found(Plan::of(3));
+    cluster.launch(0);
+    cluster.restart(1).await;
+    cluster.wait_ready(0).await;
     let (leader, other) = (cluster.leader().await, cluster.follower().await);
     let (client, id) = (cluster.client(leader), cluster.id(other).await);
+    // The last member comes after the election, which could use up the time in which it is new.
+    cluster.restart(2).await;
     let unhealthy = etcd_error(Code::Unavailable, "unhealthy cluster");
     assert_eq!(refusal(add(&client, &[FREE], false).await), unhealthy);
     assert_eq!(refusal(add(&client, &[FREE], true).await), unhealthy);

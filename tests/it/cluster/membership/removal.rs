@@ -63,7 +63,7 @@ async fn a_removed_follower_ends_by_itself_and_comes_back_only_as_somebody_new()
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_removed_leader_ends_by_itself_and_another_one_leads() {
-    let mut cluster = Cluster::start(Plan::of(3)).await;
+    let mut cluster = Cluster::start(Plan::of(3).steady()).await;
     let leaving = cluster.leader().await;
     let (through, id) = (cluster.follower().await, cluster.id(leaving).await);
     put(&cluster.members[leaving].client, "before", "1").await;
@@ -89,7 +89,7 @@ async fn a_removed_leader_ends_by_itself_and_another_one_leads() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_removed_while_down_exits_when_it_restarts() {
-    let mut cluster = Cluster::start(Plan::of(3)).await;
+    let mut cluster = Cluster::start(Plan::of(3).steady()).await;
     let (leader, leaving) = (cluster.leader().await, cluster.follower().await);
     let id = cluster.id(leaving).await;
     cluster.kill(leaving);

@@ -89,7 +89,7 @@ async fn a_dead_member_is_replaced_once_the_new_one_has_caught_up() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_is_replaced_and_another_one_leads() {
-    let mut cluster = Cluster::start(Plan::of(3).with_mutual_tls()).await;
+    let mut cluster = Cluster::start(Plan::of(3).steady().with_mutual_tls()).await;
     let (leader, through) = (cluster.leader().await, cluster.follower().await);
     put(&cluster.members[leader].client, "before", "1").await;
     let old = cluster.id(leader).await;
@@ -161,7 +161,7 @@ async fn a_leader_is_replaced_right_after_its_death() {
 /// The leader dies during joint consensus, and the next one must append the final configuration.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_that_dies_between_the_two_configurations_leaves_the_rest_to_the_next() {
-    let mut cluster = Cluster::found(Plan::of(3));
+    let mut cluster = Cluster::found(Plan::of(3).steady());
     for node in 0..3 {
         cluster.members[node].by = vec!["env".into(), "FAIL_POINT=members-joint:1".into()];
         cluster.launch(node);

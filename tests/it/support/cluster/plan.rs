@@ -96,6 +96,12 @@ impl Plan {
         Self { heartbeat, election, ..self }
     }
 
+    /// Sets an election timeout that a busy machine does not reach, for tests that count on one
+    /// leader.
+    pub(crate) fn steady(self) -> Self {
+        Self { election: self.election.max(1_500), ..self }
+    }
+
     /// Sets `--initial-cluster-token`, from which the cluster's IDs are derived.
     pub(crate) fn token(self, token: &str) -> Self {
         Self { token: token.to_owned(), ..self }
