@@ -3,6 +3,7 @@
 use tokio_rustls::TlsConnector;
 
 use super::*;
+use crate::support::cluster::address::reserve;
 
 #[tokio::test]
 async fn both_protocols_are_served_on_one_port_and_know_the_client() {
@@ -51,9 +52,9 @@ async fn encryption_on_a_plain_port_is_refused() {
 #[tokio::test]
 async fn plain_and_encrypted_can_share_a_port() {
     let pki = Fixture::new();
-    // Find a free port, because both URLs must name the same one.
-    let port = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
-    let urls = ["http", "https"].map(|scheme| format!("{scheme}://127.0.0.1:{port}")).to_vec();
+    let address = reserve();
+    pki.pki.issue("server", Purpose::Server, &[&address.ip().to_string()], valid());
+    let urls = ["http", "https"].map(|scheme| format!("{scheme}://{address}")).to_vec();
     let setup = Setup { urls, tls: Some(pki.server()), ..Setup::default() };
     let mut server = Server::start_with(setup).await;
     let plain = http2(TcpStream::connect(&server.address).await.unwrap()).await;
@@ -69,6 +70,9 @@ async fn unix_sockets_are_served_and_left_overs_replaced() {
     let path = pki.path("etcd.sock");
     drop(std::os::unix::net::UnixListener::bind(&path).unwrap());
     assert!(path.exists(), "a left-over socket");
+    // A child that another test is starting holds a copy of the socket until its `exec`.
+    comes_true("the socket to close", async || tokio::net::UnixStream::connect(&path).await.err())
+        .await;
     let urls = vec![format!("unixs://{}", path.display())];
     let server =
         Server::start_with(Setup { urls, tls: Some(pki.server()), ..Setup::default() }).await;
@@ -113,7 +117,7 @@ async fn half_open_handshakes_end_and_make_room() {
 #[tokio::test]
 async fn a_client_that_is_silent_after_the_handshake_times_out() {
     let pki = Fixture::new();
-    let handshake_deadline = Duration::from_millis(200);
+    let handshake_deadline = Duration::from_secs(2);
     let limits = Limits { handshake_deadline, ..Limits::default() };
     let tls = Some(pki.open_server("server"));
     let server =

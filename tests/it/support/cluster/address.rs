@@ -4,6 +4,8 @@ use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::sync::Mutex;
 
+use tokio::net::TcpSocket;
+
 static GIVEN: Mutex<BTreeSet<u16>> = Mutex::new(BTreeSet::new());
 
 /// A loopback host that no other test program uses. Connections go out from 127.0.0.1, so none of
@@ -13,17 +15,23 @@ pub(crate) fn host() -> Ipv4Addr {
     Ipv4Addr::new(127, 64 | (high & 0x3f), middle, low)
 }
 
-/// A listener on an ephemeral port of [`host`] that is handed out only once in this process.
+/// A listener on a reserved address.
 pub(super) fn listener() -> TcpListener {
-    loop {
-        let listener = TcpListener::bind((host(), 0)).unwrap();
-        if GIVEN.lock().unwrap().insert(listener.local_addr().unwrap().port()) {
-            return listener;
-        }
-    }
+    TcpListener::bind(reserve()).unwrap()
 }
 
-/// Reserves an address for a process that starts, and may restart, later.
+/// Reserves an address for a process that starts, and may restart, later. Each port of [`host`] is
+/// handed out only once in this process.
 pub(crate) fn reserve() -> SocketAddr {
-    listener().local_addr().unwrap()
+    loop {
+        // It must not listen: a child that another test is starting holds a copy of the socket
+        // until its `exec`, and a listener would keep the port from its owner for so long.
+        let socket = TcpSocket::new_v4().unwrap();
+        socket.set_reuseaddr(true).unwrap();
+        socket.bind((host(), 0).into()).unwrap();
+        let address = socket.local_addr().unwrap();
+        if GIVEN.lock().unwrap().insert(address.port()) {
+            return address;
+        }
+    }
 }
