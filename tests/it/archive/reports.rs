@@ -17,7 +17,7 @@ async fn listings_and_metrics_show_how_far_the_archive_reaches() {
     let mut agent = archive.agent(&endpoints(&cluster), &["--agent-name=db1"]);
     assert_eq!(agent.process.printed(), ["Restorable from revision 3"]);
     assert_eq!(State::of(&client).await, before, "the agent only reads");
-    write(&client, "after", 4).await;
+    agent.wait_revision(write(&client, "after", 4).await);
     agent.catch_up();
 
     assert_eq!((agent.metric("active"), agent.metric("revision")), (1.0, 7.0));

@@ -16,7 +16,7 @@ use crate::support::cluster::requests::{put, refusal, rpc, try_get, try_put};
 use crate::support::http;
 use crate::support::server::{Kind, Server};
 use crate::support::session;
-use crate::support::wait::{comes_true, within};
+use crate::support::wait::{LIMIT, comes_true, within};
 
 /// A client that has not logged in.
 pub(crate) fn stranger(url: &str) -> Client {
@@ -29,7 +29,12 @@ pub(crate) async fn login(url: &str, name: &str, password: &str) -> Client {
 
 pub(super) async fn try_login(url: &str, name: &str, password: &str) -> Result<Client, String> {
     let user = Some((name.to_owned(), password.to_owned()));
-    let options = Options { endpoints: vec![url.to_owned()], user, ..Options::default() };
+    let options = Options {
+        endpoints: vec![url.to_owned()],
+        user,
+        dial_timeout: LIMIT,
+        ..Options::default()
+    };
     within("a login", Client::connect(&options)).await.map_err(|error| error.to_string())
 }
 
@@ -107,9 +112,10 @@ async fn only_unused_simple_tokens_expire() {
     let flags = ["--bcrypt-cost=4", "--auth-token-ttl=2"];
     let server = Server::start_with(&Kind::Ours, "http", &flags);
     begin(&stranger(&server.url())).await;
-    let shown = login(&server.url(), "alice", "pw").await;
+    // Nothing waits for the disk between a login and the use of its token.
     let kept = login(&server.url(), "alice", "pw").await;
-    put(&kept, "a", "1").await;
+    try_get(&kept, "a").await.unwrap();
+    let shown = login(&server.url(), "alice", "pw").await;
     let begun = Instant::now();
     while Instant::now() - begun < Duration::from_secs(4) {
         assert!(try_get(&shown, "a").await.is_ok(), "it is shown all the time");
@@ -128,15 +134,21 @@ async fn lease_expiry_and_health_probes_work_with_auth_enabled() {
     begin(&nobody).await;
     let alice = login(&server.url(), "alice", "pw").await;
     let granted = LeaseGrantRequest { id: 0, ttl: 1 };
-    let lease = rpc(alice.lease().lease_grant(granted)).await.unwrap().id;
-    try_put(&alice, PutRequest { lease, ..session::put("a", "1") }).await.unwrap();
+    comes_true("a key on a lease that has not expired yet", async || {
+        let lease = rpc(alice.lease().lease_grant(granted)).await.unwrap().id;
+        let attached = try_put(&alice, PutRequest { lease, ..session::put("a", "1") }).await;
+        attached.inspect_err(|status| assert_eq!(status.code(), Code::NotFound, "{status}")).ok()
+    })
+    .await;
     // The server revokes an expired lease without any user.
     comes_true("the lease to run out", async || {
         try_get(&alice, "a").await.unwrap().is_none().then_some(())
     })
     .await;
     for path in ["/health", "/livez", "/readyz", "/health?serializable=true"] {
-        assert_eq!(http::request(server.address(), "GET", path).status, 200, "{path}");
+        // A slow sync makes a member unhealthy for a while.
+        let status = || http::request(server.address(), "GET", path).status;
+        comes_true(path, async || (status() == 200).then_some(())).await;
     }
     let mut health = nobody.health();
     let check = health.check(HealthCheckRequest::default());

@@ -12,7 +12,7 @@ use etcd::transport::Material;
 use hyper_util::rt::TokioIo;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
-use tokio::io::AsyncReadExt;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpSocket;
 use tokio::task::JoinSet;
 use tokio_rustls::TlsConnector;
@@ -146,11 +146,18 @@ async fn connections_beyond_the_limit_are_closed_until_others_end() {
     let mut open = Vec::new();
     while open.len() < MAX_CONNECTIONS {
         let mut dialling = JoinSet::new();
-        for _ in 0..32 {
+        for _ in 0..16 {
             dialling.spawn(connect(at, HERE, Arc::clone(&config)));
         }
         while let Some(dialled) = within("a handshake", dialling.join_next()).await {
-            open.push(dialled.unwrap().unwrap());
+            // A connection without an HTTP/2 preface is closed after some seconds, which frees its place.
+            let mut stream = dialled.unwrap().unwrap();
+            stream
+                .write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0")
+                .await
+                .unwrap();
+            stream.flush().await.unwrap();
+            open.push(stream);
         }
     }
     assert!(connect(at, HERE, Arc::clone(&config)).await.is_err(), "one more is open");

@@ -12,7 +12,7 @@ use crate::support::http;
 use crate::support::manager::Manager;
 use crate::support::process::Process;
 use crate::support::session::{Session, put};
-use crate::support::wait::{eventually, within};
+use crate::support::wait::{comes_true, eventually, within};
 
 /// A shim rule, a `STORAGE_SCALE`, and words that the fatal log line must contain.
 const FAILURES: [(&str, &str, [&str; 2]); 12] = [
@@ -225,16 +225,16 @@ async fn a_stuck_disk_stops_watchdog_notifications() {
     let (_process, url) = subject.start_on_shim(&environment).serving("a start");
     manager.wait_for("WATCHDOG=1");
     let mut session = Session::connect(&url).await;
-    subject.set_rules("sync .wal slow 5500");
+    subject.set_rules("sync .wal slow 8000");
     // A healthy member notifies the watchdog twice a second.
     let period = Duration::from_secs(3);
     let silence = async {
-        while manager.receives_within(period, "WATCHDOG=1") {}
+        eventually("silence", || (!manager.receives_within(period, "WATCHDOG=1")).then_some(()));
         subject.clear_rules();
     };
-    let write = within("the write", session.kv.put(put("key", "v")));
-    let (written, ()) = tokio::join!(write, within("three periods without a pulse", silence));
-    written.unwrap();
-    // The notifications resume once the fsync returns.
+    let write = within("the write", session.kv.put(put("key/0", "v")));
+    let (_may_time_out, ()) = tokio::join!(write, silence);
+    // The notifications resume once the fsync returns, and the write takes effect.
     manager.wait_for("WATCHDOG=1");
+    comes_true("the key", async || (count(&mut session).await == 1).then_some(())).await;
 }

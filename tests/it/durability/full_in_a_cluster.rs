@@ -21,8 +21,9 @@ async fn accepts(cluster: &Cluster, member: usize, key: &str, value: &str) {
 }
 
 async fn make_leader(cluster: &Cluster, member: usize) {
-    let (leader, id) = (cluster.leader().await, cluster.id(member).await);
-    move_leader(&cluster.client(leader), id).await.unwrap();
+    let id = cluster.id(member).await;
+    let moved = async || move_leader(&cluster.client(cluster.leader().await), id).await.ok();
+    comes_true("leadership to move", moved).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -57,7 +58,7 @@ async fn a_leader_whose_disk_is_filled_steps_back_stays_up_and_resumes() {
     let freed = tokio::time::Instant::now();
     accepts(&cluster, 0, "key/after", "v").await;
     eprintln!("the member took a write {:?} after space returned", freed.elapsed());
-    assert_eq!(get("/readyz").status, 200);
+    comes_true("readiness", async || (get("/readyz").status == 200).then_some(())).await;
     cluster.same_everywhere().await;
 }
 

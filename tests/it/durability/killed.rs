@@ -11,7 +11,7 @@ use tokio::task::JoinSet;
 
 use crate::support::server::{Kind, Server};
 use crate::support::session::{Session, put};
-use crate::support::wait::within;
+use crate::support::wait::{comes_true, within};
 
 const ROUNDS: usize = 6;
 const WRITERS: usize = 8;
@@ -71,12 +71,8 @@ async fn acknowledged_writes_survive_being_killed() {
             writers.spawn(write_pairs(server.url(), Arc::clone(&next), Arc::clone(&acks)));
         }
         let enough = ACKS_PER_ROUND + round * 37;
-        within("acknowledged writes", async {
-            while acks.load(Ordering::Relaxed) < enough {
-                tokio::task::yield_now().await;
-            }
-        })
-        .await;
+        let is_enough = async || (acks.load(Ordering::Relaxed) >= enough).then_some(());
+        comes_true("acknowledged writes", is_enough).await;
         server.process.kill();
         while let Some(acked) = within("the writers", writers.join_next()).await {
             acknowledged.extend(acked.unwrap());

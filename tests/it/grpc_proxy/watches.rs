@@ -8,6 +8,7 @@ use etcd::proto::etcdserverpb::{
 
 use super::{Proxy, client, servers};
 use crate::support::cluster::address;
+use crate::support::cluster::requests::try_get;
 use crate::support::http;
 use crate::support::server::{Kind, Server};
 use crate::support::session::{WatchSession, opening, put};
@@ -189,6 +190,8 @@ async fn a_watch_outlives_its_member() {
     write(&client, 0..2).await;
     assert_eq!(values(&mut watch, 2).await, ["0", "1"]);
     server.restart();
+    // The proxy repeats no write that meets the old connection.
+    comes_true("a new connection", async || try_get(&client, "k/x").await.ok()).await;
     write(&client, 2..4).await;
     assert_eq!(values(&mut watch, 2).await, ["2", "3"]);
 }

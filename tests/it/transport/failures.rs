@@ -174,9 +174,11 @@ async fn an_oversized_hello_is_refused_before_it_is_held() {
         sent += record.len();
     }
     assert!(sent < 8 << 20, "{sent} bytes were read");
-    let (malformed, closed, io) =
-        (server.failures("malformed"), server.failures("closed"), server.failures("io"));
-    let other = server.failures("other");
-    assert_eq!(malformed + closed + io + other, 1, "{malformed} {closed} {io} {other}");
+    let counts = comes_true("the failure to be counted", async || {
+        let counts = ["malformed", "closed", "io", "other"].map(|reason| server.failures(reason));
+        (counts != [0; 4]).then_some(counts)
+    })
+    .await;
+    assert_eq!(counts.iter().sum::<u64>(), 1, "{counts:?}");
     assert!(get(&server, &pki.client("client")).await.is_ok());
 }
