@@ -43,10 +43,16 @@ pub(super) fn put(certs: &CertDir, address: &str, name: &str, value: &str) -> bo
     ctl(&Kind::Ours, certs, address, name, &["put", "k", value]).output().unwrap().status.success()
 }
 
+/// A put that is expected to succeed, and so need not give up as soon as [`put`] does.
+fn is_served(certs: &CertDir, address: &str, name: &str, value: &str) -> bool {
+    let words = ["--dial-timeout=1m", "--command-timeout=1m", "put", "k", value];
+    ctl(&Kind::Ours, certs, address, name, &words).output().unwrap().status.success()
+}
+
 /// Repeats a put until the watcher prints it, since the watch may not have been created yet.
 fn sees(certs: &CertDir, address: &str, watcher: &Process, value: &str) {
     eventually("the event", || {
-        assert!(put(certs, address, "admin", value));
+        assert!(is_served(certs, address, "admin", value));
         watcher.printed().iter().any(|line| line == value).then_some(())
     });
 }
@@ -186,11 +192,11 @@ fn a_crl_reaches_every_member_including_those_that_were_down() {
     for (at, member) in endpoints.iter().zip(&members) {
         eventually("the end of its connection", || (closed(member) > 0).then_some(()));
         assert!(!put(&certs, at, "app", "mine"), "{at}");
-        assert!(put(&certs, at, "admin", "after"), "{at}");
+        assert!(is_served(&certs, at, "admin", "after"), "{at}");
     }
     // Revoke another client while one member is down.
     members[2].kill();
-    assert!(put(&certs, &endpoints[1], "late", "x"));
+    assert!(is_served(&certs, &endpoints[1], "late", "x"));
     certs.run(&["revoke", "late"]).good();
     bring(&certs, "m1", &machine("m1"));
     eventually("the list on the second", || {

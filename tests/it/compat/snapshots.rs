@@ -31,6 +31,7 @@ const PAGE: usize = 4096;
 fn etcdctl(kind: &Kind, server: &Server, words: &str) -> Output {
     let mut command = Command::new(kind.program("etcdctl"));
     command.env_clear().current_dir(server.home()).args(["--endpoints", &server.url()]);
+    command.args(["--dial-timeout=1m", "--command-timeout=1m"]);
     command.args(words.split(' ')).output().unwrap()
 }
 

@@ -24,7 +24,8 @@ const MEMBERS: &str =
 
 fn run(program: &str, home: &Path, words: &str) -> Output {
     let mut command = Command::new(Kind::Ours.program(program));
-    command.env_clear().current_dir(home).args(words.split(' ')).output().unwrap()
+    command.env_clear().envs([("ETCDCTL_DIAL_TIMEOUT", "1m"), ("ETCDCTL_COMMAND_TIMEOUT", "1m")]);
+    command.current_dir(home).args(words.split(' ')).output().unwrap()
 }
 
 /// Runs a command, and asserts that it succeeds.

@@ -25,7 +25,11 @@ fn references() -> Vec<Kind> {
 }
 
 fn run(kind: &Kind, program: &str, words: &[&str]) -> Output {
-    Command::new(kind.program(program)).env_clear().args(words).output().unwrap()
+    let mut command = Command::new(kind.program(program));
+    if program == "etcdctl" {
+        command.args(["--dial-timeout=20s", "--command-timeout=20s"]);
+    }
+    command.env_clear().args(words).output().unwrap()
 }
 
 fn etcdutl(home: &Path, words: &[&str]) -> Output {

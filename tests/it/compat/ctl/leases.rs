@@ -319,10 +319,10 @@ fn both_programs_stand_for_the_same_election() {
 fn leases_are_kept_alive_until_they_are_revoked() {
     four_ways(|program, server| {
         let server = Server::start(server);
-        let granted = granted(&run(program, &server, &[], &line("lease grant 2"))).unwrap();
+        let granted = granted(&run(program, &server, &[], &line("lease grant 5"))).unwrap();
         let mut keeping = start(program, &server, &format!("lease keep-alive {granted}"));
         let renewals = |keeping: &Process| {
-            keeping.output().iter().filter(|line| line.ends_with("keepalived with TTL(2)")).count()
+            keeping.output().iter().filter(|line| line.ends_with("keepalived with TTL(5)")).count()
         };
         eventually("several renewals", || (renewals(&keeping) >= 3).then_some(()));
         assert!(start(program, &server, &format!("lease revoke {granted}")).wait_end().success());

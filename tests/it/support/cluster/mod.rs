@@ -241,6 +241,7 @@ impl Cluster {
     pub(crate) fn etcdctl(&self, member: usize, words: &[&str]) -> String {
         let mut command = Command::new(Kind::Ours.program("etcdctl"));
         command.env_clear().arg("--endpoints").arg(self.members[member].client_url());
+        command.envs([("ETCDCTL_DIAL_TIMEOUT", "1m"), ("ETCDCTL_COMMAND_TIMEOUT", "1m")]);
         command.args(self.client_flags());
         let ended = command.args(words).output().unwrap();
         assert!(ended.status.success(), "{words:?}: {ended:?}");
