@@ -21,7 +21,8 @@ is() { # PROPERTY VALUE
 }
 journal() { # PATTERN
   journalctl --sync
-  journalctl --unit=etcd --output=cat | grep --quiet -- "$1" || { echo "the journal of etcd has no '$1'"; return 1; }
+  # With --quiet, grep would end at the first match, and the pipeline fail by SIGPIPE if more were to come.
+  journalctl --unit=etcd --output=cat | grep -- "$1" >/dev/null || { echo "the journal of etcd has no '$1'"; return 1; }
 }
 # A plain ! would not end the script.
 refused() { # COMMAND...

@@ -40,7 +40,7 @@ still_serves() { [ "$(at_old_url get --print-value-only of-old)" = theirs ]; }
 serves_the_same() {
   is ActiveState active
   systemctl --quiet is-enabled etcd
-  "/proc/$(shows MainPID)/exe" --version | grep --quiet 'etcd in Rust'
+  "/proc/$(shows MainPID)/exe" --version | grep 'etcd in Rust' >/dev/null
   still_serves
   [ "$(at_old_url get --print-value-only --rev=2 of-old)" = earlier ]
   diff <(echo "$old_member") <(at_old_url member list | cut -d, -f1-5)

@@ -8,7 +8,7 @@ installs_as_readme_says() {
   mkdir -p /root/target
   ln -s /srv/next /root/target/packages
   play /guest/blocks/readme-apt
-  etcd --version | grep --quiet 'etcd in Rust'
+  etcd --version | grep 'etcd in Rust' >/dev/null
   cp -a /etc/etcd /guest/etc-etcd
   ok "README's line installs this program"
 }

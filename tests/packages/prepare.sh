@@ -26,7 +26,7 @@ debian_suite() { sed -n 's/^VERSION_CODENAME=//p' /etc/os-release; }
 # Where this machine has its Debian from.
 debian_mirror() {
   # shellcheck disable=SC2016 # apt expands it
-  apt-get indextargets --format '$(REPO_URI)' 'Identifier: Packages' "Codename: $(debian_suite)" | head -n 1
+  apt-get indextargets --format '$(REPO_URI)' 'Identifier: Packages' "Codename: $(debian_suite)" | sed -n 1p
 }
 
 bootstrap() { # FOLDER
