@@ -14,7 +14,8 @@ use crate::support::wait::{LIMIT, eventually};
 use crate::support::websocket::Socket;
 
 const FAILING: &str = "etcd_rs_audit_output_failing";
-/// Beside the log, because the library writes there and Landlock allows no other directory.
+/// Beside the log, because the preloaded `shim.c` writes there and Landlock allows no other
+/// directory.
 const RULES: &str = "audit/rules";
 
 /// Starts a server whose audit log is in `dir`, where [`RULES`] makes calls fail.
