@@ -272,8 +272,8 @@ survives() {
   systemctl reload etcd
   is MainPID "$pid"
   # The daemon says that it reloads, and then that it has.
+  eventually journal 'reloading certificates, log level and log files'
   eventually is ActiveState active
-  journal 'reloading certificates, log level and log files'
   ok "reloaded in place"
   kill -KILL "$pid"
   eventually restarted_after "$pid"
