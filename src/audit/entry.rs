@@ -51,6 +51,10 @@ pub enum Access {
     Delete,
     /// The key is the subject of a permission.
     Permission,
+    /// Names and sizes are read, but no values.
+    List,
+    /// The range is the subject of a quota.
+    Quota,
 }
 
 impl Access {
@@ -62,11 +66,13 @@ impl Access {
             Self::Put => "put",
             Self::Delete => "delete",
             Self::Permission => "permission",
+            Self::List => "list",
+            Self::Quota => "quota",
         }
     }
 
     pub(super) const fn is_read(self) -> bool {
-        matches!(self, Self::Get | Self::Compare | Self::Watch)
+        matches!(self, Self::Get | Self::Compare | Self::Watch | Self::List)
     }
 }
 

@@ -6,4 +6,5 @@ pub mod config;
 pub mod ctl;
 pub mod grpc_proxy;
 pub mod tcp_gateway;
+mod usage_flags;
 pub mod utl;

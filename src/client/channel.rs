@@ -19,6 +19,7 @@ use crate::proto::etcdserverpb::lease_client::LeaseClient;
 use crate::proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use crate::proto::etcdserverpb::watch_client::WatchClient;
 use crate::proto::health::health_client::HealthClient;
+use crate::proto::load::load_client::LoadClient;
 use crate::proto::members::members_client::MembersClient;
 use crate::proto::v3electionpb::election_client::ElectionClient;
 use crate::proto::v3lockpb::lock_client::LockClient;
@@ -290,6 +291,11 @@ impl Client {
     /// The stub of our own Members service, which extends etcd's Cluster service.
     pub fn members(&self) -> MembersClient<Transport> {
         MembersClient::new(self.transport()).max_decoding_message_size(self.max_response_bytes)
+    }
+
+    /// The stub of our own Load service: space by prefix, activity and limits.
+    pub fn load(&self) -> LoadClient<Transport> {
+        LoadClient::new(self.transport()).max_decoding_message_size(self.max_response_bytes)
     }
 
     /// The stub of the Maintenance service: status, alarms, snapshots and defragmentation.

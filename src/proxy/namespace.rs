@@ -12,6 +12,7 @@ use crate::proto::etcdserverpb::{
     DeleteRangeRequest, DeleteRangeResponse, LeaseTimeToLiveResponse, PutRequest, PutResponse,
     RangeRequest, RangeResponse, RangeStreamResponse, TxnRequest, TxnResponse,
 };
+use crate::proto::load::{ListRequest, ListResponse, PrefixUsage, UsageRequest, UsageResponse};
 use crate::proto::mvccpb::{Event, KeyValue};
 use crate::proto::v3electionpb::{
     CampaignRequest, CampaignResponse, LeaderKey, LeaderRequest, LeaderResponse, ProclaimRequest,
@@ -74,6 +75,20 @@ impl Namespace {
             Method::Resign => {
                 rewrite(message, |request: &mut ResignRequest| inner(&mut request.leader))
             }
+            Method::Usage => {
+                rewrite(message, |request: &mut UsageRequest| self.add_prefix(&mut request.prefix))
+            }
+            Method::List => rewrite(message, |request: &mut ListRequest| {
+                self.add_prefix(&mut request.prefix);
+                if !request.after.is_empty() {
+                    self.add_prefix(&mut request.after);
+                }
+            }),
+            _ if method.keys_in() == KeysIn::Cluster => Err(Status::permission_denied(format!(
+                "{} concerns the whole cluster, and this proxy serves only a part of it \
+                 (--namespace): call a member instead",
+                method.name()
+            ))),
             _ => Ok(message),
         }
     }
@@ -123,6 +138,15 @@ impl Namespace {
             Method::Leader | Method::Observe => {
                 rewrite(message, |received: &mut LeaderResponse| self.records(&mut received.kv))
             }
+            Method::Usage => rewrite(message, |received: &mut UsageResponse| {
+                received.root.iter_mut().for_each(|root| self.usage(root));
+                for key in received.largest.iter_mut().chain(&mut received.most_revisions) {
+                    self.strip_prefix(&mut key.key);
+                }
+            }),
+            Method::List => rewrite(message, |received: &mut ListResponse| {
+                received.entries.iter_mut().for_each(|entry| self.strip_prefix(&mut entry.name));
+            }),
             _ => Ok(message),
         }
     }
@@ -188,6 +212,11 @@ impl Namespace {
         }
     }
 
+    fn usage(&self, usage: &mut PrefixUsage) {
+        self.strip_prefix(&mut usage.prefix);
+        usage.children.iter_mut().for_each(|child| self.usage(child));
+    }
+
     fn records<'a>(&self, records: impl IntoIterator<Item = &'a mut KeyValue>) {
         records.into_iter().for_each(|record| self.strip_prefix(&mut record.key));
     }
@@ -225,7 +254,8 @@ mod tests {
     fn every_message_that_names_keys_is_rewritten() {
         let namespace = Namespace::new("p/".into());
         for &method in Method::ALL.iter().filter(|method| method.kind() != Kind::BidiStream) {
-            let in_request = matches!(method.keys_in(), KeysIn::Request | KeysIn::Both);
+            let in_request =
+                matches!(method.keys_in(), KeysIn::Request | KeysIn::Both | KeysIn::Cluster);
             assert_eq!(
                 namespace.prefix_request(method, "?".into()).is_err(),
                 in_request,

@@ -19,9 +19,11 @@ use tonic::body::Body;
 
 use super::kv::written_by;
 use super::upstream::send_message;
+use crate::api::errors;
 use crate::client::Client;
 use crate::proto::etcdserverpb::request_op::Request;
 use crate::proto::etcdserverpb::{RangeRequest, ResponseHeader, TxnRequest};
+use crate::proto::load::{ListRequest, UsageRequest};
 use crate::types::method::{Changes, Method};
 
 /// Max attempts of a read whose response is stale; over two are needed only if the member changes.
@@ -56,6 +58,7 @@ impl Acknowledged {
                 self.prepare_stream(client, &metadata, message).await?;
                 send_message(client, method, metadata, message).await
             }
+            Method::Usage | Method::List => self.walk(client, method, metadata, message).await,
             _ if matches!(method.changes(), Changes::Keys | Changes::AnyRead) => {
                 let (revision, response) =
                     peek(send_message(client, method, metadata, message).await?).await;
@@ -85,6 +88,32 @@ impl Acknowledged {
             }
         }
         Ok(())
+    }
+
+    /// Repeats a stale `Usage` or `List` as a linearizable one: its user may have no key for a probe.
+    async fn walk(
+        &self,
+        client: &Client,
+        method: Method,
+        metadata: HeaderMap,
+        message: &Bytes,
+    ) -> Result<Response<Body>, Status> {
+        let required = self.0.load(Ordering::Acquire);
+        let (revision, response) =
+            peek(send_message(client, method, metadata.clone(), message).await?).await;
+        if !revision.map_or_else(|| is_future_revision(&response), |revision| revision < required) {
+            return Ok(response);
+        }
+        drop(response);
+        let linearizable = if method == Method::Usage {
+            let request = UsageRequest::decode(message.clone());
+            request.map(|request| UsageRequest { serializable: false, ..request }.encode_to_vec())
+        } else {
+            let request = ListRequest::decode(message.clone());
+            request.map(|request| ListRequest { serializable: false, ..request }.encode_to_vec())
+        };
+        let linearizable = linearizable.map_err(|error| errors::undecodable(&error))?;
+        send_message(client, method, metadata, &linearizable.into()).await
     }
 
     async fn read(

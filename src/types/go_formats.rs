@@ -9,23 +9,26 @@ use syntax::NumberError;
 
 /// A text in double quotes as Go's `%q` writes it; bytes that are not UTF-8 become `\x..`.
 pub(crate) fn quote(bytes: &[u8]) -> String {
-    let mut out = String::from("\"");
+    format!("\"{}\"", escape(bytes).replace('"', "\\\""))
+}
+
+/// Bytes as text that is safe on a terminal: as [`quote`], but without the quotes.
+pub(crate) fn escape(bytes: &[u8]) -> String {
+    let mut out = String::new();
     for chunk in bytes.utf8_chunks() {
         for character in chunk.valid().chars() {
-            push_quoted(&mut out, character);
+            push_escaped(&mut out, character);
         }
         for byte in chunk.invalid() {
             // Writing to a string cannot fail, here and below.
             let _ = write!(out, "\\x{byte:02x}");
         }
     }
-    out.push('"');
     out
 }
 
-fn push_quoted(out: &mut String, character: char) {
+fn push_escaped(out: &mut String, character: char) {
     match character {
-        '"' => out.push_str("\\\""),
         '\\' => out.push_str("\\\\"),
         '\x07' => out.push_str("\\a"),
         '\x08' => out.push_str("\\b"),
@@ -200,6 +203,13 @@ mod tests {
     fn text_is_quoted_as_go_quotes_it() {
         let bytes = b"k\x01\xff\xc3\xa9\n\"\\\t\xe2\x80\x8b\xe6\x97\xa5\xc2\xa0\xcc\x81'\x7f";
         assert_eq!(quote(bytes), "\"k\\x01\\xffé\\n\\\"\\\\\\t\\u200b日\\u00a0\u{301}'\\x7f\"");
+    }
+
+    #[test]
+    fn escaped_text_has_no_control_characters() {
+        let text = "a\x1b[2J\x7f\u{9b}\u{202e}\u{2066}\u{2028}\n\\\"é".as_bytes();
+        let escaped = r#"a\x1b[2J\x7f\u009b\u202e\u2066\u2028\n\\"é\xff"#;
+        assert_eq!(escape(&[text, b"\xff"].concat()), escaped);
     }
 
     #[test]

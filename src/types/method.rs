@@ -42,7 +42,7 @@ pub enum Guard {
 /// Whether the server's own log has a line for every call, also without an audit log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Audit {
-    /// Calls are logged, as the method changes members or users, or copies all data.
+    /// Calls are logged, as the method changes members, users or limits, or copies all data.
     Logged,
     Silent,
 }
@@ -57,7 +57,7 @@ pub enum Source {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ServedBy {
-    /// Learners serve the method too, though of range requests only serializable ones.
+    /// Learners serve the method too, though of reads only serializable ones.
     Learner,
     /// Only voting members serve the method.
     Voter,
@@ -104,6 +104,8 @@ pub enum KeysIn {
     Request,
     Response,
     Both,
+    /// The method concerns all keys and clients of the cluster, so a namespace refuses it.
+    Cluster,
 }
 
 macro_rules! methods {
@@ -249,6 +251,12 @@ methods! {
     Resign:               "v3electionpb.Election"     "Resign"                Unary        PerKey  Silent Other  Voter   IfRefused Flat    AnyRead Request;
     HealthCheck:          "grpc.health.v1.Health"     "Check"                 Unary        Open    Silent Other  Voter   IfRefused Flat    Nothing Neither;
     HealthWatch:          "grpc.health.v1.Health"     "Watch"                 ServerStream Open    Silent Other  Voter   Stream    Flat    Nothing Neither;
+    Usage:                "load.Load"                 "Usage"                 Unary        User    Silent Data   Learner Always    Flat    Nothing Both;
+    List:                 "load.Load"                 "List"                  Unary        User    Silent Data   Learner Always    Flat    Nothing Both;
+    Activity:             "load.Load"                 "Activity"              ServerStream Root    Silent Other  Learner Always    Flat    Nothing Cluster;
+    LimitSet:             "load.Load"                 "LimitSet"              Unary        Root    Logged Other  Voter   IfRefused Flat    Other   Cluster;
+    LimitDelete:          "load.Load"                 "LimitDelete"           Unary        Root    Logged Other  Voter   IfRefused Flat    Other   Cluster;
+    LimitList:            "load.Load"                 "LimitList"             Unary        Root    Silent Other  Voter   Always    Flat    Nothing Cluster;
 }
 
 impl Method {
@@ -288,12 +296,14 @@ mod tests {
     }
 
     #[test]
-    fn whatever_clients_of_etcd_can_call_is_a_method() {
+    fn whatever_clients_can_call_is_a_method() {
         let definitions = [
             include_str!("../proto/defs/rpc.proto"),
             include_str!("../proto/defs/lock.proto"),
             include_str!("../proto/defs/election.proto"),
             include_str!("../proto/defs/health.proto"),
+            include_str!("../proto/defs/members.proto"),
+            include_str!("../proto/defs/load.proto"),
         ];
         let mut found = 0;
         for text in definitions {
@@ -313,7 +323,6 @@ mod tests {
                 }
             }
         }
-        // `MemberReplace` is not part of etcd's API.
-        assert_eq!(found, Method::ALL.len() - 1);
+        assert_eq!(found, Method::ALL.len());
     }
 }

@@ -15,6 +15,7 @@ use crate::api::check;
 use crate::api::peer::HashRequest;
 use crate::proto::etcdserverpb as pb;
 use crate::proto::health::HealthCheckRequest;
+use crate::proto::load;
 use crate::proto::members::ReplaceRequest;
 use crate::proto::v3electionpb::{CampaignRequest, LeaderRequest, ProclaimRequest, ResignRequest};
 use crate::proto::v3lockpb::{LockRequest, UnlockRequest};
@@ -67,6 +68,7 @@ fn plain<M: Message + Default>(message: Bytes) {
     whole::<M, ()>(message, |_| {});
 }
 
+#[expect(clippy::too_many_lines, reason = "one line for each method")]
 fn decode(method: Method, message: Bytes) {
     match method {
         Method::Range | Method::RangeStream => {
@@ -122,6 +124,12 @@ fn decode(method: Method, message: Bytes) {
         Method::Leader | Method::Observe => plain::<LeaderRequest>(message),
         Method::Resign => plain::<ResignRequest>(message),
         Method::HealthCheck | Method::HealthWatch => plain::<HealthCheckRequest>(message),
+        Method::Usage => plain::<load::UsageRequest>(message),
+        Method::List => plain::<load::ListRequest>(message),
+        Method::Activity => plain::<load::ActivityRequest>(message),
+        Method::LimitSet => plain::<load::LimitSetRequest>(message),
+        Method::LimitDelete => plain::<load::LimitDeleteRequest>(message),
+        Method::LimitList => plain::<load::LimitListRequest>(message),
     }
 }
 

@@ -80,7 +80,9 @@ pub(in crate::cli) fn unknown(tool: &Tool, word: &str) -> String {
     let mut text = format!("unknown command \"{word}\" for \"{}\"", tool.name);
     let known = tool.find("").map(Command::subcommands).unwrap_or_default();
     let visible = known.into_iter().filter(|command| !command.hidden);
-    let suggested = suggest::commands(word, visible.map(Command::name));
+    // Every short word is within two edits of a name with two letters.
+    let is_similar = |name: &&str| name.len() > 2 || word.get(..1) == name.get(..1);
+    let suggested = suggest::commands(word, visible.map(Command::name).filter(is_similar));
     if !suggested.is_empty() {
         text.push_str(&format!("\n\nDid you mean this?\n\t{}\n", suggested.join("\n\t")));
     }
@@ -140,5 +142,7 @@ mod tests {
     fn an_unknown_command_gets_suggestions() {
         assert_eq!(find("nonsense").0, "unknown command \"nonsense\" for \"etcdctl\"");
         assert!(find("gte").0.ends_with("Did you mean this?\n\tget\n"));
+        assert_eq!(find("rm").0, "unknown command \"rm\" for \"etcdctl\"");
+        assert!(find("lss").0.ends_with("\tls\n"));
     }
 }

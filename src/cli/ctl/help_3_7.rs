@@ -13,7 +13,10 @@ use crate::cli::command::help::sorted_flag_table;
 
 /// The headings of the top-level help, with their commands. All others are utility commands.
 const GROUPS: [(&str, &[&str]); 4] = [
-    ("Key-value commands", &["compaction", "del", "get", "lease", "put", "txn", "undo", "watch"]),
+    (
+        "Key-value commands",
+        &["compaction", "del", "du", "get", "lease", "ls", "put", "txn", "undo", "watch"],
+    ),
     (
         "Cluster maintenance commands",
         &[
@@ -22,9 +25,11 @@ const GROUPS: [(&str, &[&str]); 4] = [
             "defrag",
             "downgrade",
             "endpoint",
+            "limit",
             "member",
             "move-leader",
             "snapshot",
+            "top",
         ],
     ),
     ("Concurrency commands", &["elect", "lock"]),

@@ -45,11 +45,10 @@ pub(in crate::cli) static ETCDCTL: Tool = Tool {
 };
 
 /// Commands of API version 2. Using one without `ETCDCTL_API=2` prints a hint.
-const OLD_COMMANDS: [&str; 12] = [
+const OLD_COMMANDS: [&str; 11] = [
     "backup",
     "cluster-health",
     "exec-watch",
-    "ls",
     "mk",
     "mkdir",
     "rm",
@@ -60,8 +59,8 @@ const OLD_COMMANDS: [&str; 12] = [
     "updatedir",
 ];
 
-const OLD_API: &str = "hint: that is a command of API version 2, which needs ETCDCTL_API=2. In version 3 they are: ls: `get DIR \
-     --prefix --keys-only`, set, mk, update: `put`, rm: `del`, mkdir, setdir: nothing, \
+const OLD_API: &str = "hint: that is a command of API version 2, which needs ETCDCTL_API=2. In version 3 they are: \
+     set, mk, update: `put`, rm: `del`, mkdir, setdir: nothing, \
      cluster-health: `endpoint health --cluster`, exec-watch: `watch KEY -- COMMAND`, backup: `snapshot save`";
 
 /// Runs `etcdctl` with these arguments, without the program's name, and returns the exit code.

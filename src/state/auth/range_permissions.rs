@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use crate::types::range::{UNBOUNDED, next_key};
+use crate::types::range::{KeyRange, UNBOUNDED, next_key};
 
 /// A set of keys as sorted half-open intervals that neither overlap nor touch. An end of `None` is
 /// unbounded.
@@ -31,6 +31,14 @@ impl Intervals {
             }
         }
         Self(merged)
+    }
+
+    pub(super) fn ranges(&self) -> Vec<KeyRange> {
+        let range = |(start, end): (Bytes, Option<Bytes>)| match end {
+            Some(end) => KeyRange::Between(start, end),
+            None => KeyRange::From(start),
+        };
+        self.0.iter().cloned().map(range).collect()
     }
 
     /// Whether the set contains every key of a range. For an empty range it must contain the start

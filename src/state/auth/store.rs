@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
+use bytes::Bytes;
 use prost::Message;
 
 use super::range_permissions::Intervals;
@@ -12,6 +13,7 @@ use crate::proto::authpb::{Permission, Role, User};
 use crate::state::error::ApplyError;
 use crate::state::persistence::changes::Changes;
 use crate::storage::engine::Space;
+use crate::types::range::KeyRange;
 
 /// The auth revision of a store that never had users or roles.
 const FIRST_REVISION: u64 = 1;
@@ -154,6 +156,15 @@ impl Auth {
             return Ok(KeyAccess::All);
         }
         Ok(KeyAccess::Some(entry.permissions.get_or_init(|| self.permissions(&entry.user))))
+    }
+
+    /// The keys that a caller may read, as ascending and disjoint ranges.
+    pub fn readable(&self, caller: &Caller) -> Result<Vec<KeyRange>, ApplyError> {
+        let access = if self.enabled { self.key_access(caller)? } else { KeyAccess::All };
+        Ok(match access {
+            KeyAccess::All => vec![KeyRange::From(Bytes::new())],
+            KeyAccess::Some(permissions) => permissions.read.ranges(),
+        })
     }
 
     fn permissions(&self, user: &User) -> RangePermissions {

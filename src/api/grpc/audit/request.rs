@@ -12,6 +12,7 @@ use crate::audit::{Access, Entry, Key, Kind};
 use crate::proto::etcdserverpb::alarm_request::AlarmAction;
 use crate::proto::etcdserverpb::request_op::Request;
 use crate::proto::etcdserverpb::{self as pb, TxnRequest};
+use crate::proto::load::{self, subject};
 use crate::proto::members::ReplaceRequest;
 use crate::proto::{v3electionpb as election, v3lockpb as lock};
 use crate::types::ids::{LeaseId, MemberId};
@@ -33,11 +34,12 @@ pub(in crate::api) const fn kind(method: Method) -> Option<Kind> {
         M::LeaseKeepAlive | M::LeaseTimeToLive | M::LeaseLeases => Kind::Read,
         M::MemberList | M::Status | M::Hash | M::HashKv => Kind::Read,
         M::AuthStatus | M::UserGet | M::UserList | M::RoleGet | M::RoleList => Kind::Read,
+        M::Usage | M::List | M::Activity | M::LimitList => Kind::Read,
         M::Put | M::DeleteRange | M::Txn | M::LeaseGrant | M::LeaseRevoke => Kind::Write,
         M::Lock | M::Unlock | M::Campaign | M::Proclaim | M::Resign => Kind::Write,
         M::Compact | M::Alarm | M::Defragment | M::Snapshot | M::Downgrade => Kind::Admin,
         M::MemberAdd | M::MemberRemove | M::MemberUpdate | M::MemberPromote => Kind::Admin,
-        M::MemberReplace | M::MoveLeader => Kind::Admin,
+        M::MemberReplace | M::MoveLeader | M::LimitSet | M::LimitDelete => Kind::Admin,
         M::AuthEnable | M::AuthDisable | M::Authenticate => Kind::Admin,
         M::UserAdd | M::UserDelete | M::UserChangePassword => Kind::Admin,
         M::UserGrantRole | M::UserRevokeRole | M::RoleAdd | M::RoleDelete => Kind::Admin,
@@ -83,10 +85,10 @@ pub(super) fn describe(
         }
         Method::LeaseRevoke => lease(entry, pb::LeaseRevokeRequest::decode(message)?.id),
         Method::LeaseTimeToLive => lease(entry, pb::LeaseTimeToLiveRequest::decode(message)?.id),
-        _ => concurrency(entry, method, message)?,
+        _ => load_service(entry, method, message)?,
     }
-    // These two concern keys that they do not name.
-    if !matches!(method, Method::LeaseRevoke | Method::Snapshot) {
+    // These concern keys that they do not name.
+    if !matches!(method, Method::LeaseRevoke | Method::Snapshot | Method::Activity) {
         entry.scope = None;
     }
     Ok(())
@@ -135,6 +137,49 @@ fn txn(entry: &mut Entry, request: TxnRequest, branch: Option<&Arc<str>>) {
             let range = KeyRange::new(key, end);
             operation(entry, Key { access, range, branch: Some(Arc::clone(&branch)) }, prev_kv);
         }
+    }
+}
+
+fn load_service(entry: &mut Entry, method: Method, message: Bytes) -> Result<(), DecodeError> {
+    match method {
+        Method::Usage => prefix(entry, Access::List, load::UsageRequest::decode(message)?.prefix),
+        Method::List => {
+            let request = load::ListRequest::decode(message)?;
+            prefix(entry, Access::List, request.prefix);
+            if request.revision > 0 {
+                entry.number("at_revision", request.revision);
+            }
+        }
+        Method::LimitSet => {
+            let limit = load::LimitSetRequest::decode(message)?.limit.unwrap_or_default();
+            limited(entry, limit.subject);
+            for (field, amount) in [
+                ("requests_per_second", limit.requests_per_second),
+                ("bytes_per_second", limit.bytes_per_second),
+                ("quota_bytes", limit.quota_bytes),
+            ] {
+                if amount > 0 {
+                    entry.number(field, i64::try_from(amount).unwrap_or(i64::MAX));
+                }
+            }
+            entry.flag("log_only", limit.log_only);
+        }
+        Method::LimitDelete => limited(entry, load::LimitDeleteRequest::decode(message)?.subject),
+        _ => concurrency(entry, method, message)?,
+    }
+    Ok(())
+}
+
+fn prefix(entry: &mut Entry, access: Access, prefix: Bytes) {
+    entry.keys.push(Key { access, range: KeyRange::prefix(prefix), branch: None });
+}
+
+fn limited(entry: &mut Entry, subject: Option<load::Subject>) {
+    match subject.and_then(|subject| subject.kind) {
+        Some(subject::Kind::User(name)) => entry.text("target_user", &name),
+        Some(subject::Kind::Certificate(name)) => entry.text("target_certificate", &name),
+        Some(subject::Kind::Prefix(start)) => prefix(entry, Access::Quota, start),
+        None => {}
     }
 }
 

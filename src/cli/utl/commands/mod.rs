@@ -1,6 +1,7 @@
 //! The command table of `etcdutl`, and the commands that need no file.
 
 mod audit;
+mod du;
 mod encryption;
 mod import;
 pub(super) mod snapshot;
@@ -28,6 +29,7 @@ pub(super) static COMMANDS: &[&Command] = &[
     &POWERSHELL,
     &ZSH,
     &stopped_member::DEFRAG,
+    &du::COMMAND,
     &encryption::GROUP,
     &encryption::KEYGEN,
     &encryption::STATUS,

@@ -266,7 +266,7 @@ fn argument(parsed: &Parsed, command: &str) -> Result<PathBuf, Failure> {
 }
 
 /// Opens a snapshot file read-only.
-fn open(path: &Path, parsed: &Parsed) -> Result<Contents, Failure> {
+pub(super) fn open(path: &Path, parsed: &Parsed) -> Result<Contents, Failure> {
     if let Some(member) = StoppedMember::locate(path) {
         let text = format!(
             "{} is no snapshot file: this etcd keeps a member in another format; stop it and make one with \

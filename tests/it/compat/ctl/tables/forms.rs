@@ -100,7 +100,7 @@ pub(super) const SETTINGS: &[Line] = &[
     line("e health"),
     line("mem list --hex"),
     line("gte a"),
-    line("ls"),
+    line("mkdir"),
     line("version --bogus"),
     line("version x"),
     line("version -w json"),

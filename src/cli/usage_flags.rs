@@ -1,0 +1,49 @@
+//! The flags that `du` has in both tools.
+
+use bytes::Bytes;
+
+use crate::args::{Flag, Values};
+use crate::cli::command::failure::Failure;
+use crate::proto::load::UsageRequest;
+use crate::state::usage::{MAX_DEPTH, MAX_LIMIT, MAX_SEPARATOR_BYTES};
+
+/// The default reaches Kubernetes' deepest resource types, `/registry/GROUP/TYPE/`.
+pub(in crate::cli) const DEPTH: Flag<u64> =
+    Flag::new("depth", "levels below the prefix").default("4");
+pub(in crate::cli) const LIMIT: Flag<u64> =
+    Flag::new("limit", "maximum entries below each prefix, and in each list of keys").default("10");
+pub(in crate::cli) const SEPARATOR: Flag<String> =
+    Flag::new("separator", "text that ends a level in a key").default("/");
+
+pub(in crate::cli) fn request(values: &Values, prefix: Bytes) -> Result<UsageRequest, Failure> {
+    Ok(UsageRequest {
+        prefix,
+        depth: number(values, &DEPTH, 0, MAX_DEPTH)?,
+        limit: number(values, &LIMIT, 1, MAX_LIMIT)?,
+        separator: separator(values)?,
+        ..UsageRequest::default()
+    })
+}
+
+/// Whether the user left the extent of the output to the tool.
+pub(in crate::cli) fn is_brief(values: &Values) -> bool {
+    !values.is_given(&DEPTH) && !values.is_given(&LIMIT)
+}
+
+pub(in crate::cli) fn separator(values: &Values) -> Result<Bytes, Failure> {
+    let separator = values.text(&SEPARATOR);
+    if (1..=MAX_SEPARATOR_BYTES).contains(&separator.len()) {
+        return Ok(Bytes::copy_from_slice(separator.as_bytes()));
+    }
+    let length = separator.len();
+    Err(Failure::bad_args(format!(
+        "--separator must have 1 to {MAX_SEPARATOR_BYTES} bytes, not {length}"
+    )))
+}
+
+fn number(values: &Values, flag: &Flag<u64>, min: u32, max: u32) -> Result<u32, Failure> {
+    let value = values.get(flag);
+    u32::try_from(value).ok().filter(|value| (min..=max).contains(value)).ok_or_else(|| {
+        Failure::bad_args(format!("--{} must be between {min} and {max}, not {value}", flag.name))
+    })
+}
