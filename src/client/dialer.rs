@@ -196,7 +196,8 @@ mod tests {
     const SETTINGS: &[u8] = &[0, 0, 0, 4, 0, 0, 0, 0, 0];
 
     async fn closed() -> String {
-        let gone = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        // Tests listen on 127.0.0.1, so none of them can take this port.
+        let gone = TcpListener::bind("127.0.0.2:0").await.unwrap();
         gone.local_addr().unwrap().to_string()
     }
 
