@@ -29,8 +29,8 @@ usage: cargo bench --bench compare -- [OPTIONS]
   --large-keys N     keys of 2 KiB in the set large (4000000)
   --record-keys N,N  those in the set record, on one member and on three; 0 leaves it out
                      (10000000,1000000)
-  --steps NAME,NAME  what follows the load in both sets, of: restart, list, snapshot, join,
-                     compaction, defragmentation, delete
+  --steps NAME,NAME  what follows the load in both sets, of: restart, list, usage, snapshot,
+                     join, compaction, defragmentation, delete
   --compare-large    run both sets on the references too
   --timeout N        seconds after which work of a fixed size has failed (600)
   --tls | --plain    only with mutual TLS, or only without; else both

@@ -21,6 +21,8 @@ pub(crate) struct Program {
 }
 
 impl Program {
+    pub(crate) const OURS: &str = "ours";
+
     fn new(name: &str, path: PathBuf) -> Self {
         Self {
             name: name.to_owned(),
@@ -44,7 +46,7 @@ impl Program {
     /// The `etcd` in `dir`, or else the one that was built with this benchmark.
     pub(crate) fn ours(dir: Option<&Path>, perf: Option<Perf>) -> Self {
         let path = dir.map_or_else(|| env!("CARGO_BIN_EXE_etcd").into(), |dir| dir.join("etcd"));
-        Self { perf, ..Self::new("ours", path) }
+        Self { perf, ..Self::new(Self::OURS, path) }
     }
 
     pub(crate) fn floor() -> Result<Self, Error> {

@@ -232,6 +232,10 @@ impl Server {
         Ok(())
     }
 
+    pub(crate) fn is_ours(&self) -> bool {
+        self.program.name == Program::OURS
+    }
+
     /// The `etcdctl` that belongs to the members' program.
     pub(crate) fn tool(&self) -> PathBuf {
         self.program.tool()

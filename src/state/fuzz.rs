@@ -6,6 +6,7 @@ use super::alarm::Alarms;
 use super::auth::Auth;
 use super::hash::rolling::RollingHash;
 use super::lease::Lease;
+use super::limits::Limits;
 use super::membership::Members;
 use super::mvcc::index::checkpoint;
 use super::mvcc::record;
@@ -29,8 +30,8 @@ pub(crate) fn record(bytes: &[u8]) {
     let _ = record::read_key(bytes);
 }
 
-/// Decodes the input as progress, compaction and lease records, and as a member, alarm or user
-/// record whose first byte is the key length.
+/// Decodes the input as progress, compaction and lease records, and as a member, alarm, user or
+/// limit record whose first byte is the key length.
 pub(crate) fn tables(bytes: &[u8]) {
     let whole = Bytes::copy_from_slice(bytes);
     let _ = (Progress::decode(&whole), RollingHash::decode(&whole));
@@ -45,6 +46,7 @@ pub(crate) fn tables(bytes: &[u8]) {
     let Some((length, rest)) = bytes.split_first() else { return };
     let (key, value) = rest.split_at_checked(usize::from(*length)).unwrap_or((rest, &[]));
     let _ = (members.restore(key, value), alarms.restore(key), auth.restore(key, value));
+    let _ = Limits::default().restore(key, value);
 }
 
 /// Decodes the input as an index checkpoint file, and as a block's entries without the checksum.
@@ -118,7 +120,7 @@ pub(crate) fn seeds() -> Vec<Seed> {
     let mut index = super::mvcc::index::Index::new();
     for number in 0..40 {
         let key = Bytes::from(format!("key{:02}", number % 10));
-        index.put(&key, Revision::new(number + 2, 0), number % 3);
+        index.put(&key, Revision::new(number + 2, 0), number % 3, 200);
     }
     let written = in_temp_dir(|dir| {
         let path = dir.join("checkpoint");

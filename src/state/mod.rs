@@ -1,5 +1,5 @@
-//! The replicated state machine: keys and their history, leases, alarms, users and member
-//! attributes.
+//! The replicated state machine: keys and their history, leases, alarms, users, limits and
+//! member attributes.
 //!
 //! It is deterministic: the same log gives the same revisions, leases and hashes on every member,
 //! so results never depend on clocks, randomness, the network or hash map order. [`Machine`] is the
@@ -14,6 +14,7 @@ pub mod error;
 pub(crate) mod fuzz;
 mod hash;
 pub mod lease;
+pub mod limits;
 pub mod lock_queue;
 pub mod machine;
 pub mod membership;
@@ -28,6 +29,7 @@ mod request_text;
 mod response;
 mod shared;
 mod snapshot;
+pub mod usage;
 pub mod v2;
 
 pub use apply::check_permission::Demand;

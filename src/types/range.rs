@@ -53,6 +53,20 @@ impl KeyRange {
         }
     }
 
+    /// The part of the range that lies at or above `start` and below `end`.
+    pub fn clip(&self, start: &Bytes, end: Option<&Bytes>) -> Self {
+        let own_end = match self {
+            Self::Single(key) => Some(next_key(key)),
+            Self::Between(_, end) => Some(end.clone()),
+            Self::From(_) => None,
+        };
+        let start = self.start().max(start).clone();
+        match own_end.iter().chain(end).min() {
+            Some(end) => Self::Between(start, end.clone()),
+            None => Self::From(start),
+        }
+    }
+
     /// Whether `key` lies beyond every key of the range.
     pub fn ends_before(&self, key: &[u8]) -> bool {
         match self {

@@ -10,6 +10,7 @@ use etcd::proto::etcdserverpb::{
     PutResponse, RangeRequest, RangeResponse, SnapshotRequest, SnapshotResponse, StatusRequest,
     StatusResponse, TxnRequest, TxnResponse, WatchRequest, WatchResponse,
 };
+use etcd::proto::load::{UsageRequest, UsageResponse};
 
 pub(crate) struct Call<Q, A> {
     pub(crate) path: &'static str,
@@ -42,5 +43,6 @@ pub(crate) const DEFRAGMENT: Call<DefragmentRequest, DefragmentResponse> =
     at("/etcdserverpb.Maintenance/Defragment");
 pub(crate) const SNAPSHOT: Call<SnapshotRequest, SnapshotResponse> =
     at("/etcdserverpb.Maintenance/Snapshot");
+pub(crate) const USAGE: Call<UsageRequest, UsageResponse> = at("/load.Load/Usage");
 pub(crate) const STATUS: Call<StatusRequest, StatusResponse> =
     at("/etcdserverpb.Maintenance/Status");

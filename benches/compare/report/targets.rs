@@ -48,6 +48,8 @@ const TARGETS: &[(&str, Option<usize>, Figure, Bound)] = &[
     ("distant members", Some(100), Figure::OverLimit, Max(1.6)),
     ("restart:", None, Figure::Duration, Max(3.0)),
     ("list:", None, Figure::Cpu, Max(5.0)),
+    ("usage:", None, Figure::Duration, Max(1.0)),
+    ("usage:", None, Figure::Wait, Max(100.0)),
     ("snapshot:", None, Figure::OfDiskSpeed, Min(0.7)),
     ("snapshot:", None, Figure::Wait, Max(100.0)),
     ("join:", None, Figure::Wait, Max(100.0)),

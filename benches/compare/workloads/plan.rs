@@ -115,12 +115,12 @@ fn heavy(options: &Options) -> Vec<Workload> {
 
 /// The stores of gigabytes.
 fn large(options: &Options) -> Vec<Workload> {
-    use Action::{Compaction, Defragmentation, Delete, Join, List, Restart, Snapshot};
+    use Action::{Compaction, Defragmentation, Delete, Join, List, Restart, Snapshot, Usage};
     let scale = &options.scale;
     let large = Store {
         keys: scale.large_keys,
         members: 1,
-        actions: &[Restart, List, Snapshot, Join, Delete],
+        actions: &[Restart, List, Usage, Snapshot, Join, Delete],
         memory_cap: None,
     };
     let record = Store {

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use super::checkpoint::{self, Chain, Stamp};
 use super::index::{Index, KeyMeta};
 use super::record;
-use crate::state::error::StateError;
+use crate::state::error::{CheckpointError, StateError};
 use crate::state::lease::Leases;
 use crate::state::persistence::progress::{Compactions, Progress, V2Trim, deleted_up_to};
 use crate::storage::encryption::Cipher;
@@ -32,13 +32,18 @@ pub(in crate::state) struct Origin {
     pub(in crate::state) replayed_bytes: u64,
 }
 
-/// Loads an index checkpoint with its increments; `None` if it is absent or damaged.
+/// Loads an index checkpoint with its increments; `None` if it is absent, damaged or of
+/// another format.
 pub(in crate::state) fn read_checkpoint(
     path: &Path,
     cipher: Option<&Cipher>,
 ) -> Option<(Index, Chain)> {
     checkpoint::load_chain(path, cipher).unwrap_or_else(|error| {
-        tracing::warn!(%error, "index checkpoint is not used, reading all records instead");
+        if matches!(error, CheckpointError::Format { .. }) {
+            tracing::info!(%error, "index checkpoint is of another release, reading all records instead");
+        } else {
+            tracing::warn!(%error, "index checkpoint is not used, reading all records instead");
+        }
         None
     })
 }
@@ -174,7 +179,7 @@ pub(in crate::state) fn replay(
             version: kv.version,
             lease: kv.lease,
         };
-        index.restore(&kv.key, meta);
+        index.restore(&kv.key, meta, kv.value.len());
     }
     Ok(at.main)
 }

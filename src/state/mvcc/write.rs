@@ -141,7 +141,7 @@ impl Writer {
         lease: i64,
     ) -> Result<Option<KeyMeta>, StateError> {
         let at = self.next();
-        let (meta, previous) = self.index.put(key, at, lease);
+        let (meta, previous) = self.index.put(key, at, lease, value.len());
         let kv = KeyValue {
             key: key.clone(),
             create_revision: meta.create,

@@ -280,8 +280,8 @@ impl Checkpoints {
         Ok(())
     }
 
-    /// Writes a full index checkpoint, which earlier releases read too, unless the newest one is up
-    /// to date. Never call it during a compaction.
+    /// Writes a full index checkpoint, unless the newest one is up to date. Never call it during a
+    /// compaction.
     pub(in crate::state) fn write_now(
         &mut self,
         engine: &Engine,

@@ -2,7 +2,10 @@
 
 mod hash;
 mod history;
+mod limits;
+mod list;
 mod stream;
+mod usage;
 
 use std::ops::ControlFlow;
 use std::sync::Arc;

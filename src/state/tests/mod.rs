@@ -17,6 +17,7 @@ mod kv {
     mod put_delete;
     mod range;
     mod txn;
+    mod usage;
     mod v2_history;
 }
 

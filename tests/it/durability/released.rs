@@ -7,10 +7,14 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use etcd::proto::etcdserverpb::RangeRequest;
+use etcd::proto::load::UsageRequest;
+use etcd::state::mvcc::checkpoint;
 use etcd::state::{Machine, Options};
 use etcd::storage::datadir::DataDir;
 use etcd::storage::engine::{self, Engine};
 use etcd::telemetry::metrics::Registry;
+use etcd::types::range::KeyRange;
 
 use crate::support::hardened::{OLD_KEYS, key_file};
 use crate::support::process::Process;
@@ -91,6 +95,25 @@ fn held(data: &Path) -> String {
     )
 }
 
+/// Asserts that the index knows the sizes of the keys, whichever release wrote its checkpoint, and
+/// that a stop leaves a checkpoint which this release reads.
+fn check_sizes(data: &Path) {
+    let data = DataDir::open(data, None).unwrap();
+    let path = data.generations().checkpoint();
+    let options = Options { checkpoint: Some(path.clone()), ..Options::default() };
+    let engine = Engine::open(&data.state(), &engine::Options::default()).unwrap();
+    let (machine, reader) = Machine::open(engine, &options, &Registry::new()).unwrap();
+    let all = RangeRequest { key: "\0".into(), range_end: "\0".into(), ..RangeRequest::default() };
+    let kvs = reader.range(&all).unwrap().kvs;
+    let bytes = kvs.iter().map(|kv| (kv.key.len() + kv.value.len()) as u64).sum::<u64>();
+    let everything = [KeyRange::From(all.key)];
+    let usage = reader.usage(&UsageRequest::default(), &everything, || false).unwrap();
+    assert_eq!(usage.root.unwrap().space.unwrap().live_bytes, bytes);
+    machine.close().unwrap();
+    let (index, _) = checkpoint::load(&path, None).unwrap().unwrap();
+    assert_eq!(index.view().live_bytes(&everything[0]), bytes);
+}
+
 #[test]
 fn stores_of_released_versions_open_whole() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
@@ -139,7 +162,9 @@ fn open_all(stores: &Path) {
         let key = key.as_deref();
         for member in &members {
             inspect_wal(member, key);
-            let held = if members.len() == 1 { held(&served(member, key)) } else { held(member) };
+            let data = if members.len() == 1 { served(member, key) } else { member.clone() };
+            let held = held(&data);
+            check_sizes(&data);
             eprintln!("{}: {held}", name.display());
             assert!(note.is_none_or(|(_, note)| *note == held), "{}: {held}", name.display());
         }

@@ -3,10 +3,11 @@
 
 use bytes::Bytes;
 use etcd::proto::etcdserverpb::{PutRequest, RangeRequest};
+use etcd::proto::load::UsageRequest;
 use fastrand::Rng;
 
 use crate::Error;
-use crate::client::calls::RANGE;
+use crate::client::calls::{RANGE, USAGE};
 use crate::client::keys;
 use crate::client::wire::Wire;
 
@@ -38,6 +39,19 @@ pub(super) async fn check(wire: &Wire, count: u64) -> Result<(), Error> {
         keys::check(wire, &put(number)).await?;
     }
     Ok(())
+}
+
+/// Requests the space of all keys by prefix, and checks that of the store's keys.
+pub(super) async fn usage(wire: &Wire, count: u64) -> Result<(), Error> {
+    let request = UsageRequest { depth: 4, ..UsageRequest::default() };
+    let root = wire.call(USAGE, &request).await?.root;
+    let mut largest = std::iter::successors(root.as_ref(), |prefix| prefix.children.first());
+    let found = largest.find(|usage| usage.prefix == keys::PREFIX).and_then(|usage| usage.space);
+    let bytes = count * (keys::key(0).len() + VALUE_BYTES) as u64;
+    match found {
+        Some(space) if (space.keys, space.live_bytes) == (count, bytes) => Ok(()),
+        _ => Err(format!("{count} keys of {bytes} bytes are reported as {found:?}").into()),
+    }
 }
 
 /// Reads all keys with their values, page by page, at the revision of the first page. Only the last

@@ -21,7 +21,7 @@ use crate::options::Options;
 use crate::report::machine;
 use crate::server::Server;
 use crate::workloads::big::grouped;
-use crate::workloads::large::contents::{fill, list};
+use crate::workloads::large::contents::{fill, list, usage};
 use crate::workloads::step::{Step, within};
 use crate::workloads::{Sink, delete};
 
@@ -41,6 +41,8 @@ pub(crate) enum Action {
     Load,
     Restart,
     List,
+    /// Only ours has this method.
+    Usage,
     Snapshot,
     Join,
     Compaction,
@@ -48,7 +50,7 @@ pub(crate) enum Action {
     Delete,
 }
 
-use Action::{Compaction, Defragmentation, Delete, Join, List, Load, Restart, Snapshot};
+use Action::{Compaction, Defragmentation, Delete, Join, List, Load, Restart, Snapshot, Usage};
 
 impl Action {
     /// Its name in `--steps`, in the report and of its profile.
@@ -57,6 +59,7 @@ impl Action {
             Load => "load",
             Restart => "restart",
             List => "list",
+            Usage => "usage",
             Snapshot => "snapshot",
             Join => "join",
             Compaction => "compaction",
@@ -70,7 +73,7 @@ impl FromStr for Action {
     type Err = String;
 
     fn from_str(name: &str) -> Result<Self, String> {
-        let all = [Load, Restart, List, Snapshot, Join, Compaction, Defragmentation, Delete];
+        let all = [Load, Restart, List, Usage, Snapshot, Join, Compaction, Defragmentation, Delete];
         all.into_iter().find(|step| step.name() == name).ok_or(format!("no step is {name:?}"))
     }
 }
@@ -104,7 +107,7 @@ impl Store {
     pub(crate) fn check_space(&self, options: &Options) -> Result<(), Error> {
         let (bytes, members) = (self.keys * RECORD_BYTES, self.members as u64);
         let extra = |action| match action {
-            Load | Restart | List | Delete => 0,
+            Load | Restart | List | Usage | Delete => 0,
             Snapshot | Join => bytes,
             Compaction => members * bytes / OVERWRITTEN,
             Defragmentation => members * (bytes + bytes / OVERWRITTEN),
@@ -126,6 +129,9 @@ impl Store {
         sink: &mut Sink<'_>,
     ) -> Result<(), Error> {
         for action in self.actions(options) {
+            if action == Usage && !server.is_ours() {
+                continue;
+            }
             // The measured part has its own timeout; this one ends a preparation that hangs.
             let played = self.play(action, server, identity, options.timeout);
             let mut outcome =
@@ -189,6 +195,7 @@ impl Store {
             }
             Restart => self.restart(server, identity).await,
             List => Ok(step.measure(list(&wire, self.keys)).await?.per_operation(self.keys)),
+            Usage => step.measure(usage(&wire, self.keys)).await,
             Snapshot => save::run(step, self.keys, identity).await,
             Join => join::run(self.keys, server, &wire, &puts, identity, timeout).await,
             Compaction => {

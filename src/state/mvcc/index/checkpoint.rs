@@ -65,9 +65,10 @@ struct Header {
     totals: Totals,
 }
 
-/// The format version of a file: 2 if its blocks are encrypted.
+/// The format version of a file: 4 if its blocks are encrypted. Versions 1 and 2 lack the lengths
+/// of values.
 fn format(cipher: Option<&Cipher>) -> u32 {
-    if cipher.is_some() { 2 } else { 1 }
+    if cipher.is_some() { 4 } else { 3 }
 }
 
 impl Header {
@@ -111,7 +112,7 @@ fn increment_path(full: &Path, number: usize) -> PathBuf {
 /// A generous estimate of the size of the file that [`write()`] produces.
 pub fn size(root: &Root) -> u64 {
     let Totals { keys, key_bytes, records, .. } = root.totals;
-    HEADER as u64 + key_bytes + 24 * keys + 8 * records
+    HEADER as u64 + key_bytes + 24 * keys + 12 * records
 }
 
 /// Atomically replaces the checkpoint at `path`, then removes its increments. Returns the old files

@@ -58,7 +58,10 @@ impl Entry {
     /// The key's slot in the index; `None` if it has no records.
     pub(super) fn slot(&self) -> Option<Slot> {
         let (newest, past) = self.records.split_last()?;
-        let write = self.meta.map_or(Write::Delete(newest.revision()), Write::Restore);
+        let write = match self.meta.zip(newest.value_len()) {
+            Some((meta, value_len)) => Write::Restore(meta, value_len),
+            None => Write::Delete(newest.revision()),
+        };
         Some(Slot::with_past(write, past.to_vec()))
     }
 }
@@ -74,7 +77,10 @@ pub(super) fn put_entry(out: &mut Vec<u8>, last: &[u8], entry: &Entry) {
     let mut before = 0;
     for record in records {
         put_signed(out, record.main.wrapping_sub(before));
-        put_number(out, (u64::from(record.sub) << 1) | u64::from(record.tombstone));
+        put_number(out, (u64::from(record.sub) << 1) | u64::from(record.is_tombstone()));
+        if let Some(value_len) = record.value_len() {
+            put_number(out, u64::from(value_len));
+        }
         before = record.main;
     }
     if let Some(meta) = meta {
@@ -159,7 +165,9 @@ impl<'a> Reader<'a> {
             if at <= last || at.sub > i64::from(u32::MAX) {
                 return None;
             }
-            records.push(Record::new(at, packed & 1 == 1));
+            let is_put = packed & 1 == 0;
+            let value_len = if is_put { Some(u32::try_from(self.number()?).ok()?) } else { None };
+            records.push(Record::new(at, value_len));
             last = at;
         }
         Some(())
@@ -183,9 +191,9 @@ mod tests {
     #[test]
     fn an_entry_cut_anywhere_is_refused() {
         let at = |main| Revision::new(main, 3);
-        let mut slot = Slot::new(Write::Put { at: at(1 << 33), lease: -5 });
+        let mut slot = Slot::new(Write::Put { at: at(1 << 33), lease: -5, value_len: 70_000 });
         slot.write(Write::Delete(at(1 << 34)));
-        slot.write(Write::Put { at: at(1 << 35), lease: 9 });
+        slot.write(Write::Put { at: at(1 << 35), lease: 9, value_len: 0 });
         let (mut out, mut entry) = (Vec::new(), Entry::default());
         entry.set_from_slot(b"/a/c/d", &slot, 0);
         put_entry(&mut out, b"/a/b", &entry);

@@ -75,7 +75,7 @@ impl Sweep {
             Node::Leaf(leaf) => self.leaf(leaf.whole()),
             Node::Inner(inner) => {
                 let at = inner.child_of(key);
-                // Compaction removes no live key, so the live counts of inner nodes stay valid.
+                // Compaction removes no live key, so the sums of inner nodes stay valid.
                 if let Some(child) = inner.children.get_mut(at) {
                     self.node(&mut child.node, key);
                     tidy(inner, at, &self.limits);

@@ -19,7 +19,7 @@ pub struct Dropped {
 
 impl Dropped {
     pub(super) fn push(&mut self, record: Record) {
-        self.records.push((record.revision(), record.tombstone));
+        self.records.push((record.revision(), record.is_tombstone()));
     }
 
     pub(super) fn extend(&mut self, mut history: History) {
@@ -48,7 +48,7 @@ impl Iterator for Dropped {
     fn next(&mut self) -> Option<Self::Item> {
         while let Some(history) = self.long.last_mut() {
             if let Some(records) = history.pop(CHUNK_RECORDS) {
-                let entry = |record: Record| (record.revision(), record.tombstone);
+                let entry = |record: Record| (record.revision(), record.is_tombstone());
                 return Some(records.into_iter().map(entry).collect());
             }
             self.long.pop();
@@ -71,14 +71,17 @@ mod tests {
     fn a_long_history_is_dropped_in_chunks_oldest_first() {
         let mut past = None;
         for main in 0..10_000 {
-            HistoryChunk::push(&mut past, Record::new(Revision::new(main, 0), main % 7 == 0));
+            HistoryChunk::push(
+                &mut past,
+                Record::new(Revision::new(main, 0), (main % 7 != 0).then_some(1)),
+            );
         }
         let past: Arc<HistoryChunk> = past.unwrap();
         let mut dropped = Dropped::default();
         dropped.extend(History::of(past));
         assert_eq!((dropped.gathered(), dropped.len()), (0, 10_000));
         let mut all = Vec::new();
-        dropped.push(Record::new(Revision::new(10_000, 0), false));
+        dropped.push(Record::new(Revision::new(10_000, 0), Some(1)));
         for chunk in dropped {
             assert!((1..=CHUNK_RECORDS).contains(&chunk.len()));
             all.extend(chunk);

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::live::Live;
 use super::node::{Inner, Node};
 use super::shared_leaf::SharedLeaf;
 use crate::types::revision::Revision;
@@ -19,15 +20,15 @@ pub(super) enum Selection<'a> {
 
 impl Selection<'_> {
     /// Deletes the selected keys that are live, at consecutive sub revisions from `first` in key
-    /// order. Returns their number.
-    pub(super) fn delete(self, node: &mut Arc<Node>, first: Revision) -> u64 {
+    /// order. Returns their sums.
+    pub(super) fn delete(self, node: &mut Arc<Node>, first: Revision) -> Live {
         match Arc::make_mut(node) {
             Node::Leaf(leaf) => self.in_leaf(leaf, first),
             Node::Inner(inner) => self.in_children(inner, first),
         }
     }
 
-    fn in_leaf(self, leaf: &mut SharedLeaf, first: Revision) -> u64 {
+    fn in_leaf(self, leaf: &mut SharedLeaf, first: Revision) -> Live {
         let keys = leaf.keys();
         let positions = match self {
             Self::Bounds(from, to) => {
@@ -38,18 +39,19 @@ impl Selection<'_> {
                 leaf.live_among(listed.iter().filter_map(|key| keys.search(key).ok()))
             }
         };
+        let deleted = leaf.live((0..leaf.len()).filter(|at| positions & (1_u64 << *at) != 0));
         leaf.delete(positions, first);
-        positions.count_ones().into()
+        deleted
     }
 
-    fn in_children(self, inner: &mut Inner, first: Revision) -> u64 {
-        let mut deleted = 0_u64;
+    fn in_children(self, inner: &mut Inner, first: Revision) -> Live {
+        let mut deleted = Live::default();
         for (at, part) in self.split(inner) {
-            if let Some(child) = inner.children.get_mut(at).filter(|child| child.live > 0) {
-                let next = Revision::new(first.main, first.sub + deleted.cast_signed());
-                let count = part.delete(&mut child.node, next);
-                child.live -= count;
-                deleted += count;
+            if let Some(child) = inner.children.get_mut(at).filter(|child| child.live.keys > 0) {
+                let next = Revision::new(first.main, first.sub + deleted.keys.cast_signed());
+                let removed = part.delete(&mut child.node, next);
+                child.live -= removed;
+                deleted += removed;
             }
         }
         deleted

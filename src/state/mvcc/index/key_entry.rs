@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use super::KeyMeta;
 use super::compacted_records::Dropped;
-use super::key_history::{History, HistoryChunk, Record};
+use super::key_history::{History, HistoryChunk, Overflow, Record};
+use super::live::Live;
+use crate::proto::load::Space;
 use crate::types::revision::Revision;
 
 #[derive(Clone, Copy, Debug)]
@@ -13,32 +15,36 @@ pub(super) enum Write {
     Put {
         at: Revision,
         lease: i64,
+        value_len: u32,
     },
-    /// A put replayed from storage, whose metadata is already known.
-    Restore(KeyMeta),
+    /// A put replayed from storage, whose metadata is already known, with its value's length.
+    Restore(KeyMeta, u32),
     Delete(Revision),
 }
 
 /// The index entry of one key, 40 bytes. Version zero means that its newest record is a tombstone.
-/// Then `create` and `lease` hold main and sub revision of the put before it, which spares a deleted
-/// key the allocations of a history; `create` is zero if that put is in `past` or gone.
-#[derive(Clone, Debug)]
+/// Then `lease`, `age` and `value_len` hold main revision, sub revision and value length of the put
+/// before it, which spares a deleted key the allocations of a history; they are zero if that put is
+/// in `past` or gone.
+#[derive(Clone, Debug, Default)]
 pub(super) struct Slot {
-    create: i64,
     main: i64,
     lease: i64,
     sub: u32,
+    /// `main` minus the create revision.
+    age: u32,
     version: u32,
+    value_len: u32,
     past: Option<Arc<HistoryChunk>>,
 }
 
-/// Marks a key version that exceeds 32 bits; [`HistoryChunk::version`] holds the real one.
-const VERSION_OVERFLOW: u32 = u32::MAX;
+/// Marks an age or version that exceeds 32 bits; [`HistoryChunk::overflow`] holds the real number.
+const OVERFLOW: u32 = u32::MAX;
 
 impl Slot {
     /// Creates the entry for a key's first record.
     pub(super) fn new(write: Write) -> Self {
-        let mut slot = Self { create: 0, main: 0, lease: 0, sub: 0, version: 0, past: None };
+        let mut slot = Self::default();
         slot.set(write);
         slot
     }
@@ -49,8 +55,7 @@ impl Slot {
         if !slot.is_live() && past.last().is_some_and(|put| slot.keep_inline(*put)) {
             past.pop();
         }
-        let version = slot.past.as_ref().map_or(0, |past| past.version);
-        slot.past = HistoryChunk::from_records(past, version);
+        slot.past = HistoryChunk::from_records(past, slot.overflow());
         slot
     }
 
@@ -59,38 +64,66 @@ impl Slot {
     }
 
     pub(super) fn newest(&self) -> Record {
-        Record { main: self.main, sub: self.sub, tombstone: !self.is_live() }
+        let at = Revision::new(self.main, i64::from(self.sub));
+        Record::new(at, self.is_live().then_some(self.value_len))
+    }
+
+    /// What the key adds to the sums of its subtree.
+    pub(super) fn live(&self, key_len: usize) -> Live {
+        let keys = u64::from(self.is_live());
+        Live { keys, bytes: keys * (key_len as u64 + u64::from(self.value_len)) }
+    }
+
+    /// The bytes of key and value in each of the key's records.
+    pub(super) fn space(&self, key_len: usize) -> Space {
+        let (live, revisions) = (self.live(key_len), self.records() as u64);
+        let older = self.past.as_ref().map_or(0, |past| past.value_bytes());
+        let bytes = revisions * key_len as u64 + u64::from(self.value_len) + older;
+        Space {
+            keys: live.keys,
+            live_bytes: live.bytes,
+            history_bytes: bytes - live.bytes,
+            revisions,
+        }
     }
 
     /// The put that the newest record deleted, if it is held inline.
     fn deleted_put(&self) -> Option<Record> {
-        let is_inline = !self.is_live() && self.create != 0;
-        is_inline.then(|| Record::new(Revision::new(self.create, self.lease), false))
+        let is_inline = !self.is_live() && self.lease != 0;
+        let at = Revision::new(self.lease, i64::from(self.age));
+        is_inline.then(|| Record::new(at, Some(self.value_len)))
     }
 
     /// Stores the record before the newest inline, if that is possible.
     fn keep_inline(&mut self, before: Record) -> bool {
-        let fits = !self.is_live() && !before.tombstone && before.main != 0;
+        let Some(value_len) = before.value_len() else { return false };
+        let fits = !self.is_live() && before.main != 0;
         if fits {
-            (self.create, self.lease) = (before.main, i64::from(before.sub));
+            (self.lease, self.age, self.value_len) = (before.main, before.sub, value_len);
         }
         fits
     }
 
-    fn version(&self) -> i64 {
-        match (&self.past, self.version) {
-            (Some(past), VERSION_OVERFLOW) => past.version,
-            (_, narrow) => i64::from(narrow),
-        }
+    fn overflows(&self) -> bool {
+        self.is_live() && (self.age == OVERFLOW || self.version == OVERFLOW)
+    }
+
+    /// What the key's history must hold besides its records.
+    fn overflow(&self) -> Overflow {
+        let past = self.past.as_ref().filter(|_| self.overflows());
+        past.map(|past| past.overflow).unwrap_or_default()
     }
 
     /// The key's revisions, version and lease; `None` if the key is deleted.
     pub(super) fn meta(&self) -> Option<KeyMeta> {
-        self.is_live().then(|| KeyMeta {
-            create: self.create,
-            modified: self.newest().revision(),
-            version: self.version(),
-            lease: self.lease,
+        self.is_live().then(|| {
+            let Overflow { create, version } = if self.overflows() {
+                self.overflow()
+            } else {
+                let create = self.main.wrapping_sub(i64::from(self.age));
+                Overflow { create, version: i64::from(self.version) }
+            };
+            KeyMeta { create, modified: self.newest().revision(), version, lease: self.lease }
         })
     }
 
@@ -127,23 +160,30 @@ impl Slot {
     }
 
     fn set(&mut self, write: Write) {
-        let (meta, version) = match write {
-            Write::Put { at, lease } => {
+        let (meta, value_len) = match write {
+            Write::Put { at, lease, value_len } => {
                 let before = self.meta();
                 let create = before.map_or(at.main, |before| before.create);
                 let version = before.map_or(0, |before| before.version).saturating_add(1);
-                (KeyMeta { create, modified: at, version, lease }, version)
+                (KeyMeta { create, modified: at, version, lease }, value_len)
             }
             // An imported record may have a version below one; the key must still count as live.
-            Write::Restore(meta) => (meta, meta.version.max(1)),
-            Write::Delete(at) => (KeyMeta { modified: at, ..KeyMeta::default() }, 0),
+            Write::Restore(meta, value_len) => {
+                (KeyMeta { version: meta.version.max(1), ..meta }, value_len)
+            }
+            Write::Delete(at) => {
+                (KeyMeta { create: at.main, modified: at, ..KeyMeta::default() }, 0)
+            }
         };
-        let newest = Record::new(meta.modified, version == 0);
-        (self.create, self.lease) = (meta.create, meta.lease);
+        let KeyMeta { create, modified, version, lease } = meta;
+        let newest = Record::new(modified, None);
         (self.main, self.sub) = (newest.main, newest.sub);
-        self.version = u32::try_from(version).unwrap_or(VERSION_OVERFLOW);
-        if self.version == VERSION_OVERFLOW {
-            Arc::make_mut(self.past.get_or_insert_default()).version = version;
+        (self.lease, self.value_len) = (lease, value_len);
+        self.age = u32::try_from(self.main.wrapping_sub(create)).unwrap_or(OVERFLOW);
+        self.version = u32::try_from(version).unwrap_or(OVERFLOW);
+        if self.overflows() {
+            Arc::make_mut(self.past.get_or_insert_default()).overflow =
+                Overflow { create, version };
         }
     }
 
@@ -159,7 +199,7 @@ impl Slot {
     /// Moves this key's MVCC records that a compaction at revision `at` removes into `dropped`.
     /// Returns whether any record is left.
     pub(super) fn compact(&mut self, at: i64, dropped: &mut Dropped) -> bool {
-        let (newest, version) = (self.newest(), self.version());
+        let (newest, overflow) = (self.newest(), self.overflow());
         let inline = self.deleted_put();
         let past = self.past.take();
         let (kept, gone) = match past {
@@ -169,14 +209,13 @@ impl Slot {
         gone.into_iter().for_each(|gone| dropped.extend(gone));
         if let Some(put) = inline.filter(|_| newest.main <= at) {
             dropped.push(put);
-            (self.create, self.lease) = (0, 0);
+            (self.lease, self.age, self.value_len) = (0, 0, 0);
         }
         if newest.main <= at && !newest.stays(at) {
             dropped.push(newest);
             return false;
         }
-        let version = if self.version == VERSION_OVERFLOW { version } else { 0 };
-        self.past = HistoryChunk::from_records(kept, version);
+        self.past = HistoryChunk::from_records(kept, overflow);
         true
     }
 }
@@ -187,7 +226,31 @@ mod tests {
 
     #[test]
     fn a_slot_stays_small() {
-        assert_eq!(size_of::<Slot>(), 40);
+        assert_eq!(
+            [size_of::<Slot>(), size_of::<HistoryChunk>(), size_of::<Record>()],
+            [40, 40, 16]
+        );
+    }
+
+    #[test]
+    fn a_create_revision_at_any_distance_survives_puts_and_compaction() {
+        let (main, edge) = (1_i64 << 40, i64::from(u32::MAX));
+        for create in [main, main - edge + 2, main - edge, 1, 0, main + 9, i64::MIN, i64::MAX] {
+            let mut meta =
+                KeyMeta { create, modified: Revision::new(main, 0), version: 3, lease: 7 };
+            let mut slot = Slot::with_past(Write::Restore(meta, 5), Vec::new());
+            for _ in 0..20 {
+                assert_eq!(slot.meta(), Some(meta));
+                (meta.modified.main, meta.version) = (meta.modified.main + 1, meta.version + 1);
+                slot.write(Write::Put { at: meta.modified, lease: 7, value_len: 5 });
+            }
+            assert!(slot.compact(main + 20, &mut Dropped::default()));
+            assert_eq!((slot.meta(), slot.records()), (Some(meta), 1));
+            slot.write(Write::Delete(Revision::new(main + 21, 0)));
+            assert_eq!(slot.space(2), Space { history_bytes: 9, revisions: 2, ..Space::default() });
+            slot.write(Write::Put { at: Revision::new(main + 22, 0), lease: 0, value_len: 0 });
+            assert_eq!(slot.meta().map(|meta| (meta.create, meta.version)), Some((main + 22, 1)));
+        }
     }
 
     #[test]
@@ -195,9 +258,9 @@ mod tests {
         let at = |main| Revision::new(main, 0);
         let narrow = i64::from(u32::MAX) - 1;
         let meta = KeyMeta { create: 1, modified: at(5), version: narrow, lease: 0 };
-        let mut slot = Slot::new(Write::Restore(meta));
+        let mut slot = Slot::new(Write::Restore(meta, 0));
         for step in 1..=40 {
-            slot.write(Write::Put { at: at(5 + step), lease: 0 });
+            slot.write(Write::Put { at: at(5 + step), lease: 0, value_len: 0 });
             assert_eq!(slot.meta().unwrap().version, narrow + step);
         }
         let mut dropped = Dropped::default();
@@ -205,7 +268,7 @@ mod tests {
         assert_eq!((dropped.len(), slot.records()), (40, 1));
         assert_eq!(slot.meta().unwrap().version, narrow + 40);
         slot.write(Write::Delete(at(200)));
-        slot.write(Write::Put { at: at(201), lease: 0 });
+        slot.write(Write::Put { at: at(201), lease: 0, value_len: 0 });
         assert_eq!(slot.meta().unwrap().version, 1);
     }
 }

@@ -13,13 +13,27 @@ use crate::types::revision::Revision;
 pub(super) struct Record {
     pub(super) main: i64,
     pub(super) sub: u32,
-    pub(super) tombstone: bool,
+    /// The length of the value, or [`TOMBSTONE`].
+    length: u32,
 }
 
+const TOMBSTONE: u32 = u32::MAX;
+
 impl Record {
-    pub(super) fn new(at: Revision, tombstone: bool) -> Self {
+    /// A put of a value of this length, or with `None` a tombstone.
+    pub(super) fn new(at: Revision, value_len: Option<u32>) -> Self {
+        let length = value_len.map_or(TOMBSTONE, |length| length.min(TOMBSTONE - 1));
         // A sub revision fits in `u32`: 2^32 changes in one transaction would not fit in memory.
-        Self { main: at.main, sub: u32::try_from(at.sub).unwrap_or(u32::MAX), tombstone }
+        Self { main: at.main, sub: u32::try_from(at.sub).unwrap_or(u32::MAX), length }
+    }
+
+    pub(super) fn is_tombstone(self) -> bool {
+        self.length == TOMBSTONE
+    }
+
+    /// The length of the value, or `None` for a tombstone.
+    pub(super) fn value_len(self) -> Option<u32> {
+        (!self.is_tombstone()).then_some(self.length)
     }
 
     pub(super) fn revision(self) -> Revision {
@@ -29,12 +43,12 @@ impl Record {
     /// Whether a compaction at `at` keeps this record, given that it is the key's newest at or
     /// below `at`. A tombstone exactly at `at` is kept, because a watch may start there.
     pub(super) fn stays(self, at: i64) -> bool {
-        !self.tombstone || self.main == at
+        !self.is_tombstone() || self.main == at
     }
 
     /// The record's revision, or `None` for a tombstone.
     pub(super) fn value(self) -> Option<Revision> {
-        (!self.tombstone).then(|| self.revision())
+        (!self.is_tombstone()).then(|| self.revision())
     }
 }
 
@@ -43,28 +57,35 @@ const CHUNK: usize = 16;
 /// Maximum size of a merged history chunk, which bounds the copying that one write can cause.
 const MERGED: usize = 4096;
 
+/// The numbers of a key that do not fit the 32 bits of its index entry.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Overflow {
+    pub(super) create: i64,
+    pub(super) version: i64,
+}
+
 /// A chunk of a key's records in ascending order, linked to the older chunks.
 #[derive(Clone, Debug, Default)]
 pub(super) struct HistoryChunk {
-    records: Vec<Record>,
+    records: Box<[Record]>,
     older: Option<Arc<Self>>,
-    /// The key's version if it exceeds the index entry's 32 bits; only read from the newest chunk.
-    pub(super) version: i64,
+    /// Only read from the newest chunk.
+    pub(super) overflow: Overflow,
 }
 
 impl HistoryChunk {
     /// Appends a record that is newer than all others in the history.
     pub(super) fn push(past: &mut Option<Arc<Self>>, record: Record) {
-        let version = past.as_ref().map_or(0, |past| past.version);
+        let overflow = past.as_ref().map(|past| past.overflow).unwrap_or_default();
         if let Some(chunk) = past.as_mut().filter(|chunk| chunk.records.len() < CHUNK) {
             // Copy the history chunk at its exact size: readers nearly always share it, and
             // clone-then-push would allocate twice.
-            let records = [chunk.records.as_slice(), &[record]].concat();
-            *chunk = Arc::new(Self { records, older: chunk.older.clone(), version });
+            let records = [&*chunk.records, &[record]].concat().into();
+            *chunk = Arc::new(Self { records, older: chunk.older.clone(), overflow });
             return;
         }
         let older = past.take().map(Self::merge_small_chunks);
-        *past = Some(Arc::new(Self { records: vec![record], older, version }));
+        *past = Some(Arc::new(Self { records: Box::new([record]), older, overflow }));
     }
 
     fn merge_small_chunks(mut chunk: Arc<Self>) -> Arc<Self> {
@@ -73,21 +94,25 @@ impl HistoryChunk {
             if old > new || old + new > MERGED {
                 break;
             }
-            let records = [older.records.as_slice(), &chunk.records].concat();
-            chunk = Arc::new(Self { records, older: older.older.clone(), version: 0 });
+            let records = [&*older.records, &*chunk.records].concat().into();
+            chunk = Arc::new(Self {
+                records,
+                older: older.older.clone(),
+                overflow: Overflow::default(),
+            });
         }
         chunk
     }
 
     /// Builds a one-chunk history from ascending records; `None` if there is nothing to store.
-    pub(super) fn from_records(records: Vec<Record>, version: i64) -> Option<Arc<Self>> {
-        (!records.is_empty() || version != 0)
-            .then(|| Arc::new(Self { records, older: None, version }))
+    pub(super) fn from_records(records: Vec<Record>, overflow: Overflow) -> Option<Arc<Self>> {
+        (!records.is_empty() || overflow != Overflow::default())
+            .then(|| Arc::new(Self { records: records.into(), older: None, overflow }))
     }
 
     fn chunks(&self) -> impl Iterator<Item = &[Record]> {
         std::iter::successors(Some(self), |chunk| chunk.older.as_deref())
-            .map(|chunk| chunk.records.as_slice())
+            .map(|chunk| &*chunk.records)
     }
 
     /// All records in the key's history, newest first.
@@ -97,6 +122,11 @@ impl HistoryChunk {
 
     pub(super) fn len(&self) -> usize {
         self.chunks().map(<[Record]>::len).sum()
+    }
+
+    /// The total length of all values in the history.
+    pub(super) fn value_bytes(&self) -> u64 {
+        self.chunks().flatten().map(|record| u64::from(record.value_len().unwrap_or(0))).sum()
     }
 
     /// Splits the history for a compaction at `at` into kept records, ascending, and dropped ones.
@@ -189,16 +219,16 @@ mod tests {
     fn a_long_history_is_searched_in_few_chunks_and_copied_in_small_ones() {
         let mut past = None;
         for main in 0..100_000 {
-            HistoryChunk::push(&mut past, Record::new(Revision::new(main * 2, 0), false));
+            HistoryChunk::push(&mut past, Record::new(Revision::new(main * 2, 0), Some(3)));
             if main % 1000 == 0 {
                 // A reader's clone of the key history must not see later pushes.
                 let held = past.clone().unwrap();
-                HistoryChunk::push(&mut past, Record::new(Revision::new(main * 2 + 1, 0), true));
+                HistoryChunk::push(&mut past, Record::new(Revision::new(main * 2 + 1, 0), None));
                 assert_eq!(held.newest_first().next().unwrap().main, main * 2);
             }
         }
         let past = past.unwrap();
-        assert_eq!(past.len(), 100_100);
+        assert_eq!((past.len(), past.value_bytes()), (100_100, 300_000));
         assert!(past.chunks().count() < 40, "{}", past.chunks().count());
         for main in [0, 1, 2, 77_777, 150_000, 199_998, 500_000] {
             let slow = past.newest_first().find(|record| record.main <= main);
@@ -211,7 +241,8 @@ mod tests {
     fn a_chain_of_any_length_is_freed_without_recursion() {
         let mut past: Option<Arc<HistoryChunk>> = None;
         for _ in 0..1_000_000 {
-            past = Some(Arc::new(HistoryChunk { records: Vec::new(), older: past, version: 0 }));
+            let (records, overflow) = (Box::default(), Overflow::default());
+            past = Some(Arc::new(HistoryChunk { records, older: past, overflow }));
         }
         drop(past);
     }

@@ -1,4 +1,5 @@
-//! The key index: every key in memory with its newest state and the revisions of its history.
+//! The key index: every key in memory with its newest state and the revisions and sizes of its
+//! history.
 //!
 //! One writer owns an [`Index`]; readers hold a [`Root`], which never changes once they have it.
 
@@ -12,6 +13,7 @@ mod deletion_queue;
 mod key_entry;
 mod key_history;
 mod keys;
+mod live;
 #[cfg(test)]
 mod model;
 mod node;

@@ -7,20 +7,34 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::KeyMeta;
+use crate::proto::load::Space;
 use crate::types::range::KeyRange;
 use crate::types::revision::Revision;
 
 #[derive(Clone, Debug, Default)]
 struct Entry {
     live: Option<KeyMeta>,
-    /// The key's revisions in ascending order; the flag marks tombstones.
-    history: Vec<(Revision, bool)>,
+    /// The key's revisions in ascending order, each with its value's length; `None` for tombstones.
+    history: Vec<(Revision, Option<usize>)>,
 }
 
 impl Entry {
     fn at(&self, rev: i64) -> Option<Revision> {
-        let (newest, tombstone) = *self.history.iter().rev().find(|(at, _)| at.main <= rev)?;
-        (!tombstone).then_some(newest)
+        let (newest, value_len) = *self.history.iter().rev().find(|(at, _)| at.main <= rev)?;
+        value_len.map(|_| newest)
+    }
+
+    fn space(&self, key: &[u8]) -> Space {
+        let size =
+            |(_, value_len): &(_, Option<usize>)| (key.len() + value_len.unwrap_or(0)) as u64;
+        let keys = usize::from(self.live.is_some());
+        let (history, live) = self.history.split_at(self.history.len() - keys);
+        Space {
+            keys: keys as u64,
+            live_bytes: live.iter().map(size).sum(),
+            history_bytes: history.iter().map(size).sum(),
+            revisions: self.history.len() as u64,
+        }
     }
 }
 
@@ -50,6 +64,7 @@ impl Index {
         key: &Bytes,
         at: Revision,
         lease: i64,
+        value_len: usize,
     ) -> (KeyMeta, Option<KeyMeta>) {
         let before = self.0.get(key);
         let meta = KeyMeta {
@@ -58,14 +73,14 @@ impl Index {
             version: before.map_or(0, |before| before.version) + 1,
             lease,
         };
-        self.restore(key, meta);
+        self.restore(key, meta, value_len);
         (meta, before)
     }
 
-    pub(super) fn restore(&mut self, key: &[u8], meta: KeyMeta) {
+    pub(super) fn restore(&mut self, key: &[u8], meta: KeyMeta, value_len: usize) {
         let entry = Arc::make_mut(&mut self.0.0).entry(Bytes::copy_from_slice(key)).or_default();
         entry.live = Some(meta);
-        entry.history.push((meta.modified, false));
+        entry.history.push((meta.modified, Some(value_len)));
     }
 
     pub(super) fn tombstone(&mut self, key: &[u8], at: Revision) -> Option<KeyMeta> {
@@ -79,7 +94,7 @@ impl Index {
     pub(super) fn restore_tombstone(&mut self, key: &[u8], at: Revision) {
         let entry = Arc::make_mut(&mut self.0.0).entry(Bytes::copy_from_slice(key)).or_default();
         entry.live = None;
-        entry.history.push((at, true));
+        entry.history.push((at, None));
     }
 
     /// Compacts in one go and returns the dropped records in no particular order.
@@ -89,11 +104,11 @@ impl Index {
         for entry in map.values_mut() {
             let older = entry.history.iter().filter(|(revision, _)| revision.main <= at).count();
             let Some(mut cut) = older.checked_sub(1) else { continue };
-            let (revision, tombstone) = entry.history[cut];
-            if tombstone && revision.main < at {
+            let (revision, value_len) = entry.history[cut];
+            if value_len.is_none() && revision.main < at {
                 cut += 1;
             }
-            dropped.extend(entry.history.drain(..cut));
+            dropped.extend(entry.history.drain(..cut).map(|(at, length)| (at, length.is_none())));
         }
         map.retain(|_, entry| !entry.history.is_empty());
         dropped
@@ -154,6 +169,23 @@ impl Root {
                 return;
             }
         }
+    }
+
+    pub(super) fn for_each_space(
+        &self,
+        range: &KeyRange,
+        mut visit: impl FnMut(&[u8], Space) -> ControlFlow<()>,
+    ) {
+        let _ = self.entries(range).try_for_each(|(key, entry)| visit(key, entry.space(key)));
+    }
+
+    pub(super) fn live_size(&self, key: &[u8]) -> Option<u64> {
+        let entry = self.0.get(key)?;
+        entry.live.map(|_| entry.space(key).live_bytes)
+    }
+
+    pub(super) fn live_bytes(&self, range: &KeyRange) -> u64 {
+        self.entries(range).map(|(key, entry)| entry.space(key).live_bytes).sum()
     }
 
     pub(super) fn count(&self, range: &KeyRange) -> u64 {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use super::KeyMeta;
 use super::key_entry::{Slot, Write};
 use super::keys::{Keys, reserve};
+use super::live::Live;
 use super::shared_leaf::{MAX_KEYS, SharedLeaf};
 
 /// Size limits at which B-tree nodes split.
@@ -45,11 +46,11 @@ pub(super) struct Leaf {
     pub(super) slots: Vec<Slot>,
 }
 
-/// A pointer to a child node, with the number of live keys in its subtree.
+/// A pointer to a child node, with the sums of its subtree.
 #[derive(Clone, Debug)]
 pub(super) struct Child {
     pub(super) node: Arc<Node>,
-    pub(super) live: u64,
+    pub(super) live: Live,
 }
 
 /// An inner B-tree node, with a separator between each two children. Keys at or above a separator
@@ -72,17 +73,18 @@ pub(super) struct Split {
 pub(super) struct Effect {
     pub(super) before: Option<KeyMeta>,
     pub(super) after: Option<KeyMeta>,
+    /// What the key added to the sums before the write, and what it adds now.
+    pub(super) removed: Live,
+    pub(super) added: Live,
     /// Whether the write added a key that had no records in the index.
     pub(super) fresh: bool,
     pub(super) split: Option<Split>,
 }
 
 impl Node {
-    pub(super) fn live(&self) -> u64 {
+    pub(super) fn live(&self) -> Live {
         match self {
-            Self::Leaf(leaf) => {
-                leaf.slots(0..leaf.len()).filter(|slot| slot.is_live()).count() as u64
-            }
+            Self::Leaf(leaf) => leaf.live(0..leaf.len()),
             Self::Inner(inner) => inner.children.iter().map(|child| child.live).sum(),
         }
     }
@@ -183,8 +185,8 @@ impl Inner {
         let at = self.child_of(key);
         let child = &mut self.children[at];
         let mut effect = Node::write(&mut child.node, key, write, limits);
-        child.live += u64::from(effect.after.is_some());
-        child.live -= u64::from(effect.before.is_some());
+        child.live += effect.added;
+        child.live -= effect.removed;
         if let Some(split) = effect.split.take() {
             child.live -= split.right.live;
             self.insert_child(at + 1, split);

@@ -8,8 +8,10 @@ use bytes::Bytes;
 
 use super::KeyMeta;
 use super::key_entry::Slot;
+use super::live::Live;
 use super::node::{Leaf, Node};
 use super::shared_leaf::SharedLeaf;
+use crate::proto::load::Space;
 use crate::types::range::KeyRange;
 use crate::types::revision::Revision;
 
@@ -70,7 +72,7 @@ impl<F: FnMut(&SharedLeaf, Range<usize>) -> ControlFlow<()>> Walk<'_, F> {
         for step in 0..(last + 1).saturating_sub(first) {
             let at = if self.descending { last - step } else { first + step };
             let child = &inner.children[at];
-            if self.live_only && child.live == 0 {
+            if self.live_only && child.live.keys == 0 {
                 continue;
             }
             self.node(&child.node, from.filter(|_| at == first), to.filter(|_| at == last))?;
@@ -168,6 +170,34 @@ impl Root {
         self.each(range, (false, false), |slot| slot.at(rev), &mut visit);
     }
 
+    /// Visits the keys of a range that have records, live or not, ascending, each with the space of
+    /// its records.
+    pub fn for_each_space(
+        &self,
+        range: &KeyRange,
+        mut visit: impl FnMut(&[u8], Space) -> ControlFlow<()>,
+    ) {
+        if let KeyRange::Single(key) = range {
+            if let Some(slot) = self.slot(key) {
+                let _ = visit(key, slot.space(key.len()));
+            }
+            return;
+        }
+        let (mut key, mut spaces) = (Vec::new(), Vec::new());
+        self.leaves(range, (false, false), |leaf, part| {
+            let keys = leaf.keys();
+            // A loop of its own lets the processor fetch the histories of several keys at once.
+            spaces.clear();
+            spaces.extend(part.clone().map(|at| leaf.slot(at).space(keys.key_len(at))));
+            keys.prefix().clone_into(&mut key);
+            part.zip(&spaces).try_for_each(|(at, space)| {
+                key.truncate(keys.prefix().len());
+                key.extend_from_slice(keys.suffix(at));
+                visit(&key, *space)
+            })
+        });
+    }
+
     /// Visits every key that has a record above main revision `above`, live or not, ascending.
     pub(super) fn for_each_slot(
         &self,
@@ -223,29 +253,39 @@ impl Root {
         });
     }
 
-    /// How many live keys are below `key`.
-    fn rank(&self, key: &[u8]) -> u64 {
-        let (mut node, mut rank) = (&self.node, 0);
+    /// The sums of the keys below `key`.
+    fn below(&self, key: &[u8]) -> Live {
+        let (mut node, mut sums) = (&self.node, Live::default());
         loop {
             match &**node {
-                Node::Leaf(leaf) => {
-                    let below = leaf.slots(0..leaf.keys().below(key));
-                    return rank + below.filter(|slot| slot.is_live()).count() as u64;
-                }
+                Node::Leaf(leaf) => return sums + leaf.live(0..leaf.keys().below(key)),
                 Node::Inner(inner) => {
                     let at = inner.child_of(key);
                     let (below, rest) = inner.children.split_at(at.min(inner.children.len()));
-                    rank += below.iter().map(|child| child.live).sum::<u64>();
-                    let Some(child) = rest.first() else { return rank };
+                    sums += below.iter().map(|child| child.live).sum::<Live>();
+                    let Some(child) = rest.first() else { return sums };
                     node = &child.node;
                 }
             }
         }
     }
 
+    /// The sums of a range. Takes two walks down the tree, however wide the range.
+    fn live(&self, range: &KeyRange) -> Live {
+        let mut sums = match range {
+            KeyRange::Single(key) => {
+                return self.slot(key).map(|slot| slot.live(key.len())).unwrap_or_default();
+            }
+            KeyRange::Between(start, end) => self.below(end.max(start)),
+            KeyRange::From(_) => self.node.live(),
+        };
+        sums -= self.below(range.start());
+        sums
+    }
+
     /// The live key that follows `skipped` others at or above `from`. Takes two walks down the tree.
     pub fn nth_from(&self, from: &[u8], skipped: u64) -> Option<Bytes> {
-        let (mut node, mut rank) = (&self.node, self.rank(from) + skipped);
+        let (mut node, mut rank) = (&self.node, self.below(from).keys + skipped);
         loop {
             match &**node {
                 Node::Leaf(leaf) => {
@@ -255,8 +295,8 @@ impl Root {
                 Node::Inner(inner) => {
                     let mut children = inner.children.iter();
                     let mut child = children.next()?;
-                    while rank >= child.live {
-                        rank -= child.live;
+                    while rank >= child.live.keys {
+                        rank -= child.live.keys;
                         child = children.next()?;
                     }
                     node = &child.node;
@@ -265,13 +305,19 @@ impl Root {
         }
     }
 
-    /// How many keys of the range are live. Takes two walks down the tree, however wide the range.
+    /// How many keys of the range are live, in logarithmic time.
     pub fn count(&self, range: &KeyRange) -> u64 {
-        match range {
-            KeyRange::Single(key) => u64::from(self.get(key).is_some()),
-            KeyRange::Between(start, end) => self.rank(end).saturating_sub(self.rank(start)),
-            KeyRange::From(start) => self.totals.live - self.rank(start),
-        }
+        self.live(range).keys
+    }
+
+    /// The sum of [`Self::live_size`] over a range, in logarithmic time.
+    pub fn live_bytes(&self, range: &KeyRange) -> u64 {
+        self.live(range).bytes
+    }
+
+    /// The length of the key plus that of its value; `None` if it is deleted or never existed.
+    pub fn live_size(&self, key: &[u8]) -> Option<u64> {
+        self.slot(key).filter(|slot| slot.is_live()).map(|slot| slot.live(key.len()).bytes)
     }
 
     /// How many keys of the range were live at main revision `rev`. Walks the range.

@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use super::key_entry::{Slot, Write};
 use super::keys::Keys;
+use super::live::Live;
 use super::node::{Effect, Leaf, Limits};
 use crate::types::revision::Revision;
 
@@ -82,6 +83,12 @@ impl SharedLeaf {
         part.map(|at| self.slot(at))
     }
 
+    /// The sums of the keys at these positions.
+    pub(super) fn live(&self, positions: impl Iterator<Item = usize>) -> Live {
+        let kept = positions.filter(|at| self.deleted.positions & (1_u64 << *at) == 0);
+        kept.map(|at| self.patched(at).live(self.keys().key_len(at))).sum()
+    }
+
     /// One bit for each of these positions whose key is live.
     pub(super) fn live_among(&self, positions: impl Iterator<Item = usize>) -> u64 {
         let live = positions.filter(|at| self.patched(*at).is_live());
@@ -120,15 +127,16 @@ impl SharedLeaf {
         match self.leaf.keys.search(key) {
             Ok(at) => {
                 let slot = self.slot_mut(at);
-                let before = slot.meta();
+                let (before, removed) = (slot.meta(), slot.live(key.len()));
                 slot.write(write);
-                Effect { before, after: slot.meta(), ..Effect::default() }
+                let (after, added) = (slot.meta(), slot.live(key.len()));
+                Effect { before, after, removed, added, ..Effect::default() }
             }
             Err(at) => {
                 let slot = Slot::new(write);
-                let after = slot.meta();
+                let (after, added) = (slot.meta(), slot.live(key.len()));
                 let split = self.whole().insert(at, key, slot, limits);
-                Effect { after, fresh: true, split, ..Effect::default() }
+                Effect { after, added, fresh: true, split, ..Effect::default() }
             }
         }
     }
@@ -158,7 +166,7 @@ mod tests {
     #[test]
     fn few_writes_copy_no_leaf_and_earlier_copies_stay_as_they_were() {
         let limits = Limits::default();
-        let put = |main| Write::Put { at: Revision::new(main, 0), lease: 0 };
+        let put = |main| Write::Put { at: Revision::new(main, 0), lease: 0, value_len: 0 };
         let mut leaf = SharedLeaf::default();
         for key in 0..50 {
             leaf.write(&[key], put(1), &limits);

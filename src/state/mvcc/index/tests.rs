@@ -11,6 +11,7 @@ use proptest::sample::Index as Fraction;
 use super::bulk::BulkLoader;
 use super::node::{Limits, Node};
 use super::{Index, KeyMeta, Root, model};
+use crate::proto::load::Space;
 use crate::state::proptest_config;
 use crate::types::range::KeyRange;
 use crate::types::revision::Revision;
@@ -98,6 +99,14 @@ fn compare(tree: &Root, map: &model::Root, top: i64, reads: &[Read]) {
         let rev = rev.index(top as usize + 2) as i64;
         same!(tree, map, |root| root.get(&key), "get {key:?}");
         same!(tree, map, |root| root.get_at(&key, rev), "get {key:?} at {rev}");
+        same!(tree, map, |root| root.live_size(&key), "size of {key:?}");
+        same!(tree, map, |root| root.live_bytes(&range), "bytes of {range:?}");
+        same!(
+            tree,
+            map,
+            |root| collect::<Space>(limit, |f| root.for_each_space(&range, f)),
+            "space of {range:?}"
+        );
         same!(tree, map, |root| root.count(&range), "count {range:?}");
         same!(tree, map, |root| root.count_at(&range, rev), "count {range:?} at {rev}");
         same!(
@@ -173,7 +182,9 @@ impl Pair {
             match *lease {
                 None => assert_eq!(self.tree.tombstone(key, at), self.map.tombstone(key, at)),
                 Some(lease) => {
-                    assert_eq!(self.tree.put(key, at, lease), self.map.put(key, at, lease))
+                    let length = (self.rev * 7919 + sub) as usize % 1000 * (self.rev as usize % 4);
+                    let put = self.tree.put(key, at, lease, length);
+                    assert_eq!(put, self.map.put(key, at, lease, length));
                 }
             }
         }
@@ -343,7 +354,7 @@ fn fill_and_empty(txns: &[Txn], concurrent: &[Txn]) {
 fn a_tombstone_at_the_compacted_revision_stays_until_the_next_compaction() {
     let mut index = Index::new();
     let key = Bytes::from_static(b"k");
-    index.put(&key, Revision::new(2, 0), 0);
+    index.put(&key, Revision::new(2, 0), 0, 0);
     index.tombstone(&key, Revision::new(3, 0));
     let step = index.compact_step(3, None, 1);
     assert_eq!(step.dropped.flatten().collect::<Vec<_>>(), [(Revision::new(2, 0), false)]);
@@ -358,7 +369,7 @@ fn a_lone_tombstone_read_back_is_remembered_until_it_is_compacted() {
     let mut index = Index::new();
     index.restore_tombstone(b"k", Revision::new(3, 0));
     assert_eq!((index.view().len(), index.view().revisions()), (0, 1));
-    let (meta, before) = index.put(&Bytes::from_static(b"k"), Revision::new(4, 0), 7);
+    let (meta, before) = index.put(&Bytes::from_static(b"k"), Revision::new(4, 0), 7, 0);
     assert_eq!((meta.create, meta.version, before), (4, 1, None));
     let dropped = index.compact_step(4, None, 1).dropped;
     assert_eq!(dropped.flatten().collect::<Vec<_>>(), [(Revision::new(3, 0), true)]);
@@ -369,10 +380,10 @@ fn keys_of_a_megabyte_share_leaves_only_with_their_like() {
     let mut index = Index::new();
     let wide = |tail: u8| Bytes::from([vec![b'x'; 1_500_000], vec![tail]].concat());
     for tail in 0..80 {
-        index.put(&wide(tail), Revision::new(2, i64::from(tail)), 0);
+        index.put(&wide(tail), Revision::new(2, i64::from(tail)), 0, 0);
     }
     for (sub, key) in ["", "a", "x", "xx", "y", "z"].into_iter().enumerate() {
-        index.put(&Bytes::from(key), Revision::new(3, sub as i64), 0);
+        index.put(&Bytes::from(key), Revision::new(3, sub as i64), 0, 0);
     }
     let limits = Limits { bytes: usize::MAX, ..Limits::default() };
     check(&index.view().node, None, None, &limits);
@@ -424,11 +435,11 @@ fn bulk_load(limits: Limits, txns: &[Txn], reads: &[Read]) {
 fn one_batch_copies_a_node_once_and_a_published_root_never_changes() {
     let mut index = Index::new();
     let key = Bytes::from_static(b"k");
-    index.put(&key, Revision::new(2, 0), 0);
+    index.put(&key, Revision::new(2, 0), 0, 0);
     let published = index.root();
-    index.put(&key, Revision::new(3, 0), 0);
+    index.put(&key, Revision::new(3, 0), 0, 0);
     let copied = std::sync::Arc::as_ptr(&index.view().node);
-    index.put(&key, Revision::new(4, 0), 0);
+    index.put(&key, Revision::new(4, 0), 0, 0);
     assert_eq!(std::sync::Arc::as_ptr(&index.view().node), copied);
     assert_eq!(published.get(&key).map(|meta| meta.version), Some(1));
     assert_eq!(index.view().get(&key).map(|meta| meta.version), Some(3));

@@ -13,6 +13,11 @@ use crate::types::revision::Revision;
 /// A compaction step ends after dropping this many records, even if it has swept only a few leaves.
 const MAX_DROPPED_PER_STEP: usize = 16 * 1024;
 
+/// A value's length fits in 32 bits, as that of the gRPC message which brought it does.
+fn narrow(value_len: usize) -> u32 {
+    u32::try_from(value_len).unwrap_or(u32::MAX)
+}
+
 /// The key index and its single writer. Changes are visible in [`Self::view`] at once, and to
 /// readers with the next [`Self::root`].
 #[derive(Debug, Default)]
@@ -46,15 +51,23 @@ impl Index {
         &self.root
     }
 
-    /// Records a put. Returns the key's new state and its previous one if it was live.
-    pub fn put(&mut self, key: &Bytes, at: Revision, lease: i64) -> (KeyMeta, Option<KeyMeta>) {
-        let (after, before) = self.write(key, Write::Put { at, lease });
+    /// Records a put of a value of `value_len` bytes. Returns the key's new state and its previous
+    /// one if it was live.
+    pub fn put(
+        &mut self,
+        key: &Bytes,
+        at: Revision,
+        lease: i64,
+        value_len: usize,
+    ) -> (KeyMeta, Option<KeyMeta>) {
+        let value_len = narrow(value_len);
+        let (after, before) = self.write(key, Write::Put { at, lease, value_len });
         (after.unwrap_or_default(), before)
     }
 
     /// Replays a stored put. The records of a key must arrive in ascending order.
-    pub fn restore(&mut self, key: &[u8], meta: KeyMeta) {
-        self.write(key, Write::Restore(meta));
+    pub fn restore(&mut self, key: &[u8], meta: KeyMeta, value_len: usize) {
+        self.write(key, Write::Restore(meta, narrow(value_len)));
     }
 
     /// Records a deletion. Returns the previous state; `None` when the key was not live, in which
@@ -80,7 +93,7 @@ impl Index {
     }
 
     fn delete(&mut self, selection: Selection<'_>, first: Revision) -> u64 {
-        let deleted = selection.delete(&mut self.root.node, first);
+        let deleted = selection.delete(&mut self.root.node, first).keys;
         self.root.totals.records += deleted;
         self.root.totals.live -= deleted;
         deleted
@@ -96,14 +109,14 @@ impl Index {
         let Root { node, totals } = &mut self.root;
         let effect = Node::write(node, key, write, &self.limits);
         totals.records += 1;
-        totals.live += u64::from(effect.after.is_some());
-        totals.live -= u64::from(effect.before.is_some());
+        totals.live += effect.added.keys;
+        totals.live -= effect.removed.keys;
         if effect.fresh {
             totals.keys += 1;
             totals.key_bytes += key.len() as u64;
         }
         if let Some(split) = effect.split {
-            let left = Child { live: totals.live - split.right.live, node: node.clone() };
+            let left = Child { live: node.live(), node: node.clone() };
             *node = Node::Inner(Inner::above(left, split)).into();
         }
         (effect.after, effect.before)

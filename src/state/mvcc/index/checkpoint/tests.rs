@@ -14,7 +14,7 @@ fn sample(keys: i64) -> Index {
         if step % 5 == 0 {
             index.tombstone(&key, Revision::new(step + 1, 0));
         } else {
-            index.put(&key, Revision::new(step + 1, step % 3), step % 4);
+            index.put(&key, Revision::new(step + 1, step % 3), step % 4, step as usize % 700);
         }
     }
     index
@@ -48,7 +48,7 @@ fn a_loaded_checkpoint_behaves_like_the_original_index() {
         assert_eq!((read, dump(back.view())), (stamp, dump(index.view())));
         let key = Bytes::from_static(b"/registry/pods/00017");
         let at = Revision::new(50_000, 0);
-        assert_eq!(back.put(&key, at, 0), index.put(&key, at, 0));
+        assert_eq!(back.put(&key, at, 0, 5), index.put(&key, at, 0, 5));
         let sweep = |index: &mut Index| {
             let dropped = index.compact_step(40_000, None, 9999).dropped;
             let mut dropped: Vec<_> = dropped.flatten().collect();
@@ -58,6 +58,7 @@ fn a_loaded_checkpoint_behaves_like_the_original_index() {
         assert!(sweep(&mut back) == sweep(&mut index), "both compact alike");
         let all = KeyRange::From(Bytes::new());
         assert_eq!(back.view().count(&all), index.view().count(&all));
+        assert_eq!(back.view().live_bytes(&all), index.view().live_bytes(&all));
     }
     assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 1, "no temporary file stays");
 }
@@ -118,25 +119,30 @@ fn an_unknown_checkpoint_format_is_not_reported_as_damage() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("index");
     let mut whole = bytes(&Index::new(), &path);
-    whole[8] = 2;
-    let crc = crc32c::crc32c(&whole[..HEADER - CRC]).to_le_bytes();
-    whole[HEADER - CRC..].copy_from_slice(&crc);
-    fs::write(&path, &whole).unwrap();
-    assert!(matches!(load(&path, None), Err(CheckpointError::Format { found: 2, .. })));
+    for format in [1, 2, 5] {
+        whole[8] = format;
+        let crc = crc32c::crc32c(&whole[..HEADER - CRC]).to_le_bytes();
+        whole[HEADER - CRC..].copy_from_slice(&crc);
+        fs::write(&path, &whole).unwrap();
+        let error = load(&path, None).unwrap_err();
+        assert!(
+            matches!(error, CheckpointError::Format { found, .. } if found == u32::from(format))
+        );
+    }
 }
 
 #[test]
-fn format_one_is_what_it_always_was() {
+fn format_three_is_what_it_always_was() {
     let mut index = Index::new();
-    index.put(&Bytes::from_static(b"a1"), Revision::new(2, 0), 0);
-    index.put(&Bytes::from_static(b"a2"), Revision::new(3, 1), 6);
+    index.put(&Bytes::from_static(b"a1"), Revision::new(2, 0), 0, 5);
+    index.put(&Bytes::from_static(b"a2"), Revision::new(3, 1), 6, 130);
     index.tombstone(b"a1", Revision::new(4, 0));
     let directory = tempfile::tempdir().unwrap();
-    let block = [0, 2, b'a', b'1', 2, 4, 0, 4, 1, 1, 1, b'2', 1, 6, 2, 0, 2, 12];
+    let block = [0, 2, b'a', b'1', 2, 4, 0, 5, 4, 1, 1, 1, b'2', 1, 6, 2, 130, 1, 0, 2, 12];
     let whole = bytes(&index, &directory.path().join("index"));
     assert_eq!(whole[HEADER + FRAME..], block);
     let words = [9, -1, 1, 2, 4, 3].map(i64::to_le_bytes).concat();
-    assert_eq!(whole[..HEADER - CRC], [&b"KEYINDEX\x01\0\0\0"[..], &words].concat());
+    assert_eq!(whole[..HEADER - CRC], [&b"KEYINDEX\x03\0\0\0"[..], &words].concat());
 }
 
 /// Writes a full checkpoint at revision 100 and increments up to 200, 300 and 400. Returns the
@@ -150,7 +156,7 @@ fn chain(path: &Path) -> Vec<Vec<String>> {
             if rng.u8(..4) == 0 {
                 index.tombstone(&key, Revision::new(revision, sub));
             } else {
-                index.put(&key, Revision::new(revision, sub), revision % 3);
+                index.put(&key, Revision::new(revision, sub), revision % 3, revision as usize);
             }
         }
         if revision % 100 != 0 {
@@ -234,5 +240,5 @@ fn an_encrypted_checkpoint_loads_only_with_its_key() {
     let (back, read) = load(&path, Some(&key)).unwrap().unwrap();
     assert_eq!((back.root().totals, read), (index.root().totals, stamp));
     assert!(matches!(load(&path, Some(&other)), Err(CheckpointError::Damaged { .. })));
-    assert!(matches!(load(&path, None), Err(CheckpointError::Format { found: 2, .. })));
+    assert!(matches!(load(&path, None), Err(CheckpointError::Format { found: 4, .. })));
 }

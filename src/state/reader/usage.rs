@@ -1,0 +1,42 @@
+//! Space by prefix, from the key index alone.
+
+use std::ops::ControlFlow;
+
+use super::Reader;
+use crate::proto::load::{UsageRequest, UsageResponse};
+use crate::state::mvcc::read::header;
+use crate::state::usage::Aggregator;
+use crate::types::range::{KeyRange, prefix_end};
+
+/// Keys between two checks whether the call is cancelled.
+const CHECK_INTERVAL: u64 = 4096;
+
+impl Reader {
+    /// Sums the keys that have the request's prefix and lie in `permitted`, whose ranges ascend and
+    /// do not overlap. Blocks while it visits each of them; `None` if it was cancelled.
+    pub fn usage(
+        &self,
+        request: &UsageRequest,
+        permitted: &[KeyRange],
+        is_cancelled: impl Fn() -> bool,
+    ) -> Option<UsageResponse> {
+        let state = self.shared.published.load_full();
+        let (mut aggregator, end) = (Aggregator::new(request), prefix_end(&request.prefix));
+        let (mut visited, mut cancelled) = (0_u64, false);
+        for range in permitted {
+            state.root.for_each_space(&range.clip(&request.prefix, end.as_ref()), |key, space| {
+                if visited.is_multiple_of(CHECK_INTERVAL) && is_cancelled() {
+                    cancelled = true;
+                    return ControlFlow::Break(());
+                }
+                visited += 1;
+                aggregator.add(key, space);
+                ControlFlow::Continue(())
+            });
+            if cancelled {
+                return None;
+            }
+        }
+        Some(UsageResponse { header: header(state.revision), ..aggregator.finish() })
+    }
+}
