@@ -16,6 +16,8 @@ use crate::proto::etcdserverpb::{
     LeaseTimeToLiveRequest, RangeRequest, ResponseHeader, SnapshotRequest, WatchCreateRequest,
     WatchRequest, WatchResponse,
 };
+use crate::proto::internal::AllLimits;
+use crate::proto::load::LimitListRequest;
 use crate::state::lease::Lease;
 use crate::storage::scratch::ScratchFile;
 use crate::types::ids::LeaseId;
@@ -78,6 +80,17 @@ impl Cluster {
         }
         let status = into_body("get the state of authentication", response)?;
         Ok((status.enabled, status.auth_revision))
+    }
+
+    /// All limits; `None` if the server has no such method, or does not allow it to this client.
+    pub(super) async fn limits(&self) -> Result<Option<AllLimits>, BackupError> {
+        let response = self.client.load().limit_list(LimitListRequest {}).await;
+        let code = response.as_ref().err().map(Status::code);
+        if matches!(code, Some(Code::Unimplemented | Code::PermissionDenied)) {
+            return Ok(None);
+        }
+        let all = into_body("get the limits", response)?.limits;
+        Ok(Some(AllLimits { limits: all.into_iter().filter_map(|one| one.limit).collect() }))
     }
 
     /// Fails if authentication is enabled and the client lacks the role root.

@@ -9,10 +9,12 @@ use prost::Message;
 use serde::Deserialize;
 
 use super::error::BackupError;
-use super::schema::V2_TRIMMED;
+use super::schema::{LIMITS, V2_TRIMMED};
 use crate::consensus::Member;
 use crate::proto::authpb::{Role, User};
 use crate::proto::etcdserverpb::{AlarmMember, AlarmType};
+use crate::proto::internal::AllLimits;
+use crate::proto::load::Limit;
 use crate::state::lease::Lease;
 use crate::storage::bbolt::read::{Bolt, Pairs};
 use crate::storage::read_at::ReadAt;
@@ -142,6 +144,11 @@ impl Contents {
         self.number("meta", V2_TRIMMED).map(u64::cast_signed)
     }
 
+    pub fn limits(&self) -> Result<Vec<Limit>, BackupError> {
+        let all = AllLimits::decode(self.get("meta", LIMITS.as_bytes())?.unwrap_or_default());
+        Ok(all.map_err(|error| entry("meta", LIMITS.as_bytes(), &error.to_string()))?.limits)
+    }
+
     /// The database's storage version; etcd 3.5 writes none.
     pub fn storage_version(&self) -> Result<Option<String>, BackupError> {
         let version = self.get("meta", b"storageVersion")?;
@@ -208,7 +215,7 @@ impl Contents {
     }
 }
 
-fn entry(bucket: &'static str, key: &[u8], why: &str) -> BackupError {
+pub(super) fn entry(bucket: &'static str, key: &[u8], why: &str) -> BackupError {
     let key = key.escape_ascii().to_string();
     BackupError::Entry { bucket, key, why: why.to_owned() }
 }

@@ -22,6 +22,7 @@ use crate::consensus::{Member, RestorePoint};
 use crate::proto::etcdserverpb::alarm_request::AlarmAction;
 use crate::proto::etcdserverpb::{AlarmMember, AlarmRequest, AlarmType};
 use crate::proto::internal::request::Op;
+use crate::proto::load::Limit;
 use crate::state::{self, Built, Machine, StateMetadata};
 use crate::storage::new_data_dir::NewDataDir;
 use crate::telemetry::metrics::Registry;
@@ -85,16 +86,18 @@ pub fn import(old: Old<'_>, new: NewDataDir, stop: &AtomicBool) -> Result<Import
     let mut origin =
         RestorePoint { term: term.max(log.applied_term), position: applied.max(1), members: all };
     let removed = members.removed();
-    let metadata = StateMetadata { removed, ..metadata(&contents, &origin)? };
+    let mut metadata = StateMetadata { removed, ..metadata(&contents, &origin)? };
+    // The Go etcd keeps the limits of a restored snapshot, but its log must be applied without them.
+    let limits = std::mem::take(&mut metadata.limits);
     let mut built = fill(&new, &contents, &metadata, stop)?;
     let later: Vec<&Entry> =
         log.entries.range(origin.position + 1..).map(|(_, entry)| entry).collect();
     let is_frozen = metadata.alarms.iter().any(|(member, _)| *member == TAKEOVER);
     let carried;
-    if later.is_empty() && !v2.is_used && !is_frozen {
+    if later.is_empty() && !v2.is_used && !is_frozen && limits.is_empty() {
         carried = Carried::of(&metadata, live_keys(&contents)?);
     } else {
-        (built.revision, carried) = complete(&new, &later, &v2, &mut origin)?;
+        (built.revision, carried) = complete(&new, &later, &v2, limits, &mut origin)?;
     }
     origin.begin_log(&new, log.last.0, identity.member)?;
     new.finish(identity.to_text().as_bytes())?;
@@ -143,12 +146,14 @@ fn identity(
     Ok(Identity { member: member.id, cluster: log.cluster })
 }
 
-/// Applies the WAL entries beyond the database, writes the v2 nodes, and clears the alarm of
-/// `etcdctl freeze`. Advances `origin` to the last entry; returns the revision and object counts.
+/// Applies the WAL entries beyond the database, writes the v2 nodes and the limits, and clears the
+/// alarm of `etcdctl freeze`. Advances `origin` to the last entry; returns the revision and object
+/// counts.
 fn complete(
     new: &NewDataDir,
     entries: &[&Entry],
     v2: &V2Content,
+    limits: Vec<Limit>,
     origin: &mut RestorePoint,
 ) -> Result<(i64, Carried), BackupError> {
     let engine = open(new)?;
@@ -175,6 +180,7 @@ fn complete(
     v2_writes::write(v2, &reader, &mut appender)?;
     alarms.retain(|alarm| alarm.member_id != TAKEOVER);
     appender.append(alarm_ops(&alarms, AlarmAction::Activate))?;
+    appender.append(limits.into_iter().map(Op::LimitSet).collect())?;
     let revision = reader.revision();
     drop(reader);
     machine.close()?;

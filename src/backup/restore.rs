@@ -96,6 +96,7 @@ pub(super) fn metadata(
         roles,
         auth_enabled,
         auth_revision,
+        limits: contents.limits()?,
         ..StateMetadata::default()
     })
 }

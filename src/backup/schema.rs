@@ -12,6 +12,7 @@ use super::export::ExportError;
 use super::live_migration::TAKEOVER;
 use crate::consensus::{Configuration, term_of};
 use crate::proto::etcdserverpb::AlarmType;
+use crate::proto::internal::AllLimits;
 use crate::state::Contents;
 use crate::storage::bbolt::write::{Pair, Writer};
 use crate::types::ids::MemberId;
@@ -23,6 +24,9 @@ pub(super) const KEY: &str = "key";
 /// A key of our own in the bucket `meta`, which the Go etcd keeps and ignores: revisions up to this
 /// one may have no records, because the history of API version 2 was trimmed.
 pub(super) const V2_TRIMMED: &str = "v2TrimmedRev";
+
+/// Another such key: the limits, if there are any.
+pub(super) const LIMITS: &str = "limits";
 
 /// A row of the bucket `members`.
 #[derive(Serialize)]
@@ -111,7 +115,7 @@ fn members(
     configuration.members.iter().map(row).collect()
 }
 
-/// The rows of the bucket `meta`: applied entry, Raft configuration and compactions.
+/// The rows of the bucket `meta`: applied entry, Raft configuration, compactions and limits.
 fn meta(
     contents: &Contents,
     configuration: &Configuration,
@@ -132,6 +136,8 @@ fn meta(
     let marks = marks.into_iter().filter(|(_, at)| *at >= 0);
     let marks = marks.map(|(key, at)| (key, Revision::new(at, 0).to_bytes().to_vec()));
     let trimmed = (contents.v2_trimmed > 0).then(|| contents.v2_trimmed.to_be_bytes().to_vec());
+    let limits = AllLimits { limits: contents.limits.iter().cloned().collect() };
+    let limits = (!limits.limits.is_empty()).then(|| (LIMITS, limits.encode_to_vec()));
     Ok(iter::once(("confState", json(&state)?))
         .chain(
             [("consistent_index", contents.applied), ("term", term)]
@@ -139,6 +145,7 @@ fn meta(
         )
         .chain(marks)
         .chain(trimmed.map(|revision| (V2_TRIMMED, revision)))
+        .chain(limits)
         .collect())
 }
 

@@ -3,6 +3,7 @@
 use std::io;
 use std::path::PathBuf;
 
+use super::limits::LimitError;
 use crate::storage::StorageError;
 use crate::types::revision::Revision;
 
@@ -153,6 +154,11 @@ pub enum ApplyError {
     /// Users and roles have reached their total size limit.
     #[error("too many users and roles")]
     TooManyUsers,
+    /// A write exceeds the quota of a prefix, which [`Outcome::exceeded`](super::Outcome) names.
+    #[error("prefix quota exceeded")]
+    PrefixQuota,
+    #[error(transparent)]
+    Limit(#[from] LimitError),
     /// The entry carries an operation this version does not know.
     #[error("unknown operation")]
     UnknownOperation,

@@ -33,11 +33,13 @@ pub struct Members {
 
 /// The log format level of this release. An entry is proposed only once all members support its
 /// level, because a member that did not would diverge.
-pub const LEVEL: u32 = TRIM_V2_LEVEL;
+pub const LEVEL: u32 = LIMITS_LEVEL;
 /// The log format level that added users and roles.
 pub const AUTH_LEVEL: u32 = 1;
 /// The log format level that added trims of the v2 API's history.
 pub const TRIM_V2_LEVEL: u32 = 2;
+/// The log format level that added limits.
+pub const LIMITS_LEVEL: u32 = 3;
 
 /// Storage key of the cluster version, in the same keyspace as the 8-byte member IDs.
 const VERSION_KEY: &[u8] = b"cluster_version";
@@ -63,6 +65,12 @@ impl Members {
     /// Whether every member that has published its attributes supports this log format level.
     pub fn all_understand(&self, level: u32) -> bool {
         self.published.values().all(|one| one.level >= level)
+    }
+
+    /// A member that has not published this log format level, or none at all yet.
+    pub fn first_below(&self, level: u32) -> Option<MemberId> {
+        let mut all = self.present.iter().chain(self.published.keys()).copied();
+        all.find(|id| self.get(*id).is_none_or(|one| one.level < level))
     }
 
     pub fn present(&self) -> impl Iterator<Item = MemberId> {

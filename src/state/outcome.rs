@@ -4,6 +4,7 @@ use tokio::sync::oneshot;
 
 use super::apply::deferred_reads::DeferredRead;
 use super::error::ApplyError;
+use super::limits::Exceeded;
 use super::response::Response;
 
 /// The result of one request of a batch.
@@ -22,4 +23,6 @@ pub struct Outcome {
     /// Reads too large to do during apply, which [`Reader::complete`](super::Reader::complete) adds
     /// to the response later.
     pub late: Vec<DeferredRead>,
+    /// The quota behind [`ApplyError::PrefixQuota`], or the exceeded quotas that only log.
+    pub exceeded: Vec<Exceeded>,
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use super::alarm::Alarms;
 use super::auth::Auth;
 use super::hash::rolling::AppliedHash;
+use super::limits::Limits;
 use super::membership::Members;
 use super::mvcc::index::Root;
 use super::mvcc::read::View;
@@ -30,6 +31,7 @@ pub(super) struct Published {
     pub(super) alarms: Arc<Alarms>,
     pub(super) members: Arc<Members>,
     pub(super) auth: Arc<Auth>,
+    pub(super) limits: Arc<Limits>,
 }
 
 impl Published {

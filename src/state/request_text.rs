@@ -13,7 +13,7 @@ use crate::proto::etcdserverpb::{
 };
 use crate::proto::internal::request::Op;
 
-pub const KINDS: usize = 23;
+pub const KINDS: usize = 25;
 
 /// The request type's index below [`KINDS`], and etcd's name for it.
 pub const fn kind(op: &Op) -> (usize, &'static str) {
@@ -41,6 +41,8 @@ pub const fn kind(op: &Op) -> (usize, &'static str) {
         Op::RoleGrantPermission(_) => (20, "AuthRoleGrantPermission"),
         Op::RoleRevokePermission(_) => (21, "AuthRoleRevokePermission"),
         Op::TrimV2(_) => (22, "TrimV2"),
+        Op::LimitSet(_) => (23, "LimitSet"),
+        Op::LimitDelete(_) => (24, "LimitDelete"),
     }
 }
 

@@ -17,10 +17,13 @@ pub enum Response {
     LeaseRevoke,
     LeaseCheckpoint,
     Alarm(AlarmResponse),
+    LimitDelete {
+        deleted: bool,
+    },
     /// The simple token issued for an Authenticate request.
     Authenticate(Issued),
     /// Success of a request without response data: member attributes, cluster version, changes to
-    /// users and roles.
+    /// users and roles, a limit that is set.
     Done,
 }
 

@@ -1,6 +1,7 @@
 //! What the state machine shares with its readers.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use arc_swap::ArcSwap;
 use tokio::sync::broadcast;
@@ -25,5 +26,7 @@ pub(super) struct Shared {
     pub(super) recent: RecentEvents,
     pub(super) tokens: Arc<SimpleTokens>,
     pub(super) quota: u64,
+    /// Whether the published limits include a rate.
+    pub(super) has_rates: AtomicBool,
     pub(super) metrics: Metrics,
 }

@@ -8,7 +8,10 @@ use super::{
     response_too_large, role_not_found, user_not_found,
 };
 use crate::api::check::CheckError;
+use crate::state::limits::{Exceeded, LimitError};
 use crate::state::{ApplyError, ReadError};
+use crate::types::go_formats::quote;
+use crate::types::ids::MemberId;
 
 impl From<CheckError> for Status {
     fn from(error: CheckError) -> Self {
@@ -26,6 +29,7 @@ impl From<CheckError> for Status {
 }
 
 const COMPACTED: &str = "etcdserver: mvcc: required revision has been compacted";
+const PREFIX_QUOTA: &str = "etcdserver: prefix quota exceeded";
 const FUTURE: &str = "etcdserver: mvcc: required revision is a future revision";
 
 pub fn of_apply(error: ApplyError) -> Status {
@@ -77,6 +81,8 @@ pub fn of_apply(error: ApplyError) -> Status {
         ApplyError::TooManyUsers => {
             Status::resource_exhausted("etcdserver: users and roles take all the memory they may")
         }
+        ApplyError::PrefixQuota => Status::resource_exhausted(PREFIX_QUOTA),
+        ApplyError::Limit(error) => of_limit(error),
         ApplyError::UnknownOperation => Status::unknown("etcdserver: unknown method"),
     }
 }
@@ -89,6 +95,32 @@ pub fn of_read(error: &ReadError) -> Status {
         ReadError::TooLarge(limit) => response_too_large(*limit),
         ReadError::NotReadOnly | ReadError::State(_) => internal(error),
     }
+}
+
+pub fn of_limit(error: LimitError) -> Status {
+    let text = format!("etcdserver: {error}");
+    if error == LimitError::TooMany {
+        Status::failed_precondition(text)
+    } else {
+        Status::invalid_argument(text)
+    }
+}
+
+pub fn limits_unsupported(member: MemberId) -> Status {
+    Status::failed_precondition(format!(
+        "etcdserver: member {member} has not started yet, or runs a release without limits; \
+         start, upgrade or remove it first"
+    ))
+}
+
+/// Says nothing of what the prefix holds, which the caller may have no right to read.
+pub fn prefix_quota(exceeded: &Exceeded) -> Status {
+    Status::resource_exhausted(format!(
+        "{PREFIX_QUOTA}: the keys and values below {} may take {} bytes; delete some, or raise the \
+         quota with `etcdctl limit set prefix`",
+        quote(&exceeded.prefix),
+        exceeded.quota_bytes
+    ))
 }
 
 pub fn no_space() -> Status {

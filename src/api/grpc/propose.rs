@@ -28,7 +28,20 @@ pub(super) async fn propose(
     if let Some(trace) = credentials.trace() {
         trace.event("Receive raft result");
     }
+    check_prefix_quotas(backend, &outcome, caller.name().map_or("", AsRef::as_ref))?;
     Ok(outcome)
+}
+
+/// Counts the quotas that an applied write of `user` exceeded, and fails if one has refused it.
+pub(in crate::api) fn check_prefix_quotas(
+    backend: &Backend,
+    outcome: &Outcome,
+    user: &str,
+) -> Result<(), Status> {
+    outcome.exceeded.iter().try_for_each(|exceeded| {
+        backend.reader.count_exceeded(exceeded, user);
+        if exceeded.log_only { Ok(()) } else { Err(errors::prefix_quota(exceeded)) }
+    })
 }
 
 /// Checks disk space, the quota and the request itself, in etcd's order.

@@ -1,6 +1,6 @@
 //! Yields the MVCC records of a snapshot and of the changes after it, and tracks the rest of the
-//! state: leases, users, roles and compactions. Events are stored as they are, without a state
-//! machine.
+//! state: leases, users, roles, limits and compactions. Events are stored as they are, without a
+//! state machine.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::vec;
@@ -80,8 +80,10 @@ pub(super) struct Replay<'a> {
 /// Everything but the MVCC records.
 #[derive(Default)]
 pub(super) struct Replayed {
-    /// The snapshot's metadata, with the newest users and roles.
+    /// The snapshot's metadata, with the newest users, roles and limits.
     metadata: StateMetadata,
+    /// When those limits were recorded.
+    limits_time: Time,
     leases: BTreeMap<i64, i64>,
     /// The TTL of every lease that was seen, revoked ones too.
     ttls: HashMap<i64, i64>,
@@ -220,7 +222,7 @@ impl<'a> Replay<'a> {
                 }
                 return;
             }
-            Some(Kind::Auth(auth)) if applies => self.replayed.change_auth(auth),
+            Some(Kind::Auth(auth)) if applies => self.replayed.change_auth(auth, time),
             Some(Kind::Compacted(revision)) if applies => {
                 self.replayed.compactions.insert(revision);
             }
@@ -282,12 +284,17 @@ impl Replayed {
         self.ttls.extend(granted());
     }
 
-    fn change_auth(&mut self, auth: Auth) {
+    fn change_auth(&mut self, auth: Auth, time: Time) {
         let metadata = &mut self.metadata;
         // An overlapping run may repeat an older state.
         if auth.revision >= metadata.auth_revision {
             (metadata.auth_enabled, metadata.auth_revision) = (auth.enabled, auth.revision);
             (metadata.users, metadata.roles) = (auth.users, auth.roles);
+        }
+        if let Some(all) = auth.limits
+            && time >= self.limits_time
+        {
+            (metadata.limits, self.limits_time) = (all.limits, time);
         }
     }
 

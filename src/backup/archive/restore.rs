@@ -170,6 +170,7 @@ fn digest(chain: &Chain<'_>, revision: i64, metadata: &StateMetadata) -> u64 {
     }
     metadata.users.iter().for_each(|user| digest.update(&user.encode_length_delimited_to_vec()));
     metadata.roles.iter().for_each(|role| digest.update(&role.encode_length_delimited_to_vec()));
+    metadata.limits.iter().for_each(|limit| digest.update(&limit.encode_length_delimited_to_vec()));
     digest.digest()
 }
 

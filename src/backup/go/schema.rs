@@ -27,6 +27,7 @@ const BUCKETS: [(&str, &[&str]); 10] = [
             "confState",
             "consistent_index",
             "finishedCompactRev",
+            "limits",
             "scheduledCompactRev",
             "storageVersion",
             "term",

@@ -26,6 +26,7 @@ use super::spool::Spool;
 use crate::client::Client;
 use crate::consensus::{Member, RestorePoint};
 use crate::proto::authpb::{Role, User};
+use crate::proto::load::Limit;
 use crate::state::StateMetadata;
 use crate::storage::new_data_dir::NewDataDir;
 use crate::types::identity::Identity;
@@ -91,6 +92,8 @@ struct Users {
     roles: Vec<Role>,
     enabled: bool,
     revision: u64,
+    /// Those that the old cluster has kept from a restored snapshot.
+    limits: Vec<Limit>,
 }
 
 struct Follower<'a, T> {
@@ -169,7 +172,8 @@ impl<T: FnMut(Step)> Follower<'_, T> {
         schema::check(&contents)?;
         let (users, roles) = contents.users_and_roles()?;
         let (enabled, revision) = contents.auth_state()?;
-        Ok((contents, Users { state, users, roles, enabled, revision }))
+        let limits = contents.limits()?;
+        Ok((contents, Users { state, users, roles, enabled, revision, limits }))
     }
 
     /// Builds the new member's state from a snapshot of the old cluster.
@@ -280,7 +284,7 @@ impl<T: FnMut(Step)> Follower<'_, T> {
         (member, members): (MemberId, Vec<Member>),
     ) -> Result<Followed, BackupError> {
         (self.progress)(Step::Completes);
-        let Users { users, roles, enabled, revision: auth_revision, .. } =
+        let Users { users, roles, enabled, revision: auth_revision, limits, .. } =
             self.renew(users).await?;
         let (compacted, leases) = tokio::try_join!(self.old.compacted(), self.old.leases())?;
         let revision = replay.revision();
@@ -296,6 +300,7 @@ impl<T: FnMut(Step)> Follower<'_, T> {
             roles,
             auth_enabled: enabled,
             auth_revision,
+            limits,
             ..StateMetadata::default()
         };
         let carried = Carried { v2: v2.counts(), ..Carried::of(&metadata, replay.keys()) };

@@ -75,7 +75,9 @@ impl Proposal {
     /// Encodes `batch`, once for log, replication and caches.
     pub(crate) fn new(batch: ProposalBatch) -> Self {
         let mut record = BytesMut::with_capacity(1 + batch.encoded_len());
-        record.put_u8(Kind::Batch as u8);
+        let sets_limit = |request: &Request| matches!(request.op, Some(Op::LimitSet(_)));
+        let has_limit = batch.requests.iter().any(sets_limit);
+        record.put_u8(if has_limit { Kind::BatchWithLimit } else { Kind::Batch } as u8);
         batch.encode_raw(&mut record);
         Self { record: record.freeze(), batch: Arc::new(batch) }
     }
@@ -84,7 +86,7 @@ impl Proposal {
     pub(crate) fn read(record: Bytes) -> io::Result<Self> {
         let damaged = |what: String| io::Error::new(io::ErrorKind::InvalidData, what);
         match record.first() {
-            Some(kind) if *kind == Kind::Batch as u8 => {
+            Some(kind) if *kind == Kind::Batch as u8 || *kind == Kind::BatchWithLimit as u8 => {
                 let batch = ProposalBatch::decode(record.slice(1..))
                     .map_err(|error| damaged(error.to_string()))?;
                 Ok(Self { record, batch: Arc::new(batch) })
@@ -134,6 +136,9 @@ enum Kind {
     Blank = 0,
     Batch = 1,
     Membership = 2,
+    /// A batch that sets a limit. Earlier releases would skip that request, and then apply writes
+    /// that the other members refuse. An unknown kind stops them at this entry instead.
+    BatchWithLimit = 3,
 }
 
 /// The bytes the log stores for `entry`, without copying a batch.
@@ -159,7 +164,7 @@ pub(crate) fn decode_entry(log_id: LogId, record: Bytes) -> io::Result<LogEntry>
     let body = record.get(1..).map_or_else(Bytes::new, |_| record.slice(1..));
     let payload = match record.first() {
         Some(0) => EntryPayload::Blank,
-        Some(1) => EntryPayload::Normal(
+        Some(1 | 3) => EntryPayload::Normal(
             Proposal::read(record).map_err(|error| damaged(error.to_string()))?,
         ),
         Some(2) => {
@@ -349,6 +354,19 @@ mod tests {
         }
         assert!(decode_entry(log_id, Bytes::new()).is_err());
         assert!(decode_entry(log_id, Bytes::from_static(&[9])).is_err());
+    }
+
+    #[test]
+    fn only_a_batch_that_sets_a_limit_has_a_kind_that_earlier_releases_refuse() {
+        let request = |op| Request { op: Some(op), ..Request::default() };
+        let (set, put) = (Op::LimitSet(Default::default()), Op::Put(Default::default()));
+        for (op, kind) in [(set, 3), (put, 1)] {
+            let batch = ProposalBatch { origin: 7, id: 8, requests: vec![request(op)] };
+            let record = Proposal::new(batch.clone()).record().clone();
+            assert_eq!(record[0], kind);
+            let entry = decode_entry(LogId::new_term_index(3, 9), record).unwrap();
+            assert!(matches!(entry.payload, EntryPayload::Normal(got) if **got.batch() == batch));
+        }
     }
 
     #[test]

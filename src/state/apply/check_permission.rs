@@ -111,7 +111,9 @@ impl Checker<'_> {
             | Op::RoleAdd(_)
             | Op::RoleDelete(_)
             | Op::RoleGrantPermission(_)
-            | Op::RoleRevokePermission(_) => self.auth.check_root(self.caller),
+            | Op::RoleRevokePermission(_)
+            | Op::LimitSet(_)
+            | Op::LimitDelete(_) => self.auth.check_root(self.caller),
             // As in etcd, the receiving member authorizes these operations before proposing them.
             Op::Compaction(_) | Op::LeaseGrant(_) | Op::Alarm(_) | Op::Authenticate(_) => Ok(()),
             // Only members propose these operations, never clients.

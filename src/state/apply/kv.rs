@@ -10,6 +10,7 @@ use crate::proto::etcdserverpb::{
 use crate::proto::mvccpb::KeyValue;
 use crate::state::apply::deferred_reads::DeferredPart;
 use crate::state::error::{ApplyError, Failure, ReadError, StateError};
+use crate::state::limits::Write;
 use crate::state::metrics::OpCounts;
 use crate::state::mvcc::index::KeyMeta;
 use crate::state::mvcc::read::header;
@@ -26,6 +27,9 @@ impl Apply<'_> {
         self.check_lease(request)?;
         if builds_on_previous(request) && self.live(&request.key).is_none() {
             return Err(ApplyError::KeyNotFound.into());
+        }
+        if self.has_quotas() {
+            self.check_quotas(&[Write::Put(request)])?;
         }
         self.tables.op_totals.add(put_counts(request));
         Ok(self.write_put(request)?)

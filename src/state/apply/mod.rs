@@ -1,4 +1,4 @@
-//! Applies requests from the Raft log to keys, leases, alarms, users and members.
+//! Applies requests from the Raft log to keys, leases, alarms, users, limits and members.
 //!
 //! A request is either rejected without any change or runs to completion, so all validation comes
 //! before the first write.
@@ -11,6 +11,7 @@ mod compare;
 pub(super) mod deferred_reads;
 mod kv;
 mod lease;
+mod limits;
 mod preconditions;
 mod txn;
 
@@ -22,6 +23,7 @@ use super::alarm::Alarms;
 use super::auth::Auth;
 use super::error::{ApplyError, Failure, StateError};
 use super::lease::{LeaseEvent, Leases};
+use super::limits::{Exceeded, Limits};
 use super::membership::Members;
 use super::metrics::OpTotals;
 use super::mvcc::read::ByteBudget;
@@ -53,6 +55,7 @@ pub(super) struct Tables {
     pub(super) alarms: Arc<Alarms>,
     pub(super) members: Arc<Members>,
     pub(super) auth: Arc<Auth>,
+    pub(super) limits: Arc<Limits>,
     pub(super) compactions: Compactions,
     pub(super) v2_trim: V2Trim,
     /// Lease changes to broadcast once the batch is committed.
@@ -70,11 +73,13 @@ struct Apply<'a> {
     changes: &'a mut Changes,
     /// Raft index of the entry being applied.
     index: u64,
+    request: &'a Request,
     /// Bytes of response data that may still be read during apply; the rest is deferred.
     early: &'a ByteBudget,
     late: Vec<DeferredRead>,
     /// Path to the current operation: its index in each enclosing transaction, outermost first.
     op_path: Vec<usize>,
+    exceeded: Vec<Exceeded>,
 }
 
 /// Applies one request of the Raft entry at `index`. A rejected request is an `Outcome`; an `Err`
@@ -85,16 +90,17 @@ pub(super) fn apply(
     (index, request): (u64, &Request),
     early: &ByteBudget,
 ) -> Result<Outcome, StateError> {
-    let mut apply = Apply { tables, changes, index, early, late: Vec::new(), op_path: Vec::new() };
+    let (late, op_path, exceeded) = (Vec::new(), Vec::new(), Vec::new());
+    let mut apply = Apply { tables, changes, index, request, early, late, op_path, exceeded };
     let mut physical = None;
-    let result = match apply.run(request, &mut physical) {
+    let result = match apply.run(&mut physical) {
         Ok(response) => Ok(response),
         Err(Failure::Refused(error)) => Err(error),
         Err(Failure::Fatal(error)) => return Err(error),
     };
-    let late = apply.late;
+    let (late, exceeded) = (apply.late, apply.exceeded);
     let revision = tables.writer.end();
-    Ok(Outcome { revision, result, physical, late })
+    Ok(Outcome { revision, result, physical, late, exceeded })
 }
 
 impl Apply<'_> {
@@ -104,11 +110,8 @@ impl Apply<'_> {
         self.late.push(DeferredRead { path: self.op_path.clone(), what, compacted });
     }
 
-    fn run(
-        &mut self,
-        request: &Request,
-        physical: &mut Option<oneshot::Receiver<()>>,
-    ) -> Result<Response, Failure> {
+    fn run(&mut self, physical: &mut Option<oneshot::Receiver<()>>) -> Result<Response, Failure> {
+        let request = self.request;
         let Some(op) = &request.op else { return Err(ApplyError::UnknownOperation.into()) };
         preconditions::admit(self.tables, request, op)?;
         let has_room = preconditions::has_room(self.tables, op);
@@ -159,6 +162,8 @@ impl Apply<'_> {
                 members.set_cluster_version(&version.version, self.changes);
                 Ok(Response::Done)
             }
+            Op::LimitSet(limit) => Ok(self.limit_set(limit)?),
+            Op::LimitDelete(subject) => Ok(self.limit_delete(subject)?),
             Op::Authenticate(request) => Ok(self.authenticate(request)?),
             Op::AuthEnable(_)
             | Op::AuthDisable(_)

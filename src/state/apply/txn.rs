@@ -12,6 +12,7 @@ use crate::proto::etcdserverpb::{
 };
 use crate::state::apply::deferred_reads::DeferredPart;
 use crate::state::error::{ApplyError, Failure, ReadError};
+use crate::state::limits::Write;
 use crate::state::metrics::OpCounts;
 use crate::state::mvcc::read::{self, ByteBudget, View};
 use crate::state::mvcc::record::Fetch;
@@ -35,7 +36,19 @@ pub(in crate::state) struct Branch<'a> {
     pub(in crate::state) operations: &'a [RequestOp],
 }
 
-impl Path<'_> {
+impl<'a> Path<'a> {
+    /// Appends the puts and deletions, in the order of their execution.
+    fn collect_writes(&self, writes: &mut Vec<Write<'a>>) {
+        for step in &self.steps {
+            match *step {
+                Step::Put(put) => writes.push(Write::Put(put)),
+                Step::Delete(delete) => writes.push(Write::Delete(delete)),
+                Step::Txn(ref inner) => inner.collect_writes(writes),
+                Step::Range(_) => {}
+            }
+        }
+    }
+
     /// Counts the key lookups before a transaction executes: comparisons, and puts with
     /// `ignore_value` or `ignore_lease`.
     fn lookups(&self) -> u64 {
@@ -185,6 +198,11 @@ impl Apply<'_> {
         self.find_required_keys(&path, &mut required);
         self.check_puts(&path, &mut required)?;
         check_ranges(writer.view(), &path)?;
+        if self.has_quotas() {
+            let mut writes = Vec::new();
+            path.collect_writes(&mut writes);
+            self.check_quotas(&writes)?;
+        }
         self.tables.op_totals.add(path.work());
         self.execute(&path)
     }

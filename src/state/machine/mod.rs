@@ -4,6 +4,7 @@ mod inline_apply;
 pub(super) mod options;
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
@@ -116,6 +117,7 @@ impl Machine {
             recent: RecentEvents::new(revision, compacted, options.recent_bytes),
             tokens: Arc::clone(&options.tokens),
             quota,
+            has_rates: AtomicBool::new(tables.limits.has_rates()),
             metrics: Metrics::new(registry),
         });
 
@@ -283,6 +285,9 @@ impl Machine {
         if !Arc::ptr_eq(&before.alarms, &state.alarms) {
             self.shared.metrics.alarms(&before.alarms, &state.alarms);
         }
+        if !Arc::ptr_eq(&before.limits, &state.limits) {
+            self.shared.has_rates.store(state.limits.has_rates(), Ordering::Relaxed);
+        }
         self.shared.metrics.published(&state);
     }
 
@@ -448,5 +453,6 @@ fn snapshot(tables: &Tables, log_state: &LogState) -> Published {
         alarms: Arc::clone(&tables.alarms),
         members: Arc::clone(&tables.members),
         auth: Arc::clone(&tables.auth),
+        limits: Arc::clone(&tables.limits),
     }
 }

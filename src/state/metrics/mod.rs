@@ -1,12 +1,14 @@
 //! Metrics of the state machine, under etcd's names.
 
 mod disk;
+mod quotas;
 mod work;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 pub(super) use disk::DiskMetrics;
+use quotas::QuotaMetrics;
 use work::OperationCounters;
 pub use work::Ranges;
 pub(super) use work::{OpCounts, OpTotals};
@@ -30,6 +32,7 @@ pub(super) struct Metrics {
 
     alarms: IntGaugeVec,
     pub(super) disk: DiskMetrics,
+    pub(super) quotas: QuotaMetrics,
     puts: IntCounter,
     put_bytes: IntGauge,
     works: OperationCounters,
@@ -74,6 +77,7 @@ impl Metrics {
                 &["server_id", "alarm_type"],
             ),
             disk: DiskMetrics::new(registry),
+            quotas: QuotaMetrics::new(registry),
             puts: counter("etcd_mvcc_put_total", "Keys put by this member."),
             put_bytes: gauge(
                 "etcd_debugging_mvcc_total_put_size_in_bytes",

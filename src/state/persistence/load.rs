@@ -14,6 +14,7 @@ use crate::state::auth::Auth;
 use crate::state::error::StateError;
 use crate::state::hash::rolling::RollingHash;
 use crate::state::lease::{Lease, Leases};
+use crate::state::limits::{self, Limits};
 use crate::state::membership::Members;
 use crate::state::metrics::OpTotals;
 use crate::state::mvcc::cache::ValueCache;
@@ -54,6 +55,7 @@ pub(in crate::state) struct Loaded {
     alarms: Alarms,
     members: Members,
     auth: Auth,
+    limits: Limits,
 }
 
 impl Loaded {
@@ -119,6 +121,7 @@ impl Loaded {
         }
         let leases = leases(&view)?;
         attach(reopened.index.view(), &leases)?;
+        let (auth, limits) = auth_and_limits(&view)?;
         let log_state = LogState {
             rolling: RollingHash::load(engine, &progress)?,
             progress,
@@ -136,7 +139,8 @@ impl Loaded {
             leases,
             alarms: alarms(&view)?,
             members: members(&view)?,
-            auth: auth(&view)?,
+            auth,
+            limits,
         })
     }
 
@@ -165,6 +169,7 @@ impl Loaded {
             alarms: Arc::new(self.alarms),
             members: Arc::new(self.members),
             auth: Arc::new(self.auth),
+            limits: Arc::new(self.limits),
             compactions: self.compactions,
             v2_trim: self.v2_trim,
             lease_events: Vec::new(),
@@ -209,11 +214,15 @@ pub(in crate::state) fn members(view: &View) -> Result<Members, StateError> {
     Ok(members)
 }
 
-pub(in crate::state) fn auth(view: &View) -> Result<Auth, StateError> {
-    let mut auth = Auth::default();
+pub(in crate::state) fn auth_and_limits(view: &View) -> Result<(Auth, Limits), StateError> {
+    let (mut auth, mut limits) = (Auth::default(), Limits::default());
     for pair in view.scan(Space::Auth, Bound::Unbounded, Bound::Unbounded) {
         let (key, value) = pair?;
-        if !auth.restore(&key, &value) {
+        if key.starts_with(limits::KEY_PREFIX) {
+            if !limits.restore(&key, &value) {
+                return Err(damaged("a limit", &key, "not a valid limit of this subject"));
+            }
+        } else if !auth.restore(&key, &value) {
             return Err(damaged(
                 "a user or a role",
                 &key,
@@ -221,7 +230,7 @@ pub(in crate::state) fn auth(view: &View) -> Result<Auth, StateError> {
             ));
         }
     }
-    Ok(auth)
+    Ok((auth, limits))
 }
 
 fn damaged(what: &str, key: &[u8], why: &str) -> StateError {

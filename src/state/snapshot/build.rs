@@ -7,11 +7,13 @@ use bytes::Bytes;
 
 use crate::proto::authpb::{Role, User};
 use crate::proto::etcdserverpb::AlarmType;
+use crate::proto::load::Limit;
 use crate::state::alarm::Alarms;
 use crate::state::auth::Auth;
 use crate::state::error::StateError;
 use crate::state::hash::rolling::RollingHash;
 use crate::state::lease::{Lease, Leases};
+use crate::state::limits::Limits;
 use crate::state::membership::Members;
 use crate::state::mvcc::{rebuild_index, record};
 use crate::state::persistence::changes::Changes;
@@ -55,6 +57,7 @@ pub struct StateMetadata {
     pub auth_enabled: bool,
     /// The auth store revision that the imported state starts with.
     pub auth_revision: u64,
+    pub limits: Vec<Limit>,
 }
 
 /// Summary of an imported state.
@@ -158,7 +161,7 @@ fn finish(
     Ok(())
 }
 
-/// Stages the imported alarms, members, users and roles.
+/// Stages the imported alarms, members, users, roles and limits.
 pub(super) fn stage_metadata(
     metadata: &StateMetadata,
     mut changes: Changes,
@@ -177,6 +180,10 @@ pub(super) fn stage_metadata(
         what: "a user or a role".into(),
         why: error.to_string(),
     })?;
+    let mut limits = Limits::default();
+    let taken = metadata.limits.iter().try_for_each(|limit| limits.set(limit, &mut changes));
+    taken
+        .map_err(|error| StateError::Damaged { what: "a limit".into(), why: error.to_string() })?;
     let (mut batch, _) = changes.into_parts();
     progress::store_membership(&metadata.membership, &mut batch);
     Ok(batch)

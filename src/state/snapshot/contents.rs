@@ -14,6 +14,7 @@ use tokio::sync::OwnedRwLockReadGuard;
 use crate::state::alarm::Alarms;
 use crate::state::auth::Auth;
 use crate::state::error::StateError;
+use crate::state::limits::Limits;
 use crate::state::membership::Members;
 use crate::state::metrics::DiskMetrics;
 use crate::state::mvcc::record::Records;
@@ -71,6 +72,7 @@ pub struct Contents {
     pub members: Members,
     pub alarms: Alarms,
     pub auth: Auth,
+    pub limits: Limits,
     view: View,
 }
 
@@ -83,6 +85,7 @@ impl CompactionGuard {
         let log_id = stored.as_ref().map(|progress| progress.log_id.clone());
         let Progress { applied, revision, written, .. } = stored.unwrap_or_default();
         let compactions = Compactions::load(&view)?;
+        let (auth, limits) = load::auth_and_limits(&view)?;
         Ok(Contents {
             applied,
             log_id,
@@ -94,7 +97,8 @@ impl CompactionGuard {
             v2_trimmed: V2Trim::load(&view)?.revision,
             members: load::members(&view)?,
             alarms: load::alarms(&view)?,
-            auth: load::auth(&view)?,
+            auth,
+            limits,
             view,
         })
     }

@@ -56,7 +56,7 @@ fn enable() -> Op {
 }
 
 /// A store with authentication enabled.
-fn store_with_auth() -> Store {
+pub(super) fn store_with_auth() -> Store {
     let mut store = Store::new();
     for op in users().into_iter().chain([enable()]) {
         assert_eq!(store.run(op).result, Ok(Response::Done));
@@ -65,7 +65,7 @@ fn store_with_auth() -> Store {
 }
 
 impl Store {
-    fn run_as(&mut self, caller: &Caller, op: Op) -> Result<Response, ApplyError> {
+    pub(super) fn run_as(&mut self, caller: &Caller, op: Op) -> Result<Response, ApplyError> {
         self.index += 1;
         let mut request = Request { op: Some(op), ..Request::default() };
         caller.sign(&mut request);
@@ -76,7 +76,7 @@ impl Store {
     }
 }
 
-fn user(store: &Store, name: &str) -> Caller {
+pub(super) fn user(store: &Store, name: &str) -> Caller {
     Caller::User { name: name.into(), revision: store.reader.auth().revision() }
 }
 

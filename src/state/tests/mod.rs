@@ -21,6 +21,11 @@ mod kv {
     mod v2_history;
 }
 
+mod limits {
+    mod model;
+    mod rules;
+}
+
 mod hash {
     mod hash_kv;
     mod rolling;

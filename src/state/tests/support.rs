@@ -16,6 +16,8 @@ use crate::proto::etcdserverpb::{
 };
 use crate::proto::internal::request::Op;
 use crate::proto::internal::{ProposalBatch, Request};
+use crate::proto::load::subject::Kind;
+use crate::proto::load::{Limit, Subject};
 use crate::proto::mvccpb::KeyValue;
 use crate::state::{
     ApplyError, Entry, Machine, Maintenance, Options, Outcome, Payload, Reader, Response,
@@ -254,6 +256,14 @@ pub(super) fn put(key: &str, value: &str) -> PutRequest {
 
 pub(super) fn delete(key: &str, end: &str) -> DeleteRangeRequest {
     DeleteRangeRequest { key: bytes(key), range_end: bytes(end), ..Default::default() }
+}
+
+pub(super) fn prefix_subject(prefix: &str) -> Subject {
+    Subject { kind: Some(Kind::Prefix(bytes(prefix))) }
+}
+
+pub(super) fn quota(prefix: &str, quota_bytes: u64) -> Limit {
+    Limit { subject: Some(prefix_subject(prefix)), quota_bytes, ..Default::default() }
 }
 
 pub(super) fn get(key: &str) -> RangeRequest {

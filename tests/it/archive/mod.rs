@@ -6,6 +6,7 @@ mod directory;
 mod encryption;
 mod go_etcd;
 mod harness;
+mod limits;
 mod production;
 mod reports;
 mod restore;

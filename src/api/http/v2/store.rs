@@ -15,7 +15,7 @@ use super::path::Path;
 use super::stats::Stats;
 use crate::api::backend::Backend;
 use crate::api::errors;
-use crate::api::grpc::check_write;
+use crate::api::grpc::{check_prefix_quotas, check_write};
 use crate::proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use crate::proto::etcdserverpb::{
     Compare, LeaseGrantRequest, LeaseRevokeRequest, RangeRequest, RequestOp, TxnRequest,
@@ -178,6 +178,7 @@ impl Store {
         check_write(&self.backend, &op).await.map_err(|status| failed(&status))?;
         let outcome = self.backend.proposer.propose(op).await;
         let outcome = outcome.map_err(|error| failed(&errors::of_propose(error)))?;
+        check_prefix_quotas(&self.backend, &outcome, "").map_err(|status| failed(&status))?;
         let response = outcome.result.map_err(|error| failed(&errors::of_apply(error)))?;
         Ok((outcome.revision, response))
     }

@@ -1,4 +1,4 @@
-//! Records what no watch reports: leases, users and roles, compactions, and hashes to verify by.
+//! Records what no watch reports: leases, users, roles, limits, compactions, and hashes to verify by.
 
 use std::collections::{BTreeSet, HashMap};
 use std::path::Path;
@@ -19,6 +19,7 @@ use crate::backup::contents::Contents;
 use crate::backup::live_migration::blocking;
 use crate::proto::archive::record::Kind;
 use crate::proto::archive::{Auth, Hash, Lease, Leases};
+use crate::proto::internal::AllLimits;
 use crate::proto::mvccpb::Event;
 use crate::types::range::V2_PREFIX;
 
@@ -46,6 +47,7 @@ struct Known {
     polls: u64,
     /// The users and roles, and the cluster's auth status from before they were read.
     auth: Option<((bool, u64), Auth)>,
+    limits: Option<AllLimits>,
     compacted: i64,
     /// The cluster sends snapshots without keys, which cost it next to nothing.
     omits_keys: bool,
@@ -72,7 +74,7 @@ pub(super) struct Metadata<'a> {
 pub(super) fn auth_of(contents: &Contents) -> Result<Auth, BackupError> {
     let ((users, roles), (enabled, revision)) =
         (contents.users_and_roles()?, contents.auth_state()?);
-    Ok(Auth { enabled, revision, users, roles })
+    Ok(Auth { enabled, revision, users, roles, limits: None })
 }
 
 impl<'a> Metadata<'a> {
@@ -221,6 +223,8 @@ impl<'a> Metadata<'a> {
                 took = began.elapsed();
             }
         }
+        let limits = within(cluster.limits()).await?;
+        let is_changed = is_changed || self.known.lock().limits != limits;
         if !is_changed && self.known.lock().rounds[1] >= round {
             return Ok(took);
         }
@@ -229,10 +233,10 @@ impl<'a> Metadata<'a> {
         let mut known = self.known.lock();
         known.auth = found.or(known.auth.take());
         if let Some((_, auth)) = &known.auth {
-            self.timeline.add(Kind::Auth(auth.clone()));
+            self.timeline.add(Kind::Auth(Auth { limits: limits.clone(), ..auth.clone() }));
             self.timeline.flush_soon();
         }
-        known.rounds[1] = round;
+        (known.limits, known.rounds[1]) = (limits, round);
         Ok(took)
     }
 

@@ -9,6 +9,7 @@ use etcd::client::Client;
 use etcd::proto::archive::Segment;
 use etcd::proto::archive::record::Kind;
 use etcd::proto::etcdserverpb::{AuthStatusRequest, LeaseLeasesRequest};
+use etcd::proto::load::{Limit, LimitListRequest};
 use prost::Message;
 
 use super::Archive;
@@ -21,18 +22,22 @@ use crate::support::wait::{LIMIT, eventually_for};
 struct Polled {
     leases: BTreeSet<i64>,
     auth: (bool, u64),
+    limits: Vec<Limit>,
     compacted: i64,
 }
 
 impl Archive {
-    /// Waits until the newest timeline has the cluster's leases, users, roles and compaction. An
-    /// encrypted archive is opened with `archive.key`.
+    /// Waits until the newest timeline has the cluster's leases, users, roles, limits and
+    /// compaction. An encrypted archive is opened with `archive.key`.
     pub(in crate::archive) async fn wait_polled(&self, client: &Client) {
         let leases = rpc(client.lease().lease_leases(LeaseLeasesRequest {})).await.unwrap().leases;
         let auth = rpc(client.auth().auth_status(AuthStatusRequest {})).await.unwrap();
+        // The Go etcd has no such method.
+        let limits = rpc(client.load().limit_list(LimitListRequest {})).await.unwrap_or_default();
         let expected = Polled {
             leases: leases.iter().map(|lease| lease.id).collect(),
             auth: (auth.enabled, auth.auth_revision),
+            limits: limits.limits.into_iter().filter_map(|status| status.limit).collect(),
             compacted: History::of(client).await.compacted.max(0),
         };
         let mut segments = std::collections::BTreeMap::new();
@@ -72,7 +77,10 @@ fn polled<'a>(segments: impl Iterator<Item = &'a Segment>) -> Polled {
                 polled.leases.retain(|id| !leases.complete && !leases.revoked.contains(id));
                 polled.leases.extend(leases.granted.iter().map(|lease| lease.id));
             }
-            Kind::Auth(auth) => polled.auth = (auth.enabled, auth.revision),
+            Kind::Auth(auth) => {
+                polled.auth = (auth.enabled, auth.revision);
+                polled.limits = auth.limits.clone().unwrap_or_default().limits;
+            }
             Kind::Compacted(revision) => polled.compacted = *revision,
             Kind::Revision(_) | Kind::Hash(_) => {}
         }

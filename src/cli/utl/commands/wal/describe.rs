@@ -13,6 +13,8 @@ use crate::proto::etcdserverpb::request_op::Request as TxnOp;
 use crate::proto::etcdserverpb::{Compare, PutRequest, RequestOp, TxnRequest};
 use crate::proto::internal::Request;
 use crate::proto::internal::request::Op;
+use crate::proto::load::Subject;
+use crate::proto::load::subject::Kind;
 use crate::state::{Entry, Payload, kind};
 
 /// One JSON object for each request of an entry, or one for an entry without requests.
@@ -80,6 +82,10 @@ fn fields(op: &Op, with_values: bool) -> Value {
                 "client_urls": urls })
         }
         Op::ClusterVersion(it) => json!({ "version": escape(&it.version) }),
+        Op::LimitSet(it) => json!({ "subject": it.subject.as_ref().map(subject),
+            "requests_per_second": it.requests_per_second, "bytes_per_second": it.bytes_per_second,
+            "quota_bytes": it.quota_bytes, "log_only": it.log_only }),
+        Op::LimitDelete(it) => json!({ "subject": subject(it) }),
         Op::AuthEnable(_) | Op::AuthDisable(_) => json!({}),
         Op::Authenticate(it) => json!({ "name": escape(&it.name) }),
         Op::UserAdd(it) => json!({ "name": escape(&it.name) }),
@@ -101,6 +107,15 @@ fn fields(op: &Op, with_values: bool) -> Value {
             object["role"] = escape(&it.role);
             object
         }
+    }
+}
+
+fn subject(subject: &Subject) -> Value {
+    match &subject.kind {
+        Some(Kind::User(name)) => json!({ "user": escape(name) }),
+        Some(Kind::Certificate(name)) => json!({ "certificate": escape(name) }),
+        Some(Kind::Prefix(prefix)) => json!({ "prefix": escape(prefix) }),
+        None => json!({}),
     }
 }
 

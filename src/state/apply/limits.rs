@@ -1,0 +1,46 @@
+//! Applies changes of limits, and holds writes to the quotas of their prefixes.
+
+use std::sync::Arc;
+
+use super::Apply;
+use crate::proto::load::{Limit, Subject};
+use crate::state::auth::{Caller, ROOT};
+use crate::state::error::ApplyError;
+use crate::state::limits::{self, Write};
+use crate::state::response::Response;
+
+impl Apply<'_> {
+    pub(super) fn limit_set(&mut self, limit: &Limit) -> Result<Response, ApplyError> {
+        Arc::make_mut(&mut self.tables.limits).set(limit, self.changes)?;
+        Ok(Response::Done)
+    }
+
+    pub(super) fn limit_delete(&mut self, subject: &Subject) -> Result<Response, ApplyError> {
+        let subject = limits::check_subject(Some(subject))?;
+        let deleted = Arc::make_mut(&mut self.tables.limits).delete(subject, self.changes);
+        Ok(Response::LimitDelete { deleted })
+    }
+
+    pub(super) fn has_quotas(&self) -> bool {
+        !self.tables.limits.quotas().is_empty()
+    }
+
+    /// Rejects writes that exceed an enforced quota. The outcome gets the innermost such quota, or
+    /// else all that only log.
+    pub(super) fn check_quotas(&mut self, writes: &[Write<'_>]) -> Result<(), ApplyError> {
+        let tables = &*self.tables;
+        let exceeded = limits::exceeded(tables.limits.quotas(), tables.writer.view().root, writes);
+        // Members are not exempt: they propose the writes of API version 2 for their clients.
+        let is_root =
+            || tables.auth.is_enabled() && tables.auth.has_role(&Caller::of(self.request), ROOT);
+        if exceeded.is_empty() || is_root() {
+            return Ok(());
+        }
+        if let Some(enforced) = exceeded.iter().rfind(|quota| !quota.log_only) {
+            self.exceeded = vec![enforced.clone()];
+            return Err(ApplyError::PrefixQuota);
+        }
+        self.exceeded = exceeded;
+        Ok(())
+    }
+}
