@@ -102,6 +102,33 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: more than 5 % of {{ $labels.grpc_method }} fail"
 
+  # Limits that were set with `etcdctl limit`. Without any, none of these fires.
+  - name: etcd-limits
+    rules:
+      - alert: EtcdClientRefused
+        expr: sum by (job, kind, name) (rate(etcd_rs_limit_rate_exceeded_total{job="etcd", action="refused"}[5m])) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.kind }} {{ $labels.name }} is over its rate limit: {{ $value }} requests a second are refused; see etcdctl top"
+      - alert: EtcdClientOverItsRate
+        expr: sum by (job, kind, name, action) (rate(etcd_rs_limit_rate_exceeded_total{job="etcd", action!="refused"}[5m])) > 0
+        for: 30m
+        labels: {severity: info}
+        annotations:
+          summary: "{{ $labels.kind }} {{ $labels.name }} has been over its rate limit for 30 minutes, and is {{ $labels.action }}"
+      - alert: EtcdPrefixQuotaNearlyUsed
+        expr: max by (job, prefix) (etcd_rs_limit_quota_used_bytes{job="etcd"} / etcd_rs_limit_quota_bytes{job="etcd"}) > 0.85
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.prefix }} uses more than 85 % of its quota; etcdctl du shows for what"
+      - alert: EtcdPrefixQuotaRefusesWrites
+        expr: sum by (job, prefix) (increase(etcd_rs_limit_quota_exceeded_total{job="etcd", action="refused"}[5m])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.prefix }} has reached its quota and refuses writes; delete keys there, or raise it with etcdctl limit set"
+
   - name: etcd-tls
     rules:
       - alert: EtcdCertificateEndsIn30Days

@@ -24,9 +24,9 @@ const RETRY_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often a call is retried after a new login. A token may live for under a second and expire in
 /// transit.
 const MAX_LOGINS: usize = 5;
-/// How long a call refused by a learner is tried on other members; shorter than the command
+/// How long a call that a learner or a rate limit refused is retried; shorter than the command
 /// timeout, so that the error can be printed.
-const VOTER_SEARCH_TIMEOUT: Duration = Duration::from_secs(3);
+const REFUSAL_TIMEOUT: Duration = Duration::from_secs(3);
 /// The pause between retries of a call after each pass over all endpoints.
 const PAUSE: Duration = Duration::from_millis(25);
 /// The server's errors for an expired, an outdated and a missing auth token.
@@ -35,6 +35,10 @@ const TOKEN_ERRORS: [&str; 3] = ["invalid auth token", OUTDATED, "user name is e
 const OUTDATED: &str = "revision of auth store is old";
 /// The error with which a learner refuses a call, before executing anything.
 const LEARNER_ERROR: &str = "rpc not supported for learner";
+/// The start of the error with which a rate limit refuses a call, before executing anything.
+const RATE_LIMIT_ERROR: &str = "etcdserver: rate limit exceeded";
+/// The pause before a call that a rate limit refused is tried again.
+const RATE_LIMIT_PAUSE: Duration = Duration::from_millis(100);
 
 /// The tower service through which a [`Client`](super::Client)'s stubs send their calls.
 #[derive(Clone)]
@@ -60,12 +64,14 @@ fn is_write(path: &str) -> bool {
     Method::find(path).is_none_or(|method| method.changes() != Changes::Nothing)
 }
 
-/// How a failed call can be retried: after a login, on another endpoint, or on a voting member.
+/// How a failed call can be retried: after a login, on another endpoint, on a voting member, or
+/// after a pause.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Retry {
     Login,
     Elsewhere,
     Voter,
+    Later,
 }
 
 impl Retry {
@@ -77,13 +83,16 @@ impl Retry {
         if says(LEARNER_ERROR) {
             return (endpoints > 1).then_some(Self::Voter);
         }
+        if status.message().starts_with(RATE_LIMIT_ERROR) {
+            return Some(Self::Later);
+        }
         let is_transient = call == Repeat::Always && status.code() == Code::Unavailable;
         is_transient.then_some(Self::Elsewhere)
     }
 
     /// How long after a call's first attempt it may still be retried in this way.
     fn timeout(self) -> Duration {
-        if self == Self::Voter { VOTER_SEARCH_TIMEOUT } else { RETRY_TIMEOUT }
+        if matches!(self, Self::Voter | Self::Later) { REFUSAL_TIMEOUT } else { RETRY_TIMEOUT }
     }
 }
 
@@ -161,6 +170,9 @@ impl Transport {
                     }
                     logins += 1;
                 }
+                Some(Retry::Later) if begun.elapsed() < Retry::Later.timeout() => {
+                    tokio::time::sleep(RATE_LIMIT_PAUSE).await;
+                }
                 Some(retry) if retry != Retry::Login && begun.elapsed() < retry.timeout() => {
                     self.shared.move_on();
                     if tries % endpoints == 0 {
@@ -215,7 +227,9 @@ mod tests {
         let compacted =
             Status::out_of_range("etcdserver: mvcc: required revision has been compacted");
         let expired = Status::unauthenticated("etcdserver: invalid auth token");
+        let limited = Status::unavailable("etcdserver: rate limit exceeded for user a; try again");
         for (path, status, endpoints, retry) in [
+            ("Put", &limited, 1, Some(Retry::Later)),
             ("Range", &changed, 1, Some(Retry::Elsewhere)),
             ("Put", &changed, 3, None),
             ("Txn", &no_vote, 2, Some(Retry::Voter)),

@@ -4,14 +4,22 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-/// The lines per second that one [`RateLimitedLog`] lets through.
+/// The lines per second that a [`RateLimitedLog`] lets through by default.
 const LINES: u32 = 10;
 const WINDOW: Duration = Duration::from_secs(1);
 
 /// Lets a few log lines per second through, and counts the suppressed ones.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct RateLimitedLog {
+    lines: u32,
+    window: Duration,
     state: Mutex<Option<State>>,
+}
+
+impl Default for RateLimitedLog {
+    fn default() -> Self {
+        Self { lines: LINES, window: WINDOW, state: Mutex::default() }
+    }
 }
 
 #[derive(Debug)]
@@ -22,6 +30,11 @@ struct State {
 }
 
 impl RateLimitedLog {
+    /// Lets one line through in each `window`, for a condition that may last for days.
+    pub fn once_in(window: Duration) -> Self {
+        Self { lines: 1, window, state: Mutex::default() }
+    }
+
     /// Calls `message` with the number of lines suppressed since the last one, unless this line is
     /// suppressed too.
     pub fn log(&self, message: impl FnOnce(u64)) {
@@ -33,10 +46,10 @@ impl RateLimitedLog {
     fn admit(&self, now: Instant) -> Option<u64> {
         let mut state = self.state.lock();
         let state = state.get_or_insert(State { since: now, logged: 0, hidden: 0 });
-        if now.duration_since(state.since) >= WINDOW {
+        if now.duration_since(state.since) >= self.window {
             (state.since, state.logged) = (now, 0);
         }
-        if state.logged == LINES {
+        if state.logged == self.lines {
             state.hidden += 1;
             return None;
         }

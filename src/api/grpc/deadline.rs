@@ -54,6 +54,10 @@ impl Deadline {
         timeout_at(end, work).await.unwrap_or_else(|_| Err(errors::deadline_exceeded()))
     }
 
+    pub(super) fn remaining(self) -> Option<Duration> {
+        self.0.map(|end| end.saturating_duration_since(Instant::now()))
+    }
+
     pub(crate) fn is_set(self) -> bool {
         self.0.is_some()
     }

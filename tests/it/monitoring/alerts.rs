@@ -36,9 +36,13 @@ fn every_metric_of_alerts_and_dashboard_is_exported() {
     let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
     let server = Server::start_with(&Kind::Ours, "https", &flags);
     // Labelled series appear only after their first event.
-    let mut put = Command::new(Kind::Ours.program("etcdctl"));
-    put.env_clear().arg(format!("--endpoints={}", server.url())).args(["put", "k", "v"]);
-    assert!(put.args(pki.client_flags("client")).output().unwrap().status.success());
+    for line in
+        ["limit set user a --requests=1", "limit set prefix k --quota=1 --log-only", "put k v"]
+    {
+        let mut etcdctl = Command::new(Kind::Ours.program("etcdctl"));
+        etcdctl.env_clear().arg(format!("--endpoints={}", server.url())).args(line.split(' '));
+        assert!(etcdctl.args(pki.client_flags("client")).output().unwrap().status.success());
+    }
     http::request(server.address(), "GET", "/metrics");
     let (archive, of_agent) = (tempfile::tempdir().unwrap(), address::reserve().to_string());
     let mut agent = Command::new(Kind::Ours.program("etcdctl"));

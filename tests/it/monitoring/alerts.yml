@@ -142,3 +142,37 @@ tests:
         exp_samples:
           - {labels: '{alertname="EtcdArchivePruneFails"}', value: 1}
           - {labels: '{alertname="EtcdArchiveNewTimeline"}', value: 1}
+  - name: clients exceed their rates
+    interval: 1m
+    input_series:
+      - {series: 'up{job="etcd", instance="a"}', values: 1x40}
+      - {series: 'etcd_rs_limit_rate_exceeded_total{job="etcd", instance="a", kind="user", name="flood", action="refused"}', values: 0+60x40}
+      - {series: 'etcd_rs_limit_rate_exceeded_total{job="etcd", instance="b", kind="user", name="flood", action="refused"}', values: 0+60x40}
+      - {series: 'etcd_rs_limit_rate_exceeded_total{job="etcd", instance="a", kind="user", name="burst", action="refused"}', values: 0x8 50x31}
+      - {series: 'etcd_rs_limit_rate_exceeded_total{job="etcd", instance="a", kind="certificate", name="trial", action="logged"}', values: 0+60x40}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 8m}
+      - {expr: *firing, eval_time: 12m, exp_samples: [{labels: '{alertname="EtcdClientRefused"}', value: 1}]}
+      - expr: *firing
+        eval_time: 35m
+        exp_samples:
+          - {labels: '{alertname="EtcdClientRefused"}', value: 1}
+          - {labels: '{alertname="EtcdClientOverItsRate"}', value: 1}
+  - name: a prefix fills its quota
+    interval: 1m
+    input_series:
+      - {series: 'up{job="etcd", instance="a"}', values: 1x30}
+      - {series: 'etcd_rs_limit_quota_bytes{job="etcd", instance="a", prefix="/a/"}', values: 100x30}
+      - {series: 'etcd_rs_limit_quota_used_bytes{job="etcd", instance="a", prefix="/a/"}', values: 90x30}
+      - {series: 'etcd_rs_limit_quota_exceeded_total{job="etcd", instance="a", prefix="/a/", action="refused"}', values: 0x19 3x10}
+      - {series: 'etcd_rs_limit_quota_bytes{job="etcd", instance="a", prefix="/b/"}', values: 100x30}
+      - {series: 'etcd_rs_limit_quota_used_bytes{job="etcd", instance="a", prefix="/b/"}', values: 80x30}
+      - {series: 'etcd_rs_limit_quota_exceeded_total{job="etcd", instance="a", prefix="/b/", action="logged"}', values: 0+1x30}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 8m}
+      - {expr: *firing, eval_time: 15m, exp_samples: [{labels: '{alertname="EtcdPrefixQuotaNearlyUsed"}', value: 1}]}
+      - expr: *firing
+        eval_time: 22m
+        exp_samples:
+          - {labels: '{alertname="EtcdPrefixQuotaNearlyUsed"}', value: 1}
+          - {labels: '{alertname="EtcdPrefixQuotaRefusesWrites"}', value: 1}
