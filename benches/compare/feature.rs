@@ -22,13 +22,15 @@ pub(crate) enum Feature {
     /// An audit log of all requests.
     Audit,
     Encryption,
+    /// An open `Load.Activity` stream, as of `etcdctl top`.
+    Activity,
 }
 
 impl Feature {
     /// Writes what a member needs into its directory, and returns its flags.
     pub(crate) fn prepare(self, home: &Path) -> Result<Vec<String>, Error> {
         Ok(match self {
-            Self::Archive => Vec::new(),
+            Self::Archive | Self::Activity => Vec::new(),
             Self::Audit => vec![
                 format!("--audit-log-output={}", home.join("audit.log").display()),
                 format!("{METRICS_FLAG}{}", free_addresses(1)?.remove(0)),

@@ -63,12 +63,22 @@ pub(crate) enum Figure {
     AgentPeak,
     AgentLag,
     Dropped,
+    QuietPutP99,
+    LoadedPutP99,
+    PutOverBound,
+    QuietGetP99,
+    LoadedGetP99,
+    GetOverBound,
+    LeasesLost,
+    FloodAlone,
+    FloodBeside,
 }
 
 /// The figures of one run of one server.
 pub(crate) type Sample = BTreeMap<Figure, f64>;
 
 impl Figure {
+    #[expect(clippy::too_many_lines, reason = "a table with a line for each figure")]
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Rate => "operations/s",
@@ -127,11 +137,23 @@ impl Figure {
             Self::AgentPeak => "agent's peak memory, MB",
             Self::AgentLag => "from the last put until the archive has it, s",
             Self::Dropped => "dropped audit lines",
+            Self::QuietPutP99 => "put p99 unloaded, µs",
+            Self::LoadedPutP99 => "put p99 loaded, µs",
+            Self::PutOverBound => "put p99 / (2 × unloaded + sync)",
+            Self::QuietGetP99 => "get p99 unloaded, µs",
+            Self::LoadedGetP99 => "get p99 loaded, µs",
+            Self::GetOverBound => "get p99 / (2 × unloaded + sync)",
+            Self::LeasesLost => "leases lost",
+            Self::FloodAlone => "flood alone, operations/s",
+            Self::FloodBeside => "flood beside the client, operations/s",
         }
     }
 
     pub(crate) fn more_is_better(self) -> bool {
-        matches!(self, Self::Rate | Self::LoadRate | Self::OfDiskSpeed)
+        matches!(
+            self,
+            Self::Rate | Self::LoadRate | Self::OfDiskSpeed | Self::FloodAlone | Self::FloodBeside
+        )
     }
 
     /// Whether the ratio of this figure between two servers is meaningful.
@@ -146,6 +168,7 @@ impl Figure {
                 | Self::SnapshotFailed
                 | Self::Failed
                 | Self::Left
+                | Self::LeasesLost
                 | Self::DiskSpeed
                 | Self::RoundTrip
                 | Self::Sync

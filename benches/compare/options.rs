@@ -18,9 +18,9 @@ usage: cargo bench --bench compare -- [OPTIONS]
   --rounds N         how often etcd and ours take turns; the median counts (3)
   --sets NAME,NAME   small: puts and gets of 256 bytes, with the floor; heavy: large values, requests
                      that touch many keys, handshakes, distant members; large: a store of gigabytes;
-                     record: the largest, within 2 GB of resident memory; archive, audit,
+                     record: the largest, within 2 GB of resident memory; archive, audit, activity,
                      encryption: ours with and without each; restore: an archive's snapshot and
-                     restore; other. Default: all but record
+                     restore; fairness: a modest client beside a flood; other. Default: all but record
   --only TEXT        only workloads with TEXT in `^NAME, N in flight`; may be given several times
   --keys N,N         sizes of the big loads (1000000,5000000)
   --megabytes N      what each load of large values writes, and the archive's snapshot holds (1000)

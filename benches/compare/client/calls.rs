@@ -10,11 +10,18 @@ use etcd::proto::etcdserverpb::{
     PutResponse, RangeRequest, RangeResponse, SnapshotRequest, SnapshotResponse, StatusRequest,
     StatusResponse, TxnRequest, TxnResponse, WatchRequest, WatchResponse,
 };
-use etcd::proto::load::{UsageRequest, UsageResponse};
+use etcd::proto::load::{ActivityRequest, ActivityResponse, UsageRequest, UsageResponse};
 
 pub(crate) struct Call<Q, A> {
     pub(crate) path: &'static str,
     messages: PhantomData<fn(Q) -> A>,
+}
+
+/// A `RangeResponse` whose keys are skipped, which spares the client from decoding them.
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+pub(crate) struct RangeCount {
+    #[prost(uint64, tag = "4")]
+    pub(crate) count: u64,
 }
 
 const fn at<Q, A>(path: &'static str) -> Call<Q, A> {
@@ -23,6 +30,7 @@ const fn at<Q, A>(path: &'static str) -> Call<Q, A> {
 
 pub(crate) const PUT: Call<PutRequest, PutResponse> = at("/etcdserverpb.KV/Put");
 pub(crate) const RANGE: Call<RangeRequest, RangeResponse> = at("/etcdserverpb.KV/Range");
+pub(crate) const COUNT: Call<RangeRequest, RangeCount> = at("/etcdserverpb.KV/Range");
 pub(crate) const DELETE_RANGE: Call<DeleteRangeRequest, DeleteRangeResponse> =
     at("/etcdserverpb.KV/DeleteRange");
 pub(crate) const TXN: Call<TxnRequest, TxnResponse> = at("/etcdserverpb.KV/Txn");
@@ -44,5 +52,6 @@ pub(crate) const DEFRAGMENT: Call<DefragmentRequest, DefragmentResponse> =
 pub(crate) const SNAPSHOT: Call<SnapshotRequest, SnapshotResponse> =
     at("/etcdserverpb.Maintenance/Snapshot");
 pub(crate) const USAGE: Call<UsageRequest, UsageResponse> = at("/load.Load/Usage");
+pub(crate) const ACTIVITY: Call<ActivityRequest, ActivityResponse> = at("/load.Load/Activity");
 pub(crate) const STATUS: Call<StatusRequest, StatusResponse> =
     at("/etcdserverpb.Maintenance/Status");

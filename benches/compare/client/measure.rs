@@ -78,7 +78,7 @@ async fn work<C: Client>(mut client: C, end: Instant) -> Result<(C, Vec<u32>), E
 }
 
 /// The latency that this share of the requests stayed under.
-fn percentile(sorted: &[u32], share: f64) -> f64 {
+pub(crate) fn percentile(sorted: &[u32], share: f64) -> f64 {
     let rank = (sorted.len() as f64 * share) as usize;
     let value = sorted.get(rank.min(sorted.len().saturating_sub(1)));
     value.copied().map_or(f64::NAN, f64::from)

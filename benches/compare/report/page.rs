@@ -109,6 +109,11 @@ const AUDIT: &[Table] = &[(
     ],
 )];
 
+const ACTIVITY: &[Table] = &[(
+    "one viewer, 100 in flight",
+    &[("put", Figure::Rate, "puts/s"), ("put", Figure::Cpu, "server CPU, µs/put")],
+)];
+
 const ENCRYPTION: &[Table] = &[(
     "operations/s, 100 in flight",
     &[
@@ -117,6 +122,27 @@ const ENCRYPTION: &[Table] = &[(
         ("get after a restart", Figure::Rate, "get after a restart"),
     ],
 )];
+
+const FAIRNESS: &[Table] = &[
+    ("flood of puts", &beside("flood of puts")),
+    ("flood of ranges", &beside("flood of ranges")),
+    ("flood of watches", &beside("flood of watches")),
+];
+
+const fn beside(flood: &'static str) -> [Line; 10] {
+    [
+        (flood, Figure::Sync, "sync, µs"),
+        (flood, Figure::QuietPutP99, "put: p99 unloaded, µs"),
+        (flood, Figure::LoadedPutP99, "put: p99 loaded, µs"),
+        (flood, Figure::PutOverBound, "put: ratio to the bound"),
+        (flood, Figure::QuietGetP99, "get: p99 unloaded, µs"),
+        (flood, Figure::LoadedGetP99, "get: p99 loaded, µs"),
+        (flood, Figure::GetOverBound, "get: ratio to the bound"),
+        (flood, Figure::LeasesLost, "leases lost"),
+        (flood, Figure::FloodAlone, "flood alone, operations/s"),
+        (flood, Figure::FloodBeside, "flood beside the client, operations/s"),
+    ]
+}
 
 const OTHER: &[Table] = &[
     (
@@ -153,6 +179,8 @@ pub(crate) fn heading(set: Set) -> &'static str {
         Set::Restore => "Snapshot and restore of an archive",
         Set::Audit => "Audit log",
         Set::Encryption => "Encryption at rest",
+        Set::Fairness => "Beside a flood",
+        Set::Activity => "Watched by etcdctl top",
         Set::Other => "Other loads",
     }
 }
@@ -167,6 +195,8 @@ pub(crate) fn tables(set: Set, rows: &[&Row]) -> String {
         Set::Restore => (String::new(), RESTORE),
         Set::Audit => (String::new(), AUDIT),
         Set::Encryption => (String::new(), ENCRYPTION),
+        Set::Fairness => (String::new(), FAIRNESS),
+        Set::Activity => (String::new(), ACTIVITY),
         Set::Other => (String::new(), OTHER),
     };
     tables.iter().filter_map(|table| by_program(rows, table)).fold(steps, |all, one| all + &one)

@@ -2,14 +2,16 @@
 
 use std::time::{Duration, Instant};
 
+use etcd::proto::load::{ActivityRequest, ActivityResponse};
 use fastrand::Rng;
 use rustix::process::Signal;
 
 use crate::Error;
-use crate::client::calls::PUT;
+use crate::client::calls::{ACTIVITY, PUT};
 use crate::client::keys;
 use crate::client::measure::{Client, measure};
 use crate::client::unary::Unary;
+use crate::client::wire::Exchange;
 use crate::feature::{Feature, METRICS_FLAG, metric};
 use crate::figures::{Figure, Sample};
 use crate::identity::Identity;
@@ -48,6 +50,13 @@ pub(crate) async fn run(
         }
         _ => None,
     };
+    let viewer = match feature {
+        Some(Feature::Activity) => {
+            let request = ActivityRequest { limit: 100, ..ActivityRequest::default() };
+            Some(server.wire(identity).await?.read(ACTIVITY, &request).await?)
+        }
+        _ => None,
+    };
     let (wires, scale) =
         (Unary::beside(&server.connect(identity, 1).await?).await?, &options.scale);
     let unlimited =
@@ -74,7 +83,21 @@ pub(crate) async fn run(
         }
         sample.insert(Figure::Dropped, metric(address, "etcd_rs_audit_dropped_lines_total")?);
     }
+    if let Some(viewer) = viewer {
+        within(options.timeout, counted(viewer, sample[&Figure::Rate] / 2.0)).await?;
+    }
     Ok(sample)
+}
+
+/// Reads reports until they have counted so many requests.
+async fn counted(
+    mut viewer: Exchange<ActivityRequest, ActivityResponse>,
+    mut requests: f64,
+) -> Result<(), Error> {
+    while requests > 0.0 {
+        requests -= viewer.next().await?.total.unwrap_or_default().requests as f64;
+    }
+    Ok(())
 }
 
 async fn offer(

@@ -10,6 +10,7 @@ pub(crate) mod delete;
 pub(crate) mod distant;
 pub(crate) mod expiry;
 pub(crate) mod failover;
+pub(crate) mod fairness;
 pub(crate) mod fanout;
 pub(crate) mod idle;
 pub(crate) mod kubernetes;
@@ -37,6 +38,7 @@ use crate::program::Program;
 use crate::server::{Layout, Server};
 use crate::workloads::big::Rows;
 use crate::workloads::cost::Load;
+use crate::workloads::fairness::Flood;
 use crate::workloads::large::Store;
 use crate::workloads::requests::Operation;
 use crate::workloads::tool::Verb;
@@ -58,11 +60,13 @@ pub(crate) enum Set {
     Restore,
     Audit,
     Encryption,
+    Activity,
+    Fairness,
     Other,
 }
 
 impl Set {
-    pub(crate) const ALL: [Self; 9] = [
+    pub(crate) const ALL: [Self; 11] = [
         Self::Small,
         Self::Heavy,
         Self::Large,
@@ -71,6 +75,8 @@ impl Set {
         Self::Restore,
         Self::Audit,
         Self::Encryption,
+        Self::Activity,
+        Self::Fairness,
         Self::Other,
     ];
 
@@ -84,6 +90,8 @@ impl Set {
             Self::Restore => "restore",
             Self::Audit => "audit",
             Self::Encryption => "encryption",
+            Self::Activity => "activity",
+            Self::Fairness => "fairness",
             Self::Other => "other",
         }
     }
@@ -126,6 +134,7 @@ enum Kind {
     ArchiveSnapshot,
     /// A restore of so many changes.
     ArchiveRestore(u64),
+    Fairness(Flood),
 }
 
 impl Kind {
@@ -228,6 +237,9 @@ impl Workload {
             Kind::ArchiveSnapshot => archive::snapshot(server, identity, options).await?,
             Kind::ArchiveRestore(count) => {
                 archive::restore(count, server, identity, options).await?.into()
+            }
+            Kind::Fairness(flood) => {
+                fairness::run(flood, clients.0, server, identity, scale).await?.into()
             }
             Kind::ByConnections => {
                 return scaling::by_connections(server, identity, scale).await.map(all);

@@ -5,6 +5,7 @@ use crate::options::Options;
 use crate::server::Layout;
 use crate::workloads::big::grouped;
 use crate::workloads::cost::Load;
+use crate::workloads::fairness::Flood;
 use crate::workloads::large::{Action, Store};
 use crate::workloads::requests::Operation;
 use crate::workloads::tool::Verb;
@@ -62,6 +63,7 @@ pub(crate) fn workloads(options: &Options) -> Vec<Workload> {
     plan.extend(heavy(options));
     plan.extend(large(options));
     plan.extend(features(options));
+    plan.extend(floods());
     plan
 }
 
@@ -113,6 +115,19 @@ fn heavy(options: &Options) -> Vec<Workload> {
     ]
 }
 
+/// A modest client beside one connection that floods.
+fn floods() -> [Workload; 3] {
+    let flood = |name, in_flight, flood| Workload {
+        set: Set::Fairness,
+        ..Workload::new(name, in_flight, 1, Kind::Fairness(flood))
+    };
+    [
+        flood("flood of puts", 1_000, Flood::Puts),
+        flood("flood of ranges", 32, Flood::Ranges),
+        flood("flood of watches", 10, Flood::Watches),
+    ]
+}
+
 /// The stores of gigabytes.
 fn large(options: &Options) -> Vec<Workload> {
     use Action::{Compaction, Defragmentation, Delete, Join, List, Restart, Snapshot, Usage};
@@ -150,7 +165,7 @@ fn large(options: &Options) -> Vec<Workload> {
     stores.into_iter().filter(|(.., store)| store.keys > 0).map(workload).collect()
 }
 
-/// What an archive, an audit log and encryption at rest cost.
+/// What an archive, an audit log, encryption at rest and `etcdctl top` cost.
 fn features(options: &Options) -> Vec<Workload> {
     let cost = |(set, feature): (Set, Feature), name: &str, in_flight, load| Workload {
         set,
@@ -177,6 +192,7 @@ fn features(options: &Options) -> Vec<Workload> {
         cost(encryption, "put 256 B", 100, put),
         cost(encryption, "linearizable get", 100, get),
         cost(encryption, "get after a restart", 100, Load::ColdGets(3 * scale.items)),
+        cost((Set::Activity, Feature::Activity), "put 256 B", 100, put),
     ]
 }
 
