@@ -61,8 +61,15 @@ impl Budget {
     /// Waits up to [`ACQUIRE_TIMEOUT`] to reserve `bytes` of memory for a response. A request for
     /// more than the whole budget of large responses gets all of it.
     pub(super) async fn take(&self, bytes: usize) -> Result<Share, Status> {
+        self.take_since(bytes, Instant::now()).await
+    }
+
+    /// Like [`Self::take`], for a request that has been waiting since `began`. It gets memory that
+    /// is free even if its time is up.
+    pub(super) async fn take_since(&self, bytes: usize, began: Instant) -> Result<Share, Status> {
+        let left = ACQUIRE_TIMEOUT.saturating_sub(began.elapsed());
         let full = || errors::response_budget_exhausted(self.units as usize * UNIT);
-        match timeout(ACQUIRE_TIMEOUT, self.wait(bytes)).await {
+        match timeout(left, self.wait(bytes)).await {
             Ok(Ok(share)) => Ok(share),
             Ok(Err(_)) | Err(_) => Err(full()),
         }

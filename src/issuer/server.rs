@@ -93,6 +93,7 @@ impl Issuer {
             credentials: Some(credentials.clone()),
             limits: limits(),
             memory: Memory::default(),
+            client_time: None,
             metrics,
             supervisor: supervisor.clone(),
             stage: Stage::Serving,

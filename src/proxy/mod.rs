@@ -187,6 +187,7 @@ fn serving(
         credentials,
         limits: settings.limits.clone(),
         memory: Memory::default(),
+        client_time: None,
         metrics,
         supervisor: supervisor.clone(),
         stage: Stage::Serving,

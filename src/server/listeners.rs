@@ -14,7 +14,7 @@ use crate::certs::ensure_self_signed;
 use crate::config::{Config, Tls};
 use crate::issuer;
 use crate::proxy::Listening;
-use crate::tasks::{Stage, Supervisor};
+use crate::tasks::{ClientTime, Stage, Supervisor};
 use crate::telemetry::metrics::Registry;
 use crate::transport::{
     BindOptions, Bound, Credentials, Inherited, Limits, Memory, Metrics, Serving, bind_or_take,
@@ -239,6 +239,7 @@ impl Listeners {
             credentials: self.credentials.clone(),
             limits: self.limits.clone(),
             memory: self.memory.clone(),
+            client_time: None,
             metrics: self.counters.clone(),
             supervisor: supervisor.clone(),
             stage: Stage::Serving,
@@ -257,7 +258,8 @@ impl Listeners {
             return self.serve_discovery(backend, supervisor);
         }
         let grpc = Grpc::start(Arc::clone(backend), supervisor);
-        let serving = self.serving("client", supervisor);
+        let client_time = Some(ClientTime::new(&backend.registry));
+        let serving = Serving { client_time, ..self.serving("client", supervisor) };
         let split = !self.client_http.is_empty();
         for bound in self.client {
             let http = if split { Router::new() } else { router(backend, config, &grpc) };
@@ -297,7 +299,11 @@ impl Listeners {
 }
 
 fn router(backend: &Arc<Backend>, config: &Config, grpc: &Grpc) -> Router {
-    let mut more = if config.member.enable_v2 { v2::router(backend) } else { v2::switched_off() };
+    let mut more = if config.member.enable_v2 {
+        v2::counted(v2::router(backend), backend)
+    } else {
+        v2::switched_off()
+    };
     if config.member.enable_grpc_gateway {
         let max_streams = config.member.max_concurrent_streams;
         more = more.merge(Gateway::new(grpc.clone(), Arc::clone(backend), max_streams).router());

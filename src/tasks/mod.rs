@@ -4,6 +4,7 @@
 //! and ends when its [`Stop`] token fires. A panic or storage error in any of them stops the
 //! process.
 
+mod fair_share;
 pub(crate) mod joined;
 mod requeue;
 mod signals;
@@ -11,6 +12,8 @@ mod stop;
 mod stuck_thread;
 mod supervisor;
 
+pub use fair_share::ClientTime;
+pub(crate) use fair_share::FairShare;
 pub(crate) use requeue::Repoll;
 pub use signals::{Signal, Signals};
 pub use stop::Stop;

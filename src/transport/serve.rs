@@ -32,7 +32,7 @@ use super::socket::listener::Bound;
 use super::socket::stream::Stream;
 use super::tls::client_expiry::ExpiryGuard;
 use super::tls::credentials::Credentials;
-use crate::tasks::{Stage, Stop, Supervisor};
+use crate::tasks::{ClientTime, Stage, Stop, Supervisor};
 use crate::telemetry::rate_limited_log::RateLimitedLog;
 
 /// The pause after `accept` failed for lack of file descriptors or memory.
@@ -53,6 +53,8 @@ pub struct Serving {
     /// The memory budget of all listeners; every request carries its connection's [`Account`] in
     /// its extensions.
     pub memory: Memory,
+    /// If set, a connection that floods gives way to the others that share this.
+    pub client_time: Option<ClientTime>,
     pub metrics: Metrics,
     pub supervisor: Supervisor,
     /// The shutdown stage in which the listener and its connections stop.
@@ -186,7 +188,11 @@ fn start<S, B>(
                     metrics.handshake_seconds.with_label_values(&[name]).observe(seconds);
                     metrics.handshakes.with_label_values(&[*name, group]).inc();
                 }
-                shared.serve_connection(ready).await;
+                let connection = pin!(shared.serve_connection(ready));
+                match &shared.serving.client_time {
+                    Some(time) => time.run(connection).await,
+                    None => connection.await,
+                }
             }
             Err(rejected) => shared.reject(&remote, &rejected),
         }

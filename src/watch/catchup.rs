@@ -5,7 +5,7 @@
 //! reaches back far enough; otherwise watchers at nearby revisions share one read of stored
 //! history. A watcher becomes synced under the table lock, so no event can be missed.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use super::encoded::Events;
@@ -22,6 +22,9 @@ use crate::state::mvcc::recent_events::RevisionEvents;
 
 /// Maximum unsynced watchers examined at the start of a catch-up round.
 const MAX_SCANNED: usize = 8_192;
+/// Pairs of a watcher and a revision after which a replay releases the table's lock and its worker.
+/// A round for one or two watchers is never interrupted.
+const PARTS_PER_STEP: usize = 2 * WINDOW;
 
 /// The result of trying to catch up unsynced watchers from the events in memory.
 pub(super) enum Round {
@@ -31,6 +34,18 @@ pub(super) enum Round {
     Done,
     /// Stored history must be read to catch up these unsynced watchers.
     Read(CatchUpGroup),
+    /// The round continues with [`WatcherTable::replay`], after other tasks have run.
+    Replay(Replay),
+}
+
+/// A catch-up round from memory that is under way.
+pub(super) struct Replay {
+    members: Vec<u32>,
+    round: u64,
+    /// The revisions that are left, up to `end`.
+    revisions: VecDeque<Arc<Revision>>,
+    end: i64,
+    missed: BTreeMap<u32, Missed>,
 }
 
 /// The events that one watcher gets in a catch-up round.
@@ -86,8 +101,8 @@ impl WatcherTable {
                 self.cursor = number;
                 let (revisions, end) = window(batches, self.dispatched);
                 let members = self.assign_to_round(&ready, (base, i64::MAX), usize::MAX);
-                self.replay(&members, self.round, &revisions, end);
-                return Round::Done;
+                let (round, missed) = (self.round, BTreeMap::new());
+                return self.replay(Replay { members, round, revisions, end, missed });
             }
         }
         Round::Read(self.select_group(ready, (turn, number)))
@@ -228,27 +243,32 @@ impl WatcherTable {
         }
     }
 
-    /// Queues for each watcher of a catch-up round its missed events up to revision `end`, all of
-    /// which are in `revisions`.
-    fn replay(&mut self, members: &[u32], round: u64, revisions: &[Arc<Revision>], end: i64) {
-        let mut missed: BTreeMap<u32, Missed> = BTreeMap::new();
-        for revision in revisions {
+    /// Finds the missed events in the next revisions of a replay. After the last revision, it queues
+    /// them for their watchers.
+    pub(super) fn replay(&mut self, mut replay: Replay) -> Round {
+        let (round, mut parts) = (replay.round, 0);
+        while let Some(revision) = replay.revisions.pop_front() {
             let at = revision.batch.revision;
             let hits = self.hits(&revision.batch, |watcher| {
                 watcher.round == round && !watcher.synced && watcher.next <= at
             });
             for run in hits.chunk_by(|a, b| a.0 == b.0) {
                 let Some((number, _)) = run.first() else { continue };
-                let part = Part { revision: Arc::clone(revision), indexes: indexes(run) };
-                missed.entry(*number).or_default().add(part);
+                let part = Part { revision: Arc::clone(&revision), indexes: indexes(run) };
+                replay.missed.entry(*number).or_default().add(part);
+                parts += 1;
             }
             self.recycle(hits);
+            if parts >= PARTS_PER_STEP && !replay.revisions.is_empty() {
+                return Round::Replay(replay);
+            }
         }
-        for number in members {
-            let missed = missed.remove(number).unwrap_or_default();
-            self.advance(*number, round, missed, end);
+        for number in replay.members {
+            let missed = replay.missed.remove(&number).unwrap_or_default();
+            self.advance(number, round, missed, replay.end);
         }
         self.count();
+        Round::Done
     }
 
     /// Queues a watcher's missed events and advances it past `end`, unless its send queue is full.
@@ -294,7 +314,7 @@ fn reach(from: i64, span: usize) -> i64 {
 
 /// Takes the events of at most `WINDOW` revisions, up to revision `to`, for replay to unsynced
 /// watchers. Also returns the last revision that the result covers.
-fn window(batches: Vec<Arc<RevisionEvents>>, to: i64) -> (Vec<Arc<Revision>>, i64) {
+fn window(batches: Vec<Arc<RevisionEvents>>, to: i64) -> (VecDeque<Arc<Revision>>, i64) {
     let cut = batches.get(WINDOW).map(|batch| batch.revision - 1);
     let end = cut.map_or(to, |cut| cut.min(to));
     let inside = batches.into_iter().take(WINDOW).filter(|batch| batch.revision <= end);

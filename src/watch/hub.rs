@@ -10,6 +10,7 @@ use tokio::task::spawn_blocking;
 use super::catchup::Round;
 use super::event_source::{HistoryError, Source};
 use super::history::{self, CatchUpGroup, Found};
+use super::lag::Watchers;
 use super::large_revision::{Step, Transfer};
 use super::metrics::Metrics;
 use super::send_queue::{SendQueue, Totals};
@@ -19,6 +20,7 @@ use crate::proto::etcdserverpb::WatchCreateRequest;
 use crate::state::Ranges;
 use crate::tasks::{Stage, Stop, Supervisor};
 use crate::telemetry::metrics::{IntCounter, Registry};
+use crate::transport::ClientIdentity;
 
 /// Pause before retrying a failed history read for watchers. A broken store stops the member.
 const RETRY: Duration = Duration::from_millis(500);
@@ -84,6 +86,11 @@ impl Hub {
             async move { inner.run_catch_up(&stop).await }
         });
         Self { inner }
+    }
+
+    /// Counts the watchers, and lists up to `limit` of those that lag.
+    pub fn watchers(&self, limit: usize) -> Watchers {
+        self.inner.table.lock().report(limit)
     }
 
     /// Opens a stream; dropping it cancels its watchers.
@@ -173,10 +180,17 @@ impl Inner {
 
     /// Runs one catch-up round. Returns `false` if no unsynced watcher has room in its send queue.
     async fn catch_up_round(&self) -> bool {
-        let group = match self.table.lock().round(&*self.source) {
-            Round::Idle => return false,
-            Round::Done => return true,
-            Round::Read(group) => Arc::new(group),
+        let mut round = self.table.lock().round(&*self.source);
+        let group = loop {
+            match round {
+                Round::Idle => return false,
+                Round::Done => return true,
+                Round::Read(group) => break Arc::new(group),
+                Round::Replay(replay) => {
+                    tokio::task::yield_now().await;
+                    round = self.table.lock().replay(replay);
+                }
+            }
         };
         match self.read_history(&group).await {
             Ok(found) => self.table.lock().finish(&group, found),
@@ -238,6 +252,12 @@ impl Inner {
         let mut table = self.table.lock();
         if table.create(stream, request, self.store()) {
             self.catch_up.notify_one();
+        }
+    }
+
+    pub(super) fn set_client(&self, stream: u32, client: ClientIdentity) {
+        if let Some(entry) = self.table.lock().streams.get_mut(stream) {
+            entry.client = client;
         }
     }
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use ::bytes::{Bytes, BytesMut};
+use futures::future::OptionFuture;
 use prost::Message;
 use prost::encoding::{bytes, message};
 use tokio::task::spawn_blocking;
@@ -15,12 +16,14 @@ use super::framing::body::Encoded;
 use super::framing::frame;
 use super::framing::stream::prefix;
 use crate::api::backend::Backend;
+use crate::api::response_budget::Share;
 use crate::api::{errors, header};
 use crate::proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use crate::proto::etcdserverpb::request_op::Request;
 use crate::proto::etcdserverpb::{RangeRequest, RangeResponse, RequestOp, TxnRequest, TxnResponse};
 use crate::state::reader::RangeResult;
 use crate::state::{ReadError, Reader, has_filters};
+use crate::tasks::FairShare;
 use crate::types::range::KeyRange;
 
 /// Responses with up to this many keys are built on the connection's thread: most come from memory,
@@ -136,7 +139,8 @@ pub(super) async fn read<M: WithHeader>(
 ) -> Result<Encoded, Status> {
     let backend = &shared.backend;
     if effort.keys > SMALL_KEYS {
-        return read_blocking(shared, estimate(&backend.reader, effort.keys), Arc::new(read)).await;
+        let wanted = estimate(&backend.reader, effort.keys);
+        return read_blocking(shared, FairShare::current(), wanted, Arc::new(read)).await;
     }
     let began = Instant::now();
     if effort.walks || shared.read_latency.is_slow(began) {
@@ -146,7 +150,7 @@ pub(super) async fn read<M: WithHeader>(
     shared.read_latency.note(began, Instant::now());
     match response {
         Err(ReadError::TooLarge(_)) => {
-            read_blocking(shared, STEP * SMALL_BYTES, Arc::new(read)).await
+            read_blocking(shared, FairShare::current(), STEP * SMALL_BYTES, Arc::new(read)).await
         }
         response => encode(backend, response).map(Encoded::Small),
     }
@@ -166,44 +170,68 @@ async fn read_slow<M: WithHeader>(
     let response = made.await.map_err(|error| errors::internal(&error))?;
     drop(share);
     match response {
-        Err(ReadError::TooLarge(_)) => read_blocking(shared, STEP * SMALL_BYTES, read).await,
+        Err(ReadError::TooLarge(_)) => {
+            read_blocking(shared, FairShare::current(), STEP * SMALL_BYTES, read).await
+        }
         response => encode(&shared.backend, response).map(Encoded::Small),
     }
 }
 
-/// Like [`read`], for a response known to exceed [`SMALL_BYTES`].
+/// Like [`read`], for the response of a write that exceeds [`SMALL_BYTES`]. It takes no turns,
+/// since a compaction meanwhile would lose it.
 pub(super) async fn read_large<M: WithHeader>(
     shared: &Arc<Shared>,
     read: impl Fn(&Reader, usize) -> Result<M, ReadError> + Send + Sync + 'static,
 ) -> Result<Encoded, Status> {
-    read_blocking(shared, STEP * SMALL_BYTES, Arc::new(read)).await
+    read_blocking(shared, None, STEP * SMALL_BYTES, Arc::new(read)).await
+}
+
+/// Reserves `bytes` of the budget and runs `work` with them on the blocking pool. The jobs of a
+/// flooding `connection` take turns for both, so that few of them are ahead of anybody else's.
+pub(super) async fn run_within_budget<T: Send + 'static>(
+    shared: &Shared,
+    connection: Option<Arc<FairShare>>,
+    bytes: usize,
+    work: impl FnOnce(&Share) -> T + Send + 'static,
+) -> Result<(T, Share), Status> {
+    let began = Instant::now();
+    let job = OptionFuture::from(connection.map(FairShare::job)).await;
+    let share = shared.budget.take_since(bytes, began).await?;
+    let done = spawn_blocking(move || match job {
+        Some(job) => (job.run(|| work(&share)), share),
+        None => (work(&share), share),
+    });
+    done.await.map_err(|error| errors::internal(&error))
 }
 
 /// Builds a response on the blocking pool, first reserving memory for `wanted` response bytes.
 async fn read_blocking<M: WithHeader>(
     shared: &Arc<Shared>,
+    connection: Option<Arc<FairShare>>,
     mut wanted: usize,
     read: Arc<impl Fn(&Reader, usize) -> Result<M, ReadError> + Send + Sync + 'static>,
 ) -> Result<Encoded, Status> {
     loop {
-        let mut share = shared.budget.take(wanted.saturating_mul(TWICE)).await?;
-        let max_bytes = if share.is_whole() { MAX_RESPONSE_BYTES } else { share.bytes() / TWICE };
-        let made = spawn_blocking({
-            let (backend, read) = (Arc::clone(&shared.backend), Arc::clone(&read));
-            move || match read(&backend.reader, max_bytes) {
-                Err(ReadError::TooLarge(_)) if max_bytes < MAX_RESPONSE_BYTES => Ok(None),
-                response => completed(&backend, response)?.into_chunks().map(Some),
-            }
-        });
-        let made = made.await.map_err(|error| errors::internal(&error))?;
+        let (backend, read) = (Arc::clone(&shared.backend), Arc::clone(&read));
+        let build = move |share: &Share| match read(&backend.reader, max_bytes(share)) {
+            Err(ReadError::TooLarge(_)) if max_bytes(share) < MAX_RESPONSE_BYTES => Ok(None),
+            response => completed(&backend, response)?.into_chunks().map(Some),
+        };
+        let bytes = wanted.saturating_mul(TWICE);
+        let (made, mut share) = run_within_budget(shared, connection.clone(), bytes, build).await?;
         let Some(response) = made? else {
-            wanted = max_bytes.saturating_mul(STEP);
+            wanted = max_bytes(&share).saturating_mul(STEP);
             continue;
         };
         let length = length(&response);
         share.shrink(length);
         return Ok(Encoded::large(shared.budget.keep_chunks(response, share), length));
     }
+}
+
+/// The largest response that can be built with `share`.
+fn max_bytes(share: &Share) -> usize {
+    if share.is_whole() { MAX_RESPONSE_BYTES } else { share.bytes() / TWICE }
 }
 
 pub(super) fn encode<M: WithHeader>(

@@ -33,7 +33,7 @@ use crate::types::ids::{MemberId, RequestIds};
 
 /// Maximum entries that are proposed but not committed. More would split the same requests over
 /// more entries; fewer would leave the WAL idle while openraft works.
-const SLOTS: usize = 4;
+pub(super) const SLOTS: usize = 4;
 /// Pause before a batch is proposed again after the leader refused it or was unreachable.
 const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 /// How often waiting requests are checked for their timeout.
@@ -123,10 +123,11 @@ impl Batcher {
         now.leader.filter(|leader| now.is_leader || *leader != self.id)
     }
 
-    /// Proposes the next batch to the leader of `term`; returns `false` if the queue is empty.
+    /// Proposes the next batch to the leader of `term`; returns `false` if there is none.
     async fn propose_next(&self, leader: MemberId, term: u64) -> bool {
         let leads = leader == self.id;
-        let batch = self.shared.queue.take_batch(leads.then_some(term), &self.shared.fenced);
+        let (batch, window) =
+            self.shared.queue.take_batch(leads.then_some(term), &self.shared.fenced);
         if batch.is_empty() {
             return false;
         }
@@ -137,7 +138,7 @@ impl Batcher {
             requests.push(request);
             waiters.push(waiter);
         }
-        self.shared.waiters.insert(id, waiters);
+        self.shared.waiters.insert(id, waiters, window);
         let proposal = Proposal::new(ProposalBatch { origin: self.id.0, id, requests });
         let slot = Slot::take(&self.shared, &self.in_flight);
         if leads {

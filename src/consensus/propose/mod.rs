@@ -2,6 +2,7 @@
 
 pub(crate) mod batcher;
 pub(crate) mod channel_wait;
+pub(crate) mod flood_window;
 pub(crate) mod forward_to_leader;
 pub(crate) mod forwarder;
 pub(crate) mod grant_fence;

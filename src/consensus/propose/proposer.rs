@@ -20,6 +20,7 @@ use crate::proto::internal::Request;
 use crate::proto::internal::request::Op;
 use crate::state::auth::Caller;
 use crate::state::{Outcome, kind};
+use crate::tasks::FairShare;
 use crate::types::ids::LeaseId;
 
 /// What etcd's own envelope adds to a request: a header field with a 64-bit id. Counted so that
@@ -45,15 +46,18 @@ impl ProposeLimits {
     }
 
     /// Whether a request has priority: it is admitted up to twice the backlog at which others get
-    /// "too many requests". Requests that free memory or disk space, raise alarms or let a member
-    /// start have it. `PriorityRequest=false` removes it from a client's lease revocation but not
-    /// from the lessor's, since an expired lease must release its locks under any load.
+    /// "too many requests". Requests that free memory or disk space, raise alarms, change limits or
+    /// let a member start have it. `PriorityRequest=false` removes it from a client's lease
+    /// revocation but not from the lessor's, since an expired lease must release its locks under
+    /// any load.
     fn has_priority(&self, caller: &Caller, op: &Op) -> bool {
         match op {
             Op::LeaseRevoke(_) => self.priority_requests || matches!(caller, Caller::Member),
             Op::LeaseCheckpoint(_)
             | Op::Compaction(_)
             | Op::TrimV2(_)
+            | Op::LimitSet(_)
+            | Op::LimitDelete(_)
             | Op::Alarm(_)
             | Op::MemberAttributes(_)
             | Op::ClusterVersion(_) => true,
@@ -201,7 +205,7 @@ impl Proposer {
         let begun = Instant::now();
         let (waiter, response) = Waiter::new(begun, permit, term);
         let _pending = shared.metrics.pending();
-        shared.queue.push(Queued { request, size, waiter });
+        shared.queue.push(Queued { request, size, waiter }, FairShare::current());
         // The proposal's response channel closes without an outcome only if openraft fails.
         let outcome = response.await.unwrap_or(Err(ProposeError::Stopped));
         shared.metrics.requested(kind, outcome.is_ok(), Instant::now() - begun);

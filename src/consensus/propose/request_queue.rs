@@ -1,20 +1,28 @@
 //! The queue of requests that wait to be packed into a log entry.
+//!
+//! Requests leave in the order of their arrival, except that those of a connection which
+//! [dominates](FairShare::dominates) wait behind all others. Each connection keeps its own order.
 
 use std::collections::VecDeque;
-use std::time::Instant;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+use super::flood_window::{FloodWindow, WindowShare, cost};
 use super::grant_fence::FencedIds;
 use super::waiters::Waiter;
 use crate::consensus::error::ProposeError;
 use crate::proto::internal::Request;
+use crate::tasks::FairShare;
 
 /// Maximum requests in one log entry.
 pub(crate) const MAX_BATCH_REQUESTS: usize = 256;
 /// A log entry takes no further request once it holds this many bytes.
 pub(crate) const MAX_BATCH_BYTES: usize = 1024 * 1024;
+/// How long a request may be held back in favour of other connections. Far below its timeout.
+const MAX_DELAY: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
 pub(crate) struct Queued {
@@ -23,28 +31,82 @@ pub(crate) struct Queued {
     pub(crate) waiter: Waiter,
 }
 
-/// A FIFO queue of proposals, bounded by the admission [`Budget`](super::waiters::Budget).
+/// The queue of proposals, bounded by the admission [`Budget`](super::waiters::Budget).
 #[derive(Debug, Default)]
 pub(crate) struct Queue {
     state: Mutex<State>,
-    filled: Notify,
+    filled: Arc<Notify>,
+    window: FloodWindow,
 }
 
 #[derive(Debug, Default)]
 struct State {
     requests: VecDeque<Queued>,
+    /// The connection that dominated last, and its requests. They are newer than those that it has
+    /// in `requests`.
+    dominant: Option<Arc<FairShare>>,
+    behind: VecDeque<Queued>,
     closed: bool,
 }
 
+impl State {
+    fn push(&mut self, queued: Queued, from: Option<Arc<FairShare>>) {
+        let Some(from) = from else { return self.requests.push_back(queued) };
+        let dominates = from.dominates();
+        let did = self.dominant.as_ref().is_some_and(|known| Arc::ptr_eq(known, &from));
+        if dominates != did {
+            self.requests.append(&mut self.behind);
+            self.dominant = dominates.then_some(from);
+        }
+        if dominates { self.behind.push_back(queued) } else { self.requests.push_back(queued) }
+    }
+}
+
+/// A log entry that is being filled.
+struct Packing<'a> {
+    leading: Option<u64>,
+    fenced: &'a FencedIds,
+    requests: Vec<Queued>,
+    bytes: usize,
+    /// The clients of requests whose term is over.
+    over: Vec<Waiter>,
+    /// Grants of fenced lease IDs.
+    blocked: Vec<Queued>,
+}
+
+impl Packing<'_> {
+    fn is_full(&self) -> bool {
+        self.requests.len() >= MAX_BATCH_REQUESTS || self.bytes >= MAX_BATCH_BYTES
+    }
+
+    /// Takes requests until the entry is full or their [`cost`] reaches `max_cost`; returns that.
+    fn fill(&mut self, from: &mut VecDeque<Queued>, max_cost: usize) -> usize {
+        let mut taken = 0;
+        while !self.is_full() && taken < max_cost {
+            let Some(queued) = from.pop_front() else { break };
+            if !queued.waiter.may_propose_in(self.leading) {
+                self.over.push(queued.waiter);
+            } else if self.fenced.blocks(&queued.request) {
+                self.blocked.push(queued);
+            } else if !queued.waiter.is_gone() {
+                taken += cost(&queued.request, queued.size);
+                self.bytes += queued.size;
+                self.requests.push(queued);
+            }
+        }
+        taken
+    }
+}
+
 impl Queue {
-    /// Queues a request, or fails it at once if the member is stopping.
-    pub(crate) fn push(&self, queued: Queued) {
+    /// Queues a request of the connection `from`, or fails it at once if the member is stopping.
+    pub(crate) fn push(&self, queued: Queued, from: Option<Arc<FairShare>>) {
         let refused = {
             let mut state = self.state.lock();
             if state.closed {
                 Some(queued)
             } else {
-                state.requests.push_back(queued);
+                state.push(queued, from);
                 None
             }
         };
@@ -68,31 +130,43 @@ impl Queue {
         self.filled.notify_one();
     }
 
-    /// Takes the requests for the next log entry. `leading` is the term in which this member leads,
-    /// if any; requests bound to another term fail. Cancelled requests are dropped, and grants of
-    /// `fenced` lease IDs stay at the front.
-    pub(crate) fn take_batch(&self, leading: Option<u64>, fenced: &FencedIds) -> Vec<Queued> {
-        let mut state = self.state.lock();
-        let (mut over, mut blocked) = (Vec::new(), Vec::new());
-        let mut batch = Vec::with_capacity(state.requests.len().min(MAX_BATCH_REQUESTS));
-        let mut bytes = 0;
-        while batch.len() < MAX_BATCH_REQUESTS && bytes < MAX_BATCH_BYTES {
-            let Some(queued) = state.requests.pop_front() else { break };
-            if !queued.waiter.may_propose_in(leading) {
-                over.push(queued.waiter);
-            } else if fenced.blocks(&queued.request) {
-                blocked.push(queued);
-            } else if !queued.waiter.is_gone() {
-                bytes += queued.size;
-                batch.push(queued);
-            }
+    /// Takes the requests for the next log entry, and their part of the window if some are of a
+    /// flood. `leading` is the term in which this member leads, if any; requests bound to another
+    /// term fail. Cancelled requests are dropped, and grants of `fenced` lease IDs stay at the front.
+    pub(crate) fn take_batch(
+        &self,
+        leading: Option<u64>,
+        fenced: &FencedIds,
+    ) -> (Vec<Queued>, Option<WindowShare>) {
+        let mut guard = self.state.lock();
+        let state = &mut *guard;
+        let waiting = state.requests.len() + state.behind.len();
+        let mut batch = Packing {
+            leading,
+            fenced,
+            requests: Vec::with_capacity(waiting.min(MAX_BATCH_REQUESTS)),
+            bytes: 0,
+            over: Vec::new(),
+            blocked: Vec::new(),
+        };
+        batch.fill(&mut state.requests, usize::MAX);
+        let is_late = |first: &Queued| Instant::now() > first.waiter.since() + MAX_DELAY;
+        let is_overdue = state.behind.front().is_some_and(is_late);
+        let mut window = None;
+        if is_overdue && batch.is_full() {
+            state.requests.append(&mut state.behind);
+        } else if !is_overdue && state.dominant.as_deref().is_some_and(FairShare::floods) {
+            let cost = batch.fill(&mut state.behind, self.window.free());
+            window = (cost > 0).then(|| self.window.take(cost, &self.filled));
+        } else {
+            batch.fill(&mut state.behind, usize::MAX);
         }
-        blocked.into_iter().rev().for_each(|queued| state.requests.push_front(queued));
-        drop(state);
-        for waiter in over {
+        batch.blocked.into_iter().rev().for_each(|queued| state.requests.push_front(queued));
+        drop(guard);
+        for waiter in batch.over {
             waiter.respond(Err(ProposeError::LeaderChanged));
         }
-        batch
+        (batch.requests, window)
     }
 
     pub(crate) async fn filled(&self) {
@@ -105,16 +179,23 @@ impl Queue {
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.state.lock().requests.is_empty()
+        let state = self.state.lock();
+        state.requests.is_empty() && state.behind.is_empty()
     }
 
     /// Fails every queued request that began before `limit`, and returns their number.
     pub(crate) fn expire(&self, limit: Instant) -> usize {
         let mut late = Vec::new();
         let mut state = self.state.lock();
-        // Requeued requests go to the front, so the front is always the oldest.
-        while state.requests.front().is_some_and(|queued| queued.waiter.since() < limit) {
-            late.extend(state.requests.pop_front());
+        let State { requests, behind, .. } = &mut *state;
+        for queue in [requests, behind] {
+            // Requests that waited behind may have been appended to newer ones, so check them all.
+            if queue.iter().any(|queued| queued.waiter.since() < limit) {
+                let (old, rest): (VecDeque<Queued>, VecDeque<Queued>) =
+                    queue.drain(..).partition(|queued| queued.waiter.since() < limit);
+                late.extend(old);
+                *queue = rest;
+            }
         }
         drop(state);
         let count = late.len();
@@ -128,10 +209,14 @@ impl Queue {
     pub(crate) fn close(&self) {
         let mut state = self.state.lock();
         state.closed = true;
-        let requests = std::mem::take(&mut state.requests);
+        let mut requests = std::mem::take(&mut state.requests);
+        requests.append(&mut state.behind);
         drop(state);
         for queued in requests {
             queued.waiter.respond(Err(ProposeError::Stopped));
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -9,6 +9,7 @@ use std::time::Instant;
 use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
 
+use super::flood_window::WindowShare;
 use crate::consensus::error::ProposeError;
 use crate::state::Outcome;
 
@@ -125,6 +126,8 @@ struct Batch {
     /// Index ranges that were covered by snapshots while the batch waited, and so are never applied
     /// here.
     skipped: Vec<RangeInclusive<u64>>,
+    /// Held until the batch is applied or given up.
+    _window: Option<WindowShare>,
 }
 
 impl Batch {
@@ -137,9 +140,9 @@ impl Batch {
 
 impl Waiters {
     /// Remembers the clients of a batch, in the order of its requests.
-    pub(crate) fn insert(&self, batch: u64, waiters: Vec<Waiter>) {
+    pub(crate) fn insert(&self, batch: u64, waiters: Vec<Waiter>, window: Option<WindowShare>) {
         let waiters = waiters.into_iter().map(Some).collect();
-        self.batches.lock().insert(batch, Batch { waiters, ..Batch::default() });
+        self.batches.lock().insert(batch, Batch { waiters, _window: window, ..Batch::default() });
     }
 
     pub(crate) fn remove(&self, batch: u64) -> Vec<Option<Waiter>> {
@@ -265,7 +268,7 @@ mod tests {
             Waiter::new(since, budget.admit(1, false).unwrap(), None)
         };
         let ((first, mut early), (second, mut late)) = (waiter(0), waiter(2));
-        waiters.insert(1, vec![first, second]);
+        waiters.insert(1, vec![first, second], None);
         let expire =
             |after| waiters.expire(start + Duration::from_secs(after), |_| ProposeError::Timeout);
         assert_eq!((expire(1), waiters.len()), (1, 1));
@@ -281,7 +284,7 @@ mod tests {
         for batch in 1..=4 {
             let permit = budget.admit(1, false).unwrap();
             let (waiter, response) = Waiter::new(Instant::now(), permit, None);
-            waiters.insert(batch, vec![waiter]);
+            waiters.insert(batch, vec![waiter], None);
             responses.push(response);
         }
         let mut error_of =

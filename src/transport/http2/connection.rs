@@ -27,12 +27,13 @@ use super::keepalive_pings::PingPolicy;
 use super::response::{self, Revocation};
 use super::server_pings::{LastRead, ReadTimer};
 use super::write_coalescing::{Coalescing, Outbox, gather};
+use crate::tasks::FairShare;
 use crate::transport::BoxError;
 use crate::transport::limits::Limits;
 use crate::transport::request_body::RequestBody;
 use crate::transport::socket::stream::{Prefixed, Stream};
 
-mod pacing;
+pub(super) mod pacing;
 mod rapid_reset;
 
 /// The cap on concurrent streams, whatever is configured. etcd's default is no limit, and its
@@ -120,6 +121,7 @@ impl Http2Connection {
         B: Body<Data = Bytes, Error: Into<BoxError>> + Send + 'static,
     {
         poll_fn(|context| {
+            self.pacer.begin_turn(FairShare::current_floods());
             loop {
                 // Poll the responses first, so that h2 writes all of them in one go.
                 while let Poll::Ready(Some(is_early)) = self.running.poll_next_unpin(context) {
@@ -160,8 +162,8 @@ impl Http2Connection {
         let call = service.call(request.map(RequestBody::Http2));
         let began = Instant::now();
         let is_early = move |sent: Option<()>| sent.is_none() && Instant::now() - began < EARLY;
-        self.running
-            .push(response::send(call, stream, self.revocation.clone()).map(is_early).boxed());
+        let sending = response::send(call, stream, self.revocation.clone(), self.pacer.clone());
+        self.running.push(sending.map(is_early).boxed());
     }
 
     fn count_early_reset(&mut self) {

@@ -15,6 +15,7 @@ use http::header::CONTENT_LENGTH;
 use http::{HeaderMap, HeaderName, HeaderValue, Response};
 use hyper::body::{Body, Frame};
 
+use super::connection::pacing::Pacer;
 use crate::transport::BoxError;
 
 /// Connection-specific header fields, which HTTP/2 forbids (RFC 9113, section 8.2.2).
@@ -55,6 +56,7 @@ pub(crate) async fn send<B, E>(
     call: impl Future<Output = Result<Response<B>, E>>,
     mut stream: SendResponse<Bytes>,
     revocation: Revocation,
+    pacer: Pacer,
 ) -> Option<()>
 where
     B: Body<Data = Bytes, Error: Into<BoxError>>,
@@ -79,7 +81,7 @@ where
     adapt(&mut head.headers, body.size_hint().exact().filter(|_| !is_all));
     let stream = stream.send_response(Response::from_parts(head, ()), is_all).ok()?;
     if !is_all {
-        send_body(body, stream, &revocation).await;
+        send_body(body, stream, &revocation, &pacer).await;
     }
     Some(())
 }
@@ -101,7 +103,12 @@ fn adapt(fields: &mut HeaderMap, length: Option<u64>) {
     }
 }
 
-async fn send_body<B>(body: B, mut stream: SendStream<Bytes>, revocation: &Revocation) -> Option<()>
+async fn send_body<B>(
+    body: B,
+    mut stream: SendStream<Bytes>,
+    revocation: &Revocation,
+    pacer: &Pacer,
+) -> Option<()>
 where
     B: Body<Data = Bytes, Error: Into<BoxError>>,
 {
@@ -125,11 +132,12 @@ where
         if !data.is_empty() {
             wait_for_capacity(&mut stream).await?;
         }
-        let is_last = body.is_end_stream();
+        let (is_last, length) = (body.is_end_stream(), data.len());
         stream.send_data(data, is_last).ok()?;
         if is_last {
             return Some(());
         }
+        pacer.produced(length).await;
     }
 }
 

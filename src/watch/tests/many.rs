@@ -21,6 +21,39 @@ async fn many_watchers_that_begin_in_the_past_share_reads_of_history() {
 }
 
 #[tokio::test]
+async fn a_long_replay_lets_others_run_and_loses_nothing() {
+    const WATCHERS: usize = 100;
+    let bench = bench(10_000);
+    let mut stream = bench.stream();
+    let first = bench.store.put("a", "x");
+    for _ in 0..500 {
+        bench.store.put("a", "x");
+    }
+    (0..WATCHERS).for_each(|_| stream.create(&on("a", "", first)));
+    for _ in 0..WATCHERS {
+        assert!(next(&mut stream).await.created);
+    }
+    // The replay takes a dozen steps. Writes and a watcher in a reused slot come between the first.
+    let mut last = 0;
+    for _ in 0..3 {
+        tokio::task::yield_now().await;
+        last = bench.store.put("a", "x");
+    }
+    assert_eq!(bench.metric("etcd_debugging_mvcc_slow_watcher_total"), WATCHERS.to_string());
+    stream.cancel(0);
+    stream.create(&on("a", "", last));
+    let mut wanted = vec![first; WATCHERS + 1];
+    (wanted[0], wanted[WATCHERS]) = (last + 1, last);
+    while wanted.iter().any(|revision| *revision <= last) {
+        let response = next(&mut stream).await;
+        for (_, revision) in events(&response) {
+            assert_eq!(revision, wanted[response.watch_id as usize]);
+            wanted[response.watch_id as usize] += 1;
+        }
+    }
+}
+
+#[tokio::test]
 async fn thousands_that_fall_behind_at_once_come_back_in_few_rounds() {
     const WATCHERS: usize = 4_000;
     let bench = bench(100_000);

@@ -131,6 +131,7 @@ impl Server {
             credentials: credentials.clone(),
             limits: setup.limits,
             memory: Memory::default(),
+            client_time: None,
             metrics,
             supervisor: supervisor.clone(),
             stage: Stage::Serving,

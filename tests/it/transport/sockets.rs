@@ -186,6 +186,7 @@ async fn an_encrypted_url_without_a_certificate_is_refused_at_start() {
         credentials: None,
         limits: Limits::default(),
         memory: Memory::default(),
+        client_time: None,
         metrics: Metrics::new(&Registry::new()),
         supervisor: Supervisor::new(),
         stage: Stage::Serving,

@@ -7,7 +7,6 @@ use std::time::Instant;
 use bytes::BytesMut;
 use futures::{Stream, StreamExt, stream};
 use prost::Message;
-use tokio::task::spawn_blocking;
 use tonic::Status;
 
 use super::read_only_txn::{is_read_only, is_serializable};
@@ -18,7 +17,7 @@ use crate::api::grpc::framing::frame;
 use crate::api::grpc::framing::stream::Yield;
 use crate::api::grpc::identity::CallCredentials;
 use crate::api::grpc::large_responses;
-use crate::api::grpc::large_responses::WithHeader;
+use crate::api::grpc::large_responses::{WithHeader, run_within_budget};
 use crate::api::grpc::propose::{mismatch, propose};
 use crate::api::metrics::Read;
 use crate::api::response_budget::Share;
@@ -31,6 +30,7 @@ use crate::proto::etcdserverpb::{
 use crate::proto::internal::request::Op;
 use crate::state::reader::RangeStream;
 use crate::state::{Demand, Outcome, ReadError, Reader, Response, has_filters};
+use crate::tasks::FairShare;
 
 /// The size limit of a `RangeStream` that must be sorted in memory.
 const MAX_SORTED_BYTES: usize = 16 << 20;
@@ -105,10 +105,11 @@ fn is_streamable_order(request: &RangeRequest) -> bool {
 
 /// Reads a range that is not sorted by key as one chunk, since sorting needs all keys first.
 async fn read_sorted(shared: &Arc<Shared>, request: RangeRequest) -> Result<RangeChunk, Status> {
-    let share = shared.budget.take(MAX_SORTED_BYTES).await?;
     let reader = shared.backend.reader.clone();
-    let read = spawn_blocking(move || reader.range_within(&request, MAX_SORTED_BYTES)).await;
-    match read.map_err(|error| errors::internal(&error))? {
+    let read = move |_: &Share| reader.range_within(&request, MAX_SORTED_BYTES);
+    let (read, share) =
+        run_within_budget(shared, FairShare::current(), MAX_SORTED_BYTES, read).await?;
+    match read {
         Err(ReadError::TooLarge(_)) => Err(errors::no_sorted_stream()),
         read => Ok(RangeChunk::of(shared, read.map_err(|error| errors::of_read(&error))?, share)),
     }
@@ -146,9 +147,9 @@ fn in_order(
 ) -> impl Stream<Item = Result<RangeChunk, Status>> + Send {
     stream::try_unfold((shared, chunks), |(shared, mut chunks)| async move {
         let expected = shared.backend.settings.max_request_bytes;
-        let share = shared.budget.take(expected).await?;
-        let read = spawn_blocking(move || chunks.next_chunk().map(|chunk| (chunk, chunks)));
-        let read = read.await.map_err(|error| errors::internal(&error))?;
+        let read = move |_: &Share| chunks.next_chunk().map(|chunk| (chunk, chunks));
+        let (read, share) =
+            run_within_budget(&shared, FairShare::current(), expected, read).await?;
         let (chunk, chunks) = read.map_err(|error| errors::of_read(&error))?;
         Ok(chunk.map(|chunk| (RangeChunk::of(&shared, chunk, share), (shared, chunks))))
     })

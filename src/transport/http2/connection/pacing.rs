@@ -1,9 +1,11 @@
-//! Limits how many HTTP/2 frames are read ahead of the work they cause.
+//! Limits how many HTTP/2 frames are read ahead of the work they cause, and what a flooding
+//! connection does in one turn of its task.
 //!
 //! h2 reads all available input before it yields the first request, and keeps reading while its own
 //! frames cannot be sent. Its limits on that backlog close the connection, and one of them counts
 //! over the connection's whole life. Pausing reads instead only delays an honest client.
 
+use std::future::poll_fn;
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -18,6 +20,13 @@ use crate::transport::socket::forward::forward_ends;
 /// The number of frames after which reading pauses so that their requests can run.
 const FRAMES_PER_TURN: usize = 1024;
 
+/// A short turn reads, produces and writes only so much: a few hundred microseconds of work.
+const SHORT_TURN_FRAMES: usize = 32;
+const SHORT_TURN_PRODUCED: usize = 32 << 10;
+const SHORT_TURN_WRITTEN: usize = 64 << 10;
+/// What a chunk of a response counts as at least.
+const MIN_CHUNK_BYTES: usize = 2 << 10;
+
 /// A client's stream whose reads pause when its [`Pacer`] says so.
 pub(super) struct Paced<S> {
     inner: S,
@@ -27,7 +36,7 @@ pub(super) struct Paced<S> {
 
 /// The connection task's handle for resuming a [`Paced`] stream.
 #[derive(Clone)]
-pub(super) struct Pacer(Arc<Mutex<Counts>>);
+pub(in crate::transport::http2) struct Pacer(Arc<Mutex<Counts>>);
 
 #[derive(Default)]
 struct Counts {
@@ -37,11 +46,20 @@ struct Counts {
     max_backlog: usize,
     /// Whether a write returned `Pending` since the last [`Pacer::end_turn`].
     is_blocked: bool,
+    is_short: bool,
+    /// Bytes that responses have given to h2 in this turn, and that h2 has written.
+    produced: usize,
+    written: usize,
 }
 
 impl Counts {
     fn is_paused(&self) -> bool {
-        self.turn >= FRAMES_PER_TURN || self.backlog >= self.max_backlog
+        let max_frames = if self.is_short { SHORT_TURN_FRAMES } else { FRAMES_PER_TURN };
+        self.turn >= max_frames || self.backlog >= self.max_backlog
+    }
+
+    fn has_written_enough(&self) -> bool {
+        self.is_short && self.written >= SHORT_TURN_WRITTEN
     }
 }
 
@@ -53,16 +71,39 @@ pub(super) fn pace<S>(inner: S, max_backlog: usize) -> (Paced<S>, Pacer) {
 }
 
 impl Pacer {
-    /// Call this whenever the connection is about to wait. It wakes the task if reading can resume.
+    /// Call this whenever the connection's task is polled.
+    pub(super) fn begin_turn(&self, is_short: bool) {
+        self.0.lock().is_short = is_short;
+    }
+
+    /// Counts a chunk of a response. If the turn has had enough, the response goes to the back of
+    /// those that are ready, which makes the connection's set of requests end its poll soon.
+    pub(in crate::transport::http2) async fn produced(&self, bytes: usize) {
+        let mut is_enough = {
+            let mut counts = self.0.lock();
+            counts.produced += bytes.max(MIN_CHUNK_BYTES);
+            counts.is_short && counts.produced > SHORT_TURN_PRODUCED
+        };
+        poll_fn(|context| {
+            if !std::mem::take(&mut is_enough) {
+                return Poll::Ready(());
+            }
+            context.waker().wake_by_ref();
+            Poll::Pending
+        })
+        .await;
+    }
+
+    /// Call this whenever the connection is about to wait. It wakes the task if it can continue.
     pub(super) fn end_turn(&self, context: &Context<'_>) {
         let mut counts = self.0.lock();
-        let was_paused = counts.is_paused();
-        counts.turn = 0;
+        let (was_paused, was_cut) = (counts.is_paused(), counts.has_written_enough());
+        (counts.turn, counts.produced, counts.written) = (0, 0, 0);
         if !std::mem::take(&mut counts.is_blocked) {
             counts.backlog = 0;
         }
-        // Wake the task if reads can resume; otherwise the blocked socket write will wake it.
-        if was_paused && !counts.is_paused() {
+        // If reads stay paused, the blocked socket write will wake the task.
+        if was_cut || (was_paused && !counts.is_paused()) {
             context.waker().wake_by_ref();
         }
     }
@@ -93,9 +134,14 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Paced<S> {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
+        if self.pacer.0.lock().has_written_enough() {
+            return Poll::Pending;
+        }
         let written = Pin::new(&mut self.inner).poll_write(context, bytes);
-        if written.is_pending() {
-            self.pacer.0.lock().is_blocked = true;
+        match written {
+            Poll::Pending => self.pacer.0.lock().is_blocked = true,
+            Poll::Ready(Ok(count)) => self.pacer.0.lock().written += count,
+            Poll::Ready(Err(_)) => {}
         }
         written
     }
@@ -139,5 +185,25 @@ mod tests {
         far.read_u8().await.unwrap();
         stream.write_all(b"y").await.unwrap();
         assert_eq!([turn(&mut stream, &pacer), turn(&mut stream, &pacer)], [0, FRAMES_PER_TURN]);
+    }
+
+    #[tokio::test]
+    async fn a_short_turn_reads_produces_and_writes_little() {
+        let endless = tokio::io::join(tokio::io::repeat(0), tokio::io::sink());
+        let (mut stream, pacer) = pace(endless, FRAMES_PER_TURN);
+        stream.read_exact(&mut [0; PREFACE]).await.unwrap();
+        let short = (SHORT_TURN_PRODUCED / MIN_CHUNK_BYTES, SHORT_TURN_WRITTEN >> 10);
+        for (is_short, (chunks, kib), frames) in [
+            (true, short, SHORT_TURN_FRAMES),
+            (true, short, SHORT_TURN_FRAMES),
+            (false, (1000, 1000), FRAMES_PER_TURN),
+        ] {
+            pacer.begin_turn(is_short);
+            let produce = || pacer.produced(1).now_or_never();
+            assert_eq!(std::iter::from_fn(produce).take(1000).count(), chunks);
+            let write = || unconstrained(stream.write_all(&[0; 1024])).now_or_never().map(drop);
+            assert_eq!(std::iter::from_fn(write).take(1000).count(), kib);
+            assert_eq!(turn(&mut stream, &pacer), frames);
+        }
     }
 }

@@ -71,6 +71,10 @@ struct Call {
 
 impl Pair {
     async fn new(limits: Limits) -> Self {
+        Self::with_share(limits, FairShare::fixed(false, false)).await
+    }
+
+    async fn with_share(limits: Limits, share: Arc<FairShare>) -> Self {
         let ((inner, far), writes) = (tokio::io::duplex(1 << 20), Arc::default());
         let near: Stream = Box::new(Counted { inner, writes: Arc::clone(&writes) });
         let ((begun, calls), (revoke, revoked)) = (unbounded(), oneshot::channel());
@@ -80,7 +84,7 @@ impl Pair {
             responded
         });
         let (mut server, mut client_task) = (JoinSet::new(), JoinSet::new());
-        server.spawn(async move {
+        server.spawn(share.scope(async move {
             let near = Prefixed::sniff(near, 0, |_| true).await.unwrap();
             let mut connection = Http2Connection::open(near, &limits, 1 << 20, None).await.unwrap();
             let dead = connection.until_dead(&limits);
@@ -90,7 +94,7 @@ impl Pair {
                 _ = revoked => connection.close_revoked(),
             }
             let _ended = connection.serve(&mut service).await;
-        });
+        }));
         let mut builder = h2::client::Builder::new();
         builder.initial_window_size(WINDOW as u32);
         let (client, connection) = builder.handshake(far).await.unwrap();
@@ -159,6 +163,35 @@ async fn data_of_many_streams_is_one_write() {
         }
         assert_eq!(pair.writes() - before, 1, "round {round}");
     }
+}
+
+#[tokio::test]
+async fn a_flooding_connection_sends_everything_in_short_turns() {
+    let mut pair = Pair::with_share(Limits::default(), FairShare::fixed(true, true)).await;
+    let mut streams = Vec::new();
+    for _ in 0..50 {
+        streams.push(pair.stream().await);
+    }
+    let before = pair.writes();
+    for (chunks, _) in &streams {
+        send(chunks, 10);
+    }
+    for (_, body) in &mut streams {
+        assert_eq!(body.data().await.unwrap().unwrap().len(), 10);
+    }
+    assert!(pair.writes() - before > 1);
+    for (chunks, _) in &streams {
+        (0..10).for_each(|_| send(chunks, WINDOW));
+    }
+    let read = streams.iter_mut().map(|(_, body)| async move {
+        let mut left = 10 * WINDOW;
+        while left > 0 {
+            let length = body.data().await.unwrap().unwrap().len();
+            body.flow_control().release_capacity(length).unwrap();
+            left -= length;
+        }
+    });
+    futures::future::join_all(read).await;
 }
 
 #[tokio::test]

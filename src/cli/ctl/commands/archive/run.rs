@@ -142,6 +142,7 @@ async fn serve_metrics(
         credentials: None,
         limits: Limits { max_connections: MAX_CONNECTIONS, ..Limits::default() },
         memory: Memory::default(),
+        client_time: None,
         metrics: transport::Metrics::new(&Registry::new()),
         supervisor: supervisor.clone(),
         stage: Stage::Serving,
