@@ -258,7 +258,12 @@ impl Listeners {
             return self.serve_discovery(backend, supervisor);
         }
         let grpc = Grpc::start(Arc::clone(backend), supervisor);
-        let client_time = Some(ClientTime::new(&backend.registry));
+        let flooding = backend.registry.counter(
+            "etcd_rs_network_flooding_milliseconds_total",
+            "Time during which a client connection had to give way to others because it flooded.",
+        );
+        let count = move |time: Duration| flooding.inc_by(time.as_millis() as u64);
+        let client_time = Some(ClientTime::new(count));
         let serving = Serving { client_time, ..self.serving("client", supervisor) };
         let split = !self.client_http.is_empty();
         for bound in self.client {

@@ -3,6 +3,7 @@
 //! A connection's requests run in its task, where they find it with [`FairShare::current`]. Nothing
 //! is refused on this account: the verdict only decides who waits for whom.
 
+use std::fmt;
 use std::future::{Future, poll_fn};
 use std::num::NonZero;
 use std::pin::Pin;
@@ -16,8 +17,6 @@ use futures::stream::FuturesUnordered;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::yield_now;
-
-use crate::telemetry::metrics::{IntCounter, Registry};
 
 /// How often a busy connection is compared with the others.
 const PERIOD: Duration = Duration::from_millis(50);
@@ -39,19 +38,22 @@ tokio::task_local! {
 }
 
 /// The time that a server has spent on all its client connections; clones share it.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct ClientTime {
     nanos: Arc<AtomicU64>,
-    flooding: IntCounter,
+    on_flood: Arc<dyn Fn(Duration) + Send + Sync>,
+}
+
+impl fmt::Debug for ClientTime {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_struct("ClientTime").field("nanos", &self.nanos).finish_non_exhaustive()
+    }
 }
 
 impl ClientTime {
-    pub(crate) fn new(registry: &Registry) -> Self {
-        let flooding = registry.counter(
-            "etcd_rs_network_flooding_milliseconds_total",
-            "Time during which a client connection had to give way to others because it flooded.",
-        );
-        Self { nanos: Arc::default(), flooding }
+    /// `on_flood` gets the length of each period in which a connection has flooded.
+    pub(crate) fn new(on_flood: impl Fn(Duration) + Send + Sync + 'static) -> Self {
+        Self { nanos: Arc::default(), on_flood: Arc::new(on_flood) }
     }
 
     /// Runs the task of a connection and accounts for its time. While it floods, the worker runs
@@ -152,7 +154,7 @@ impl FairShare {
             self.dominates.store(dominates, Ordering::Relaxed);
             self.floods.store(dominates && others_active, Ordering::Relaxed);
             if self.floods() {
-                self.all.flooding.inc_by(u64::try_from(length.as_millis()).unwrap_or(0));
+                (self.all.on_flood)(length);
             }
         }
     }
@@ -160,7 +162,7 @@ impl FairShare {
     /// A connection with a fixed verdict.
     #[cfg(test)]
     pub(crate) fn fixed(dominates: bool, floods: bool) -> Arc<Self> {
-        let share = Self::new(ClientTime::new(&Registry::new()), Instant::now());
+        let share = Self::new(ClientTime::new(drop), Instant::now());
         share.set(dominates, floods);
         Arc::new(share)
     }
@@ -229,7 +231,7 @@ mod tests {
 
     impl Server {
         fn new(connections: usize) -> Self {
-            let (all, now) = (ClientTime::new(&Registry::new()), Instant::now());
+            let (all, now) = (ClientTime::new(drop), Instant::now());
             let shares = (0..connections).map(|_| FairShare::new(all.clone(), now)).collect();
             Self { shares, now }
         }
@@ -313,7 +315,7 @@ mod tests {
             context.waker().wake_by_ref();
             std::task::Poll::<()>::Pending
         }));
-        let time = ClientTime::new(&Registry::new());
+        let time = ClientTime::new(drop);
         let mut running = pin!(time.run(connection));
         for expected in 1..4 {
             for _ in 0..5 {
