@@ -52,7 +52,7 @@ fn revoked() -> HeaderMap {
 
 /// Sends the response of `call`. The call and its body are dropped as soon as the client resets the
 /// stream. Returns `None` if not even the response headers were sent.
-pub(crate) async fn send<B, E>(
+pub(super) async fn send<B, E>(
     call: impl Future<Output = Result<Response<B>, E>>,
     mut stream: SendResponse<Bytes>,
     revocation: Revocation,
