@@ -149,12 +149,9 @@ impl Deleted {
     fn live_bytes(&self, root: &Root, range: &KeyRange) -> u64 {
         let (first, last) = (range.start(), End::of(range));
         let overlapping = self.above(first).iter().take_while(|(start, _)| last.is_above(start));
-        let parts = overlapping.map(|(start, end)| {
-            let start = Ord::max(start, first).clone();
-            match Ord::min(end, &last) {
-                End::Before(end) => KeyRange::Between(start, end.clone()),
-                End::Unbounded => KeyRange::From(start),
-            }
+        let parts = overlapping.map(|(start, end)| match end {
+            End::Before(end) => range.clip(start, Some(end)),
+            End::Unbounded => range.clip(start, None),
         });
         parts.map(|part| root.live_bytes(&part)).sum()
     }

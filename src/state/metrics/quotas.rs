@@ -1,6 +1,7 @@
 //! Metrics and log lines of the quotas of prefixes. Only prefixes that have a quota are labels.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 
@@ -12,6 +13,7 @@ use crate::types::go_formats::escape;
 
 const REFUSED: &str = "refused";
 const LOGGED: &str = "logged";
+const LOG_INTERVAL: Duration = Duration::from_secs(5);
 
 pub(in crate::state) struct QuotaMetrics {
     quota: IntGaugeVec,
@@ -41,7 +43,7 @@ impl QuotaMetrics {
                 &["prefix", "action"],
             ),
             labels: Mutex::default(),
-            log: RateLimitedLog::default(),
+            log: RateLimitedLog::once_in(LOG_INTERVAL),
         }
     }
 
