@@ -23,5 +23,6 @@ pub mod snapshot_file;
 mod spool;
 pub mod status;
 pub mod undo;
+pub mod usage;
 
 pub use error::BackupError;

@@ -113,7 +113,7 @@ impl Acknowledged {
             request.map(|request| ListRequest { serializable: false, ..request }.encode_to_vec())
         };
         let linearizable = linearizable.map_err(|error| errors::undecodable(&error))?;
-        send_message(client, method, metadata, &linearizable.into()).await
+        send_message(client, method, metadata, &Bytes::from(linearizable)).await
     }
 
     async fn read(

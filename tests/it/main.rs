@@ -23,6 +23,7 @@ mod grpc_proxy;
 mod hostile;
 mod json_gateway;
 mod library;
+mod load;
 mod locks;
 mod manual;
 mod monitoring;

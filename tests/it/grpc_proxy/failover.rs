@@ -11,6 +11,7 @@ use etcd::proto::etcdserverpb::{
     AuthEnableRequest, AuthUserAddRequest, AuthUserGrantRoleRequest, LeaseKeepAliveRequest,
     RangeRequest, RangeResponse, RequestOp, TxnRequest, WatchCreateRequest, WatchRequest,
 };
+use etcd::proto::load::{ListRequest, UsageRequest};
 use futures::future::join_all;
 use futures::{Stream, StreamExt, stream};
 use tokio::time::{sleep, timeout};
@@ -200,19 +201,29 @@ async fn no_serializable_read_is_older_than_a_write_that_the_proxy_acknowledged(
     let client = proxy.client().await;
     let put = async |value| {
         let put = async || rpc(client.kv().put(session::put("key", value))).await.ok();
-        comes_true("a put", put).await.header.unwrap().member_id
+        comes_true("a put", put).await.header.unwrap()
     };
-    let used = usize::from(put("old").await == ids[1]);
+    let used = usize::from(put("old").await.member_id == ids[1]);
     cluster.same_everywhere().await;
     cluster.network().part(&[1 - used], &[used, 2]);
     cluster.leader_of(&[used, 2]).await;
-    put("new").await;
+    let written = put("new").await.revision;
     cluster.kill(used);
     let reads = [Read::Range, Read::Txn, Read::Stream].map(async |read| {
         let response = comes_true("a read", async || read_serializable(&client, read).await.ok());
         assert_eq!(value(&response.await).as_deref(), Some("new"), "{read:?}");
     });
-    tokio::join!(join_all(reads), async {
+    let usage = async {
+        let request = UsageRequest { serializable: true, ..UsageRequest::default() };
+        let usage = async || rpc(client.load().usage(request.clone())).await.ok();
+        assert!(comes_true("the usage", usage).await.header.unwrap().revision >= written);
+    };
+    let list = async {
+        let request = ListRequest { serializable: true, ..ListRequest::default() };
+        let list = async || rpc(client.load().list(request.clone())).await.ok();
+        assert!(comes_true("a list", list).await.header.unwrap().revision >= written);
+    };
+    tokio::join!(join_all(reads), usage, list, async {
         // Time for a wrong response to arrive.
         sleep(Duration::from_millis(500)).await;
         cluster.network().heal();

@@ -4,4 +4,5 @@ mod activity;
 mod fairness;
 mod quota;
 mod rate;
+mod top;
 mod usage;

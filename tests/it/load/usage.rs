@@ -343,7 +343,6 @@ async fn every_member_of_a_production_cluster_counts_an_acknowledged_write() {
         let keys = member as u64 + 1;
         assert_eq!((space.keys, space.live_bytes), (keys, keys * 10));
     }
-    let etcdctl = |words: &[&str]| cluster.etcdctl(1, &[&TIMEOUTS[..], words].concat());
-    assert_eq!(etcdctl(&["ls", "app/"]), "app/0/\napp/1/\napp/2/\n");
-    assert!(etcdctl(&["du"]).contains("─ app/2/\n"));
+    assert_eq!(cluster.etcdctl(1, &["ls", "app/"]), "app/0/\napp/1/\napp/2/\n");
+    assert!(cluster.etcdctl(1, &["du"]).contains("─ app/2/\n"));
 }

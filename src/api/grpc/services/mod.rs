@@ -1,5 +1,6 @@
 //! The handlers of the gRPC methods, by service.
 
+pub(super) mod activity;
 pub(super) mod auth;
 pub(super) mod cluster;
 pub(super) mod concurrency;
@@ -8,7 +9,9 @@ pub(super) mod health;
 pub(super) mod keep_alive;
 pub(super) mod kv;
 pub(super) mod lease;
+pub(super) mod limits;
 pub(super) mod maintenance;
 pub(super) mod read_only_txn;
 pub(super) mod snapshot;
+pub(super) mod usage;
 pub(super) mod watch;

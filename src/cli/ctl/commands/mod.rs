@@ -7,19 +7,23 @@ mod auth;
 mod check;
 mod defrag;
 mod downgrade;
+mod du;
 mod elect;
 mod endpoint;
 pub(super) mod exec_command;
 mod help;
 pub(super) mod kv;
 mod lease;
+mod limit;
 mod lock;
+mod ls;
 mod man;
 mod member;
 mod migration;
 mod move_leader;
 mod role;
 mod snapshot;
+mod top;
 mod undo;
 mod user;
 mod watch;
@@ -74,6 +78,13 @@ pub(super) static COMMANDS: &[&Command] = &[
     &archive::prune::COMMAND,
     &archive::keygen::COMMAND,
     &undo::COMMAND,
+    &top::COMMAND,
+    &du::COMMAND,
+    &ls::COMMAND,
+    &limit::GROUP,
+    &limit::SET,
+    &limit::LIST,
+    &limit::DELETE,
     &migration::make_mirror::COMMAND,
     &migration::follow::COMMAND,
     &migration::freeze::COMMAND,

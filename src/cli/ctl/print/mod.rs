@@ -7,11 +7,13 @@ pub(in crate::cli) mod endpoints;
 pub(in crate::cli) mod fields;
 mod json;
 pub(in crate::cli::ctl) mod lease;
+pub(in crate::cli::ctl) mod limits;
 pub(in crate::cli::ctl) mod members;
 pub(in crate::cli::ctl) mod progress;
 mod simple;
 pub(in crate::cli) mod table;
 pub(in crate::cli::ctl) mod undo;
+pub(in crate::cli) mod usage;
 
 use prost::Message;
 
