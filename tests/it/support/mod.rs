@@ -11,6 +11,7 @@ pub(crate) mod own_network;
 pub(crate) mod pki;
 pub(crate) mod preload;
 pub(crate) mod process;
+pub(crate) mod pty;
 pub(crate) mod puts;
 pub(crate) mod random;
 pub(crate) mod reference;

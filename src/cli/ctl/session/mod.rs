@@ -1,7 +1,7 @@
 //! The settings and the client of a command that talks to servers.
 
 pub(in crate::cli::ctl) mod client_log;
-mod connection_hints;
+pub(in crate::cli::ctl) mod connection_hints;
 pub(in crate::cli::ctl) mod resume;
 pub(in crate::cli::ctl) mod settings;
 mod srv_endpoints;

@@ -1,0 +1,74 @@
+//! The command that caps the busiest client.
+
+use std::fmt::Write as _;
+
+use super::summary::{BYTES_PER_REQUEST, Entry, Order, Summary};
+
+/// A sentence, and the command that it introduces; either may be empty.
+pub(super) fn cap_busiest(summary: &Summary, order: Order) -> (&'static str, String) {
+    let clients = summary.clients.busiest(order, 1);
+    let Some(client) = clients.first() else { return ("", String::new()) };
+    let (kind, name) = match (client.user.as_str(), client.certificate.as_str()) {
+        ("root", _) => {
+            let text = "The busiest client is root, which is exempt from `etcdctl limit set`.";
+            return (text, String::new());
+        }
+        ("", "") => {
+            let text = "The busiest client needs a user or a certificate for `etcdctl limit set`.";
+            return (text, String::new());
+        }
+        ("", certificate) => ("certificate", certificate),
+        (user, _) => ("user", user),
+    };
+    let (word, rate) = (shell_word(name), half_rate(client, order));
+    let command = if name.starts_with('-') {
+        format!("etcdctl limit set {rate} -- {kind} {word}")
+    } else {
+        format!("etcdctl limit set {kind} {word} {rate}")
+    };
+    ("To cap the busiest client:", command)
+}
+
+/// The flag for half of what weighs more, requests or bytes. Each member applies a limit by itself.
+fn half_rate(client: &Entry, order: Order) -> String {
+    let peak = client.peak;
+    let by_bytes = match order {
+        Order::Load => peak.bytes() / BYTES_PER_REQUEST > peak.requests,
+        Order::Requests => false,
+        Order::Bytes => true,
+    };
+    if !by_bytes {
+        return format!("--requests {}", round(peak.requests / 2.0));
+    }
+    match round(peak.bytes() / 2e3) {
+        kilobytes @ ..1000 => format!("--bytes {kilobytes}kB"),
+        kilobytes => format!("--bytes {}MB", kilobytes / 1000),
+    }
+}
+
+/// Rounds down to one significant digit, so that the command stays the same from frame to frame.
+fn round(value: f64) -> u64 {
+    let value = (value as u64).max(1);
+    value - value % 10_u64.pow(value.ilog10())
+}
+
+/// Clients choose their names, so none may become more than one word when it is pasted.
+fn shell_word(name: &str) -> String {
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.:/@".contains(&byte);
+    if name.bytes().all(is_plain) {
+        return name.to_owned();
+    }
+    if name.bytes().all(|byte| is_plain(byte) || b" *,=+".contains(&byte)) {
+        return format!("'{name}'");
+    }
+    let mut word = String::from("$'");
+    for byte in name.bytes() {
+        if is_plain(byte) {
+            word.push(byte.into());
+        } else {
+            // Writing to a string cannot fail.
+            let _ = write!(word, "\\x{byte:02x}");
+        }
+    }
+    word + "'"
+}
