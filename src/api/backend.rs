@@ -8,7 +8,8 @@ use tokio::sync::{Semaphore, watch};
 use tokio::task::spawn_blocking;
 use tonic::Status;
 
-use super::{Tracer, errors};
+use super::activity::Activity;
+use super::{RateLimits, Tracer, errors};
 use crate::audit::AuditLog;
 use crate::config;
 use crate::consensus::{self, LinearReader, Node, Proposer};
@@ -63,6 +64,8 @@ pub struct Backend {
     pub audit: Option<AuditLog>,
     pub health: watch::Receiver<Health>,
     pub registry: Registry,
+    pub activity: Arc<Activity>,
+    pub rates: RateLimits,
     /// Limits concurrent hash computations, across the client and peer ports.
     pub hashes: Arc<Semaphore>,
     /// Limits concurrent snapshot downloads.

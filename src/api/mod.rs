@@ -4,6 +4,7 @@
 //! Only [`header`] and [`errors`] know the form of etcd's response headers and errors. [`service`]
 //! puts gRPC and HTTP on one port. [`json_gateway`] turns JSON over HTTP into gRPC requests.
 
+mod activity;
 pub mod backend;
 pub mod check;
 pub mod downgrade;
@@ -15,6 +16,7 @@ pub mod json_gateway;
 mod member_state;
 pub mod metrics;
 pub mod peer;
+mod rate_limit;
 mod response_budget;
 pub mod service;
 mod stall;
@@ -22,5 +24,6 @@ mod tracer;
 mod whole_lines;
 
 pub use backend::{Backend, Health};
+pub use rate_limit::RateLimits;
 pub use service::Service;
 pub use tracer::Tracer;

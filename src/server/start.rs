@@ -11,7 +11,7 @@ use super::listeners::Listeners;
 use super::open_stores::{check_for_go_etcd_data, open_state, open_wal, wait_for_space};
 use super::service_status::{Phase, Serving, StatusReporter};
 use super::{certificates, encryption, hardening, listeners, master_keys, start_log, watchdog};
-use crate::api::{Backend, Health, Tracer, peer};
+use crate::api::{Backend, Health, RateLimits, Tracer, peer};
 use crate::audit::AuditLog;
 use crate::bootstrap::{Identity, Plan, local_address, peer_url_mismatch, plan};
 use crate::config::Config;
@@ -421,6 +421,8 @@ fn backend(
         audit: parts.audit.clone(),
         health,
         registry: parts.registry.clone(),
+        rates: RateLimits::new(parts.reader.clone(), parts.registry),
+        activity: Arc::default(),
         hashes: Arc::new(Semaphore::new(Backend::HASHES)),
         snapshots: Arc::new(Semaphore::new(Backend::SNAPSHOTS)),
         measures_snapshots: false.into(),

@@ -4,6 +4,7 @@
 //! the code at `Unknown`. Every match is exhaustive: a new error of a lower layer does not compile
 //! until it has a code and a text.
 
+mod activity;
 mod audit;
 mod auth;
 mod consensus;
@@ -13,6 +14,7 @@ use std::time::Duration;
 
 use tonic::{Code, Status};
 
+pub use activity::*;
 pub use audit::*;
 pub use auth::*;
 pub use consensus::*;
@@ -264,6 +266,14 @@ pub fn applied_without_response(revision: i64, reason: &Status) -> Status {
 pub fn memory_full(full: Full) -> Status {
     Status::resource_exhausted(format!(
         "etcdserver: {full}; send less at once and read the responses"
+    ))
+}
+
+/// A request was refused before it was executed. etcd's clients retry only after this code, and only
+/// if they do not know the text under another one; docs/decisions.md has the details.
+pub fn rate_limited(kind: &str, name: &str) -> Status {
+    Status::unavailable(format!(
+        "etcdserver: rate limit exceeded for {kind} {name}; the request was not executed, try again"
     ))
 }
 

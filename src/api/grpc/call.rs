@@ -21,10 +21,12 @@ use super::framing::stream::{Messages, StreamMemory, Yield};
 use super::identity::CallCredentials;
 use super::metadata::CallOptions;
 use super::meter::Meter;
+use super::rate_limit::StreamPace;
 use crate::api::errors;
+use crate::api::rate_limit::Limited;
 use crate::state::Demand;
 use crate::transport::{Account, Charge};
-use crate::types::method::{Guard, Kind, Method, Source};
+use crate::types::method::{Guard, Method, Source};
 
 /// An admitted call: its request messages and its context.
 pub(super) struct Call<B> {
@@ -40,6 +42,8 @@ pub(super) struct CallContext {
     pub(super) account: Account,
     /// The memory charged to the connection for the open call, see [`super::CALL_BYTES`].
     pub(super) charge: Charge,
+    /// The rate limits that admitted the request, and are charged for its response.
+    pub(super) limited: Option<Box<Limited>>,
     /// The entry of a call with one request, if the audit log wants it.
     pub(super) audit: Option<Box<AuditedCall>>,
 }
@@ -93,6 +97,7 @@ where
             let mut result = deadline
                 .limit(pin!(async {
                     let request = self.only().await?;
+                    self.context.limit_rate().await?;
                     self.context.guard().await?;
                     self.context.announce().await?;
                     deadline.check()?;
@@ -146,9 +151,12 @@ where
     {
         Box::pin(async move {
             let deadline = self.context.options.deadline;
+            // The handler takes them, and the stream's rate limits need them too.
+            let credentials = self.context.credentials.clone();
             let mut started = deadline
                 .limit(pin!(async {
                     let request = self.only().await?;
+                    self.context.limit_rate().await?;
                     self.context.guard().await?;
                     self.context.announce().await?;
                     handler(&mut self.context, request).await
@@ -158,6 +166,7 @@ where
                 let error = started.as_ref().err().cloned();
                 started = Box::pin(audit.open(error.as_ref())).await.and(started);
             }
+            self.context.credentials = credentials;
             match started {
                 Ok(source) => self.context.stream(source),
                 Err(status) => self.context.finish(Err(status)),
@@ -173,7 +182,7 @@ where
         self.frames.charge_decoded(meter.method, &message, shared.backend.settings.max_txn_ops)?;
         // Keep the request for the slow-request log only after its decoded size was charged to the
         // connection's memory limit: that log decodes it again.
-        meter.message = (meter.method.kind() == Kind::Unary).then(|| message.clone());
+        meter.keep(&message);
         if let Some(trace) = meter.trace() {
             trace.start_operation(meter.method, &message);
         }
@@ -229,6 +238,9 @@ impl CallContext {
         });
         match body {
             Ok((body, length)) => {
+                if let Some(limited) = &self.limited {
+                    limited.charge(length);
+                }
                 self.meter.sent(length);
                 self.meter.finish(Code::Ok);
                 respond(body)
@@ -249,7 +261,8 @@ impl CallContext {
         let source = source.map_ok(Y::into_parts);
         let ending = ending(Arc::clone(&self.shared), self.meter.method, self.options);
         let memory = StreamMemory::new(self.account, self.charge, self.shared.budget.clone());
-        respond(Body::Stream(Box::pin(Messages::new(source, self.meter, memory, ending))))
+        let pace = StreamPace::new(self.shared, self.meter.method, self.credentials);
+        respond(Body::Stream(Box::pin(Messages::new(source, self.meter, memory, pace, ending))))
     }
 }
 

@@ -17,10 +17,11 @@ use super::spans::CallTrace;
 use crate::api::backend::Backend;
 use crate::api::errors;
 use crate::consensus::{ReadError, epoch_of};
+use crate::proto::load::Traffic;
 use crate::state::auth::Caller;
 use crate::state::{ApplyError, Demand};
 use crate::tokens::TokenOwner;
-use crate::transport::Identity;
+use crate::transport::{ClientIdentity, Identity};
 use crate::types::certificate::CertificateInfo;
 use crate::types::hosts::site;
 
@@ -28,25 +29,61 @@ use crate::types::hosts::site;
 #[derive(Clone, Default)]
 pub(super) struct CallCredentials {
     token: Option<HeaderValue>,
-    certificate: Option<Arc<CertificateInfo>>,
-    remote: Option<Arc<str>>,
-
-    record: Option<Arc<CallRecord>>,
+    connection: Option<Identity>,
+    /// A gateway presents its own certificate, which does not identify the user.
+    is_from_gateway: bool,
+    pub(super) record: Option<Arc<CallRecord>>,
 }
 
 impl CallCredentials {
-    pub(super) fn of(
-        headers: &HeaderMap,
-        identity: Option<&Identity>,
-        record: Option<Arc<CallRecord>>,
-    ) -> Self {
+    pub(super) fn of(headers: &HeaderMap, identity: Option<&Identity>) -> Self {
         let token = super::token(headers);
-        // A gateway presents its own certificate, which does not identify the user.
-        let direct = !headers.contains_key("grpcgateway-accept");
-        let certificate =
-            identity.filter(|_| direct).and_then(|identity| identity.certificate.clone());
-        let remote = identity.map(|identity| Arc::clone(&identity.remote));
-        Self { token, certificate, remote, record }
+        let is_from_gateway = headers.contains_key("grpcgateway-accept");
+        Self { token, connection: identity.cloned(), is_from_gateway, record: None }
+    }
+
+    /// The certificate, if it may identify the user.
+    fn certificate(&self) -> Option<&CertificateInfo> {
+        self.connection.as_ref().filter(|_| !self.is_from_gateway)?.certificate.as_deref()
+    }
+
+    /// Who calls. A stream keeps its user after the token has expired.
+    pub(super) fn client(&self, backend: &Backend) -> ClientIdentity {
+        self.client_named(self.user(backend))
+    }
+
+    /// Like [`Self::client`], for a user that is known already.
+    pub(super) fn client_named(&self, user: Option<Arc<str>>) -> ClientIdentity {
+        ClientIdentity { user, connection: self.connection.clone() }
+    }
+
+    pub(super) fn connection(&self) -> Option<&Identity> {
+        self.connection.as_ref()
+    }
+
+    /// Counts `requests` of a stream. `request` is the message, if it may name keys.
+    pub(super) fn count_received(
+        &self,
+        backend: &Backend,
+        requests: usize,
+        bytes: usize,
+        request: Option<&[u8]>,
+    ) {
+        if let Some(record) = self.record.as_ref().filter(|_| requests > 0) {
+            let (requests, received_bytes) = (requests as u64, bytes as u64);
+            record.count(
+                backend,
+                Traffic { requests, received_bytes, ..Traffic::default() },
+                request,
+            );
+        }
+    }
+
+    /// Counts a request that a limit has slowed or refused, or would have.
+    pub(super) fn count_limited(&self, backend: &Backend) {
+        if let Some(record) = &self.record {
+            record.count_limited(backend);
+        }
     }
 
     /// The call's trace, if it is sampled.
@@ -54,7 +91,7 @@ impl CallCredentials {
         self.record.as_ref()?.trace.as_ref()
     }
 
-    /// The user that a permission check of an audited call has found.
+    /// The user that a permission check of a call with a record has found.
     pub(super) fn identified(&self) -> Option<&Arc<str>> {
         self.record.as_ref()?.user.get()
     }
@@ -66,7 +103,7 @@ impl CallCredentials {
 
     /// The client's address, for per-address limits; `None` on a Unix socket.
     pub(super) fn address(&self) -> Option<IpAddr> {
-        let remote = self.remote.as_deref()?.parse::<SocketAddr>().ok()?;
+        let remote = self.connection.as_ref()?.remote.parse::<SocketAddr>().ok()?;
         Some(site(remote.ip()))
     }
 
@@ -76,7 +113,7 @@ impl CallCredentials {
         if !backend.reader.is_auth_enabled() {
             return Ok(Caller::Nobody);
         }
-        let caller = match (&self.token, &self.certificate) {
+        let caller = match (&self.token, self.certificate()) {
             (Some(token), _) => {
                 let token = token.to_str().map_err(|_| Unknown::Invalid)?;
                 let token = token.strip_prefix("Bearer ").unwrap_or(token);

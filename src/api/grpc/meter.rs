@@ -12,7 +12,11 @@ use super::record::CallRecord;
 use super::slow_log::FinishedCall;
 use super::spans::CallTrace;
 use crate::api::metrics::Read;
+use crate::proto::load::Traffic;
 use crate::types::method::{Kind, Method};
+
+/// A stream keeps a request of up to this size, so that its responses count for the request's key.
+const MAX_KEPT_REQUEST_BYTES: usize = 1024;
 
 /// Measures one call. Dropped unfinished, it counts the call as cancelled by the client.
 pub(super) struct Meter {
@@ -22,12 +26,14 @@ pub(super) struct Meter {
     /// Records the requests and the end of a stream in the audit log.
     pub(super) auditor: Option<Box<Auditor>>,
     began: Option<Instant>,
-    /// The request of a unary call, for the slow-request log. It shares memory with the decoded
-    /// request.
+    /// The only request of a call, for the slow-request log and the count of its keys. That of a
+    /// unary call shares memory with the decoded request.
     pub(super) message: Option<Bytes>,
     /// The sizes of the request and of the response, in bytes.
     pub(super) request: usize,
     response: usize,
+    /// Bytes sent since [`Self::count_sent`].
+    uncounted: usize,
     finished: bool,
 }
 
@@ -55,6 +61,7 @@ impl Meter {
             message: None,
             request: 0,
             response: 0,
+            uncounted: 0,
             finished: false,
         }
     }
@@ -67,6 +74,19 @@ impl Meter {
         self.shared.metrics.received(self.method, bytes);
     }
 
+    /// Takes the only request of a call. A unary call is counted when it ends, a stream now.
+    pub(super) fn keep(&mut self, message: &Bytes) {
+        if self.method.kind() == Kind::Unary {
+            self.message = Some(message.clone());
+        } else if let Some(record) = &self.record {
+            let received_bytes = message.len() as u64;
+            let traffic = Traffic { requests: 1, received_bytes, ..Traffic::default() };
+            record.count(&self.shared.backend, traffic, Some(message));
+            let is_small = message.len() <= MAX_KEPT_REQUEST_BYTES;
+            self.message = is_small.then(|| Bytes::copy_from_slice(message));
+        }
+    }
+
     pub(super) fn sent(&mut self, bytes: usize) {
         self.response = bytes;
         if let Some(counters) = self.shared.metrics.of(self.method) {
@@ -76,8 +96,34 @@ impl Meter {
     }
 
     /// Counts further bytes of a message that is counted already.
-    pub(super) fn sent_more(&self, bytes: usize) {
+    pub(super) fn sent_more(&mut self, bytes: usize) {
+        self.uncounted += bytes;
         self.shared.metrics.sent_bytes.inc_by(bytes as u64);
+    }
+
+    /// Adds what a stream has sent to the member's activity, once for all messages of a chunk.
+    pub(super) fn count_sent(&mut self) {
+        let sent_bytes = std::mem::take(&mut self.uncounted) as u64;
+        if let Some(record) = self.record.as_ref().filter(|_| sent_bytes > 0) {
+            let traffic = Traffic { sent_bytes, ..Traffic::default() };
+            record.count(&self.shared.backend, traffic, self.message.as_deref());
+        }
+    }
+
+    /// Counts a unary call, or a stream that has ended before its first request.
+    fn count_call(&self, record: &CallRecord, code: Code) {
+        let backend = &self.shared.backend;
+        let (received_bytes, sent_bytes) = (self.request as u64, self.uncounted as u64);
+        let traffic = Traffic { requests: 1, received_bytes, sent_bytes, limited: 0 };
+        record.count(backend, traffic, self.message.as_deref());
+        if self.method == Method::LeaseGrant && code == Code::Ok {
+            backend.activity.count_lease_grant();
+        }
+    }
+
+    /// Leaves a wait for a rate limit out of the call's duration: it is no sign of a slow server.
+    pub(super) fn restart_timer(&mut self) {
+        self.began = self.began.map(|_| Instant::now());
     }
 
     pub(super) fn end_stream(&mut self, status: &Status) {
@@ -93,6 +139,9 @@ impl Meter {
         }
         if let Some(record) = &self.record {
             record.finish(code);
+            if !record.has_counted_request() {
+                self.count_call(record, code);
+            }
         }
         let Some(counters) = self.shared.metrics.of(self.method) else { return };
         counters.handled(code);

@@ -11,7 +11,9 @@ mod large_responses;
 mod metadata;
 mod meter;
 mod propose;
+mod rate_limit;
 mod record;
+mod request_keys;
 mod services;
 mod slow_log;
 mod slow_reads;
@@ -25,7 +27,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use http::{Extensions, HeaderMap, Request, StatusCode};
-use tokio::sync::watch as channel;
+use tokio::sync::{Semaphore, watch as channel};
 use tonic::Status;
 
 use audit::Auditor;
@@ -43,12 +45,13 @@ use identity::CallCredentials;
 use metadata::CallOptions;
 pub(crate) use metadata::{needs_leader, token};
 use meter::Meter;
-pub(in crate::api) use propose::check_write;
+pub(in crate::api) use propose::{check_prefix_quotas, check_write};
 use record::CallRecord;
 use services::concurrency::abandoned_waits::AbandonedWaits;
 use services::concurrency::{election, lock, observe_leader};
 use services::{
-    auth, cluster, downgrade, health, keep_alive, kv, lease, maintenance, snapshot, watch,
+    auth, cluster, downgrade, health, keep_alive, kv, lease, limits, maintenance, snapshot, usage,
+    watch,
 };
 pub(crate) use slow_log::content;
 use slow_reads::ReadLatency;
@@ -87,6 +90,8 @@ struct Shared {
     budget: Budget,
     read_latency: ReadLatency,
     abandoned: AbandonedWaits,
+    /// Limits concurrent calls of `Usage` and `List`.
+    walks: Arc<Semaphore>,
     /// True after [`LEADERLESS_CHECKS`] checks without a leader.
     leaderless: channel::Receiver<bool>,
     /// True while a CORRUPT alarm names this member.
@@ -114,6 +119,7 @@ impl Grpc {
             budget,
             read_latency,
             abandoned,
+            walks: Arc::new(Semaphore::new(usage::MAX_WALKS)),
             leaderless,
             corrupt,
             serving,
@@ -136,8 +142,9 @@ impl Grpc {
         };
         let backend = &self.shared.backend;
         let is_audited = audit::is_wanted(backend, method);
-        let record = CallRecord::start(backend, method, &head, is_audited);
-        let credentials = CallCredentials::of(&head.headers, head.extensions.get(), record.clone());
+        let mut credentials = CallCredentials::of(&head.headers, head.extensions.get());
+        let record = CallRecord::start(backend, method, &head, &credentials, is_audited);
+        credentials.record = record.clone();
         let auditor = || Auditor::new(backend, Some(method), &head.extensions, credentials.clone());
         let auditor = is_audited.then(auditor).flatten();
         let mut meter = Meter::start(Arc::clone(&self.shared), method, record);
@@ -173,6 +180,7 @@ impl Grpc {
             credentials,
             account,
             charge,
+            limited: None,
             audit: auditor.map(|auditor| Box::new(auditor.into_call())),
         };
         route(method, Call { frames, context })
@@ -187,7 +195,7 @@ impl Grpc {
     ) -> Option<AuditedCall> {
         let backend = &self.shared.backend;
         backend.audit.as_ref()?;
-        let credentials = CallCredentials::of(headers, extensions.get(), None);
+        let credentials = CallCredentials::of(headers, extensions.get());
         Auditor::new(backend, method, extensions, credentials).map(Auditor::into_call)
     }
 
@@ -250,6 +258,7 @@ pub(crate) fn unknown(path: &str) -> Status {
     }
 }
 
+#[expect(clippy::too_many_lines, reason = "one line for each method")]
 fn route<B>(method: Method, call: Call<B>) -> Reply
 where
     B: hyper::body::Body<Data = Bytes> + Send + Unpin + 'static,
@@ -310,6 +319,12 @@ where
         Method::Resign => call.unary(election::resign),
         Method::HealthCheck => call.unary(health::check),
         Method::HealthWatch => call.server_stream(health::watch),
+        Method::Usage => call.unary(usage::usage),
+        Method::List => call.unary(usage::list),
+        Method::Activity => call.server_stream(services::activity::activity),
+        Method::LimitSet => call.unary(limits::set),
+        Method::LimitDelete => call.unary(limits::delete),
+        Method::LimitList => call.unary(limits::list),
     }
 }
 

@@ -118,6 +118,15 @@ fn defragmenter(running: &Running) -> Defragmenter {
     })
 }
 
+fn crl_exchange(running: &Running) -> CrlExchange {
+    CrlExchange::start(CrlExchangeParts {
+        node: running.node.clone(),
+        credentials: Vec::new(),
+        supervisor: running.supervisor.clone(),
+        registry: running.registry.clone(),
+    })
+}
+
 fn backend(running: &Running, health: watch::Receiver<Health>) -> Backend {
     let (node, reader) = (running.node.clone(), running.reader.clone());
     let lessor = Lessor::start(LessorParts {
@@ -146,12 +155,6 @@ fn backend(running: &Running, health: watch::Receiver<Health>) -> Backend {
         checks: CorruptionChecks::default(),
         supervisor: running.supervisor.clone(),
     });
-    let crl_exchange = CrlExchange::start(CrlExchangeParts {
-        node: node.clone(),
-        credentials: Vec::new(),
-        supervisor: running.supervisor.clone(),
-        registry: running.registry.clone(),
-    });
     Backend {
         cluster: ClusterId(0xc1),
         member: MemberId(0x8e9e_05c5_2164_694d),
@@ -163,7 +166,7 @@ fn backend(running: &Running, health: watch::Receiver<Health>) -> Backend {
         lessor,
         defragmenter: defragmenter(running),
         corruption_checker,
-        crl_exchange,
+        crl_exchange: crl_exchange(running),
         provider: Provider::Simple(running.reader.tokens()),
         passwords: Passwords::new(4),
         certificates_name_users: false,
@@ -174,6 +177,8 @@ fn backend(running: &Running, health: watch::Receiver<Health>) -> Backend {
         health,
         disk,
         registry: running.registry.clone(),
+        rates: crate::api::RateLimits::new(running.reader.clone(), &running.registry),
+        activity: Arc::default(),
         hashes: Arc::new(tokio::sync::Semaphore::new(Backend::HASHES)),
         snapshots: Arc::new(tokio::sync::Semaphore::new(Backend::SNAPSHOTS)),
         measures_snapshots: false.into(),

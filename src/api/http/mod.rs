@@ -87,6 +87,8 @@ fn shared(backend: &Arc<Backend>) -> Router {
     let scrape = move |state: State<metrics::Scrapes>, headers: HeaderMap| {
         scraped.refresh_gauges();
         backend.refresh_cluster_version();
+        backend.reader.refresh_quota_metrics();
+        backend.rates.refresh();
         metrics::metrics(state, headers)
     };
     let metrics = Router::new().route("/metrics", any(scrape)).with_state(scrapes);

@@ -17,6 +17,7 @@ use super::frame;
 use super::memory_charge::{MemoryCharge, keep};
 use crate::api::errors;
 use crate::api::grpc::meter::Meter;
+use crate::api::grpc::rate_limit::StreamPace;
 use crate::api::response_budget::{Budget, Share, Slot};
 use crate::transport::{Account, Charge};
 
@@ -117,6 +118,7 @@ pub(crate) struct Messages<S, M> {
     source: S,
     meter: Meter,
     memory: StreamMemory,
+    pace: StreamPace,
     /// Ends the stream from outside: on its deadline, a lost leader or a shutdown.
     ending: BoxFuture<'static, Status>,
     end: End,
@@ -143,9 +145,19 @@ impl<S, M> Messages<S, M> {
         source: S,
         meter: Meter,
         memory: StreamMemory,
+        pace: StreamPace,
         ending: BoxFuture<'static, Status>,
     ) -> Self {
-        Self { source, meter, memory, ending, end: End::NotYet, next: None, out: Out::Nothing }
+        Self {
+            source,
+            meter,
+            memory,
+            pace,
+            ending,
+            end: End::NotYet,
+            next: None,
+            out: Out::Nothing,
+        }
     }
 
     fn chunk(&mut self) -> Option<Bytes> {
@@ -189,6 +201,11 @@ where
                 self.next = Some((message, share));
                 break;
             }
+            // A share is memory that other clients may wait for, so its message only makes debt.
+            if share.is_none() && self.pace.poll_ready(context).is_pending() {
+                self.next = Some((message, share));
+                break;
+            }
             let Poll::Ready(hold) = self.memory.poll(context, length, &mut share) else {
                 self.next = Some((message, share));
                 break;
@@ -197,6 +214,7 @@ where
                 self.end = End::With(status);
                 break;
             }
+            self.pace.sent(length);
             if message.is_continuation() {
                 self.meter.sent_more(length);
             } else {
@@ -251,6 +269,7 @@ where
         }
         if matches!(this.out, Out::Nothing) {
             this.gather(context);
+            this.meter.count_sent();
         }
         if let Some(chunk) = this.chunk() {
             return Poll::Ready(Some(Ok(Frame::data(chunk))));

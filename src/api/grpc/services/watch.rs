@@ -17,7 +17,7 @@ use crate::api::grpc::call::{Call, Reply};
 use crate::api::grpc::framing::frame::{self, Frames};
 use crate::api::grpc::framing::stream::{Outgoing, Yield, prefix};
 use crate::api::grpc::identity::CallCredentials;
-use crate::api::grpc::{Shared, refused};
+use crate::api::grpc::{Shared, rate_limit, refused};
 use crate::api::response_budget::Share;
 use crate::api::{errors, header};
 use crate::audit::Access;
@@ -52,6 +52,7 @@ where
         stream,
         watchers,
         waiting: None,
+        slowed: None,
     };
     Box::pin(std::future::ready(call_context.stream(watch_call)))
 }
@@ -68,6 +69,8 @@ struct WatchCall<B> {
     /// A watch create request that waits for this member to apply the entry that issued its token,
     /// or for its line in the audit log.
     waiting: Option<Waiting>,
+    /// A request that waits for its client's rate limit.
+    slowed: Option<BoxFuture<'static, Result<Bytes, Status>>>,
 }
 
 struct Waiting {
@@ -120,13 +123,24 @@ where
                     self.create_if(admitted, &request)?;
                 }
             }
+            if let Some(slowed) = &mut self.slowed {
+                let Poll::Ready(message) = slowed.as_mut().poll(context) else { break };
+                self.slowed = None;
+                self.handle(message?)?;
+                continue;
+            }
             let Some(frames) = &mut self.frames else { break };
             match frames.poll_next(context) {
                 Poll::Pending => break,
                 Poll::Ready(None) => self.frames = None,
                 Poll::Ready(Some(message)) => {
                     turn.made_progress();
-                    self.handle(message?)?;
+                    let message = message?;
+                    self.slowed =
+                        rate_limit::stream_request(&self.shared, &self.credentials, &message);
+                    if self.slowed.is_none() {
+                        self.handle(message)?;
+                    }
                 }
             }
         }
@@ -165,6 +179,9 @@ where
             self.stream.refuse(errors::as_go_prints(&refused));
             return Ok(());
         }
+        if self.watchers.bytes() == 0 {
+            self.stream.set_client(self.credentials.client(&self.shared.backend));
+        }
         let cost = WatchStream::cost(request);
         if let Err(full) = self.watchers.resize(self.watchers.bytes() + cost) {
             self.stream.refuse(format!("mvcc: {full}"));
@@ -181,6 +198,7 @@ where
 
     fn handle(&mut self, message: Bytes) -> Result<(), Status> {
         self.shared.metrics.received(Method::Watch, message.len());
+        self.credentials.count_received(&self.shared.backend, 1, message.len(), Some(&message));
         let request = WatchRequest::decode(message).map_err(|e| errors::undecodable(&e))?;
         match request.request_union {
             Some(RequestUnion::CreateRequest(create)) => self.create(create)?,

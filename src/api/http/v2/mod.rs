@@ -4,7 +4,9 @@
 //! other keys. An index is a revision, a TTL is a lease, and a long poll is a watcher. Old v2
 //! values are trimmed without a compaction, which preserves the history of other keys.
 
+mod activity;
 mod audit;
+mod client_rate;
 mod cluster;
 mod discovery;
 mod error;
@@ -30,6 +32,7 @@ use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
 use axum::response::Response;
 use axum::routing::any;
 
+pub use self::activity::counted;
 pub(super) use self::audit::{describe_request, revision_of};
 use self::error::{Code, V2Error};
 use self::event::Event;
@@ -38,7 +41,7 @@ use self::path::Path;
 use self::store::Store;
 use super::respond;
 use crate::api::backend::Backend;
-use crate::transport::Departure;
+use crate::transport::{ClientIdentity, Departure};
 
 const METHODS: &str = "HEAD,GET,PUT,POST,DELETE";
 
@@ -92,14 +95,36 @@ struct Outcome {
 async fn serve(store: &Store, path: Path, request: Request) -> Response {
     let method = request.method().clone();
     let departure = request.extensions().get::<Departure>().cloned();
+    let client = ClientIdentity::of(request.extensions().get());
+    let target = request.uri().path().len();
     let form = match Form::read(request).await {
         Ok(form) => form,
         Err(error) => return refused(store, &error),
     };
+    let bytes = target
+        + [&form.value, &form.prev_value].into_iter().flatten().map(String::len).sum::<usize>();
+    // A refresh is the lease renewal of this API.
+    let is_exempt = form.refresh && method == Method::PUT;
+    let execution = execute(store, method, path, form, departure, client.clone());
+    if is_exempt {
+        execution.await
+    } else {
+        client_rate::limit(&store.backend, client, bytes, execution).await
+    }
+}
+
+async fn execute(
+    store: &Store,
+    method: Method,
+    path: Path,
+    form: Form,
+    departure: Option<Departure>,
+    client: ClientIdentity,
+) -> Response {
     let result = loop {
         let result = match method {
             Method::GET | Method::HEAD if form.wait => {
-                let polled = wait::wait(store, &path, &form, departure.as_ref());
+                let polled = wait::wait(store, &path, &form, departure.as_ref(), client);
                 return polled.unwrap_or_else(|error| refused(store, &error));
             }
             Method::GET | Method::HEAD => read::get(store, &path, &form).await,
