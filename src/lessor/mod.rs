@@ -161,6 +161,11 @@ impl Lessor {
         }
     }
 
+    /// How many renewals this member has made as the leader since its start.
+    pub fn renewed(&self) -> u64 {
+        self.inner.renewed.get()
+    }
+
     /// How many leases this member has expired since its start.
     pub fn expired(&self) -> u64 {
         self.inner.expired.get()

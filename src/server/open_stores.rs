@@ -116,8 +116,7 @@ fn pace(config: &Config) -> CompactionThrottle {
 }
 
 fn wal_options(config: &Config, registry: &Registry) -> WalOptions {
-    let help = "The latency distributions of fsync called by WAL.";
-    let took = registry.histogram("etcd_disk_wal_fsync_duration_seconds", help, buckets::disk());
+    let took = registry.wal_syncs();
     let help = "The latency distributions of write called by WAL.";
     let wrote = registry.histogram("etcd_disk_wal_write_duration_seconds", help, buckets::disk());
     let written =

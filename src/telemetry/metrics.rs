@@ -159,6 +159,11 @@ impl Registry {
         )
     }
 
+    pub fn wal_syncs(&self) -> Histogram {
+        let help = "The latency distributions of fsync called by WAL.";
+        self.histogram("etcd_disk_wal_fsync_duration_seconds", help, buckets::disk())
+    }
+
     /// Counts reads and applied batches slower than `--warning-apply-duration`.
     pub fn slow_applies(&self) -> IntCounter {
         let help =

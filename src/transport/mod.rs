@@ -30,7 +30,7 @@ pub use events::CertificateEvent;
 pub use http1::disconnect::{Departure, DisconnectGuard};
 pub use http1::upgrade::Takeover;
 pub use http2::write_coalescing::{Coalescing, Outbox, gather};
-pub use identity::Identity;
+pub use identity::{ClientIdentity, Identity};
 pub use limits::Limits;
 pub use metrics::Metrics;
 pub use request_body::RequestBody;

@@ -16,6 +16,7 @@ mod group;
 mod history;
 mod hub;
 mod intervals;
+mod lag;
 mod large_revision;
 pub mod limits;
 mod metrics;
@@ -33,5 +34,6 @@ mod tests;
 
 pub use encoded::Output;
 pub use hub::Hub;
+pub use lag::LaggingWatcher;
 pub use large_revision::Failure;
 pub use stream::{StreamOptions, WatchStream};

@@ -17,6 +17,7 @@ use super::limits::WATCHER_BYTES;
 use super::response;
 use super::send_queue::{Item, SendQueue, Taken};
 use crate::proto::etcdserverpb::{WatchCreateRequest, WatchResponse};
+use crate::transport::ClientIdentity;
 
 /// Server settings for watch streams.
 #[derive(Clone, Copy, Debug)]
@@ -69,6 +70,13 @@ impl WatchStream {
             rest: None,
             history: History::default(),
             ticker: None,
+        }
+    }
+
+    /// Names the client for [`super::Hub::watchers`].
+    pub fn set_client(&mut self, client: ClientIdentity) {
+        if let Some(number) = self.number {
+            self.hub.set_client(number, client);
         }
     }
 

@@ -12,6 +12,7 @@ use super::watcher::{WatchOptions, Watcher, range_bytes, range_of};
 use super::watcher_index::WatcherIndex;
 use crate::proto::etcdserverpb::WatchCreateRequest;
 use crate::state::mvcc::recent_events::RevisionEvents;
+use crate::transport::ClientIdentity;
 use crate::types::range::KeyRange;
 
 /// Slot number that marks a watcher cancelled by compaction. Its watch ID stays in use until the
@@ -22,6 +23,7 @@ const ENDED: u32 = u32::MAX;
 #[derive(Debug)]
 pub(super) struct Entry {
     pub(super) send_queue: Arc<SendQueue>,
+    pub(super) client: ClientIdentity,
     ids: BTreeMap<i64, u32>,
     next_id: i64,
     range_bytes: usize,
@@ -82,6 +84,7 @@ impl WatcherTable {
         }
         let entry = Entry {
             send_queue,
+            client: ClientIdentity::default(),
             ids: BTreeMap::new(),
             next_id: 0,
             range_bytes: 0,

@@ -13,7 +13,7 @@ use crate::types::method::{Decoded, Method};
 /// A `Vec` grows by doubling, so up to half of its capacity is unused.
 const GROWTH: usize = 2;
 /// The max nesting of transactions whose decoded size is counted; prost rejects deeper messages.
-const DEEPEST: usize = 100;
+pub(crate) const DEEPEST: usize = 100;
 
 /// The memory that a decoded request takes beyond its encoded size. Fails for a transaction with
 /// more than `max_ops` entries in a list.
@@ -31,10 +31,10 @@ pub(crate) fn decoded_size(
 }
 
 /// Protobuf field numbers: the lists of `TxnRequest`, and `RequestOp.request_txn`.
-const COMPARE: u32 = 1;
-const SUCCESS: u32 = 2;
-const FAILURE: u32 = 3;
-const NESTED: u32 = 4;
+pub(crate) const COMPARE: u32 = 1;
+pub(crate) const SUCCESS: u32 = 2;
+pub(crate) const FAILURE: u32 = 3;
+pub(crate) const NESTED: u32 = 4;
 
 fn txn(message: &[u8], max_ops: usize, depth: usize) -> Result<usize, Status> {
     let (mut weight, mut lengths) = (0_usize, [0_usize; 3]);
@@ -62,7 +62,7 @@ fn txn(message: &[u8], max_ops: usize, depth: usize) -> Result<usize, Status> {
 }
 
 /// Iterates over the length-delimited fields of a protobuf message, up to the first malformed byte.
-struct Fields<'a>(&'a [u8]);
+pub(crate) struct Fields<'a>(pub(crate) &'a [u8]);
 
 impl<'a> Iterator for Fields<'a> {
     type Item = (u32, &'a [u8]);

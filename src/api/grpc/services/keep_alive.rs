@@ -112,14 +112,20 @@ impl Iterator for Renewed {
 impl<B: Body<Data = Bytes> + Unpin> Renewals<B> {
     /// Moves the requests that have arrived into the next batch.
     fn read_requests(&mut self, context: &mut Context<'_>) {
+        let (mut requests, mut bytes) = (0, 0);
         while self.end.is_none() && self.next.reserve(&self.account) {
-            let Poll::Ready(message) = self.frames.poll_next(context) else { return };
+            let Poll::Ready(message) = self.frames.poll_next(context) else { break };
+            if let Some(Ok(message)) = &message {
+                requests += 1;
+                bytes += message.len();
+            }
             match message.map(|message| self.decode(message?)) {
                 Some(Ok(id)) => self.next.ids.push(id),
                 Some(Err(status)) => self.end = Some(Err(status)),
                 None => self.end = Some(Ok(())),
             }
         }
+        self.credentials.count_received(&self.shared.backend, requests, bytes, None);
     }
 
     fn decode(&self, message: Bytes) -> Result<LeaseId, Status> {

@@ -114,7 +114,7 @@ async fn a_token_holds_from_its_entry_on_and_at_no_revision_after_its_end() {
         let token = format!("letters.{}", backend.reader.applied_index() + 1);
         let mut headers = HeaderMap::new();
         headers.insert("token", token.parse().unwrap());
-        let credentials = CallCredentials::of(&headers, None, None);
+        let credentials = CallCredentials::of(&headers, None);
         let issue = Authenticate { name: "root".into(), token: "letters".into() };
         let issue = backend.proposer.propose(Op::Authenticate(issue));
         let (issued, known) = tokio::join!(issue, poll_until(|| credentials.at_once(backend)));

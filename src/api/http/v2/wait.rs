@@ -19,7 +19,7 @@ use crate::proto::mvccpb;
 use crate::proto::mvccpb::event::EventType;
 use crate::state::Reader;
 use crate::state::v2::Numbering;
-use crate::transport::{Departure, DisconnectGuard};
+use crate::transport::{ClientIdentity, Departure, DisconnectGuard};
 use crate::types::clock::unix_time;
 use crate::watch::WatchStream;
 
@@ -50,6 +50,7 @@ pub(super) fn wait(
     path: &Path,
     form: &Form,
     departure: Option<&Departure>,
+    client: ClientIdentity,
 ) -> Result<Response, V2Error> {
     let backend = &store.backend;
     let compacted = backend.reader.compacted().max(backend.reader.v2_trimmed());
@@ -61,6 +62,7 @@ pub(super) fn wait(
         return Err(V2Error::new(Code::EventsCleared, cause));
     };
     let mut stream = backend.watch_stream();
+    stream.set_client(client);
     let (below, end) = path.below();
     let key = if path.is_root() { below } else { path.key() };
     stream.create(&WatchCreateRequest {

@@ -178,6 +178,7 @@ impl Observer {
         };
         let (key, range_end) = bounds(range);
         let mut watched = self.shared.backend.watch_stream();
+        watched.set_client(self.caller.credentials().client(&self.shared.backend));
         watched.create(&WatchCreateRequest {
             key: Bytes::copy_from_slice(key),
             range_end: Bytes::copy_from_slice(range_end),

@@ -182,6 +182,7 @@ impl Waiter {
     /// been.
     async fn wait_for_deletion(&mut self, predecessor: Bytes, revision: i64) -> Result<(), Status> {
         let mut stream = self.shared.backend.watch_stream();
+        stream.set_client(self.caller.credentials().client(&self.shared.backend));
         for key in [predecessor, self.claim.key.clone()] {
             stream.create(&WatchCreateRequest {
                 key,

@@ -1,0 +1,18 @@
+//! The errors of `Load.Activity`.
+
+use std::ops::RangeInclusive;
+
+use tonic::Status;
+
+pub fn activity_out_of_range(field: &str, value: usize, allowed: &RangeInclusive<usize>) -> Status {
+    let (min, max) = (allowed.start(), allowed.end());
+    Status::invalid_argument(format!(
+        "etcdserver: {field} of an activity request is {value}; use {min} to {max}"
+    ))
+}
+
+pub fn too_many_viewers(max: usize) -> Status {
+    Status::resource_exhausted(format!(
+        "etcdserver: this member already has {max} activity streams; end another `etcdctl top`"
+    ))
+}
