@@ -36,7 +36,7 @@ const OUTDATED: &str = "revision of auth store is old";
 /// The error with which a learner refuses a call, before executing anything.
 const LEARNER_ERROR: &str = "rpc not supported for learner";
 /// The start of the error with which a rate limit refuses a call, before executing anything.
-const RATE_LIMIT_ERROR: &str = "etcdserver: rate limit exceeded";
+const RATE_LIMIT_ERROR: &str = "rate limit exceeded";
 /// The pause before a call that a rate limit refused is tried again.
 const RATE_LIMIT_PAUSE: Duration = Duration::from_millis(100);
 
@@ -83,7 +83,8 @@ impl Retry {
         if says(LEARNER_ERROR) {
             return (endpoints > 1).then_some(Self::Voter);
         }
-        if status.message().starts_with(RATE_LIMIT_ERROR) {
+        let reason = status.message().split_once(": ").map_or("", |(_, reason)| reason);
+        if reason.starts_with(RATE_LIMIT_ERROR) {
             return Some(Self::Later);
         }
         let is_transient = call == Repeat::Always && status.code() == Code::Unavailable;
