@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::Apply;
 use crate::proto::load::{Limit, Subject};
-use crate::state::auth::{Caller, ROOT};
+use crate::state::auth::ROOT;
 use crate::state::error::ApplyError;
 use crate::state::limits::{self, Write};
 use crate::state::response::Response;
@@ -30,10 +30,9 @@ impl Apply<'_> {
     pub(super) fn check_quotas(&mut self, writes: &[Write<'_>]) -> Result<(), ApplyError> {
         let tables = &*self.tables;
         let exceeded = limits::exceeded(tables.limits.quotas(), tables.writer.view().root, writes);
-        // Members are not exempt: they propose the writes of API version 2 for their clients.
-        let is_root =
-            || tables.auth.is_enabled() && tables.auth.has_role(&Caller::of(self.request), ROOT);
-        if exceeded.is_empty() || is_root() {
+        // The role root is not exempt, since kube-apiserver needs it. Nor are members, which propose
+        // the writes of API version 2 for their clients.
+        if exceeded.is_empty() || (tables.auth.is_enabled() && self.request.user == ROOT) {
             return Ok(());
         }
         if let Some(enforced) = exceeded.iter().rfind(|quota| !quota.log_only) {

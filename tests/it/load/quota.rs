@@ -4,7 +4,7 @@ use std::path::Path;
 use std::process::Command;
 
 use etcd::client::{Client, Options};
-use etcd::proto::etcdserverpb::{AlarmRequest, HashKvRequest, TxnRequest};
+use etcd::proto::etcdserverpb::{AlarmRequest, HashKvRequest, LeaseLeasesRequest, TxnRequest};
 use etcd::proto::load::subject::Kind as SubjectKind;
 use etcd::proto::load::{Limit, LimitDeleteRequest, LimitListRequest, LimitSetRequest, Subject};
 use etcd::proto::v3lockpb::LockRequest;
@@ -103,8 +103,10 @@ async fn a_full_prefix_refuses_its_own_growth_by_every_way_in() {
     assert!(refusal(rpc(client.lock().lock(lock)).await).1.starts_with(EXCEEDED));
     let json = http::post(server.address(), "/v3/kv/put", &[], r#"{"key":"L2EvMg=="}"#);
     assert!(json.status == 429 && json.body.contains(EXCEEDED), "{}", json.body);
-    let v2 = http::send_form(server.address(), "PUT", "/v2/keys/k", "value=v");
+    let v2 = http::send_form(server.address(), "PUT", "/v2/keys/k", "value=v&ttl=600");
     assert!(v2.status == 500 && v2.body.contains(EXCEEDED), "{}", v2.body);
+    let leases = rpc(client.lease().lease_leases(LeaseLeasesRequest {})).await.unwrap().leases;
+    assert_eq!(leases.len(), 1, "only that of the lock");
 
     assert_no_alarm(&client).await;
     put(&client, "/b/1", "another prefix").await;

@@ -68,6 +68,8 @@ impl Code {
 pub(super) struct V2Error {
     pub(super) code: Code,
     pub(super) cause: String,
+    /// Whether a write may have been applied nevertheless.
+    pub(super) may_be_applied: bool,
 }
 
 /// A v2 error as JSON, with etcd's field order.
@@ -83,12 +85,13 @@ pub(super) struct Refusal<'a> {
 impl V2Error {
     #[expect(clippy::needless_pass_by_value, reason = "callers give texts, paths and errors alike")]
     pub(super) fn new(code: Code, cause: impl ToString) -> Self {
-        Self { code, cause: cause.to_string() }
+        let may_be_applied = matches!(code, Code::RaftInternal | Code::DuringElection);
+        Self { code, cause: cause.to_string(), may_be_applied }
     }
 
     /// The JSON body of the error at the etcd index `index`.
     pub(super) fn body(&self, index: i64) -> Refusal<'_> {
-        let Self { code, cause } = self;
+        let Self { code, cause, .. } = self;
         Refusal { code: *code as u16, message: code.message(), cause, index }
     }
 }

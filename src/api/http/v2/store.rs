@@ -178,7 +178,8 @@ impl Store {
         check_write(&self.backend, &op).await.map_err(|status| failed(&status))?;
         let outcome = self.backend.proposer.propose(op).await;
         let outcome = outcome.map_err(|error| failed(&errors::of_propose(error)))?;
-        check_prefix_quotas(&self.backend, &outcome, "").map_err(|status| failed(&status))?;
+        check_prefix_quotas(&self.backend, &outcome, "")
+            .map_err(|status| V2Error { may_be_applied: false, ..failed(&status) })?;
         let response = outcome.result.map_err(|error| failed(&errors::of_apply(error)))?;
         Ok((outcome.revision, response))
     }

@@ -111,9 +111,7 @@ async fn with_lease(
     };
     let done = work(lease).await;
     // A write that timed out may be applied, and then its node must last as long as its TTL says.
-    let may_be_applied =
-        |error: &V2Error| matches!(error.code, Code::RaftInternal | Code::DuringElection);
-    if lease != 0 && done.as_ref().is_err_and(|error| !may_be_applied(error)) {
+    if lease != 0 && done.as_ref().is_err_and(|error| !error.may_be_applied) {
         store.forget(lease).await;
     }
     done

@@ -1,6 +1,6 @@
 //! Who may set limits, which are valid, whom quotas spare, and how limits are stored.
 
-use crate::proto::etcdserverpb::AlarmType;
+use crate::proto::etcdserverpb::{AlarmType, AuthUserGrantRoleRequest};
 use crate::proto::internal::MemberAttributes;
 use crate::proto::internal::request::Op;
 use crate::proto::load::subject::Kind;
@@ -63,7 +63,7 @@ fn at_the_max_number_limits_are_replaced_but_not_added() {
 }
 
 #[test]
-fn only_root_changes_limits_and_only_root_passes_a_quota() {
+fn only_root_changes_limits_and_only_the_user_root_passes_a_quota() {
     let mut store = store_with_auth();
     let (root, alice) = (user(&store, "root"), user(&store, "alice"));
     let (limit, lift) = (Op::LimitSet(quota("a", 4)), Op::LimitDelete(prefix_subject("a")));
@@ -78,6 +78,11 @@ fn only_root_changes_limits_and_only_root_passes_a_quota() {
     }
     assert!(store.run_as(&root, write("123456789")).is_ok());
     assert!(store.run_as(&alice, write("12345678")).is_ok(), "above the quota, but smaller");
+
+    let grant = AuthUserGrantRoleRequest { user: "alice".into(), role: "root".into() };
+    store.run_as(&root, Op::UserGrantRole(grant)).unwrap();
+    let alice = user(&store, "alice");
+    assert_eq!(store.run_as(&alice, write("123456789")), Err(ApplyError::PrefixQuota));
     assert!(!store.reader.alarms().any(AlarmType::Nospace));
 }
 
