@@ -68,7 +68,8 @@ impl Page {
         let level = separator.level_end(after, prefix.len()).filter(|_| after.starts_with(prefix));
         let from = match level {
             Some(end) => prefix_end(&after[..end]),
-            None if after.is_empty() || after < prefix => Some(prefix.clone()),
+            None if after < prefix => Some(prefix.clone()),
+            // This also passes over the empty key, which only marks a restore's revision bump.
             None => Some(next_key(after)),
         };
         let limit = match request.limit {

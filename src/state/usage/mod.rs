@@ -45,9 +45,10 @@ impl Aggregator {
         }
     }
 
-    /// Adds a key that is above all earlier ones. A key outside the prefix is ignored.
+    /// Adds a key that is above all earlier ones. A key outside the prefix is ignored, and so is
+    /// the empty key, which only marks a restore's revision bump.
     pub fn add(&mut self, key: &[u8], space: Space) {
-        if self.tree.add(key, space) {
+        if !key.is_empty() && self.tree.add(key, space) {
             self.largest.add(total_bytes(space), key, space);
             self.by_revisions.add(space.revisions, key, space);
         }

@@ -263,6 +263,21 @@ fn a_response_is_cut_to_its_largest_entries() {
 }
 
 #[test]
+fn the_empty_record_of_a_revision_bump_is_no_key() {
+    let mut store = Store::new();
+    let writer = &mut store.machine.tables.writer;
+    writer.put(&Bytes::new(), Bytes::new(), 0).unwrap();
+    writer.end();
+    store.put("a", "1");
+    assert_eq!(store.reader.key_counts(), (2, 2));
+    let request = UsageRequest { limit: 5, ..UsageRequest::default() };
+    let only = [("a".into(), Space { keys: 1, live_bytes: 2, history_bytes: 0, revisions: 1 })];
+    assert_eq!(usage(&store, &request, &EVERYTHING), naive_usage(&only, &request));
+    let page = store.reader.list(&ListRequest::default(), &EVERYTHING).unwrap();
+    assert_eq!(page.entries, [ListEntry { name: "a".into(), is_prefix: false }]);
+}
+
+#[test]
 fn a_cancelled_walk_stops() {
     let mut store = Store::new();
     store.batch(updates(9000, 0));
