@@ -17,7 +17,7 @@ use crate::support::pty::Pty;
 use crate::support::reference;
 use crate::support::server::{Kind, Server};
 use crate::support::session::{WatchSession, opening, put};
-use crate::support::wait::eventually;
+use crate::support::wait::{LIMIT, eventually};
 
 /// Sets the window's title, clears the screen and reverses the text, if it is printed as it is.
 const HOSTILE: &str = "/x/\x1b]0;t\x07\u{9b}2J\u{202e}\n";
@@ -78,7 +78,8 @@ fn has_color(pty: &Pty) -> bool {
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn the_screen_shows_the_load_and_follows_keys_and_sizes() {
     let server = Server::start(&Kind::Ours);
-    let options = Options { endpoints: vec![server.url()], ..Options::default() };
+    let options =
+        Options { endpoints: vec![server.url()], dial_timeout: LIMIT, ..Options::default() };
     let (client, mut tasks) = (Client::lazy(&options).unwrap(), JoinSet::new());
     keep_writing(&mut tasks, &client, "/registry/pods/default/web");
     keep_writing(&mut tasks, &client, HOSTILE);
@@ -109,12 +110,6 @@ async fn the_screen_shows_the_load_and_follows_keys_and_sizes() {
     pty.press("\x1b[D\x1b[D");
     pty.wait_line(&["METHOD", "PREFIX"]);
 
-    pty.resize(20, 4);
-    pty.wait_until("a tiny screen", &|pty| pty.lines()[3].starts_with("q quit"));
-    pty.resize(180, 50);
-    pty.wait_line(&["CLIENT ADDRESS", "METHOD"]);
-    pty.wait_until("a large screen", &|pty| pty.lines()[49].starts_with("q quit"));
-
     pty.press("p");
     pty.wait_line(&["PAUSED"]);
     keep_writing(&mut tasks, &client, "/later/key");
@@ -125,8 +120,15 @@ async fn the_screen_shows_the_load_and_follows_keys_and_sizes() {
     pty.press("p");
     pty.wait_line(&["/later/key"]);
 
-    pty.press("q");
-    assert_eq!(pty.end().code(), Some(0));
+    // No key follows: crossterm holds back one that comes together with a resize until the next.
+    pty.resize(20, 4);
+    pty.wait_until("a tiny screen", &|pty| pty.lines()[3].starts_with("q quit"));
+    pty.resize(180, 50);
+    pty.wait_line(&["CLIENT ADDRESS", "METHOD"]);
+    pty.wait_until("a large screen", &|pty| pty.lines()[49].starts_with("q quit"));
+
+    pty.signal(Signal::TERM);
+    assert_eq!(pty.end().code(), Some(5));
     assert!(pty.is_restored());
     assert_eq!(pty.screen().contents().trim(), "");
     let output = pty.output();
@@ -150,10 +152,12 @@ fn the_terminal_is_restored_at_every_exit() {
         assert!(!pty.is_restored() && !has_color(&pty));
         pty
     };
-    let mut pty = start();
-    pty.press("\x03");
-    assert_eq!(pty.end().code(), Some(0));
-    assert!(pty.is_restored());
+    for key in ["q", "\x03"] {
+        let mut pty = start();
+        pty.press(key);
+        assert_eq!(pty.end().code(), Some(0), "{key:?}");
+        assert!(pty.is_restored(), "{key:?}");
+    }
     for signal in [Signal::TERM, Signal::HUP, Signal::INT, Signal::QUIT] {
         let mut pty = start();
         pty.signal(signal);
@@ -181,6 +185,16 @@ fn once_and_a_dumb_terminal_get_plain_text() {
         assert!(output.starts_with("1 of 1 members") && !output.contains('\x1b'), "{output}");
         assert!(output.contains("leader"), "{output}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_limit_on_the_own_certificate_does_not_lock_out() {
+    let cluster = Cluster::start(Plan::of(1).with_mutual_tls()).await;
+    cluster.etcdctl(0, &["put", "a", &"x".repeat(100_000)]);
+    cluster.etcdctl(0, &["limit", "set", "certificate", "client", "--bytes=100"]);
+    // The response leaves a debt of a quarter of an hour.
+    cluster.etcdctl(0, &["get", "a"]);
+    printed(&arguments_in(&cluster, 0, &[]), &|text| text.starts_with("1 of 1 members"));
 }
 
 #[test]
@@ -259,6 +273,7 @@ async fn in_production_the_busiest_client_is_found_and_capped_with_a_member_down
     run("limit set user app --requests 1");
     printed(&arguments_in(&cluster, up, &["--interval=1s"]), &|text| text.contains("LIMITED/s"));
 
+    tasks.abort_all();
     let user = format!("--user={}:{}", APPLICATION.0, APPLICATION.1);
     eventually("a refusal", || {
         let (code, text) = failure(&arguments_in(&cluster, up, &[&user]));

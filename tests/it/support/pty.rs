@@ -9,7 +9,7 @@ use std::process::{Child, Command, ExitStatus};
 use rustix::fs::{OFlags, fcntl_setfl};
 use rustix::process::{Pid, Signal, kill_process};
 use rustix::pty::{OpenptFlags, ioctl_tiocgptpeer, openpt, unlockpt};
-use rustix::termios::{Winsize, tcgetattr, tcsetwinsize};
+use rustix::termios::{ControlModes, Winsize, tcgetattr, tcsetwinsize};
 
 use crate::support::wait::eventually;
 
@@ -144,7 +144,10 @@ impl Drop for Pty {
 }
 
 fn settings(master: &File) -> String {
-    format!("{:?}", tcgetattr(master).unwrap())
+    let mut settings = tcgetattr(master).unwrap();
+    // The other bits encode speeds, which have more than one encoding and are printed as numbers.
+    settings.control_modes &= ControlModes::CSIZE | ControlModes::PARENB | ControlModes::CREAD;
+    format!("{settings:?}")
 }
 
 fn size(columns: u16, rows: u16) -> Winsize {

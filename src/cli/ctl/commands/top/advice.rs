@@ -2,7 +2,8 @@
 
 use std::fmt::Write as _;
 
-use super::summary::{BYTES_PER_REQUEST, Entry, Order, Summary};
+use super::summary::{BYTES_PER_REQUEST, MemberRow, Order, Rates, Summary};
+use crate::proto::load::{ActivityResponse, Client};
 
 /// A sentence, and the command that it introduces; either may be empty.
 pub(super) fn cap_busiest(summary: &Summary, order: Order) -> (&'static str, String) {
@@ -20,7 +21,11 @@ pub(super) fn cap_busiest(summary: &Summary, order: Order) -> (&'static str, Str
         ("", certificate) => ("certificate", certificate),
         (user, _) => ("user", user),
     };
-    let (word, rate) = (shell_word(name), half_rate(client, order));
+    let is_capped = |other: &Client| {
+        let own = if kind == "user" { &other.user } else { &other.certificate };
+        own == name
+    };
+    let (word, rate) = (shell_word(name), half_rate(peak(summary, &is_capped), order));
     let command = if name.starts_with('-') {
         format!("etcdctl limit set {rate} -- {kind} {word}")
     } else {
@@ -29,9 +34,21 @@ pub(super) fn cap_busiest(summary: &Summary, order: Order) -> (&'static str, Str
     ("To cap the busiest client:", command)
 }
 
-/// The flag for half of what weighs more, requests or bytes. Each member applies a limit by itself.
-fn half_rate(client: &Entry, order: Order) -> String {
-    let peak = client.peak;
+/// The highest rates on any one member: each applies a limit by itself, to all addresses together.
+fn peak(summary: &Summary, is_capped: &dyn Fn(&Client) -> bool) -> Rates {
+    let on_member = |report: &ActivityResponse| {
+        let mut sum = Rates::default();
+        for one in report.clients.iter().filter(|one| one.client.as_ref().is_some_and(is_capped)) {
+            sum.add(Rates::of(report, one.traffic.as_ref()));
+        }
+        sum
+    };
+    let sums = summary.members.iter().filter_map(MemberRow::report).map(on_member);
+    sums.max_by(|a, b| a.weight(Order::Load).total_cmp(&b.weight(Order::Load))).unwrap_or_default()
+}
+
+/// The flag for half of what weighs more, requests or bytes.
+fn half_rate(peak: Rates, order: Order) -> String {
     let by_bytes = match order {
         Order::Load => peak.bytes() / BYTES_PER_REQUEST > peak.requests,
         Order::Requests => false,

@@ -267,7 +267,5 @@ fn latency(microseconds: u64) -> String {
 }
 
 fn bar(share: f64) -> String {
-    const EIGHTHS: [&str; 8] = ["", "▏", "▎", "▍", "▌", "▋", "▊", "▉"];
-    let eighths = (share * (BAR_WIDTH * 8) as f64).round() as usize;
-    "█".repeat(eighths / 8) + EIGHTHS[eighths % 8]
+    "■".repeat((share * BAR_WIDTH as f64).round() as usize)
 }

@@ -60,7 +60,8 @@ pub(super) struct Observed {
     pub(super) position: Option<Position>,
     /// The server's member list, and the index that it had applied before.
     pub(super) members: Option<(u64, Vec<Member>)>,
-    pub(super) reported_at: Option<Instant>,
+    /// When the state was last confirmed.
+    pub(super) updated_at: Option<Instant>,
     /// Set by the probe, and cleared by whoever reads the change.
     pub(super) is_changed: bool,
 }
@@ -92,16 +93,19 @@ impl Probe {
 
     async fn follow(&self) -> Result<Infallible, Status> {
         loop {
-            self.fetch_status().await?;
+            // This also renews an expired token.
             self.fetch_members().await;
             // Without retries, which could log in again: that needs a quorum and a voting member.
             let mut load = self.client.once().load();
             match within(self.timeout, load.activity(self.request.clone())).await {
                 Ok(reports) => tokio::select! {
                     ended = self.receive(reports.into_inner()) => return ended,
-                    never = self.refresh_members() => match never {},
+                    never = self.refresh() => match never {},
                 },
-                Err(status) if status.code() == Code::Unimplemented => self.set(State::Unsupported),
+                Err(status) if status.code() == Code::Unimplemented => {
+                    self.fetch_status().await?;
+                    self.set(State::Unsupported);
+                }
                 Err(status) => return Err(status),
             }
             tokio::time::sleep(RETRY_PAUSE.max(interval(&self.request))).await;
@@ -126,12 +130,14 @@ impl Probe {
                 committed: report.committed_index,
                 applied: report.applied_index,
             });
-            self.observed.borrow_mut().reported_at = Some(Instant::now());
             self.set(State::Reporting(Rc::new(report)));
         }
     }
 
-    async fn refresh_members(&self) -> Infallible {
+    /// Runs beside the reports, so that a rate limit on the status does not hold them up.
+    async fn refresh(&self) -> Infallible {
+        // The lag in the first reports is measured against this.
+        let _ = self.fetch_status().await;
         loop {
             tokio::time::sleep(MEMBER_LIST_INTERVAL).await;
             self.fetch_members().await;
@@ -139,7 +145,7 @@ impl Probe {
     }
 
     async fn fetch_status(&self) -> Result<(), Status> {
-        let mut maintenance = self.client.maintenance();
+        let mut maintenance = self.client.once().maintenance();
         let status = within(self.timeout, maintenance.status(StatusRequest {})).await?.into_inner();
         let header = status.header.unwrap_or_default();
         self.observed.borrow_mut().position = Some(Position {
@@ -159,6 +165,15 @@ impl Probe {
         let listed = within(self.timeout, cluster.member_list(request)).await;
         if let Ok(listed) = listed.map(Response::into_inner) {
             let mut observed = self.observed.borrow_mut();
+            // A gRPC proxy may respond without a member's header.
+            if let Some(header) = listed.header.filter(|header| header.member_id != 0) {
+                let (cluster, member) = (header.cluster_id, header.member_id);
+                observed.position.get_or_insert(Position {
+                    cluster,
+                    member,
+                    ..Position::default()
+                });
+            }
             let applied = observed.position.unwrap_or_default().applied;
             observed.members = Some((applied, listed.members));
         }
@@ -167,6 +182,7 @@ impl Probe {
     fn set(&self, state: State) {
         let mut observed = self.observed.borrow_mut();
         (observed.state, observed.is_changed) = (state, true);
+        observed.updated_at = Some(Instant::now());
     }
 }
 

@@ -20,8 +20,8 @@ use crate::proto::etcdserverpb::Member;
 use crate::proto::load::ActivityRequest;
 use crate::types::go_formats::escape;
 
-/// A report stops counting this long after two intervals.
-const GRACE: Duration = Duration::from_secs(1);
+/// A member that is silent for two intervals and this long is shown as not responding.
+const GRACE: Duration = Duration::from_secs(2);
 
 struct Source {
     url: String,
@@ -101,12 +101,12 @@ impl<'a> Sources<'a> {
         let observed = source.observed.borrow();
         let is_foreign = observed.position.is_some_and(|at| Some(at.cluster) != self.cluster());
         let max_age = self.interval() * 2 + GRACE;
-        let is_stale = observed.reported_at.is_some_and(|at| at.elapsed() > max_age);
+        let is_stale = observed.updated_at.is_some_and(|at| at.elapsed() > max_age);
         match &observed.state {
             state if is_foreign && state.is_reachable() => {
                 State::Down(format!("{} is in another cluster", source.url))
             }
-            State::Reporting(_) if is_stale => State::Unresponsive,
+            State::Reporting(_) | State::Unsupported if is_stale => State::Unresponsive,
             state => state.clone(),
         }
     }

@@ -37,7 +37,7 @@ impl Rates {
         })
     }
 
-    fn add(&mut self, other: Self) {
+    pub(super) fn add(&mut self, other: Self) {
         self.requests += other.requests;
         self.received += other.received;
         self.sent += other.sent;
@@ -70,8 +70,6 @@ pub(super) struct Entry {
     pub(super) user: String,
     pub(super) certificate: String,
     pub(super) rates: Rates,
-    /// The part of the member that serves the most of it.
-    pub(super) peak: Rates,
 }
 
 /// Entries by name, user and certificate.
@@ -84,9 +82,6 @@ impl List {
             ((entry.name.clone(), entry.user.clone(), entry.certificate.clone()), entry.rates);
         let sum = self.0.entry(key).or_insert(Entry { rates: Rates::default(), ..entry });
         sum.rates.add(rates);
-        if rates.weight(Order::Load) > sum.peak.weight(Order::Load) {
-            sum.peak = rates;
-        }
     }
 
     fn add_named(&mut self, report: &ActivityResponse, all: &[NamedTraffic]) {

@@ -91,6 +91,13 @@ fn rates_are_summed_over_members_with_their_own_intervals() {
 }
 
 #[test]
+fn the_advice_counts_all_connections_that_the_limit_would_apply_to() {
+    let clients = vec![client("a", "x", 90, 0), client("a", "y", 70, 0), client("b", "x", 80, 0)];
+    let summary = Summary::merge(vec![member(1, report(1, clients))]);
+    assert_eq!(cap_busiest(&summary, Order::Load).1, "etcdctl limit set user a --requests 80");
+}
+
+#[test]
 fn the_advice_is_one_safe_command_or_says_why_there_is_none() {
     let advice = |user, certificate| {
         let report = report(1, vec![client(user, certificate, 1, 0)]);
