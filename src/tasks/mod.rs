@@ -4,6 +4,7 @@
 //! and ends when its [`Stop`] token fires. A panic or storage error in any of them stops the
 //! process.
 
+mod fair_queue;
 mod fair_share;
 pub(crate) mod joined;
 mod requeue;
@@ -12,6 +13,7 @@ mod stop;
 mod stuck_thread;
 mod supervisor;
 
+pub(crate) use fair_queue::FairQueue;
 pub use fair_share::ClientTime;
 pub(crate) use fair_share::FairShare;
 pub(crate) use requeue::Repoll;

@@ -4,25 +4,22 @@
 //! than CPUs, the queue is bounded, and a request that does not fit is refused at once. Each client
 //! address has its own queue, so that password guessing neither blocks nor delays others.
 
-use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::thread::available_parallelism;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use parking_lot::Mutex;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::spawn_blocking;
 use zeroize::Zeroizing;
+
+use crate::tasks::FairQueue;
 
 /// The range of the bcrypt cost; each step doubles the work.
 pub const MIN_COST: u32 = 4;
 pub const MAX_COST: u32 = 31;
 /// bcrypt uses at most 72 bytes; Go's bcrypt also refuses longer passwords.
 const MAX_PASSWORD_BYTES: usize = 72;
-/// The most requests in a queue, including those being hashed.
-const MAX_QUEUED: usize = 256;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PasswordError {
@@ -66,7 +63,7 @@ impl Passwords {
             return Err(PasswordError::TooLong);
         }
         let cost = self.cost;
-        let hashed = self.hashes.run(from, move || {
+        let hashed = run(&self.hashes, from, move || {
             let hashed = bcrypt::hash(password.as_bytes(), cost);
             hashed.map_err(|_| PasswordError::Failed)
         });
@@ -83,7 +80,7 @@ impl Passwords {
     ) -> Result<bool, PasswordError> {
         let password = Zeroizing::new(password);
         let cost = self.cost;
-        let checked = self.checks.run(from, move || {
+        let checked = run(&self.checks, from, move || {
             let Some(hashed) = hashed else {
                 let _ = bcrypt::hash(password.as_bytes(), cost);
                 return Ok(false);
@@ -96,94 +93,26 @@ impl Passwords {
     }
 }
 
-/// A fair queue for the bcrypt workers. Each address, and all clients without one, may have at most
-/// `width` requests competing for a worker, so a long backlog delays only its own address.
-#[derive(Debug)]
-struct Queue {
-    width: usize,
-    workers: Arc<Semaphore>,
-    by_address: Mutex<HashMap<Option<IpAddr>, AddressQueue>>,
-}
+/// The clients of a bcrypt queue are addresses; all without one count as one.
+type Queue = FairQueue<Option<IpAddr>>;
 
-#[derive(Debug)]
-struct AddressQueue {
-    length: usize,
-    front: Arc<Semaphore>,
-}
-
-/// What a running bcrypt job holds: a worker permit, a per-client-address permit and a queue slot.
-type Permits = (OwnedSemaphorePermit, OwnedSemaphorePermit, Slot);
-
-impl Queue {
-    fn new(workers: usize) -> Arc<Self> {
-        let by_address = Mutex::default();
-        Arc::new(Self { width: workers, workers: Arc::new(Semaphore::new(workers)), by_address })
-    }
-
-    /// Waits for a worker, then runs `work` on a blocking thread.
-    async fn run<T: Send + 'static>(
-        self: &Arc<Self>,
-        from: Option<IpAddr>,
-        work: impl FnOnce() -> Result<T, PasswordError> + Send + 'static,
-    ) -> Result<T, PasswordError> {
-        let permit = self.acquire(from).await?;
-        // The permits move into the closure, because the work continues if the client disconnects.
-        let done = spawn_blocking(move || {
-            let _held = permit;
-            work()
-        });
-        done.await.map_err(|_| PasswordError::Failed)?
-    }
-
-    async fn acquire(self: &Arc<Self>, from: Option<IpAddr>) -> Result<Permits, PasswordError> {
-        let (slot, front) = self.slot(from).ok_or(PasswordError::Busy)?;
-        let front = front.acquire_owned().await.map_err(|_| PasswordError::Failed)?;
-        let permit = Arc::clone(&self.workers).acquire_owned().await;
-        Ok((permit.map_err(|_| PasswordError::Failed)?, front, slot))
-    }
-
-    /// Reserves a bcrypt queue slot for a client address and returns that address's semaphore. An
-    /// address gets another slot only while it holds fewer than remain free.
-    fn slot(self: &Arc<Self>, from: Option<IpAddr>) -> Option<(Slot, Arc<Semaphore>)> {
-        let mut by_address = self.by_address.lock();
-        let taken: usize = by_address.values().map(|own_queue| own_queue.length).sum();
-        let own = by_address.get(&from).map_or(0, |own_queue| own_queue.length);
-        if own >= MAX_QUEUED.saturating_sub(taken) {
-            return None;
-        }
-        let own_queue = by_address.entry(from).or_insert_with(|| AddressQueue {
-            length: 0,
-            front: Arc::new(Semaphore::new(self.width)),
-        });
-        own_queue.length += 1;
-        Some((Slot { queue: Arc::clone(self), from }, Arc::clone(&own_queue.front)))
-    }
-}
-
-/// A request's place in a bounded bcrypt queue, released on drop.
-struct Slot {
-    queue: Arc<Queue>,
+/// Waits for a worker, then runs `work` on a blocking thread.
+async fn run<T: Send + 'static>(
+    queue: &Arc<Queue>,
     from: Option<IpAddr>,
-}
-
-impl Drop for Slot {
-    fn drop(&mut self) {
-        let mut by_address = self.queue.by_address.lock();
-        if let Some(own_queue) = by_address.get_mut(&self.from) {
-            own_queue.length -= 1;
-            if own_queue.length == 0 {
-                by_address.remove(&self.from);
-            }
-        }
-    }
+    work: impl FnOnce() -> Result<T, PasswordError> + Send + 'static,
+) -> Result<T, PasswordError> {
+    let permit = queue.acquire(from).await.ok_or(PasswordError::Busy)?;
+    // The permit moves into the closure, because the work continues if the client disconnects.
+    let done = spawn_blocking(move || {
+        let _held = permit;
+        work()
+    });
+    done.await.map_err(|_| PasswordError::Failed)?
 }
 
 #[cfg(test)]
 mod tests {
-    use std::pin::pin;
-
-    use futures::poll;
-
     use super::*;
 
     fn address(last: u8) -> Option<IpAddr> {
@@ -215,24 +144,11 @@ mod tests {
         let passwords = Passwords::new(4);
         let (guesser, other) = (address(1), address(2));
         let guesses: Vec<_> = std::iter::from_fn(|| passwords.checks.slot(guesser)).collect();
-        assert_eq!(guesses.len(), MAX_QUEUED / 2);
         let check = |from| passwords.verify(from, "a".to_owned(), None);
         assert_eq!(check(guesser).await, Err(PasswordError::Busy));
         assert_eq!(check(other).await, Ok(false));
         assert!(passwords.hash(guesser, "a".to_owned()).await.is_ok(), "that is for root alone");
         drop(guesses);
         assert_eq!(check(guesser).await, Ok(false));
-        assert!(passwords.checks.by_address.lock().is_empty());
-    }
-
-    #[tokio::test]
-    async fn a_long_queue_of_one_address_does_not_delay_others() {
-        let queue = Queue::new(1);
-        let guess = queue.acquire(address(1)).await.unwrap();
-        let mut next = pin!(queue.acquire(address(1)));
-        let mut other = pin!(queue.acquire(address(2)));
-        assert!(poll!(next.as_mut()).is_pending() && poll!(other.as_mut()).is_pending());
-        drop(guess);
-        assert!(poll!(next.as_mut()).is_pending() && poll!(other.as_mut()).is_ready());
     }
 }

@@ -283,6 +283,16 @@ pub fn too_many_alarms(limit: usize) -> Status {
     ))
 }
 
+pub fn above_max(name: &str, value: usize, max: usize) -> Status {
+    Status::invalid_argument(format!("etcdserver: {name} is {value}, and may be at most {max}"))
+}
+
+pub fn too_many_walks() -> Status {
+    Status::resource_exhausted(
+        "etcdserver: too many calls of du or ls are waiting; try again later",
+    )
+}
+
 pub fn internal(error: &impl std::fmt::Display) -> Status {
     Status::internal(format!("etcdserver: {error}"))
 }

@@ -27,7 +27,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use http::{Extensions, HeaderMap, Request, StatusCode};
-use tokio::sync::{Semaphore, watch as channel};
+use tokio::sync::watch as channel;
 use tonic::Status;
 
 use audit::Auditor;
@@ -90,8 +90,7 @@ struct Shared {
     budget: Budget,
     read_latency: ReadLatency,
     abandoned: AbandonedWaits,
-    /// Limits concurrent calls of `Usage` and `List`.
-    walks: Arc<Semaphore>,
+    walks: usage::Walks,
     /// True after [`LEADERLESS_CHECKS`] checks without a leader.
     leaderless: channel::Receiver<bool>,
     /// True while a CORRUPT alarm names this member.
@@ -119,7 +118,7 @@ impl Grpc {
             budget,
             read_latency,
             abandoned,
-            walks: Arc::new(Semaphore::new(usage::MAX_WALKS)),
+            walks: usage::Walks::new(),
             leaderless,
             corrupt,
             serving,

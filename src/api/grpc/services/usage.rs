@@ -1,6 +1,7 @@
 //! `Usage` and `List` of the `Load` service: walks over the part of the key index that the caller
 //! may read.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use tokio::sync::oneshot;
@@ -14,10 +15,26 @@ use crate::api::{errors, header};
 use crate::proto::load::{ListRequest, ListResponse, UsageRequest, UsageResponse};
 use crate::state::usage::{MAX_DEPTH, MAX_LIMIT, MAX_SEPARATOR_BYTES};
 use crate::state::{Demand, Reader};
+use crate::tasks::FairQueue;
 use crate::types::range::KeyRange;
 
-/// Max concurrent walks. Each occupies a blocking thread.
-pub(crate) const MAX_WALKS: usize = 2;
+/// Max concurrent walks of each method. Each occupies a blocking thread.
+const MAX_WALKS: usize = 2;
+
+/// The clients of a queue are users, and addresses while authentication is off.
+type Queue = FairQueue<(Option<Arc<str>>, Option<IpAddr>)>;
+
+/// The methods have separate queues, as a `Usage` takes far longer than a `List`.
+pub(crate) struct Walks {
+    usage: Arc<Queue>,
+    list: Arc<Queue>,
+}
+
+impl Walks {
+    pub(crate) fn new() -> Self {
+        Self { usage: Queue::new(MAX_WALKS), list: Queue::new(MAX_WALKS) }
+    }
+}
 
 pub(crate) async fn usage(
     shared: Arc<Shared>,
@@ -30,7 +47,7 @@ pub(crate) async fn usage(
     wait_until_current(&shared.backend, request.serializable).await?;
     // The receiver is dropped with this future, when the client cancels or its deadline passes.
     let (call, _running) = oneshot::channel::<()>();
-    let response = walk(&shared, &credentials, move |reader, permitted| {
+    let response = walk(&shared, &shared.walks.usage, &credentials, move |reader, permitted| {
         reader.usage(&request, permitted, || call.is_closed())
     });
     let response = response.await?.ok_or_else(errors::stopped)?;
@@ -44,29 +61,28 @@ pub(crate) async fn list(
 ) -> Result<ListResponse, Status> {
     at_most("the separator's length", request.separator.len(), MAX_SEPARATOR_BYTES)?;
     wait_until_current(&shared.backend, request.serializable).await?;
-    let response =
-        walk(&shared, &credentials, move |reader, permitted| reader.list(&request, permitted));
+    let response = walk(&shared, &shared.walks.list, &credentials, move |reader, permitted| {
+        reader.list(&request, permitted)
+    });
     let response = response.await?.map_err(|error| errors::of_read(&error))?;
     Ok(ListResponse { header: header::complete(&shared.backend, response.header), ..response })
 }
 
 fn at_most(name: &str, value: usize, max: usize) -> Result<(), Status> {
-    if value <= max {
-        return Ok(());
-    }
-    Err(Status::invalid_argument(format!(
-        "etcdserver: {name} is {value}, and may be at most {max}"
-    )))
+    if value <= max { Ok(()) } else { Err(errors::above_max(name, value, max)) }
 }
 
 /// Runs `read` on the blocking pool, with the key ranges that the caller may read.
 async fn walk<T: Send + 'static>(
     shared: &Shared,
+    queue: &Arc<Queue>,
     credentials: &CallCredentials,
     read: impl FnOnce(&Reader, &[KeyRange]) -> T + Send + 'static,
 ) -> Result<T, Status> {
     let backend = &shared.backend;
-    let permit = Arc::clone(&shared.walks).acquire_owned().await.map_err(|_| errors::stopped())?;
+    let user = credentials.user(backend);
+    let address = credentials.address().filter(|_| user.is_none());
+    let permit = queue.acquire((user, address)).await.ok_or_else(errors::too_many_walks)?;
     let admitted = credentials.admit(shared, Demand::Authenticated).await?;
     let caller = credentials.resolve(backend).await?;
     let permitted = backend.reader.auth().readable(&caller).map_err(errors::of_apply)?;
