@@ -55,7 +55,7 @@ async fn a_token_of_one_member_holds_on_all_and_a_change_through_one_counts_on_a
 async fn a_member_that_is_sent_the_whole_state_knows_the_users() {
     let flags =
         ["--bcrypt-cost=4", "--snapshot-count=50", "--experimental-snapshot-catchup-entries=10"];
-    let mut cluster = Cluster::start(Plan::of(3).flags(&flags)).await;
+    let mut cluster = Cluster::start(Plan::of(3).steady().flags(&flags)).await;
     let follower = cluster.follower().await;
     let others: Vec<usize> = (0..3).filter(|member| *member != follower).collect();
     let urls: Vec<String> = cluster.members.iter().map(|member| member.client_url()).collect();

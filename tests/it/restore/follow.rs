@@ -92,7 +92,7 @@ fn each_member_of_a_new_cluster_follows_on_its_own() {
     let real = Kind::Reference(reference::patched());
     let source = start(&real);
     populate(&real, source.address());
-    let mut cluster = Cluster::found(Plan::of(3));
+    let mut cluster = Cluster::found(Plan::of(3).steady());
     let everybody = format!("--initial-cluster={}", cluster.entries(0..3));
     let mut followers = Vec::new();
     for member in &cluster.members {

@@ -208,7 +208,7 @@ fn a_restored_server_responds_like_the_saved_one() {
 #[ignore = "needs real etcd"]
 fn a_restored_cluster_of_three_serves() {
     let (real, saved) = snapshot();
-    let mut cluster = Cluster::found(Plan::of(3));
+    let mut cluster = Cluster::found(Plan::of(3).steady());
     let everybody = cluster.entries(0..3);
     let mut newest = 0;
     for member in &cluster.members {
