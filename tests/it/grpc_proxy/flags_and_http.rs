@@ -28,7 +28,10 @@ async fn metrics_and_health_are_there() {
                 get(address, "/proxy/metrics").body.contains("etcd_grpc_proxy_cache_hits_total 0")
             );
             for path in ["/health", "/proxy/health"] {
-                assert_eq!(get(address, path).body, "{\"health\":\"true\",\"reason\":\"\"}");
+                // The proxy gives the cluster one second to respond.
+                let healthy = async || Some(get(address, path)).filter(|it| it.status == 200);
+                let health = comes_true(path, healthy).await;
+                assert_eq!(health.body, "{\"health\":\"true\",\"reason\":\"\"}");
             }
             assert_eq!(get(address, "/version").status, 404);
         }

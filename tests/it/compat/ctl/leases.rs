@@ -400,7 +400,7 @@ fn lock_forwards_sigterm_and_warns_when_the_lock_is_lost() {
     running.signal("TERM");
     assert_eq!(running.wait_end().code(), Some(7), "{:?}", running.output());
     assert!(keys(&server, "l/").is_empty());
-    let script = "lock l --ttl=2 -- /bin/sh -c 'while [ ! -e done ]; do sleep 0.1; done'";
+    let script = "lock l --ttl=6 -- /bin/sh -c 'while [ ! -e done ]; do sleep 0.1; done'";
     let mut running = start(&Kind::Ours, &server, script);
     wait_for_keys(&server, "l/", 1);
     let key = keys(&server, "l/").remove(0);
