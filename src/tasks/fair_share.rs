@@ -26,8 +26,12 @@ const MIN_BUSY: u32 = 20;
 /// falls in each other period. It dominates from this score on, so one odd period changes nothing.
 const DOMINANT_SCORE: u32 = 3;
 const MAX_SCORE: u32 = DOMINANT_SCORE + 1;
-/// How long other connections count as active after their last work.
-const ACTIVE: Duration = Duration::from_secs(1);
+/// Each call of another connection earns this much credit, which time uses up. Others are active
+/// above [`ACTIVE_CREDIT`]: with more than five calls a second, and for a second afterwards. So
+/// watchers, pings and health checks cost a busy connection nothing.
+const CALL_CREDIT: Duration = Duration::from_millis(200);
+const ACTIVE_CREDIT: Duration = Duration::from_secs(1);
+const MAX_CREDIT: Duration = Duration::from_secs(2);
 
 /// The blocking jobs that a flooding connection may run at a time: half of the cores.
 static MAX_JOBS: LazyLock<usize> =
@@ -40,20 +44,48 @@ tokio::task_local! {
 /// The time that a server has spent on all its client connections; clones share it.
 #[derive(Clone)]
 pub struct ClientTime {
-    nanos: Arc<AtomicU64>,
+    totals: Arc<Totals>,
     on_flood: Arc<dyn Fn(Duration) + Send + Sync>,
+}
+
+#[derive(Debug, Default)]
+struct Totals {
+    nanos: AtomicU64,
+    calls: AtomicU64,
+}
+
+impl Totals {
+    fn add(&self, spent: Spent) {
+        self.nanos.fetch_add(spent.nanos, Ordering::Relaxed);
+        if spent.calls > 0 {
+            self.calls.fetch_add(spent.calls, Ordering::Relaxed);
+        }
+    }
+
+    fn get(&self) -> Spent {
+        Spent {
+            nanos: self.nanos.load(Ordering::Relaxed),
+            calls: self.calls.load(Ordering::Relaxed),
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Spent {
+    nanos: u64,
+    calls: u64,
 }
 
 impl fmt::Debug for ClientTime {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.debug_struct("ClientTime").field("nanos", &self.nanos).finish_non_exhaustive()
+        formatter.debug_struct("ClientTime").field("totals", &self.totals).finish_non_exhaustive()
     }
 }
 
 impl ClientTime {
     /// `on_flood` gets the length of each period in which a connection has flooded.
     pub(crate) fn new(on_flood: impl Fn(Duration) + Send + Sync + 'static) -> Self {
-        Self { nanos: Arc::default(), on_flood: Arc::new(on_flood) }
+        Self { totals: Arc::default(), on_flood: Arc::new(on_flood) }
     }
 
     /// Runs the task of a connection and accounts for its time. While it floods, the worker runs
@@ -83,6 +115,8 @@ impl ClientTime {
 pub(crate) struct FairShare {
     all: ClientTime,
     period: Mutex<Period>,
+    /// The calls that are not in the period yet.
+    new_calls: AtomicU64,
     dominates: AtomicBool,
     floods: AtomicBool,
     jobs: Arc<Semaphore>,
@@ -91,21 +125,23 @@ pub(crate) struct FairShare {
 #[derive(Debug)]
 struct Period {
     began: Instant,
-    /// The time of all connections when the period began, in nanoseconds.
-    all_before: u64,
-    own: u64,
+    /// The totals of all connections when the period began.
+    all_before: Spent,
+    own: Spent,
     score: u32,
-    /// The end of the last period in which another connection did some work.
-    others_active: Option<Instant>,
+    /// See [`CALL_CREDIT`].
+    others_credit: Duration,
 }
 
 impl FairShare {
     fn new(all: ClientTime, now: Instant) -> Self {
-        let all_before = all.nanos.load(Ordering::Relaxed);
-        let period = Period { began: now, all_before, own: 0, score: 0, others_active: None };
+        let (all_before, own) = (all.totals.get(), Spent::default());
+        let period =
+            Period { began: now, all_before, own, score: 0, others_credit: Duration::ZERO };
         Self {
             all,
             period: Mutex::new(period),
+            new_calls: AtomicU64::new(0),
             dominates: AtomicBool::new(false),
             floods: AtomicBool::new(false),
             jobs: Arc::new(Semaphore::new(*MAX_JOBS)),
@@ -120,6 +156,11 @@ impl FairShare {
     /// Whether the running task is that of a client connection that [floods](Self::floods).
     pub(crate) fn current_floods() -> bool {
         CURRENT.try_with(|share| share.floods()).unwrap_or(false)
+    }
+
+    /// Counts a call of the client connection whose task is running, if any.
+    pub(crate) fn count_call() {
+        let _ = CURRENT.try_with(|share| share.new_calls.fetch_add(1, Ordering::Relaxed));
     }
 
     /// Whether the connection is busy, and takes twice the time of all others. Its work goes last.
@@ -142,15 +183,17 @@ impl FairShare {
 
     fn spend(&self, began: Instant, now: Instant) {
         let took = now.saturating_duration_since(began).as_nanos();
-        let took = u64::try_from(took).unwrap_or(u64::MAX);
+        let nanos = u64::try_from(took).unwrap_or(u64::MAX);
+        let calls = self.new_calls.swap(0, Ordering::Relaxed);
         let mut period = self.period.lock();
-        let all = self.all.nanos.fetch_add(took, Ordering::Relaxed).wrapping_add(took);
-        period.own = period.own.saturating_add(took);
+        self.all.totals.add(Spent { nanos, calls });
+        period.own.nanos = period.own.nanos.saturating_add(nanos);
+        period.own.calls += calls;
         let length = now.saturating_duration_since(period.began);
         if length >= PERIOD {
-            period.end(all, now);
+            period.end(self.all.totals.get(), now);
             let dominates = period.score >= DOMINANT_SCORE;
-            let others_active = period.others_active.is_some_and(|last| now < last + ACTIVE);
+            let others_active = period.others_credit > ACTIVE_CREDIT;
             self.dominates.store(dominates, Ordering::Relaxed);
             self.floods.store(dominates && others_active, Ordering::Relaxed);
             if self.floods() {
@@ -181,21 +224,22 @@ impl FairShare {
 }
 
 impl Period {
-    /// Scores the period and begins the next. `all` is the time of all connections so far.
-    fn end(&mut self, all: u64, now: Instant) {
+    /// Scores the period and begins the next. `all` has the totals of all connections.
+    fn end(&mut self, all: Spent, now: Instant) {
         let length = now.saturating_duration_since(self.began);
-        let others = all.wrapping_sub(self.all_before).saturating_sub(self.own);
-        if Duration::from_nanos(self.own) >= length / MIN_BUSY && self.own / 2 >= others {
+        let (own, before) = (self.own, self.all_before);
+        let others = all.nanos.wrapping_sub(before.nanos).saturating_sub(own.nanos);
+        if Duration::from_nanos(own.nanos) >= length / MIN_BUSY && own.nanos / 2 >= others {
             self.score = (self.score + 1).min(MAX_SCORE);
         } else {
             // A period ends with work, so after a pause it stands for many.
             let periods = u32::try_from(length.as_nanos() / PERIOD.as_nanos()).unwrap_or(u32::MAX);
             self.score = self.score.saturating_sub(periods);
         }
-        if others > 0 {
-            self.others_active = Some(now);
-        }
-        (self.began, self.all_before, self.own) = (now, all, 0);
+        let calls = all.calls.wrapping_sub(before.calls).saturating_sub(own.calls);
+        let earned = CALL_CREDIT.saturating_mul(u32::try_from(calls).unwrap_or(u32::MAX));
+        self.others_credit = (self.others_credit + earned).saturating_sub(length).min(MAX_CREDIT);
+        (self.began, self.all_before, self.own) = (now, all, Spent::default());
     }
 }
 
@@ -216,114 +260,4 @@ impl Job {
 }
 
 #[cfg(test)]
-mod tests {
-    use std::pin::pin;
-
-    use futures::FutureExt;
-
-    use super::*;
-
-    /// Connections of one server, in a time of their own.
-    struct Server {
-        shares: Vec<FairShare>,
-        now: Instant,
-    }
-
-    impl Server {
-        fn new(connections: usize) -> Self {
-            let (all, now) = (ClientTime::new(drop), Instant::now());
-            let shares = (0..connections).map(|_| FairShare::new(all.clone(), now)).collect();
-            Self { shares, now }
-        }
-
-        /// Lets periods pass in which each connection is busy for so many percent of the time.
-        fn pass(&mut self, periods: u32, percents: &[u32]) {
-            for _ in 0..periods * 10 {
-                self.now += PERIOD / 10;
-                let busy = self.shares.iter().zip(percents).filter(|(_, percent)| **percent > 0);
-                for (share, percent) in busy {
-                    share.spend(self.now - PERIOD / 1000 * *percent, self.now);
-                }
-            }
-        }
-
-        fn verdict(&self, connection: usize) -> (bool, bool) {
-            (self.shares[connection].dominates(), self.shares[connection].floods())
-        }
-    }
-
-    #[test]
-    fn a_busy_connection_floods_only_while_another_is_active() {
-        let mut server = Server::new(2);
-        server.pass(10, &[90, 0]);
-        assert_eq!(server.verdict(0), (true, false));
-        server.pass(1, &[90, 1]);
-        assert_eq!((server.verdict(0), server.verdict(1)), ((true, true), (false, false)));
-        server.pass(10, &[90, 0]);
-        assert_eq!(server.verdict(0), (true, true), "the other may send again");
-        server.pass(12, &[90, 0]);
-        assert_eq!(server.verdict(0), (true, false));
-    }
-
-    #[test]
-    fn equal_and_light_connections_never_dominate() {
-        for percents in [&[60, 40][..], &[25; 8], &[4, 1]] {
-            let mut server = Server::new(percents.len());
-            for _ in 0..20 {
-                server.pass(1, percents);
-                assert!(!server.shares.iter().any(FairShare::dominates), "{percents:?}");
-            }
-        }
-    }
-
-    #[test]
-    fn one_odd_period_changes_nothing_and_a_pause_ends_the_flood() {
-        let mut server = Server::new(2);
-        server.pass(2, &[90, 1]);
-        assert_eq!(server.verdict(0), (false, false), "a burst");
-        server.pass(10, &[90, 1]);
-        server.pass(1, &[50, 50]);
-        assert_eq!(server.verdict(0), (true, true));
-        server.pass(10, &[90, 1]);
-        server.pass(100, &[0, 1]);
-        server.pass(1, &[1, 1]);
-        assert_eq!(server.verdict(0), (false, false));
-    }
-
-    #[test]
-    fn only_a_flood_waits_for_its_jobs() {
-        let share = FairShare::fixed(true, false);
-        let start = || Arc::clone(&share).job().now_or_never();
-        let unlimited: Option<Vec<Job>> = (0..=*MAX_JOBS).map(|_| start()).collect();
-        assert!(unlimited.is_some());
-        share.set(true, true);
-        let mut running: Vec<Job> = std::iter::from_fn(start).collect();
-        assert_eq!(running.len(), *MAX_JOBS);
-        assert_eq!(running.pop().unwrap().run(|| 7), 7);
-        assert!(start().is_some());
-    }
-
-    #[tokio::test]
-    async fn a_flood_lets_other_tasks_run_however_often_it_is_woken() {
-        let turns = AtomicU64::new(0);
-        let connection = pin!(poll_fn(|context| {
-            let share = FairShare::current().unwrap();
-            // A period that never ends keeps the verdict.
-            share.period.lock().began += 3600 * ACTIVE;
-            share.set(true, true);
-            turns.fetch_add(1, Ordering::Relaxed);
-            context.waker().wake_by_ref();
-            std::task::Poll::<()>::Pending
-        }));
-        let time = ClientTime::new(drop);
-        let mut running = pin!(time.run(connection));
-        for expected in 1..4 {
-            for _ in 0..5 {
-                assert!(futures::poll!(&mut running).is_pending());
-            }
-            assert_eq!(turns.load(Ordering::Relaxed), expected);
-            yield_now().await;
-        }
-        assert!(FairShare::current().is_none() && !FairShare::current_floods());
-    }
-}
+mod tests;

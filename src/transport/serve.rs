@@ -32,7 +32,7 @@ use super::socket::listener::Bound;
 use super::socket::stream::Stream;
 use super::tls::client_expiry::ExpiryGuard;
 use super::tls::credentials::Credentials;
-use crate::tasks::{ClientTime, Stage, Stop, Supervisor};
+use crate::tasks::{ClientTime, FairShare, Stage, Stop, Supervisor};
 use crate::telemetry::rate_limited_log::RateLimitedLog;
 
 /// The pause after `accept` failed for lack of file descriptors or memory.
@@ -292,7 +292,9 @@ struct Extensions {
 }
 
 impl Extensions {
+    /// Prepares a request for the service, and counts it.
     fn insert_into<B>(&self, mut request: Request<B>) -> Request<B> {
+        FairShare::count_call();
         request.extensions_mut().insert(self.identity.clone());
         request.extensions_mut().insert(self.account.clone());
         request

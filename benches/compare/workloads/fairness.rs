@@ -66,16 +66,18 @@ pub(crate) async fn run(
     let rate = |(before, began): (u64, Instant)| {
         (done.load(Ordering::Relaxed) - before) as f64 / began.elapsed().as_secs_f64()
     };
+    // The watchers' past is written first.
+    while done.load(Ordering::Relaxed) == 0 {
+        check(&mut flooding)?;
+        sleep(PAUSE).await;
+    }
     sleep(scale.warm_up).await;
     let began = count();
     sleep(scale.length / 2).await;
     let (alone, began) = (rate(began), count());
     let loaded = modest(&wire.target, scale).await?;
     let beside = rate(began);
-    if let Some(ended) = flooding.try_join_next() {
-        let Err(error) = ended?;
-        return Err(format!("the flood has ended: {error}").into());
-    }
+    check(&mut flooding)?;
     Ok(Sample::from([
         (Figure::QuietPutP99, quiet.put),
         (Figure::LoadedPutP99, loaded.put),
@@ -92,6 +94,12 @@ pub(crate) async fn run(
 
 /// How a sender of a flood ends.
 type Failure = Result<Infallible, Error>;
+
+fn check(senders: &mut JoinSet<Failure>) -> Result<(), Error> {
+    let Some(ended) = senders.try_join_next() else { return Ok(()) };
+    let Err(error) = ended?;
+    Err(format!("the flood has ended: {error}").into())
+}
 
 impl Flood {
     /// Starts `in_flight` senders on one connection, which count their operations in `done`.

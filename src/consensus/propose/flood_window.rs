@@ -15,9 +15,9 @@ use crate::proto::internal::request::Op;
 
 /// The window holds one small put for each such part of a commit's latency. A put takes less, so a
 /// larger window cannot feed its own growth.
-const TIME_PER_PUT: Duration = Duration::from_micros(40);
+const TIME_PER_PUT: Duration = Duration::from_micros(100);
 /// The smallest window, in small puts.
-pub(super) const MIN_WINDOW: usize = 16;
+pub(super) const MIN_WINDOW: usize = 8;
 /// The bytes, and the operations of a transaction, that are as much work as a small put.
 const BYTES_PER_PUT: usize = 4 << 10;
 const OPS_PER_PUT: usize = 4;
@@ -112,7 +112,7 @@ mod tests {
         };
         assert_eq!(commit(100, 300), MIN_WINDOW);
         assert_eq!(commit(1, 1_000_000), MIN_WINDOW);
-        assert_eq!(commit(100, 20_000), 500);
+        assert_eq!(commit(100, 20_000), 200);
         assert_eq!(commit(1, 300), MIN_WINDOW);
     }
 

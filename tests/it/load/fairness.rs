@@ -35,9 +35,9 @@ impl Flood {
     /// The requests in flight, and how many must succeed while the modest client is at work.
     fn size(self) -> (usize, usize) {
         match self {
-            Self::Puts => (500, 4_000),
-            Self::Ranges => (16, 200),
-            Self::Watches => (4, 24),
+            Self::Puts => (300, 2_000),
+            Self::Ranges => (16, 100),
+            Self::Watches => (4, 12),
         }
     }
 
