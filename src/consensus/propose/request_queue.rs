@@ -23,6 +23,9 @@ pub(crate) const MAX_BATCH_REQUESTS: usize = 256;
 pub(crate) const MAX_BATCH_BYTES: usize = 1024 * 1024;
 /// How long a request may be held back in favour of other connections. Far below its timeout.
 const MAX_DELAY: Duration = Duration::from_secs(1);
+/// How long a flood stays within its window after a write of another connection. Readers do not
+/// count: the window costs much throughput, and they do not wait for the log.
+const WINDOW_LASTS: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
 pub(crate) struct Queued {
@@ -46,6 +49,8 @@ struct State {
     /// in `requests`.
     dominant: Option<Arc<FairShare>>,
     behind: VecDeque<Queued>,
+    /// When the last request of a connection that does not dominate began.
+    other_write: Option<Instant>,
     closed: bool,
 }
 
@@ -58,7 +63,17 @@ impl State {
             self.requests.append(&mut self.behind);
             self.dominant = dominates.then_some(from);
         }
-        if dominates { self.behind.push_back(queued) } else { self.requests.push_back(queued) }
+        if dominates {
+            self.behind.push_back(queued);
+        } else {
+            self.other_write = Some(queued.waiter.since());
+            self.requests.push_back(queued);
+        }
+    }
+
+    fn needs_window(&self) -> bool {
+        self.dominant.as_deref().is_some_and(FairShare::floods)
+            && self.other_write.is_some_and(|last| Instant::now() < last + WINDOW_LASTS)
     }
 }
 
@@ -155,7 +170,7 @@ impl Queue {
         let mut window = None;
         if is_overdue && batch.is_full() {
             state.requests.append(&mut state.behind);
-        } else if !is_overdue && state.dominant.as_deref().is_some_and(FairShare::floods) {
+        } else if !is_overdue && state.needs_window() {
             let cost = batch.fill(&mut state.behind, self.window.free());
             window = (cost > 0).then(|| self.window.take(cost, &self.filled));
         } else {

@@ -80,8 +80,11 @@ fn a_lone_busy_connection_gets_full_batches_and_a_newcomer_goes_first() {
 fn a_flood_waits_until_its_batch_is_applied_while_others_pass() {
     let mut queue = Numbered::new();
     queue.push(&FairShare::fixed(true, true), 0..1000);
+    assert_eq!(queue.take().0, Vec::from_iter(0..MAX_BATCH_REQUESTS), "nobody else writes");
+    queue.push(&modest(), [4000]);
     let (batch, in_flight) = queue.take();
-    assert_eq!(batch, Vec::from_iter(0..MIN_WINDOW));
+    let next = MAX_BATCH_REQUESTS + MIN_WINDOW;
+    assert_eq!(batch, Vec::from_iter([4000].into_iter().chain(MAX_BATCH_REQUESTS..next)));
     assert!(queue.take().0.is_empty());
     queue.push(&modest(), [5000]);
     assert_eq!(queue.take().0, [5000]);
@@ -89,7 +92,7 @@ fn a_flood_waits_until_its_batch_is_applied_while_others_pass() {
     assert!(queue.queue.filled().now_or_never().is_none());
     drop(in_flight);
     assert!(queue.queue.filled().now_or_never().is_some(), "the batcher is woken");
-    assert_eq!(queue.drain(), Vec::from_iter(MIN_WINDOW..1000));
+    assert_eq!(queue.drain(), Vec::from_iter(next..1000));
 }
 
 #[test]
@@ -123,6 +126,8 @@ fn a_connection_keeps_its_order_whatever_the_verdicts() {
 #[test]
 fn an_overdue_flood_is_neither_held_back_nor_starved() {
     let mut queue = Numbered::new();
+    queue.push(&modest(), [5000]);
+    assert_eq!(queue.take().0, [5000]);
     queue.since = Instant::now().checked_sub(2 * MAX_DELAY).unwrap();
     queue.push(&FairShare::fixed(true, true), 0..300);
     assert_eq!(queue.take().0.len(), MAX_BATCH_REQUESTS);

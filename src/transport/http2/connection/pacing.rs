@@ -21,8 +21,8 @@ use crate::transport::socket::forward::forward_ends;
 const FRAMES_PER_TURN: usize = 1024;
 
 /// A short turn reads, produces and writes only so much: a few hundred microseconds of work.
-const SHORT_TURN_FRAMES: usize = 16;
-const SHORT_TURN_PRODUCED: usize = 16 << 10;
+const SHORT_TURN_FRAMES: usize = 32;
+const SHORT_TURN_PRODUCED: usize = 32 << 10;
 const SHORT_TURN_WRITTEN: usize = 64 << 10;
 /// What a chunk of a response counts as at least.
 const MIN_CHUNK_BYTES: usize = 2 << 10;
