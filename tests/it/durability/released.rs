@@ -9,12 +9,14 @@ use std::process::Command;
 
 use etcd::proto::etcdserverpb::RangeRequest;
 use etcd::proto::load::UsageRequest;
+use etcd::proto::load::subject::Kind as SubjectKind;
 use etcd::state::mvcc::checkpoint;
 use etcd::state::{Machine, Options};
 use etcd::storage::datadir::DataDir;
 use etcd::storage::engine::{self, Engine};
 use etcd::telemetry::metrics::Registry;
 use etcd::types::range::KeyRange;
+use tempfile::TempDir;
 
 use crate::support::hardened::{OLD_KEYS, key_file};
 use crate::support::process::Process;
@@ -25,6 +27,8 @@ const MORE_STORES: &str = "../shared/released";
 
 /// The one store that is encrypted, under test key 1.
 const ENCRYPTED: &str = "format-2/encrypted.tgz";
+
+const WITH_LIMITS: &str = "format-1-limits/killed.tgz";
 
 const ONE: &str = "revision 166 compacted at 60, 102 keys with hash 56839531; leases \
                    [\"619fa29f2bd04201 of 86400 s with 1 keys\", \"619fa29f2bd04202 of 864000000 s with 0 keys\"]; \
@@ -127,6 +131,34 @@ fn stores_of_released_versions_open_whole() {
     }
 }
 
+/// Each limit of a stopped member's state: its subject, whether it only logs, and its requests and
+/// bytes per second, quota and used bytes.
+fn limits(data: &Path) -> Vec<(SubjectKind, bool, [u64; 4])> {
+    let data = DataDir::open(data, None).unwrap();
+    let engine = Engine::open(&data.state(), &engine::Options::default()).unwrap();
+    let (_machine, reader) = Machine::open(engine, &Options::default(), &Registry::new()).unwrap();
+    let limits = reader.limit_statuses().1.into_iter().map(|status| {
+        let (it, used) = (status.limit.unwrap(), status.used_bytes);
+        let numbers = [it.requests_per_second, it.bytes_per_second, it.quota_bytes, used];
+        (it.subject.unwrap().kind.unwrap(), it.log_only, numbers)
+    });
+    limits.collect()
+}
+
+/// Beyond its state, the WAL of this store deletes a limit, sets one, and has a put that each quota
+/// refuses.
+#[test]
+fn a_released_store_has_the_limits_of_its_state_and_of_its_wal() {
+    let unpacked = unpack(&Path::new(env!("CARGO_MANIFEST_DIR")).join(STORES).join(WITH_LIMITS));
+    let data = unpacked.path().join("data");
+    let ann = (SubjectKind::User("ann".into()), false, [100, 0, 0, 0]);
+    let app = (SubjectKind::Certificate("app".into()), true, [0, 2000, 0, 0]);
+    let first = (SubjectKind::Prefix("/a/".into()), false, [0, 0, 10, 10]);
+    let second = (SubjectKind::Prefix("/b/".into()), false, [0, 0, 8, 5]);
+    assert_eq!(limits(&data), [ann, app.clone(), first.clone()]);
+    assert_eq!(limits(&served(&data, None)), [app, first, second]);
+}
+
 /// Asserts that `etcdutl wal` accepts the WAL of a store, and dumps it up to its last entry.
 fn inspect_wal(data: &Path, key: Option<&str>) {
     let run = |command: &str| -> Vec<serde_json::Value> {
@@ -146,14 +178,19 @@ fn inspect_wal(data: &Path, key: Option<&str>) {
     assert!(lines.iter().all(|line| line["type"] != "Unknown"), "{lines:?}");
 }
 
+fn unpack(store: &Path) -> TempDir {
+    let unpacked = tempfile::tempdir().unwrap();
+    let mut tar = Command::new("tar");
+    tar.arg("-xzf").arg(store).arg("-C").arg(unpacked.path()).arg("--no-same-owner");
+    assert!(tar.status().unwrap().success(), "{}", store.display());
+    unpacked
+}
+
 fn open_all(stores: &Path) {
     let packed: Vec<_> = listed(stores).iter().flat_map(|version| listed(version)).collect();
     assert!(!packed.is_empty(), "{} is empty", stores.display());
     for store in packed {
-        let unpacked = tempfile::tempdir().unwrap();
-        let mut tar = Command::new("tar");
-        tar.arg("-xzf").arg(&store).arg("-C").arg(unpacked.path()).arg("--no-same-owner");
-        assert!(tar.status().unwrap().success(), "{}", store.display());
+        let unpacked = unpack(&store);
         let members = data_dirs(unpacked.path());
         assert!(!members.is_empty(), "{} holds no data directory", store.display());
         let name = store.strip_prefix(stores).unwrap();
