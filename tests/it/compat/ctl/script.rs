@@ -116,8 +116,8 @@ impl CapturedIds {
     /// Replaces all recorded IDs in `text` with their placeholders.
     pub(super) fn hide(&self, text: &str) -> String {
         let hidden = |text: String, (name, number): &(&str, u64)| {
-            // Sentences and tables pad short IDs with spaces.
-            let padded = ["Member ", "| "].iter().fold(text, |text, before| {
+            // Sentences pad short IDs with spaces, and so do the tables of etcd 3.5 and 3.7.
+            let padded = ["Member ", "| ", "│ "].iter().fold(text, |text, before| {
                 text.replace(&format!("{before}{number:>16x}"), &format!("{before}{name}"))
             });
             [format!("{number:016x}"), format!("{number:x}"), number.to_string()]
@@ -140,4 +140,18 @@ pub(crate) fn words(line: &str) -> Vec<String> {
         rest = after.trim_start();
     }
     words
+}
+
+/// One random ID in sixteen has a leading zero, which some formats pad and others drop.
+#[test]
+fn a_hidden_id_reads_the_same_whatever_its_length() {
+    let capture = IdCapture { command: "member add", name: "NEW", before: "Member " };
+    for id in [0xf123_4567_89ab_cdef_u64, 0x0123_4567_89ab_cdef, 0x0003_4567_89ab_cdef] {
+        let mut ids = CapturedIds::default();
+        ids.keep(Some(capture), &line("member add n"), &format!("Member {id:>16x} added"));
+        let printed = format!(
+            "Member {id:>16x} added\n| {id:>16x} |\n│ {id:>16x} │\n{id:x}, {id:016x}, {id}"
+        );
+        assert_eq!(ids.hide(&printed), "Member NEW added\n| NEW |\n│ NEW │\nNEW, NEW, NEW");
+    }
 }
