@@ -51,8 +51,8 @@ fn without_measures(printed: &[String]) -> Vec<String> {
     let mut said = Vec::new();
     for line in text.lines().filter(is_said) {
         // etcd's progress bar ends without a newline, so a message may start in the middle of a
-        // line.
-        let known = ["PASS", "FAIL", "Start", "Compact", "Defragment"];
+        // line. It prints two of its failures without "FAIL: ".
+        let known = ["PASS", "FAIL", "Slowest", "Stddev", "Start", "Compact", "Defragment"];
         let Some(at) = known.iter().filter_map(|word| line.find(word)).min() else { continue };
         let line: String =
             line[at..].chars().map(|c| if c.is_ascii_digit() { '_' } else { c }).collect();
