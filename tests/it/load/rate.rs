@@ -208,8 +208,13 @@ async fn renewals_health_and_the_limit_commands_always_get_through() {
     assert_eq!(requests::get(&client, "/registry/health").await, None);
     printed(member.etcdctl(&Kind::Ours, &["endpoint", "health"]));
     printed(member.etcdctl(&Kind::Ours, &["member", "list"]));
+    // One slow sync fails `/health` for ten seconds. The client's debt outlasts the wait.
     for path in ["/health", "/readyz", "/livez"] {
-        assert_eq!(member.curl(path, &[]).0, 200, "{path}");
+        eventually(path, || {
+            let (status, body) = member.curl(path, &[]);
+            assert!(!body.contains("rate limit"), "{path}: {body}");
+            (status == 200).then_some(())
+        });
     }
     assert_eq!(
         printed(member.etcdctl(&Kind::Ours, &["limit", "list"])),

@@ -8,7 +8,7 @@ use super::{Trial, others, rounds};
 use crate::cluster::linearizability::Workload;
 use crate::support::cluster::requests::put;
 use crate::support::cluster::{Cluster, Plan};
-use crate::support::wait::{comes_true, eventually};
+use crate::support::wait::{LIMIT, comes_true, eventually, eventually_for};
 
 const FLAGS: [&str; 2] = ["--snapshot-count=50", "--experimental-snapshot-catchup-entries=10"];
 /// Writes that a follower misses; more than the log keeps.
@@ -115,8 +115,7 @@ async fn a_snapshot_is_sent_once_though_the_log_is_purged_meanwhile() {
 #[ignore = "takes long: .ci/run faults"]
 async fn an_interrupted_snapshot_transfer_resumes() {
     for _ in 0..rounds() {
-        let mut trial =
-            Trial::start(Plan::of(3).on_a_network().paced(100, 1_000).flags(&FLAGS)).await;
+        let mut trial = Trial::start(Plan::of(3).steady().on_a_network().flags(&FLAGS)).await;
         trial
             .run_fault("broken-transfer", async |cluster, workload, _| {
                 let (leader, away, id) = half_received(cluster, workload).await;
@@ -179,13 +178,12 @@ async fn a_large_snapshot_is_streamed_in_bounded_memory() {
 #[ignore = "takes long: .ci/run faults"]
 async fn a_snapshot_transfer_to_a_paused_receiver_is_abandoned() {
     for _ in 0..rounds() {
-        // Each of the ten attempts ends after five election timeouts without a response.
-        let mut trial = Trial::start(Plan::of(3).on_a_network().paced(50, 500).flags(&FLAGS)).await;
+        let mut trial = Trial::start(Plan::of(3).steady().on_a_network().flags(&FLAGS)).await;
         trial
             .run_fault("paused-receiver", async |cluster, workload, _| {
                 let (leader, away, id) = half_received(cluster, workload).await;
                 let sent = |cluster: &Cluster| {
-                    // The timers are short, so another member may lead by then.
+                    // Another member may lead by then.
                     let by =
                         |member| cluster.counted(member, "etcd_network_snapshot_send_success", id);
                     others(cluster, away).into_iter().map(by).sum::<f64>()
@@ -198,7 +196,10 @@ async fn a_snapshot_transfer_to_a_paused_receiver_is_abandoned() {
                 cluster.pause(away);
                 assert_eq!(sent(cluster), 0.0);
                 workload.progress(100).await;
-                eventually("the sender to give up", || (failed(cluster) > before).then_some(()));
+                // Each of the ten attempts ends after five election timeouts without a response.
+                eventually_for(3 * LIMIT, "the sender to give up", || {
+                    (failed(cluster) > before).then_some(())
+                });
                 cluster.network().heal();
                 cluster.resume(away);
                 let again = Instant::now();
