@@ -13,7 +13,7 @@ use tonic::Status;
 use tower::ServiceExt;
 use tower::util::Oneshot;
 
-use super::grpc::{Body, Deadline, Grpc, Reply, check_head};
+use super::grpc::{Body, CallBody, Deadline, Grpc, Reply, check_head};
 use super::json_gateway;
 use super::stall::TimedBody;
 use super::whole_lines::WholeLines;
@@ -40,7 +40,7 @@ pub trait GrpcHandler: Clone {
 
 impl GrpcHandler for Grpc {
     fn call(&self, request: Request<RequestBody>, deadline: Deadline) -> Reply {
-        Self::call(self, request, deadline)
+        Self::call(self, request.map(CallBody::Connection), deadline)
     }
 
     fn rejected(&self, request: &Request<RequestBody>, status: &Status) {

@@ -4,7 +4,7 @@ use std::io;
 
 use bytes::{Bytes, BytesMut};
 
-use super::schema;
+use super::schema::{self, Sink};
 use crate::state::{CompactionGuard, Contents, StateError};
 use crate::storage::bbolt::page::PAGE_BYTES;
 use crate::storage::bbolt::write::{Writer, max_pages};
@@ -57,7 +57,7 @@ impl Export {
         is_wanted: impl Fn() -> bool,
     ) -> Result<Self, ExportError> {
         let contents = guard.contents()?;
-        let out = |_: &[u8]| if is_wanted() { Ok(()) } else { Err(ExportError::Unwanted) };
+        let out: Sink<'_> = &mut |_| if is_wanted() { Ok(()) } else { Err(ExportError::Unwanted) };
         let mut file = Writer::begin(0, out)?;
         schema::write(&contents, &mut file)?;
         history(&guard, contents.revision, &mut file)?;
@@ -68,7 +68,8 @@ impl Export {
     /// A snapshot [without keys](WITHOUT_KEYS). Blocks on disk I/O.
     pub fn without_keys(guard: CompactionGuard) -> Result<Self, ExportError> {
         let contents = guard.contents()?;
-        let mut file = Writer::begin(0, |_: &[u8]| Ok::<(), ExportError>(()))?;
+        let out: Sink<'_> = &mut |_| Ok(());
+        let mut file = Writer::begin(0, out)?;
         schema::write(&contents, &mut file)?;
         let pages = file.finish()?;
         Ok(Self { guard, contents, pages, has_keys: false })
@@ -78,7 +79,8 @@ impl Export {
     /// The file is a few percent longer than a measured one. Blocks on disk I/O.
     pub fn estimate(guard: CompactionGuard) -> Result<Self, ExportError> {
         let contents = guard.contents()?;
-        let mut file = Writer::begin(0, |_: &[u8]| Ok::<(), ExportError>(()))?;
+        let out: Sink<'_> = &mut |_| Ok(());
+        let mut file = Writer::begin(0, out)?;
         schema::write(&contents, &mut file)?;
         let records = max_pages(contents.max_records()?, contents.record_bytes, TOMBSTONE_BYTES);
         let pages = file.finish()? + records + SPARE_PAGES;
@@ -98,7 +100,8 @@ impl Export {
         let remaining = self.bytes();
         let Self { guard, contents, pages, has_keys } = self;
         let mut blobs = Blobs { out, remaining, sum: Sha256::new(), next: BytesMut::new() };
-        let mut file = Writer::begin(pages, |bytes: &[u8]| blobs.add(bytes))?;
+        let out: Sink<'_> = &mut |bytes| blobs.add(bytes);
+        let mut file = Writer::begin(pages, out)?;
         schema::write(&contents, &mut file)?;
         let revision = contents.revision;
         // Release the fjall snapshot early: it pins memory, and streaming the records can take
@@ -115,14 +118,11 @@ impl Export {
     }
 }
 
-fn history<O>(
+fn history(
     guard: &CompactionGuard,
     revision: i64,
-    file: &mut Writer<O>,
-) -> Result<(), ExportError>
-where
-    O: FnMut(&[u8]) -> Result<(), ExportError>,
-{
+    file: &mut Writer<Sink<'_>>,
+) -> Result<(), ExportError> {
     file.bucket(schema::KEY, guard.history(revision))
 }
 

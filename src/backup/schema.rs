@@ -53,11 +53,11 @@ struct ConfState {
     auto_leave: bool,
 }
 
+/// Receives the bytes of a snapshot file.
+pub(super) type Sink<'a> = &'a mut dyn FnMut(&[u8]) -> Result<(), ExportError>;
+
 /// Writes every bbolt bucket of a snapshot file except [`KEY`].
-pub(super) fn write<O>(contents: &Contents, file: &mut Writer<O>) -> Result<(), ExportError>
-where
-    O: FnMut(&[u8]) -> Result<(), ExportError>,
-{
+pub(super) fn write(contents: &Contents, file: &mut Writer<Sink<'_>>) -> Result<(), ExportError> {
     let membership = contents.membership.clone().map(Configuration::read).transpose();
     let configuration = membership.map_err(ExportError::Consensus)?.unwrap_or_default();
     file.bucket("lease", contents.leases())?;

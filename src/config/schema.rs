@@ -66,15 +66,10 @@ macro_rules! settings {
                     stack: &layers::Stack,
                     errors: &mut Vec<String>,
                 ) -> Self {
-                    #[derive(Default, serde::Deserialize)]
-                    struct Raw {$(
-                        #[serde(rename = $flag)]
-                        $field: <$format as formats::Format>::Raw,
-                    )*}
-                    let raw = declare::convert(stack, layers::Stack::extract::<Raw>, errors);
+                    let values = stack.values();
                     Self {
                         $($field: declare::convert(
-                            raw.$field,
+                            declare::raw::<<$format as formats::Format>::Raw>(&values, $flag, errors),
                             settings!(@convert $format, $default $(, $convert)?),
                             errors,
                         ),)*
@@ -105,6 +100,20 @@ pub(super) fn convert<R, T: Default>(
         errors.push(error);
         T::default()
     })
+}
+
+/// The value of the setting `name`. Settings are read one by one because a derived `Deserialize`
+/// is compiled for each of figment's deserializers, and for each struct.
+pub(super) fn raw<T: DeserializeOwned + Default>(
+    values: &Dict,
+    name: &str,
+    errors: &mut Vec<String>,
+) -> T {
+    let read = |value: Option<&Value>| {
+        let value = value.ok_or_else(|| format!("--{name} has no value"))?;
+        value.deserialize().map_err(|error| format!("--{name}: {error}"))
+    };
+    convert(values.get(name), read, errors)
 }
 
 /// Layered settings with only the bottom layer: the defaults of `settings`.

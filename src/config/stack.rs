@@ -8,7 +8,6 @@ use std::fmt;
 use figment::providers::Serialized;
 use figment::value::{Dict, Map, Value};
 use figment::{Error, Figment, Metadata, Profile, Provider, Source};
-use serde::de::DeserializeOwned;
 
 /// The kind of source that a value comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -121,11 +120,6 @@ impl Stack {
     /// A copy of these layered settings with `entries` merged on top.
     pub(crate) fn with(&self, entries: &[Entry]) -> Self {
         Self(entries.iter().fold(self.0.clone(), Figment::merge))
-    }
-
-    /// Deserializes the effective values into `T`, which ignores the keys that it has no field for.
-    pub(crate) fn extract<T: DeserializeOwned>(&self) -> Result<T, String> {
-        self.0.extract().map_err(|error| error.to_string())
     }
 
     /// The effective value of every setting, after all sources are merged.

@@ -55,7 +55,7 @@ impl FutureSet {
         } else {
             incoming.is_running = true;
             drop(incoming);
-            start(Arc::clone(self).run());
+            start(Box::pin(Arc::clone(self).run()));
         }
     }
 
@@ -92,13 +92,14 @@ impl FutureSet {
 
 /// Adds `future` to the current [`FutureSet`], or spawns a tokio task if there is none.
 pub(crate) fn spawn(future: impl Future<Output = ()> + Send + 'static) {
+    let future = Box::pin(future);
     match CURRENT_SET.try_with(Arc::clone) {
-        Ok(set) => set.join(Box::pin(future)),
+        Ok(set) => set.join(future),
         Err(_) => start(future),
     }
 }
 
-fn start(future: impl Future<Output = ()> + Send + 'static) {
+fn start(future: BoxedFuture) {
     Handle::current().spawn(Repoll::new(future));
 }
 

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -157,6 +158,11 @@ impl Supervisor {
     where
         F: Future<Output = ()> + Send + 'static,
     {
+        self.spawn_boxed(name, stage, Box::pin(fut));
+    }
+
+    // Not generic: tokio's task machinery would be compiled again for every caller.
+    fn spawn_boxed(&self, name: &'static str, stage: Stage, fut: BoxFuture<'static, ()>) {
         let Some(runtime) = Handle::try_current().ok().or_else(|| self.inner.runtime.clone())
         else {
             self.fail(name, String::from("cannot start the task: no runtime is running"));
@@ -180,6 +186,15 @@ impl Supervisor {
     where
         F: FnOnce(Stop) + Send + 'static,
     {
+        self.thread_boxed(name, stage, Box::new(f))
+    }
+
+    fn thread_boxed(
+        &self,
+        name: &'static str,
+        stage: Stage,
+        f: Box<dyn FnOnce(Stop) + Send>,
+    ) -> io::Result<()> {
         let tasks = self.inner.stage(stage);
         let stop = tasks.stop.clone();
         let id = tasks.enter(name);

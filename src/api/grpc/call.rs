@@ -15,6 +15,7 @@ use tonic::{Code, Status};
 
 use super::Shared;
 use super::audit::AuditedCall;
+use super::call_body::CallBody;
 use super::framing::body::{Body, Encoded, IntoEncoded, refuse, respond};
 use super::framing::frame::Frames;
 use super::framing::stream::{Messages, StreamMemory, Yield};
@@ -29,8 +30,8 @@ use crate::transport::{Account, Charge};
 use crate::types::method::{Guard, Method, Source};
 
 /// An admitted call: its request messages and its context.
-pub(super) struct Call<B> {
-    pub(super) frames: Frames<B>,
+pub(super) struct Call {
+    pub(super) frames: Frames<CallBody>,
     pub(super) context: CallContext,
 }
 
@@ -58,10 +59,7 @@ pub(super) struct WaitingCaller {
 
 pub(crate) type Reply = BoxFuture<'static, Response<Body>>;
 
-impl<B> Call<B>
-where
-    B: hyper::body::Body<Data = Bytes> + Send + Unpin + 'static,
-{
+impl Call {
     pub(super) fn unary<Q, A, F, H>(self, handler: H) -> Reply
     where
         Q: Message + Default,
@@ -96,22 +94,15 @@ where
             let deadline = self.context.options.deadline;
             let mut result = deadline
                 .limit(pin!(async {
-                    let request = self.only().await?;
-                    self.context.limit_rate().await?;
-                    self.context.guard().await?;
-                    self.context.announce().await?;
+                    let request = decode(self.only().await?)?;
+                    self.context.admit().await?;
                     deadline.check()?;
                     handler(&mut self.context, request).await?.encode()
                 }))
                 .await;
             // Free the request's memory charge before the response is charged.
             drop(self.frames);
-            if let Some(receipt) =
-                self.context.audit.take().and_then(|mut audit| audit.respond(&result))
-                && let Err(error) = Box::pin(receipt.stored()).await
-            {
-                result = Err(errors::unrecorded(error));
-            }
+            self.context.audit_response(&mut result).await;
             self.context.finish(result)
         })
     }
@@ -155,10 +146,8 @@ where
             let credentials = self.context.credentials.clone();
             let mut started = deadline
                 .limit(pin!(async {
-                    let request = self.only().await?;
-                    self.context.limit_rate().await?;
-                    self.context.guard().await?;
-                    self.context.announce().await?;
+                    let request = decode(self.only().await?)?;
+                    self.context.admit().await?;
                     handler(&mut self.context, request).await
                 }))
                 .await;
@@ -174,7 +163,7 @@ where
         })
     }
 
-    async fn only<Q: Message + Default>(&mut self) -> Result<Q, Status> {
+    async fn only(&mut self) -> Result<Bytes, Status> {
         let message = self.frames.only().await?;
         let CallContext { meter, shared, audit, .. } = &mut self.context;
         meter.received(message.len());
@@ -189,8 +178,12 @@ where
         if let Some(audit) = audit {
             audit.describe(&message);
         }
-        Q::decode(message).map_err(|error| errors::undecodable(&error))
+        Ok(message)
     }
+}
+
+fn decode<Q: Message + Default>(message: Bytes) -> Result<Q, Status> {
+    Q::decode(message).map_err(|error| errors::undecodable(&error))
 }
 
 impl CallContext {
@@ -201,6 +194,22 @@ impl CallContext {
     fn waiting_caller(&mut self) -> WaitingCaller {
         let (shared, account) = (Arc::clone(&self.shared), self.account.clone());
         WaitingCaller { shared, credentials: self.credentials(), account }
+    }
+
+    /// Everything that may refuse or delay a decoded request before its handler runs.
+    async fn admit(&mut self) -> Result<(), Status> {
+        self.limit_rate().await?;
+        self.guard().await?;
+        self.announce().await
+    }
+
+    /// Records the response in the audit log; replaces it with an error if that fails.
+    async fn audit_response(&mut self, result: &mut Result<Encoded, Status>) {
+        if let Some(receipt) = self.audit.take().and_then(|mut audit| audit.respond(result))
+            && let Err(error) = Box::pin(receipt.stored()).await
+        {
+            *result = Err(errors::unrecorded(error));
+        }
     }
 
     /// If the audit log refuses what it cannot record, waits until the call may be executed.

@@ -48,7 +48,7 @@ impl Deadline {
     /// an async fn occupies its size twice.
     pub(super) async fn limit<T>(
         self,
-        work: std::pin::Pin<&mut impl Future<Output = Result<T, Status>>>,
+        work: std::pin::Pin<&mut (dyn Future<Output = Result<T, Status>> + Send + '_)>,
     ) -> Result<T, Status> {
         let Some(end) = self.0 else { return work.await };
         timeout_at(end, work).await.unwrap_or_else(|_| Err(errors::deadline_exceeded()))

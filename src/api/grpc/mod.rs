@@ -2,6 +2,7 @@
 
 mod audit;
 mod call;
+mod call_body;
 mod deadline;
 mod framing;
 #[cfg(any(test, fuzzing))]
@@ -25,7 +26,6 @@ mod tests;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
 use http::{Extensions, HeaderMap, Request, StatusCode};
 use tokio::sync::watch as channel;
 use tonic::Status;
@@ -35,6 +35,7 @@ pub(in crate::api) use audit::request::kind as audit_kind;
 pub(in crate::api) use audit::{AuditedCall, Via};
 pub(crate) use call::Reply;
 use call::{Call, CallContext};
+pub(crate) use call_body::CallBody;
 pub(crate) use deadline::{Deadline, parse_timeout};
 pub use framing::body::{Body, Encoded};
 pub(crate) use framing::body::{refuse, respond, trailers};
@@ -127,10 +128,7 @@ impl Grpc {
     }
 
     /// Serves one request. Errors are sent as the gRPC status of the response.
-    pub fn call<B>(&self, request: Request<B>, deadline: Deadline) -> Reply
-    where
-        B: hyper::body::Body<Data = Bytes> + Send + Unpin + 'static,
-    {
+    pub(crate) fn call(&self, request: Request<CallBody>, deadline: Deadline) -> Reply {
         let (mut head, body) = request.into_parts();
         let Some(method) = Method::find(head.uri.path()) else {
             let status = unknown(head.uri.path());
@@ -258,10 +256,7 @@ pub(crate) fn unknown(path: &str) -> Status {
 }
 
 #[expect(clippy::too_many_lines, reason = "one line for each method")]
-fn route<B>(method: Method, call: Call<B>) -> Reply
-where
-    B: hyper::body::Body<Data = Bytes> + Send + Unpin + 'static,
-{
+fn route(method: Method, call: Call) -> Reply {
     match method {
         Method::Range => call.unary(kv::range),
         Method::RangeStream => call.server_stream(kv::range_stream),

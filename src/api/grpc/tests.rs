@@ -17,7 +17,7 @@ use tokio::time::timeout;
 use tonic::{Code, Status};
 use tower::util::BoxCloneSyncService;
 
-use super::{Body, Deadline, Grpc, check_head};
+use super::{Body, CallBody, Deadline, Grpc, check_head};
 use crate::api::{Backend, Health};
 use crate::config::CorruptionChecks;
 use crate::consensus::Settings;
@@ -57,6 +57,13 @@ struct Member {
     _dir: TempDir,
 }
 
+fn local<B>(request: Request<B>) -> Request<CallBody>
+where
+    B: hyper::body::Body<Data = Bytes, Error: Into<axum::BoxError>> + Send + 'static,
+{
+    request.map(|body| CallBody::Local(axum::body::Body::new(body)))
+}
+
 impl Member {
     async fn start() -> Self {
         let dir = TempDir::new().unwrap();
@@ -71,7 +78,7 @@ impl Member {
     fn client(&self) -> Direct {
         let grpc = self.grpc.clone();
         let call = move |request| {
-            let reply: BoxFuture<'static, _> = grpc.call(request, Deadline::after(None));
+            let reply: BoxFuture<'static, _> = grpc.call(local(request), Deadline::after(None));
             async move { Ok(reply.await) }
         };
         BoxCloneSyncService::new(tower::service_fn(call))
@@ -98,7 +105,7 @@ impl Member {
         }
         let response = self
             .grpc
-            .call(request.body(Full::new(Bytes::from(body))).unwrap(), Deadline::after(None))
+            .call(local(request.body(Full::new(Bytes::from(body))).unwrap()), Deadline::after(None))
             .await;
         let (head, body) = response.into_parts();
         let trailers = body.collect().await.unwrap().trailers().cloned();
@@ -267,7 +274,7 @@ async fn malformed_calls_get_grpc_go_errors() {
     let silent = StreamBody::new(futures::stream::pending::<Result<Frame<Bytes>, Infallible>>());
     let late = Request::post(put).header("grpc-timeout", "1m").body(silent).unwrap();
     let deadline = check_head(&late, |_| {}).ok().unwrap();
-    let late = member.grpc.call(late, deadline).await;
+    let late = member.grpc.call(local(late), deadline).await;
     assert_eq!(late.headers()["grpc-status"], "4");
     member.running.stop().await;
 }

@@ -36,7 +36,7 @@ use schema::Method;
 
 use super::backend::Backend;
 use super::errors;
-use super::grpc::{AuditedCall, Deadline, Grpc, Via, parse_timeout};
+use super::grpc::{AuditedCall, CallBody, Deadline, Grpc, Via, parse_timeout};
 use super::http::{Recorded, respond};
 use crate::transport::{Departure, Memory};
 use crate::types;
@@ -166,8 +166,10 @@ impl Gateway {
         if let Some(audit) = audit.take() {
             audit.discard();
         }
-        let reply =
-            self.grpc.call(Request::from_parts(call, body), Deadline::after(call_timeout)).await;
+        let reply = self
+            .grpc
+            .call(Request::from_parts(call, CallBody::Local(body)), Deadline::after(call_timeout))
+            .await;
         if let Some(status) = Status::from_header_map(reply.headers()) {
             return Err(request_error.get().cloned().unwrap_or(status));
         }

@@ -9,17 +9,16 @@ use std::time::SystemTime;
 use bytes::Bytes;
 use futures::Stream;
 use futures::future::BoxFuture;
-use hyper::body::Body;
 use prost::Message;
 use tonic::Status;
 
 use super::lease::at_leader;
 use crate::api::backend::Backend;
-use crate::api::grpc::Shared;
 use crate::api::grpc::audit::Auditor;
 use crate::api::grpc::call::{Call, Reply};
 use crate::api::grpc::framing::frame::Frames;
 use crate::api::grpc::identity::CallCredentials;
+use crate::api::grpc::{CallBody, Shared};
 use crate::api::{errors, header};
 use crate::proto::etcdserverpb::{LeaseKeepAliveRequest, LeaseKeepAliveResponse, ResponseHeader};
 use crate::state::Demand;
@@ -34,10 +33,7 @@ const STEP: usize = 16;
 /// The memory per renewal: its ID and TTL, and their copies in the messages to and from the leader.
 const RENEWAL_BYTES: usize = 64;
 
-pub(crate) fn keep_alive<B>(call: Call<B>) -> Reply
-where
-    B: Body<Data = Bytes> + Send + Unpin + 'static,
-{
+pub(crate) fn keep_alive(call: Call) -> Reply {
     let Call { frames, context: call_context } = call;
     let renewals = Renewals {
         shared: Arc::clone(&call_context.shared),
@@ -53,12 +49,12 @@ where
     Box::pin(std::future::ready(call_context.stream(renewals)))
 }
 
-struct Renewals<B> {
+struct Renewals {
     shared: Arc<Shared>,
     credentials: CallCredentials,
     auditor: Option<Arc<Auditor>>,
     account: Account,
-    frames: Frames<B>,
+    frames: Frames<CallBody>,
     next: Batch,
     /// How the keep-alive request stream ended; reported after the renewals queued in `next`.
     end: Option<Result<(), Status>>,
@@ -109,7 +105,7 @@ impl Iterator for Renewed {
     }
 }
 
-impl<B: Body<Data = Bytes> + Unpin> Renewals<B> {
+impl Renewals {
     /// Moves the requests that have arrived into the next batch.
     fn read_requests(&mut self, context: &mut Context<'_>) {
         let (mut requests, mut bytes) = (0, 0);
@@ -135,7 +131,7 @@ impl<B: Body<Data = Bytes> + Unpin> Renewals<B> {
     }
 }
 
-impl<B: Body<Data = Bytes> + Unpin> Stream for Renewals<B> {
+impl Stream for Renewals {
     type Item = Result<LeaseKeepAliveResponse, Status>;
 
     fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {

@@ -17,7 +17,7 @@ use crate::api::grpc::call::{Call, Reply};
 use crate::api::grpc::framing::frame::{self, Frames};
 use crate::api::grpc::framing::stream::{Outgoing, Yield, prefix};
 use crate::api::grpc::identity::CallCredentials;
-use crate::api::grpc::{Shared, rate_limit, refused};
+use crate::api::grpc::{CallBody, Shared, rate_limit, refused};
 use crate::api::response_budget::Share;
 use crate::api::{errors, header};
 use crate::audit::Access;
@@ -31,10 +31,7 @@ use crate::types::range::UNBOUNDED;
 use crate::watch::limits::MAX_MESSAGE_BYTES;
 use crate::watch::{Failure, Output, WatchStream};
 
-pub(crate) fn watch<B>(call: Call<B>) -> Reply
-where
-    B: hyper::body::Body<Data = Bytes> + Send + Unpin + 'static,
-{
+pub(crate) fn watch(call: Call) -> Reply {
     let Call { frames, context: call_context } = call;
     let stream = call_context.shared.backend.watch_stream();
     let shared = Arc::clone(&call_context.shared);
@@ -57,12 +54,12 @@ where
     Box::pin(std::future::ready(call_context.stream(watch_call)))
 }
 
-struct WatchCall<B> {
+struct WatchCall {
     shared: Arc<Shared>,
     credentials: CallCredentials,
     auditor: Option<Box<Auditor>>,
     /// The watch requests; `None` once the client has half-closed, which does not end its watchers.
-    frames: Option<Frames<B>>,
+    frames: Option<Frames<CallBody>>,
     stream: WatchStream,
     /// The memory charge for the stream's watchers.
     watchers: Charge,
@@ -107,10 +104,7 @@ async fn record(
     audit.open(admitted.as_ref().err()).await.and(admitted)
 }
 
-impl<B> WatchCall<B>
-where
-    B: hyper::body::Body<Data = Bytes> + Unpin,
-{
+impl WatchCall {
     /// Reads watch requests while the stream has room for their responses.
     fn read_requests(&mut self, context: &mut Context<'_>) -> Result<(), Status> {
         while self.stream.is_open_for_requests() {
@@ -214,10 +208,7 @@ where
     }
 }
 
-impl<B> Stream for WatchCall<B>
-where
-    B: hyper::body::Body<Data = Bytes> + Unpin,
-{
+impl Stream for WatchCall {
     type Item = Result<Output, Status>;
 
     fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {

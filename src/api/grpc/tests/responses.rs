@@ -29,7 +29,10 @@ async fn call(
     let mut body = BytesMut::new();
     frame::write(message, &mut body).unwrap();
     let request = Request::post(format!("/etcdserverpb.KV/{method}")).extension(account);
-    member.grpc.call(request.body(Full::new(body.freeze())).unwrap(), Deadline::after(None)).await
+    member
+        .grpc
+        .call(local(request.body(Full::new(body.freeze())).unwrap()), Deadline::after(None))
+        .await
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -10,6 +10,7 @@ use std::io::{BufRead, IsTerminal, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use futures::future::LocalBoxFuture;
 use http::HeaderValue;
 use tonic::{Response, Status};
 
@@ -202,6 +203,11 @@ impl Session {
 pub(in crate::cli::ctl) fn block_on(
     command: impl Future<Output = Result<(), Failure>>,
 ) -> Result<(), Failure> {
+    block_on_boxed(Box::pin(command))
+}
+
+// Not generic: tokio's scheduler would be compiled again for every command.
+fn block_on_boxed(command: LocalBoxFuture<'_, Result<(), Failure>>) -> Result<(), Failure> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime
         .map_err(|error| Failure::new(Exit::Error, format!("cannot start the runtime: {error}")))?;
