@@ -108,11 +108,12 @@ fn a_receiver_that_lags_or_restarts_refuses_requests_until_it_is_back() {
     drop(stalled);
     fs::remove_file(&path).unwrap();
     let restarted = UnixDatagram::bind(&path).unwrap();
-    restarted.set_nonblocking(true).unwrap();
-    eventually("a response", || {
-        while restarted.recv(&mut [0; 1024]).is_ok() {}
-        (get(&server, "a").status == 200).then_some(())
-    });
+    // It must read while a request waits: the socket holds fewer lines than the refusals have left.
+    let receiver = restarted.try_clone().unwrap();
+    let reading = std::thread::spawn(move || while receiver.recv(&mut [0; 1024]).unwrap() > 0 {});
+    eventually("a response", || (get(&server, "a").status == 200).then_some(()));
+    restarted.shutdown(std::net::Shutdown::Read).unwrap();
+    reading.join().unwrap();
 }
 
 #[test]

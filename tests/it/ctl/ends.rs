@@ -1,12 +1,13 @@
 //! How long-running commands react to a closed pipe and to SIGHUP, in both `etcdctl` programs.
 
-use std::io::{BufRead, BufReader};
+use std::io::{BufRead, BufReader, Write};
 use std::os::unix::process::ExitStatusExt;
 use std::process::{Command, Stdio};
 
 use super::{ended, programs};
 use crate::support::process::Process;
 use crate::support::server::{Kind, Server};
+use crate::support::wait::eventually;
 
 /// A command that runs `etcdctl` under a wrapper such as `nohup`.
 fn by(other: &[&str], program: &Kind, server: &Server, words: &[&str]) -> Command {
@@ -22,9 +23,13 @@ fn by(other: &[&str], program: &Kind, server: &Server, words: &[&str]) -> Comman
 fn unread(program: &Kind, server: &Server, words: &[&str], change: &[&str]) -> (i32, String) {
     // `timeout` ends a command that wrongly keeps running, with a distinct exit code.
     let mut command = by(&["timeout", "60"], program, server, words);
-    let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    let (reader, writer) = std::io::pipe().unwrap();
+    let mut probe = writer.try_clone().unwrap();
+    let child = command.stdout(writer).stderr(Stdio::piped()).spawn().unwrap();
     let mut line = String::new();
-    BufReader::new(child.stdout.take().unwrap()).read_line(&mut line).unwrap();
+    BufReader::new(reader).read_line(&mut line).unwrap();
+    // A process that another test has forked holds the read end until its exec.
+    eventually("a closed pipe", || probe.write(b"\n").err());
     assert_eq!(ended(server, change).code, Some(0), "{line}");
     let output = child.wait_with_output().unwrap();
     let by_signal = output.status.signal().map(|signal| 128 + signal);
