@@ -185,20 +185,22 @@ fn invalid_client_certificates_are_refused_with_the_reason() {
     let expired = sign(&certs, "client", "expired", Purpose::Client, past);
     let serving = sign(&certs, "client", "serving", Purpose::Server, Validity::starting(now, DAY));
     let ca = certs.path("ca.crt");
-    for (pair, reason) in [
-        (None, "certificate required"),
-        (Some(stranger.path("clients/admin")), "certificate signed by an unknown authority"),
+    let unknown = "certificate signed by an unknown authority";
+    let (foreign, trusted) = (stranger.name_of("client-ca.crt"), certs.name_of("client-ca.crt"));
+    for (pair, reasons) in [
+        (None, &["certificate required"][..]),
         // The log names both the client's CA and the trusted one.
-        (Some(stranger.path("clients/admin")), &stranger.name_of("client-ca.crt")),
-        (Some(stranger.path("clients/admin")), &certs.name_of("client-ca.crt")),
-        (Some(expired), "expired"),
-        (Some(serving), "made for a server"),
+        (Some(stranger.path("clients/admin")), &[unknown, &foreign, &trusted]),
+        (Some(expired), &["expired"]),
+        (Some(serving), &["made for a server"]),
         // A peer certificate is not accepted as a client certificate: it has another CA.
-        (Some(certs.path("peer")), "certificate signed by an unknown authority"),
+        (Some(certs.path("peer")), &[unknown]),
     ] {
         let result = ctl(&server.url(), &ca, pair.as_deref(), &["put", "k", "v"]);
         assert_ne!(result.code, Some(0), "{pair:?} got in");
-        refused(&mut server, reason);
+        for reason in reasons {
+            refused(&mut server, reason);
+        }
     }
     // The client also refuses a server whose CA it does not trust.
     let admin = certs.path("clients/admin");

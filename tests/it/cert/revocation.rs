@@ -226,9 +226,13 @@ async fn crl_changes_under_load_affect_only_revoked_clients() {
             eventually("the client to be let in", || put(certs, address, &name, "x").then_some(()));
         }
         certs.run(&["revoke", &name]).good();
-        for address in &endpoints {
-            eventually("its refusal", || (!put(certs, address, &name, "x")).then_some(()));
-        }
+        // A refused etcdctl waits for its timeout.
+        std::thread::scope(|scope| {
+            for address in &endpoints {
+                let is_refused = || (!put(certs, address, &name, "x")).then_some(());
+                scope.spawn(move || eventually("its refusal", is_refused));
+            }
+        });
     }
     load.end().await;
     assert_eq!(term(&app).await, before, "a leader was lost");

@@ -191,7 +191,7 @@ fn refusals_of_tls_are_explained() {
         ]
     };
     let http = |server: &Server| format!("http://{}", server.address());
-    for (endpoint, flags, reason) in [
+    let cases = [
         (secure.url(), vec![stranger], "CA that is not trusted here"),
         (misnamed.url(), vec![other_ca], "its certificate is for elsewhere.example"),
         (secure.url(), vec![ca.clone()], "the server demands a client certificate"),
@@ -222,9 +222,13 @@ fn refusals_of_tls_are_explained() {
             "the server expects TLS, and the endpoint is plaintext",
         ),
         ("127.0.0.1:1".to_owned(), vec![], "nothing listens there"),
-    ] {
-        is_explained(&endpoint, &flags, reason);
-    }
+    ];
+    // Each command waits for its timeout.
+    std::thread::scope(|scope| {
+        for (endpoint, flags, reason) in &cases {
+            scope.spawn(|| is_explained(endpoint, flags, reason));
+        }
+    });
 }
 
 /// etcdctl 3.5 ignores `--insecure-skip-tls-verify` without another TLS flag, even for

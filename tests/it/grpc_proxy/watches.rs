@@ -71,10 +71,14 @@ async fn ten_thousand_watchers_cost_the_cluster_one() {
         let mut watches = Vec::new();
         for _ in 0..100 {
             let mut watch = WatchSession::over(&client);
-            for watch_id in 1..=100 {
-                watch.send(opening(WatchCreateRequest { watch_id, ..all(0) })).await;
-                let created = watch.next().await;
-                assert!(created.created && created.watch_id == watch_id, "{created:?}");
+            for watch_ids in [1..=50, 51..=100] {
+                for watch_id in watch_ids.clone() {
+                    watch.send(opening(WatchCreateRequest { watch_id, ..all(0) })).await;
+                }
+                for watch_id in watch_ids {
+                    let created = watch.next().await;
+                    assert!(created.created && created.watch_id == watch_id, "{created:?}");
+                }
             }
             watches.push(watch);
         }
