@@ -314,13 +314,13 @@ impl Journal {
     }
 
     fn only_zeros(&mut self) -> Result<bool, Broken> {
-        let mut chunk = [0; 4096];
+        // A new journal is 64 MiB of zeros. Slices are compared by memcmp, not byte by byte.
+        const ZEROS: [u8; 4096] = [0; 4096];
+        let mut chunk = ZEROS;
         loop {
             match self.reader.read(&mut chunk).map_err(Broken::Io)? {
                 0 => return Ok(true),
-                n if chunk.get(..n).is_some_and(|read| read.iter().any(|byte| *byte != 0)) => {
-                    return Ok(false);
-                }
+                n if chunk.get(..n) != ZEROS.get(..n) => return Ok(false),
                 _ => {}
             }
         }
