@@ -1,5 +1,6 @@
 //! CPU profiles of this process, in the format of `pprof`.
 
+mod mapping;
 mod proto;
 
 use std::io::{self, Write};
@@ -26,7 +27,8 @@ pub enum ProfileError {
     Pack(#[from] io::Error),
 }
 
-/// Samples all threads for `duration` and returns a gzipped profile with symbols.
+/// Samples all threads for `duration` and returns a gzipped profile. It has addresses, and names
+/// unless the program is stripped.
 pub async fn cpu(duration: Duration) -> Result<Vec<u8>, ProfileError> {
     let guard = start()?;
     tokio::time::sleep(duration).await;
@@ -50,8 +52,9 @@ fn start() -> Result<ProfilerGuard<'static>, ProfileError> {
 }
 
 fn evaluate(guard: &ProfilerGuard<'static>) -> Result<Vec<u8>, ProfileError> {
-    let report = guard.report().build().map_err(ProfileError::Profiler)?;
-    let profile = proto::encode(&report).encode_to_vec();
+    let report = guard.report().build_unresolved().map_err(ProfileError::Profiler)?;
+    let program = mapping::Mapping::of_this_program()?;
+    let profile = proto::encode(&report, &program).encode_to_vec();
     let mut encoder = GzEncoder::new(Vec::new(), Compression::default());
     encoder.write_all(&profile)?;
     Ok(encoder.finish()?)
@@ -80,6 +83,17 @@ mod tests {
         let named = |needle| profile.string_table.iter().any(|name| name.contains(needle));
         assert!(named("spin_for_the_profile"), "{:?}", profile.string_table);
         assert!(profile.sample.iter().all(|sample| sample.value.len() == 2));
+        assert!(!named("perf_signal_handler"), "{:?}", profile.string_table);
+
+        // What `go tool pprof` needs if the program is stripped.
+        let [program] = &profile.mapping[..] else { panic!("{:?}", profile.mapping) };
+        let path = &profile.string_table[usize::try_from(program.filename).unwrap()];
+        assert_eq!(std::path::Path::new(path), std::env::current_exe().unwrap());
+        let spin = (spin_for_the_profile as *const ()).addr() as u64;
+        assert!((program.memory_start..program.memory_limit).contains(&spin));
+        let is_in_spin =
+            |location: &proto::Location| (spin..spin + 512).contains(&location.address);
+        assert!(profile.location.iter().any(is_in_spin));
     }
 
     #[inline(never)]

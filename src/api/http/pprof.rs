@@ -22,7 +22,7 @@ const INDEX: &str = "<html>\n<head>\n<title>/debug/pprof/</title>\n</head>\n<bod
     /debug/pprof/<br>\n<ul>\n\
     <li><a href=\"profile?seconds=30\">profile</a>: processor time, sampled</li>\n\
     <li><a href=\"cmdline\">cmdline</a>: the command line</li>\n\
-    <li><a href=\"symbol\">symbol</a>: profiles carry their symbols</li>\n\
+    <li><a href=\"symbol\">symbol</a>: profiles carry their symbols, unless the program is stripped</li>\n\
     </ul>\n<p>Profiles of a Go runtime (heap, goroutine, threadcreate, block, mutex, allocs, trace) \
     do not exist here.</p>\n</body>\n</html>\n";
 
