@@ -93,7 +93,8 @@ async fn leadership_goes_only_to_a_member_with_space() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_received_snapshot_is_installed_once_there_is_space() {
-    let flags = ["--snapshot-count=5", "--snapshot-catchup-entries=1"];
+    // More entries than the cluster's start writes: a snapshot sent then would suspend purging.
+    let flags = ["--snapshot-count=10", "--snapshot-catchup-entries=1"];
     let mut cluster = Cluster::start(plan().flags(&flags)).await;
     let (leader, behind) = (cluster.leader().await, cluster.follower().await);
     cluster.stop(behind);

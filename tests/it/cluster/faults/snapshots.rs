@@ -258,7 +258,8 @@ async fn a_member_restarts_after_a_crash_during_snapshot_installation() {
 /// At this scale the state is large, so the sender delays compactions for it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_that_is_killed_while_it_receives_a_snapshot_gets_another() {
-    let flags = ["--snapshot-count=5", "--snapshot-catchup-entries=1"];
+    // More entries than the cluster's start writes: a snapshot sent then would suspend purging.
+    let flags = ["--snapshot-count=10", "--snapshot-catchup-entries=1"];
     let plan = Plan::production().variable("STORAGE_SCALE", "256").flags(&flags);
     let mut cluster = Cluster::start(plan).await;
     let (leader, away) = (cluster.leader().await, cluster.follower().await);
