@@ -1,6 +1,7 @@
 //! How long-running commands react to a closed pipe and to SIGHUP, in both `etcdctl` programs.
 
 use std::io::{BufRead, BufReader, Write};
+use std::os::fd::AsRawFd;
 use std::os::unix::process::ExitStatusExt;
 use std::process::{Command, Stdio};
 
@@ -23,11 +24,13 @@ fn by(other: &[&str], program: &Kind, server: &Server, words: &[&str]) -> Comman
 fn unread(program: &Kind, server: &Server, words: &[&str], change: &[&str]) -> (i32, String) {
     // `timeout` ends a command that wrongly keeps running, with a distinct exit code.
     let mut command = by(&["timeout", "60"], program, server, words);
-    let (reader, writer) = std::io::pipe().unwrap();
-    let mut probe = writer.try_clone().unwrap();
-    let child = command.stdout(writer).stderr(Stdio::piped()).spawn().unwrap();
-    let mut line = String::new();
-    BufReader::new(reader).read_line(&mut line).unwrap();
+    let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    let (mut reader, mut line) = (child.stdout.take().unwrap(), String::new());
+    BufReader::new(&mut reader).read_line(&mut line).unwrap();
+    // A write end of our own. Opened earlier, it would keep the read from seeing the command's exit.
+    let path = format!("/proc/self/fd/{}", reader.as_raw_fd());
+    let mut probe = std::fs::OpenOptions::new().write(true).open(path).unwrap();
+    drop(reader);
     // A process that another test has forked holds the read end until its exec.
     eventually("a closed pipe", || probe.write(b"\n").err());
     assert_eq!(ended(server, change).code, Some(0), "{line}");
