@@ -156,6 +156,39 @@ fn an_interrupted_check_leaves_nothing() {
     }
 }
 
+/// Starts a check on a server of its own, and kills the server once the check writes.
+fn check_without_a_server(check: &str, timeout: &str) -> Process {
+    let server = Server::start(&Kind::Ours);
+    let checking = Process::start(etcdctl(&server).args(["check", check, "--load=l", timeout]));
+    let first_key = ["get", "", "--prefix", "--keys-only", "--limit=1"];
+    eventually("the first writes", || (!out(&run(&server, &first_key)).is_empty()).then_some(()));
+    drop(server);
+    checking
+}
+
+#[test]
+fn a_signal_ends_a_check_whose_server_is_gone() {
+    for check in ["perf", "datascale"] {
+        let mut checking = check_without_a_server(check, "--command-timeout=3s");
+        checking.signal("TERM");
+        let code = checking.wait_end().code();
+        let output = checking.output().join("\n");
+        let advice = format!("Delete with 'etcdctl del --prefix /etcdctl-check-{check}/'");
+        assert!(code == Some(5) && output.contains(&advice), "{code:?}: {output}");
+    }
+}
+
+#[test]
+fn repeated_signals_end_a_check_before_its_timeout() {
+    let mut checking = check_without_a_server("perf", "--command-timeout=1h");
+    // Pending signals merge, so three may count as one.
+    eventually("the end", || {
+        checking.signal("INT");
+        checking.has_ended().then_some(())
+    });
+    assert_eq!(checking.wait_end().code(), Some(5), "{:?}", checking.output());
+}
+
 #[test]
 fn a_mirror_splits_large_transactions() {
     let (source, copy) = (

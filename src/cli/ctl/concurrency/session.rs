@@ -82,13 +82,17 @@ impl LeaseSession {
 
     /// Prints the key held for a lock or election, or fails with `gone` if it no longer exists.
     pub(in crate::cli::ctl) async fn print(
-        &self,
+        &mut self,
         held: &HeldKey,
         gone: &str,
     ) -> Result<(), Failure> {
         let session = &self.session;
         let request = RangeRequest { key: held.key.clone(), ..RangeRequest::default() };
-        let response = session.request(session.client.kv().range(request)).await?;
+        let mut kv = session.client.kv();
+        let response = tokio::select! {
+            response = session.request(kv.range(request)) => response?,
+            _ = self.signals.next() => return Err(interrupted()),
+        };
         if response.kvs.is_empty() {
             return Err(failed(gone));
         }

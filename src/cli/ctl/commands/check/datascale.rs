@@ -6,7 +6,8 @@ use crate::cli::command::failure::{Exit, Failure};
 use crate::cli::command::output::show;
 use crate::cli::ctl::commands::check::workload::Workload;
 use crate::cli::ctl::commands::check::{
-    AUTO_COMPACT, AUTO_DEFRAG, LOAD, clean_up, load, require_empty_prefix, server_memory,
+    AUTO_COMPACT, AUTO_DEFRAG, LOAD, clean_up, interruptible, load, require_empty_prefix,
+    server_memory,
 };
 use crate::cli::ctl::commands::command;
 use crate::cli::ctl::print::endpoints::size;
@@ -55,10 +56,13 @@ async fn datascale(parsed: &mut Parsed, environment: &Environment) -> Result<(),
         )
         .as_bytes(),
     )?;
-    let written = work.write(&session).await;
-    let after = server_memory::memory(&session.client).await;
-    clean_up(&session, &parsed.values, &work.prefix).await?;
-    let (outcome, after) = (written?, after?);
+    let check = async {
+        let written = work.write(&session).await;
+        let after = server_memory::memory(&session.client).await;
+        clean_up(&session, &parsed.values, &work.prefix).await?;
+        Ok((written?, after?))
+    };
+    let (outcome, after) = interruptible(&parsed.values, &work.prefix, check).await?;
     if let Some(signal) = outcome.stopped {
         let text = format!("{}: what was written has been removed again", signal.name());
         return Err(Failure::new(Exit::Interrupted, text));

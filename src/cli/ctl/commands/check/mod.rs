@@ -6,6 +6,8 @@ pub(super) mod perf;
 mod server_memory;
 mod workload;
 
+use std::time::Duration;
+
 use bytes::Bytes;
 
 use crate::args::{Flag, Values};
@@ -14,10 +16,12 @@ use crate::cli::command::failure::{Exit, Failure, describe};
 use crate::cli::command::output::show;
 use crate::cli::ctl::commands::command;
 use crate::cli::ctl::commands::kv::key_range::open_range;
+use crate::cli::ctl::global_flags::COMMAND_TIMEOUT;
 use crate::cli::ctl::session::Session;
 use crate::proto::etcdserverpb::{
     CompactionRequest, DefragmentRequest, DeleteRangeRequest, RangeRequest,
 };
+use crate::tasks::Signals;
 use crate::types::go_formats;
 
 const LOAD: Flag<String> =
@@ -26,6 +30,9 @@ const LOAD: Flag<String> =
 const AUTO_COMPACT: Flag<bool> = Flag::new("auto-compact", "compact the history after the test");
 
 const AUTO_DEFRAG: Flag<bool> = Flag::new("auto-defrag", "defragment the members after the test");
+
+/// How long a check may go on after a signal, unless `--command-timeout` is given.
+const CLEANUP_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(in crate::cli::ctl) static GROUP: Command =
     command("check", "<subcommand> [flags]", "Checks how a cluster performs");
@@ -62,6 +69,45 @@ pub(in crate::cli::ctl) async fn require_empty_prefix(
 
 fn range(prefix: &str) -> (Bytes, Bytes) {
     open_range(Bytes::copy_from_slice(prefix.as_bytes()), true, false)
+}
+
+/// Runs `check`, which writes under `prefix` and cleans up, also after a signal. Its calls wait for
+/// an unreachable cluster without end, so it is abandoned some time after the first signal, or at
+/// the third: [`workload::Workload::write`] acts on the first two.
+pub(in crate::cli::ctl) async fn interruptible<T>(
+    values: &Values,
+    prefix: &str,
+    check: impl Future<Output = Result<T, Failure>>,
+) -> Result<T, Failure> {
+    let mut signals = listen_to_stops()?;
+    let is_given = values.is_given(&COMMAND_TIMEOUT);
+    let timeout = if is_given { values.get(&COMMAND_TIMEOUT) } else { CLEANUP_TIMEOUT };
+    let abandoned = async {
+        let first = signals.next().await;
+        let two_more = async {
+            signals.next().await;
+            signals.next().await;
+        };
+        let _ = tokio::time::timeout(timeout, two_more).await;
+        first
+    };
+    tokio::select! {
+        biased;
+        signal = abandoned => {
+            let (signal, quoted) = (signal.name(), go_formats::quote(prefix.as_bytes()));
+            let text = format!(
+                "{signal}: the cleanup did not finish, so prefix {quoted} may have keys. \
+                 Delete with 'etcdctl del --prefix {prefix}'"
+            );
+            Err(Failure::new(Exit::Interrupted, text))
+        }
+        ended = check => ended,
+    }
+}
+
+fn listen_to_stops() -> Result<Signals, Failure> {
+    Signals::listen_to_stops()
+        .map_err(|error| Failure::new(Exit::Error, format!("cannot listen to signals: {error}")))
 }
 
 /// Deletes the written keys, then compacts and defragments if the flags say so.

@@ -8,7 +8,7 @@ use crate::cli::command::failure::{Exit, Failure};
 use crate::cli::command::output::show;
 use crate::cli::ctl::commands::check::workload::{Outcome, Workload};
 use crate::cli::ctl::commands::check::{
-    AUTO_COMPACT, AUTO_DEFRAG, LOAD, clean_up, load, require_empty_prefix,
+    AUTO_COMPACT, AUTO_DEFRAG, LOAD, clean_up, interruptible, load, require_empty_prefix,
 };
 use crate::cli::ctl::commands::command;
 use crate::cli::ctl::session::{Environment, Session, block_on};
@@ -58,10 +58,13 @@ async fn perf(parsed: &mut Parsed, environment: &Environment) -> Result<(), Fail
     };
     let session = Session::open_without_timeout(&mut parsed.values, environment).await?;
     require_empty_prefix(&session, &work.prefix, "'").await?;
-    let written = work.write(&session).await;
-    // Delete the keys even if the run failed or was interrupted.
-    clean_up(&session, &parsed.values, &work.prefix).await?;
-    verdict(rate, &written?)
+    let check = async {
+        let written = work.write(&session).await;
+        // Delete the keys even if the run failed or was interrupted.
+        clean_up(&session, &parsed.values, &work.prefix).await?;
+        written
+    };
+    verdict(rate, &interruptible(&parsed.values, &work.prefix, check).await?)
 }
 
 /// Prints etcd's PASS and FAIL lines, with our latency percentiles and advice before the last one.

@@ -10,11 +10,12 @@ use tokio::task::JoinSet;
 
 use crate::cli::command::failure::{Exit, Failure, describe};
 use crate::cli::ctl::commands::check::latencies::Latencies;
+use crate::cli::ctl::commands::check::listen_to_stops;
 use crate::cli::ctl::print::progress::Progress;
 use crate::cli::ctl::session::Session;
 use crate::client::Client;
 use crate::proto::etcdserverpb::PutRequest;
-use crate::tasks::{Signal, Signals};
+use crate::tasks::Signal;
 
 /// Interval between updates of the progress line.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
@@ -43,8 +44,7 @@ impl Workload {
     /// flight have finished; a second signal stops it at once.
     pub(in crate::cli::ctl) async fn write(&self, session: &Session) -> Result<Outcome, Failure> {
         let failed = |text: String| Failure::new(Exit::Error, text);
-        let mut signals = Signals::listen_to_stops()
-            .map_err(|error| failed(format!("cannot listen to signals: {error}")))?;
+        let mut signals = listen_to_stops()?;
         let begun = Instant::now();
         let (next, done) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicU64::new(0)));
         let mut writers = JoinSet::new();
