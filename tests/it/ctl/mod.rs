@@ -6,6 +6,7 @@ mod connect;
 mod emulated_version;
 mod ends;
 mod login;
+mod outage;
 mod srv_discovery;
 mod tools;
 mod undo;

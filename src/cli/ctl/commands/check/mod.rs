@@ -9,6 +9,7 @@ mod workload;
 use std::time::Duration;
 
 use bytes::Bytes;
+use tonic::{Code, Status};
 
 use crate::args::{Flag, Values};
 use crate::cli::command::Command;
@@ -18,8 +19,9 @@ use crate::cli::ctl::commands::command;
 use crate::cli::ctl::commands::kv::key_range::open_range;
 use crate::cli::ctl::global_flags::COMMAND_TIMEOUT;
 use crate::cli::ctl::session::Session;
+use crate::cli::ctl::session::resume::is_retryable;
 use crate::proto::etcdserverpb::{
-    CompactionRequest, DefragmentRequest, DeleteRangeRequest, RangeRequest,
+    CompactionRequest, DefragmentRequest, DeleteRangeRequest, DeleteRangeResponse, RangeRequest,
 };
 use crate::tasks::Signals;
 use crate::types::go_formats;
@@ -31,7 +33,8 @@ const AUTO_COMPACT: Flag<bool> = Flag::new("auto-compact", "compact the history 
 
 const AUTO_DEFRAG: Flag<bool> = Flag::new("auto-defrag", "defragment the members after the test");
 
-/// How long a check may go on after a signal, unless `--command-timeout` is given.
+/// How long a check may go on after a signal, unless `--command-timeout` is given; also the
+/// timeout of each retry of its cleanup.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(in crate::cli::ctl) static GROUP: Command =
@@ -94,15 +97,19 @@ pub(in crate::cli::ctl) async fn interruptible<T>(
     tokio::select! {
         biased;
         signal = abandoned => {
-            let (signal, quoted) = (signal.name(), go_formats::quote(prefix.as_bytes()));
-            let text = format!(
-                "{signal}: the cleanup did not finish, so prefix {quoted} may have keys. \
-                 Delete with 'etcdctl del --prefix {prefix}'"
-            );
+            let text = format!("{}: {}", signal.name(), unfinished_cleanup(prefix));
             Err(Failure::new(Exit::Interrupted, text))
         }
         ended = check => ended,
     }
+}
+
+fn unfinished_cleanup(prefix: &str) -> String {
+    let quoted = go_formats::quote(prefix.as_bytes());
+    format!(
+        "the cleanup did not finish, so prefix {quoted} may have keys. \
+         Delete with 'etcdctl del --prefix {prefix}'"
+    )
 }
 
 fn listen_to_stops() -> Result<Signals, Failure> {
@@ -116,9 +123,10 @@ pub(in crate::cli::ctl) async fn clean_up(
     values: &Values,
     prefix: &str,
 ) -> Result<(), Failure> {
-    let (key, range_end) = range(prefix);
-    let request = DeleteRangeRequest { key, range_end, prev_kv: false };
-    let deleted = session.request(session.client.kv().delete_range(request)).await?;
+    let deleted = delete_keys(session, prefix).await.map_err(|status| {
+        eprintln!("warning: {}", unfinished_cleanup(prefix));
+        Failure::new(Exit::Error, describe(&status))
+    })?;
     if values.get(&AUTO_COMPACT) {
         let revision = deleted.header.map_or(0, |header| header.revision);
         show(format!("Compacting with revision {revision}\n").as_bytes())?;
@@ -138,4 +146,27 @@ pub(in crate::cli::ctl) async fn clean_up(
         }
     }
     Ok(())
+}
+
+/// Deletes the keys under `prefix`, at the next endpoint if one fails. The client does not repeat
+/// deletes by itself; this one is safe to repeat, since only the check writes there.
+async fn delete_keys(session: &Session, prefix: &str) -> Result<DeleteRangeResponse, Status> {
+    let client = &session.client;
+    let delete = async || {
+        let (key, range_end) = range(prefix);
+        let request = DeleteRangeRequest { key, range_end, prev_kv: false };
+        session.call(client, client.kv().delete_range(request)).await
+    };
+    let is_transient =
+        |status: &Status| is_retryable(status) || status.code() == Code::DeadlineExceeded;
+    let mut deleted = delete().await;
+    for _ in 1..session.endpoints().len() {
+        if !deleted.as_ref().is_err_and(is_transient) {
+            break;
+        }
+        client.move_on();
+        // Without a timeout the call would wait for ever if no endpoint can be reached.
+        deleted = tokio::time::timeout(CLEANUP_TIMEOUT, delete()).await.unwrap_or(deleted);
+    }
+    deleted
 }
