@@ -7,8 +7,9 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// Max requests in a queue, including the running ones.
-const MAX_QUEUED: usize = 256;
+/// Max requests in a queue, including the running ones. Half of it holds a whole fleet that
+/// logs in from one address.
+const MAX_QUEUED: usize = 1 << 17;
 
 /// Each client `K` may have at most `width` requests competing for a worker.
 #[derive(Debug)]
@@ -50,7 +51,8 @@ impl<K: Clone + Eq + Hash> FairQueue<K> {
     /// holds fewer than remain free.
     pub(crate) fn slot(self: &Arc<Self>, client: K) -> Option<(Slot<K>, Arc<Semaphore>)> {
         let mut by_client = self.by_client.lock();
-        let taken: usize = by_client.values().map(|own_queue| own_queue.length).sum();
+        // Each slot holds a reference to the queue, and so does its owner.
+        let taken = Arc::strong_count(self) - 1;
         let own = by_client.get(&client).map_or(0, |own_queue| own_queue.length);
         if own >= MAX_QUEUED.saturating_sub(taken) {
             return None;

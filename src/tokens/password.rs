@@ -1,8 +1,8 @@
 //! Hashes and verifies passwords with bcrypt on tokio's blocking threads, a few at a time.
 //!
 //! bcrypt is slow by design and its callers are not authenticated yet. So there are fewer workers
-//! than CPUs, the queue is bounded, and a request that does not fit is refused at once. Each client
-//! address has its own queue, so that password guessing neither blocks nor delays others.
+//! than CPUs, and a request waits for one until its deadline. Client addresses take turns, so that
+//! password guessing neither blocks nor delays others.
 
 use std::net::IpAddr;
 use std::sync::Arc;

@@ -159,7 +159,7 @@ async fn lease_expiry_and_health_probes_work_with_auth_enabled() {
 
 /// A flood of failed logins must not keep other clients from being served.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn guessing_passwords_is_refused_before_it_fills_the_machine() {
+async fn guessed_passwords_wait_and_do_not_fill_the_machine() {
     use etcd::proto::etcdserverpb::AuthenticateRequest;
     use tokio::task::JoinSet;
 
@@ -174,19 +174,10 @@ async fn guessing_passwords_is_refused_before_it_fills_the_machine() {
             auth.authenticate(request).await.unwrap_err()
         });
     }
-    let mut refused = within("some to be refused", async {
-        loop {
-            let status = guesses.join_next().await.unwrap().unwrap();
-            if status.code() == Code::ResourceExhausted {
-                break status.message().to_owned();
-            }
-        }
-    })
-    .await;
+    let first = within("a guess to be checked", guesses.join_next()).await.unwrap().unwrap();
     assert!(put(&alice, "a", "1").await > 1, "who has a token is served meanwhile");
-    assert_eq!(
-        std::mem::take(&mut refused),
-        "etcdserver: too many passwords are being checked; try again"
-    );
+    let checked = std::iter::from_fn(|| guesses.try_join_next()).map(Result::unwrap);
+    checked.chain([first]).for_each(|status| assert_eq!(status.code(), Code::InvalidArgument));
+    assert!(!guesses.is_empty(), "the put has waited for all guesses");
     guesses.abort_all();
 }
