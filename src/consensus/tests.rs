@@ -334,7 +334,10 @@ async fn a_lease_revocation_passes_under_overload_unless_priority_request_is_fal
         let (dir, flag) = (TempDir::new().unwrap(), format!("--feature-gates={gate}"));
         let loaded = crate::config::load(&[flag.into()], []);
         let config = loaded.unwrap_or_else(|exit| panic!("{}", exit.stderr)).config;
-        let running = Running::start(dir.path(), Settings::new(&config)).await;
+        // A short wait for admission; the election timeout keeps the request's own timeout long.
+        let (request_timeout, election) = (Duration::from_millis(50), Duration::from_secs(4));
+        let settings = Settings { request_timeout, election, ..Settings::new(&config) };
+        let running = Running::start(dir.path(), settings).await;
         let (proposer, term) = (running.node.proposer(), running.node.status().term);
         let client = async |op| {
             proposer.propose_for(&Caller::Nobody, op).await.map(|outcome| outcome.result.is_ok())
@@ -355,4 +358,19 @@ async fn a_lease_revocation_passes_under_overload_unless_priority_request_is_fal
         assert_eq!(client(revoke(3)).await, REFUSED, "priority ends at twice the backlog");
         running.stop().await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_write_waits_until_applying_has_caught_up() {
+    let dir = TempDir::new().unwrap();
+    let running = Running::start(dir.path(), Settings::default()).await;
+    let (proposer, progress) = (running.node.proposer(), &running.node.shared.progress);
+    proposer.propose(put("k", "1")).await.unwrap();
+    progress.commit(0, 5_001);
+    let mut write = Box::pin(proposer.propose(put("k", "2")));
+    assert!(futures::poll!(&mut write).is_pending() && proposer.waiting() == 0);
+    let (index, term) = progress.applied();
+    progress.apply(index, term, 5_001);
+    assert_eq!(write.await.unwrap().revision, 3);
+    running.stop().await;
 }

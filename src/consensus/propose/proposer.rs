@@ -5,10 +5,11 @@ use std::time::{Duration, Instant};
 
 use prost::Message;
 use tokio::sync::watch;
+use tokio::time::timeout;
 
 use super::grant_fence::{FencedIds, GrantFence};
 use super::request_queue::{Queue, Queued};
-use super::waiters::{Budget, Waiter, Waiters};
+use super::waiters::{Budget, Permit, Waiter, Waiters};
 use crate::consensus::error::ProposeError;
 use crate::consensus::metrics::Metrics;
 use crate::consensus::peers::Links;
@@ -26,7 +27,7 @@ use crate::types::ids::LeaseId;
 /// What etcd's own envelope adds to a request: a header field with a 64-bit id. Counted so that
 /// the size limit falls on the same byte.
 const ETCD_ENVELOPE_BYTES: usize = 14;
-/// New requests are refused while more than this many are committed but not applied, as in etcd.
+/// New requests wait while more than this many are committed but not applied; etcd refuses them.
 const MAX_BACKLOG: u64 = 5000;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ProposeLimits {
@@ -45,8 +46,8 @@ impl ProposeLimits {
         self.base_timeout + 2 * self.election
     }
 
-    /// Whether a request has priority: it is admitted up to twice the backlog at which others get
-    /// "too many requests". Requests that free memory or disk space, raise alarms, change limits or
+    /// Whether a request has priority: it is admitted up to twice the backlog at which others have
+    /// to wait. Requests that free memory or disk space, raise alarms, change limits or
     /// let a member start have it. `PriorityRequest=false` removes it from a client's lease
     /// revocation but not from the lessor's, since an expired lease must release its locks under
     /// any load.
@@ -83,7 +84,7 @@ pub(crate) struct Shared {
     pub(crate) metrics: Metrics,
     pub(crate) retention: Retention,
     pub(crate) limits: ProposeLimits,
-    budget: Arc<Budget>,
+    budget: Budget,
 }
 
 impl Shared {
@@ -97,8 +98,25 @@ impl Shared {
             metrics,
             retention: Retention::new(),
             limits,
-            budget: Arc::default(),
+            budget: Budget::default(),
         }
+    }
+
+    /// Waits until applying has caught up and the budget has room for `size` bytes; `None` if that
+    /// leaves the request too little of its timeout.
+    async fn admit(&self, size: usize, privileged: bool) -> Option<Permit> {
+        let max_backlog = if privileged { 2 * MAX_BACKLOG } else { MAX_BACKLOG };
+        let has_caught_up = || self.progress.backlog() <= max_backlog;
+        if has_caught_up()
+            && let Some(permit) = self.budget.try_admit(size)
+        {
+            return Some(permit);
+        }
+        let waiting = async {
+            self.progress.watch_applied().wait_for(|_| has_caught_up()).await.ok()?;
+            self.budget.admit(size, privileged).await
+        };
+        Box::pin(timeout(self.limits.base_timeout, waiting)).await.ok()?
     }
 
     /// Refuses new requests and fails every waiting one with [`ProposeError::Stopped`].
@@ -194,15 +212,9 @@ impl Proposer {
         if size > shared.limits.request_bytes {
             return Err(ProposeError::TooLarge { size, limit: shared.limits.request_bytes });
         }
-        let limit = if privileged { 2 * MAX_BACKLOG } else { MAX_BACKLOG };
-        if shared.progress.backlog() > limit {
-            return Err(ProposeError::TooManyRequests);
-        }
-        let permit = shared
-            .budget
-            .admit(size + entries_bytes(&request), privileged)
-            .ok_or(ProposeError::TooManyRequests)?;
         let begun = Instant::now();
+        let permit = shared.admit(size + entries_bytes(&request), privileged).await;
+        let permit = permit.ok_or(ProposeError::TooManyRequests)?;
         let (waiter, response) = Waiter::new(begun, permit, term);
         let _pending = shared.metrics.pending();
         shared.queue.push(Queued { request, size, waiter }, FairShare::current());

@@ -3,11 +3,10 @@
 use std::collections::HashMap;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Instant;
 
 use parking_lot::Mutex;
-use tokio::sync::{oneshot, watch};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot, watch};
 
 use super::flood_window::WindowShare;
 use crate::consensus::error::ProposeError;
@@ -15,55 +14,54 @@ use crate::state::Outcome;
 
 pub(crate) type ProposeResult = Result<Outcome, ProposeError>;
 
-/// Maximum proposed requests that may wait for their outcome at once. Far above what clients keep
-/// in flight; each costs a few hundred bytes beyond its own size.
-const MAX_REQUESTS: usize = 64 * 1024;
 /// Maximum total bytes of the proposed requests that wait for their outcome.
-const MAX_BYTES: usize = 256 * 1024 * 1024;
-/// The part of the pending-proposal limits kept for priority requests, like compactions and alarms.
-const RESERVE_REQUESTS: usize = MAX_REQUESTS / 8;
-const RESERVE_BYTES: usize = MAX_BYTES / 8;
+const MAX_BYTES: usize = 224 << 20;
+/// Further bytes for priority requests, like compactions and alarms.
+const RESERVE_BYTES: usize = 32 << 20;
+/// What a request counts as at least, which also limits their number.
+const MIN_REQUEST_BYTES: usize = 4 << 10;
 
-/// The number and total size of the proposed requests that have no response yet.
-#[derive(Debug, Default)]
+/// The memory of the proposed requests that have no response yet. A permit is a byte.
+#[derive(Debug)]
 pub(crate) struct Budget {
-    requests: AtomicUsize,
-    bytes: AtomicUsize,
+    free: Arc<Semaphore>,
+    reserve: Arc<Semaphore>,
+}
+
+impl Default for Budget {
+    fn default() -> Self {
+        let bytes = |count| Arc::new(Semaphore::new(count));
+        Self { free: bytes(MAX_BYTES), reserve: bytes(RESERVE_BYTES) }
+    }
 }
 
 impl Budget {
-    /// A permit for a request of `size` bytes, or `None` if the budget is used up. `privileged`
-    /// requests may use the reserve.
-    pub(crate) fn admit(self: &Arc<Self>, size: usize, privileged: bool) -> Option<Permit> {
-        let (requests, bytes) = if privileged { (0, 0) } else { (RESERVE_REQUESTS, RESERVE_BYTES) };
-        let before = self.requests.fetch_add(1, Ordering::Relaxed);
-        let held = self.bytes.fetch_add(size, Ordering::Relaxed);
-        // Create the permit before the limit check: on a refusal, its drop restores the counters.
-        let permit = Permit { budget: Arc::clone(self), size };
-        // A proposal larger than the whole byte limit is admitted when no other is pending.
-        let fits = held == 0 || held + size <= MAX_BYTES - bytes;
-        (before < MAX_REQUESTS - requests && fits).then_some(permit)
+    /// A permit for a request of `size` bytes, unless it would have to wait.
+    pub(crate) fn try_admit(&self, size: usize) -> Option<Permit> {
+        Arc::clone(&self.free).try_acquire_many_owned(cost(size, MAX_BYTES)).ok()
     }
 
+    /// Waits for a permit. `privileged` requests wait for the reserve, and so not behind others.
+    pub(crate) async fn admit(&self, size: usize, privileged: bool) -> Option<Permit> {
+        let (pool, max) =
+            if privileged { (&self.reserve, RESERVE_BYTES) } else { (&self.free, MAX_BYTES) };
+        Arc::clone(pool).acquire_many_owned(cost(size, max)).await.ok()
+    }
+
+    /// Each permit holds a reference to its semaphore.
     #[cfg(test)]
     pub(crate) fn requests(&self) -> usize {
-        self.requests.load(Ordering::Relaxed)
+        Arc::strong_count(&self.free) + Arc::strong_count(&self.reserve) - 2
     }
 }
 
-/// An admitted request's slot and bytes in the budget of pending proposals; freed when dropped.
-#[derive(Debug)]
-pub(crate) struct Permit {
-    budget: Arc<Budget>,
-    size: usize,
+/// A request above `max` takes all permits, and so is admitted when no other is pending.
+fn cost(size: usize, max: usize) -> u32 {
+    u32::try_from(size.clamp(MIN_REQUEST_BYTES, max)).unwrap_or(u32::MAX)
 }
 
-impl Drop for Permit {
-    fn drop(&mut self) {
-        self.budget.requests.fetch_sub(1, Ordering::Relaxed);
-        self.budget.bytes.fetch_sub(self.size, Ordering::Relaxed);
-    }
-}
+/// An admitted request's part of the budget; freed when dropped.
+pub(crate) type Permit = OwnedSemaphorePermit;
 
 #[derive(Debug)]
 pub(crate) struct Waiter {
@@ -261,11 +259,10 @@ mod tests {
 
     #[test]
     fn a_batch_whose_clients_have_all_given_up_is_forgotten() {
-        let (budget, waiters, start) =
-            (Arc::new(Budget::default()), Waiters::default(), Instant::now());
+        let (budget, waiters, start) = (Budget::default(), Waiters::default(), Instant::now());
         let waiter = |after: u64| {
             let since = start + Duration::from_secs(after);
-            Waiter::new(since, budget.admit(1, false).unwrap(), None)
+            Waiter::new(since, budget.try_admit(1).unwrap(), None)
         };
         let ((first, mut early), (second, mut late)) = (waiter(0), waiter(2));
         waiters.insert(1, vec![first, second], None);
@@ -279,10 +276,10 @@ mod tests {
 
     #[test]
     fn a_proposal_covered_by_a_snapshot_fails_at_once_with_an_unknown_outcome() {
-        let (budget, waiters) = (Arc::new(Budget::default()), Waiters::default());
+        let (budget, waiters) = (Budget::default(), Waiters::default());
         let mut responses = Vec::new();
         for batch in 1..=4 {
-            let permit = budget.admit(1, false).unwrap();
+            let permit = budget.try_admit(1).unwrap();
             let (waiter, response) = Waiter::new(Instant::now(), permit, None);
             waiters.insert(batch, vec![waiter], None);
             responses.push(response);
@@ -302,18 +299,15 @@ mod tests {
         assert_eq!((error_of(3), error_of(4), waiters.len()), (None, None, 2));
     }
 
-    #[test]
-    fn permits_run_out_and_are_returned() {
-        let budget = Arc::new(Budget::default());
-        let first = budget.admit(MAX_BYTES - RESERVE_BYTES, false).unwrap();
-        assert!(budget.admit(1, false).is_none());
-        let reserved = budget.admit(1, true).unwrap();
-        assert_eq!(budget.requests(), 2);
-        drop((first, reserved));
+    #[tokio::test]
+    async fn requests_wait_for_permits_and_privileged_ones_pass() {
+        let budget = Budget::default();
+        let huge = budget.try_admit(MAX_BYTES * 2).expect("its own size refuses no request");
+        let mut next = Box::pin(budget.admit(1, false));
+        assert!(futures::poll!(&mut next).is_pending() && budget.try_admit(0).is_none());
+        assert!(budget.admit(1, true).await.is_some());
+        drop(huge);
+        assert!(next.await.is_some());
         assert_eq!(budget.requests(), 0);
-        let huge = budget.admit(MAX_BYTES * 2, false);
-        assert!(huge.is_some(), "a request is never refused for its own size alone");
-        let many: Vec<_> = std::iter::from_fn(|| budget.admit(0, true)).collect();
-        assert!(many.is_empty(), "nothing fits beside it");
     }
 }

@@ -26,7 +26,7 @@ impl Numbered {
         for number in numbers {
             let op = Op::LeaseRevoke(LeaseRevokeRequest { id: number as i64 });
             let request = Request { op: Some(op), ..Request::default() };
-            let permit = Arc::new(Budget::default()).admit(1, false).unwrap();
+            let permit = Budget::default().try_admit(1).unwrap();
             let (waiter, response) = Waiter::new(self.since, permit, None);
             self.responses.push(response);
             self.queue.push(Queued { request, size: 1, waiter }, Some(Arc::clone(from)));
