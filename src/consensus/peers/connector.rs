@@ -26,9 +26,11 @@ use crate::transport::{Connection, Credentials, dial_with};
 use crate::types::ids::MemberId;
 use crate::types::url::Url;
 
-/// HTTP/2 flow-control windows of peer connections: large enough for a fast long-distance link,
-/// small enough that a heartbeat queued behind a full window is not late.
-pub(super) const CONNECTION_WINDOW: u32 = 4 << 20;
+/// The HTTP/2 window of a peer connection. h2 closes a connection with more than one small unread
+/// frame per 512 bytes of it, and a fleet's calls to the leader each cause one.
+pub(super) const CONNECTION_WINDOW: u32 = 256 << 20;
+/// The HTTP/2 window of a stream: large enough for a fast long-distance link, small enough that a
+/// heartbeat queued behind a full window is not late.
 pub(super) const STREAM_WINDOW: u32 = 1 << 20;
 /// Ping timeout of the snapshot connection, in election timeouts. With the defaults, a stream
 /// window drains within it at 2 Mbit/s.
@@ -141,6 +143,8 @@ impl Connector {
             .executor(RepollExecutor)
             .initial_stream_window_size(STREAM_WINDOW)
             .initial_connection_window_size(CONNECTION_WINDOW)
+            // h2 counts late responses to cancelled calls, over the connection's whole life.
+            .http2_max_local_error_reset_streams(None)
             .http2_keep_alive_interval(ping_timeout)
             .keep_alive_timeout(keepalive_timeout)
             .keep_alive_while_idle(true)

@@ -207,6 +207,9 @@ async fn serve(tunnel: Tunnel, services: Routes) {
     server
         .timer(TokioTimer::new())
         .max_concurrent_streams(MAX_STREAMS)
+        // A member cancels as many calls as its clients do.
+        .max_pending_accept_reset_streams(usize::MAX)
+        .max_local_error_reset_streams(None)
         .initial_stream_window_size(STREAM_WINDOW)
         .initial_connection_window_size(CONNECTION_WINDOW);
     let served = server.serve_connection(TokioIo::new(tunnel), TowerToHyperService::new(services));
