@@ -62,6 +62,10 @@ impl ByteBudget {
         Ok(())
     }
 
+    fn give_back(&self, bytes: usize) {
+        self.left.set(self.left.get() + bytes);
+    }
+
     /// Charges the size of a key and its value to the read's memory budget.
     pub(in crate::state) fn take_kv(&self, kv: KeyValue) -> Result<KeyValue, ReadError> {
         self.take(kv.key.len() + kv.value.len())?;
@@ -71,6 +75,8 @@ impl ByteBudget {
 
 /// Records fetched at a time for a range at an old revision, where filters may discard any of them.
 const PAGE: usize = 1024;
+/// A sorted range with a limit gathers at least twice this many keys between two sorts.
+const MIN_SORTED: usize = 64;
 
 /// Keys in a range above which its pages bypass the value cache. Such a list would evict the hot
 /// records, and its own before they are read again.
@@ -274,17 +280,28 @@ impl<'a> Plan<'a> {
             let key = if with_keys { Bytes::copy_from_slice(key) } else { Bytes::new() };
             self.budget.take(KEY_BYTES + key.len())?;
             found.push(Found { meta, key });
+            // Cut as the scan proceeds, so that memory follows the limit and not the range.
+            if self.limit.is_some_and(|limit| found.len() / 2 > limit.max(MIN_SORTED)) {
+                response.more |= self.keep_best(&mut found);
+            }
             Ok(())
         })?;
+        response.more |= self.keep_best(&mut found);
+        Ok(found)
+    }
+
+    /// Sorts and applies the limit, unless that needs values. Returns whether it removed any key.
+    fn keep_best(&self, found: &mut Vec<Found>) -> bool {
         match self.target {
             SortTarget::Key => {}
-            SortTarget::Value => return Ok(found),
-            SortTarget::Version => self.sort(&mut found, |one| one.meta.version),
-            SortTarget::Create => self.sort(&mut found, |one| one.meta.create),
-            SortTarget::Mod => self.sort(&mut found, |one| one.meta.modified.main),
+            SortTarget::Value => return false,
+            SortTarget::Version => self.sort(found, |one| one.meta.version),
+            SortTarget::Create => self.sort(found, |one| one.meta.create),
+            SortTarget::Mod => self.sort(found, |one| one.meta.modified.main),
         }
-        response.more = self.cut(&mut found);
-        Ok(found)
+        let removed = found.iter().skip(self.limit.unwrap_or(usize::MAX));
+        self.budget.give_back(removed.map(|one| KEY_BYTES + one.key.len()).sum());
+        self.cut(found)
     }
 
     /// Passes the keys that pass a range's revision filters to `take`, until there are enough.
