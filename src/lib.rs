@@ -17,7 +17,7 @@
 //! | 5 | `watch` events for watchers; `client` gRPC client |
 //! | 4 | `state` the replicated state machine; `audit` the audit log |
 //! | 3 | `transport` sockets and TLS; `storage` log and state database; `certs` certificates; `tokens` passwords and tokens |
-//! | 2 | `config`, `tasks`, `systemd`, `telemetry`, `files` change detection, `failpoint` where tests let a process die |
+//! | 2 | `config`, `tasks`, `systemd`, `telemetry`, `files` change detection, `open_file_limit`, `failpoint` where tests let a process die |
 //! | 1 | `args` the command-line parser |
 //! | 0 | `types`, `proto` |
 //!
@@ -67,6 +67,7 @@ mod files;
 mod issuer;
 mod lessor;
 mod maintenance;
+mod open_file_limit;
 mod proxy;
 mod systemd;
 mod tokens;

@@ -17,7 +17,6 @@ mod member_state;
 pub mod metrics;
 pub mod peer;
 mod rate_limit;
-mod response_budget;
 pub mod service;
 mod stall;
 mod tracer;

@@ -17,13 +17,15 @@ use super::grpc::{Body, CallBody, Deadline, Grpc, Reply, check_head};
 use super::json_gateway;
 use super::stall::TimedBody;
 use super::whole_lines::WholeLines;
-use crate::transport::{Account, Charge, Full, RequestBody};
+use crate::transport::{Account, Charge, Full, Refusal, RequestBody};
 use crate::types::clock::unix_time;
 use crate::types::method::{Kind, Method};
 
 /// The memory charged to a connection for each HTTP request: the size of the largest response,
 /// `/metrics`.
 const HTTP_BYTES: usize = 256 << 10;
+/// The same for a request of the JSON gateway, which accounts for its messages itself.
+const JSON_CALL_BYTES: usize = 8 << 10;
 
 /// How long an HTTP request body may stall. Longer than the JSON gateway's own timeout, whose error
 /// is more precise.
@@ -95,11 +97,15 @@ impl<G: GrpcHandler> tower::Service<Request<RequestBody>> for Service<G> {
             });
         }
         let account = request.extensions().get::<Account>();
-        let charge = match account.map(|account| account.charge(HTTP_BYTES)).transpose() {
-            Ok(charge) => charge,
-            Err(full) => return ResponseFuture::Refused(full),
-        };
         let kind = json_gateway::rpc(request.uri().path()).map(Method::kind);
+        let bytes = if kind.is_some() { JSON_CALL_BYTES } else { HTTP_BYTES };
+        let charge = match account.map(|account| account.charge(bytes)).transpose() {
+            Ok(charge) => charge,
+            Err(full) => {
+                Refusal::Memory.report(&full);
+                return ResponseFuture::Refused(full);
+            }
+        };
         let is_stream = kind.is_some_and(|kind| kind != Kind::Unary);
         let is_chunked = is_stream && request.version() == Version::HTTP_11;
         let lines = account.filter(|_| is_chunked).cloned();

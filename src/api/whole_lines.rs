@@ -7,8 +7,7 @@ use axum::body::Body;
 use bytes::Bytes;
 use hyper::body::{Body as HttpBody, Frame};
 
-use super::grpc::charged;
-use crate::transport::{Account, Charge};
+use crate::transport::{Account, Charge, charged};
 
 /// A response body with one line per frame. A line is split only if it exceeds the connection's
 /// memory limit.

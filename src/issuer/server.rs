@@ -20,8 +20,8 @@ use crate::proto::enrol::issuer_server::IssuerServer;
 use crate::tasks::{Stage, Supervisor};
 use crate::telemetry::metrics::Registry;
 use crate::transport::{
-    BindError, BindOptions, Bound, Credentials, Limits, Memory, Metrics, Serving, TlsError,
-    bind_all, serve,
+    BindError, BindOptions, Bound, ConnectionPool, Credentials, Limits, Memory, Metrics, Serving,
+    TlsError, bind_all, serve,
 };
 use crate::types::clock::unix_time;
 use crate::types::url::Url;
@@ -119,7 +119,8 @@ impl Issuer {
 fn limits() -> Limits {
     Limits {
         max_handshakes: 64,
-        max_connections: 1024,
+        handshake_deadline_under_load: Duration::from_secs(2),
+        connections: ConnectionPool::new(1024),
         max_concurrent_streams: 8,
         stream_window: 64 << 10,
         connection_window: 256 << 10,

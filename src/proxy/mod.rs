@@ -93,9 +93,10 @@ pub fn start(
     // The metrics listener is seldom protected, so `etcd grpc-proxy` serves no profiles on it.
     let (for_http, for_clients) =
         (router(settings.pprof && settings.forwards_http), router(settings.pprof));
+    let limits = serving.limits.with_reserve();
     for bound in listening.http {
         tracing::info!(address = %bound.url(), "gRPC proxy listening for metrics");
-        let serving = Serving { name: "metrics", ..serving.clone() };
+        let serving = Serving { name: "metrics", limits: limits.clone(), ..serving.clone() };
         serve(bound, serving, Service::http_only(for_http.clone()))?;
     }
     for bound in listening.clients {

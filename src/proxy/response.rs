@@ -14,8 +14,8 @@ use tonic::{Code, Status};
 
 use super::upstream::{STREAM_WINDOW, StreamClient};
 use crate::api::errors;
-use crate::api::grpc::{Body, CALL_BYTES, Deadline, charged, refuse, respond, trailers};
-use crate::transport::{Account, Charge, Full};
+use crate::api::grpc::{Body, CALL_BYTES, Deadline, refuse, respond, trailers};
+use crate::transport::{Account, Charge, Full, Purpose, Refusal, Reserver, charged};
 
 /// The compression flag and the length that precede each gRPC message.
 const PREFIX_BYTES: usize = 5;
@@ -37,6 +37,7 @@ fn broken(error: &Status) -> Status {
 /// The error for a response that exceeds the memory limit of the client's connection. It says that
 /// the cluster did respond, so that an applied write does not seem refused.
 fn memory_full(full: Full) -> Status {
+    Refusal::Memory.report(&full);
     Status::resource_exhausted(format!(
         "the cluster has responded, and the proxy dropped its response: {full}; \
          send less at once and read the responses"
@@ -166,6 +167,7 @@ where
     H: Send + Unpin + 'static,
 {
     let (mut messages, mut uncharged) = (Some(messages), None);
+    let mut memory = Reserver::new(account);
     respond(body_from_fn(move |context| {
         let _held = &held;
         let Some(open) = &mut messages else { return Poll::Ready(None) };
@@ -176,11 +178,12 @@ where
         let status = match message {
             Some(Ok(message)) => {
                 let bytes = Bytes::len(&message).min(MAX_STREAM_CHARGE);
-                let Poll::Ready(charge) = account.poll_charge(context, bytes) else {
+                let Poll::Ready(mut reserved) = memory.poll(context, Purpose::Stream, bytes) else {
                     uncharged = Some(message);
                     return Poll::Pending;
                 };
-                return Poll::Ready(Some(Frame::data(charged(message, charge))));
+                reserved.count_sent(message.len());
+                return Poll::Ready(Some(Frame::data(charged(message, reserved))));
             }
             Some(Err(status)) => status,
             None => Status::new(Code::Ok, ""),
@@ -275,20 +278,22 @@ mod tests {
     use std::task::Waker;
 
     use super::*;
-    use crate::transport::{Memory, MemoryLimits};
+    use crate::transport::Memory;
 
     #[test]
     fn a_stream_waits_while_what_was_not_written_fills_the_account() {
-        let limits = MemoryLimits { connection: 800, ..MemoryLimits::default() };
+        let (account, limits) = (Memory::default().account(), Purpose::Stream.limits());
+        let _taken = [limits.granted, limits.connection - 900]
+            .map(|bytes| account.try_reserve(Purpose::Stream, bytes).unwrap());
         let messages = futures::stream::iter((0..10).map(|number| Ok(vec![number; 100].into())));
-        let mut body = stream(messages, Memory::new(limits).account(), ()).into_body();
+        let mut body = stream(messages, account, ()).into_body();
         let mut next =
             || match Pin::new(&mut body).poll_frame(&mut Context::from_waker(Waker::noop())) {
                 Poll::Ready(frame) => frame.unwrap().unwrap().into_data().ok(),
                 Poll::Pending => None,
             };
         let mut unwritten: Vec<Bytes> = std::iter::from_fn(&mut next).collect();
-        assert_eq!(unwritten.len(), 9, "the account, and the eighth that is kept for streams");
+        assert_eq!(unwritten.len(), 9);
         unwritten.pop();
         assert_eq!(next(), Some(vec![9; 100].into()));
     }

@@ -70,7 +70,7 @@ impl service::GrpcHandler for Services {
             Err(status) => return ready_reply(Err(status)),
         };
         let account = head.extensions.remove().unwrap_or_else(|| Memory::default().account());
-        let charge = match account.charge(CALL_BYTES) {
+        let charge = match account.charge_call(CALL_BYTES) {
             Ok(charge) => charge,
             Err(full) => return ready_reply(Err(errors::memory_full(full))),
         };
@@ -150,7 +150,7 @@ impl Call {
         };
         deadline.check()?;
         // The limit on operations per transaction is left to the cluster.
-        self.frames.charge_decoded(self.method, &message, usize::MAX)?;
+        self.frames.reserve_decoded(self.method, &message, usize::MAX).await?;
         if self.shared.is_readonly && readonly::changes(self.method, &message) {
             return Err(readonly::refusal());
         }

@@ -18,7 +18,7 @@ use crate::tasks::{ClientTime, Stage, Supervisor};
 use crate::telemetry::metrics::Registry;
 use crate::transport::{
     BindOptions, Bound, Credentials, Inherited, Limits, Memory, Metrics, Serving, bind_or_take,
-    open_file_limit, serve,
+    serve,
 };
 use crate::types::clock::unix_time;
 use crate::types::url::Url;
@@ -38,7 +38,7 @@ pub(super) struct Listeners {
     counters: Metrics,
     /// The memory budget shared by all client and metrics connections.
     memory: Memory,
-    /// Connection limits per listener. Their sum leaves file descriptors for the WAL and fjall.
+    /// All listeners share the connection pool of these limits.
     limits: Limits,
 }
 
@@ -76,7 +76,7 @@ pub(super) async fn bind(
     let metrics = open("metrics", &member.listen_metrics_urls).await?;
     let peer = open("peer", &member.listen_peer_urls).await?;
     inherited.finish()?;
-    let limits = limits(config, client.len() + client_http.len() + metrics.len() + peer.len());
+    let limits = limits(config);
     Ok(Listeners {
         client,
         client_http,
@@ -205,7 +205,7 @@ impl Listeners {
         let serving = Serving {
             credentials: self.peer_credentials.clone(),
             // Raft's replication streams never end, so a shutdown does not drain them.
-            limits: Limits { drain: Duration::ZERO, ..self.limits.clone() },
+            limits: Limits { drain: Duration::ZERO, ..self.limits.with_reserve() },
             memory: Memory::default(),
             stage: Stage::Consensus,
             ..self.serving("peer", supervisor)
@@ -225,7 +225,8 @@ impl Listeners {
         backend: &Arc<Backend>,
         supervisor: &Supervisor,
     ) -> Result<(), ServerError> {
-        let serving = self.serving("metrics", supervisor);
+        let limits = self.limits.with_reserve();
+        let serving = Serving { limits, ..self.serving("metrics", supervisor) };
         for bound in self.metrics.drain(..) {
             serve(bound, serving.clone(), Service::http_only(metrics_router(backend)))?;
         }
@@ -316,14 +317,11 @@ fn router(backend: &Arc<Backend>, config: &Config, grpc: &Grpc) -> Router {
     client_router(backend, more)
 }
 
-pub(super) fn limits(config: &Config, sockets: usize) -> Limits {
+pub(super) fn limits(config: &Config) -> Limits {
     let member = &config.member;
-    let defaults = Limits::default();
     let limits = Limits {
-        max_connections: open_file_limit::for_connections(defaults.max_connections)
-            / sockets.max(1),
         max_concurrent_streams: member.max_concurrent_streams,
-        ..defaults
+        ..Limits::within_open_files()
     };
     let (interval, timeout) = (member.grpc_keepalive_interval, member.grpc_keepalive_timeout);
     if interval.is_zero() || timeout.is_zero() {
@@ -360,7 +358,7 @@ mod tests {
             let mut config = Config::default();
             config.member.grpc_keepalive_interval = Duration::from_secs(interval);
             config.member.grpc_keepalive_timeout = Duration::from_secs(timeout);
-            let limits = limits(&config, 1);
+            let limits = limits(&config);
             (limits.keepalive_interval.as_secs(), limits.keepalive_timeout.as_secs())
         };
         assert_eq!([(30, 5), (0, 5), (30, 0)].map(seconds), [(30, 5), (7200, 20), (7200, 20)]);

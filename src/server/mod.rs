@@ -23,11 +23,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::config::{Exit, Loaded};
+use crate::open_file_limit;
 use crate::systemd::Notifier;
 use crate::tasks::{Signal, Signals, Supervisor};
 use crate::telemetry::logging::{self, LogHandle};
 use crate::telemetry::panic::{self, OnPanic};
-use crate::transport::{Inherited, open_file_limit};
+use crate::transport::Inherited;
 
 pub use embedded::Embedded;
 pub use error::ServerError;

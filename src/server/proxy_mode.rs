@@ -135,8 +135,7 @@ async fn start(
     };
     tracing::info!(endpoints = members.client_urls.join(","), "endpoints found");
     dir.remember(&members.peer_urls)?;
-    let sockets = listening.clients.len() + listening.http.len();
-    let settings = settings(config, tls, &members, sockets);
+    let settings = settings(config, tls, &members);
     let proxy = proxy::start(&settings, listening, supervisor)?;
     tracing::info!("ready to serve client requests");
     Ok(Running { proxy, dir, members, credentials })
@@ -176,7 +175,7 @@ impl Running {
     }
 }
 
-fn settings(config: &Config, tls: Option<Tls>, members: &ClusterUrls, sockets: usize) -> Settings {
+fn settings(config: &Config, tls: Option<Tls>, members: &ClusterUrls) -> Settings {
     let Config { member, client_tls, peer_tls, proxying, .. } = config;
     let is_encrypted =
         members.client_urls.iter().any(|url| Url::parse(url).is_ok_and(|url| url.scheme.is_tls()));
@@ -212,7 +211,7 @@ fn settings(config: &Config, tls: Option<Tls>, members: &ClusterUrls, sockets: u
         leasing_prefix: Vec::new().into(),
         ordering: false,
         logs_calls: false,
-        limits: listeners::limits(config, sockets),
+        limits: listeners::limits(config),
         is_readonly: proxying.mode == ProxyMode::Readonly,
         forwards_http: true,
     }

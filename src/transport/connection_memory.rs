@@ -1,15 +1,25 @@
 //! Bounds the memory that clients can make the server hold, per connection and in total.
 //!
-//! Calls, incoming requests, watchers and outgoing responses are charged to their connection. A
-//! connection has a limit, plus a reserve of one eighth for messages that its streams send. The sum
-//! over all connections is limited too, but the first bytes of each are always granted, so that no
-//! connection can starve the others.
+//! Messages in transit wait for a [`Reservation`]. What a client keeps for as long as it likes, such
+//! as calls and watchers, would wait in vain, so it gets a [`Charge`] or is refused. The first bytes
+//! of each connection are always granted, so that no connection can starve the others, and an idle
+//! connection holds nothing.
+
+mod reservation;
+mod slow_reader;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::task::{Context, Poll, Waker};
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::task::{Context, Poll, ready};
 
+use bytes::Bytes;
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+use reservation::{Allowance, Budget};
+pub use reservation::{Purpose, Reservation};
+pub(super) use slow_reader::SLOW_READER;
 
 /// Memory limits, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -19,30 +29,15 @@ pub struct MemoryLimits {
     pub granted: usize,
     /// The memory limit for all connections together, beyond the bytes guaranteed to each.
     pub total: usize,
-    /// The sum of all HTTP/2 receive windows, beyond the protocol's minimum for each connection.
-    pub windows: usize,
 }
 
 impl Default for MemoryLimits {
-    /// A memory limit of 128 MiB per connection holds 30,000 idle calls, 250,000 watchers or 60
-    /// requests of the maximum size, each far above normal use. The total of 1 GiB is eight such
-    /// connections. The guaranteed 256 KiB hold 60 calls, more than a normal client has pending.
+    /// The limits of charges. 128 MiB hold 250,000 watchers, far above normal use. The guaranteed
+    /// 256 KiB hold 60 calls, more than a normal client has pending.
     fn default() -> Self {
-        Self { connection: 128 << 20, granted: 256 << 10, total: 1 << 30, windows: 512 << 20 }
+        Self { connection: 128 << 20, granted: 256 << 10, total: 1 << 30 }
     }
 }
-
-impl MemoryLimits {
-    /// Bytes that a connection may hold beyond its limit, for messages that its streams send.
-    const fn reserve(&self) -> usize {
-        self.connection / 8
-    }
-}
-
-/// A new connection gets at most 1/64 of the receive window bytes that are still free.
-const WINDOW_SHARE: usize = 64;
-/// HTTP/2's initial connection window, which cannot be reduced (RFC 9113, section 6.9.2).
-const MIN_WINDOW: usize = (64 << 10) - 1;
 
 /// The memory budget of all connections; clones share it.
 #[derive(Clone, Debug, Default)]
@@ -54,9 +49,7 @@ pub struct Memory {
 struct Pool {
     limits: MemoryLimits,
     free: AtomicUsize,
-    windows: AtomicUsize,
-    waiting: AtomicBool,
-    waiters: Mutex<Vec<Waker>>,
+    budgets: [Budget; Purpose::ALL.len()],
 }
 
 impl Default for Pool {
@@ -70,23 +63,13 @@ impl Pool {
         Self {
             limits,
             free: AtomicUsize::new(limits.total),
-            windows: AtomicUsize::new(limits.windows),
-            waiting: AtomicBool::new(false),
-            waiters: Mutex::default(),
+            budgets: Purpose::ALL.map(Budget::new),
         }
     }
 
     /// How many of a connection's `held` bytes count against the total limit.
     fn counted(&self, held: usize) -> usize {
         held.saturating_sub(self.limits.granted)
-    }
-
-    fn wake(&self) {
-        // Load the `waiting` flag before swapping it: every request runs this code, and writes
-        // would contend for the cache line.
-        if self.waiting.load(Ordering::SeqCst) && self.waiting.swap(false, Ordering::SeqCst) {
-            std::mem::take(&mut *self.waiters.lock()).into_iter().for_each(Waker::wake);
-        }
     }
 }
 
@@ -96,39 +79,15 @@ impl Memory {
     }
 
     pub fn account(&self) -> Account {
-        Account { inner: Arc::new(Inner { pool: Arc::clone(&self.pool), held: Mutex::new(0) }) }
-    }
-
-    /// Reserves an HTTP/2 receive window of at most `wanted` bytes until the result is dropped.
-    pub(super) fn window(&self, wanted: u32) -> Window {
-        let wanted = usize::try_from(wanted).unwrap_or(usize::MAX).saturating_sub(MIN_WINDOW);
-        let mut taken = 0;
-        let take = |free: usize| {
-            // Take only part of the HTTP/2 window budget, to leave some for later connections.
-            taken = wanted.min(free / WINDOW_SHARE);
-            Some(free - taken)
+        let inner = Inner {
+            pool: Arc::clone(&self.pool),
+            held: Mutex::new(0),
+            calls: AtomicUsize::new(0),
+            allowances: Purpose::ALL.map(Allowance::new),
+            began_sending: Notify::new(),
+            eviction: Notify::new(),
         };
-        // `fetch_update` cannot fail, because the closure always returns `Some`.
-        let _ = self.pool.windows.fetch_update(Ordering::AcqRel, Ordering::Acquire, take);
-        Window { pool: Arc::clone(&self.pool), taken }
-    }
-}
-
-#[derive(Debug)]
-pub(super) struct Window {
-    pool: Arc<Pool>,
-    taken: usize,
-}
-
-impl Window {
-    pub(super) fn bytes(&self) -> u32 {
-        u32::try_from(MIN_WINDOW + self.taken).unwrap_or(u32::MAX)
-    }
-}
-
-impl Drop for Window {
-    fn drop(&mut self) {
-        self.pool.windows.fetch_add(self.taken, Ordering::AcqRel);
+        Account { inner: Arc::new(inner) }
     }
 }
 
@@ -151,32 +110,26 @@ pub struct Account {
 struct Inner {
     pool: Arc<Pool>,
     held: Mutex<usize>,
+    /// The part of `held` that is exempt from the connection's limit.
+    calls: AtomicUsize,
+    allowances: [Allowance; Purpose::ALL.len()],
+    began_sending: Notify,
+    eviction: Notify,
 }
 
 impl Account {
     /// Charges `bytes` to the connection until the result is dropped.
     pub fn charge(&self, bytes: usize) -> Result<Charge, Full> {
         self.inner.take(bytes, self.inner.pool.limits.connection)?;
-        Ok(Charge { inner: Arc::clone(&self.inner), bytes })
+        Ok(Charge { inner: Arc::clone(&self.inner), bytes, exempt: 0 })
     }
 
-    /// Like [`Self::charge`], but waits for memory and may use the connection's reserve, because
-    /// sending a message is often what frees other charges. `bytes` is capped at the reserve, since
-    /// a larger charge might never succeed.
-    pub fn poll_charge(&self, context: &mut Context<'_>, bytes: usize) -> Poll<Charge> {
-        let pool = &self.inner.pool;
-        let bytes = bytes.min(pool.limits.reserve()).min(pool.limits.total / 2);
-        let charge = || {
-            self.inner.take(bytes, pool.limits.connection + pool.limits.reserve()).ok()?;
-            Some(Charge { inner: Arc::clone(&self.inner), bytes })
-        };
-        if let Some(charge) = charge() {
-            return Poll::Ready(charge);
-        }
-        pool.waiters.lock().push(context.waker().clone());
-        pool.waiting.store(true, Ordering::SeqCst);
-        // Try again: memory may have been released before the waker was registered.
-        charge().map_or(Poll::Pending, Poll::Ready)
+    /// Charges the fixed cost of a call. It counts only against the total, because HTTP/2's limit
+    /// on streams bounds a connection's calls, and clients wait for that.
+    pub fn charge_call(&self, bytes: usize) -> Result<Charge, Full> {
+        self.inner.take(bytes, usize::MAX)?;
+        self.inner.calls.fetch_add(bytes, Ordering::Relaxed);
+        Ok(Charge { inner: Arc::clone(&self.inner), bytes, exempt: bytes })
     }
 
     pub fn held(&self) -> usize {
@@ -189,7 +142,7 @@ impl Inner {
         let limits = self.pool.limits;
         let mut held = self.held.lock();
         let after = held.saturating_add(bytes);
-        if after > limit {
+        if after.saturating_sub(self.calls.load(Ordering::Relaxed)) > limit {
             return Err(Full::Connection(limit));
         }
         let more = self.pool.counted(after) - self.pool.counted(*held);
@@ -211,8 +164,6 @@ impl Inner {
             self.pool.free.fetch_add(less, Ordering::SeqCst);
         }
         *held = after;
-        drop(held);
-        self.pool.wake();
     }
 }
 
@@ -221,6 +172,8 @@ impl Inner {
 pub struct Charge {
     inner: Arc<Inner>,
     bytes: usize,
+    /// The bytes from [`Account::charge_call`]; they move with the last part of the charge.
+    exempt: usize,
 }
 
 impl Charge {
@@ -240,16 +193,12 @@ impl Charge {
         Ok(())
     }
 
-    /// Absorbs another memory charge, which must belong to the same connection.
-    pub fn merge(&mut self, mut other: Self) {
-        self.bytes += std::mem::take(&mut other.bytes);
-    }
-
     /// Splits up to `bytes` off this memory charge into a separate one.
     pub fn split(&mut self, bytes: usize) -> Self {
         let bytes = bytes.min(self.bytes);
         self.bytes -= bytes;
-        Self { inner: Arc::clone(&self.inner), bytes }
+        let exempt = if self.bytes == 0 { std::mem::take(&mut self.exempt) } else { 0 };
+        Self { inner: Arc::clone(&self.inner), bytes, exempt }
     }
 }
 
@@ -258,15 +207,70 @@ impl Drop for Charge {
         if self.bytes > 0 {
             self.inner.release(self.bytes);
         }
+        if self.exempt > 0 {
+            self.inner.calls.fetch_sub(self.exempt, Ordering::Relaxed);
+        }
     }
+}
+
+/// [`Account::reserve`] for poll functions.
+pub struct Reserver {
+    pub account: Account,
+    waiting: Option<BoxFuture<'static, Reservation>>,
+}
+
+impl Reserver {
+    pub fn new(account: Account) -> Self {
+        Self { account, waiting: None }
+    }
+
+    pub fn is_waiting(&self) -> bool {
+        self.waiting.is_some()
+    }
+
+    /// After `Pending`, the next call must have the same arguments.
+    pub fn poll(
+        &mut self,
+        context: &mut Context<'_>,
+        purpose: Purpose,
+        bytes: usize,
+    ) -> Poll<Reservation> {
+        if !self.is_waiting()
+            && let Ok(reserved) = self.account.try_reserve(purpose, bytes)
+        {
+            return Poll::Ready(reserved);
+        }
+        let waiting = self.waiting.get_or_insert_with(|| {
+            let account = self.account.clone();
+            Box::pin(async move { account.reserve(purpose, bytes).await })
+        });
+        let reserved = ready!(waiting.as_mut().poll(context));
+        self.waiting = None;
+        Poll::Ready(reserved)
+    }
+}
+
+struct Held<T> {
+    bytes: Bytes,
+    _memory: T,
+}
+
+impl<T> AsRef<[u8]> for Held<T> {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
+}
+
+/// Wraps `bytes` so that `memory`, such as a [`Charge`], is dropped with the last reference to them.
+pub fn charged(bytes: Bytes, memory: impl Send + 'static) -> Bytes {
+    Bytes::from_owner(Held { bytes, _memory: memory })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    const LIMITS: MemoryLimits =
-        MemoryLimits { connection: 100, granted: 10, total: 150, windows: 64 << 20 };
+    const LIMITS: MemoryLimits = MemoryLimits { connection: 100, granted: 10, total: 150 };
 
     #[test]
     fn connection_and_total_limits_are_enforced() {
@@ -293,36 +297,18 @@ mod tests {
         let part = whole.split(30);
         assert_eq!((whole.bytes(), part.bytes(), whole.split(99).bytes()), (20, 30, 20));
         assert_eq!(account.held(), 30);
-        let mut part = part;
-        part.merge(account.charge(5).unwrap());
-        assert_eq!((part.bytes(), account.held()), (35, 35));
         drop(part);
         assert_eq!(account.held(), 0);
     }
 
-    #[tokio::test]
-    async fn waiters_use_the_reserve_and_wake_on_release() {
-        let account = Memory::new(LIMITS).account();
-        let _all = account.charge(100).unwrap();
-        let wait = || Box::pin(std::future::poll_fn(|cx| account.poll_charge(cx, 1_000)));
-        let first = wait().await;
-        assert_eq!(first.bytes(), 12);
-        let mut second = wait();
-        assert!(futures::poll!(&mut second).is_pending());
-        drop(first);
-        assert_eq!(second.await.bytes(), 12);
-    }
-
     #[test]
-    fn windows_shrink_as_connections_come_and_never_run_out() {
-        let memory = Memory::new(LIMITS);
-        let first = memory.window(16 << 20);
-        assert_eq!(first.bytes() as usize, MIN_WINDOW + (1 << 20));
-        let many: Vec<_> = (0..10_000).map(|_| memory.window(16 << 20)).collect();
-        let taken: usize = many.iter().map(|window| window.taken).sum();
-        assert!(taken < LIMITS.windows);
-        assert!(many.iter().all(|window| window.bytes() as usize >= MIN_WINDOW));
-        drop((first, many));
-        assert_eq!(memory.pool.windows.load(Ordering::Acquire), LIMITS.windows);
+    fn calls_count_against_the_total_only() {
+        let account = Memory::new(LIMITS).account();
+        let call = account.charge_call(40).unwrap().split(usize::MAX);
+        let _all = account.charge(100).unwrap();
+        assert!(account.charge_call(20).is_ok());
+        assert_eq!(account.charge_call(21).unwrap_err(), Full::Total(150));
+        drop(call);
+        assert_eq!(account.charge(1).unwrap_err(), Full::Connection(100));
     }
 }

@@ -104,7 +104,8 @@ async fn sniff_and_handshake(
     match &accepts.credentials {
         _ if stream.first_bytes().is_empty() => Err(Rejected::new("closed", "EOF")),
         Some(credentials) if is_tls(stream.first_bytes()) => {
-            encrypt(stream, remote, credentials).await
+            // Boxed, so that only a connection in its TLS handshake pays for this large future.
+            Box::pin(encrypt(stream, remote, credentials)).await
         }
         _ if !accepts.plain => Err(refuse_plaintext(stream).await),
         None if is_tls(stream.first_bytes()) => Err(Rejected::new(

@@ -1,21 +1,50 @@
 //! Limits on the resources that clients of a listener can use.
 
+use std::sync::Arc;
 use std::time::Duration;
+
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+use crate::open_file_limit::{self, RESERVED_CONNECTIONS};
+
+/// The slots for open connections; clones share them.
+#[derive(Clone, Debug)]
+pub struct ConnectionPool {
+    pub(super) size: usize,
+    free: Arc<Semaphore>,
+    /// Further slots, which only some listeners have.
+    reserve: Option<Arc<Semaphore>>,
+}
+
+impl ConnectionPool {
+    pub fn new(size: usize) -> Self {
+        Self { size, free: Arc::new(Semaphore::new(size)), reserve: None }
+    }
+
+    pub(super) fn try_take(&self) -> Option<OwnedSemaphorePermit> {
+        let mut pools = self.reserve.iter().chain([&self.free]);
+        pools.find_map(|pool| Arc::clone(pool).try_acquire_owned().ok())
+    }
+}
 
 #[derive(Clone, Debug)]
 pub struct Limits {
     /// The time from accept until the TLS handshake is done and the HTTP version is known.
     pub handshake_deadline: Duration,
+    /// The handshake timeout while more than half of `max_handshakes` are under way. A short one
+    /// clears a flood of half-open connections, but also fails a fleet that reconnects at once.
+    pub handshake_deadline_under_load: Duration,
     /// The maximum of concurrent handshakes; further connections wait in the kernel's accept queue.
     pub max_handshakes: usize,
-    /// The maximum number of open connections; further ones are closed at once.
-    pub max_connections: usize,
+    /// A connection that finds no slot here is closed at once.
+    pub connections: ConnectionPool,
     /// The maximum number of concurrent streams on one HTTP/2 connection.
     pub max_concurrent_streams: u32,
     /// The HTTP/2 receive window of a stream. Most requests fit, so that a put need not wait for a
     /// window update.
     pub stream_window: u32,
-    /// The HTTP/2 receive window of a connection; it shrinks when there are many connections.
+    /// The HTTP/2 receive window of a connection. It costs no memory, since unread bytes have their
+    /// own limit, and exceeds that limit, so that streams which wait never block the others.
     pub connection_window: u32,
     /// The largest HTTP/2 frame accepted: big values need fewer frames than with the default 16
     /// KiB, yet no stream blocks the others for long.
@@ -47,11 +76,12 @@ impl Default for Limits {
     fn default() -> Self {
         Self {
             handshake_deadline: Duration::from_secs(10),
-            max_handshakes: 1024,
-            max_connections: 100_000,
+            handshake_deadline_under_load: Duration::MAX,
+            max_handshakes: 8192,
+            connections: ConnectionPool::new(100_000),
             max_concurrent_streams: u32::MAX,
             stream_window: 1 << 20,
-            connection_window: 8 << 20,
+            connection_window: 256 << 20,
             max_frame: 64 << 10,
             send_buffer: 256 << 10,
             max_headers: 64 << 10,
@@ -63,6 +93,24 @@ impl Default for Limits {
             header_timeout: Duration::from_secs(11 * 60),
             drain: Duration::from_secs(5),
         }
+    }
+}
+
+impl Limits {
+    /// The defaults, with no more connections than the limit on open files allows.
+    pub(crate) fn within_open_files() -> Self {
+        let defaults = Self::default();
+        let size = open_file_limit::for_connections(defaults.connections.size);
+        // Half-open connections must not fill the pool.
+        let max_handshakes = defaults.max_handshakes.min(size / 2).max(1);
+        Self { connections: ConnectionPool::new(size), max_handshakes, ..defaults }
+    }
+
+    /// These limits for a listener that must stay reachable when clients have filled the pool.
+    pub(crate) fn with_reserve(&self) -> Self {
+        let mut limits = self.clone();
+        limits.connections.reserve = Some(Arc::new(Semaphore::new(RESERVED_CONNECTIONS)));
+        limits
     }
 }
 

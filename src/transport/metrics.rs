@@ -1,8 +1,10 @@
 //! Prometheus metrics of connections, TLS handshakes and certificates.
 
+use std::sync::Arc;
 use std::time::Instant;
 
 use super::events::CertificateEvents;
+use super::refusals::Counters;
 use super::tls::client_expiry::ClientExpiries;
 use crate::telemetry::metrics::{
     HistogramVec, IntCounterVec, IntGauge, IntGaugeVec, Registry, buckets,
@@ -23,6 +25,7 @@ pub struct Metrics {
     pub(super) exposed: IntGaugeVec,
     pub(super) revoked: IntCounterVec,
     pub(super) clients: ClientExpiries,
+    pub(super) refusals: Arc<Counters>,
     plaintext: IntGaugeVec,
     /// What is counted about certificates is also reported here, one event at a time.
     pub events: CertificateEvents,
@@ -64,6 +67,7 @@ impl Metrics {
                 &["listener"],
             ),
             reloads,
+refusals: Counters::new(registry),
             events: CertificateEvents::default(),
             generation: registry.gauge(
                 "etcd_rs_tls_generation",

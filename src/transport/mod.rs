@@ -17,13 +17,16 @@ pub(crate) mod http_client;
 mod identity;
 mod limits;
 mod metrics;
+mod refusals;
 mod request_body;
 mod serve;
 mod socket;
 mod tls;
 
 pub use crate::types::signatures::signed_by;
-pub use connection_memory::{Account, Charge, Full, Memory, MemoryLimits};
+pub use connection_memory::{
+    Account, Charge, Full, Memory, MemoryLimits, Purpose, Reservation, Reserver, charged,
+};
 pub use dns::{Resolver, Service};
 pub use error::{BindError, TlsError};
 pub use events::CertificateEvent;
@@ -31,8 +34,9 @@ pub use http1::disconnect::{Departure, DisconnectGuard};
 pub use http1::upgrade::Takeover;
 pub use http2::write_coalescing::{Coalescing, Outbox, gather};
 pub use identity::{ClientIdentity, Identity};
-pub use limits::Limits;
+pub use limits::{ConnectionPool, Limits};
 pub use metrics::Metrics;
+pub(crate) use refusals::Refusal;
 pub use request_body::RequestBody;
 pub use serve::{Serving, serve};
 pub use socket::dialer::{
@@ -41,7 +45,6 @@ pub use socket::dialer::{
 pub(crate) use socket::forward::{forward_ends, forward_writes};
 pub use socket::inherited::Inherited;
 pub use socket::listener::{BindOptions, Bound, bind, bind_all, bind_or_take, keep_alive};
-pub use socket::open_file_limit;
 pub use socket::stream::Duplex;
 pub use tls::credentials::{Credentials, Live};
 pub use tls::crl::{ListRefused, MAX_LIST_BYTES, RevocationList, Signed};

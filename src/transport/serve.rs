@@ -18,7 +18,7 @@ use tokio::time::timeout;
 use tower::{Service, ServiceExt};
 
 use super::BoxError;
-use super::connection_memory::{Account, Memory};
+use super::connection_memory::{Account, Memory, SLOW_READER};
 use super::error::BindError;
 use super::handshake::{Accepts, Protocol, Ready, Rejected, negotiate, silent};
 use super::http1::disconnect::DisconnectDetector;
@@ -27,6 +27,7 @@ use super::http2::connection::Http2Connection;
 use super::identity::Identity;
 use super::limits::Limits;
 use super::metrics::Metrics;
+use super::refusals::{Closure, Reporter};
 use super::request_body::RequestBody;
 use super::socket::listener::Bound;
 use super::socket::stream::Stream;
@@ -39,8 +40,6 @@ use crate::telemetry::rate_limited_log::RateLimitedLog;
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 /// How long a connection with a revoked certificate stays open to deliver its final gRPC statuses.
 const REVOKED_DRAIN: Duration = Duration::from_secs(1);
-/// The handshake timeout while more than half of the handshake permits are taken.
-const HANDSHAKE_TIMEOUT_UNDER_LOAD: Duration = Duration::from_secs(2);
 
 /// The settings and shared resources of a listener.
 #[derive(Clone)]
@@ -66,7 +65,6 @@ struct Shared<S> {
     serving: Serving,
     accepts: Accepts,
     service: S,
-    connections: Arc<Semaphore>,
     handshakes: Arc<Semaphore>,
     quiet: RateLimitedLog,
     stop: Stop,
@@ -92,7 +90,6 @@ where
     let shared = Arc::new(Shared {
         accepts: Accepts { plain: bound.is_plain(), credentials },
         service,
-        connections: Arc::new(Semaphore::new(serving.limits.max_connections)),
         handshakes: Arc::new(Semaphore::new(serving.limits.max_handshakes)),
         quiet: RateLimitedLog::default(),
         stop: supervisor.stop_token(stage),
@@ -157,17 +154,11 @@ fn start<S, B>(
     B: Body<Data = Bytes> + Send + 'static,
     B::Error: Into<BoxError>,
 {
-    let Ok(slot) = Arc::clone(&shared.connections).try_acquire_owned() else {
-        let limit = shared.serving.limits.max_connections;
-        shared.quiet.log(|hidden| {
-            tracing::warn!(
-                "remote-addr" = &*remote,
-                limit,
-                hidden,
-                "connection closed: too many are open"
-            );
-        });
-        return;
+    let pool = &shared.serving.limits.connections;
+    let Some(slot) = pool.try_take() else {
+        let reporter = shared.reporter(Identity { certificate: None, remote, tls: false });
+        let limit = format!("too many are open, the limit is {}", pool.size);
+        return reporter.closed(Closure::Connections, &limit);
     };
     let shared = Arc::clone(shared);
     let supervisor = shared.serving.supervisor.clone();
@@ -188,7 +179,9 @@ fn start<S, B>(
                     metrics.handshake_seconds.with_label_values(&[name]).observe(seconds);
                     metrics.handshakes.with_label_values(&[*name, group]).inc();
                 }
-                let connection = pin!(shared.serve_connection(ready));
+let reporter = shared.reporter(ready.identity.clone());
+                // Boxed, so that a half-open connection does not pay for this future.
+                let connection = pin!(reporter.scope(Box::pin(shared.serve_connection(ready))));
                 match &shared.serving.client_time {
                     Some(time) => time.run(connection).await,
                     None => connection.await,
@@ -200,12 +193,15 @@ fn start<S, B>(
 }
 
 impl<S> Shared<S> {
-    /// The handshake timeout. It is shorter under load, so that a flood of half-open connections
-    /// clears quickly and honest clients still get in.
+    fn reporter(&self, client: Identity) -> Reporter {
+        let counters = Arc::clone(&self.serving.metrics.refusals);
+        Reporter { counters, listener: self.serving.name, client }
+    }
+
     fn handshake_timeout(&self) -> Duration {
         let limits = &self.serving.limits;
         if self.handshakes.available_permits() < limits.max_handshakes / 2 {
-            limits.handshake_deadline.min(HANDSHAKE_TIMEOUT_UNDER_LOAD)
+            limits.handshake_deadline.min(limits.handshake_deadline_under_load)
         } else {
             limits.handshake_deadline
         }
@@ -312,24 +308,33 @@ where
     async fn serve_connection(&self, ready: Ready) {
         let _open = self.count(&ready);
         let account = self.serving.memory.account();
-        let extensions = Extensions { identity: ready.identity.clone(), account };
+        let extensions = Extensions { identity: ready.identity.clone(), account: account.clone() };
         let remote = Arc::clone(&extensions.identity.remote);
-        let result = match ready.protocol {
-            Protocol::Http2 => self.serve_http2(ready, extensions).await,
-            Protocol::Http1 => self.serve_http1(ready, extensions).await,
+        let serving = async {
+            match ready.protocol {
+                Protocol::Http2 => self.serve_http2(ready, extensions).await,
+                Protocol::Http1 => self.serve_http1(ready, extensions).await,
+            }
         };
-        if let Err(error) = result {
+        let error = tokio::select! {
+            biased;
+            result = serving => result.err(),
+            () = account.until_stalled() => return Closure::SlowReader.report(&SLOW_READER),
+        };
+        let Some(error) = error else { return };
+        match Closure::of(&*error) {
+            Some(closure) => closure.report(&error),
             // Clients disconnect all the time, and errors that concern them are in their responses.
-            tracing::debug!("remote-addr" = &*remote, %error, "connection ended");
+            None => tracing::debug!("remote-addr" = &*remote, %error, "connection ended"),
         }
     }
 
     async fn serve_http2(&self, ready: Ready, extensions: Extensions) -> Result<(), BoxError> {
         let (limits, remote) = (&self.serving.limits, &ready.identity.remote);
-        let window = self.serving.memory.window(limits.connection_window);
+        let account = extensions.account.clone();
         let exempt = ready.identity.tls && limits.encrypted_ping_freely;
         let ping_interval = limits.ping_interval.filter(|_| !exempt);
-        let opening = Http2Connection::open(ready.stream, limits, window.bytes(), ping_interval);
+        let opening = Http2Connection::open(ready.stream, limits, account, ping_interval);
         let opened = tokio::select! {
             biased;
             opened = timeout(limits.handshake_deadline, opening) => opened,
@@ -352,7 +357,11 @@ where
                 REVOKED_DRAIN
             }
             result = connection.serve(&mut service) => return Ok(result?),
-            () = dead => return Err("the client has not acknowledged a ping".into()),
+            () = dead => {
+                let timeout = limits.keepalive_timeout;
+                Closure::Keepalive.report(&format_args!("no response to a ping within {timeout:?}"));
+                return Ok(());
+            }
             () = self.stop.stopped() => {
                 connection.close();
                 limits.drain

@@ -4,6 +4,8 @@ use std::ops::RangeInclusive;
 
 use tonic::Status;
 
+use super::{Refusal, refused};
+
 pub fn activity_out_of_range(field: &str, value: usize, allowed: &RangeInclusive<usize>) -> Status {
     let (min, max) = (allowed.start(), allowed.end());
     Status::invalid_argument(format!(
@@ -12,7 +14,8 @@ pub fn activity_out_of_range(field: &str, value: usize, allowed: &RangeInclusive
 }
 
 pub fn too_many_viewers(max: usize) -> Status {
-    Status::resource_exhausted(format!(
+    let status = Status::resource_exhausted(format!(
         "etcdserver: this member already has {max} activity streams; end another `etcdctl top`"
-    ))
+    ));
+    refused(Refusal::Tools, status)
 }

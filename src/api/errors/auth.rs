@@ -2,7 +2,7 @@
 
 use tonic::Status;
 
-use super::internal;
+use super::{Refusal, internal, refused};
 use crate::state::ApplyError;
 use crate::tokens::{PasswordError, SignError};
 
@@ -48,7 +48,8 @@ pub fn role_not_found() -> Status {
 pub fn of_password(error: PasswordError) -> Status {
     match error {
         PasswordError::Busy => {
-            Status::resource_exhausted(format!("etcdserver: {error}; try again"))
+            let text = format!("etcdserver: {error}; try again");
+            refused(Refusal::Logins, Status::resource_exhausted(text))
         }
         // etcd passes on the error text of Go's bcrypt package.
         PasswordError::TooLong => Status::unknown(error.to_string()),

@@ -2,7 +2,7 @@
 
 use tonic::Status;
 
-use super::{deadline_exceeded, no_leader, stopped};
+use super::{Refusal, deadline_exceeded, no_leader, refused, stopped};
 use crate::api::downgrade::DowngradeError;
 use crate::consensus::{ChangeError, MoveError, ProposeError, ReadError as LinearError};
 use crate::lessor::LessorError;
@@ -11,11 +11,14 @@ const TIMED_OUT: &str = "etcdserver: request timed out";
 
 pub fn of_propose(error: ProposeError) -> Status {
     match error {
-        ProposeError::TooLarge { .. } => {
-            Status::invalid_argument("etcdserver: request is too large")
-        }
+        ProposeError::TooLarge { .. } => refused(
+            Refusal::RequestSize,
+            Status::invalid_argument("etcdserver: request is too large"),
+        ),
         // etcd sends this error with the gRPC code `Unknown`.
-        ProposeError::TooManyRequests => Status::unknown("etcdserver: too many requests"),
+        ProposeError::TooManyRequests => {
+            refused(Refusal::Overload, Status::unknown("etcdserver: too many requests"))
+        }
         ProposeError::Deadline => deadline_exceeded(),
         ProposeError::Timeout => Status::unavailable(TIMED_OUT),
         ProposeError::TimeoutLeaderFail => Status::unavailable(

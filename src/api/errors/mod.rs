@@ -22,9 +22,15 @@ pub use state::*;
 
 use crate::backup::export::ExportError;
 use crate::maintenance::DefragmentError;
-use crate::transport::Full;
+use crate::transport::{Full, Refusal};
 
 const STOPPED: &str = "etcdserver: server stopped";
+
+/// Counts and logs that a limit has refused the current client with `status`.
+fn refused(reason: Refusal, status: Status) -> Status {
+    reason.report(&status.message());
+    status
+}
 
 pub fn of_defragment(error: DefragmentError) -> Status {
     match error {
@@ -112,9 +118,10 @@ pub fn no_filtered_stream() -> Status {
 }
 
 pub fn message_too_large(size: usize, limit: usize) -> Status {
-    Status::resource_exhausted(format!(
+    let status = Status::resource_exhausted(format!(
         "grpc: received message larger than max ({size} vs. {limit})"
-    ))
+    ));
+    refused(Refusal::RequestSize, status)
 }
 
 pub fn unknown_encoding(encoding: &str) -> Status {
@@ -128,9 +135,10 @@ pub fn undecompressable(error: &std::io::Error) -> Status {
 }
 
 pub fn decompressed_too_large(limit: usize) -> Status {
-    Status::resource_exhausted(format!(
+    let status = Status::resource_exhausted(format!(
         "grpc: received message after decompression larger than max {limit}"
-    ))
+    ));
+    refused(Refusal::RequestSize, status)
 }
 
 pub fn unknown_payload_format(flag: u8) -> Status {
@@ -170,10 +178,17 @@ pub fn canceled() -> Status {
     Status::cancelled("context canceled")
 }
 
+/// The error for a request body that could not be read.
+pub fn of_body(error: &(dyn std::error::Error + 'static)) -> Status {
+    let mut causes = std::iter::successors(Some(error), |error| error.source());
+    causes.find_map(|cause| cause.downcast_ref().copied()).map_or_else(canceled, memory_full)
+}
+
 pub fn json_too_large(limit: usize) -> Status {
-    Status::resource_exhausted(format!(
+    let status = Status::resource_exhausted(format!(
         "etcdserver: the request has more than {limit} bytes, the most that is taken as JSON"
-    ))
+    ));
+    refused(Refusal::RequestSize, status)
 }
 
 pub fn invalid_json(error: &serde_json::Error) -> Status {
@@ -187,41 +202,30 @@ pub fn no_websocket(rule: &str) -> Status {
 }
 
 pub fn request_never_ends(timeout: Duration) -> Status {
-    Status::deadline_exceeded(format!(
+    let status = Status::deadline_exceeded(format!(
         "etcdserver: the request did not end within {} seconds",
         timeout.as_secs()
-    ))
+    ));
+    refused(Refusal::SlowRequest, status)
 }
 
 pub fn too_many_json_requests(max: u32) -> Status {
-    Status::resource_exhausted(format!(
+    let status = Status::resource_exhausted(format!(
         "etcdserver: {max} requests over JSON are under way, the most that --max-concurrent-streams allows"
-    ))
+    ));
+    refused(Refusal::JsonRequests, status)
 }
 
 pub fn invalid_timeout(text: &str) -> Status {
     Status::invalid_argument(format!("invalid grpc-timeout: {text}"))
 }
 
-pub fn response_budget_exhausted(limit: usize) -> Status {
-    Status::resource_exhausted(format!(
-        "etcdserver: large range responses use all of the {limit} bytes kept for them; \
-         use a limit or RangeStream, or try again"
-    ))
-}
-
-pub fn response_not_read() -> Status {
-    Status::resource_exhausted(
-        "etcdserver: the response was read too slowly while others waited for its memory; \
-         use a limit or RangeStream",
-    )
-}
-
 pub fn watch_response_too_large(limit: usize) -> Status {
-    Status::resource_exhausted(format!(
+    let status = Status::resource_exhausted(format!(
         "grpc: trying to send message larger than max (more than {limit} bytes); \
          let the watcher accept fragments"
-    ))
+    ));
+    refused(Refusal::ResponseSize, status)
 }
 
 /// Clients resume their watchers after this code, and then learn of the compaction.
@@ -232,9 +236,10 @@ pub fn watch_interrupted() -> Status {
 }
 
 pub fn snapshot_not_read() -> Status {
-    Status::deadline_exceeded(
+    let status = Status::deadline_exceeded(
         "etcdserver: the snapshot was read too slowly; save it on a machine nearer to this member",
-    )
+    );
+    refused(Refusal::SlowReader, status)
 }
 
 pub fn of_export(error: &ExportError) -> Status {
@@ -247,10 +252,11 @@ pub fn of_export(error: &ExportError) -> Status {
 }
 
 pub fn response_too_large(limit: usize) -> Status {
-    Status::resource_exhausted(format!(
+    let status = Status::resource_exhausted(format!(
         "grpc: trying to send message larger than max (more than {limit} bytes); \
          use a limit or RangeStream"
-    ))
+    ));
+    refused(Refusal::ResponseSize, status)
 }
 
 /// A write was applied, but its response cannot be sent.
@@ -264,23 +270,26 @@ pub fn applied_without_response(revision: i64, reason: &Status) -> Status {
 
 /// A connection's memory limit is reached; docs/security.md lists the limits.
 pub fn memory_full(full: Full) -> Status {
-    Status::resource_exhausted(format!(
+    let status = Status::resource_exhausted(format!(
         "etcdserver: {full}; send less at once and read the responses"
-    ))
+    ));
+    refused(Refusal::Memory, status)
 }
 
 /// A request was refused before it was executed. etcd's clients retry only after this code, and only
 /// if they do not know the text under another one; docs/decisions.md has the details.
 pub fn rate_limited(kind: &str, name: &str) -> Status {
-    Status::unavailable(format!(
+    let status = Status::unavailable(format!(
         "etcdserver: rate limit exceeded for {kind} {name}; the request was not executed, try again"
-    ))
+    ));
+    refused(Refusal::RateLimit, status)
 }
 
 pub fn too_many_alarms(limit: usize) -> Status {
-    Status::resource_exhausted(format!(
+    let status = Status::resource_exhausted(format!(
         "etcdserver: too many alarms are raised, {limit} are allowed"
-    ))
+    ));
+    refused(Refusal::Alarms, status)
 }
 
 pub fn above_max(name: &str, value: usize, max: usize) -> Status {
@@ -288,9 +297,10 @@ pub fn above_max(name: &str, value: usize, max: usize) -> Status {
 }
 
 pub fn too_many_walks() -> Status {
-    Status::resource_exhausted(
+    let status = Status::resource_exhausted(
         "etcdserver: too many calls of du or ls are waiting; try again later",
-    )
+    );
+    refused(Refusal::Tools, status)
 }
 
 pub fn internal(error: &impl std::fmt::Display) -> Status {

@@ -4,7 +4,7 @@
 use tonic::Status;
 
 use super::{
-    auth_failed, auth_not_enabled, auth_old_revision, internal, no_password_user,
+    Refusal, auth_failed, auth_not_enabled, auth_old_revision, internal, no_password_user, refused,
     response_too_large, role_not_found, user_not_found,
 };
 use crate::api::check::CheckError;
@@ -24,6 +24,9 @@ impl From<CheckError> for Status {
             CheckError::DuplicateKey => "etcdserver: duplicate key given in txn request",
             CheckError::InvalidSortOption => "etcdserver: invalid sort option",
         };
+        if error == CheckError::TooManyOps {
+            Refusal::TxnOps.report(&text);
+        }
         Self::invalid_argument(text)
     }
 }
@@ -79,7 +82,8 @@ pub fn of_apply(error: ApplyError) -> Status {
         }
         ApplyError::NameTooLong => Status::invalid_argument("etcdserver: name is too long"),
         ApplyError::TooManyUsers => {
-            Status::resource_exhausted("etcdserver: users and roles take all the memory they may")
+            let text = "etcdserver: users and roles take all the memory they may";
+            refused(Refusal::Users, Status::resource_exhausted(text))
         }
         ApplyError::PrefixQuota => Status::resource_exhausted(PREFIX_QUOTA),
         ApplyError::Limit(error) => of_limit(error),
@@ -115,16 +119,18 @@ pub fn limits_unsupported(member: MemberId) -> Status {
 
 /// Says nothing of what the prefix holds, which the caller may have no right to read.
 pub fn prefix_quota(exceeded: &Exceeded) -> Status {
-    Status::resource_exhausted(format!(
+    let status = Status::resource_exhausted(format!(
         "{PREFIX_QUOTA}: the keys and values below {} may take {} bytes; delete some, or raise the \
          quota with `etcdctl limit set prefix`",
         quote(&exceeded.prefix),
         exceeded.quota_bytes
-    ))
+    ));
+    refused(Refusal::PrefixQuota, status)
 }
 
 pub fn no_space() -> Status {
-    Status::resource_exhausted("etcdserver: mvcc: database space exceeded")
+    let status = Status::resource_exhausted("etcdserver: mvcc: database space exceeded");
+    refused(Refusal::Space, status)
 }
 
 pub fn corrupt() -> Status {

@@ -49,7 +49,7 @@ pub(super) struct CallContext {
     pub(super) audit: Option<Box<AuditedCall>>,
 }
 
-/// The context of a handler that may block on other clients, such as `Lock`.
+/// The context of a handler that may wait for memory, or for other clients as `Lock` does.
 pub(super) struct WaitingCaller {
     pub(super) shared: Arc<Shared>,
     pub(super) credentials: CallCredentials,
@@ -72,7 +72,7 @@ impl Call {
         })
     }
 
-    /// Like [`Self::unary`], for a handler that may block on other clients.
+    /// Like [`Self::unary`], for a handler that may wait for memory or for other clients.
     pub(super) fn blocking_unary<Q, A, F, H>(self, handler: H) -> Reply
     where
         Q: Message + Default,
@@ -100,7 +100,7 @@ impl Call {
                     handler(&mut self.context, request).await?.encode()
                 }))
                 .await;
-            // Free the request's memory charge before the response is charged.
+            // Free the request's memory before waiting for the audit log.
             drop(self.frames);
             self.context.audit_response(&mut result).await;
             self.context.finish(result)
@@ -120,7 +120,7 @@ impl Call {
         })
     }
 
-    /// Like [`Self::server_stream`], for a handler that may block on other clients.
+    /// Like [`Self::server_stream`], for a handler that may wait for memory or for other clients.
     pub(super) fn blocking_stream<Q, Y, S, F, H>(self, handler: H) -> Reply
     where
         Q: Message + Default,
@@ -168,9 +168,10 @@ impl Call {
         let CallContext { meter, shared, audit, .. } = &mut self.context;
         meter.received(message.len());
         meter.request = message.len();
-        self.frames.charge_decoded(meter.method, &message, shared.backend.settings.max_txn_ops)?;
-        // Keep the request for the slow-request log only after its decoded size was charged to the
-        // connection's memory limit: that log decodes it again.
+        let max_ops = shared.backend.settings.max_txn_ops;
+        self.frames.reserve_decoded(meter.method, &message, max_ops).await?;
+        // Keep the request for the slow-request log only after memory for its decoded size is
+        // reserved: that log decodes it again.
         meter.keep(&message);
         if let Some(trace) = meter.trace() {
             trace.start_operation(meter.method, &message);
@@ -269,7 +270,7 @@ impl CallContext {
     {
         let source = source.map_ok(Y::into_parts);
         let ending = ending(Arc::clone(&self.shared), self.meter.method, self.options);
-        let memory = StreamMemory::new(self.account, self.charge, self.shared.budget.clone());
+        let memory = StreamMemory::new(self.account, self.charge);
         let pace = StreamPace::new(self.shared, self.meter.method, self.credentials);
         respond(Body::Stream(Box::pin(Messages::new(source, self.meter, memory, pace, ending))))
     }

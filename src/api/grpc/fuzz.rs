@@ -19,7 +19,7 @@ use crate::proto::load;
 use crate::proto::members::ReplaceRequest;
 use crate::proto::v3electionpb::{CampaignRequest, LeaderRequest, ProclaimRequest, ResignRequest};
 use crate::proto::v3lockpb::{LockRequest, UnlockRequest};
-use crate::transport::Memory;
+use crate::transport::{Memory, Purpose};
 use crate::types::fuzz::Seed;
 use crate::types::method::Method;
 
@@ -45,7 +45,7 @@ pub(crate) fn frames(bytes: &[u8]) {
         }
     }
     drop(frames);
-    assert_eq!(account.held(), 0);
+    assert_eq!(account.reserved(Purpose::Request), 0);
 }
 
 /// Sizes, decodes and validates a request of the method that the first input byte selects.

@@ -1,5 +1,5 @@
-//! Builds responses that may be large or may wait for the disk: on the blocking pool, within the
-//! server-wide memory budget.
+//! Builds responses that may be large or may wait for the disk: on the blocking pool, once their
+//! memory is reserved.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -11,12 +11,12 @@ use prost::encoding::{bytes, message};
 use tokio::task::spawn_blocking;
 use tonic::Status;
 
-use super::Shared;
+use super::CALL_BYTES;
+use super::call::WaitingCaller;
 use super::framing::body::Encoded;
 use super::framing::frame;
 use super::framing::stream::prefix;
 use crate::api::backend::Backend;
-use crate::api::response_budget::Share;
 use crate::api::{errors, header};
 use crate::proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use crate::proto::etcdserverpb::request_op::Request;
@@ -24,18 +24,22 @@ use crate::proto::etcdserverpb::{RangeRequest, RangeResponse, RequestOp, TxnRequ
 use crate::state::reader::RangeResult;
 use crate::state::{ReadError, Reader, has_filters};
 use crate::tasks::FairShare;
+use crate::transport::{Account, Purpose, Reservation};
 use crate::types::range::KeyRange;
 
 /// Responses with up to this many keys are built on the connection's thread: most come from memory,
 /// and a thread switch would cost more.
 const SMALL_KEYS: i64 = 64;
-/// The size limit of a response built on the connection's thread. It fits the largest value, so a
-/// single key never needs the server-wide memory budget. This memory is not reserved, but there is
-/// at most one such response per thread.
+/// The size limit of a response built on the connection's thread. It fits the largest value. This
+/// memory is reserved only afterwards, but there is at most one such response per thread.
 const SMALL_BYTES: usize = 2 << 20;
 
 /// The estimated bytes of overhead per key in a range response.
 const KEY_BYTES: u64 = 256;
+/// The estimated size of a key without its value in a response.
+const KEYS_ONLY_BYTES: u64 = 96;
+/// The smallest size for which a read on the blocking pool reserves memory.
+const MIN_BYTES: usize = 128 << 10;
 
 /// While a response is built, both its values and their encoding are in memory.
 const TWICE: usize = 2;
@@ -50,8 +54,10 @@ const KVS: u32 = 2;
 /// The estimated cost of a KV read, which decides whether it runs on the blocking pool.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Effort {
-    /// The approximate number of keys in the response.
+    /// The approximate number of keys that the read visits.
     keys: i64,
+    /// The approximate size of the response; zero if it has few keys.
+    bytes: usize,
     /// Whether counting the keys needs a walk over the range: the key index has counts only for the
     /// current revision.
     walks: bool,
@@ -133,105 +139,88 @@ impl WithHeader for TxnResponse {
 /// the blocking pool. `read` gets a byte limit and is retried with a higher one if it returns
 /// `TooLarge`.
 pub(super) async fn read<M: WithHeader>(
-    shared: &Arc<Shared>,
+    caller: &WaitingCaller,
     effort: Effort,
     read: impl Fn(&Reader, usize) -> Result<M, ReadError> + Send + Sync + 'static,
 ) -> Result<Encoded, Status> {
-    let backend = &shared.backend;
-    if effort.keys > SMALL_KEYS {
-        let wanted = estimate(&backend.reader, effort.keys);
-        return read_blocking(shared, FairShare::current(), wanted, Arc::new(read)).await;
-    }
-    let began = Instant::now();
-    if effort.walks || shared.read_latency.is_slow(began) {
-        return read_slow(shared, Arc::new(read)).await;
-    }
-    let response = read(&backend.reader, SMALL_BYTES);
-    shared.read_latency.note(began, Instant::now());
-    match response {
-        Err(ReadError::TooLarge(_)) => {
-            read_blocking(shared, FairShare::current(), STEP * SMALL_BYTES, Arc::new(read)).await
+    let (shared, began) = (&caller.shared, Instant::now());
+    let (connection, wanted) = if effort.keys > SMALL_KEYS {
+        (FairShare::current(), effort.bytes)
+    } else if effort.walks || shared.read_latency.is_slow(began) {
+        (None, MIN_BYTES)
+    } else {
+        let response = read(&shared.backend.reader, SMALL_BYTES);
+        shared.read_latency.note(began, Instant::now());
+        if matches!(response, Err(ReadError::TooLarge(_))) {
+            (FairShare::current(), STEP * SMALL_BYTES)
+        } else {
+            let response = encode(&shared.backend, response)?;
+            if response.len() <= CALL_BYTES {
+                return Ok(Encoded::Small(response));
+            }
+            match caller.account.try_reserve(Purpose::response(response.len()), response.len()) {
+                Ok(reserved) => return Ok(Encoded::reserved([response], reserved)),
+                // The response is dropped and read again, so that it takes no memory while it waits.
+                Err(_) => (None, (TWICE * response.len()).min(SMALL_BYTES)),
+            }
         }
-        response => encode(backend, response).map(Encoded::Small),
-    }
-}
-
-/// Builds a small response on the blocking pool. It counts against the server-wide memory budget
-/// while it is built, and against its connection's memory limit afterwards.
-async fn read_slow<M: WithHeader>(
-    shared: &Arc<Shared>,
-    read: Arc<impl Fn(&Reader, usize) -> Result<M, ReadError> + Send + Sync + 'static>,
-) -> Result<Encoded, Status> {
-    let share = shared.budget.take(SMALL_BYTES).await?;
-    let made = spawn_blocking({
-        let (backend, read) = (Arc::clone(&shared.backend), Arc::clone(&read));
-        move || read(&backend.reader, SMALL_BYTES)
-    });
-    let response = made.await.map_err(|error| errors::internal(&error))?;
-    drop(share);
-    match response {
-        Err(ReadError::TooLarge(_)) => {
-            read_blocking(shared, FairShare::current(), STEP * SMALL_BYTES, read).await
-        }
-        response => encode(&shared.backend, response).map(Encoded::Small),
-    }
+    };
+    read_blocking(caller, connection, wanted.max(MIN_BYTES), Arc::new(read)).await
 }
 
 /// Like [`read`], for the response of a write that exceeds [`SMALL_BYTES`]. It takes no turns,
 /// since a compaction meanwhile would lose it.
 pub(super) async fn read_large<M: WithHeader>(
-    shared: &Arc<Shared>,
+    caller: &WaitingCaller,
     read: impl Fn(&Reader, usize) -> Result<M, ReadError> + Send + Sync + 'static,
 ) -> Result<Encoded, Status> {
-    read_blocking(shared, None, STEP * SMALL_BYTES, Arc::new(read)).await
+    read_blocking(caller, None, SMALL_BYTES, Arc::new(read)).await
 }
 
-/// Reserves `bytes` of the budget and runs `work` with them on the blocking pool. The jobs of a
-/// flooding `connection` take turns for both, so that few of them are ahead of anybody else's.
+/// Reserves `bytes` for a response and runs `work` with them on the blocking pool. The jobs of a
+/// flooding `connection` take turns, so that few of them are ahead of anybody else's.
 pub(super) async fn run_within_budget<T: Send + 'static>(
-    shared: &Shared,
+    account: &Account,
     connection: Option<Arc<FairShare>>,
     bytes: usize,
-    work: impl FnOnce(&Share) -> T + Send + 'static,
-) -> Result<(T, Share), Status> {
-    let began = Instant::now();
+    work: impl FnOnce(&Reservation) -> T + Send + 'static,
+) -> Result<(T, Reservation), Status> {
+    let reserved = account.reserve(Purpose::response(bytes), bytes).await;
     let job = OptionFuture::from(connection.map(FairShare::job)).await;
-    let share = shared.budget.take_since(bytes, began).await?;
     let done = spawn_blocking(move || match job {
-        Some(job) => (job.run(|| work(&share)), share),
-        None => (work(&share), share),
+        Some(job) => (job.run(|| work(&reserved)), reserved),
+        None => (work(&reserved), reserved),
     });
     done.await.map_err(|error| errors::internal(&error))
 }
 
 /// Builds a response on the blocking pool, first reserving memory for `wanted` response bytes.
 async fn read_blocking<M: WithHeader>(
-    shared: &Arc<Shared>,
+    caller: &WaitingCaller,
     connection: Option<Arc<FairShare>>,
     mut wanted: usize,
     read: Arc<impl Fn(&Reader, usize) -> Result<M, ReadError> + Send + Sync + 'static>,
 ) -> Result<Encoded, Status> {
     loop {
-        let (backend, read) = (Arc::clone(&shared.backend), Arc::clone(&read));
-        let build = move |share: &Share| match read(&backend.reader, max_bytes(share)) {
-            Err(ReadError::TooLarge(_)) if max_bytes(share) < MAX_RESPONSE_BYTES => Ok(None),
-            response => completed(&backend, response)?.into_chunks().map(Some),
+        let (backend, read) = (Arc::clone(&caller.shared.backend), Arc::clone(&read));
+        let build = move |reserved: &Reservation| {
+            let max_bytes = if reserved.is_max() { MAX_RESPONSE_BYTES } else { wanted };
+            match read(&backend.reader, max_bytes) {
+                Err(ReadError::TooLarge(_)) => Ok(None),
+                response => completed(&backend, response)?.into_chunks().map(Some),
+            }
         };
         let bytes = wanted.saturating_mul(TWICE);
-        let (made, mut share) = run_within_budget(shared, connection.clone(), bytes, build).await?;
-        let Some(response) = made? else {
-            wanted = max_bytes(&share).saturating_mul(STEP);
-            continue;
-        };
-        let length = length(&response);
-        share.shrink(length);
-        return Ok(Encoded::large(shared.budget.keep_chunks(response, share), length));
+        let (made, reserved) =
+            run_within_budget(&caller.account, connection.clone(), bytes, build).await?;
+        match made? {
+            Some(response) => return Ok(Encoded::reserved(response, reserved)),
+            None if reserved.is_max() => {
+                return Err(errors::response_too_large(MAX_RESPONSE_BYTES));
+            }
+            None => wanted = wanted.saturating_mul(STEP).max(SMALL_BYTES),
+        }
     }
-}
-
-/// The largest response that can be built with `share`.
-fn max_bytes(share: &Share) -> usize {
-    if share.is_whole() { MAX_RESPONSE_BYTES } else { share.bytes() / TWICE }
 }
 
 pub(super) fn encode<M: WithHeader>(
@@ -249,20 +238,29 @@ fn completed<M: WithHeader>(backend: &Backend, read: Result<M, ReadError>) -> Re
     Ok(response)
 }
 
-/// Estimates the response size of `keys` keys from the store's average record size.
-fn estimate(reader: &Reader, keys: i64) -> usize {
-    let (_, records) = reader.key_counts();
-    let average = reader.sizes().in_use / records.max(1) + KEY_BYTES;
-    let keys = u64::try_from(keys).unwrap_or(0);
-    usize::try_from(keys.saturating_mul(average)).unwrap_or(usize::MAX)
+/// Estimates the memory for a range that visits `keys` keys. In doubt it guesses low: the read is
+/// then repeated, whereas a high guess would queue it behind large ones.
+fn estimate(reader: &Reader, request: &RangeRequest, keys: i64) -> usize {
+    // Such a read loads every record before it can drop keys or values.
+    let loads_all = request.sort_target == SortTarget::Value as i32;
+    let keys = if request.limit > 0 && !loads_all { keys.min(request.limit) } else { keys };
+    let each = if request.keys_only && !loads_all {
+        KEYS_ONLY_BYTES
+    } else {
+        let range = KeyRange::new(request.key.clone(), request.range_end.clone());
+        reader.average_size(&range) + KEY_BYTES
+    };
+    let bytes = usize::try_from(keys.unsigned_abs().saturating_mul(each)).unwrap_or(usize::MAX);
+    if has_filters(request) { bytes.min(SMALL_BYTES) } else { bytes }
 }
 
 pub(super) fn effort(reader: &Reader, request: &RangeRequest) -> Effort {
     if request.range_end.is_empty() {
-        return Effort { keys: 1, walks: false };
+        return Effort { keys: 1, ..Effort::default() };
     }
-    let walks = (1..reader.revision()).contains(&request.revision);
-    Effort { keys: keys_of(reader, request), walks }
+    let keys = keys_of(reader, request);
+    let bytes = if keys > SMALL_KEYS { estimate(reader, request, keys) } else { 0 };
+    Effort { keys, bytes, walks: (1..reader.revision()).contains(&request.revision) }
 }
 
 /// Estimates how many keys a range must load, from the current revision.
@@ -292,9 +290,14 @@ pub(super) fn effort_of_txn(reader: &Reader, request: &TxnRequest) -> Effort {
         });
         ranges.fold(Effort::default(), |all, one| Effort {
             keys: all.keys.saturating_add(one.keys),
+            bytes: all.bytes.saturating_add(one.bytes),
             walks: all.walks || one.walks,
         })
     };
     let (success, failure) = (branch(&request.success), branch(&request.failure));
-    Effort { keys: success.keys.max(failure.keys), walks: success.walks || failure.walks }
+    Effort {
+        keys: success.keys.max(failure.keys),
+        bytes: success.bytes.max(failure.bytes),
+        walks: success.walks || failure.walks,
+    }
 }

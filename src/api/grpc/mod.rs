@@ -41,7 +41,6 @@ pub use framing::body::{Body, Encoded};
 pub(crate) use framing::body::{refuse, respond, trailers};
 pub(crate) use framing::encoding::Encoding;
 pub(crate) use framing::frame::Frames;
-pub(crate) use framing::memory_charge::charged;
 use identity::CallCredentials;
 use metadata::CallOptions;
 pub(crate) use metadata::{needs_leader, token};
@@ -60,7 +59,6 @@ use slow_reads::ReadLatency;
 use super::backend::Backend;
 use super::errors;
 use super::metrics::Metrics;
-use super::response_budget::Budget;
 use crate::backup::export::WITHOUT_KEYS;
 use crate::config::MetricsMode;
 use crate::tasks::{Stage, Stop, Supervisor};
@@ -75,10 +73,6 @@ const LEADERLESS_CHECKS: u32 = 3;
 /// metrics, and a small message in each direction.
 pub(crate) const CALL_BYTES: usize = 4 << 10;
 
-/// The memory budget of all large responses together: enough for several hundred thousand keys, and
-/// small beside the memory of a machine that serves that many.
-const LARGE_RESPONSE_BYTES: usize = 512 << 20;
-
 /// The gRPC services; clones share everything.
 #[derive(Clone)]
 pub struct Grpc {
@@ -88,7 +82,6 @@ pub struct Grpc {
 struct Shared {
     backend: Arc<Backend>,
     metrics: Metrics,
-    budget: Budget,
     read_latency: ReadLatency,
     abandoned: AbandonedWaits,
     walks: usage::Walks,
@@ -109,14 +102,12 @@ impl Grpc {
         });
         let is_extensive = backend.settings.metrics == MetricsMode::Extensive;
         let metrics = Metrics::new(&backend.registry, is_extensive);
-        let budget = Budget::new(LARGE_RESPONSE_BYTES);
         let serving = supervisor.stop_token(Stage::Serving);
         let read_latency = ReadLatency::new(Instant::now());
         let abandoned = AbandonedWaits::start(backend.proposer.clone(), supervisor);
         let shared = Shared {
             backend,
             metrics,
-            budget,
             read_latency,
             abandoned,
             walks: usage::Walks::new(),
@@ -151,7 +142,7 @@ impl Grpc {
         let account: Account =
             head.extensions.remove().unwrap_or_else(|| Memory::default().account());
         let admitted = self.admit(method, options, &head.headers).and_then(|encoding| {
-            Ok((encoding, account.charge(CALL_BYTES).map_err(errors::memory_full)?))
+            Ok((encoding, account.charge_call(CALL_BYTES).map_err(errors::memory_full)?))
         });
         let (encoding, charge) = match admitted {
             Ok(admitted) => admitted,
@@ -169,7 +160,7 @@ impl Grpc {
         // A stream of requests has an entry for each of them instead.
         let auditor = auditor.filter(|_| method.kind() != Kind::BidiStream);
         let limit = self.shared.backend.max_message_bytes();
-        let frames = Frames::new(body, limit, account.clone()).with_encoding(encoding);
+        let frames = body.into_frames(limit, account.clone()).with_encoding(encoding);
         let context = CallContext {
             shared: Arc::clone(&self.shared),
             meter,
@@ -258,11 +249,11 @@ pub(crate) fn unknown(path: &str) -> Status {
 #[expect(clippy::too_many_lines, reason = "one line for each method")]
 fn route(method: Method, call: Call) -> Reply {
     match method {
-        Method::Range => call.unary(kv::range),
-        Method::RangeStream => call.server_stream(kv::range_stream),
-        Method::Put => call.unary(kv::put),
-        Method::DeleteRange => call.unary(kv::delete_range),
-        Method::Txn => call.unary(kv::txn),
+        Method::Range => call.blocking_unary(kv::range),
+        Method::RangeStream => call.blocking_stream(kv::range_stream),
+        Method::Put => call.blocking_unary(kv::put),
+        Method::DeleteRange => call.blocking_unary(kv::delete_range),
+        Method::Txn => call.blocking_unary(kv::txn),
         Method::Compact => call.unary(kv::compact),
         Method::Watch => watch::watch(call),
         Method::LeaseGrant => call.unary(lease::grant),

@@ -21,7 +21,7 @@ use std::time::Duration;
 use axum::Router;
 use axum::body::Body;
 use axum::extract::{Request, State};
-use axum::http::header::{CONTENT_TYPE, HOST};
+use axum::http::header::{CONTENT_LENGTH, CONTENT_TYPE, HOST};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method as Verb, StatusCode};
 use axum::response::Response;
 use axum::routing::any;
@@ -153,12 +153,21 @@ impl Gateway {
         let call_timeout = grpc_timeout(&head.headers)?;
         let account = head.extensions.get().cloned().unwrap_or_else(|| Memory::default().account());
         let limit = self.backend.max_message_bytes().saturating_mul(JSON_BYTES);
-        let requests = RequestStream::new(body, method, limit, REQUEST_TIMEOUT, &account)?;
+        let mut requests = RequestStream::new(body, method, limit, REQUEST_TIMEOUT, &account)?;
         let request_error = requests.request_error();
-        let body = if method.takes_many {
-            Body::new(requests)
+        let (body, memory) = if method.takes_many {
+            (Body::new(requests), None)
         } else {
-            Body::from(requests.only().await?)
+            let length = head.headers.get(CONTENT_LENGTH);
+            if let Some(length) = length.and_then(|length| length.to_str().ok()?.parse().ok()) {
+                tokio::select! {
+                    biased;
+                    () = requests.reserve(&account, length) => {}
+                    status = Deadline::after(call_timeout).passed() => return Err(status),
+                }
+            }
+            let (message, memory) = requests.only().await?;
+            (Body::from(message), Some(memory))
         };
         let departure = head.extensions.get::<Departure>();
         let permit = self.permit(departure).await?;
@@ -170,6 +179,7 @@ impl Gateway {
             .grpc
             .call(Request::from_parts(call, CallBody::Local(body)), Deadline::after(call_timeout))
             .await;
+        drop(memory);
         if let Some(status) = Status::from_header_map(reply.headers()) {
             return Err(request_error.get().cloned().unwrap_or(status));
         }

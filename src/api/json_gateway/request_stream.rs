@@ -14,7 +14,7 @@ use tonic::Status;
 use super::request;
 use super::schema::Method;
 use crate::api::errors;
-use crate::transport::{Account, Charge};
+use crate::transport::{Account, Charge, Purpose, Reservation};
 
 /// How long the body of a rejected request is drained.
 const LINGER: Duration = Duration::from_secs(1);
@@ -55,6 +55,8 @@ pub(super) struct RequestStream {
     /// limit.
     deadline: Option<Pin<Box<Sleep>>>,
     ended: bool,
+    /// The memory for a body of known length, and for what arrives beyond that.
+    reserved: Option<Reservation>,
     charge: Charge,
     request_error: RequestError,
 }
@@ -79,6 +81,7 @@ impl RequestStream {
             scan,
             deadline: None,
             ended: false,
+            reserved: None,
             charge,
             request_error: RequestError::default(),
         })
@@ -88,9 +91,16 @@ impl RequestStream {
         RequestError::clone(&self.request_error)
     }
 
+    /// Waits for the memory of a body whose `Content-Length` is `length`.
+    pub(super) async fn reserve(&mut self, account: &Account, length: usize) {
+        if length <= self.limit {
+            self.reserved = Some(account.reserve(Purpose::Request, length).await);
+        }
+    }
+
     /// The message of a single-message request. As in etcd, input after the first JSON text is read
-    /// and ignored.
-    pub(super) async fn only(mut self) -> Result<Bytes, Status> {
+    /// and ignored. The second value accounts for the message's memory.
+    pub(super) async fn only(mut self) -> Result<(Bytes, (Option<Reservation>, Charge)), Status> {
         let read_timeout = self.read_timeout;
         let whole = async {
             while !self.ended {
@@ -104,20 +114,23 @@ impl RequestStream {
             drain(self.body).await;
             return Err(status);
         }
-        self.message(self.buffer.len())
+        Ok((self.message(self.buffer.len())?, (self.reserved, self.charge)))
     }
 
     fn poll_more(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Status>> {
         match ready!(Pin::new(&mut self.body).poll_frame(context)) {
             None => self.ended = true,
-            Some(Err(_)) => return Poll::Ready(Err(errors::canceled())),
+            Some(Err(error)) => return Poll::Ready(Err(errors::of_body(&error))),
             Some(Ok(frame)) => {
                 if let Ok(data) = frame.into_data() {
                     let length = self.buffer.len() + data.len();
                     if length > self.limit {
                         return Poll::Ready(Err(errors::json_too_large(self.limit)));
                     }
-                    self.charge.resize(length).map_err(errors::memory_full)?;
+                    let reserved = self.reserved.as_ref().map_or(0, Reservation::bytes);
+                    self.charge
+                        .resize(length.saturating_sub(reserved))
+                        .map_err(errors::memory_full)?;
                     self.buffer.extend_from_slice(&data);
                 }
             }

@@ -13,8 +13,11 @@ use super::request_stream::RequestError;
 use super::schema::Method;
 use super::writer::Writer;
 use crate::api::errors;
-use crate::api::grpc::{Body, charged};
-use crate::transport::{Account, DisconnectGuard};
+use crate::api::grpc::Body;
+use crate::transport::{Account, DisconnectGuard, charged};
+
+/// A text of up to this size is covered by the memory charge of its call.
+const COVERED: usize = 4 << 10;
 
 /// A gRPC response as a JSON body. Each chunk is converted once the client has taken the previous
 /// one.
@@ -74,17 +77,24 @@ impl JsonBody {
         (!self.is_stream && self.writer.is_between()).then(|| std::mem::take(&mut self.ready))
     }
 
+    /// The text keeps the memory of `chunk` reserved, and only what it adds is charged.
+    fn convert(&mut self, chunk: Bytes) -> Result<(), Status> {
+        let mut text = Vec::new();
+        let written = self.writer.write(&chunk, &mut text);
+        let added = text.len().saturating_sub(chunk.len().max(COVERED));
+        let charge = (added > 0).then(|| self.account.charge(added)).transpose();
+        self.ready = charged(text.into(), (chunk, charge.map_err(errors::memory_full)?));
+        written.map_err(|error| errors::internal(&error))
+    }
+
     fn poll_more(&mut self, context: &mut Context<'_>) -> Poll<()> {
+        // Even an empty text holds memory, for which the source may wait.
+        self.ready = Bytes::new();
         let end = match ready!(Pin::new(&mut self.source).poll_frame(context)) {
             None => Some(Status::ok("")),
             Some(Err(error)) => Some(errors::internal(&error)),
             Some(Ok(frame)) => match frame.into_data() {
-                Ok(chunk) => {
-                    let mut text = Vec::new();
-                    let written = self.writer.write(&chunk, &mut text);
-                    self.ready = text.into();
-                    written.err().map(|error| errors::internal(&error))
-                }
+                Ok(chunk) => self.convert(chunk).err(),
                 Err(frame) => frame.trailers_ref().and_then(Status::from_header_map),
             },
         };
@@ -122,8 +132,6 @@ impl HttpBody for JsonBody {
         // One JSON line per body frame, as in etcd: some clients decode each HTTP chunk alone.
         let line = self.ready.iter().position(|byte| *byte == b'\n');
         let length = line.map_or(self.ready.len(), |end| end + 1);
-        let charge = ready!(self.account.poll_charge(context, length));
-        let chunk = self.ready.split_to(length);
-        Poll::Ready(Some(Ok(Frame::data(charged(chunk, charge)))))
+        Poll::Ready(Some(Ok(Frame::data(self.ready.split_to(length)))))
     }
 }

@@ -13,11 +13,12 @@ use crate::args::{Flag, HELP, Values, parse};
 use crate::certs::CertificateInfo;
 use crate::client::Options;
 use crate::config::{Exit, Tls, TlsLimits, TlsVersion, supported_suite};
+use crate::open_file_limit;
 use crate::proxy::{self, Listening, Registration, Settings};
 use crate::systemd::Notifier;
 use crate::tasks::{Signal, Signals, Supervisor};
 use crate::telemetry::logging::{self, LogHandle};
-use crate::transport::{BindOptions, Limits, bind, open_file_limit};
+use crate::transport::{BindOptions, Limits, bind};
 use crate::types::url::Url;
 
 const GROUP_HELP: &str = "Serves clients in front of a cluster
@@ -153,7 +154,7 @@ async fn listening(values: &Values, is_encrypted: bool) -> Result<Listening, Str
 async fn settings(values: &Values) -> Result<Settings, String> {
     let registration = registration(values)?;
     let text = |flag: &Flag<String>| values.get(flag).into_bytes().into();
-    let defaults = Limits::default();
+    let defaults = Limits::within_open_files();
     let [interval, timeout] = [flags::GRPC_KEEPALIVE_INTERVAL, flags::GRPC_KEEPALIVE_TIMEOUT]
         .map(|flag| values.get(&flag));
     let streams = values.text(&flags::MAX_CONCURRENT_STREAMS).parse();
@@ -179,7 +180,6 @@ async fn settings(values: &Values) -> Result<Settings, String> {
             keepalive_interval: if is_off { defaults.keepalive_interval } else { interval },
             keepalive_timeout: if is_off { defaults.keepalive_timeout } else { timeout },
             drain: Duration::from_secs(2),
-            max_connections: open_file_limit::for_connections(defaults.max_connections),
             ..defaults
         },
         is_readonly: false,

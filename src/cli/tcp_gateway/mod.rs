@@ -18,10 +18,11 @@ use super::command::help::sorted_flag_table;
 use crate::args::{self, HELP, Values, flags};
 use crate::client::{Resolver, Service};
 use crate::config::{Exit, Tls, TlsLimits};
+use crate::open_file_limit;
 use crate::systemd::Notifier;
 use crate::tasks::{Stage, Supervisor};
 use crate::telemetry::logging;
-use crate::transport::{Material, dial_as, open_file_limit};
+use crate::transport::{Material, dial_as};
 use crate::types::url::{Scheme, Url};
 
 flags! { FLAGS + [HELP];

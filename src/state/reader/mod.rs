@@ -147,6 +147,12 @@ impl Reader {
         self.shared.published.load().root.count(range)
     }
 
+    /// The average size of a key and its value in a range, using only the index.
+    pub fn average_size(&self, range: &KeyRange) -> u64 {
+        let state = self.shared.published.load();
+        state.root.live_bytes(range) / state.root.count(range).max(1)
+    }
+
     /// Visits the keys of a range with their create and mod revisions, using only the index.
     /// Returns the revision read.
     pub fn created(&self, range: &KeyRange, mut visit: impl FnMut(&[u8], i64, i64)) -> i64 {

@@ -5,6 +5,7 @@ use std::path::Path;
 use fjall::{AbstractTree, CompressionType, Keyspace};
 
 use super::{Options, StorageError};
+use crate::open_file_limit;
 use crate::storage::fjall_workarounds::journal::Cut;
 use crate::storage::keyspace::Space;
 use crate::telemetry::engine_errors::EngineErrors;
@@ -24,6 +25,7 @@ impl Database {
         let errors_before = EngineErrors::now();
         let db = fjall::Database::builder(dir)
             .cache_size(options.cache_bytes)
+            .max_cached_files(Some(open_file_limit::for_tables()))
             .worker_threads(options.worker_threads.max(1))
             // Disables fjall's own memtable rotation for old journals; `writing.rs` does it at safe
             // points.

@@ -22,23 +22,29 @@ use tower::Service;
 
 use self::pacing::{Paced, Pacer, pace};
 use self::rapid_reset::{EARLY, EarlyResets};
+use self::stream_window::StreamWindow;
 use super::authority::AnyAuthority;
+use super::inbox::{Filler, Inbox};
 use super::keepalive_pings::PingPolicy;
 use super::response::{self, Revocation};
 use super::server_pings::{LastRead, ReadTimer};
 use super::write_coalescing::{Coalescing, Outbox, gather};
 use crate::tasks::FairShare;
-use crate::transport::BoxError;
 use crate::transport::limits::Limits;
+use crate::transport::refusals::Closure;
 use crate::transport::request_body::RequestBody;
 use crate::transport::socket::stream::{Prefixed, Stream};
+use crate::transport::{Account, BoxError};
 
 pub(super) mod pacing;
 mod rapid_reset;
+mod stream_window;
 
 /// The cap on concurrent streams, whatever is configured. etcd's default is no limit, and its
 /// clients wait when they hit one; busy clients have about a thousand streams.
 const MAX_STREAMS: u32 = 32_768;
+/// How many frames are read from a client that does not read its responses.
+const MAX_BACKLOG: usize = 2048;
 
 /// A client's socket, wrapped in the adapters that its incoming bytes pass before h2 parses them.
 type Reads = ReadTimer<AnyAuthority<Prefixed<Stream>>>;
@@ -52,23 +58,28 @@ pub(crate) struct Http2Connection {
     last_read: LastRead,
     /// The requests in flight; each resolves to whether the client reset it early.
     running: FuturesUnordered<BoxFuture<'static, bool>>,
+    /// One for each request whose body is still arriving.
+    fillers: FuturesUnordered<Filler>,
+    stream_window: StreamWindow,
+    account: Account,
     revocation: Revocation,
+    is_dismissed: bool,
 }
 
 impl Http2Connection {
     /// Sends our SETTINGS and then waits for the client's preface; in this order, because some
-    /// clients wait for a sign that their certificate was accepted. `window` is the connection's
-    /// receive window, and `ping_interval` the minimum time between the client's pings.
+    /// clients wait for a sign that their certificate was accepted. `ping_interval` is the minimum
+    /// time between the client's pings.
     pub(crate) async fn open(
         stream: Prefixed<Stream>,
         limits: &Limits,
-        window: u32,
+        account: Account,
         ping_interval: Option<Duration>,
     ) -> Result<Self, h2::Error> {
         let (stream, last_read) = ReadTimer::of(AnyAuthority::of(stream));
         let (stream, outbox) = gather(stream);
-        let (stream, pacer) = pace(PingPolicy::new(stream, ping_interval), max_backlog(window));
-        let mut opening = pin!(builder(limits, window).handshake(stream));
+        let (stream, pacer) = pace(PingPolicy::new(stream, ping_interval), MAX_BACKLOG);
+        let mut opening = pin!(builder(limits).handshake(stream));
         let protocol = poll_fn(|context| {
             let opened = opening.as_mut().poll(context);
             outbox.send(context);
@@ -83,7 +94,11 @@ impl Http2Connection {
             outbox,
             last_read,
             running,
+            fillers: FuturesUnordered::new(),
+            stream_window: StreamWindow::new(limits.stream_window),
+            account,
             revocation: Revocation::default(),
+            is_dismissed: false,
         })
     }
 
@@ -127,12 +142,14 @@ impl Http2Connection {
                 while let Poll::Ready(Some(is_early)) = self.running.poll_next_unpin(context) {
                     if is_early { self.count_early_reset() } else { self.early_resets.forgive() }
                 }
+                self.pacer.set_lacks_memory(self.account.should_pause());
                 let known = self.running.len();
                 while let Poll::Ready(accepted) = self.protocol.poll_accept(context)? {
                     let Some((request, stream)) = accepted else { return Poll::Ready(Ok(())) };
                     self.begin(service, request, stream, context);
                 }
-                if self.running.len() == known {
+                while self.fillers.poll_next_unpin(context) == Poll::Ready(Some(())) {}
+                if self.running.len() == known && !self.resize_windows() {
                     self.outbox.send(context);
                     self.pacer.end_turn(context);
                     return Poll::Pending;
@@ -140,6 +157,19 @@ impl Http2Connection {
             }
         })
         .await
+    }
+
+    /// Returns whether h2 has new SETTINGS to send.
+    fn resize_windows(&mut self) -> bool {
+        let Some(size) = self.stream_window.wanted(&self.account) else { return false };
+        if self.protocol.set_initial_window_size(size).is_err() {
+            return false;
+        }
+        if self.stream_window.sent(size) {
+            // Reinsert the fillers, so that each is polled again and reopens its stream's window.
+            self.fillers = std::mem::take(&mut self.fillers).into_iter().collect();
+        }
+        true
     }
 
     fn begin<S, B>(
@@ -159,40 +189,43 @@ impl Http2Connection {
         if self.revocation.is_set() || !matches!(service.poll_ready(context), Poll::Ready(Ok(()))) {
             return stream.send_reset(Reason::REFUSED_STREAM);
         }
-        let call = service.call(request.map(RequestBody::Http2));
+        let call = service.call(request.map(|body| {
+            let (inbox, filler) = Inbox::new(body, &self.account);
+            self.fillers.extend(filler);
+            RequestBody::Http2(inbox)
+        }));
         let began = Instant::now();
         let is_early = move |sent: Option<()>| sent.is_none() && Instant::now() - began < EARLY;
-        let sending = response::send(call, stream, self.revocation.clone(), self.pacer.clone());
+        let (revocation, account) = (self.revocation.clone(), self.account.clone());
+        let sending = response::send(call, stream, revocation, self.pacer.clone(), account);
         self.running.push(sending.map(is_early).boxed());
     }
 
     fn count_early_reset(&mut self) {
-        if self.early_resets.add(Instant::now()) {
+        if self.early_resets.add(Instant::now()) && !std::mem::replace(&mut self.is_dismissed, true)
+        {
+            let max = self.early_resets.max;
+            Closure::RapidReset.report(&format_args!("more than {max} streams were reset early"));
             self.protocol.abrupt_shutdown(Reason::ENHANCE_YOUR_CALM);
         }
     }
 }
 
-fn builder(limits: &Limits, window: u32) -> h2::server::Builder {
+fn builder(limits: &Limits) -> h2::server::Builder {
     let mut builder = h2::server::Builder::new();
     builder
         .max_concurrent_streams(limits.max_concurrent_streams.min(MAX_STREAMS))
         .initial_window_size(limits.stream_window)
-        .initial_connection_window_size(window)
+        .initial_connection_window_size(limits.connection_window)
         .max_frame_size(limits.max_frame)
         .max_send_buffer_size(limits.send_buffer)
         .max_header_list_size(limits.max_headers)
+        // `inbox` replaces h2's limit on small DATA frames.
+        .data_frame_budget(usize::MAX)
         // Disable h2's two stream reset limits; `pacing` and `rapid_reset` replace them.
         .max_pending_accept_reset_streams(usize::MAX)
         .max_local_error_reset_streams(None);
     builder
-}
-
-/// How many frames to read from a client that does not read its responses. Each may queue half a
-/// KiB, which in sum stays below the receive window.
-fn max_backlog(window: u32) -> usize {
-    const FRAME: u32 = 1 << 10;
-    usize::try_from(window / FRAME).unwrap_or(usize::MAX)
 }
 
 #[cfg(test)]

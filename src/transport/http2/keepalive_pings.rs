@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::frames::{Frames, HEADERS, Head};
+use crate::transport::refusals::Closure;
 use crate::transport::socket::forward::forward_ends;
 
 const DATA: u8 = 0;
@@ -53,8 +54,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> PingPolicy<S> {
     fn note_received(&mut self, bytes: &[u8]) {
         let Some(counter) = &mut self.counter else { return };
         self.from_client.read(bytes, |frame| counter.client_sent(frame));
-        if counter.strikes > MAX_STRIKES {
-            self.goaway.get_or_insert_with(|| goaway_frame(counter.newest));
+        if counter.strikes > MAX_STRIKES && self.goaway.is_none() {
+            let interval = counter.interval;
+            Closure::Pings
+                .report(&format_args!("pings less than {interval:?} apart, or with no call"));
+            self.goaway = Some(goaway_frame(counter.newest));
         }
     }
 

@@ -3,6 +3,7 @@
 pub(super) mod authority;
 pub(super) mod connection;
 pub(super) mod frames;
+pub(super) mod inbox;
 pub(super) mod keepalive_pings;
 pub(super) mod response;
 pub(super) mod server_pings;

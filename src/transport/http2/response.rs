@@ -16,7 +16,8 @@ use http::{HeaderMap, HeaderName, HeaderValue, Response};
 use hyper::body::{Body, Frame};
 
 use super::connection::pacing::Pacer;
-use crate::transport::BoxError;
+use crate::transport::connection_memory::SLOW_READER;
+use crate::transport::{Account, BoxError, Refusal};
 
 /// Connection-specific header fields, which HTTP/2 forbids (RFC 9113, section 8.2.2).
 const CONNECTION_HEADERS: [&str; 6] =
@@ -57,6 +58,7 @@ pub(super) async fn send<B, E>(
     mut stream: SendResponse<Bytes>,
     revocation: Revocation,
     pacer: Pacer,
+    account: Account,
 ) -> Option<()>
 where
     B: Body<Data = Bytes, Error: Into<BoxError>>,
@@ -81,7 +83,7 @@ where
     adapt(&mut head.headers, body.size_hint().exact().filter(|_| !is_all));
     let stream = stream.send_response(Response::from_parts(head, ()), is_all).ok()?;
     if !is_all {
-        send_body(body, stream, &revocation, &pacer).await;
+        send_body(body, stream, &revocation, &pacer, &account).await;
     }
     Some(())
 }
@@ -108,6 +110,7 @@ async fn send_body<B>(
     mut stream: SendStream<Bytes>,
     revocation: &Revocation,
     pacer: &Pacer,
+    account: &Account,
 ) -> Option<()>
 where
     B: Body<Data = Bytes, Error: Into<BoxError>>,
@@ -130,7 +133,7 @@ where
         };
         // Keep the body, and with it the call's memory charge, until there is capacity to send.
         if !data.is_empty() {
-            wait_for_capacity(&mut stream).await?;
+            wait_for_capacity(&mut stream, account).await?;
         }
         let (is_last, length) = (body.is_end_stream(), data.len());
         stream.send_data(data, is_last).ok()?;
@@ -143,7 +146,7 @@ where
 
 /// Waits for send capacity in the flow-control windows and h2's buffer; `None` if the stream was
 /// reset.
-async fn wait_for_capacity(stream: &mut SendStream<Bytes>) -> Option<()> {
+async fn wait_for_capacity(stream: &mut SendStream<Bytes>, account: &Account) -> Option<()> {
     // Replace the stream's waker with a no-op. Otherwise gaining capacity wakes this very future,
     // which makes `FuturesUnordered` yield, and the connection would send only a few responses per
     // write.
@@ -154,7 +157,16 @@ async fn wait_for_capacity(stream: &mut SendStream<Bytes>) -> Option<()> {
     // share.
     stream.reserve_capacity(1);
     while stream.capacity() == 0 {
-        poll_fn(|context| stream.poll_capacity(context)).await?.ok()?;
+        tokio::select! {
+            biased;
+            capacity = poll_fn(|context| stream.poll_capacity(context)) => capacity?.ok()?,
+            () = account.until_evicted() => {
+                Refusal::SlowReader.report(&SLOW_READER);
+                // After this code, etcd's clients resume their watchers.
+                stream.send_reset(Reason::INTERNAL_ERROR);
+                return None;
+            }
+        };
     }
     Some(())
 }

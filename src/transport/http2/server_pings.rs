@@ -1,7 +1,7 @@
 //! Pings idle HTTP/2 clients: `--grpc-keepalive-interval` and `--grpc-keepalive-timeout`.
 
 use std::io;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
@@ -18,8 +18,8 @@ use crate::transport::socket::forward::forward_writes;
 pub(crate) struct LastRead(Arc<Mutex<Instant>>);
 
 impl LastRead {
-    /// Returns when a client that was idle for `interval` fails to acknowledge a ping within
-    /// `ping_timeout`.
+    /// Returns when a client that was idle for `interval` is silent for `ping_timeout` after a
+    /// ping. Any frame counts, as in grpc-go: on a slow link the ping queues behind responses.
     pub(crate) async fn until_dead(
         self,
         mut pings: PingPong,
@@ -30,9 +30,15 @@ impl LastRead {
             let silence = self.0.lock().elapsed();
             if silence < interval {
                 sleep(interval - silence).await;
-            } else if !matches!(timeout(ping_timeout, pings.ping(Ping::opaque())).await, Ok(Ok(_)))
-            {
-                return;
+                continue;
+            }
+            let mut pong = pin!(pings.ping(Ping::opaque()));
+            loop {
+                match timeout(ping_timeout, &mut pong).await {
+                    Ok(Ok(_)) => break,
+                    Err(_) if self.0.lock().elapsed() < ping_timeout => {}
+                    _ => return,
+                }
             }
         }
     }

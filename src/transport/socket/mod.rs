@@ -4,5 +4,4 @@ pub(super) mod dialer;
 pub(super) mod forward;
 pub(super) mod inherited;
 pub(super) mod listener;
-pub mod open_file_limit;
 pub(super) mod stream;

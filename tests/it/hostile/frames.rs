@@ -4,12 +4,12 @@ use super::raw::{
     CONTINUATION, DATA, END_HEADERS, END_STREAM, HEADERS, PING, RST_STREAM, Raw, SETTINGS, head,
     literal,
 };
-use super::{MIB, Neighbour, peak, server};
+use super::{CLOSED, MIB, Neighbour, assert_reported, peak, server};
 use crate::support::http;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn malformed_frames_end_their_connection_with_a_reason_and_nobody_elses() {
-    let server = server();
+    let mut server = server();
     let neighbour = Neighbour::start(&server).await;
     let long = vec![0; 70 << 10];
     let wrong: [(&str, u8, u8, u32, &[u8]); 8] = [
@@ -28,6 +28,7 @@ async fn malformed_frames_end_their_connection_with_a_reason_and_nobody_elses() 
         let _ = raw.send(kind, flags, stream, payload);
         assert!(raw.got_goaway_error(), "{what} was not refused");
     }
+    assert_reported(&mut server, CLOSED, "protocol");
     neighbour.leave().await;
 }
 
@@ -71,7 +72,7 @@ async fn endless_header_blocks_are_not_buffered() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_that_resets_what_it_opens_is_dismissed() {
-    let server = server();
+    let mut server = server();
     let neighbour = Neighbour::start(&server).await;
     let before = peak(&server);
     let mut raw = Raw::open(&server);
@@ -83,6 +84,7 @@ async fn a_client_that_resets_what_it_opens_is_dismissed() {
     });
     assert!(refused, "200,000 streams were opened and reset");
     assert!(raw.got_goaway_error(), "no reason was given");
+    assert_reported(&mut server, CLOSED, "rapid_reset");
     neighbour.leave().await;
     let taken = peak(&server).saturating_sub(before);
     assert!(taken < 32 * MIB, "{} MiB for streams that are gone", taken / MIB);

@@ -6,6 +6,7 @@
 mod connections;
 mod frames;
 mod honest_bursts;
+mod honest_load;
 mod raw;
 mod requests;
 mod responses;
@@ -31,7 +32,7 @@ use crate::support::session::{Session, put};
 use crate::support::wait::within;
 
 const MIB: usize = 1 << 20;
-const RESOURCE_EXHAUSTED: u32 = 8;
+const DEADLINE_EXCEEDED: u32 = 4;
 
 type Body = UnsyncBoxBody<Bytes, Infallible>;
 
@@ -42,6 +43,24 @@ fn server() -> Server {
 /// The server's peak resident memory, in bytes.
 fn peak(server: &Server) -> usize {
     server.process.memory("VmHWM")
+}
+
+const REFUSED: &str = "etcd_rs_client_refusals_total";
+const CLOSED: &str = "etcd_rs_network_connections_closed_total";
+
+/// Waits for the log line of a refusal or a closed connection, and checks its counter.
+fn assert_reported(server: &mut Server, counter: &str, reason: &str) {
+    let parts = [&format!(r#""reason":"{reason}""#), r#""remote-addr":"127."#, r#""remedy":""#];
+    server.process.wait_line(reason, |line| parts.iter().all(|it| line.contains(it)).then_some(()));
+    assert!(server.metric(&format!("{counter}{{reason=\"{reason}\"}}")) >= 1.0);
+}
+
+fn assert_no_refusal(address: &str) {
+    let text = crate::support::http::request(address, "GET", "/metrics").body;
+    for counter in [REFUSED, CLOSED] {
+        let series: Vec<_> = text.lines().filter(|line| line.starts_with(counter)).collect();
+        assert!(!series.is_empty() && series.iter().all(|it| it.ends_with(" 0")), "{series:#?}");
+    }
 }
 
 /// The longest that a put of the [`Neighbour`] may take, on a machine that also runs the abusive
@@ -95,6 +114,8 @@ impl Neighbour {
 #[derive(Clone)]
 struct Connection {
     requests: http2::SendRequest<Body>,
+    /// The `grpc-timeout` of its calls.
+    timeout: &'static str,
 }
 
 impl Connection {
@@ -110,13 +131,14 @@ impl Connection {
             .await
             .unwrap();
         tokio::spawn(connection);
-        Self { requests }
+        Self { requests, timeout: "1H" }
     }
 
     /// Starts a gRPC call and waits for its response headers.
     async fn call(&mut self, path: &str, body: Body) -> hyper::Result<Response<Incoming>> {
         let request = Request::post(format!("http://localhost{path}"))
             .header("content-type", "application/grpc")
+            .header("grpc-timeout", self.timeout)
             .header("te", "trailers")
             .body(body)
             .unwrap();

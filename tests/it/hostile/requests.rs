@@ -1,5 +1,7 @@
 //! Requests that are too large, too deep, too many, or never end.
 
+use std::io::Write;
+
 use bytes::Bytes;
 use etcd::proto::etcdserverpb::request_op::Request as Inner;
 use etcd::proto::etcdserverpb::{PutRequest, RequestOp, TxnRequest};
@@ -8,10 +10,14 @@ use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
 use tokio::task::JoinSet;
 
-use super::{Body, Connection, MIB, Neighbour, RESOURCE_EXHAUSTED, framed, peak, server};
-use crate::support::wait::comes_true;
+use super::raw::{DATA, Raw, SETTINGS};
+use super::{
+    Body, Connection, DEADLINE_EXCEEDED, MIB, Neighbour, REFUSED, assert_reported, framed, peak,
+    server,
+};
 
 const PUT: &str = "/etcdserverpb.KV/Put";
+const STATUS: &str = "/etcdserverpb.Maintenance/Status";
 const TXN: &str = "/etcdserverpb.KV/Txn";
 const WINDOW: u32 = 64 << 10;
 /// The memory limit of one connection plus the server's own working memory.
@@ -31,7 +37,8 @@ fn start_unfinished_puts(
     count: usize,
 ) {
     for _ in 0..count {
-        let (mut connection, body) = (connection.clone(), unfinished(first.clone()));
+        let (mut connection, body) =
+            (Connection { timeout: "4S", ..connection.clone() }, unfinished(first.clone()));
         calls.spawn(async move {
             let response = connection.call(PUT, body).await.unwrap();
             super::outcome(response).await
@@ -39,19 +46,16 @@ fn start_unfinished_puts(
     }
 }
 
-/// Repeats a put while it is refused for memory: the server may not have seen the resets of
-/// cancelled calls yet.
-async fn put_when_there_is_room(connection: &mut Connection, put: &PutRequest) {
-    let status = comes_true("memory to be released", async || {
-        let status = connection.call_to_end(PUT, framed(put)).await;
-        (status.0 != RESOURCE_EXHAUSTED).then_some(status)
-    });
-    assert_eq!(status.await, (0, String::new()));
+/// Both the admitted calls and those that wait for memory end at their deadline.
+async fn assert_timed_out(calls: JoinSet<(u32, String)>) {
+    for (code, reason) in calls.join_all().await {
+        assert_eq!(code, DEADLINE_EXCEEDED, "{reason}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn malformed_grpc_messages_are_refused_with_a_reason() {
-    let server = server();
+    let mut server = server();
     let neighbour = Neighbour::start(&server).await;
     let mut connection = Connection::open(&server, WINDOW).await;
     for (what, body, code, reason) in [
@@ -69,6 +73,7 @@ async fn malformed_grpc_messages_are_refused_with_a_reason() {
         PutRequest { key: "k".into(), value: vec![0; 1600 << 10].into(), ..Default::default() };
     let status = connection.call_to_end(PUT, framed(&put)).await;
     assert_eq!(status, (3, "etcdserver: request is too large".to_owned()));
+    assert_reported(&mut server, REFUSED, "request_size");
     neighbour.leave().await;
 }
 
@@ -111,7 +116,7 @@ async fn transactions_are_bounded_in_depth_and_in_what_they_decode_to() {
     let reason = "etcdserver: too many operations in txn request";
     while let Some(status) = many.join_next().await {
         let (code, status) = status.unwrap();
-        assert!(status == reason || code == RESOURCE_EXHAUSTED, "{code}: {status}");
+        assert_eq!((code, &*status), (3, reason));
     }
     let taken = peak(&server).saturating_sub(before);
     assert!(taken < BOUND, "{} MiB", taken / MIB);
@@ -128,19 +133,12 @@ async fn requests_that_never_end_are_bounded_by_what_their_connection_may_hold()
     let cut = framed(&message).slice(..MIB - 1000);
     let mut calls = JoinSet::new();
     start_unfinished_puts(&mut calls, &connection, &cut, 400);
-    // About 127 puts fit into the limit and stay pending; the others are refused at once.
-    for _ in 0..270 {
-        let (code, reason) = calls.join_next().await.unwrap().unwrap();
-        assert_eq!(code, RESOURCE_EXHAUSTED, "{reason}");
-        assert!(reason.contains("134217728 bytes"), "{reason}");
-    }
     neighbour.served(20).await;
+    assert_timed_out(calls).await;
     let taken = peak(&server).saturating_sub(before);
     assert!(taken < BOUND, "{} MiB", taken / MIB);
-    calls.shutdown().await;
     // The connection works again once its memory is released.
-    let put = PutRequest { key: "k".into(), ..Default::default() };
-    put_when_there_is_room(&mut connection, &put).await;
+    assert_eq!(connection.call_to_end(PUT, framed(&message)).await.0, 0);
     neighbour.leave().await;
 }
 
@@ -152,23 +150,57 @@ async fn total_memory_is_bounded_and_small_requests_still_pass() {
     let message = PutRequest { key: "k".into(), value: vec![7; MIB].into(), ..Default::default() };
     let cut = framed(&message).slice(..MIB - 1000);
     let mut calls = JoinSet::new();
-    // Twelve connections of 120 MiB, each below the limit of one connection.
     for _ in 0..12 {
         start_unfinished_puts(&mut calls, &Connection::open(&server, WINDOW).await, &cut, 120);
-    }
-    // Puts worth 1 GiB plus the granted bytes stay pending; the others are refused at once.
-    for _ in 0..350 {
-        let (code, reason) = calls.join_next().await.unwrap().unwrap();
-        assert_eq!(code, RESOURCE_EXHAUSTED, "{reason}");
-        assert!(reason.contains("all connections together hold all of the 1073741824"), "{reason}");
     }
     neighbour.served(20).await;
     let put = PutRequest { key: "k".into(), ..Default::default() };
     let mut other = Connection::open(&server, WINDOW).await;
     assert_eq!(other.call_to_end(PUT, framed(&put)).await.0, 0, "a client that comes later");
+    assert_timed_out(calls).await;
     let taken = peak(&server).saturating_sub(before);
-    assert!(taken < (1024 + 256) * MIB, "{} MiB", taken / MIB);
-    calls.shutdown().await;
-    put_when_there_is_room(&mut other, &message).await;
+    assert!(taken < 1024 * MIB, "{} MiB", taken / MIB);
+    assert_eq!(other.call_to_end(PUT, framed(&message)).await.0, 0);
     neighbour.leave().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_client_that_ignores_smaller_windows_is_refused_at_the_limit_of_unread_bytes() {
+    let mut server = server();
+    let neighbour = Neighbour::start(&server).await;
+    let before = peak(&server);
+    let mut raw = Raw::open(&server);
+    // Acknowledge only the first SETTINGS, which widen the windows.
+    raw.send(SETTINGS, 1, 0, &[]).unwrap();
+    raw.call(1, STATUS, &[0; 5], true).unwrap();
+    assert_eq!(raw.count_messages(1), 1);
+    for stream in (3..).step_by(2).take(400) {
+        raw.call(stream, PUT, &[0, 0, 0x10, 0, 0], false).unwrap();
+        (0..60).for_each(|_| raw.send(DATA, 0, stream, &[0; 16 << 10]).unwrap());
+    }
+    assert_reported(&mut server, REFUSED, "memory");
+    let taken = peak(&server).saturating_sub(before);
+    assert!(taken < 320 * MIB, "{} MiB", taken / MIB);
+    neighbour.leave().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn unread_frames_of_one_byte_cost_about_one_byte() {
+    let server = server();
+    let mut raw = Raw::open(&server);
+    // These announce more than the connection may hold, so the last ones are not read.
+    for stream in (1..).step_by(2).take(60) {
+        raw.call(stream, PUT, &[0, 0, 0x10, 0, 0], false).unwrap();
+    }
+    let mut round_trip = |stream, frames: &[u8]| {
+        raw.socket.write_all(frames).unwrap();
+        raw.call(stream, STATUS, &[0; 5], true).unwrap();
+        assert_eq!(raw.count_messages(1), 1);
+        peak(&server)
+    };
+    let before = round_trip(201, &[]);
+    let frames =
+        (101..120).step_by(2).flat_map(|id| [0, 0, 1, DATA, 0, 0, 0, 0, id, 7].repeat(40_000));
+    let taken = round_trip(203, &frames.collect::<Vec<_>>()).saturating_sub(before);
+    assert!(taken < 32 * MIB, "{} MiB", taken / MIB);
 }

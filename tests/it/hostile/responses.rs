@@ -3,14 +3,19 @@
 use bytes::Bytes;
 use etcd::proto::etcdserverpb::request_op::Request as Inner;
 use etcd::proto::etcdserverpb::{PutRequest, RangeRequest, RequestOp, TxnRequest};
+use http_body_util::BodyExt;
 use hyper::Response;
 use hyper::body::Incoming;
 use tokio::task::JoinSet;
 
 use super::raw::Raw;
-use super::{Connection, MIB, Neighbour, RESOURCE_EXHAUSTED, framed, outcome, peak, server, whole};
+use super::{
+    CLOSED, Connection, MIB, Neighbour, REFUSED, assert_reported, framed, outcome, peak, server,
+    whole,
+};
 use crate::support::server::{Kind, Server};
 use crate::support::session::{Session, put};
+use crate::support::wait::eventually;
 
 const RANGE: &str = "/etcdserverpb.KV/Range";
 const TXN: &str = "/etcdserverpb.KV/Txn";
@@ -45,35 +50,25 @@ fn everything() -> RangeRequest {
     }
 }
 
-/// Makes the same call on twenty connections without reading; returns the accepted responses and
-/// the number of refusals.
-async fn twenty(
-    server: &Server,
-    path: &'static str,
-    body: Bytes,
-) -> (Vec<Response<Incoming>>, usize) {
+/// Makes the same call on twenty connections, none of which reads yet.
+async fn twenty(server: &Server, path: &'static str, body: Bytes) -> JoinSet<Response<Incoming>> {
     let mut requested = JoinSet::new();
     for _ in 0..20 {
-        let mut connection = Connection::open(server, 64 << 10).await;
+        let mut connection = Connection::open(server, 4 << 20).await;
         let body = whole(body.clone());
         requested.spawn(async move { connection.call(path, body).await.unwrap() });
     }
-    let (mut served, mut refused) = (Vec::new(), 0);
-    while let Some(response) = requested.join_next().await {
-        let response = response.unwrap();
-        if response.headers().contains_key("grpc-status") {
-            let (code, reason) = outcome(response).await;
-            assert_eq!(code, RESOURCE_EXHAUSTED, "{reason}");
-            assert!(
-                reason.contains("large range responses use all of the 536870912 bytes"),
-                "{reason}"
-            );
-            refused += 1;
-        } else {
-            served.push(response);
-        }
+    requested
+}
+
+/// Reads more responses than fit into memory together, and cancels the other calls.
+async fn read_six(mut requested: JoinSet<Response<Incoming>>) {
+    let mut reading = JoinSet::new();
+    for _ in 0..6 {
+        reading.spawn(outcome(requested.join_next().await.unwrap().unwrap()));
     }
-    (served, refused)
+    drop(requested);
+    assert_eq!(reading.join_all().await, vec![(0, String::new()); 6]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -82,22 +77,13 @@ async fn twenty_large_ranges_share_the_response_memory_limit() {
     let megabytes = megabytes();
     fill(&server, megabytes).await;
     let neighbour = Neighbour::start(&server).await;
-    let (served, refused) = twenty(&server, RANGE, framed(&everything())).await;
-    assert!(!served.is_empty() && refused > 0, "{} served, {refused} refused", served.len());
+    let requested = twenty(&server, RANGE, framed(&everything())).await;
     neighbour.served(20).await;
+    read_six(requested).await;
     // A response larger than the whole budget is admitted alone, and takes twice its size while it
     // is encoded.
     let bound = BOUND.max(2 * megabytes * MIB + 256 * MIB);
     assert!(peak(&server) < bound, "{} MiB", peak(&server) / MIB);
-    eprintln!(
-        "{megabytes} MiB each: {} served, {refused} refused, peak {} MiB",
-        served.len(),
-        peak(&server) / MIB
-    );
-    // The accepted responses arrive complete once they are read.
-    for response in served {
-        assert_eq!(outcome(response).await, (0, String::new()));
-    }
     let mut connection = Connection::open(&server, 1 << 30).await;
     assert_eq!(connection.call_to_end(RANGE, framed(&everything())).await.0, 0);
     neighbour.leave().await;
@@ -112,17 +98,14 @@ async fn transactions_that_write_and_range_over_everything_share_it_too() {
     let op = |request| RequestOp { request: Some(request) };
     let success = vec![op(Inner::RequestPut(written)), op(Inner::RequestRange(everything()))];
     let txn = TxnRequest { success, ..Default::default() };
-    let (served, refused) = twenty(&server, TXN, framed(&txn)).await;
-    assert!(!served.is_empty() && refused > 0, "{} served, {refused} refused", served.len());
+    let requested = twenty(&server, TXN, framed(&txn)).await;
     neighbour.served(20).await;
+    read_six(requested).await;
     assert!(peak(&server) < BOUND, "{} MiB", peak(&server) / MIB);
-    // All twenty transactions were applied, even those whose response was refused.
+    // All twenty transactions were applied, even those whose response still waited.
     let mut session = Session::connect(&server.url()).await;
     let x = session.kv.range(RangeRequest { key: "x".into(), ..Default::default() }).await.unwrap();
     assert_eq!(x.into_inner().kvs[0].version, 20);
-    for response in served {
-        assert_eq!(outcome(response).await, (0, String::new()));
-    }
     neighbour.leave().await;
 }
 
@@ -148,4 +131,27 @@ async fn large_values_got_one_by_one_and_never_read_are_bounded_by_their_connect
     let taken = peak(&server).saturating_sub(before) / MIB;
     assert!(taken < 512, "{taken} MiB after eight");
     neighbour.leave().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_client_that_reads_nothing_gives_way_only_to_calls_that_wait() {
+    let mut server = server();
+    fill(&server, 24).await;
+    let all = framed(&everything());
+    let mut alone = Connection::open(&server, 64 << 10).await;
+    let harmless = alone.call(RANGE, whole(all.clone())).await.unwrap();
+    // Responses of one chunk are wholly queued in h2, so only closing the connection frees them.
+    Session::connect(&server.url()).await.kv.put(put("s", &"v".repeat(60_000))).await.unwrap();
+    let get = framed(&RangeRequest { key: "s".into(), ..Default::default() });
+    let mut frozen = Raw::open(&server);
+    (0..2_000).for_each(|number| frozen.call(2 * number + 1, RANGE, &get, true).unwrap());
+    // A proxy's connection loses only the stream of its stalled client.
+    let mut shared = Connection::open(&server, 64 << 10).await;
+    let stalled = shared.call(RANGE, whole(all.clone())).await.unwrap();
+    assert_eq!(shared.call_to_end(RANGE, all).await.0, 0);
+    assert!(stalled.collect().await.is_err());
+    assert_reported(&mut server, REFUSED, "slow_reader");
+    let closed = || server.metric(&format!("{CLOSED}{{reason=\"slow_reader\"}}"));
+    eventually("the frozen client's connection to be closed", || (closed() == 1.0).then_some(()));
+    assert_eq!(outcome(harmless).await.0, 0);
 }

@@ -84,19 +84,14 @@ async fn streams_are_bounded_per_connection() {
     let mut raw = Raw::open(&server);
     let message = framed(&create("k"));
     let mut ids = (0..40_000_u32).map(|number| 2 * number + 1);
-    // Open streams in batches: a client that sends thousands of messages ahead is disconnected.
     const FEW: usize = 1024;
     let mut served = 0;
-    while served % FEW == 0 {
+    for _ in 0..33 {
         ids.by_ref().take(FEW).for_each(|id| raw.call(id, WATCH, &message, false).unwrap());
         served += raw.count_messages(FEW);
     }
-    // Each stream is charged about 4.5 KiB of the connection's 128 MiB.
-    assert!((28_672..32_768).contains(&served), "{served} streams were served");
-    let requested = served.next_multiple_of(FEW);
-    let more = ids.take_while(|id| raw.call(*id, WATCH, &message, false).is_ok()).count();
-    // A client that keeps opening streams after that many refusals is disconnected.
-    assert!(requested + more >= 32_768, "hung up on after {requested} and {more} streams");
+    assert_eq!(served, 32_768, "the others exceed the advertised limit");
+    ids.for_each(|id| raw.call(id, WATCH, &message, false).unwrap());
     neighbour.served(20).await;
     let taken = peak(&server).saturating_sub(before);
     assert!(taken < 300 * MIB, "{} MiB", taken / MIB);

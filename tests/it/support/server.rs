@@ -113,7 +113,7 @@ impl Server {
         Self::launch(home, "http", command)
     }
 
-    fn launch(home: TempDir, scheme: &'static str, mut command: Command) -> Self {
+    pub(crate) fn launch(home: TempDir, scheme: &'static str, mut command: Command) -> Self {
         let (process, address) = launch(&mut command);
         Self { home, scheme, command, address, process }
     }

@@ -28,6 +28,10 @@ async fn too_many_pings_cause_a_goaway() {
         );
         let reading = RawHttp2::connect(&server.url(), None).await.ping_until_goaway(true).await;
         assert_eq!(reading, None, "{kind:?}: answers between the pings forgive them");
+        if kind == Kind::Ours {
+            let closed = "etcd_rs_network_connections_closed_total{reason=\"pings\"}";
+            assert_eq!(server.metric(closed), 2.0);
+        }
     }
 }
 

@@ -144,7 +144,8 @@ async fn a_client_that_is_silent_after_the_handshake_times_out() {
 
 #[tokio::test]
 async fn too_many_connections_are_closed() {
-    let limits = Limits { max_connections: 1, ..Limits::default() };
+    let limits =
+        Limits { connections: etcd::transport::ConnectionPool::new(1), ..Limits::default() };
     let urls = vec!["http://127.0.0.1:0".to_owned()];
     let server = Server::start_with(Setup { urls, limits, ..Setup::default() }).await;
     let first = TcpStream::connect(&server.address).await.unwrap();

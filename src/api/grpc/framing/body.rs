@@ -1,7 +1,6 @@
 //! Response bodies.
 
 use std::pin::Pin;
-use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use bytes::{Bytes, BytesMut};
@@ -12,10 +11,9 @@ use prost::Message;
 use tonic::Status;
 
 use super::frame;
-use super::memory_charge::{MemoryCharge, charged, keep};
+use super::outbound::Outbound;
 use crate::api::errors;
-use crate::api::response_budget::Slot;
-use crate::transport::Charge;
+use crate::transport::{Charge, Reservation, charged};
 
 /// The largest chunk handed to h2 at once, so that streams interleave and little is buffered for a
 /// client that does not read.
@@ -28,8 +26,11 @@ pub enum Body {
     Empty,
     /// One encoded message, followed by OK trailers.
     Message(Small),
-    /// One large message, which is dropped if its client reads too slowly.
-    Large(Large),
+    /// One encoded message with reserved memory and the charge of its call, followed by OK trailers.
+    Reserved {
+        response: Box<Outbound>,
+        _call: Charge,
+    },
     /// Only the OK trailers remain to be sent.
     Trailers,
     Stream(Pin<Box<dyn HttpBody<Data = Bytes, Error = std::convert::Infallible> + Send>>),
@@ -43,37 +44,31 @@ pub struct Small {
     charge: Charge,
 }
 
-/// A length-prefixed gRPC response that counts against the memory budget of large responses.
-pub struct Large {
-    slot: Arc<Slot>,
-    length: usize,
-}
-
 /// An encoded response message.
 pub enum Encoded {
     Small(Bytes),
     /// The response to a write that was applied at this revision.
     Applied(Bytes, i64),
-    Large(Large),
+    Reserved(Box<Outbound>),
 }
 
 impl Encoded {
-    pub(crate) fn large(slot: Arc<Slot>, length: usize) -> Self {
-        Self::Large(Large { slot, length })
+    pub(crate) fn reserved(buffers: impl IntoIterator<Item = Bytes>, memory: Reservation) -> Self {
+        Self::Reserved(Box::new(Outbound::new(buffers, memory)))
     }
 
     /// Calls `read` with the start of the response, which includes its header.
     pub(crate) fn with_head<T>(&self, read: impl FnOnce(&[u8]) -> T) -> T {
         match self {
             Self::Small(bytes) | Self::Applied(bytes, _) => read(bytes),
-            Self::Large(large) => read(&large.slot.head()),
+            Self::Reserved(response) => read(response.head()),
         }
     }
 
     pub(crate) fn len(&self) -> usize {
         match self {
             Self::Small(bytes) | Self::Applied(bytes, _) => bytes.len(),
-            Self::Large(large) => large.length,
+            Self::Reserved(response) => response.bytes(),
         }
     }
 
@@ -85,7 +80,7 @@ impl Encoded {
             Self::Applied(bytes, revision) => Small::charged(bytes, charge)
                 .map(Body::Message)
                 .map_err(|error| errors::applied_without_response(revision, &error)),
-            Self::Large(large) => Ok(Body::Large(large)),
+            Self::Reserved(response) => Ok(Body::Reserved { response, _call: charge }),
         }
     }
 }
@@ -105,14 +100,6 @@ impl Small {
     }
 }
 
-impl Large {
-    /// A large response's next chunk, and whether it is the last; `None` if its client was slow.
-    fn next(&self) -> Option<(Bytes, bool)> {
-        let (chunk, share, last) = self.slot.next(CHUNK_BYTES)?;
-        Some((keep(chunk, share.map(MemoryCharge::Share)), last))
-    }
-}
-
 impl HttpBody for Body {
     type Data = Bytes;
     type Error = axum::Error;
@@ -124,12 +111,11 @@ impl HttpBody for Body {
         let (chunk, last) = match &mut *self {
             Self::Empty => return Poll::Ready(None),
             Self::Message(small) => small.next(),
-            Self::Large(large) => match large.next() {
-                Some(next) => next,
+            Self::Reserved { response, .. } => match response.next() {
+                Some(chunk) => (chunk, false),
                 None => {
-                    *self = Self::Empty;
-                    let end = Frame::trailers(trailers(&errors::response_not_read()));
-                    return Poll::Ready(Some(Ok(end)));
+                    *self = Self::Trailers;
+                    return self.poll_frame(context);
                 }
             },
             Self::Trailers => {
@@ -141,9 +127,7 @@ impl HttpBody for Body {
             }
             Self::Http(body, charge) => {
                 let polled = Pin::new(body).poll_frame(context);
-                return polled.map_ok(|frame| {
-                    frame.map_data(|data| keep(data, charge.take().map(MemoryCharge::Charge)))
-                });
+                return polled.map_ok(|frame| frame.map_data(|data| charged(data, charge.take())));
             }
         };
         if last {
@@ -155,7 +139,7 @@ impl HttpBody for Body {
     fn is_end_stream(&self) -> bool {
         match self {
             Self::Empty => true,
-            Self::Message(_) | Self::Large(_) | Self::Trailers | Self::Stream(_) => false,
+            Self::Message(_) | Self::Reserved { .. } | Self::Trailers | Self::Stream(_) => false,
             Self::Http(body, _) => body.is_end_stream(),
         }
     }

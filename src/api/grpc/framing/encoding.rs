@@ -13,6 +13,9 @@ static ENCODING: HeaderName = HeaderName::from_static("grpc-encoding");
 /// How many bytes of a gzip request are decompressed at a time.
 pub(crate) const STEP: usize = 16 << 10;
 
+/// The highest compression ratio of DEFLATE: 258 bytes from two bits (RFC 1951, section 3.2.5).
+pub(crate) const MAX_RATIO: usize = 1032;
+
 /// The compression of those request messages that have the compressed flag set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Encoding {
@@ -31,13 +34,8 @@ impl Encoding {
     }
 }
 
-/// Decompresses a message of at most `limit` bytes. `charge` is called with the new size before
-/// each growth.
-pub(crate) fn gunzip(
-    compressed: &[u8],
-    limit: usize,
-    mut charge: impl FnMut(usize) -> Result<(), Status>,
-) -> Result<Vec<u8>, Status> {
+/// Decompresses a message of at most `limit` bytes.
+pub(crate) fn gunzip(compressed: &[u8], limit: usize) -> Result<Vec<u8>, Status> {
     let mut decoder = MultiGzDecoder::new(compressed);
     let (mut message, mut step) = (Vec::new(), [0; STEP]);
     loop {
@@ -49,7 +47,6 @@ pub(crate) fn gunzip(
         if message.len() + count > limit {
             return Err(errors::decompressed_too_large(limit));
         }
-        charge(message.len() + count)?;
         message.extend_from_slice(&step[..count]);
     }
 }

@@ -1,19 +1,20 @@
 //! gRPC's length-prefixed messages: a compressed flag, a four-byte length, the message.
 
 use std::pin::Pin;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use axum::BoxError;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use hyper::body::Body;
 use prost::Message;
 use tonic::Status;
 
 use super::decoded_size::decoded_size;
-use super::encoding::{Encoding, STEP, gunzip};
+use super::encoding::{Encoding, MAX_RATIO, STEP, gunzip};
 use crate::api::errors;
 use crate::api::stall::StallTimer;
-use crate::transport::{Account, Charge};
+use crate::transport::{Account, Full, Purpose, Reservation, Reserver};
 use crate::types::method::Method;
 
 /// Messages up to this size are covered by the memory charge of their call.
@@ -24,37 +25,48 @@ const PREFIX: usize = 5;
 /// How long a client may stall inside a message, or before it ends a single-message request.
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Reads messages from a request body.
+/// Reads messages from a request body. After a message's prefix it reads no further until there is
+/// memory for the message, so that flow control makes the client wait.
 pub(crate) struct Frames<B> {
     body: B,
-    buffer: BytesMut,
-    /// Whether the buffer's allocation has held an earlier message.
-    is_reused: bool,
+    /// The unconsumed part of the body's last chunk.
+    chunk: Bytes,
+    /// The prefix of the next message, of which `prefix_len` bytes have arrived.
+    prefix: [u8; PREFIX],
+    prefix_len: usize,
+    /// What has arrived of the message; `None` until its memory is reserved.
+    message: Option<Vec<u8>>,
     limit: usize,
     encoding: Encoding,
     ended: bool,
     stall: StallTimer,
-    account: Account,
-    /// The memory charge for the message being received, or for the last one returned.
-    charge: Option<Charge>,
+    memory: Reserver,
+    is_prepaid: bool,
+    /// The memory of the message being received, or of the last one returned.
+    reserved: Option<Reservation>,
+    decoded: Option<Reservation>,
     /// The message of a single-message request, held until the body has ended.
-    only: Option<(Bytes, Option<Charge>)>,
+    only: Option<Bytes>,
     /// The result of a long decompression, held while the task yields to other calls.
     decompressed: Option<Result<Bytes, Status>>,
 }
 
-impl<B: Body<Data = Bytes> + Unpin> Frames<B> {
+impl<B> Frames<B> {
     pub(crate) fn new(body: B, limit: usize, account: Account) -> Self {
         Self {
             body,
-            buffer: BytesMut::new(),
-            is_reused: false,
+            chunk: Bytes::new(),
+            prefix: [0; PREFIX],
+            prefix_len: 0,
+            message: None,
             limit,
             encoding: Encoding::Identity,
             ended: false,
             stall: StallTimer::new(STALL_TIMEOUT),
-            account,
-            charge: None,
+            memory: Reserver::new(account),
+            is_prepaid: false,
+            reserved: None,
+            decoded: None,
             only: None,
             decompressed: None,
         }
@@ -65,106 +77,59 @@ impl<B: Body<Data = Bytes> + Unpin> Frames<B> {
         Self { encoding, ..self }
     }
 
-    /// Charges `bytes` for the current request message to the connection's memory account.
-    pub(crate) fn charge(&mut self, bytes: usize) -> Result<(), Status> {
-        let result = match &mut self.charge {
-            Some(charge) => charge.resize(bytes),
-            None if bytes <= COVERED => Ok(()),
-            None => self.account.charge(bytes).map(|charge| self.charge = Some(charge)),
-        };
-        result.map_err(errors::memory_full)
+    /// Sets whether the source of the body has accounted for the memory of its messages.
+    pub(crate) fn prepaid(self, is_prepaid: bool) -> Self {
+        Self { is_prepaid, ..self }
     }
 
-    /// Charges the connection for the decoded size of the current message. It must be called before
-    /// decoding.
-    pub(crate) fn charge_decoded(
+    /// Waits for the memory that the current message takes when decoded.
+    pub(crate) async fn reserve_decoded(
         &mut self,
         method: Method,
         message: &[u8],
         max_ops: usize,
     ) -> Result<(), Status> {
-        match decoded_size(method, message, max_ops)? {
-            0 => Ok(()),
-            weight => self.charge(message.len() + weight),
+        let (bytes, max) =
+            (decoded_size(method, message, max_ops)?, Purpose::Decoded.limits().connection);
+        if bytes > max {
+            return Err(errors::memory_full(Full::Connection(max)));
         }
+        if bytes > COVERED {
+            self.decoded = Some(self.memory.account.reserve(Purpose::Decoded, bytes).await);
+        }
+        Ok(())
     }
 
-    /// The next message, or `None` at the end of the body. It is copied out of the connection's
-    /// buffer, so that a retained key does not keep that buffer alive.
-    pub(crate) fn poll_next(
-        &mut self,
-        context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Bytes, Status>>> {
-        if let Some(message) = self.decompressed.take() {
-            return Poll::Ready(Some(message));
+    /// Consumes the chunk up to the end of a message; `None` if the message needs another chunk.
+    fn poll_message(&mut self, context: &mut Context<'_>) -> Poll<Result<Option<Bytes>, Status>> {
+        let count = self.chunk.len().min(PREFIX - self.prefix_len);
+        self.chunk.copy_to_slice(&mut self.prefix[self.prefix_len..][..count]);
+        self.prefix_len += count;
+        if self.prefix_len < PREFIX {
+            return Poll::Ready(Ok(None));
         }
-        if self.buffer.is_empty() {
-            // Free the memory of the previous request message now, because the client may never
-            // send another.
-            self.charge = None;
-            (self.buffer, self.is_reused) = (BytesMut::new(), false);
+        let length = length_of(self.prefix, self.limit, self.encoding)?;
+        if self.only.is_some() {
+            return Poll::Ready(Err(errors::one_message_too_many()));
         }
-        loop {
-            if let Some(length) = self.length()? {
-                self.charge(length)?;
-                let is_compressed = self.buffer.first() == Some(&1);
-                if let Some(message) = self.take_message(length) {
-                    if is_compressed {
-                        return self.decompress(context, &message).map(Some);
-                    }
-                    return Poll::Ready(Some(Ok(message)));
-                }
-                self.buffer.reserve(PREFIX + length - self.buffer.len());
-            }
-            if self.ended {
-                let whole = self.buffer.is_empty();
-                self.buffer.clear();
-                return Poll::Ready((!whole).then(|| Err(errors::truncated())));
-            }
-            let Poll::Ready(frame) = Pin::new(&mut self.body).poll_frame(context) else {
-                if self.buffer.is_empty() {
-                    return Poll::Pending;
-                }
-                return self.stall.poll(context).map(|status| Some(Err(status)));
-            };
-            self.stall.reset();
-            match frame {
-                Some(Ok(frame)) => {
-                    // gRPC requests have no trailers; ignore them.
-                    let Ok(data) = frame.into_data() else { continue };
-                    if let Some(message) = self.whole(&data)? {
-                        return Poll::Ready(Some(Ok(message)));
-                    }
-                    if self.buffer.is_empty()
-                        && let Some(length) = length_of(&data, self.limit, self.encoding)?
-                    {
-                        self.charge(length)?;
-                        self.buffer.reserve(data.len().max(PREFIX + length));
-                    }
-                    self.buffer.extend_from_slice(&data);
-                }
-                Some(Err(_)) => {
-                    self.ended = true;
-                    self.buffer.clear();
-                    return Poll::Ready(Some(Err(errors::canceled())));
-                }
-                None => self.ended = true,
-            }
+        let ratio = if self.is_compressed() { MAX_RATIO } else { 0 };
+        let needed = length + length.saturating_mul(ratio).min(self.limit);
+        if self.message.is_none() && needed > COVERED && !self.is_prepaid {
+            self.reserved = Some(ready!(self.memory.poll(context, Purpose::Request, needed)));
         }
+        let message = self.message.get_or_insert_with(|| Vec::with_capacity(length));
+        let count = self.chunk.len().min(length - message.len());
+        message.extend_from_slice(&self.chunk[..count]);
+        self.chunk.advance(count);
+        if message.len() < length {
+            return Poll::Ready(Ok(None));
+        }
+        self.prefix_len = 0;
+        Poll::Ready(Ok(self.message.take().map(Bytes::from)))
     }
 
-    /// Removes the first message from the buffer, if all its `length` bytes are there. A message
-    /// that the buffer was allocated for takes the buffer along; any other is copied.
-    fn take_message(&mut self, length: usize) -> Option<Bytes> {
-        let end = PREFIX + length;
-        let message = self.buffer.get(PREFIX..end)?;
-        if !self.is_reused && self.buffer.capacity() == end {
-            return Some(std::mem::take(&mut self.buffer).freeze().split_off(PREFIX));
-        }
-        let message = Bytes::copy_from_slice(message);
-        self.buffer.advance(end);
-        self.is_reused = true;
-        Some(message)
+    fn is_compressed(&self) -> bool {
+        self.prefix[0] == 1
     }
 
     /// Decompresses a message. A small input can cause much work, so it then yields to the
@@ -174,18 +139,76 @@ impl<B: Body<Data = Bytes> + Unpin> Frames<B> {
         context: &Context<'_>,
         compressed: &[u8],
     ) -> Poll<Result<Bytes, Status>> {
-        let mut size = 0;
-        let message = gunzip(compressed, self.limit, |bytes| {
-            size = bytes;
-            self.charge(compressed.len() + bytes)
-        });
-        let message = message.and_then(|message| self.charge(size).map(|()| message.into()));
+        let message = gunzip(compressed, self.limit).map(Bytes::from);
+        let size = message.as_ref().map_or(self.limit, Bytes::len);
+        if let Some(reserved) = &mut self.reserved {
+            reserved.shrink(size);
+        }
         if size <= STEP {
             return Poll::Ready(message);
         }
         self.decompressed = Some(message);
         context.waker().wake_by_ref();
         Poll::Pending
+    }
+}
+
+impl<B: Body<Data = Bytes> + Unpin> Frames<B>
+where
+    BoxError: From<B::Error>,
+{
+    /// The next message, or `None` at the end of the body. It is copied out of the connection's
+    /// buffer, so that a retained key does not keep that buffer alive.
+    pub(crate) fn poll_next(
+        &mut self,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Bytes, Status>>> {
+        if let Some(message) = self.decompressed.take() {
+            return Poll::Ready(Some(message));
+        }
+        if self.message.is_none() && self.only.is_none() {
+            // Free the memory of the previous message now: the client may never send another.
+            self.reserved = None;
+        }
+        loop {
+            let message = match self.poll_message(context)? {
+                Poll::Pending if self.has_failed() => None,
+                message => ready!(message),
+            };
+            match message {
+                Some(message) if self.is_compressed() => {
+                    return self.decompress(context, &message).map(Some);
+                }
+                Some(message) => return Poll::Ready(Some(Ok(message))),
+                // Even an empty chunk keeps its buffer alive.
+                None => self.chunk = Bytes::new(),
+            }
+            if self.ended {
+                let is_cut = std::mem::take(&mut self.prefix_len) > 0;
+                return Poll::Ready(is_cut.then(|| Err(errors::truncated())));
+            }
+            let Poll::Ready(frame) = Pin::new(&mut self.body).poll_frame(context) else {
+                if self.prefix_len == 0 {
+                    return Poll::Pending;
+                }
+                return self.stall.poll(context).map(|status| Some(Err(status)));
+            };
+            self.stall.reset();
+            match frame {
+                // gRPC requests have no trailers; ignore them.
+                Some(Ok(frame)) => self.chunk = frame.into_data().unwrap_or_default(),
+                Some(Err(error)) => {
+                    (self.ended, self.prefix_len) = (true, 0);
+                    return Poll::Ready(Some(Err(errors::of_body(&*BoxError::from(error)))));
+                }
+                None => self.ended = true,
+            }
+        }
+    }
+
+    /// Whether the body has no data left and yet has not ended, so that an error comes next.
+    fn has_failed(&self) -> bool {
+        self.body.size_hint().exact() == Some(0) && !self.body.is_end_stream()
     }
 
     #[cfg(any(test, fuzzing))]
@@ -199,56 +222,36 @@ impl<B: Body<Data = Bytes> + Unpin> Frames<B> {
     pub(crate) fn poll_only(&mut self, context: &mut Context<'_>) -> Poll<Result<Bytes, Status>> {
         loop {
             let Poll::Ready(next) = self.poll_next(context)? else {
+                if self.memory.is_waiting() {
+                    return Poll::Pending;
+                }
                 return self.stall.poll(context).map(Err);
             };
-            match (next, self.only.take()) {
-                (Some(message), None) => self.only = Some((message, self.charge.take())),
-                (None, Some((message, charge))) => {
-                    self.charge = charge;
-                    return Poll::Ready(Ok(message));
-                }
-                (None, None) => return Poll::Ready(Err(errors::truncated())),
-                (Some(_), Some(_)) => return Poll::Ready(Err(errors::one_message_too_many())),
+            if next.is_none() {
+                return Poll::Ready(self.only.take().ok_or_else(errors::truncated));
             }
+            self.only = next;
         }
     }
 
     pub(crate) async fn only(&mut self) -> Result<Bytes, Status> {
         std::future::poll_fn(|context| self.poll_only(context)).await
     }
-
-    /// Fast path with one copy less, for when `data` is exactly one uncompressed gRPC message.
-    fn whole(&mut self, data: &Bytes) -> Result<Option<Bytes>, Status> {
-        if !self.buffer.is_empty() || data.first() != Some(&0) {
-            return Ok(None);
-        }
-        let length = length_of(data, self.limit, self.encoding)?;
-        let Some(message) = data.get(PREFIX..).filter(|rest| length == Some(rest.len())) else {
-            return Ok(None);
-        };
-        self.charge(message.len())?;
-        Ok(Some(Bytes::copy_from_slice(message)))
-    }
-
-    fn length(&self) -> Result<Option<usize>, Status> {
-        length_of(&self.buffer, self.limit, self.encoding)
-    }
 }
 
-/// The length of the message at the start of `bytes`; `None` while its prefix is incomplete.
-fn length_of(bytes: &[u8], limit: usize, encoding: Encoding) -> Result<Option<usize>, Status> {
-    let Some(([flag], rest)) = bytes.split_first_chunk() else { return Ok(None) };
-    let Some(length) = rest.first_chunk() else { return Ok(None) };
+/// Validates the prefix of a message, and returns the length that it announces.
+fn length_of(prefix: [u8; PREFIX], limit: usize, encoding: Encoding) -> Result<usize, Status> {
+    let [flag, length @ ..] = prefix;
     match (flag, encoding) {
         (0, _) | (1, Encoding::Gzip) => {}
         (1, Encoding::Identity) => return Err(errors::unexpected_compression()),
-        (other, _) => return Err(errors::unknown_payload_format(*other)),
+        (other, _) => return Err(errors::unknown_payload_format(other)),
     }
-    let length = u32::from_be_bytes(*length) as usize;
+    let length = u32::from_be_bytes(length) as usize;
     if length > limit {
         return Err(errors::message_too_large(length, limit));
     }
-    Ok(Some(length))
+    Ok(length)
 }
 
 /// Appends a message with its prefix. Fails above 4 GiB.
@@ -326,21 +329,15 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_message_takes_the_buffer_along_only_if_it_fills_it() {
-        let bytes = written(&[10_000, 10]);
-        let first = written(&[10_000]).len();
-        for (end, is_moved) in [(first, true), (bytes.len(), false)] {
-            let (chunks, body) = futures::channel::mpsc::unbounded();
-            let mut frames = Frames::new(StreamBody::new(body), 20_000, account());
-            let send = |bytes| chunks.unbounded_send(std::io::Result::Ok(Frame::data(bytes)));
-            send(bytes.slice(..100)).unwrap();
-            assert!(futures::poll!(Box::pin(frames.next())).is_pending());
-            let buffered = frames.buffer[PREFIX..].as_ptr();
-            send(bytes.slice(100..end)).unwrap();
-            let message = frames.next().await.unwrap().unwrap();
-            assert_eq!(message, bytes.slice(PREFIX..first));
-            assert_eq!(message.as_ptr() == buffered, is_moved);
-        }
+    async fn a_message_waits_for_memory_and_that_is_no_stall() {
+        let account = account();
+        let all = account.reserve(Purpose::Request, usize::MAX).await;
+        let mut frames =
+            Frames::new(http_body_util::Full::new(written(&[1 << 20])), 2 << 20, account);
+        frames.stall = StallTimer::new(Duration::from_millis(1));
+        assert!(tokio::time::timeout(Duration::from_millis(20), frames.only()).await.is_err());
+        drop(all);
+        assert_eq!(PutRequest::decode(frames.only().await.unwrap()).unwrap(), put(1 << 20));
     }
 
     #[tokio::test]
@@ -369,14 +366,16 @@ mod tests {
         let bytes = written(&[10_000, 10]);
         send(bytes.slice(..PREFIX));
         assert!(futures::poll!(Box::pin(frames.next())).is_pending());
-        assert!(account.held() >= 10_000);
+        assert!(account.reserved(Purpose::Request) >= 10_000);
         send(bytes.slice(PREFIX..));
-        assert!(frames.next().await.unwrap().is_ok() && account.held() >= 10_000);
-        assert!(frames.next().await.unwrap().is_ok() && account.held() < 100);
+        assert!(
+            frames.next().await.unwrap().is_ok() && account.reserved(Purpose::Request) >= 10_000
+        );
+        assert!(frames.next().await.unwrap().is_ok() && account.reserved(Purpose::Request) < 100);
         assert!(futures::poll!(Box::pin(frames.next())).is_pending());
-        assert_eq!(frames.buffer.capacity(), 0, "kept for a message that may never come");
+        assert!(frames.message.is_none(), "kept for a message that may never come");
         drop(frames);
-        assert_eq!(account.held(), 0);
+        assert_eq!(account.reserved(Purpose::Request), 0);
     }
 
     #[tokio::test]
@@ -407,13 +406,11 @@ mod tests {
         let compressed = encoder.finish().unwrap();
         let length = u32::try_from(compressed.len()).unwrap().to_be_bytes();
         let bytes = Bytes::from([&[1][..], &length, &compressed].concat());
-        for (connection, expected) in [(200_000, Ok(100_000)), (50_000, Err(8))] {
-            let limits = crate::transport::MemoryLimits { connection, ..Default::default() };
-            let account = Memory::new(limits).account();
-            let body = http_body_util::Full::new(bytes.clone());
+        for (limit, expected) in [(1 << 20, Ok(100_000)), (50_000, Err(8))] {
+            let (account, body) = (account(), http_body_util::Full::new(bytes.clone()));
             let mut frames =
-                Frames::new(body, 1 << 20, account.clone()).with_encoding(Encoding::Gzip);
-            let held = frames.only().await.map(|_| account.held());
+                Frames::new(body, limit, account.clone()).with_encoding(Encoding::Gzip);
+            let held = frames.only().await.map(|_| account.reserved(Purpose::Request));
             assert_eq!(held.map_err(|status| status.code() as i32), expected);
         }
     }

@@ -4,5 +4,5 @@ pub(super) mod body;
 pub(super) mod decoded_size;
 pub(super) mod encoding;
 pub(super) mod frame;
-pub(super) mod memory_charge;
+pub(super) mod outbound;
 pub(super) mod stream;

@@ -2,8 +2,7 @@
 
 use std::convert::Infallible;
 use std::pin::Pin;
-use std::sync::Arc;
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll};
 
 use bytes::{Bytes, BytesMut};
 use futures::Stream;
@@ -12,20 +11,16 @@ use hyper::body::{Body, Frame};
 use prost::Message;
 use tonic::Status;
 
-use super::body::{CHUNK_BYTES, trailers};
+use super::body::trailers;
 use super::frame;
-use super::memory_charge::{MemoryCharge, keep};
+use super::outbound::Outbound;
 use crate::api::errors;
 use crate::api::grpc::meter::Meter;
 use crate::api::grpc::rate_limit::StreamPace;
-use crate::api::response_budget::{Budget, Share, Slot};
-use crate::transport::{Account, Charge};
+use crate::transport::{Account, Charge, Purpose, Reservation, Reserver};
 
 /// Messages that are ready together are coalesced into chunks of up to this size.
 const GATHERED: usize = 32 << 10;
-/// Messages from this size on are charged to the budget of large responses, as few would fit a
-/// connection's limit.
-const LARGE: usize = 16 << 20;
 
 /// What a streaming gRPC call sends: a message, or a part of one that is too large for memory.
 pub(crate) trait Outgoing: Send {
@@ -63,53 +58,27 @@ pub(crate) fn prefix(length: usize) -> Result<[u8; 5], Status> {
 pub(crate) trait Yield {
     type Message: Outgoing + Unpin + 'static;
 
-    /// The message, and any memory already reserved for it from the budget of large responses.
-    fn into_parts(self) -> (Self::Message, Option<Share>);
+    /// The message, and any memory already reserved for it.
+    fn into_parts(self) -> (Self::Message, Option<Reservation>);
 }
 
 impl<M: Message + Unpin + 'static> Yield for M {
     type Message = M;
 
-    fn into_parts(self) -> (M, Option<Share>) {
+    fn into_parts(self) -> (M, Option<Reservation>) {
         (self, None)
     }
 }
 
-/// The memory accounts to which a stream's messages are charged.
+/// The memory of a stream. Waiting for it is the backpressure on a client that does not read.
 pub(crate) struct StreamMemory {
-    account: Account,
-    budget: Budget,
+    messages: Reserver,
     _call: Charge,
-    /// A pending reservation of memory from the budget of large responses.
-    waiting: Option<BoxFuture<'static, Option<Share>>>,
 }
 
 impl StreamMemory {
-    pub(crate) fn new(account: Account, call: Charge, budget: Budget) -> Self {
-        Self { account, budget, _call: call, waiting: None }
-    }
-
-    /// Waits until memory for a response message of `bytes` can be reserved, which is the
-    /// backpressure on a client that does not read.
-    fn poll(
-        &mut self,
-        context: &mut Context<'_>,
-        bytes: usize,
-        share: &mut Option<Share>,
-    ) -> Poll<MemoryCharge> {
-        if let Some(share) = share.take() {
-            return Poll::Ready(MemoryCharge::Share(share));
-        }
-        if bytes < LARGE {
-            return self.account.poll_charge(context, bytes).map(MemoryCharge::Charge);
-        }
-        let budget = self.budget.clone();
-        let wait =
-            || -> BoxFuture<'static, _> { Box::pin(async move { budget.wait(bytes).await.ok() }) };
-        let share = ready!(self.waiting.get_or_insert_with(wait).as_mut().poll(context));
-        self.waiting = None;
-        // The memory budget's semaphore is never closed, so the reservation always succeeds.
-        share.map_or(Poll::Pending, |share| Poll::Ready(MemoryCharge::Share(share)))
+    pub(crate) fn new(account: Account, call: Charge) -> Self {
+        Self { messages: Reserver::new(account), _call: call }
     }
 }
 
@@ -123,21 +92,15 @@ pub(crate) struct Messages<S, M> {
     ending: BoxFuture<'static, Status>,
     end: End,
     /// The next response message, waiting until memory can be reserved for it.
-    next: Option<(M, Option<Share>)>,
-    out: Out,
+    next: Option<(M, Option<Reservation>)>,
+    /// Encoded messages that are not yet sent.
+    out: Option<Outbound>,
 }
 
 enum End {
     NotYet,
     With(Status),
     Sent,
-}
-
-/// Encoded response messages of a gRPC stream that are not yet sent.
-enum Out {
-    Nothing,
-    Coalescing(Bytes, Charge),
-    Large(Arc<Slot>),
 }
 
 impl<S, M> Messages<S, M> {
@@ -148,66 +111,35 @@ impl<S, M> Messages<S, M> {
         pace: StreamPace,
         ending: BoxFuture<'static, Status>,
     ) -> Self {
-        Self {
-            source,
-            meter,
-            memory,
-            pace,
-            ending,
-            end: End::NotYet,
-            next: None,
-            out: Out::Nothing,
-        }
+        Self { source, meter, memory, pace, ending, end: End::NotYet, next: None, out: None }
     }
 
     fn chunk(&mut self) -> Option<Bytes> {
-        let (chunk, hold, last) = match &mut self.out {
-            Out::Nothing => return None,
-            Out::Coalescing(bytes, charge) => {
-                let chunk = bytes.split_to(bytes.len().min(CHUNK_BYTES));
-                let last = bytes.is_empty();
-                let part = charge.split(if last { usize::MAX } else { chunk.len() });
-                (chunk, Some(MemoryCharge::Charge(part)), last)
-            }
-            Out::Large(slot) => match slot.next(CHUNK_BYTES) {
-                Some((chunk, share, last)) => (chunk, share.map(MemoryCharge::Share), last),
-                None => {
-                    self.out = Out::Nothing;
-                    self.end = End::With(errors::response_not_read());
-                    return None;
-                }
-            },
-        };
-        if last {
-            self.out = Out::Nothing;
-        }
-        Some(keep(chunk, hold))
+        self.out.as_mut()?.next()
     }
 }
 
 impl<S, M> Messages<S, M>
 where
-    S: Stream<Item = Result<(M, Option<Share>), Status>> + Unpin,
+    S: Stream<Item = Result<(M, Option<Reservation>), Status>> + Unpin,
     M: Outgoing,
 {
     /// Encodes the ready responses for which memory can be reserved, up to [`GATHERED`] bytes.
     fn gather(&mut self, context: &mut Context<'_>) {
         let mut out = BytesMut::new();
-        let mut held: Option<Charge> = None;
+        let mut held: Option<Reservation> = None;
         while matches!(self.end, End::NotYet) {
-            let Some((message, mut share)) = self.take_next(context) else { break };
-            let length = message.bytes();
-            if !out.is_empty() && (share.is_some() || out.len() + length > GATHERED) {
-                self.next = Some((message, share));
+            let Some((message, reserved)) = self.take_next(context) else { break };
+            let (length, is_alone) = (message.bytes(), reserved.is_some());
+            if !out.is_empty() && (is_alone || out.len() + length > GATHERED) {
+                self.next = Some((message, reserved));
                 break;
             }
-            // A share is memory that other clients may wait for, so its message only makes debt.
-            if share.is_none() && self.pace.poll_ready(context).is_pending() {
-                self.next = Some((message, share));
-                break;
-            }
-            let Poll::Ready(hold) = self.memory.poll(context, length, &mut share) else {
-                self.next = Some((message, share));
+            // Others may wait for memory that is reserved already, so its message only makes debt
+            // under a rate limit.
+            let Some(reserved) = reserved.or_else(|| self.admit(context, length, out.is_empty()))
+            else {
+                self.next = Some((message, None));
                 break;
             };
             if let Err(status) = message.write(&mut out) {
@@ -220,22 +152,39 @@ where
             } else {
                 self.meter.sent(length);
             }
-            match (hold, &mut held) {
-                (MemoryCharge::Share(share), _) => {
-                    // `out` holds only this message: earlier ones were flushed above.
-                    self.out = Out::Large(self.memory.budget.keep(out.freeze(), share));
-                    return;
-                }
-                (MemoryCharge::Charge(charge), Some(held)) => held.merge(charge),
-                (MemoryCharge::Charge(charge), none) => *none = Some(charge),
+            match &mut held {
+                Some(held) => held.merge(reserved),
+                none => *none = Some(reserved),
+            }
+            if is_alone {
+                break;
             }
         }
-        if let Some(charge) = held {
-            self.out = Out::Coalescing(out.freeze(), charge);
-        }
+        self.out = held.map(|held| Outbound::new([out.freeze()], held));
     }
 
-    fn take_next(&mut self, context: &mut Context<'_>) -> Option<(M, Option<Share>)> {
+    /// Reserves memory for a message once its rate limits allow it. Only the first message of a
+    /// chunk may queue: after a chunk, the stream is not polled until its client reads.
+    fn admit(
+        &mut self,
+        context: &mut Context<'_>,
+        bytes: usize,
+        may_queue: bool,
+    ) -> Option<Reservation> {
+        let memory = &mut self.memory.messages;
+        if !memory.is_waiting() && self.pace.poll_ready(context).is_pending() {
+            return None;
+        }
+        if !may_queue {
+            return memory.account.try_reserve(Purpose::Stream, bytes).ok();
+        }
+        let Poll::Ready(reserved) = memory.poll(context, Purpose::Stream, bytes) else {
+            return None;
+        };
+        Some(reserved)
+    }
+
+    fn take_next(&mut self, context: &mut Context<'_>) -> Option<(M, Option<Reservation>)> {
         if self.next.is_some() {
             return self.next.take();
         }
@@ -251,7 +200,7 @@ where
 
 impl<S, M> Body for Messages<S, M>
 where
-    S: Stream<Item = Result<(M, Option<Share>), Status>> + Unpin,
+    S: Stream<Item = Result<(M, Option<Reservation>), Status>> + Unpin,
     M: Outgoing + Unpin,
 {
     type Data = Bytes;
@@ -267,11 +216,12 @@ where
         {
             this.end = End::With(status);
         }
-        if matches!(this.out, Out::Nothing) {
+        let chunk = this.chunk().or_else(|| {
             this.gather(context);
             this.meter.count_sent();
-        }
-        if let Some(chunk) = this.chunk() {
+            this.chunk()
+        });
+        if let Some(chunk) = chunk {
             return Poll::Ready(Some(Ok(Frame::data(chunk))));
         }
         match std::mem::replace(&mut this.end, End::Sent) {

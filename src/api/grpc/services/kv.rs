@@ -12,6 +12,7 @@ use tonic::Status;
 use super::read_only_txn::{is_read_only, is_serializable};
 use crate::api::backend::Backend;
 use crate::api::grpc::Shared;
+use crate::api::grpc::call::WaitingCaller;
 use crate::api::grpc::framing::body::Encoded;
 use crate::api::grpc::framing::frame;
 use crate::api::grpc::framing::stream::Yield;
@@ -20,7 +21,6 @@ use crate::api::grpc::large_responses;
 use crate::api::grpc::large_responses::{WithHeader, run_within_budget};
 use crate::api::grpc::propose::{mismatch, propose};
 use crate::api::metrics::Read;
-use crate::api::response_budget::Share;
 use crate::api::{check, errors, header};
 use crate::proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use crate::proto::etcdserverpb::{
@@ -31,6 +31,7 @@ use crate::proto::internal::request::Op;
 use crate::state::reader::RangeStream;
 use crate::state::{Demand, Outcome, ReadError, Reader, Response, has_filters};
 use crate::tasks::FairShare;
+use crate::transport::{Account, Reservation};
 
 /// The size limit of a `RangeStream` that must be sorted in memory.
 const MAX_SORTED_BYTES: usize = 16 << 20;
@@ -49,17 +50,14 @@ pub(crate) async fn wait_until_current(
     backend.linear.read_index().await.map_err(errors::of_linear)
 }
 
-pub(crate) async fn range(
-    shared: Arc<Shared>,
-    credentials: CallCredentials,
-    request: RangeRequest,
-) -> Result<Encoded, Status> {
+pub(crate) async fn range(caller: WaitingCaller, request: RangeRequest) -> Result<Encoded, Status> {
+    let WaitingCaller { shared, credentials, .. } = &caller;
     check::range(&request)?;
     wait_until_current(&shared.backend, request.serializable).await?;
-    let admitted = credentials.admit(&shared, demand(&request)).await?;
+    let admitted = credentials.admit(shared, demand(&request)).await?;
     let effort = large_responses::effort(&shared.backend.reader, &request);
     let read = move |reader: &Reader, max_bytes| reader.range_stored(&request, max_bytes);
-    let encoded = large_responses::read(&shared, effort, read).await?;
+    let encoded = large_responses::read(&caller, effort, read).await?;
     admitted.recheck(&shared.backend)?;
     Ok(encoded)
 }
@@ -69,10 +67,10 @@ fn demand(request: &RangeRequest) -> Demand<'_> {
 }
 
 pub(crate) async fn range_stream(
-    shared: Arc<Shared>,
-    credentials: CallCredentials,
+    caller: WaitingCaller,
     request: RangeRequest,
 ) -> Result<impl Stream<Item = Result<RangeChunk, Status>> + Send + Unpin, Status> {
+    let WaitingCaller { shared, credentials, .. } = &caller;
     check::range(&request)?;
     if !is_streamable_order(&request) {
         return Err(errors::no_sorted_stream());
@@ -81,13 +79,14 @@ pub(crate) async fn range_stream(
         return Err(errors::no_filtered_stream());
     }
     wait_until_current(&shared.backend, request.serializable).await?;
-    let admitted = credentials.admit(&shared, demand(&request)).await?;
+    let admitted = credentials.admit(shared, demand(&request)).await?;
     let chunks = if request.sort_target == SortTarget::Key as i32 {
         let chunk_bytes = shared.backend.settings.max_request_bytes;
         let read = shared.backend.reader.range_stream(request, chunk_bytes);
-        in_order(Arc::clone(&shared), read.map_err(|error| errors::of_read(&error))?).boxed()
+        let chunks = read.map_err(|error| errors::of_read(&error))?;
+        in_order(Arc::clone(shared), caller.account.clone(), chunks).boxed()
     } else {
-        let all = read_sorted(&shared, request).await?;
+        let all = read_sorted(&caller, request).await?;
         stream::once(ready(Ok(all))).boxed()
     };
     // All `RangeStream` chunks are read at one revision, so one permission recheck covers them.
@@ -104,80 +103,76 @@ fn is_streamable_order(request: &RangeRequest) -> bool {
 }
 
 /// Reads a range that is not sorted by key as one chunk, since sorting needs all keys first.
-async fn read_sorted(shared: &Arc<Shared>, request: RangeRequest) -> Result<RangeChunk, Status> {
+async fn read_sorted(caller: &WaitingCaller, request: RangeRequest) -> Result<RangeChunk, Status> {
+    let WaitingCaller { shared, account, .. } = caller;
     let reader = shared.backend.reader.clone();
-    let read = move |_: &Share| reader.range_within(&request, MAX_SORTED_BYTES);
-    let (read, share) =
-        run_within_budget(shared, FairShare::current(), MAX_SORTED_BYTES, read).await?;
+    let read = move |_: &Reservation| reader.range_within(&request, MAX_SORTED_BYTES);
+    let (read, reserved) =
+        run_within_budget(account, FairShare::current(), MAX_SORTED_BYTES, read).await?;
     match read {
         Err(ReadError::TooLarge(_)) => Err(errors::no_sorted_stream()),
-        read => Ok(RangeChunk::of(shared, read.map_err(|error| errors::of_read(&error))?, share)),
+        read => {
+            Ok(RangeChunk::of(shared, read.map_err(|error| errors::of_read(&error))?, reserved))
+        }
     }
 }
 
-/// A chunk of a `RangeStream`, with its memory reserved from the budget of large responses.
+/// A chunk of a `RangeStream`, with its reserved memory.
 pub(crate) struct RangeChunk {
     message: RangeStreamResponse,
-    share: Share,
+    reserved: Reservation,
 }
 
 impl RangeChunk {
-    fn of(shared: &Shared, mut range: RangeResponse, mut share: Share) -> Self {
+    fn of(shared: &Shared, mut range: RangeResponse, mut reserved: Reservation) -> Self {
         if range.header.is_some() {
             range.header = header::complete(&shared.backend, range.header.take());
         }
         let message = RangeStreamResponse { range_response: Some(range) };
-        share.shrink(message.encoded_len());
-        Self { message, share }
+        reserved.shrink(message.encoded_len());
+        Self { message, reserved }
     }
 }
 
 impl Yield for RangeChunk {
     type Message = RangeStreamResponse;
 
-    fn into_parts(self) -> (RangeStreamResponse, Option<Share>) {
-        (self.message, Some(self.share))
+    fn into_parts(self) -> (RangeStreamResponse, Option<Reservation>) {
+        (self.message, Some(self.reserved))
     }
 }
 
 /// Streams a range in key order. Each chunk is read once the connection has taken the previous one.
 fn in_order(
     shared: Arc<Shared>,
+    account: Account,
     chunks: RangeStream,
 ) -> impl Stream<Item = Result<RangeChunk, Status>> + Send {
-    stream::try_unfold((shared, chunks), |(shared, mut chunks)| async move {
+    stream::try_unfold((shared, account, chunks), |(shared, account, mut chunks)| async move {
         let expected = shared.backend.settings.max_request_bytes;
-        let read = move |_: &Share| chunks.next_chunk().map(|chunk| (chunk, chunks));
-        let (read, share) =
-            run_within_budget(&shared, FairShare::current(), expected, read).await?;
+        let read = move |_: &Reservation| chunks.next_chunk().map(|chunk| (chunk, chunks));
+        let (read, reserved) =
+            run_within_budget(&account, FairShare::current(), expected, read).await?;
         let (chunk, chunks) = read.map_err(|error| errors::of_read(&error))?;
-        Ok(chunk.map(|chunk| (RangeChunk::of(&shared, chunk, share), (shared, chunks))))
+        Ok(chunk.map(|chunk| (RangeChunk::of(&shared, chunk, reserved), (shared, account, chunks))))
     })
 }
 
-pub(crate) async fn put(
-    shared: Arc<Shared>,
-    credentials: CallCredentials,
-    request: PutRequest,
-) -> Result<Encoded, Status> {
-    write(&shared, &credentials, Op::Put(request)).await
+pub(crate) async fn put(caller: WaitingCaller, request: PutRequest) -> Result<Encoded, Status> {
+    write(&caller, Op::Put(request)).await
 }
 
 pub(crate) async fn delete_range(
-    shared: Arc<Shared>,
-    credentials: CallCredentials,
+    caller: WaitingCaller,
     request: DeleteRangeRequest,
 ) -> Result<Encoded, Status> {
-    write(&shared, &credentials, Op::DeleteRange(request)).await
+    write(&caller, Op::DeleteRange(request)).await
 }
 
 /// Proposes a write and builds its response, reading any parts that were too large to read while
 /// applying.
-async fn write(
-    shared: &Arc<Shared>,
-    credentials: &CallCredentials,
-    op: Op,
-) -> Result<Encoded, Status> {
+async fn write(caller: &WaitingCaller, op: Op) -> Result<Encoded, Status> {
+    let WaitingCaller { shared, credentials, .. } = caller;
     let Outcome { revision, result, late, .. } = propose(&shared.backend, credentials, op).await?;
     let response = result.map_err(errors::of_apply)?;
     if late.is_empty() {
@@ -188,7 +183,7 @@ async fn write(
         let response = reader.complete(&response, &late, max_bytes)?;
         Ok(Written { response, revision })
     };
-    large_responses::read_large(shared, read)
+    large_responses::read_large(caller, read)
         .await
         .map_err(|error| errors::applied_without_response(revision, &error))
 }
@@ -219,31 +214,24 @@ impl WithHeader for Written {
     }
 }
 
-pub(crate) async fn txn(
-    shared: Arc<Shared>,
-    credentials: CallCredentials,
-    request: TxnRequest,
-) -> Result<Encoded, Status> {
+pub(crate) async fn txn(caller: WaitingCaller, request: TxnRequest) -> Result<Encoded, Status> {
     if is_read_only(&request) {
         let began = Instant::now();
-        let encoded = read_txn(&shared, &credentials, request).await;
-        shared.metrics.read(Read::Txn, encoded.is_ok(), Instant::now() - began);
+        let encoded = read_txn(&caller, request).await;
+        caller.shared.metrics.read(Read::Txn, encoded.is_ok(), Instant::now() - began);
         return encoded;
     }
-    write(&shared, &credentials, Op::Txn(request)).await
+    write(&caller, Op::Txn(request)).await
 }
 
-async fn read_txn(
-    shared: &Arc<Shared>,
-    credentials: &CallCredentials,
-    request: TxnRequest,
-) -> Result<Encoded, Status> {
+async fn read_txn(caller: &WaitingCaller, request: TxnRequest) -> Result<Encoded, Status> {
+    let WaitingCaller { shared, credentials, .. } = caller;
     check::txn(&request, shared.backend.settings.max_txn_ops)?;
     wait_until_current(&shared.backend, is_serializable(&request)).await?;
     let admitted = credentials.admit(shared, Demand::Txn(&request)).await?;
     let effort = large_responses::effort_of_txn(&shared.backend.reader, &request);
     let read = move |reader: &Reader, max_bytes| reader.txn_readonly(&request, max_bytes);
-    let encoded = large_responses::read(shared, effort, read).await?;
+    let encoded = large_responses::read(caller, effort, read).await?;
     admitted.recheck(&shared.backend)?;
     Ok(encoded)
 }

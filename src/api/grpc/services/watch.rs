@@ -18,14 +18,13 @@ use crate::api::grpc::framing::frame::{self, Frames};
 use crate::api::grpc::framing::stream::{Outgoing, Yield, prefix};
 use crate::api::grpc::identity::CallCredentials;
 use crate::api::grpc::{CallBody, Shared, rate_limit, refused};
-use crate::api::response_budget::Share;
 use crate::api::{errors, header};
 use crate::audit::Access;
 use crate::proto::etcdserverpb::watch_request::RequestUnion;
 use crate::proto::etcdserverpb::{WatchCreateRequest, WatchRequest};
 use crate::state::Demand;
 use crate::state::auth::Caller;
-use crate::transport::Charge;
+use crate::transport::{Charge, Refusal, Reservation};
 use crate::types::method::Method;
 use crate::types::range::UNBOUNDED;
 use crate::watch::limits::MAX_MESSAGE_BYTES;
@@ -178,6 +177,7 @@ impl WatchCall {
         }
         let cost = WatchStream::cost(request);
         if let Err(full) = self.watchers.resize(self.watchers.bytes() + cost) {
+            Refusal::Memory.report(&full);
             self.stream.refuse(format!("mvcc: {full}"));
             return Ok(());
         }
@@ -238,7 +238,7 @@ impl Stream for WatchCall {
 impl Yield for Output {
     type Message = Self;
 
-    fn into_parts(self) -> (Self, Option<Share>) {
+    fn into_parts(self) -> (Self, Option<Reservation>) {
         (self, None)
     }
 }

@@ -1,7 +1,5 @@
 //! Tests responses between being built and being read by their client.
 
-use std::time::Instant;
-
 use bytes::BytesMut;
 use http::HeaderMap;
 use prost::Message;
@@ -15,9 +13,7 @@ use crate::proto::etcdserverpb::{
 use crate::proto::internal::Authenticate;
 use crate::proto::internal::request::Op;
 use crate::state::{Demand, Response};
-use crate::transport::{Account, Memory, MemoryLimits};
-
-const HOUR: Duration = Duration::from_secs(3600);
+use crate::transport::{Account, Memory, MemoryLimits, Purpose};
 
 /// Calls a KV method as if on a connection whose memory use is charged to `account`.
 async fn call(
@@ -36,22 +32,24 @@ async fn call(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_unread_range_chunk_frees_its_budget() {
+async fn a_read_waits_for_memory_and_holds_it_until_its_response_is_dropped() {
     let member = Member::start().await;
     member.put("k", &"v".repeat(1 << 20)).await;
-    let budget = &member.grpc.shared.budget;
-    let account = Memory::default().account();
-    let mut unread = call(&member, "RangeStream", &range("k", "l"), account).await.into_body();
-    let first = unread.frame().await.unwrap().unwrap();
-    assert!(first.is_data());
-    budget.drop_overdue(Instant::now() + HOUR);
-    // Dropping the response's data frame simulates the connection having sent it to the client.
-    drop(first);
-    assert!(budget.take(usize::MAX).await.unwrap().is_whole());
-    let end = unread.frame().await.unwrap().unwrap().into_trailers().unwrap();
-    let end = Status::from_header_map(&end).unwrap();
-    assert_eq!(end.code(), Code::ResourceExhausted);
-    assert!(end.message().contains("was read too slowly"), "{end}");
+    let (account, request) = (Memory::default().account(), range("k", "l"));
+    for method in ["Range", "RangeStream"] {
+        let all = account.reserve(Purpose::SmallResponse, usize::MAX).await;
+        let mut begun = Box::pin(async {
+            let mut body = call(&member, method, &request, account.clone()).await.into_body();
+            assert!(body.frame().await.unwrap().unwrap().is_data());
+            body
+        });
+        assert!(tokio::time::timeout(Duration::from_millis(50), &mut begun).await.is_err());
+        drop(all);
+        let unread = begun.await;
+        assert_eq!(account.reserved(Purpose::SmallResponse) >> 10, 1024);
+        drop(unread);
+        assert_eq!(account.reserved(Purpose::SmallResponse), 0);
+    }
     member.running.stop().await;
 }
 

@@ -8,7 +8,7 @@ use std::task::{Context, Poll, ready};
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use crate::transport::{Account, Charge, Full, forward_writes};
+use crate::transport::{Account, Charge, Full, Refusal, forward_writes};
 
 /// The smallest header of a masked client frame (RFC 6455, section 5.2).
 const FRAME_BYTES: usize = 6;
@@ -58,7 +58,8 @@ impl<S: AsyncRead + Unpin> AsyncRead for ChargedStream<S> {
         ready!(Pin::new(&mut self.inner).poll_read(context, buffer))?;
         let mut charge = self.held.0.lock();
         let bytes = charge.bytes() + buffer.filled().len() - before;
-        Poll::Ready(charge.resize(bytes).map_err(io::Error::other))
+        let charged = charge.resize(bytes).inspect_err(|full| Refusal::Memory.report(full));
+        Poll::Ready(charged.map_err(io::Error::other))
     }
 }
 
@@ -75,7 +76,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_message_that_never_ends_is_charged_until_there_is_no_room() {
-        let limits = MemoryLimits { connection: 100, granted: 0, total: 100, windows: 0 };
+        let limits = MemoryLimits { connection: 100, granted: 0, total: 100 };
         let account = Memory::new(limits).account();
         let (mut stream, held) =
             ChargedStream::of(tokio::io::repeat(1).take(1000), &account).unwrap();

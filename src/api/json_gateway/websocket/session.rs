@@ -22,7 +22,7 @@ use tokio_tungstenite::tungstenite::{Error, Message, Utf8Bytes};
 
 use super::charged_stream::{ChargedStream, Held};
 use crate::tasks::Stop;
-use crate::transport::{Account, Duplex};
+use crate::transport::{Account, Duplex, Refusal};
 
 /// How long a WebSocket may stay open without a first request: as long as an idle HTTP connection.
 pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(11 * 60);
@@ -109,6 +109,7 @@ impl Session {
         match error {
             Error::Capacity(_) => {
                 let reason = format!("a message has at most {} bytes", self.limit);
+                Refusal::RequestSize.report(&reason);
                 CloseFrame { code: CloseCode::Size, reason: reason.into() }
             }
             Error::Utf8(_) => closing(CloseCode::Invalid, "the text is no UTF-8"),

@@ -19,6 +19,11 @@ use crate::transport::socket::forward::forward_ends;
 
 /// The number of frames after which reading pauses so that their requests can run.
 const FRAMES_PER_TURN: usize = 1024;
+/// The same in bytes, which bounds what h2 holds before memory is reserved for it.
+const BYTES_PER_TURN: usize = 256 << 10;
+/// The memory that a frame may make h2 queue. Writing as much lets one more frame be read, so that
+/// a client's lease renewals arrive while a large response fills its slow link.
+const BACKLOG_FRAME_BYTES: usize = 512;
 
 /// A short turn reads, produces and writes only so much: a few hundred microseconds of work.
 const SHORT_TURN_FRAMES: usize = 32;
@@ -41,6 +46,9 @@ pub(in crate::transport::http2) struct Pacer(Arc<Mutex<Counts>>);
 #[derive(Default)]
 struct Counts {
     turn: usize,
+    turn_bytes: usize,
+    /// Whether reading waits for memory. The call that gets it wakes the task.
+    lacks_memory: bool,
     /// Frames read since the output was last drained; each may have queued a `RST_STREAM`.
     backlog: usize,
     max_backlog: usize,
@@ -55,7 +63,10 @@ struct Counts {
 impl Counts {
     fn is_paused(&self) -> bool {
         let max_frames = if self.is_short { SHORT_TURN_FRAMES } else { FRAMES_PER_TURN };
-        self.turn >= max_frames || self.backlog >= self.max_backlog
+        self.lacks_memory
+            || self.turn >= max_frames
+            || self.turn_bytes >= BYTES_PER_TURN
+            || self.backlog >= self.max_backlog
     }
 
     fn has_written_enough(&self) -> bool {
@@ -74,6 +85,10 @@ impl Pacer {
     /// Call this whenever the connection's task is polled.
     pub(super) fn begin_turn(&self, is_short: bool) {
         self.0.lock().is_short = is_short;
+    }
+
+    pub(super) fn set_lacks_memory(&self, lacks_memory: bool) {
+        self.0.lock().lacks_memory = lacks_memory;
     }
 
     /// Counts a chunk of a response. If the turn has had enough, the response goes to the back of
@@ -98,7 +113,8 @@ impl Pacer {
     pub(super) fn end_turn(&self, context: &Context<'_>) {
         let mut counts = self.0.lock();
         let (was_paused, was_cut) = (counts.is_paused(), counts.has_written_enough());
-        (counts.turn, counts.produced, counts.written) = (0, 0, 0);
+        counts.backlog = counts.backlog.saturating_sub(counts.written / BACKLOG_FRAME_BYTES);
+        (counts.turn, counts.turn_bytes, counts.produced, counts.written) = (0, 0, 0, 0);
         if !std::mem::take(&mut counts.is_blocked) {
             counts.backlog = 0;
         }
@@ -123,6 +139,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Paced<S> {
         self.frames.read(buffer.filled().get(before..).unwrap_or_default(), |_| read += 1);
         let mut counts = self.pacer.0.lock();
         counts.turn += read;
+        counts.turn_bytes += buffer.filled().len() - before;
         counts.backlog += read;
         Poll::Ready(Ok(()))
     }
@@ -185,6 +202,19 @@ mod tests {
         far.read_u8().await.unwrap();
         stream.write_all(b"y").await.unwrap();
         assert_eq!([turn(&mut stream, &pacer), turn(&mut stream, &pacer)], [0, FRAMES_PER_TURN]);
+    }
+
+    #[tokio::test]
+    async fn a_client_that_reads_slowly_is_still_read_from() {
+        let mut output = vec![0; 10 * BACKLOG_FRAME_BYTES + 1];
+        let (mut far, near) = tokio::io::duplex(output.len() - 1);
+        let (mut stream, pacer) = pace(tokio::io::join(tokio::io::repeat(0), near), 0);
+        stream.read_exact(&mut [0; PREFACE]).await.unwrap();
+        for expected in [FRAMES_PER_TURN, 10, 10] {
+            assert!(stream.write_all(&output).now_or_never().is_none());
+            assert_eq!(turn(&mut stream, &pacer), expected);
+            far.read_exact(&mut output[1..]).await.unwrap();
+        }
     }
 
     #[tokio::test]

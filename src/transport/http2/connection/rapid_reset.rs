@@ -10,7 +10,7 @@ const PER_MILLISECOND: usize = 1;
 /// A leaky bucket that counts early HTTP/2 stream resets; time and every normal call drain it.
 pub(super) struct EarlyResets {
     count: usize,
-    max: usize,
+    pub(super) max: usize,
     /// The instant up to which elapsed time has been deducted from the count of stream resets.
     credited: Instant,
 }

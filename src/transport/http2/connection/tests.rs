@@ -86,7 +86,8 @@ impl Pair {
         let (mut server, mut client_task) = (JoinSet::new(), JoinSet::new());
         server.spawn(share.scope(async move {
             let near = Prefixed::sniff(near, 0, |_| true).await.unwrap();
-            let mut connection = Http2Connection::open(near, &limits, 1 << 20, None).await.unwrap();
+            let account = crate::transport::Memory::default().account();
+            let mut connection = Http2Connection::open(near, &limits, account, None).await.unwrap();
             let dead = connection.until_dead(&limits);
             tokio::select! {
                 _ = connection.serve(&mut service) => return,

@@ -22,7 +22,7 @@ use crate::cli::ctl::print::progress::Progress;
 use crate::cli::ctl::session::{Environment, Session, block_on};
 use crate::tasks::{Signals, Stage, Stop, Supervisor};
 use crate::telemetry::metrics::{self, Registry};
-use crate::transport::{self, BindOptions, Limits, Memory, Serving};
+use crate::transport::{self, BindOptions, ConnectionPool, Limits, Memory, Serving};
 use crate::types::byte_size::byte_size as size;
 use crate::types::url::Url;
 
@@ -140,7 +140,7 @@ async fn serve_metrics(
     let serving = Serving {
         name: "metrics",
         credentials: None,
-        limits: Limits { max_connections: MAX_CONNECTIONS, ..Limits::default() },
+        limits: Limits { connections: ConnectionPool::new(MAX_CONNECTIONS), ..Limits::default() },
         memory: Memory::default(),
         client_time: None,
         metrics: transport::Metrics::new(&Registry::new()),
