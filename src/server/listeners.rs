@@ -76,7 +76,9 @@ pub(super) async fn bind(
     let metrics = open("metrics", &member.listen_metrics_urls).await?;
     let peer = open("peer", &member.listen_peer_urls).await?;
     inherited.finish()?;
-    let limits = limits(config);
+    let mut limits = limits(config);
+    limits.max_handshakes =
+        limits.max_handshakes.div_ceil((client.len() + client_http.len()).max(1));
     Ok(Listeners {
         client,
         client_http,

@@ -12,8 +12,8 @@ use crate::open_file_limit::{self, RESERVED_CONNECTIONS};
 pub struct ConnectionPool {
     pub(super) size: usize,
     free: Arc<Semaphore>,
-    /// Further slots, which only some listeners have.
-    reserve: Option<Arc<Semaphore>>,
+    /// For a listener with a reserve: its own slots, and how many of `free` it may take besides.
+    reserve: Option<[Arc<Semaphore>; 2]>,
 }
 
 impl ConnectionPool {
@@ -21,9 +21,14 @@ impl ConnectionPool {
         Self { size, free: Arc::new(Semaphore::new(size)), reserve: None }
     }
 
-    pub(super) fn try_take(&self) -> Option<OwnedSemaphorePermit> {
-        let mut pools = self.reserve.iter().chain([&self.free]);
-        pools.find_map(|pool| Arc::clone(pool).try_acquire_owned().ok())
+    /// The permits that a connection holds while it is open.
+    pub(super) fn try_take(&self) -> Option<(OwnedSemaphorePermit, Option<OwnedSemaphorePermit>)> {
+        let take = |slots: &Arc<Semaphore>| Arc::clone(slots).try_acquire_owned().ok();
+        let Some([own, share]) = &self.reserve else { return Some((take(&self.free)?, None)) };
+        match take(own) {
+            Some(own) => Some((own, None)),
+            None => Some((take(share)?, Some(take(&self.free)?))),
+        }
     }
 }
 
@@ -106,10 +111,13 @@ impl Limits {
         Self { connections: ConnectionPool::new(size), max_handshakes, ..defaults }
     }
 
-    /// These limits for a listener that must stay reachable when clients have filled the pool.
+    /// These limits for a listener that must stay reachable when clients have filled the pool,
+    /// and must not fill it itself.
     pub(crate) fn with_reserve(&self) -> Self {
         let mut limits = self.clone();
-        limits.connections.reserve = Some(Arc::new(Semaphore::new(RESERVED_CONNECTIONS)));
+        let slots = [RESERVED_CONNECTIONS, self.connections.size / 8];
+        limits.connections.reserve = Some(slots.map(|count| Arc::new(Semaphore::new(count))));
+        limits.max_handshakes = self.max_handshakes.min(slots[1]).max(1);
         limits
     }
 }

@@ -165,9 +165,13 @@ impl Call {
 
     async fn only(&mut self) -> Result<Bytes, Status> {
         let message = self.frames.only().await?;
-        let CallContext { meter, shared, audit, .. } = &mut self.context;
+        let CallContext { meter, shared, audit, charge, .. } = &mut self.context;
         meter.received(message.len());
         meter.request = message.len();
+        if meter.method.waits_for_others() {
+            // This may wait for days, so it must hold no memory for which other requests wait.
+            charge.resize(charge.bytes() + self.frames.release()).map_err(errors::memory_full)?;
+        }
         let max_ops = shared.backend.settings.max_txn_ops;
         self.frames.reserve_decoded(meter.method, &message, max_ops).await?;
         // Keep the request for the slow-request log only after memory for its decoded size is

@@ -150,35 +150,36 @@ impl Gateway {
         audit: &mut Option<Box<AuditedCall>>,
     ) -> Result<Response, Status> {
         let (call, body) = call.into_parts();
-        let call_timeout = grpc_timeout(&head.headers)?;
+        let deadline = Deadline::after(grpc_timeout(&head.headers)?);
         let account = head.extensions.get().cloned().unwrap_or_else(|| Memory::default().account());
         let limit = self.backend.max_message_bytes().saturating_mul(JSON_BYTES);
         let mut requests = RequestStream::new(body, method, limit, REQUEST_TIMEOUT, &account)?;
         let request_error = requests.request_error();
+        let departure = head.extensions.get::<Departure>();
         let (body, memory) = if method.takes_many {
             (Body::new(requests), None)
         } else {
-            let length = head.headers.get(CONTENT_LENGTH);
-            if let Some(length) = length.and_then(|length| length.to_str().ok()?.parse().ok()) {
-                tokio::select! {
-                    biased;
-                    () = requests.reserve(&account, length) => {}
-                    status = Deadline::after(call_timeout).passed() => return Err(status),
-                }
-            }
+            let length = content_length(&head.headers).filter(|_| !paths::may_last(method));
+            let has_waited = tokio::select! {
+                biased;
+                has_waited = requests.reserve(&account, length.unwrap_or(0)) => has_waited,
+                status = deadline.passed() => return Err(status),
+            };
             let (message, memory) = requests.only().await?;
+            if has_waited {
+                // The EOF of a client that has given up meanwhile shows only after its body.
+                let _disconnect = departure.map(Departure::heed);
+                tokio::time::sleep(Duration::from_millis(1)).await;
+            }
             (Body::from(message), Some(memory))
         };
-        let departure = head.extensions.get::<Departure>();
         let permit = self.permit(departure).await?;
         let disconnect = departure.filter(|_| paths::may_last(method)).map(Departure::heed);
         if let Some(audit) = audit.take() {
             audit.discard();
         }
-        let reply = self
-            .grpc
-            .call(Request::from_parts(call, CallBody::Local(body)), Deadline::after(call_timeout))
-            .await;
+        let reply =
+            self.grpc.call(Request::from_parts(call, CallBody::Local(body)), deadline).await;
         drop(memory);
         if let Some(status) = Status::from_header_map(reply.headers()) {
             return Err(request_error.get().cloned().unwrap_or(status));
@@ -239,6 +240,10 @@ fn metadata(headers: &HeaderMap) -> HeaderMap {
         }
     }
     metadata
+}
+
+fn content_length(headers: &HeaderMap) -> Option<usize> {
+    headers.get(CONTENT_LENGTH)?.to_str().ok()?.parse().ok()
 }
 
 fn grpc_timeout(headers: &HeaderMap) -> Result<Option<Duration>, Status> {

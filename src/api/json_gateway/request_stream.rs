@@ -91,11 +91,17 @@ impl RequestStream {
         RequestError::clone(&self.request_error)
     }
 
-    /// Waits for the memory of a body whose `Content-Length` is `length`.
-    pub(super) async fn reserve(&mut self, account: &Account, length: usize) {
-        if length <= self.limit {
+    /// Waits for the memory of a body whose `Content-Length` is `length`. Returns whether it had to.
+    pub(super) async fn reserve(&mut self, account: &Account, length: usize) -> bool {
+        if length > self.limit {
+            return false;
+        }
+        self.reserved = account.try_reserve(Purpose::Request, length).ok();
+        let waits = self.reserved.is_none();
+        if waits {
             self.reserved = Some(account.reserve(Purpose::Request, length).await);
         }
+        waits
     }
 
     /// The message of a single-message request. As in etcd, input after the first JSON text is read

@@ -29,6 +29,9 @@ use crate::types::ids::LeaseId;
 const ETCD_ENVELOPE_BYTES: usize = 14;
 /// New requests wait while more than this many are committed but not applied; etcd refuses them.
 const MAX_BACKLOG: u64 = 5000;
+/// What a request that has waited for the backlog counts as at least. The budget then lets fewer
+/// than [`MAX_BACKLOG`] of them go at once, which keeps the room above it for priority requests.
+const DELAYED_REQUEST_BYTES: usize = 64 << 10;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ProposeLimits {
     /// Largest encoded request, in bytes.
@@ -112,6 +115,7 @@ impl Shared {
         {
             return Some(permit);
         }
+        let size = if has_caught_up() { size } else { size.max(DELAYED_REQUEST_BYTES) };
         let waiting = async {
             self.progress.watch_applied().wait_for(|_| has_caught_up()).await.ok()?;
             self.budget.admit(size, privileged).await

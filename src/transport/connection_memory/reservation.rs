@@ -213,13 +213,18 @@ impl Account {
         self.budget(Purpose::Request).0.waiting.load(Relaxed) > 0
     }
 
-    /// Whether to leave the connection's input in the kernel until one of its requests is admitted.
-    /// A connection with an admitted request is always read, since others wait for that to finish.
+    /// Whether all connections together use more than a quarter of the memory for unread bytes.
+    pub(in crate::transport) fn is_unread_scarce(&self) -> bool {
+        let (_, budget) = self.budget(Purpose::Unread);
+        budget.free.available_permits() < Purpose::Unread.limits().total / 4 * 3
+    }
+
+    /// Whether to leave the connection's input in the kernel. One that holds a part of the budget
+    /// for requests is read, since others wait for its requests to finish.
     pub(in crate::transport) fn should_pause(&self) -> bool {
-        let free = || self.budget(Purpose::Unread).1.free.available_permits();
         self.has_waiting_requests()
-            && self.reserved(Purpose::Request) == 0
-            && free() < Purpose::Unread.limits().total / 4 * 3
+            && self.reserved(Purpose::Request) <= Purpose::Request.limits().granted
+            && self.is_unread_scarce()
     }
 }
 
@@ -343,12 +348,14 @@ mod tests {
     #[tokio::test]
     async fn only_a_connection_without_an_admitted_request_is_paused() {
         let memory = Memory::default();
-        let (account, _requests) = (memory.account(), exhaust(&memory, Request));
+        let (account, requests) = (memory.account(), exhaust(&memory, Request));
         let mut waiting = pin!(account.reserve(Request, MIB));
         assert!(poll!(&mut waiting).is_pending() && !account.should_pause());
         let _unread = exhaust(&memory, Unread);
         assert!(account.should_pause() && !memory.account().should_pause());
-        let _admitted = account.reserve(Request, 2000).await;
-        assert!(!account.should_pause());
+        drop(requests);
+        let _admitted = waiting.await;
+        let mut next = pin!(account.reserve(Request, usize::MAX));
+        assert!(poll!(&mut next).is_pending() && !account.should_pause());
     }
 }

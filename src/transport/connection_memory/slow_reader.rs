@@ -41,6 +41,7 @@ impl Account {
                 self.inner.began_sending.notified().await;
                 continue;
             }
+            let all_before = self.progress();
             sleep(PERIOD).await;
             let is_stalled = || {
                 before.iter().flatten().any(|&(purpose, progress)| self.blocks(purpose, progress))
@@ -48,11 +49,17 @@ impl Account {
             if is_stalled() {
                 self.inner.eviction.notify_waiters();
                 sleep(EVICTION).await;
-                if is_stalled() {
+                // A client that keeps reading other responses is slow at worst.
+                if is_stalled() && self.progress().wrapping_sub(all_before) < MIN_PROGRESS {
                     return;
                 }
             }
         }
+    }
+
+    fn progress(&self) -> usize {
+        let each = self.inner.allowances.iter().map(|allowance| allowance.progress.load(Relaxed));
+        each.fold(0, usize::wrapping_add)
     }
 
     fn blocks(&self, purpose: Purpose, progress_before: usize) -> bool {

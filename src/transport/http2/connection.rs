@@ -20,9 +20,9 @@ use http::{Request, Response};
 use hyper::body::Body;
 use tower::Service;
 
+use self::backpressure::Backpressure;
 use self::pacing::{Paced, Pacer, pace};
 use self::rapid_reset::{EARLY, EarlyResets};
-use self::stream_window::StreamWindow;
 use super::authority::AnyAuthority;
 use super::inbox::{Filler, Inbox};
 use super::keepalive_pings::PingPolicy;
@@ -36,9 +36,9 @@ use crate::transport::request_body::RequestBody;
 use crate::transport::socket::stream::{Prefixed, Stream};
 use crate::transport::{Account, BoxError};
 
+mod backpressure;
 pub(super) mod pacing;
 mod rapid_reset;
-mod stream_window;
 
 /// The cap on concurrent streams, whatever is configured. etcd's default is no limit, and its
 /// clients wait when they hit one; busy clients have about a thousand streams.
@@ -60,7 +60,7 @@ pub(crate) struct Http2Connection {
     running: FuturesUnordered<BoxFuture<'static, bool>>,
     /// One for each request whose body is still arriving.
     fillers: FuturesUnordered<Filler>,
-    stream_window: StreamWindow,
+    backpressure: Backpressure,
     account: Account,
     revocation: Revocation,
     is_dismissed: bool,
@@ -95,7 +95,7 @@ impl Http2Connection {
             last_read,
             running,
             fillers: FuturesUnordered::new(),
-            stream_window: StreamWindow::new(limits.stream_window),
+            backpressure: Backpressure::new(limits.stream_window),
             account,
             revocation: Revocation::default(),
             is_dismissed: false,
@@ -142,7 +142,7 @@ impl Http2Connection {
                 while let Poll::Ready(Some(is_early)) = self.running.poll_next_unpin(context) {
                     if is_early { self.count_early_reset() } else { self.early_resets.forgive() }
                 }
-                self.pacer.set_lacks_memory(self.account.should_pause());
+                self.pacer.set_lacks_memory(self.backpressure.is_paused(&self.account, context));
                 let known = self.running.len();
                 while let Poll::Ready(accepted) = self.protocol.poll_accept(context)? {
                     let Some((request, stream)) = accepted else { return Poll::Ready(Ok(())) };
@@ -161,11 +161,13 @@ impl Http2Connection {
 
     /// Returns whether h2 has new SETTINGS to send.
     fn resize_windows(&mut self) -> bool {
-        let Some(size) = self.stream_window.wanted(&self.account) else { return false };
+        let Some(size) = self.backpressure.window(&self.account, self.fillers.len()) else {
+            return false;
+        };
         if self.protocol.set_initial_window_size(size).is_err() {
             return false;
         }
-        if self.stream_window.sent(size) {
+        if self.backpressure.window_sent(size) {
             // Reinsert the fillers, so that each is polled again and reopens its stream's window.
             self.fillers = std::mem::take(&mut self.fillers).into_iter().collect();
         }

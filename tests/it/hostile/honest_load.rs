@@ -1,9 +1,10 @@
 //! More honest load than fits into memory at once: it waits, and nothing is refused.
 
 use std::io::Write;
-use std::net::TcpStream;
+use std::net::{Shutdown, TcpStream};
 use std::os::unix::net::UnixStream;
 use std::process::Command;
+use std::time::Duration;
 
 use etcd::proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use etcd::proto::etcdserverpb::{AuthenticateRequest, PutRequest, RangeRequest, TxnRequest};
@@ -16,7 +17,9 @@ use crate::support::cluster::requests::{one, prefix, put_op, rpc};
 use crate::support::cluster::{Cluster, Plan};
 use crate::support::server::{ALONE, Kind, Server};
 use crate::support::session::{Session, put};
+use crate::support::wait::LIMIT;
 
+const PUT: &str = "/etcdserverpb.KV/Put";
 const RANGE: &str = "/etcdserverpb.KV/Range";
 
 /// A large put that fails when it is validated, and so does not wait for the disk.
@@ -30,8 +33,7 @@ async fn large_puts_on_one_connection_wait_in_bounded_memory() {
     let connection = Connection::open(&server, 64 << 10).await;
     let at_once = async |count, request| {
         let body = framed(&request);
-        let call =
-            async |_| connection.clone().call_to_end("/etcdserverpb.KV/Put", body.clone()).await;
+        let call = async |_| connection.clone().call_to_end(PUT, body.clone()).await;
         join_all((0..count).map(call)).await
     };
     let before = peak(&server);
@@ -134,4 +136,32 @@ fn listeners_share_the_open_files_and_metrics_keep_a_reserve() {
     metrics.write_all(b"GET /metrics HTTP/1.0\r\n\r\n").unwrap();
     let text = std::io::read_to_string(metrics).unwrap();
     assert!(text.contains("connections_closed_total{reason=\"connections\"} 1\n"), "{text}");
+}
+
+#[test]
+fn a_json_put_waits_for_memory_and_is_dropped_if_its_client_leaves() {
+    let server = server();
+    let announce_large_puts = |_| {
+        let mut raw = Raw::open(&server);
+        for stream in (1..64).step_by(2) {
+            raw.call(stream, PUT, &[0, 0, 0x10, 0, 0], false).unwrap();
+        }
+        raw.call(65, RANGE, &framed(&one("k")), true).unwrap();
+        assert_eq!(raw.count_messages(1), 1);
+        raw
+    };
+    let all_memory: Vec<Raw> = (0..8).map(announce_large_puts).collect();
+    let body = format!(r#"{{"key":"aw==","value":"{}"}}"#, "A".repeat(270_000));
+    let head = format!("POST /v3/kv/put HTTP/1.0\r\nContent-Length: {}\r\n\r\n", body.len());
+    let [mut gone, mut staying] = [(); 2].map(|()| TcpStream::connect(server.address()).unwrap());
+    for client in [&mut gone, &mut staying] {
+        client.write_all(format!("{head}{body}").as_bytes()).unwrap();
+    }
+    gone.shutdown(Shutdown::Write).unwrap();
+    staying.set_read_timeout(Some(Duration::from_secs(1))).unwrap();
+    assert!(staying.peek(&mut [0]).is_err(), "it has not waited");
+    staying.set_read_timeout(Some(LIMIT)).unwrap();
+    drop(all_memory);
+    assert_eq!(std::io::read_to_string(gone).unwrap_or_default(), "");
+    assert!(std::io::read_to_string(staying).unwrap().contains(r#""revision":"2""#));
 }

@@ -82,6 +82,11 @@ impl<B> Frames<B> {
         Self { is_prepaid, ..self }
     }
 
+    /// Releases the memory of the last message, and returns its amount.
+    pub(crate) fn release(&mut self) -> usize {
+        self.reserved.take().map_or(0, |reserved| reserved.bytes())
+    }
+
     /// Waits for the memory that the current message takes when decoded.
     pub(crate) async fn reserve_decoded(
         &mut self,

@@ -47,7 +47,7 @@ pub(in crate::transport::http2) struct Pacer(Arc<Mutex<Counts>>);
 struct Counts {
     turn: usize,
     turn_bytes: usize,
-    /// Whether reading waits for memory. The call that gets it wakes the task.
+    /// Whether reading waits for memory; see `backpressure`.
     lacks_memory: bool,
     /// Frames read since the output was last drained; each may have queued a `RST_STREAM`.
     backlog: usize,

@@ -1,0 +1,70 @@
+//! Keeps the bytes of requests that wait for memory at their client.
+//!
+//! A wide stream window lets a put arrive without a round trip, but then a waiting request is
+//! buffered whole. So the windows shrink while memory is short (RFC 9113, section 6.9.2), and what
+//! the client has sent before it learns of that may be left in the kernel for a while.
+
+use std::pin::Pin;
+use std::task::Context;
+use std::time::Duration;
+
+use tokio::time::{Sleep, sleep};
+
+use crate::transport::{Account, Purpose};
+
+const MIN_WINDOW: usize = 16 << 10;
+/// The sum of a connection's shrunk windows. They also shrink while it has as much unread.
+const MAX_UNREAD: usize = 16 << 20;
+/// The same while the memory for the unread bytes of all connections is scarce.
+const SCARCE_UNREAD: usize = 256 << 10;
+/// A pause also delays the connection's lease renewals, pings and cancellations.
+const MAX_PAUSE: Duration = Duration::from_secs(2);
+
+pub(super) struct Backpressure {
+    wide: u32,
+    /// The stream window in the last SETTINGS frame.
+    current: u32,
+    /// Whether a smaller window was sent, and is not known to be acknowledged.
+    is_shrinking: bool,
+    pause: Option<Pin<Box<Sleep>>>,
+}
+
+impl Backpressure {
+    pub(super) fn new(wide: u32) -> Self {
+        Self { wide, current: wide, is_shrinking: false, pause: None }
+    }
+
+    /// The stream window to send, if any, while `streams` request bodies arrive. A smaller one is
+    /// sent twice: h2 accepts new SETTINGS only once the previous ones are acknowledged, and has no
+    /// other way of reporting that.
+    pub(super) fn window(&self, account: &Account, streams: usize) -> Option<u32> {
+        let max_unread = if self.current < self.wide { MAX_UNREAD / 2 } else { MAX_UNREAD };
+        let sum = if account.is_unread_scarce() {
+            SCARCE_UNREAD
+        } else if account.has_waiting_requests() || account.reserved(Purpose::Unread) > max_unread {
+            MAX_UNREAD
+        } else {
+            usize::MAX
+        };
+        let each = (sum / streams.next_power_of_two()).max(MIN_WINDOW);
+        let size = u32::try_from(each).unwrap_or(u32::MAX).min(self.wide);
+        (self.is_shrinking || size != self.current).then_some(size)
+    }
+
+    /// Records that h2 has accepted `size`. Returns whether a smaller one has taken effect before.
+    pub(super) fn window_sent(&mut self, size: u32) -> bool {
+        let shrinks = size < std::mem::replace(&mut self.current, size);
+        std::mem::replace(&mut self.is_shrinking, shrinks)
+    }
+
+    /// Whether reading is paused. The task is woken when a request is admitted or the time is up.
+    pub(super) fn is_paused(&mut self, account: &Account, context: &mut Context<'_>) -> bool {
+        if !account.has_waiting_requests() {
+            self.pause = None;
+        }
+        account.should_pause() && {
+            let pause = self.pause.get_or_insert_with(|| Box::pin(sleep(MAX_PAUSE)));
+            pause.as_mut().poll(context).is_pending()
+        }
+    }
+}
