@@ -18,6 +18,9 @@ const ZEROS: [u8; PAGE_BYTES] = [0; PAGE_BYTES];
 /// page, values of 2 KiB would leave half of the file empty.
 const UNUSED_SHARE: usize = 32;
 
+/// The longest key that bbolt accepts.
+pub(crate) const MAX_KEY_BYTES: usize = 32 << 10;
+
 pub type Pair = (Bytes, Bytes);
 
 /// An upper bound on the pages of a bucket with at most `pairs` pairs, whose keys and values have at
@@ -80,7 +83,7 @@ where
         let mut tree = Tree::default();
         for pair in pairs {
             let (key, value) = pair?;
-            tree.add(0, Element { key, content: Content::Value(value) }, &mut self.out)?;
+            tree.add(Element { key, content: Content::Value(value) }, &mut self.out)?;
         }
         let index = tree.finish(&mut self.out)?.map_or_else(empty, |root| {
             Bytes::copy_from_slice(&Bucket { root, sequence: 0 }.encode())
@@ -187,13 +190,13 @@ struct Tree {
 }
 
 impl Tree {
-    /// Adds an element to a B+tree level. A full page is written out and added to the level above.
-    fn add<O, E>(&mut self, level: usize, element: Element, out: &mut Pages<O>) -> Result<(), E>
+    /// Adds an element to the last leaf. A full page is written out and added to the level above.
+    fn add<O, E>(&mut self, element: Element, out: &mut Pages<O>) -> Result<(), E>
     where
         O: FnMut(&[u8]) -> Result<(), E>,
     {
         let mut element = element;
-        for node in self.levels.iter_mut().skip(level) {
+        for node in &mut self.levels {
             if node.has_room(&element) {
                 node.push(element);
                 return Ok(());
@@ -211,22 +214,23 @@ impl Tree {
 
     /// Writes the unfinished pages, leaf first. Returns the root page, or `None` for an empty
     /// bucket.
-    fn finish<O, E>(mut self, out: &mut Pages<O>) -> Result<Option<u64>, E>
+    fn finish<O, E>(self, out: &mut Pages<O>) -> Result<Option<u64>, E>
     where
         O: FnMut(&[u8]) -> Result<(), E>,
     {
-        let mut level = 0;
-        while let Some(node) = self.levels.get_mut(level) {
-            let last = std::mem::replace(node, Node::new(node.kind));
-            level += 1;
-            let above = out.write(&last)?;
-            if level == self.levels.len() {
-                let Content::Page(root) = above.content else { break };
-                return Ok(Some(root));
+        let mut child = None;
+        for mut node in self.levels {
+            // A full branch takes its last child too, in an overflow page. A new branch would have
+            // only this child, and bbolt panics when it rebalances a node that has no sibling.
+            if let Some(child) = child {
+                node.push(child);
             }
-            self.add(level, above, out)?;
+            child = Some(out.write(&node)?);
         }
-        Ok(None)
+        Ok(match child {
+            Some(Element { content: Content::Page(root), .. }) => Some(root),
+            _ => None,
+        })
     }
 }
 

@@ -1,5 +1,7 @@
 //! Tests the snapshot stream, and that real etcd and ours restore each other's snapshots.
 
+mod writing;
+
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
@@ -100,13 +102,15 @@ async fn facts(server: &Server) -> Vec<String> {
     facts
 }
 
-/// Checks that real etcd, restored from a snapshot of `server`, serves the same data.
+/// Checks that real etcd, restored from a snapshot of `server`, serves the same data and can
+/// change it.
 async fn compare(server: &Server) {
     let expected = facts(server).await;
     run_etcdctl(server, "snapshot save s.db");
     for kind in [reference::folder(), reference::patched()].map(Kind::Reference) {
         let other = tokio::task::block_in_place(|| restored(&kind, &server.home().join("s.db")));
         assert_eq!(facts(&other).await, expected, "{kind:?}");
+        writing::write_delete_and_compact(&other).await;
     }
 }
 

@@ -28,6 +28,7 @@ use crate::proto::internal::request::Op;
 use crate::state::auth::{Auth, Caller, has_no_password};
 use crate::state::membership::AUTH_LEVEL;
 use crate::state::{Demand, Response};
+use crate::storage::bbolt::write::MAX_KEY_BYTES;
 use crate::tokens::{Provider, prefix};
 
 /// Proposes a change of users or roles, provided that every member's release can apply it.
@@ -38,6 +39,13 @@ async fn change(
 ) -> Result<Option<ResponseHeader>, Status> {
     if !shared.backend.reader.members().all_understand(AUTH_LEVEL) {
         return Err(errors::not_capable());
+    }
+    // Names become bbolt keys in a snapshot file.
+    if let Op::UserAdd(AuthUserAddRequest { name, .. }) | Op::RoleAdd(AuthRoleAddRequest { name }) =
+        &op
+        && name.len() > MAX_KEY_BYTES
+    {
+        return Err(errors::above_max("the length of the name", name.len(), MAX_KEY_BYTES));
     }
     let (revision, _) = decide(shared, credentials, op).await?;
     Ok(header::at(&shared.backend, revision))

@@ -48,8 +48,18 @@ impl Reader<'_> {
         (header, &self.file[at..at + (1 + header.overflow as usize) * PAGE_BYTES])
     }
 
-    /// Returns flags, key and value of all leaf elements below a page. Asserts that each branch
-    /// element holds the first key of its child.
+    /// The number of branches between a page and its first leaf.
+    fn height(&self, id: u64) -> usize {
+        let at = id as usize * PAGE_BYTES;
+        match Header::decode(array(self.file, at)).unwrap().kind {
+            Kind::Leaf => 0,
+            _ => 1 + self.height(BranchElement::decode(array(self.file, at + HEADER_BYTES)).page),
+        }
+    }
+
+    /// Returns flags, key and value of all leaf elements below a page. Asserts what bbolt relies
+    /// on: keys ascend strictly, and a branch has at least two children, which are equally high,
+    /// not empty, and listed by their first keys.
     fn leaves(&mut self, id: u64) -> Vec<(u32, Vec<u8>, Vec<u8>)> {
         let (header, page) = self.page(id);
         let mut all = Vec::new();
@@ -69,11 +79,14 @@ impl Reader<'_> {
                 below.push((slice(element.position, element.key_bytes), element.page));
             }
         }
-        for (first, id) in below {
-            let leaves = self.leaves(id);
+        assert!(header.kind == Kind::Leaf || below.len() >= 2, "branch {id} has too few children");
+        for (first, child) in below {
+            assert_eq!(self.height(child) + 1, self.height(id));
+            let leaves = self.leaves(child);
             assert_eq!(leaves[0].1, first);
             all.extend(leaves);
         }
+        assert!(all.is_sorted_by(|one, next| one.1 < next.1), "the keys below page {id} ascend");
         all
     }
 }
@@ -94,8 +107,7 @@ fn read(file: &[u8]) -> BTreeMap<String, Pairs> {
         } else {
             reader.leaves(root)
         };
-        let keys: Vec<_> = pairs.iter().map(|(_, key, _)| key.clone()).collect();
-        assert!(keys.is_sorted(), "the keys of a bucket ascend");
+        assert!(pairs.iter().all(|(flags, ..)| *flags == 0));
         let pairs = pairs.into_iter().map(|(_, key, value)| (key, value)).collect();
         buckets.insert(String::from_utf8(name).unwrap(), pairs);
     }
@@ -153,6 +165,33 @@ fn what_is_written_is_read_back_whatever_it_is() {
     }
 }
 
+/// Every count is tried, because a level is exactly full at only a few. The key lengths are those of
+/// etcd's buckets: lease IDs, revisions, and names, of which the long ones make trees of many levels.
+#[test]
+fn bbolts_invariants_hold_for_every_count_and_size() {
+    let mut rng = fastrand::Rng::with_seed(3);
+    for (name, keys, max_count) in [
+        ("lease", 8..=8, 175),
+        ("key", 17..=18, 250),
+        ("members", 2..=16, 175),
+        ("authUsers", 900..=900, 70),
+        ("authUsers", 2..=3000, 70),
+        ("authRoles", MAX_KEY_BYTES..=MAX_KEY_BYTES, 20),
+    ] {
+        for fills_a_leaf in [true, false] {
+            let mut pairs = Pairs::new();
+            for number in 0..max_count {
+                let mut key = u16::to_be_bytes(number).to_vec();
+                key.resize(rng.usize(keys.clone()), 7);
+                let used = HEADER_BYTES + ELEMENT_BYTES + key.len();
+                let rest = used.next_multiple_of(PAGE_BYTES) - used;
+                pairs.insert(key, vec![9; if fills_a_leaf { rest } else { rng.usize(..6000) }]);
+                check(&[(name, pairs.clone())]);
+            }
+        }
+    }
+}
+
 fn records(lengths: impl Iterator<Item = usize>) -> Pairs {
     let record = |(number, length)| (u128::to_be_bytes(number).to_vec(), vec![7; length]);
     (0..).zip(lengths).map(record).collect()
@@ -164,7 +203,7 @@ fn a_bucket_stays_within_its_bound_and_close_to_it() {
     let equal = [0, 1, 300, 1300, 2048, 3900, 3937, 4048, 4049, 5000, 70_000, 200_000];
     let equal = equal.map(|length| length..length + 1);
     for lengths in equal.into_iter().chain([0..200, 0..5000, 2000..2100, 0..300_000]) {
-        for count in [0, 1, 2, 3, 50, 2_000_000 / (lengths.end + 100)] {
+        for count in [0, 1, 2, 3, 50, 128, 2_000_000 / (lengths.end + 100)] {
             let pairs = records((0..count).map(|_| rng.usize(lengths.clone())));
             let bytes = pairs.iter().map(|(key, value)| key.len() + value.len()).sum::<usize>();
             let bound = max_pages(count as u64, bytes as u64, 16) as usize;
