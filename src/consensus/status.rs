@@ -20,6 +20,21 @@ pub struct Status {
     pub applied: u64,
 }
 
+impl Status {
+    /// This status with the indexes that clients see when the store is at `revision`.
+    ///
+    /// In etcd every write is a log entry, so tools take the index as a bound on the revisions that
+    /// were used. Here one entry holds many writes. Adding the revision restores the bound, needs
+    /// nothing stored, and gives the same number on all members that have applied the same entry.
+    pub(crate) fn reported_at(self, revision: i64) -> Self {
+        Self {
+            committed: self.committed.max(self.applied).saturating_add_signed(revision),
+            applied: self.applied.saturating_add_signed(revision),
+            ..self
+        }
+    }
+}
+
 /// How many voters this member is connected to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Reach {

@@ -300,7 +300,7 @@ impl MembershipRecord {
     }
 }
 
-/// The 1-based Raft index of a log ID, as clients and the state machine see it. openraft counts
+/// The 1-based Raft index of a log ID, as metrics and the state machine see it. openraft counts
 /// from 0.
 pub(crate) fn position(log_id: LogId) -> u64 {
     log_id.index + 1

@@ -171,13 +171,13 @@ async fn expired_leases_are_revoked_together() {
     let leader = cluster.leader().await;
     let client = cluster.client(leader);
     grant_many(&client, 3).await;
-    let before = cluster.status(leader).await.raft_index;
+    let before = cluster.log_index(leader).await;
     comes_true("all leases to expire", async || {
         let listed = rpc(client.lease().lease_leases(LeaseLeasesRequest {})).await.unwrap();
         listed.leases.is_empty().then_some(())
     })
     .await;
-    let entries = cluster.status(leader).await.raft_index - before;
+    let entries = cluster.log_index(leader).await - before;
     assert!(entries <= 50, "{LEASES} revocations took {entries} log entries");
 }
 

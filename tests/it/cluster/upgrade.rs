@@ -28,9 +28,13 @@ async fn a_cluster_of_an_earlier_release_is_upgraded_and_downgraded_under_load()
     let workload = Workload::start(&cluster, "upgrade", 1).await;
     for program in [Vec::new(), earlier] {
         for member in 0..3 {
+            let index = cluster.status(member).await.raft_applied_index;
             cluster.stop(member);
             cluster.members[member].by = program.clone();
             cluster.restart(member).await;
+            if program.is_empty() {
+                assert!(cluster.status(member).await.raft_applied_index >= index);
+            }
             // Make every member the leader once, so that each release leads the other.
             for next in 0..3 {
                 let target = cluster.id(next).await;

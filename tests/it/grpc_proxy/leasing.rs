@@ -155,11 +155,11 @@ async fn many_owned_keys_are_given_up_in_few_round_trips() {
     for (prefix, writer) in [("a", &owner), ("b", &other)] {
         let keys: Vec<String> = (0..KEYS).map(|number| format!("{prefix}/{number}")).collect();
         join_all(keys.iter().map(|key| own(&owner, &far, key))).await;
-        let before = cluster.status(leader).await.raft_index;
+        let before = cluster.log_index(leader).await;
         let (key, range_end) = (format!("{prefix}/").into(), format!("{prefix}0").into());
         let delete = DeleteRangeRequest { key, range_end, ..DeleteRangeRequest::default() };
         within("a delete", writer.kv().delete_range(delete)).await.unwrap();
-        let entries = cluster.status(leader).await.raft_index - before;
+        let entries = cluster.log_index(leader).await - before;
         assert!(entries < KEYS / 2, "{entries} entries for {KEYS} keys");
     }
 }

@@ -7,6 +7,7 @@ use std::time::Instant;
 
 use etcd::client::Client;
 use etcd::proto::etcdserverpb::StatusRequest;
+use futures::future::join_all;
 use tempfile::TempDir;
 use tokio::task::block_in_place;
 
@@ -164,6 +165,54 @@ async fn a_member_that_is_restored_last_from_a_later_snapshot_keeps_what_the_oth
     let read = comes_true("a read", async || try_get(&cluster.client(2), "k").await.ok()).await;
     assert_eq!(read.as_deref(), Some("new"));
     assert!(cluster.term().await > seen);
+}
+
+/// Waits until all members have applied everything and report the same index, and returns it.
+async fn common_index(cluster: &Cluster) -> u64 {
+    comes_true("equal indexes", async || {
+        let all = join_all(cluster.running().into_iter().map(|one| cluster.status(one))).await;
+        let index = all[0].raft_index;
+        all.iter()
+            .all(|one| [one.raft_index, one.raft_applied_index] == [index; 2])
+            .then_some(index)
+    })
+    .await
+}
+
+/// OpenShift derives `--bump-revision` from the last Raft index that it has seen.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_bump_by_the_raft_index_uses_no_revision_twice() {
+    let mut cluster = Cluster::start(Plan::production().steady()).await;
+    let (client, home) = (cluster.client(0), TempDir::new().unwrap());
+    let first = put(&client, "k", "saved").await;
+    let file = home.path().join("s.db").display().to_string();
+    block_in_place(|| cluster.etcdctl(0, &["snapshot", "save", &file]));
+    let before = common_index(&cluster).await;
+    let revisions = join_all((0..300).map(|_| put(&client, "k", "lost"))).await;
+    let last = revisions.into_iter().max().unwrap();
+    let index = common_index(&cluster).await;
+    assert!(index - before >= last.abs_diff(first), "{before} to {index} for {first} to {last}");
+
+    let follower = cluster.follower().await;
+    cluster.kill(follower);
+    cluster.restart(follower).await;
+    assert!(cluster.status(follower).await.raft_applied_index >= index);
+    let index = common_index(&cluster).await;
+
+    (0..3).for_each(|member| cluster.kill(member));
+    let (member, everybody) = (&cluster.members[0], cluster.entries(0..1));
+    fs::remove_dir_all(member.data()).unwrap();
+    let words = format!(
+        "snapshot restore {file} --data-dir=data --bump-revision={index} --mark-compacted \
+         --name={} --initial-advertise-peer-urls={} --initial-cluster={everybody}",
+        member.name,
+        member.peer_url()
+    );
+    let restored = block_in_place(|| etcdutl(member.home(), &words.split(' ').collect::<Vec<_>>()));
+    assert!(restored.status.success(), "{}", err(&restored));
+    cluster.restart(0).await;
+    assert!(put(&cluster.client(0), "k", "new").await > last);
+    assert!(common_index(&cluster).await > index);
 }
 
 async fn status(client: Client) -> Result<tonic::Response<()>, tonic::Status> {

@@ -82,8 +82,8 @@ impl Reports {
         // Checked after the traffic is taken, so that none from after a revocation is sent.
         self.caller.admit(backend, Demand::Administer).await?;
         let before = std::mem::replace(&mut self.before, now);
-        let (status, watchers) =
-            (backend.node.status(), backend.hub.watchers(self.limit.min(MAX_SLOWEST)));
+        let status = backend.node.status().reported_at(backend.reader.revision());
+        let watchers = backend.hub.watchers(self.limit.min(MAX_SLOWEST));
         let sync_us = ((now.sync_seconds - before.sync_seconds) * 1e6).ceil() as u64;
         Ok(ActivityResponse {
             header: header::now(backend),

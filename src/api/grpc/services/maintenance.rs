@@ -32,12 +32,13 @@ pub(crate) async fn status(
     _: StatusRequest,
 ) -> Result<StatusResponse, Status> {
     let backend = &shared.backend;
-    let (now, sizes) = (backend.node.status(), backend.reader.sizes());
+    let revision = backend.reader.revision();
+    let (now, sizes) = (backend.node.status().reported_at(revision), backend.reader.sizes());
     let level = backend.settings.emulated_version;
     let enabled = is_downgrading(backend.reader.members().cluster_version());
     let target_version = if enabled { level.previous().whole() } else { String::new() };
     Ok(StatusResponse {
-        header: header::now(backend),
+        header: header::at(backend, revision),
         version: level.release().to_owned(),
         db_size: reported_size(sizes.allocated),
         db_size_in_use: reported_size(sizes.in_use),

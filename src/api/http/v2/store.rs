@@ -57,7 +57,7 @@ impl Store {
 
     /// Adds the cluster ID, index and term headers of a successful v2 response.
     pub(super) fn describe(&self, headers: &mut HeaderMap, index: i64) {
-        let status = self.backend.node.status();
+        let status = self.backend.node.status().reported_at(self.backend.reader.revision());
         headers.insert("content-type", HeaderValue::from_static("application/json"));
         number(headers, "x-etcd-cluster-id", &self.backend.cluster);
         number(headers, "x-etcd-index", &self.numbering().index(index));

@@ -66,7 +66,7 @@ fn dump(parsed: &Parsed) -> Result<(), Failure> {
         return Err(Failure::bad_args(format!("--start-index {start} is above --end-index {end}")));
     }
     let (_locked, wal) = open(parsed)?;
-    // Raft indexes, as clients see them, start at 1; the WAL counts from 0.
+    // Raft indexes start at 1; the WAL counts from 0.
     for_each_entry(&wal, start.saturating_sub(1)..end, |term, entry| {
         let mut text = String::new();
         for mut line in describe::entry(entry, with_values).map_err(undecodable(entry.index))? {

@@ -53,7 +53,9 @@ fn a_dump_shows_requests_by_raft_index_with_escaped_keys_and_values_only_on_requ
     }
     member.etcdctl("del a z");
     let status = json_lines(&member.etcdctl("endpoint status -w json"));
-    let raft_index = status[0][0]["Status"]["raftIndex"].as_u64().unwrap();
+    let status = &status[0][0]["Status"];
+    let raft_index =
+        status["raftIndex"].as_u64().unwrap() - status["header"]["revision"].as_u64().unwrap();
     member.stop();
     let before = checksums(host.0.path());
     let dump = |flags: &str| output(&host, &format!("dump --data-dir=data {WAL} {flags}"));

@@ -30,6 +30,12 @@ impl Cluster {
         rpc(client.maintenance().status(StatusRequest {})).await.unwrap()
     }
 
+    /// The index of the newest log entry that a member knows to be committed.
+    pub(crate) async fn log_index(&self, member: usize) -> u64 {
+        let status = self.status(member).await;
+        status.raft_index - status.header.unwrap().revision.cast_unsigned()
+    }
+
     pub(crate) async fn id(&self, member: usize) -> u64 {
         self.status(member).await.header.unwrap().member_id
     }
