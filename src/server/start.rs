@@ -171,6 +171,7 @@ async fn open(
     let peer_credentials = bound.peer_credentials();
     reporter.set_phase(Phase::Waiting("looking for the other members"));
     let plan = plan(config, data_dir.identity(), peer_credentials).await?;
+    data_dir.prepare_log()?;
     let space = Space::new(&data_dir.state(), &data_dir.wal());
     wait_for_space(&space, reporter).await;
     encryption::apply(&mut data_dir, reporter, registry)?;

@@ -80,6 +80,17 @@ impl DataDir {
         wal_dir: Option<&Path>,
         masters: &MasterKeys,
     ) -> Result<Self, StorageError> {
+        let dir = Self::open_without_log(root, wal_dir, masters)?;
+        dir.prepare_log()?;
+        Ok(dir)
+    }
+
+    /// As [`Self::open_with`], but a new member has no `member/wal` until [`Self::prepare_log`].
+    pub(crate) fn open_without_log(
+        root: &Path,
+        wal_dir: Option<&Path>,
+        masters: &MasterKeys,
+    ) -> Result<Self, StorageError> {
         let layout = Layout::new(root, wal_dir);
         let (found, locks) = lock_and_find(&layout, wal_dir)?;
         let Some(mut header) = found else { return Self::begin(layout, locks, masters) };
@@ -91,7 +102,19 @@ impl DataDir {
             Err(error) if error.is_no_space() => keys.is_unsaved = header.keyring != stored,
             written => written?,
         }
+        create_snap(&layout)?;
         Self::with_folders(layout, header, keys, locks)
+    }
+
+    /// Creates the WAL directory of a new member. Start scripts take `member/wal` to mean that the
+    /// member belongs to a cluster, so a server calls this only once it has found its own.
+    pub(crate) fn prepare_log(&self) -> Result<(), StorageError> {
+        if self.identity().is_some() {
+            return Ok(());
+        }
+        create_private(&self.layout.wal)?;
+        format::sync_dir(&self.layout.member)?;
+        log_owner::write(&self.layout, &self.header)
     }
 
     /// Opens the data directory of a member that has been started before. Writes no format header,
@@ -114,7 +137,6 @@ impl DataDir {
         let current = Keys::generate(masters)?;
         first_start::clear(&layout)?;
         create_private(&layout.member)?;
-        create_private(&layout.wal)?;
         let (root, wal) = (resolve(&layout.root), resolve(&layout.wal));
         for folder in wal.ancestors().skip(1).take_while(|folder| folder.starts_with(&root)) {
             format::sync_dir(folder)?;
@@ -135,7 +157,8 @@ impl DataDir {
         locks: Vec<Lock>,
     ) -> Result<Self, StorageError> {
         let (states, indexes) = (layout.states(), layout.indexes());
-        for folder in [&layout.member, &layout.wal, &states, &indexes] {
+        let wal = layout.wal.exists().then_some(&layout.wal);
+        for folder in [&layout.member, &states, &indexes].into_iter().chain(wal) {
             create_private(folder)?;
         }
         let generations = Generations::open(&states, &indexes, header.identity().is_some())?;
@@ -202,13 +225,28 @@ impl DataDir {
         self.header.confirmed = false;
         headers::write(&self.layout, &self.header)?;
         failpoint::hit(Point::StartMarked);
-        Ok(())
+        create_snap(&self.layout)
     }
 
     /// Marks the member's identity as verified, so that the top-level `format` cannot override it.
     pub fn confirm(&mut self) -> Result<(), StorageError> {
         self.header.confirmed = true;
-        headers::write(&self.layout, &self.header)
+        headers::write(&self.layout, &self.header)?;
+        create_snap(&self.layout)
+    }
+}
+
+/// Creates the empty `member/snap`, by which start scripts tell that a member has data. The header
+/// must say `started`: until then, earlier releases take this directory for the Go etcd's.
+fn create_snap(layout: &Layout) -> Result<(), StorageError> {
+    let snap = layout.member.join("snap");
+    if snap.symlink_metadata().is_ok() {
+        return Ok(());
+    }
+    match create_private(&snap) {
+        // The start waits for space, and tries again when it confirms the member.
+        Err(error) if error.is_no_space() => Ok(()),
+        created => created.and_then(|()| format::sync_dir(&layout.member)),
     }
 }
 

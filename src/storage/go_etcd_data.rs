@@ -3,7 +3,7 @@
 
 use std::path::{Path, PathBuf};
 
-use super::datadir::{Layout, MEMBER, find_member, is_within, list};
+use super::datadir::{Layout, MEMBER, find_member, holds_files, is_within, list};
 use super::error::StorageError;
 
 /// Advice on importing a Go etcd's data, for error messages.
@@ -15,7 +15,8 @@ pub(super) fn refuse(root: &Path, wal: &Path) -> Result<(), StorageError> {
     let member = root.join(MEMBER);
     let snap = member.join("snap");
     let mut foreign = vec![snap.join("db")];
-    foreign.extend((!is_within(wal, &snap)).then_some(snap));
+    // An empty `snap` was made by this program or by a start script.
+    foreign.extend((!is_within(wal, &snap) && holds_files(&snap)?).then_some(snap));
     foreign.extend(segments(&member.join("wal"))?);
     if let Some(found) = foreign.into_iter().find(|path| path.exists()) {
         return Err(StorageError::Foreign { dir: root.to_path_buf(), found });

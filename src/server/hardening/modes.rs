@@ -40,7 +40,7 @@ pub(in crate::server) fn open_data_dir(
     }
     let foreign = entries(&member.data_dir).filter(|path| !is_own(path, member.wal_dir.as_deref()));
     warn_of_foreign(&member.data_dir, foreign);
-    Ok(DataDir::open_with(&member.data_dir, member.wal_dir.as_deref(), keys)?)
+    Ok(DataDir::open_without_log(&member.data_dir, member.wal_dir.as_deref(), keys)?)
 }
 
 /// Refuses a directory open to other users. An empty one has exposed nothing, so it gets mode 0700.

@@ -46,7 +46,8 @@ pub(super) fn check(layout: &Layout, store: Option<u64>) -> Result<Option<u64>, 
 pub(super) fn write(layout: &Layout, header: &Header) -> Result<(), StorageError> {
     let Some(store) = header.store else { return Ok(()) };
     // Write no `STORE` file to a directory without WAL segments: `--wal-dir` may be wrong.
-    let has_log = header.phase == Phase::Starting || !segments(&layout.wal)?.is_empty();
+    let is_new = header.phase == Phase::Starting && layout.wal.exists();
+    let has_log = is_new || !segments(&layout.wal)?.is_empty();
     if !has_log || read(&layout.wal).is_ok_and(|owner| owner == Some(store)) {
         return Ok(());
     }

@@ -3,6 +3,7 @@
 //! The WAL is accepted only if every acknowledged write is provably present. Anything that a torn
 //! last write cannot explain is refused, with file and offset.
 
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -163,7 +164,11 @@ fn remove(disk: &dyn Disk, path: &Path) -> Result<(), WalError> {
 /// Opens all segments in `dir` and decodes their headers, in ID order.
 fn find(disk: &dyn Disk, dir: &Path) -> Result<Vec<Found>, WalError> {
     let mut found = Vec::new();
-    for path in disk.list(dir).map_err(WalError::io("list", dir))? {
+    let paths = match disk.list(dir) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
+        listed => listed.map_err(WalError::io("list", dir))?,
+    };
+    for path in paths {
         let Some(name) = path.file_name().and_then(|name| name.to_str()) else { continue };
         if name == UNDER_CONSTRUCTION || name == SPARE_UNDER_CONSTRUCTION {
             remove(disk, &path)?;

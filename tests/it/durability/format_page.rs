@@ -92,6 +92,7 @@ async fn every_file_of_a_cluster_with_tls_and_users_is_documented() {
         cluster.kill(member);
         let names = files(&cluster.members[member].data());
         assert!(names.contains("member/format"), "{names:#?}");
+        assert!(cluster.members[member].data().join("member/snap").is_dir());
         assert_documented(&names);
     }
 }

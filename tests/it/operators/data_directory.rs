@@ -1,5 +1,6 @@
 //! Operators' procedures that move, copy and remove `member/`.
 
+mod scripts;
 mod wal;
 
 use std::collections::BTreeMap;
