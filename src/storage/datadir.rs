@@ -7,6 +7,7 @@ mod keys;
 mod layout;
 mod log_owner;
 mod read_only;
+mod restored_log;
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io;
@@ -94,6 +95,8 @@ impl DataDir {
         let layout = Layout::new(root, wal_dir);
         let (found, locks) = lock_and_find(&layout, wal_dir)?;
         let Some(mut header) = found else { return Self::begin(layout, locks, masters) };
+        restored_log::move_to_wal_dir(&layout, &header)?;
+        header.store = log_owner::check(&layout, header.store)?;
         let stored = header.keyring.clone();
         let mut keys = Keys::for_start(&layout, &mut header.keyring, masters)?;
         header.store = Some(header.store.map_or_else(|| new_store_id(root), Ok)?);
@@ -102,6 +105,7 @@ impl DataDir {
             Err(error) if error.is_no_space() => keys.is_unsaved = header.keyring != stored,
             written => written?,
         }
+        restored_log::unmark(&layout)?;
         create_snap(&layout)?;
         Self::with_folders(layout, header, keys, locks)
     }
@@ -128,7 +132,8 @@ impl DataDir {
         // Check that a member exists before locking, because locking would create the directory.
         headers::find(&layout)?.ok_or_else(|| no_member(&layout))?;
         let (found, locks) = lock_and_find(&layout, wal_dir)?;
-        let header = found.ok_or_else(|| no_member(&layout))?;
+        let mut header = found.ok_or_else(|| no_member(&layout))?;
+        header.store = log_owner::check(&layout, header.store)?;
         let current = Keys::for_tool(&layout, &header.keyring, masters)?;
         Self::with_folders(layout, header, Keys { current, ..Keys::default() }, locks)
     }
@@ -259,11 +264,8 @@ fn lock_and_find(
     layout.check_wal_dir()?;
     let mut locks = vec![claim(&layout.root, "data-dir")?];
     // Check for a Go etcd's WAL before creating a lock file in the WAL directory.
-    let mut found = headers::find(layout)?;
+    let found = headers::find(layout)?;
     locks.extend(claim_wal(&layout.root, wal_dir)?);
-    if let Some(header) = &mut found {
-        header.store = log_owner::check(layout, header.store)?;
-    }
     Ok((found, locks))
 }
 

@@ -33,7 +33,7 @@ pub enum StorageError {
         own: Option<PathBuf>,
     },
     #[error(
-        "--wal-dir {} holds no log, and this member has one in {}: move all files from there, or start without --wal-dir", wal.display(), found.display()
+        "--wal-dir {} holds no log, and this member has one in {}: if it last ran without --wal-dir, move all files from there, or start without the flag; otherwise that is a stale copy, and the log is lost or its disk is not mounted", wal.display(), found.display()
     )]
     MisplacedLog { wal: PathBuf, found: PathBuf },
     #[error(

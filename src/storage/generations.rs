@@ -21,6 +21,9 @@ use super::format;
 
 pub(super) const CURRENT: &str = "CURRENT";
 const CHECKPOINT: &str = "checkpoint";
+/// Marks a data directory that a tool has made and no server has opened. It is named like a stale
+/// checkpoint so that a start of an earlier release removes it too.
+pub(super) const UNSTARTED: &str = "checkpoint-unstarted";
 
 /// The numbered state database directories in a locked data directory. Clones share them.
 #[derive(Clone, Debug)]
@@ -63,7 +66,7 @@ impl Generations {
             let name = entry.file_name().and_then(|name| name.to_str()).unwrap_or_default();
             let increment = name.strip_prefix(&kept).and_then(|rest| rest.strip_prefix('.'));
             let is_kept = name == kept || increment.is_some_and(|n| n.parse::<u64>().is_ok());
-            if name.starts_with(CHECKPOINT) && !is_kept {
+            if name.starts_with(CHECKPOINT) && !is_kept && name != UNSTARTED {
                 fs::remove_file(&entry).map_err(StorageError::io("remove", &entry))?;
             }
         }

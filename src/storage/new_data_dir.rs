@@ -149,6 +149,7 @@ impl NewDataDir {
         if let Some(mut dir) = self.dir.take() {
             dir.mark_started(identity)?;
             dir.confirm()?;
+            dir.mark_log_movable()?;
         }
         let exists = self.target.exists();
         let owner = fs::metadata(&self.target).ok().map(|there| (there.uid(), there.gid()));

@@ -1,5 +1,6 @@
 //! Operators' procedures that move, copy and remove `member/`.
 
+mod restored_log;
 mod scripts;
 mod wal;
 
@@ -261,8 +262,6 @@ fn the_log_from_before_a_restore_is_refused() {
     host.refuses(&[WAL], "this log belongs to another store");
     assert_eq!(checksums(&host.path("wal")), before);
     host.shell("rm -r wal");
-    host.refuses(&[WAL], "this member has one in data/member/wal");
-    host.shell("mv data/member/wal/* wal");
     host.start(&[WAL]).etcdctl("put k newer");
     // Restore the same snapshot again, so that the old WAL would even continue the new state.
     host.shell("rm -r data");

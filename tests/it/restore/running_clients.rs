@@ -210,7 +210,10 @@ async fn a_bump_by_the_raft_index_uses_no_revision_twice() {
     );
     let restored = block_in_place(|| etcdutl(member.home(), &words.split(' ').collect::<Vec<_>>()));
     assert!(restored.status.success(), "{}", err(&restored));
-    cluster.restart(0).await;
+    // The member may have a WAL directory that the restore was not told of.
+    let wal = format!("--wal-dir={}", home.path().join("wal").display());
+    cluster.launch_with(0, &[&wal]);
+    cluster.wait_ready(0).await;
     assert!(put(&cluster.client(0), "k", "new").await > last);
     assert!(common_index(&cluster).await > index);
 }
