@@ -127,6 +127,11 @@ get_clients() {
   twice tests/clients/build "$target/clients"
 }
 
+# The fleet needs only Go, whatever becomes of the other languages' clients.
+fleet=$target/clients/go-fleet
+get_fleet() { twice go -C tests/clients/go build -o "$fleet" ./fleet; }
+use_fleet() { need fleet "the fleet of Go clients cannot be built; install Go"; }
+
 get_goreman() {
   have clients
   [[ -x $tools/goreman ]] || twice go -C tests/goreman build -o "$tools/goreman" github.com/mattn/goreman

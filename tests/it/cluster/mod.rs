@@ -8,6 +8,7 @@ mod corruption;
 mod elections;
 mod emulated_versions;
 mod faults;
+mod fleet;
 mod forwarding;
 mod health;
 mod large_deletion;

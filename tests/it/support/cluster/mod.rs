@@ -222,10 +222,7 @@ impl Cluster {
 
     /// `--cacert`, `--cert` and `--key` for programs that connect as [`Self::client`] does.
     pub(crate) fn client_flags(&self) -> Vec<String> {
-        let Some(tls) = self.client_tls() else { return Vec::new() };
-        let files =
-            [("cacert", tls.trusted_ca_file), ("cert", tls.cert_file), ("key", tls.key_file)];
-        files.map(|(flag, file)| format!("--{flag}={}", file.unwrap().display())).into()
+        self.client_tls().map(tls_flags).unwrap_or_default()
     }
 
     pub(crate) fn client(&self, member: usize) -> Client {
@@ -320,6 +317,11 @@ pub(crate) fn accepted<T>(response: Result<T, Status>) -> Option<T> {
         Err(status) if AGAIN.contains(&status.message()) => None,
         Err(status) => panic!("the change was refused: {status}"),
     }
+}
+
+fn tls_flags(tls: Tls) -> Vec<String> {
+    let files = [("cacert", tls.trusted_ca_file), ("cert", tls.cert_file), ("key", tls.key_file)];
+    files.map(|(flag, file)| format!("--{flag}={}", file.unwrap().display())).into()
 }
 
 fn client(urls: &[String], tls: Option<Tls>) -> Client {

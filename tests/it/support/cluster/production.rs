@@ -74,6 +74,13 @@ impl Certificates {
 }
 
 impl Cluster {
+    /// The flags of a program that logs in as [`APPLICATION`], with a certificate that is no user.
+    pub(crate) fn application_flags(&self) -> Vec<String> {
+        let mut flags = super::tls_flags(self.certificates.as_ref().unwrap().client(ANONYMOUS));
+        flags.push(format!("--user={}:{}", APPLICATION.0, APPLICATION.1));
+        flags
+    }
+
     /// Adds root and [`APPLICATION`] and enables authentication. [`Cluster::start`] does so in the production profile.
     pub(crate) async fn enable_auth(&self) {
         let client = self.client(self.leader().await);

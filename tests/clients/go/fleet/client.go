@@ -1,0 +1,125 @@
+package main
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.uber.org/zap"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+)
+
+// A client that counts its TLS handshakes, because clientv3 reconnects without telling its caller.
+type client struct {
+	*clientv3.Client
+	handshakes atomic.Int64
+}
+
+func (c *client) connect(urls []string, shared *tls.Config) (err error) {
+	config := shared.Clone()
+	config.VerifyConnection = func(tls.ConnectionState) error {
+		c.handshakes.Add(1)
+		return nil
+	}
+	name, password, _ := strings.Cut(*user, ":")
+	c.Client, err = clientv3.New(clientv3.Config{
+		Endpoints:   urls,
+		DialTimeout: *timeout,
+		TLS:         config,
+		Username:    name,
+		Password:    password,
+		Logger:      zap.NewNop(),
+	})
+	return err
+}
+
+// Repeats a request that failed because of an election or a dead member. A refusal is final.
+func retry[T any](request func(context.Context) (T, error)) (T, error) {
+	ctx, cancel := context.WithTimeout(context.Background(), *timeout)
+	defer cancel()
+	for {
+		response, err := request(ctx)
+		code := status.Code(err)
+		if known, ok := errors.AsType[rpctypes.EtcdError](err); ok {
+			code = known.Code()
+		}
+		if code != codes.Unavailable {
+			return response, err
+		}
+		time.Sleep(100 * time.Millisecond)
+	}
+}
+
+func (c *client) put(key string, options ...clientv3.OpOption) error {
+	_, err := retry(func(ctx context.Context) (*clientv3.PutResponse, error) {
+		return c.Put(ctx, key, "192.0.2.1:8080", options...)
+	})
+	return err
+}
+
+func (c *client) list(keys string, option clientv3.OpOption) (*clientv3.GetResponse, error) {
+	return retry(func(ctx context.Context) (*clientv3.GetResponse, error) {
+		return c.Get(ctx, keys, clientv3.WithPrefix(), option)
+	})
+}
+
+type lease struct {
+	renewed, ended atomic.Bool
+}
+
+// Puts a key with a new lease, and keeps the lease alive until the program ends.
+func (c *client) register(key string) (*lease, error) {
+	granted, err := retry(func(ctx context.Context) (*clientv3.LeaseGrantResponse, error) {
+		return c.Grant(ctx, *ttl)
+	})
+	if err != nil {
+		return nil, err
+	}
+	renewals, err := c.KeepAlive(context.Background(), granted.ID)
+	if err != nil {
+		return nil, err
+	}
+	l := &lease{}
+	go func() {
+		for range renewals {
+			l.renewed.Store(true)
+		}
+		l.ended.Store(true)
+	}()
+	return l, c.put(key, clientv3.WithLease(granted.ID))
+}
+
+// A watch of a key that does not exist yet, so its events must have the versions 1, 2, 3 and so on.
+type watch struct {
+	key            string
+	created, ended atomic.Bool
+	version        atomic.Int64
+	// Events that were skipped or repeated.
+	wrong atomic.Int64
+}
+
+// Starts a watch, and does not wait for its creation.
+func (c *client) follow(ctx context.Context, key string) *watch {
+	w := &watch{key: key}
+	go func() {
+		for response := range c.Watch(ctx, key, clientv3.WithCreatedNotify()) {
+			if err := response.Err(); err != nil && ctx.Err() == nil {
+				logOnce("a watch ended", err)
+			}
+			w.created.Store(true)
+			for _, event := range response.Events {
+				skipped := event.Kv.Version - w.version.Load() - 1
+				w.wrong.Add(max(skipped, -skipped))
+				w.version.Store(event.Kv.Version)
+			}
+		}
+		w.ended.Store(true)
+	}()
+	return w
+}

@@ -1,0 +1,90 @@
+// Runs a service registry on the Go client of etcd, and reports what its clients lose.
+//
+// Every client has its own connection to each member. A service keeps one key alive with a lease
+// and watches one setting; a controller does so many times. A publisher changes the settings.
+//
+// The program prints a report as a line of JSON when all have registered, and another after each
+// command on its standard input. It ends with that input. The commands are:
+//
+//	restarted  one member was restarted: wait until the fleet has recovered
+//	burst N    a controller creates N more watches, receives an event on each, and cancels them
+package main
+
+import (
+	"bufio"
+	"encoding/json"
+	"errors"
+	"flag"
+	"fmt"
+	"os"
+	"strings"
+	"time"
+
+	"go.etcd.io/etcd/client/pkg/v3/transport"
+)
+
+var (
+	endpoints   = flag.String("endpoints", "", "HTTPS URLs of the members, separated by commas")
+	user        = flag.String("user", "", "NAME:PASSWORD with which every client logs in")
+	prefix      = flag.String("prefix", "fleet/", "prefix of all keys, which must not exist yet")
+	services    = flag.Int("services", 1000, "clients with one lease and one watch")
+	controllers = flag.Int("controllers", 3, "clients with many leases and watches")
+	controlled  = flag.Int("controlled", 1000, "leases, and watches, of each controller")
+	atOnce      = flag.Int("at-once", 1000, "services that start at the same time")
+	ttl         = flag.Int64("ttl", 10, "TTL of the leases in seconds")
+	timeout     = flag.Duration("timeout", time.Minute, "limit of each wait; what is then outstanding is lost")
+)
+
+func main() {
+	if err := run(); err != nil {
+		fmt.Fprintln(os.Stderr, "FAILED:", err)
+		os.Exit(1)
+	}
+}
+
+func run() error {
+	var files transport.TLSInfo
+	flag.StringVar(&files.TrustedCAFile, "cacert", "", "CA to trust")
+	flag.StringVar(&files.CertFile, "cert", "", "client certificate")
+	flag.StringVar(&files.KeyFile, "key", "", "its key")
+	flag.Parse()
+	if !strings.HasPrefix(*endpoints, "https://") {
+		return errors.New("--endpoints must be HTTPS URLs: connections are counted by their handshakes")
+	}
+	config, err := files.ClientConfig()
+	if err != nil {
+		return err
+	}
+	f := &fleet{urls: strings.Split(*endpoints, ","), tls: config}
+	if err := f.start(); err != nil {
+		return err
+	}
+	for commands := bufio.NewScanner(os.Stdin); ; {
+		result, err := f.check()
+		if err != nil {
+			return err
+		}
+		if err := json.NewEncoder(os.Stdout).Encode(result); err != nil {
+			return err
+		}
+		if !commands.Scan() {
+			return commands.Err()
+		}
+		if err := f.execute(commands.Text()); err != nil {
+			return err
+		}
+	}
+}
+
+func (f *fleet) execute(command string) error {
+	if command == "restarted" {
+		f.restarts++
+		f.expectRenewals()
+		return nil
+	}
+	var count int
+	if _, err := fmt.Sscanf(command, "burst %d", &count); err != nil {
+		return fmt.Errorf("unknown command %q", command)
+	}
+	return f.burst(count)
+}
