@@ -70,6 +70,10 @@ pub(crate) enum Figure {
     LoadedGetP99,
     GetOverBound,
     LeasesLost,
+    EventsMissed,
+    Reconnects,
+    Refusals,
+    ClientFailures,
     FloodAlone,
     FloodBeside,
 }
@@ -144,6 +148,10 @@ impl Figure {
             Self::LoadedGetP99 => "get p99 loaded, µs",
             Self::GetOverBound => "get p99 / (2 × unloaded + sync)",
             Self::LeasesLost => "leases lost",
+            Self::EventsMissed => "events missed",
+            Self::Reconnects => "reconnects to running members",
+            Self::Refusals => "refusals and closed connections in the metrics",
+            Self::ClientFailures => "failed connections, registrations and watches",
             Self::FloodAlone => "flood alone, operations/s",
             Self::FloodBeside => "flood beside the client, operations/s",
         }
@@ -169,6 +177,10 @@ impl Figure {
                 | Self::Failed
                 | Self::Left
                 | Self::LeasesLost
+                | Self::EventsMissed
+                | Self::Reconnects
+                | Self::Refusals
+                | Self::ClientFailures
                 | Self::DiskSpeed
                 | Self::RoundTrip
                 | Self::Sync

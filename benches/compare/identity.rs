@@ -133,14 +133,19 @@ impl Identity {
 
     pub(crate) fn tool_flags(&self, address: &str) -> Vec<String> {
         let mut flags = vec![format!("--endpoints={}://{address}", self.scheme())];
-        if !self.is_plain() {
-            flags.extend([
-                format!("--cacert={}", self.file("ca.crt").display()),
-                format!("--cert={}", self.file("client.crt").display()),
-                format!("--key={}", self.file("client.key").display()),
-            ]);
-        }
+        flags.extend(self.client_flags());
         flags
+    }
+
+    pub(crate) fn client_flags(&self) -> Vec<String> {
+        if self.is_plain() {
+            return Vec::new();
+        }
+        vec![
+            format!("--cacert={}", self.file("ca.crt").display()),
+            format!("--cert={}", self.file("client.crt").display()),
+            format!("--key={}", self.file("client.key").display()),
+        ]
     }
 
     pub(crate) async fn connect(&self, address: &str, count: usize) -> Result<Vec<Wire>, Error> {

@@ -90,8 +90,15 @@ impl Member {
         Ok(())
     }
 
+    /// Starts the member on the client port that it had, so that its clients can reconnect.
     pub(crate) fn again(&self, program: &Program) -> Result<Starting, Error> {
-        Starting::new(program, self.home.clone(), self.flags.clone())
+        let pin = |flag: &String| match flag.split_once("://") {
+            Some((start, _)) if start.starts_with("--listen-client-urls=") => {
+                format!("{start}://{}", self.address)
+            }
+            _ => flag.clone(),
+        };
+        Starting::new(program, self.home.clone(), self.flags.iter().map(pin).collect())
     }
 
     pub(crate) fn has_ended(&mut self) -> Result<bool, Error> {

@@ -14,15 +14,18 @@ usage: cargo bench --bench compare -- [OPTIONS]
   --ours DIR         a folder with our etcd and etcdctl, in place of those built with the benchmark
   --kube-apiserver FILE
                      also measure what the writes of this Kubernetes API server cost
+  --fleet FILE       go-fleet of tests/clients/build; without it the set fleet is left out
   --seconds N        length of one measurement (4)
   --rounds N         how often etcd and ours take turns; the median counts (3)
   --sets NAME,NAME   small: puts and gets of 256 bytes, with the floor; heavy: large values, requests
                      that touch many keys, handshakes, distant members; large: a store of gigabytes;
                      record: the largest, within 2 GB of resident memory; archive, audit, activity,
                      encryption: ours with and without each; restore: an archive's snapshot and
-                     restore; fairness: a modest client beside a flood; other. Default: all but record
+                     restore; fairness: a modest client beside a flood; fleet: a service registry
+                     through a rolling restart; other. Default: all but record
   --only TEXT        only workloads with TEXT in `^NAME, N in flight`; may be given several times
   --keys N,N         sizes of the big loads (1000000,5000000)
+  --clients N,N      sizes of the registry (3000,10000)
   --megabytes N      what each load of large values writes, and the archive's snapshot holds (1000)
   --items N          events to catch up on, keys to list, leases to end; a third of the keys to
                      delete (100000)
@@ -60,6 +63,8 @@ const BRIEF: [&str; 6] = [
 pub(crate) struct Scale {
     /// Number of keys of each large-store workload.
     pub(crate) keys: Vec<u64>,
+    /// Number of clients of each registry.
+    pub(crate) clients: Vec<u64>,
     /// Puts into a small store.
     pub(crate) puts: u64,
     /// Watchers of one prefix.
@@ -95,6 +100,7 @@ pub(crate) struct Options {
     pub(crate) references: Vec<PathBuf>,
     pub(crate) ours: Option<PathBuf>,
     pub(crate) kube_apiserver: Option<PathBuf>,
+    pub(crate) fleet: Option<PathBuf>,
     pub(crate) rounds: usize,
     pub(crate) quick: bool,
     pub(crate) tls: bool,
@@ -124,6 +130,7 @@ impl Options {
             references: Vec::new(),
             ours: None,
             kube_apiserver: None,
+            fleet: None,
             rounds: 3,
             quick: false,
             tls: true,
@@ -142,6 +149,7 @@ impl Options {
             markdown: None,
             scale: Scale {
                 keys: vec![1_000_000, 5_000_000],
+                clients: vec![3_000, 10_000],
                 puts: 250_000,
                 fan_out: 1_000,
                 idle: 10_000,
@@ -173,6 +181,7 @@ impl Options {
                 "--reference" => options.references.push(programs(&value()?)?),
                 "--ours" => options.ours = Some(programs(&value()?)?),
                 "--kube-apiserver" => options.kube_apiserver = Some(absolute(&value()?)?),
+                "--fleet" => options.fleet = Some(absolute(&value()?)?),
                 "--perf" => options.perf = Some(absolute(&value()?)?),
                 "--markdown" => options.markdown = Some(absolute(&value()?)?),
                 "--results" => options.results = Some(absolute(&value()?)?),
@@ -207,6 +216,7 @@ impl Options {
             "--rounds" => self.rounds = number::<usize>(&value()?)?.max(1),
             "--only" => self.only.push(value()?),
             "--keys" => self.scale.keys = list(&value()?, number)?,
+            "--clients" => self.scale.clients = list(&value()?, number)?,
             "--megabytes" => self.scale.megabytes = number(&value()?)?,
             "--items" => self.scale.items = number(&value()?)?,
             "--large-keys" => self.scale.large_keys = number(&value()?)?,
@@ -241,6 +251,7 @@ impl Options {
         self.sets = Set::ALL.to_vec();
         self.scale = Scale {
             keys: vec![20_000],
+            clients: vec![100],
             puts: 20_000,
             fan_out: 200,
             idle: 1_000,

@@ -245,6 +245,10 @@ impl Server {
         Ok(self.members.first().ok_or("no member")?.address())
     }
 
+    pub(crate) fn addresses(&self) -> impl Iterator<Item = &str> {
+        self.members.iter().map(Member::address)
+    }
+
     /// [`Member::flag`] of the first member.
     pub(crate) fn flag(&self, start: &str) -> Option<&str> {
         self.members.first()?.flag(start)

@@ -24,6 +24,7 @@ pub(crate) fn options(options: &Options, rivals: &[Program]) -> String {
     let dir = |rival: &Program| format!("--reference {}", rival.name.replace("etcd ", "FOLDER-"));
     let mut words: Vec<_> = rivals.iter().map(dir).collect();
     words.extend(options.kube_apiserver.as_ref().map(|_| "--kube-apiserver FILE".into()));
+    words.extend(options.fleet.as_ref().map(|_| "--fleet FILE".into()));
     words.extend_from_slice(&options.given);
     words.join(" ")
 }

@@ -144,6 +144,23 @@ const fn beside(flood: &'static str) -> [Line; 10] {
     ]
 }
 
+const FLEET: &[Table] = &[
+    ("3,000 clients", &registry("of 3,000 clients")),
+    ("10,000 clients", &registry("of 10,000 clients")),
+];
+
+const fn registry(size: &'static str) -> [Line; 7] {
+    [
+        (size, Figure::LeasesLost, "leases lost"),
+        (size, Figure::EventsMissed, "events missed"),
+        (size, Figure::Reconnects, "reconnects to running members"),
+        (size, Figure::ClientFailures, "failed connections, registrations and watches"),
+        (size, Figure::Peak, "peak memory, MB"),
+        (size, Figure::Duration, "time, s"),
+        (size, Figure::CpuTime, "server CPU, s"),
+    ]
+}
+
 const OTHER: &[Table] = &[
     (
         "operations/s",
@@ -181,6 +198,7 @@ pub(crate) fn heading(set: Set) -> &'static str {
         Set::Encryption => "Encryption at rest",
         Set::Fairness => "Beside a flood",
         Set::Activity => "Watched by etcdctl top",
+        Set::Fleet => "A service registry through a rolling restart",
         Set::Other => "Other loads",
     }
 }
@@ -197,6 +215,7 @@ pub(crate) fn tables(set: Set, rows: &[&Row]) -> String {
         Set::Encryption => (String::new(), ENCRYPTION),
         Set::Fairness => (String::new(), FAIRNESS),
         Set::Activity => (String::new(), ACTIVITY),
+        Set::Fleet => (String::new(), FLEET),
         Set::Other => (String::new(), OTHER),
     };
     tables.iter().filter_map(|table| by_program(rows, table)).fold(steps, |all, one| all + &one)

@@ -12,6 +12,7 @@ pub(crate) mod expiry;
 pub(crate) mod failover;
 pub(crate) mod fairness;
 pub(crate) mod fanout;
+pub(crate) mod fleet;
 pub(crate) mod idle;
 pub(crate) mod kubernetes;
 pub(crate) mod large;
@@ -62,11 +63,12 @@ pub(crate) enum Set {
     Encryption,
     Activity,
     Fairness,
+    Fleet,
     Other,
 }
 
 impl Set {
-    pub(crate) const ALL: [Self; 11] = [
+    pub(crate) const ALL: [Self; 12] = [
         Self::Small,
         Self::Heavy,
         Self::Large,
@@ -77,6 +79,7 @@ impl Set {
         Self::Encryption,
         Self::Activity,
         Self::Fairness,
+        Self::Fleet,
         Self::Other,
     ];
 
@@ -92,6 +95,7 @@ impl Set {
             Self::Encryption => "encryption",
             Self::Activity => "activity",
             Self::Fairness => "fairness",
+            Self::Fleet => "fleet",
             Self::Other => "other",
         }
     }
@@ -135,6 +139,8 @@ enum Kind {
     /// A restore of so many changes.
     ArchiveRestore(u64),
     Fairness(Flood),
+    /// A registry of so many clients.
+    Fleet(u64),
 }
 
 impl Kind {
@@ -241,6 +247,7 @@ impl Workload {
             Kind::Fairness(flood) => {
                 fairness::run(flood, clients.0, server, identity, scale).await?.into()
             }
+            Kind::Fleet(count) => fleet::run(count, server, identity, options).await?.into(),
             Kind::ByConnections => {
                 return scaling::by_connections(server, identity, scale).await.map(all);
             }

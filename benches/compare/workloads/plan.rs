@@ -64,6 +64,7 @@ pub(crate) fn workloads(options: &Options) -> Vec<Workload> {
     plan.extend(large(options));
     plan.extend(features(options));
     plan.extend(floods());
+    plan.extend(fleets(options));
     plan
 }
 
@@ -126,6 +127,25 @@ fn floods() -> [Workload; 3] {
         flood("flood of ranges", 32, Flood::Ranges),
         flood("flood of watches", 10, Flood::Watches),
     ]
+}
+
+/// The service registries. Their program counts connections by handshakes, so it needs TLS.
+fn fleets(options: &Options) -> Vec<Workload> {
+    if options.fleet.is_none() || !options.tls {
+        return Vec::new();
+    }
+    let fleet = |&count: &u64| Workload {
+        set: Set::Fleet,
+        layout: Layout::Three,
+        once: true,
+        ..Workload::new(
+            &format!("registry of {} clients", grouped(count)),
+            0,
+            0,
+            Kind::Fleet(count),
+        )
+    };
+    options.scale.clients.iter().map(fleet).collect()
 }
 
 /// The stores of gigabytes.
