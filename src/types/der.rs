@@ -72,6 +72,23 @@ pub fn each(mut rest: &[u8]) -> impl Iterator<Item = (u8, &[u8])> {
     })
 }
 
+/// Consecutive DER elements as tag and content; `None` if any is malformed.
+pub fn all(mut rest: &[u8]) -> Option<Vec<(u8, &[u8])>> {
+    let mut elements = Vec::new();
+    while !rest.is_empty() {
+        let (tag, content, behind) = read(rest)?;
+        elements.push((tag, content));
+        rest = behind;
+    }
+    Some(elements)
+}
+
+/// The elements of a SEQUENCE; `None` if `bytes` hold anything else.
+pub fn sequence(bytes: &[u8]) -> Option<Vec<(u8, &[u8])>> {
+    let (SEQUENCE, content, []) = read(bytes)? else { return None };
+    all(content)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -5,6 +5,8 @@ use std::io;
 use rustls::{CertificateError, Error, OtherError};
 use x509_parser::asn1_rs::{FromDer, Oid};
 
+use super::chain::Refusal;
+
 const VERIFIED: &str = "have it signed with SHA-256, SHA-384 or SHA-512 by an RSA key or an ECDSA key on P-224, \
     P-256, P-384 or P-521, or by an Ed25519 key";
 
@@ -19,6 +21,9 @@ pub(crate) fn of_handshake(error: &io::Error) -> Option<String> {
 pub(crate) fn describe(problem: &CertificateError) -> Option<String> {
     use webpki::Error as WebpkiError;
     let CertificateError::Other(OtherError(inner)) = problem else { return None };
+    if let Some(refusal) = inner.downcast_ref::<Refusal>() {
+        return Some(format!("x509: {refusal}"));
+    }
     let text = match inner.downcast_ref::<WebpkiError>()? {
         WebpkiError::UnsupportedSignatureAlgorithmContext(context) => {
             &format!("{}; {VERIFIED}", unsupported(&context.signature_algorithm_id))
@@ -31,9 +36,6 @@ pub(crate) fn describe(problem: &CertificateError) -> Option<String> {
         }
         WebpkiError::PathLenConstraintViolated => {
             "too many intermediates for path length constraint"
-        }
-        WebpkiError::NameConstraintViolation => {
-            "a CA of its chain is not authorized to sign for its names"
         }
         WebpkiError::UnsupportedCriticalExtension => "unhandled critical extension",
         _ => return None,

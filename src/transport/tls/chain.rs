@@ -1,17 +1,22 @@
 //! Certificate path validation (RFC 5280, section 6) with the same outcome as Go's `crypto/x509`.
 //!
-//! webpki checks signatures, validity, key usage and constraints up to a trust anchor. It refuses
-//! some leaves that Go accepts: CA certificates, X.509 v1, and those with critical certificate
-//! policies. We give webpki a normalized copy of such a leaf, while the signature is still verified
-//! over the original bytes. webpki also ignores the validity, key usage and path length of the
-//! trust anchor, so we check those here.
+//! webpki builds the path, and checks signatures, validity and extended key usage. It refuses some
+//! certificates that Go accepts: CAs and X.509 v1 as leaves, critical extensions about policies, and
+//! most kinds of name constraints. We give it normalized copies, while signatures are still verified
+//! over the original bytes, and check name constraints and policies ourselves. We also check what
+//! webpki ignores: the key usage of CAs, and the validity and extensions of the trust anchor.
 
+mod extensions;
+mod name_constraints;
+mod normalized;
+mod policies;
+
+use std::cell::Cell;
 use std::sync::Arc;
 
 use rustls::client::danger::{ServerCertVerified, ServerCertVerifier};
 use rustls::pki_types::{
-    AlgorithmIdentifier, CertificateDer, InvalidSignature, ServerName,
-    SignatureVerificationAlgorithm, TrustAnchor, UnixTime,
+    CertificateDer, ServerName, SignatureVerificationAlgorithm, TrustAnchor, UnixTime,
 };
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{CertificateError, DistinguishedName, Error, OtherError};
@@ -23,9 +28,33 @@ use x509_parser::certificate::X509Certificate;
 use x509_parser::prelude::FromDer;
 use x509_parser::x509::X509Version;
 
+use self::extensions::Extensions;
+pub(crate) use self::normalized::Normalized;
+use self::normalized::{NormalizedChain, OriginalBytes, signed_part};
 use super::server_name;
 use super::verify::{NoVerification, delegate_signature_checks};
-use crate::types::der;
+
+/// Why the extensions in a path forbid it. The texts begin as Go's do.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Refusal {
+    #[error(
+        "a root or intermediate certificate is not authorized to sign for this name: {name} {why}"
+    )]
+    Name { name: String, why: &'static str },
+    #[error("unhandled critical extension {0} in a CA of its chain")]
+    Critical(String),
+    #[error(
+        "unhandled critical extension: critical name constraints may only cover DNS names, IP \
+         addresses, email addresses and URIs"
+    )]
+    CriticalNameConstraint,
+    #[error("too many names and name constraints in its chain")]
+    TooManyConstraints,
+    #[error("no valid chains built: a CA requires a certificate policy that the whole chain has")]
+    Policy,
+    #[error("malformed extension in a certificate of its chain")]
+    Malformed,
+}
 
 /// The extended key usage that a certificate must allow: `serverAuth` or `clientAuth`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -78,8 +107,7 @@ struct TrustedCa {
     der: CertificateDer<'static>,
     not_before: i64,
     not_after: i64,
-    /// Whether basic constraints and key usage allow signing certificates.
-    signs: bool,
+    is_ca: bool,
     path_length: Option<u32>,
     serves: bool,
     connects: bool,
@@ -95,12 +123,11 @@ impl TrustedCa {
             // a CA.
             None => parsed.version() != X509Version::V3,
         };
-        let usage = parsed.key_usage().ok().flatten();
         let purposes = parsed.extended_key_usage().ok().flatten().map(|found| found.value);
         Ok(Self {
             not_before: parsed.validity().not_before.timestamp(),
             not_after: parsed.validity().not_after.timestamp(),
-            signs: is_ca && usage.is_none_or(|usage| usage.value.key_cert_sign()),
+            is_ca,
             path_length: constraints.and_then(|constraints| constraints.path_len_constraint),
             serves: purposes.is_none_or(|purposes| purposes.any || purposes.server_auth),
             connects: purposes.is_none_or(|purposes| purposes.any || purposes.client_auth),
@@ -126,7 +153,7 @@ impl TrustedCa {
     }
 
     fn check_signs(&self, intermediates: usize) -> Result<(), webpki::Error> {
-        if !self.signs {
+        if !self.is_ca {
             return Err(webpki::Error::EndEntityUsedAsCa);
         }
         match self.path_length {
@@ -146,7 +173,7 @@ impl Roots {
         }
         let anchor = anchor_from_trusted_cert(der).map_err(|error| error.to_string())?.to_owned();
         self.cas.push(TrustedCa::read(der)?);
-        self.anchors.push(anchor);
+        self.anchors.push(TrustAnchor { name_constraints: None, ..anchor });
         Ok(())
     }
 
@@ -168,163 +195,77 @@ impl Roots {
         purpose: Purpose,
         known: &[&'static dyn SignatureVerificationAlgorithm],
     ) -> Result<(), Error> {
-        let normalized = NormalizedLeaf::of(leaf);
-        let end = EndEntityCert::try_from(&normalized.der).map_err(to_rustls_error)?;
+        let chain = NormalizedChain::of(leaf, intermediates);
+        let end = EndEntityCert::try_from(&chain.leaf.der).map_err(to_rustls_error)?;
         if let Some(trusted) = self.holds(leaf) {
             return trusted.check(time, purpose).map_err(to_rustls_error);
         }
         let signed: Vec<OriginalBytes<'_>> =
-            known.iter().map(|inner| OriginalBytes { inner: *inner, leaf: &normalized }).collect();
+            known.iter().map(|inner| OriginalBytes { inner: *inner, chain: &chain }).collect();
         let algorithms: Vec<&dyn SignatureVerificationAlgorithm> =
             signed.iter().map(|one| one as &dyn SignatureVerificationAlgorithm).collect();
-        let check_anchor = |path: &VerifiedPath<'_>| self.check_ca(path, time, purpose);
+        // webpki's errors cannot carry a refusal of ours, so it is kept beside them.
+        let refusal = Cell::new(None);
+        let check_path = |path: &VerifiedPath<'_>| {
+            self.check_any_ca(path.anchor(), |ca| {
+                ca.check(time, purpose)?;
+                ca.check_signs(path.intermediate_certificates().count())?;
+                let path = read_path(path, &chain, ca).ok_or(webpki::Error::BadDer)?;
+                if !path.iter().skip(1).all(Extensions::may_sign) {
+                    return Err(webpki::Error::EndEntityUsedAsCa);
+                }
+                check_extensions(&path).map_err(|reason| {
+                    refusal.set(Some(reason));
+                    webpki::Error::NameConstraintViolation
+                })
+            })
+        };
         end.verify_for_usage(
             &algorithms,
             &self.anchors,
-            intermediates,
+            &chain.intermediates(),
             time,
             purpose,
             None,
-            Some(&check_anchor),
+            Some(&check_path),
         )
         .map(|_| ())
-        .map_err(to_rustls_error)
+        .map_err(|error| match refusal.take() {
+            Some(reason) => CertificateError::Other(OtherError(Arc::new(reason))).into(),
+            None => to_rustls_error(error),
+        })
     }
 
-    /// Checks the trust anchor of a path. A renewed CA may be trusted through several certificates;
-    /// one valid one is enough.
-    fn check_ca(
+    /// A renewed CA may be trusted through several certificates; one that passes is enough.
+    fn check_any_ca(
         &self,
-        path: &VerifiedPath<'_>,
-        time: UnixTime,
-        purpose: Purpose,
+        anchor: &TrustAnchor<'_>,
+        check: impl Fn(&TrustedCa) -> Result<(), webpki::Error>,
     ) -> Result<(), webpki::Error> {
-        let intermediates = path.intermediate_certificates().count();
         let mut verdict = Err(webpki::Error::UnknownIssuer);
-        for (anchor, ca) in self.anchors.iter().zip(&self.cas) {
-            if anchor == path.anchor() {
-                verdict = ca.check(time, purpose).and_then(|()| ca.check_signs(intermediates));
-                if verdict.is_ok() {
-                    break;
-                }
-            }
+        for (_, ca) in self.anchors.iter().zip(&self.cas).filter(|(own, _)| *own == anchor) {
+            verdict = verdict.or_else(|_| check(ca));
         }
         verdict
     }
 }
 
-/// A leaf certificate in a form that webpki accepts.
-pub(crate) struct NormalizedLeaf<'a> {
-    /// The leaf certificate's DER: the original, unless it had to be normalized for webpki.
-    pub(crate) der: CertificateDer<'a>,
-    /// If the leaf was normalized: its normalized and its original `tbsCertificate`.
-    changed: Option<(Vec<u8>, &'a [u8])>,
+/// The original extensions of each certificate of a path, from the leaf to the trusted CA.
+fn read_path<'a>(
+    path: &VerifiedPath<'_>,
+    chain: &NormalizedChain<'a>,
+    trusted: &'a TrustedCa,
+) -> Option<Vec<Extensions<'a>>> {
+    let intermediates = path.intermediate_certificates().map(|ca| ca.der());
+    let copies = std::iter::once(path.end_entity().der()).chain(intermediates);
+    let originals = copies.map(|copy| chain.original(signed_part(&copy)?));
+    originals.chain([signed_part(&trusted.der)]).map(|signed| Extensions::read(signed?)).collect()
 }
 
-impl<'a> NormalizedLeaf<'a> {
-    pub(crate) fn of(certificate: &'a CertificateDer<'_>) -> Self {
-        match rewritten(certificate) {
-            Some((der, normalized, signed)) => {
-                Self { der: der.into(), changed: Some((normalized, signed)) }
-            }
-            None => Self { der: CertificateDer::from(&**certificate), changed: None },
-        }
-    }
-}
-
-/// Re-encodes a certificate as v3 without the fields that webpki refuses in a leaf. Returns the new
-/// certificate, its `tbsCertificate` and the original one; `None` if nothing changes or the input
-/// is malformed.
-fn rewritten(certificate: &[u8]) -> Option<(Vec<u8>, Vec<u8>, &[u8])> {
-    const VERSION: u8 = 0xa0;
-    const VERSION_3: &[u8] = &[2, 1, 2];
-    const EXTENSIONS: u8 = 0xa3;
-    /// The tags of `issuerUniqueID` and `subjectUniqueID`, which Go ignores.
-    const IDENTIFIERS: [u8; 4] = [0x81, 0x82, 0xa1, 0xa2];
-    let (_, content, _) = der::read(certificate)?;
-    let (_, fields, behind) = der::read(content)?;
-    let (signed, behind) = content.split_at_checked(content.len() - behind.len())?;
-    let mut inner = Vec::with_capacity(signed.len() + 8);
-    der::write(&mut inner, VERSION, VERSION_3);
-    let mut is_changed = true;
-    for (tag, field) in der::each(fields) {
-        match tag {
-            VERSION if field == VERSION_3 => is_changed = false,
-            VERSION => {}
-            tag if IDENTIFIERS.contains(&tag) => is_changed = true,
-            EXTENSIONS => {
-                let (_, extensions, _) = der::read(field)?;
-                let kept: Vec<_> =
-                    der::each(extensions).filter(|(_, extension)| !is_refused(extension)).collect();
-                is_changed |= kept.len() < der::each(extensions).count();
-                let mut list = Vec::with_capacity(extensions.len());
-                kept.iter().for_each(|(tag, extension)| der::write(&mut list, *tag, extension));
-                let mut whole = Vec::with_capacity(list.len() + 8);
-                der::write(&mut whole, der::SEQUENCE, &list);
-                der::write(&mut inner, EXTENSIONS, &whole);
-            }
-            _ => der::write(&mut inner, tag, field),
-        }
-    }
-    if !is_changed {
-        return None;
-    }
-    let mut normalized = Vec::with_capacity(inner.len() + 8);
-    der::write(&mut normalized, der::SEQUENCE, &inner);
-    let mut whole = Vec::with_capacity(normalized.len() + behind.len() + 8);
-    der::write(&mut whole, der::SEQUENCE, &[normalized.as_slice(), behind].concat());
-    Some((whole, normalized, signed))
-}
-
-/// Whether webpki refuses a leaf with this extension although Go accepts it: non-empty basic
-/// constraints, or critical certificate policies.
-fn is_refused(extension: &[u8]) -> bool {
-    const CONSTRAINTS: &[u8] = &[0x55, 0x1d, 19];
-    const POLICIES: &[u8] = &[0x55, 0x1d, 32];
-    const NONE: &[u8] = &[der::SEQUENCE, 0];
-    let mut parts = der::each(extension);
-    let (kind, rest) = (parts.next(), parts.collect::<Vec<_>>());
-    match kind {
-        Some((_, CONSTRAINTS)) => rest.last().is_some_and(|(_, value)| *value != NONE),
-        Some((_, POLICIES)) => rest.len() > 1,
-        _ => false,
-    }
-}
-
-/// A signature algorithm that verifies the original `tbsCertificate` when webpki passes the
-/// normalized one.
-struct OriginalBytes<'a> {
-    inner: &'static dyn SignatureVerificationAlgorithm,
-    leaf: &'a NormalizedLeaf<'a>,
-}
-
-impl std::fmt::Debug for OriginalBytes<'_> {
-    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        self.inner.fmt(out)
-    }
-}
-
-impl SignatureVerificationAlgorithm for OriginalBytes<'_> {
-    fn verify_signature(
-        &self,
-        public_key: &[u8],
-        message: &[u8],
-        signature: &[u8],
-    ) -> Result<(), InvalidSignature> {
-        let message = match &self.leaf.changed {
-            Some((normalized, signed)) if message == normalized.as_slice() => *signed,
-            _ => message,
-        };
-        self.inner.verify_signature(public_key, message, signature)
-    }
-
-    fn public_key_alg_id(&self) -> AlgorithmIdentifier {
-        self.inner.public_key_alg_id()
-    }
-
-    fn signature_alg_id(&self) -> AlgorithmIdentifier {
-        self.inner.signature_alg_id()
-    }
+fn check_extensions(path: &[Extensions<'_>]) -> Result<(), Refusal> {
+    path.iter().try_for_each(Extensions::check_critical)?;
+    name_constraints::check(path)?;
+    policies::check(path)
 }
 
 /// Converts a webpki error to the rustls error by which callers classify failures.

@@ -13,7 +13,7 @@ use rustls::version::TLS13;
 use rustls::{ClientConfig, ConfigBuilder, ServerConfig, SupportedProtocolVersion, WantsVerifier};
 use zeroize::Zeroize;
 
-use super::chain::{ChainVerifier, NormalizedLeaf, Roots};
+use super::chain::{ChainVerifier, Normalized, Roots};
 use super::crl::{self, RevocationList, Revocations, Signed};
 use super::file_expiry;
 use super::file_expiry::Expiry;
@@ -313,7 +313,7 @@ fn load_pair(
                 .to_owned(),
     })?;
     if let Some(leaf) = chain.first() {
-        let normalized = NormalizedLeaf::of(leaf);
+        let normalized = Normalized::leaf(leaf);
         let parsed = ParsedCertificate::try_from(&normalized.der)
             .map_err(|error| content(format!("certificate not usable: {error}")))?;
         let of_certificate = parsed.subject_public_key_info();

@@ -23,7 +23,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-use super::chain::NormalizedLeaf;
+use super::chain::Normalized;
 use super::provider::HYBRID;
 use crate::transport::socket::stream::Prefixed;
 use crate::types::certificate::CertificateInfo;
@@ -252,7 +252,7 @@ pub(crate) fn is_for(certificate: &CertificateDer<'_>, host: &str) -> Result<boo
 }
 
 fn check_usual(certificate: &CertificateDer<'_>, name: &ServerName<'_>) -> Result<(), Error> {
-    let rewritten = NormalizedLeaf::of(certificate);
+    let rewritten = Normalized::leaf(certificate);
     let verdict = verify_server_name(&ParsedCertificate::try_from(&rewritten.der)?, name);
     match name {
         ServerName::DnsName(host) if verdict.is_err() => {

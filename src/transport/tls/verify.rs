@@ -12,7 +12,7 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
 
-use super::chain::NormalizedLeaf;
+use super::chain::Normalized;
 use super::server_name::{is_for, original};
 use crate::types::certificate::{CertificateInfo, without_leading_zeros};
 use crate::types::hex::hex;
@@ -257,7 +257,7 @@ impl ServerCertVerifier for NoVerification {
         let algorithms = &self.0.signature_verification_algorithms;
         verify_tls12_signature(
             &original(message),
-            &NormalizedLeaf::of(certificate).der,
+            &Normalized::leaf(certificate).der,
             signature,
             algorithms,
         )
@@ -270,7 +270,7 @@ impl ServerCertVerifier for NoVerification {
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
         let algorithms = &self.0.signature_verification_algorithms;
-        verify_tls13_signature(message, &NormalizedLeaf::of(certificate).der, signature, algorithms)
+        verify_tls13_signature(message, &Normalized::leaf(certificate).der, signature, algorithms)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {

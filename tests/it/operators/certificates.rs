@@ -2,4 +2,5 @@
 //! with authentication.
 
 mod algorithms;
+mod constraints;
 mod wildcards;

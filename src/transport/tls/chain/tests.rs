@@ -11,6 +11,7 @@ use time::OffsetDateTime;
 use super::*;
 use crate::config::TlsLimits;
 use crate::transport::tls::provider;
+use crate::types::der;
 
 const NOW: i64 = 1_800_000_000;
 const DAY: i64 = 86_400;
@@ -132,6 +133,24 @@ fn a_leaf_may_be_a_ca_or_x509_v1_if_its_signature_is_valid() {
         let name = changed.windows(4).position(|window| window == b"leaf").unwrap();
         changed[name] = b'L';
         assert!(verify(&[&root.der], &[&changed.into()], Client).is_err());
+    }
+}
+
+#[test]
+fn a_copy_of_a_ca_without_its_constraints_does_not_lift_them() {
+    let root = Signer::new("root", |_| {});
+    let middle = root.below("middle", |params| {
+        params.name_constraints = Some(rcgen::NameConstraints {
+            permitted_subtrees: vec![rcgen::GeneralSubtree::DnsName("corp.test".to_owned())],
+            excluded_subtrees: Vec::new(),
+        });
+    });
+    let outside = middle.leaf(|_| {});
+    let chain = NormalizedChain::of(&outside, std::slice::from_ref(&middle.der));
+    let copy = chain.intermediates().remove(0).into_owned();
+    assert_ne!(copy, middle.der);
+    for [first, second] in [[&copy, &middle.der], [&middle.der, &copy], [&copy, &copy]] {
+        assert!(verify(&[&root.der], &[&outside, first, second], Client).is_err());
     }
 }
 

@@ -45,7 +45,7 @@ sign bad P-256 sha224 -sha224
 sign bad rsa2048 salt "-sha256 $pss:20"
 "#;
 
-fn shell(home: &Path, script: &str) -> String {
+pub(super) fn shell(home: &Path, script: &str) -> String {
     let script = format!("set -e\nexec 2>&1\n{script}");
     let ran = Command::new("sh").args(["-c", &script]).current_dir(home).output().unwrap();
     let printed = String::from_utf8_lossy(&ran.stdout).into_owned();
@@ -110,7 +110,7 @@ fn start(kind: &Kind, home: &Path) -> Server {
 }
 
 /// Whether the server serves a client with these options of `openssl s_client`.
-fn serves(server: &Server, home: &Path, options: &str) -> bool {
+pub(super) fn serves(server: &Server, home: &Path, options: &str) -> bool {
     let script = format!(
         "printf 'GET /version HTTP/1.1\\r\\nHost: a\\r\\nConnection: close\\r\\n\\r\\n' |
          openssl s_client -connect {} -ign_eof -cipher DEFAULT@SECLEVEL=0 {options} || true",
