@@ -97,6 +97,7 @@ struct Inner {
     election: Duration,
     renewed: IntCounter,
     expired: IntCounter,
+    expired_keys: IntCounter,
     audit: Option<AuditLog>,
 }
 
@@ -126,6 +127,8 @@ impl Lessor {
             renewed: registry.counter("etcd_debugging_lease_renewed_total", "Renewals of leases."),
             expired: registry
                 .counter("etcd_debugging_server_lease_expired_total", "Expired leases."),
+            expired_keys: registry
+                .counter("etcd_debugging_store_expires_total", "Keys of expired leases."),
         };
         let inner = Arc::new(inner);
         inner.catch_up();

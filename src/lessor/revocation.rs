@@ -134,6 +134,8 @@ impl Inner {
 
     async fn revoke(&self, ids: &[LeaseId], term: u64) -> Result<(), RevokeFailed> {
         self.expired.inc_by(ids.len() as u64);
+        let keys = ids.iter().map(|id| self.reader.lease_table().key_count(*id) as u64).sum();
+        self.expired_keys.inc_by(keys);
         let mut proposals = Vec::with_capacity(ids.len());
         for id in ids {
             let request = LeaseRevokeRequest { id: id.0 };

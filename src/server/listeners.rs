@@ -310,7 +310,7 @@ fn router(backend: &Arc<Backend>, config: &Config, grpc: &Grpc) -> Router {
     let mut more = if config.member.enable_v2 {
         v2::counted(v2::router(backend), backend)
     } else {
-        v2::switched_off()
+        v2::switched_off(backend)
     };
     if config.member.enable_grpc_gateway {
         let max_streams = config.member.max_concurrent_streams;

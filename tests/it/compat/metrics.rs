@@ -23,7 +23,6 @@ use crate::support::wait::{LIMIT, eventually, within};
 const ABSENT: &[(&str, &str)] = &[
     ("etcd_debugging_disk_backend_commit_", "phases of a commit in etcd's database file"),
     ("etcd_debugging_snap_save_marshalling_", "a snapshot of the log is a mark, not a document"),
-    ("etcd_debugging_store_", "the store of API version 2"),
     ("etcd_grpc_proxy_", "of the gRPC proxy, not of a member"),
     ("etcd_mvcc_db_open_read_transactions", "a read opens no transaction in the store"),
     ("etcd_server_go_version", "there is no Go in it"),

@@ -56,3 +56,24 @@ async fn a_leader_counts_its_followers_and_a_member_its_requests() {
     assert!(counts["success"].as_u64() > Some(0), "{led}");
     assert_eq!(request(&follower, "GET", "/v2/stats/leader").status, 403);
 }
+
+#[test]
+fn the_metrics_of_the_v2_store_always_exist_and_count() {
+    const SERIES: [&str; 6] = [
+        "reads_total{action=\"get\"}",
+        "reads_total{action=\"getRecursive\"}",
+        "writes_total{action=\"set\"}",
+        "expires_total",
+        "watch_requests_total",
+        "watchers",
+    ];
+    let values =
+        |server: &Server| SERIES.map(|name| server.metric(&format!("etcd_debugging_store_{name}")));
+    assert_eq!(values(&Server::start(&Kind::Ours)), [0.0; 6]);
+    let server = Server::start_with(&Kind::Ours, "http", &["--enable-v2"]);
+    send_form(server.address(), "PUT", "/v2/keys/a", "value=1&ttl=1");
+    for path in ["a", "missing", "?recursive=true", "a?wait=true&waitIndex=1"] {
+        get(server.address(), &format!("/v2/keys/{path}"));
+    }
+    eventually("the expiry", || (values(&server) == [2.0, 1.0, 1.0, 1.0, 1.0, 0.0]).then_some(()));
+}

@@ -14,6 +14,7 @@ mod event;
 mod form;
 mod history;
 mod members;
+mod metrics;
 mod path;
 mod rate_limit;
 mod read;
@@ -63,8 +64,9 @@ pub fn discovery(backend: &Arc<Backend>) -> Router {
     discovery::router(&Store::new(Arc::clone(backend))).merge(discovery::welcome())
 }
 
-/// The `/v2` routes without `--enable-v2`: a 404 that names the flag.
-pub fn switched_off() -> Router {
+/// The `/v2` routes without `--enable-v2`: a 404 that names the flag. The metrics stay at 0.
+pub fn switched_off(backend: &Backend) -> Router {
+    metrics::Metrics::register(&backend.registry);
     let handler = || async {
         let text = "404 page not found: API version 2 is served with --enable-v2\n";
         respond::text(StatusCode::NOT_FOUND, text)

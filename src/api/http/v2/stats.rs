@@ -1,7 +1,6 @@
 //! `/v2/stats`: this member, its followers, and counts of v2 requests.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use axum::Router;
@@ -14,9 +13,11 @@ use serde_json::{Map, json};
 
 use super::event::moment;
 use super::form::Form;
+use super::metrics::Metrics;
 use super::store::Store;
 use crate::api::http::respond;
 use crate::consensus::PeerStatistics;
+use crate::telemetry::metrics::Registry;
 use crate::types::clock::unix_time;
 use crate::types::go_formats;
 
@@ -28,13 +29,16 @@ pub(super) struct Stats {
     started: Duration,
     /// Request counts by operation and success.
     requests: Mutex<BTreeMap<(&'static str, bool), u64>>,
-    /// Each v2 long poll holds a clone of this `Arc`, so its reference count counts the watchers.
-    pub(super) polls: Arc<()>,
+    pub(super) metrics: Metrics,
 }
 
 impl Stats {
-    pub(super) fn new() -> Self {
-        Self { started: unix_time(), requests: Mutex::default(), polls: Arc::default() }
+    pub(super) fn new(registry: &Registry) -> Self {
+        Self {
+            started: unix_time(),
+            requests: Mutex::default(),
+            metrics: Metrics::register(registry),
+        }
     }
 
     pub(super) fn count(&self, method: &Method, form: &Form, succeeded: bool) {
@@ -48,6 +52,7 @@ impl Stats {
             (&Method::PUT | &Method::POST, _) => "create",
             _ => "gets",
         };
+        self.metrics.count(operation, form.recursive);
         *self.requests.lock().entry((operation, succeeded)).or_default() += 1;
     }
 }
@@ -106,7 +111,7 @@ async fn leader(State(Store { backend, .. }): State<Store>) -> Response {
 
 async fn requests(State(Store { backend, stats, .. }): State<Store>) -> Response {
     let mut counters = BTreeMap::from([
-        ("watchers".to_owned(), Arc::strong_count(&stats.polls) as u64 - 1),
+        ("watchers".to_owned(), stats.metrics.watchers()),
         ("expireCount".to_owned(), backend.lessor.expired()),
     ]);
     let requests = stats.requests.lock();

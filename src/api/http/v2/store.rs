@@ -48,7 +48,8 @@ pub(super) struct Lookup {
 
 impl Store {
     pub(super) fn new(backend: Arc<Backend>) -> Self {
-        Self { backend, stats: Arc::new(Stats::new()), recent: Arc::default() }
+        let stats = Arc::new(Stats::new(&backend.registry));
+        Self { backend, stats, recent: Arc::default() }
     }
 
     pub(super) fn revision(&self) -> i64 {

@@ -2,7 +2,6 @@
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
-use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::{Body, Bytes};
@@ -12,6 +11,7 @@ use futures::stream;
 use super::error::{Code, V2Error};
 use super::event::{Event, IMPLIED, REFRESH, Stored};
 use super::form::Form;
+use super::metrics::CountedWatcher;
 use super::path::{Path, is_hidden};
 use super::store::Store;
 use crate::proto::etcdserverpb::{WatchCreateRequest, WatchResponse};
@@ -40,7 +40,7 @@ struct Poll {
     /// Detects an HTTP/1.1 client's disconnect, which would otherwise go unnoticed until the next
     /// event.
     _disconnect: Option<DisconnectGuard>,
-    _counted: Arc<()>,
+    _counted: CountedWatcher,
 }
 
 /// Sends the headers at once and events in the body. Fails if `waitIndex` is older than the
@@ -81,7 +81,7 @@ pub(super) fn wait(
         goes_on: form.stream,
         is_done: false,
         _disconnect: departure.map(Departure::heed),
-        _counted: Arc::clone(&store.stats.polls),
+        _counted: store.stats.metrics.count_watcher(),
     };
     let mut response = Response::new(Body::from_stream(stream::unfold(poll, next)));
     store.describe(response.headers_mut(), now);
