@@ -46,7 +46,7 @@ async fn resolve_one(url: &Url) -> Result<String, String> {
     }
     let lookup = async {
         loop {
-            match tokio::net::lookup_host(&url.authority).await {
+            match tokio::net::lookup_host(url.address()).await {
                 Ok(found) => return first(found),
                 Err(error) => {
                     tracing::warn!(url = %url, %error, "failed to resolve URL Host");

@@ -2,7 +2,7 @@
 
 use http::Uri;
 
-use crate::types::url::{Scheme, Url};
+use crate::types::url::{Scheme, Url, socket_address};
 
 use super::ClientError;
 
@@ -72,9 +72,8 @@ fn parse(text: &str, prefer_tls: bool) -> Result<Endpoint, ClientError> {
 /// Normalises `host:port` as Go's `net.Dial` does: an empty host is localhost, any host may be in
 /// brackets, and the port may be a service name.
 fn dialled(address: &str) -> String {
-    let Some((host, port)) = address.rsplit_once(':') else { return address.to_owned() };
-    let inner = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
-    let host = inner.filter(|inner| !inner.contains(':')).unwrap_or(host);
+    let address = socket_address(address);
+    let Some((host, port)) = address.rsplit_once(':') else { return address };
     let host = if host.is_empty() { "localhost" } else { host };
     let is_name = port.starts_with(|first: char| first.is_ascii_alphabetic());
     let services = is_name.then(|| std::fs::read_to_string("/etc/services").ok()).flatten();

@@ -165,13 +165,17 @@ fn feature_gates_are_listed_with_their_stage() {
         let on = gates.into_iter().filter(|gate| gate.on);
         on.map(|gate| (gate.name, gate.stage)).collect::<Vec<_>>()
     };
-    let default = [("TxnModeWriteWithSharedBuffer", "BETA"), ("FastLeaseKeepAlive", "BETA")];
+    let default = [
+        ("TxnModeWriteWithSharedBuffer", "BETA"),
+        ("FastLeaseKeepAlive", "BETA"),
+        ("NonBlockingDefrag", "BETA"),
+    ];
     assert_eq!(on(&[]), default);
     let one = on(&["--experimental-compact-hash-check-enabled"]);
-    assert!(one.contains(&("CompactHashCheck", "ALPHA")) && one.len() == 3, "{one:?}");
+    assert!(one.contains(&("CompactHashCheck", "ALPHA")) && one.len() == 4, "{one:?}");
     assert_eq!(on(&["--feature-gates=AllBeta=false"]), []);
     let beta = on(&["--feature-gates=AllBeta=true,FastLeaseKeepAlive=false"]);
-    assert_eq!(beta, [("AllBeta", "BETA"), default[0]]);
+    assert_eq!(beta, [("AllBeta", "BETA"), default[0], default[2]]);
 }
 
 #[test]
@@ -409,10 +413,15 @@ fn every_feature_gate_is_accepted_and_those_that_only_tune_are_named_in_a_warnin
     let loaded = run(&["--feature-gates=AllAlpha=true,AllBeta=false"], &[]).unwrap();
     let features = loaded.config.features;
     assert!(features.priority_request && features.set_member_local_addr);
-    assert_eq!(features.gates.len(), 11);
+    assert_eq!(features.gates.len(), 12);
     assert!(features.gates.iter().all(|gate| gate.on == (gate.stage == "ALPHA")));
     let warned: Vec<_> = loaded.warnings.iter().filter_map(|line| line.split(' ').next()).collect();
-    let tuning = ["StopGRPCServiceOnDefrag", "TxnModeWriteWithSharedBuffer", "FastLeaseKeepAlive"];
+    let tuning = [
+        "StopGRPCServiceOnDefrag",
+        "TxnModeWriteWithSharedBuffer",
+        "FastLeaseKeepAlive",
+        "NonBlockingDefrag",
+    ];
     assert_eq!(warned, [&["LeaseCheckpointPersist"][..], &tuning].concat());
 }
 

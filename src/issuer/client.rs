@@ -260,7 +260,7 @@ impl IssuerAddress {
                 (std::net::Ipv4Addr::UNSPECIFIED, 0).into()
             };
             let socket = UdpSocket::bind(any).ok()?;
-            socket.connect(&url.authority).ok()?;
+            socket.connect(url.address()).ok()?;
             Some(socket.local_addr().ok()?.ip())
         })
     }

@@ -102,6 +102,12 @@ impl Url {
         host.trim_start_matches('[').trim_end_matches(']')
     }
 
+    /// `host:port` of a TCP URL for resolving, binding and dialling. The URL keeps its own
+    /// spelling, because member IDs are derived from it.
+    pub fn address(&self) -> String {
+        socket_address(&self.authority)
+    }
+
     /// Whether the URL is local to this machine: a Unix socket or a loopback address.
     pub fn is_local(&self) -> bool {
         let host = self.host();
@@ -112,6 +118,15 @@ impl Url {
 
     pub fn port(&self) -> Option<u16> {
         self.authority.rsplit_once(':').and_then(|(_, port)| port.parse().ok())
+    }
+}
+
+/// Removes the brackets from the host of `host:port` unless it is an IPv6 address. Go allows them
+/// around any host, and templates write `[$(POD_IP)]:2379` to suit both address families.
+pub fn socket_address(address: &str) -> String {
+    match address.strip_prefix('[').and_then(|rest| rest.rsplit_once("]:")) {
+        Some((host, port)) if !host.contains(':') => format!("{host}:{port}"),
+        _ => address.to_owned(),
     }
 }
 

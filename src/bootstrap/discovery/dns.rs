@@ -89,7 +89,7 @@ async fn resolved(urls: impl IntoIterator<Item = Url>) -> Vec<Target> {
 async fn target(url: Url) -> Option<Target> {
     let found = async {
         loop {
-            match tokio::net::lookup_host(&url.authority).await {
+            match tokio::net::lookup_host(url.address()).await {
                 Ok(found) => return found.collect(),
                 Err(error) => {
                     tracing::warn!(target = url.authority, %error, "failed to resolve during SRV discovery");

@@ -55,7 +55,7 @@ fn is_local(url: &Url) -> bool {
 /// Whether one of the URLs resolves to an address of this machine, tested by binding to it.
 async fn is_own_address(urls: &[Url]) -> bool {
     for url in urls {
-        let found = tokio::net::lookup_host(&url.authority).await;
+        let found = tokio::net::lookup_host(url.address()).await;
         let listens = |address: SocketAddr| UdpSocket::bind((address.ip(), 0)).is_ok();
         if found.is_ok_and(|mut found| found.any(listens)) {
             return true;

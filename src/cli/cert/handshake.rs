@@ -92,7 +92,7 @@ impl Prober {
     }
 
     async fn connect(&self, url: &Url) -> io::Result<TcpStream> {
-        let connecting = tokio::time::timeout(self.timeout, TcpStream::connect(&url.authority));
+        let connecting = tokio::time::timeout(self.timeout, TcpStream::connect(url.address()));
         connecting.await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
     }
 }

@@ -23,7 +23,7 @@ use crate::systemd::Notifier;
 use crate::tasks::{Stage, Supervisor};
 use crate::telemetry::logging;
 use crate::transport::{Material, dial_as};
-use crate::types::url::{Scheme, Url};
+use crate::types::url::{Scheme, Url, socket_address};
 
 flags! { FLAGS + [HELP];
     DISCOVERY_SRV: String = "discovery-srv", "domain whose SRV records name the endpoints";
@@ -84,7 +84,7 @@ fn start(values: &Values) -> Result<(), String> {
 
 async fn serve(values: &Values) -> Result<(), String> {
     open_file_limit::raise_limit();
-    let listen = values.text(&LISTEN_ADDR);
+    let listen = &socket_address(values.text(&LISTEN_ADDR));
     let endpoints = endpoints(values).await?;
     let own =
         resolve(listen).await.map_err(|error| format!("failed to resolve listen host: {error}"))?;
@@ -147,7 +147,7 @@ async fn endpoints(values: &Values) -> Result<Vec<Remote>, String> {
     let remotes = endpoints.iter().filter(|endpoint| !endpoint.is_empty()).map(|endpoint| {
         let address = endpoint.split_once("://").map_or(endpoint.as_str(), |(_, address)| address);
         let url = Url::parse(&format!("http://{}", address.trim_end_matches('/')));
-        url.map(|url| Remote::new(url.authority, 0, 0))
+        url.map(|url| Remote::new(url.address(), 0, 0))
             .map_err(|error| format!("error parsing endpoint {endpoint:?}: {error}"))
     });
     remotes.collect()

@@ -41,6 +41,7 @@ pub(super) const UNADVERTISED: &str =
 
 /// Runs all checks, in etcd's order.
 pub(super) fn check(stack: &Stack, config: &Config, found: &mut Diagnostics) {
+    unused_initial_cluster(config, found);
     logs(stack, config, found);
     audit(config, found);
     listeners::check(stack, config, found);
@@ -239,6 +240,18 @@ fn discovery(stack: &Stack, found: &mut Diagnostics) {
     }
     if endpoints.iter().any(|endpoint| endpoint.trim().is_empty()) {
         found.error("--discovery-endpoints must not contain empty endpoints");
+    }
+}
+
+/// Warns of a malformed `--initial-cluster` that was tolerated because the member has data.
+fn unused_initial_cluster(config: &Config, found: &mut Diagnostics) {
+    if found.errors.is_empty()
+        && let Err(error) = super::initial_members(&config.cluster.initial_cluster)
+    {
+        found.warn(format!(
+            "--initial-cluster is not a list of NAME=URL, so this member starts only as long as it \
+             has data ({error})"
+        ));
     }
 }
 

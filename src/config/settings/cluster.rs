@@ -64,9 +64,11 @@ impl Cluster {
         Self::INITIAL_CLUSTER.is_set(stack) && !Self::INITIAL_CLUSTER.is_derived(stack)
     }
 
+    /// Parses `--initial-cluster`. As in etcd, a member with data starts whatever it says.
     pub(super) fn with_members(
         mut self,
         discovery: Discovery,
+        has_data: impl Fn() -> bool,
         stack: &Stack,
         errors: &mut Vec<String>,
     ) -> Self {
@@ -77,6 +79,7 @@ impl Cluster {
         self.discovery = discovery;
         match initial_cluster::members(&self.initial_cluster) {
             Ok(members) => self.initial_members = members,
+            Err(_) if has_data() => {}
             Err(error) => {
                 let name = Member::NAME.get(stack);
                 errors.push(match name.chars().find(|letter| [',', '='].contains(letter)) {

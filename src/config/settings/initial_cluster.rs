@@ -41,6 +41,8 @@ impl Config {
     /// Checks that the initial cluster includes this member and has no URL twice. This applies only
     /// to a member without data.
     pub fn check_initial_members(&self) -> Result<(), String> {
+        // Loading tolerates a malformed list if `member/` exists, but that may hold no data.
+        members(&self.cluster.initial_cluster)?;
         self.own_initial_urls()?;
         let mut distinct = HashSet::new();
         let mut all = self.cluster.initial_members.iter().flat_map(|(_, urls)| urls);

@@ -106,7 +106,11 @@ impl Config {
         member.data_dir_follows = Member::DATA_DIR.is_derived(stack);
         let discovery = DiscoveryFlags::extract(stack, errors);
         let proxying = Proxying::extract(stack, errors).with_fallback_for(&discovery, stack);
-        let cluster = Cluster::extract(stack, errors).with_members(discovery.into(), stack, errors);
+        let has_data = || {
+            proxying.mode == discovery::ProxyMode::Off && member.data_dir.join("member").is_dir()
+        };
+        let cluster =
+            Cluster::extract(stack, errors).with_members(discovery.into(), has_data, stack, errors);
         let tls = TlsLimits::extract(stack, errors);
         let log = Log::extract(stack, errors).with_resolved_outputs(errors);
         let mut compaction = AutoCompaction::extract(stack, errors);

@@ -40,6 +40,8 @@ pub(super) const SETTINGS: &[Setting] = &[
         .no_effect("reads never copy a buffer here"),
     Setting::new("FastLeaseKeepAlive", Kind::Gate(Stage::Beta), "true")
         .no_effect("renewals never wait for the log here"),
+    Setting::new("NonBlockingDefrag", Kind::Gate(Stage::Beta), "true")
+        .no_effect("defragmentation never blocks here"),
     removed("cluster-active-size"),
     removed("cluster-remove-delay"),
     removed("cluster-sync-interval"),

@@ -137,7 +137,7 @@ async fn connect(
     } else {
         let to_error =
             |source| DialError::Connect { network: "tcp", address: address.clone(), source };
-        let stream = connect_tcp(&address, local).await.map_err(to_error)?;
+        let stream = connect_tcp(&url.address(), local).await.map_err(to_error)?;
         stream.set_nodelay(true).map_err(to_error)?;
         Box::new(stream)
     };

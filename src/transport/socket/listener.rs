@@ -158,7 +158,7 @@ fn taken(url: &Url, open: Open) -> Result<Bound, BindError> {
 }
 
 async fn bind_tcp(url: &Url, options: BindOptions) -> Result<TcpListener, BindError> {
-    let address = url.authority.clone();
+    let address = url.address();
     // Go listens on every address when the host is left out.
     let name = if url.host().is_empty() { format!("0.0.0.0{address}") } else { address.clone() };
     let found = tokio::net::lookup_host(name).await;

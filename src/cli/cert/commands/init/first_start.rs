@@ -27,7 +27,8 @@ pub(in crate::cli::cert) fn run(args: &Args, context: &Context) -> Result<Report
     let dir_name = layout.dir().display().to_string();
     // If each member created its own CA, the members could never trust each other.
     let cluster = &config.cluster;
-    let is_alone = cluster.initial_members.len() < 2;
+    let is_alone = config::initial_members(&cluster.initial_cluster)
+        .map_or(!cluster.initial_cluster.contains(','), |members| members.len() < 2);
     if !is_alone || cluster.initial_cluster_state == ClusterState::Existing {
         return Err(CommandError::Failed(format!(
             "this member has others, and {dir_name} has no certificates of their CA: make them \

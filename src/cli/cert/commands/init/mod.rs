@@ -334,6 +334,9 @@ fn url_flags(config: &Config) -> Vec<String> {
 }
 
 fn initial_cluster(config: &Config) -> String {
+    if config.cluster.initial_members.is_empty() {
+        return config.cluster.initial_cluster.clone();
+    }
     let members = config.cluster.initial_members.iter();
     let members = members
         .flat_map(|(name, urls)| urls.iter().map(move |url| format!("{name}={}", secure(url))));
