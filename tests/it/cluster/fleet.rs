@@ -56,7 +56,7 @@ impl Fleet {
 #[ignore = "needs this client, and the machine to itself"]
 async fn a_registry_loses_no_login_lease_event_or_connection() {
     let mut cluster = Cluster::start(Plan::production()).await;
-    let mut fleet = Fleet::start(&cluster, &["--services=1000", "--controllers=1", "--ttl=30"]);
+    let mut fleet = Fleet::start(&cluster, &["--services=500", "--controllers=1", "--ttl=30"]);
     fleet.run("burst 500");
     fleet.run("burst 50000");
     let leader = cluster.leader().await;

@@ -21,7 +21,8 @@ type client struct {
 	handshakes atomic.Int64
 }
 
-func (c *client) connect(urls []string, shared *tls.Config) (err error) {
+func connect(urls []string, shared *tls.Config) (c *client, err error) {
+	c = &client{}
 	config := shared.Clone()
 	config.VerifyConnection = func(tls.ConnectionState) error {
 		c.handshakes.Add(1)
@@ -36,22 +37,26 @@ func (c *client) connect(urls []string, shared *tls.Config) (err error) {
 		Password:    password,
 		Logger:      zap.NewNop(),
 	})
-	return err
+	return c, err
 }
 
-// Repeats a request that failed because of an election or a dead member. A refusal is final.
+// Whether an election or a dead member can cause the error. A refusal has another code.
+func isTransient(err error) bool {
+	if known, ok := errors.AsType[rpctypes.EtcdError](err); ok {
+		return known.Code() == codes.Unavailable
+	}
+	return status.Code(err) == codes.Unavailable
+}
+
 func retry[T any](request func(context.Context) (T, error)) (T, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), *timeout)
 	defer cancel()
 	for {
 		response, err := request(ctx)
-		code := status.Code(err)
-		if known, ok := errors.AsType[rpctypes.EtcdError](err); ok {
-			code = known.Code()
-		}
-		if code != codes.Unavailable {
+		if !isTransient(err) || ctx.Err() != nil {
 			return response, err
 		}
+		logOnce("a request is repeated", err)
 		time.Sleep(100 * time.Millisecond)
 	}
 }
@@ -102,24 +107,36 @@ type watch struct {
 	version        atomic.Int64
 	// Events that were skipped or repeated.
 	wrong atomic.Int64
+	// The revision at which the watch resumes.
+	next int64
 }
 
 // Starts a watch, and does not wait for its creation.
 func (c *client) follow(ctx context.Context, key string) *watch {
 	w := &watch{key: key}
 	go func() {
-		for response := range c.Watch(ctx, key, clientv3.WithCreatedNotify()) {
-			if err := response.Err(); err != nil && ctx.Err() == nil {
-				logOnce("a watch ended", err)
-			}
-			w.created.Store(true)
-			for _, event := range response.Events {
-				skipped := event.Kv.Version - w.version.Load() - 1
-				w.wrong.Add(max(skipped, -skipped))
-				w.version.Store(event.Kv.Version)
-			}
+		// clientv3 logs in for each new stream, and ends its watches if an election fails that login.
+		for isTransient(w.receive(ctx, c)) {
+			w.next = max(w.next, 1)
 		}
 		w.ended.Store(true)
 	}()
 	return w
+}
+
+func (w *watch) receive(ctx context.Context, c *client) error {
+	for response := range c.Watch(ctx, w.key, clientv3.WithCreatedNotify(), clientv3.WithRev(w.next)) {
+		if err := response.Err(); err != nil && ctx.Err() == nil {
+			logOnce("a watch ended", err)
+			return err
+		}
+		w.created.Store(true)
+		for _, event := range response.Events {
+			skipped := event.Kv.Version - w.version.Load() - 1
+			w.wrong.Add(max(skipped, -skipped))
+			w.version.Store(event.Kv.Version)
+			w.next = event.Kv.ModRevision + 1
+		}
+	}
+	return nil
 }

@@ -80,8 +80,8 @@ func (f *fleet) publish(key string) {
 
 // Adds a client with so many leases and watches. Returns nil if it cannot log in.
 func (f *fleet) join(count int) *client {
-	c := &client{}
-	if err := c.connect(f.urls, f.tls); err != nil {
+	c, err := retry(func(context.Context) (*client, error) { return connect(f.urls, f.tls) })
+	if err != nil {
 		f.failedLogins.Add(1)
 		logOnce("a login failed", err)
 		return nil
