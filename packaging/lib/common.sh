@@ -55,6 +55,9 @@ read_version() {
     SOURCE_DATE_EPOCH=$(git -C "$source" log -1 --format=%ct 2>/dev/null || stat -c %Y "$source/Cargo.toml")
   fi
   export SOURCE_DATE_EPOCH
+  # shellcheck source=packaging/lib/commit.sh
+  . "$source/packaging/lib/commit.sh"
+  export_commit "$source"
 }
 
 # A signature of a file beside it, in ASCII.

@@ -13,6 +13,7 @@ use etcd::server::{self, Ending};
 
 fn main() -> ExitCode {
     allocator::tune();
+    etcd::types::version::set_commit(option_env!("ETCD_GIT_SHA"));
     let arguments: Vec<OsString> = std::env::args_os().skip(1).collect();
     let environment = tls_environment::operator_variables;
     match arguments.split_first() {

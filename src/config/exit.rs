@@ -113,7 +113,7 @@ pub(super) fn version(level: Level) -> String {
         "etcd Version: {}\nGit SHA: {}\nGo Version: none (Rust {} or later)\nGo OS/Arch: {}/{}\n\
          Implementation: {} {}\n",
         level.release(),
-        option_env!("ETCD_GIT_SHA").unwrap_or("Not provided"),
+        version::commit(),
         env!("CARGO_PKG_RUST_VERSION"),
         std::env::consts::OS,
         architecture(),

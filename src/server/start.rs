@@ -31,6 +31,7 @@ use crate::telemetry::metrics::Registry;
 use crate::transport::{Credentials, Inherited};
 use crate::types::clock::unix_time;
 use crate::types::ids::{MemberId, RequestIds};
+use crate::types::version::{OURS, commit};
 use crate::watch::Hub;
 
 /// A member that serves clients.
@@ -269,6 +270,9 @@ fn registry(config: &Config) -> Registry {
     registry.watch_process();
     let version = config.member.emulated_version.release();
     registry.fact("etcd_server_version", "Which version is running.", "server_version", version);
+    let help = "The version and commit of this implementation. Always 1.";
+    let build = registry.gauge_vec("etcd_rs_build_info", help, &["version", "commit"]);
+    build.with_label_values(&[OURS, commit()]).set(1);
     let help = "Whether or not a feature is enabled. 1 is enabled, 0 is not.";
     let enabled = registry.gauge_vec("etcd_server_feature_enabled", help, &["name", "stage"]);
     for gate in &config.features.gates {

@@ -33,6 +33,7 @@ fn settings(config: &Config) {
         "etcd-version" = member.emulated_version.release(),
         implementation = version::IMPLEMENTATION,
         version = version::OURS,
+        "git-sha" = version::commit(),
         name = member.name,
         "data-dir" = %member.data_dir.display(),
         "wal-dir" = wal_dir.unwrap_or_default(),

@@ -40,6 +40,7 @@ fn report(info: &PanicHookInfo<'_>) {
         "place" = location,
         thread = thread.name().unwrap_or("unnamed"),
         version = crate::types::version::OURS,
+        "git-sha" = crate::types::version::commit(),
         stacktrace = stack,
         "a broken assumption in the program; what was acknowledged is on disk and a restart is safe; \
          please report this line",

@@ -1,6 +1,7 @@
 //! The version of this implementation, and the etcd versions that it reports.
 
 use std::fmt;
+use std::sync::OnceLock;
 
 /// The etcd release that the server reports by default. The packages take their version from this
 /// line.
@@ -15,6 +16,21 @@ pub const MIN_CLUSTER: &str = "3.0.0";
 pub const IMPLEMENTATION: &str = "etcd in Rust";
 /// This implementation's own version.
 pub const OURS: &str = env!("CARGO_PKG_VERSION");
+
+static COMMIT: OnceLock<&str> = OnceLock::new();
+
+/// Records the commit that the program was built from. `main` passes it in, so that a new commit
+/// does not recompile the library.
+pub fn set_commit(commit: Option<&'static str>) {
+    if let Some(commit) = commit {
+        COMMIT.get_or_init(|| commit);
+    }
+}
+
+/// The commit that the program was built from, or etcd's words for an unknown one.
+pub(crate) fn commit() -> &'static str {
+    COMMIT.get().copied().unwrap_or("Not provided")
+}
 
 /// The etcd release line that the programs present themselves as (`--emulated-version`).
 ///

@@ -99,6 +99,21 @@ fn the_version_has_etcds_four_lines_and_ours() {
 }
 
 #[test]
+fn the_version_flag_the_start_log_and_a_metric_name_version_and_commit() {
+    let mut server = Server::start(&Kind::Ours);
+    let output = text(&etcd(server.home(), &["--version"], &[]).stdout);
+    let after = |start: &str| output.lines().find_map(|line| line.strip_prefix(start)).unwrap();
+    let (version, commit) = (after("Implementation: etcd in Rust "), after("Git SHA: "));
+    assert_eq!(version, env!("CARGO_PKG_VERSION"));
+    assert_eq!(commit, std::env::var("ETCD_GIT_SHA").as_deref().unwrap_or("Not provided"));
+
+    let fields = format!(r#""version":"{version}","git-sha":"{commit}""#);
+    server.process.wait_line(&fields, |line| line.contains(&fields).then_some(()));
+    let series = format!(r#"etcd_rs_build_info{{commit="{commit}",version="{version}"}}"#);
+    assert_eq!(server.metric(&series), 1.0);
+}
+
+#[test]
 fn the_log_level_follows_the_configuration_on_hangup() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("etcd.yml");
