@@ -363,6 +363,7 @@ leaves() {
 
 . /guest/guest_manual.sh
 . /guest/guest_go_etcd.sh
+. /guest/guest_update.sh
 
 case $1 in
 rpm) made_anew; unresolved; starts; archives; survives ;;
@@ -376,6 +377,8 @@ deb)
   upgrades
   ;;
 deb-again) back; leaves ;;
+update-rpm) updates_by_yum ;;
+update-deb) updates_by_apt ;;
 manual) plays_the_manual ;;
 go-rpm) replaces_centos_etcd ;;
 go-deb) replaces_debian_etcd ;;

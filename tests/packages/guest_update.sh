@@ -1,0 +1,48 @@
+# Part of guest.sh: the previous version serves, and an update of the whole system brings this one.
+# shellcheck shell=bash
+
+rpm_version() { rpm --query --queryformat '%{VERSION}-%{RELEASE}' etcd; }
+deb_version() { dpkg-query --show --showformat '${Version}' etcd; }
+
+updates_running_service() { # COMMAND-THAT-PRINTS-THE-VERSION COMMAND-THAT-UPDATES...
+  local old new own pid files commit
+  echo '#edited' >>/etc/etcd/etcd.conf
+  bash -e /guest/blocks/start
+  etcdctl put before update >/dev/null
+  old=$("$1") pid=$(shows MainPID) files=$(cksum /etc/etcd/etcd.conf /etc/etcd/pki/*.crt)
+  ok "$old serves"
+  "${@:2}" >/dev/null
+  new=$("$1")
+  [ "$new" = "$(dpkg-deb --field /srv/etcd/etcd_*.deb Version)" ]
+  [ "${new%-*}" != "${old%-*}" ]
+  ok "${*:2}: from $old to $new"
+  eventually restarted_after "$pid"
+  pid=$(shows MainPID)
+  [ "/proc/$pid/exe" -ef /usr/bin/etcd ]
+  systemctl --quiet is-enabled etcd
+  holds before update
+  etcdctl put after update >/dev/null
+  [ "$files" = "$(cksum /etc/etcd/etcd.conf /etc/etcd/pki/*.crt)" ]
+  ok "the new program serves, with data, certificates and the edited configuration"
+  own=${new#*+} commit=$(etcd --version | sed -n 's/^Git SHA: //p')
+  journalctl --sync
+  journalctl --output=cat "_PID=$pid" | grep -F "\"version\":\"${own%-*}\",\"git-sha\":\"$commit\"" >/dev/null
+  ok "it logs version ${own%-*} and commit $commit"
+}
+
+updates_by_yum() {
+  # The programs of ETCD_EARLIER_DIR may need a newer glibc than the stand-in for CentOS 7 provides.
+  rpm --install --nodeps --nosignature /srv/previous/etcd-*.rpm
+  mkdir -p /etc/yum.repos.d
+  printf '[base]\nname=base\nbaseurl=file:///srv/theirs\ngpgcheck=0\n' >/etc/yum.repos.d/base.repo
+  cp /guest/blocks/repository /etc/yum.repos.d/etcd.repo
+  updates_running_service rpm_version yum --quiet update
+}
+
+updates_by_apt() {
+  apt_install /srv/previous
+  sed -i 's|/srv/previous|/srv/etcd|' /etc/apt/sources.list.d/etcd.list
+  apt-get -qq update
+  # dpkg asks about an edited file if the new version changes it too; this is its default response.
+  updates_running_service deb_version apt-get -qq -o Dpkg::Options::=--force-confold upgrade
+}

@@ -1,0 +1,64 @@
+# The version numbers, and the update of a running service from the previous version.
+# shellcheck shell=bash disable=SC2154 # run sets the variables
+
+changelog_versions() { sed -n 's/^## \([0-9.]*\)$/\1/p' "$source/CHANGELOG.md"; }
+
+check_version() {
+  check "the changelog begins with this version" test "$(changelog_versions | sed -n 1p)" = "${version#*+}"
+  check "its versions descend" sort --check --unique --reverse --version-sort <(changelog_versions)
+  check "the manifests name the image of this version" \
+    test "$(sed -n 's/^ *image: //p' "$source"/packaging/kubernetes/*.yaml | sort -u)" = "etcd:${version/+/_}"
+}
+
+# The last commit with another version. That is HEAD while a new number is not committed yet.
+previous_commit() {
+  local commit manifest
+  [[ -e $source/.git ]] || return 1
+  for commit in HEAD "$(git -C "$source" log -1 --first-parent --format=%H -G'^version = ' -- Cargo.toml)^"; do
+    manifest=$(git -C "$source" show "$commit:Cargo.toml" 2>/dev/null) || return 1
+    if ! grep -qxF "version = \"${version#*+}\"" <<<"$manifest"; then
+      git -C "$source" rev-parse "$commit"
+      return
+    fi
+  done
+  return 1
+}
+
+previous_sources() { # FOLDER
+  local commit
+  mkdir "$1"
+  if commit=$(previous_commit); then
+    say "the previous version is that of commit $commit"
+    git -C "$source" archive "$commit" | tar -C "$1" -x
+  else
+    say "without Git's history, the previous version is this checkout with the changelog's second number"
+    cp -r "$source"/{Cargo.toml,LICENSE,*.md,docs,packaging,src,systemd} "$1"
+    sed -i "s/^version = .*/version = \"$(changelog_versions | sed -n 2p)\"/" "$1/Cargo.toml"
+  fi
+}
+
+# The previous version's own build gives the numbers, scriptlets, units and settings. Compiling its programs would
+# take many minutes, so the steps that need its crates are replaced, and today's programs stand in by default.
+build_previous() {
+  local sources=$work/previous-sources
+  previous_sources "$sources"
+  cat >>"$sources/packaging/lib/tree.sh" <<'STEPS'
+build_binaries() { install -D --strip --target-directory="$1" "$BINARIES"/etcd{,ctl,utl}; }
+check_binaries() { :; }
+make_bill_of_materials() { bill=etcd.cdx.json && touch "$out/$bill" "$work/THIRD-PARTY"; }
+make_tar() { :; }
+make_checksums() { :; }
+STEPS
+  COMPRESS=no BINARIES=${ETCD_EARLIER_DIR:-$programs} "$sources/packaging/build" "$work/previous"
+}
+
+serve_through_updates() {
+  local root=$work/update-root part
+  build_previous
+  for part in update-rpm update-deb; do
+    cp -a "$base" "$root"
+    boot "$root" "$part" --bind-ro="$work/previous:/srv/previous" --bind-ro="$work/stand-ins/RPMS:/srv/theirs"
+    rm -rf --one-file-system "$root"
+  done
+  rm -r "$work"/previous{,-sources}
+}
