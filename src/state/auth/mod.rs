@@ -5,6 +5,7 @@
 //! Tokens are kept elsewhere, because they are per member and temporary.
 
 mod change;
+mod name_map;
 mod range_permissions;
 mod store;
 

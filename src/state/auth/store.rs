@@ -1,11 +1,11 @@
 //! The auth store: users, roles and each user's effective permissions.
 
-use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use prost::Message;
 
+use super::name_map::NameMap;
 use super::range_permissions::Intervals;
 use super::{Caller, ROOT};
 use crate::proto::authpb::permission::Type;
@@ -17,8 +17,7 @@ use crate::types::range::KeyRange;
 
 /// The auth revision of a store that never had users or roles.
 const FIRST_REVISION: u64 = 1;
-/// Limit on the total size of users and roles. They live in memory, and every change copies their
-/// maps.
+/// Limit on the total size of users and roles, which live in memory.
 const MAX_BYTES: usize = 32 << 20;
 
 /// Maximum length of a user or role name, the same as in etcd's store. The name is part of a
@@ -37,8 +36,10 @@ const ROLE: &str = "r/";
 pub struct Auth {
     pub(super) enabled: bool,
     revision: u64,
-    users: BTreeMap<String, Arc<UserEntry>>,
-    roles: BTreeMap<String, Arc<Role>>,
+    users: NameMap<Arc<UserEntry>>,
+    roles: NameMap<Arc<Role>>,
+    /// The users of each role, so that a change to a role does not visit all others.
+    holders: NameMap<NameMap<()>>,
     /// Total encoded size of all users and roles.
     bytes: usize,
 }
@@ -86,8 +87,9 @@ impl Default for Auth {
         Self {
             enabled: false,
             revision: FIRST_REVISION,
-            users: BTreeMap::new(),
-            roles: BTreeMap::new(),
+            users: NameMap::default(),
+            roles: NameMap::default(),
+            holders: NameMap::default(),
             bytes: 0,
         }
     }
@@ -113,12 +115,12 @@ impl Auth {
 
     /// The names of all users, ascending.
     pub fn users(&self) -> impl Iterator<Item = &str> {
-        self.users.keys().map(String::as_str)
+        self.users.names()
     }
 
     /// The names of all roles, ascending.
     pub fn roles(&self) -> impl Iterator<Item = &str> {
-        self.roles.keys().map(String::as_str)
+        self.roles.names()
     }
 
     pub(in crate::state) fn has_role(&self, caller: &Caller, role: &str) -> bool {
@@ -193,13 +195,43 @@ impl Auth {
         let before = self.users.get(&name).map(|entry| key.len() + entry.user.encoded_len());
         self.reserve_bytes(before, key.len() + value.len())?;
         changes.put(Space::Auth, key.as_bytes(), &value);
-        self.users.insert(name, Arc::new(UserEntry { user, permissions: OnceLock::new() }));
+        self.insert_user(&name, user);
         Ok(())
+    }
+
+    /// Adds or replaces a user, without cached permissions.
+    fn insert_user(&mut self, name: &str, user: User) {
+        let (before, name) = (self.users.get(name).cloned(), Arc::<str>::from(name));
+        let held = before.as_ref().map_or(&[][..], |entry| &entry.user.roles);
+        for role in held.iter().filter(|role| !holds(&user, role)) {
+            self.remove_holder(role, &name);
+        }
+        for role in user.roles.iter().filter(|role| held.binary_search(role).is_err()) {
+            let mut holders = self.holders.remove(role).unwrap_or_default();
+            holders.insert(&name, ());
+            self.holders.insert(&role.as_str().into(), holders);
+        }
+        self.users.insert(&name, Arc::new(UserEntry { user, permissions: OnceLock::new() }));
+    }
+
+    fn remove_holder(&mut self, role: &str, user: &str) {
+        let Some(mut holders) = self.holders.remove(role) else { return };
+        holders.remove(user);
+        if !holders.is_empty() {
+            self.holders.insert(&role.into(), holders);
+        }
+    }
+
+    /// Copies of the users that have a role, ascending by name.
+    fn users_with(&self, role: &str) -> Vec<User> {
+        let names = self.holders.get(role).into_iter().flat_map(NameMap::names);
+        names.filter_map(|name| self.user(name)).filter(|user| holds(user, role)).cloned().collect()
     }
 
     /// Removes a user and stages the deletion. Returns whether the user existed.
     pub(super) fn remove_user(&mut self, name: &str, changes: &mut Changes) -> bool {
         let Some(entry) = self.users.remove(name) else { return false };
+        entry.user.roles.iter().for_each(|role| self.remove_holder(role, name));
         let key = format!("{USER}{name}");
         self.bytes = self.bytes.saturating_sub(key.len() + entry.user.encoded_len());
         changes.delete(Space::Auth, key.as_bytes());
@@ -216,7 +248,7 @@ impl Auth {
         let before = self.roles.get(&name).map(|role| key.len() + role.encoded_len());
         self.reserve_bytes(before, key.len() + value.len())?;
         changes.put(Space::Auth, key.as_bytes(), &value);
-        self.roles.insert(name.clone(), Arc::new(role));
+        self.roles.insert(&name.as_str().into(), Arc::new(role));
         self.reset_permissions(&name);
         Ok(())
     }
@@ -228,13 +260,7 @@ impl Auth {
         let key = format!("{ROLE}{name}");
         self.bytes = self.bytes.saturating_sub(key.len() + role.encoded_len());
         changes.delete(Space::Auth, key.as_bytes());
-        let holders: Vec<User> = self
-            .users
-            .values()
-            .filter(|entry| holds(&entry.user, name))
-            .map(|entry| entry.user.clone())
-            .collect();
-        for mut user in holders {
+        for mut user in self.users_with(name) {
             user.roles.retain(|role| role != name);
             // Revoking a role only shrinks the user, so the auth store's size limit holds.
             let _ = self.put_user(user, changes);
@@ -244,8 +270,8 @@ impl Auth {
 
     /// Drops the cached permissions of every user with this role.
     fn reset_permissions(&mut self, role: &str) {
-        for entry in self.users.values_mut().filter(|entry| holds(&entry.user, role)) {
-            *entry = Arc::new(UserEntry { user: entry.user.clone(), permissions: OnceLock::new() });
+        for user in self.users_with(role) {
+            self.insert_user(&name(&user.name), user);
         }
     }
 
@@ -305,15 +331,12 @@ impl Auth {
         if let Some(name) = key.strip_prefix(USER) {
             let Ok(user) = User::decode(value) else { return false };
             let known = user.name == name.as_bytes();
-            self.users.insert(
-                name.to_owned(),
-                Arc::new(UserEntry { user, permissions: OnceLock::new() }),
-            );
+            self.insert_user(name, user);
             known
         } else if let Some(name) = key.strip_prefix(ROLE) {
             let Ok(role) = Role::decode(value) else { return false };
             let known = role.name == name.as_bytes();
-            self.roles.insert(name.to_owned(), Arc::new(role));
+            self.roles.insert(&name.into(), Arc::new(role));
             known
         } else {
             false
