@@ -19,6 +19,9 @@ pub(super) struct Published {
     pub(super) root: Root,
     pub(super) revision: i64,
     pub(super) compacted: i64,
+    /// The revision from which history is still complete. It is below `compacted` while a
+    /// compaction waits for earlier readers.
+    pub(super) retained: i64,
     pub(super) v2_trim: V2Trim,
     pub(super) applied: u64,
     pub(super) hash: AppliedHash,
@@ -43,6 +46,7 @@ impl Published {
     pub(super) fn has_deleted_since(&self, earlier: &Self) -> bool {
         // Reads of compacted v2 history are allowed, so they can race with its deletion.
         self.compacted > earlier.compacted
+            || self.retained > earlier.retained
             || self.v2_trim != earlier.v2_trim
             || (earlier.v2_trim.is_unfinished() && !std::ptr::eq(self, earlier))
     }

@@ -10,6 +10,7 @@ use super::hash::recent::RecentHashes;
 use super::hash::reported::ReportedHashes;
 use super::lease::{LeaseEvent, Leases};
 use super::metrics::Metrics;
+use super::mvcc::holds::Holds;
 use super::mvcc::recent_events::RecentEvents;
 use super::published::Published;
 use crate::tokens::SimpleTokens;
@@ -24,6 +25,7 @@ pub(super) struct Shared {
     pub(super) leases: Arc<Leases>,
     pub(super) lease_events: broadcast::Sender<LeaseEvent>,
     pub(super) recent: RecentEvents,
+    pub(super) holds: Holds,
     pub(super) tokens: Arc<SimpleTokens>,
     pub(super) quota: u64,
     /// Whether the published limits include a rate.

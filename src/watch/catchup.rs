@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use super::encoded::Events;
 use super::event_source::Source;
-use super::history::{CatchUpGroup, Found, Member, Subs};
+use super::history::{CatchUpGroup, Found, Member, Scan, Subs};
 use super::large_revision::LargeRevision;
 use super::limits::{
     MAX_GROUP_WATCHERS, MERGED_REVISIONS, REPLAYED_BYTES, REPLAYED_REVISIONS, WINDOW,
@@ -75,9 +75,9 @@ impl Missed {
 }
 
 impl WatcherTable {
-    /// Starts a catch-up round, and cancels watchers whose next revision is compacted.
+    /// Starts a catch-up round, and cancels watchers whose next revision a compaction has taken.
     pub(super) fn round(&mut self, source: &dyn Source) -> Round {
-        let ready = self.ready();
+        let ready = self.ready(MAX_SCANNED);
         let Some(first) = ready.first() else {
             if self.scanned_without_room < self.unsynced.len() {
                 // Some unsynced watchers have not been examined yet.
@@ -88,7 +88,7 @@ impl WatcherTable {
         };
         self.cursor = first.wrapping_add(1);
         self.round += 1;
-        let (lost, ready) = self.part_at(&ready, source.compacted());
+        let (lost, ready) = self.part_at(&ready, source.retained());
         for number in lost {
             self.end_by_compaction(number, source.compacted());
         }
@@ -108,13 +108,13 @@ impl WatcherTable {
         Round::Read(self.select_group(ready, (turn, number)))
     }
 
-    /// Splits watchers into those whose next revision is compacted and the others, paired with
+    /// Splits watchers into those whose next revision is not retained and the others, paired with
     /// their next revision.
-    fn part_at(&self, ready: &[u32], compacted: i64) -> (Vec<u32>, Vec<(i64, u32)>) {
+    fn part_at(&self, ready: &[u32], retained: i64) -> (Vec<u32>, Vec<(i64, u32)>) {
         let (mut lost, mut rest) = (Vec::new(), Vec::new());
         for number in ready {
             match self.watchers.get(*number).map(|watcher| watcher.next) {
-                Some(next) if next >= compacted => rest.push((next, *number)),
+                Some(next) if next >= retained => rest.push((next, *number)),
                 Some(_) => lost.push(*number),
                 None => {}
             }
@@ -124,11 +124,11 @@ impl WatcherTable {
 
     /// Returns unsynced watchers whose streams have room, in round-robin order. If it finds none,
     /// the next round continues after those examined.
-    fn ready(&mut self) -> Vec<u32> {
+    fn ready(&mut self, max_scanned: usize) -> Vec<u32> {
         let around = self.unsynced.range(self.cursor..).chain(self.unsynced.range(..self.cursor));
-        let scanned: Vec<u32> = around.take(MAX_SCANNED).copied().collect();
+        let scanned: Vec<u32> = around.take(max_scanned).copied().collect();
         let has_room = |number: &u32| {
-            let watcher = self.watchers.get(*number).filter(|watcher| !watcher.has_transfer);
+            let watcher = self.watchers.get(*number);
             let entry = watcher.and_then(|watcher| self.streams.get(watcher.stream));
             entry.is_some_and(|entry| entry.send_queue.is_ready())
         };
@@ -171,12 +171,14 @@ impl WatcherTable {
         if from < turn {
             self.cursor = number;
         }
-        ready.sort_by_key(|(next, _)| *next);
         // A deletion of millions of keys is never dispatched, so that all watchers miss it at once.
         // It takes seconds to scan, which must not be repeated for each group.
-        let (last, max, to) = if (from..=reach(from, WINDOW)).contains(&self.skipped) {
-            (self.skipped, usize::MAX, self.skipped)
+        let (last, max, to) = if (from..=reach(from, WINDOW)).contains(&self.shared_scan) {
+            let all = self.ready(usize::MAX);
+            (_, ready) = self.part_at(&all, from);
+            (self.shared_scan, usize::MAX, self.shared_scan)
         } else {
+            ready.sort_by_key(|(next, _)| *next);
             (reach(from, MERGED_REVISIONS), MAX_GROUP_WATCHERS, self.dispatched)
         };
         let numbers = self.assign_to_round(&ready, (from, last), max);
@@ -189,9 +191,10 @@ impl WatcherTable {
     }
 
     /// Delivers the history that was read for the watchers of a catch-up round.
-    pub(super) fn finish(&mut self, group: &CatchUpGroup, found: Found) {
+    pub(super) fn finish(&mut self, group: &CatchUpGroup, scan: Scan) {
+        self.shared_scan = scan.long_revision.unwrap_or(self.shared_scan);
         let members = group.members.iter().map(|member| member.number);
-        match found {
+        match scan.found {
             Found::Events { events, end } => {
                 for (number, stored) in members.zip(events) {
                     self.advance(number, group.round, Missed { stored, ..Missed::default() }, end);
@@ -226,7 +229,10 @@ impl WatcherTable {
             header: self.dispatched,
         };
         watcher.next = revision;
-        watcher.has_transfer = entry.send_queue.offer(Item::Large(Box::new(large)));
+        if entry.send_queue.offer(Item::Large(Box::new(large))) {
+            self.unsynced.remove(&number);
+            self.transferring.insert(number);
+        }
     }
 
     /// Returns a watcher to catch-up after its large revision was sent, or could not be read.
@@ -235,7 +241,8 @@ impl WatcherTable {
         let Some(watcher) = self.watchers.get_mut(number).filter(|it| it.round == round) else {
             return;
         };
-        watcher.has_transfer = false;
+        self.transferring.remove(&number);
+        self.unsynced.insert(number);
         if is_sent {
             watcher.quiet = false;
             self.advance(number, round, Missed::default(), large.revision);
@@ -297,6 +304,10 @@ impl WatcherTable {
         if watcher.next > self.dispatched {
             watcher.synced = true;
             self.unsynced.remove(&number);
+            if std::mem::take(&mut watcher.is_skipped) {
+                let stream = watcher.stream;
+                self.end_skip(stream);
+            }
         }
     }
 }

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use tokio::sync::watch;
 
 use crate::proto::mvccpb::KeyValue;
+use crate::state::mvcc::holds::Hold;
 use crate::state::mvcc::recent_events::RevisionEvents;
 use crate::state::reader::{Change, Changes, Choose};
 use crate::state::{ReadError, Reader};
@@ -32,6 +33,12 @@ pub trait Source: Send + Sync + 'static {
     /// The last compacted revision, -1 when there was none.
     fn compacted(&self) -> i64;
 
+    /// The revision from which history can still be read. A hold keeps it below the compacted one.
+    fn retained(&self) -> i64;
+
+    /// Delays the deletions of later compactions, and subscribes to their revisions.
+    fn hold(&self) -> (Hold, watch::Receiver<i64>);
+
     /// Subscribes to the newest revision whose events are available.
     fn published(&self) -> watch::Receiver<i64>;
 
@@ -40,7 +47,7 @@ pub trait Source: Send + Sync + 'static {
     fn recent(&self, revision: i64) -> Option<Vec<Arc<RevisionEvents>>>;
 
     /// Reads the changes that `choose` takes, oldest first, from position `from` up to revision
-    /// `to`. Blocks on disk, and fails if `from` is compacted.
+    /// `to`. Blocks on disk, and fails if `from` is not retained.
     fn history(
         &self,
         from: Revision,
@@ -64,6 +71,14 @@ impl Source for Reader {
 
     fn compacted(&self) -> i64 {
         Self::compacted(self)
+    }
+
+    fn retained(&self) -> i64 {
+        Self::retained(self)
+    }
+
+    fn hold(&self) -> (Hold, watch::Receiver<i64>) {
+        (Self::hold(self), self.events().compactions())
     }
 
     fn published(&self) -> watch::Receiver<i64> {

@@ -11,6 +11,7 @@ use super::encoded::Events;
 use super::event_source::{HistoryError, Source};
 use super::limits::{
     EVENT_BYTES, LARGE_REVISION_BYTES, REPLAYED_BYTES, REPLAYED_REVISIONS, SCANNED_RECORDS,
+    WATCHER_BYTES,
 };
 use super::previous;
 use super::watcher::WatchOptions;
@@ -43,7 +44,14 @@ pub(super) struct Member {
     pub(super) options: WatchOptions,
 }
 
-/// The result of a read of history, with an entry for each member of the group.
+/// The result of a read of history.
+pub(super) struct Scan {
+    pub(super) found: Found,
+    /// The last revision read with so many records that it should not be read for each group.
+    pub(super) long_revision: Option<i64>,
+}
+
+/// What a read of history has found, with an entry for each member of the group.
 pub(super) enum Found {
     /// All events up to revision `end`.
     Events { events: Vec<Events>, end: i64 },
@@ -53,7 +61,7 @@ pub(super) enum Found {
 }
 
 /// Reads and encodes the next events of a group with their previous values. Blocks on disk.
-pub(super) fn read(group: &CatchUpGroup, source: &dyn Source) -> Result<Found, HistoryError> {
+pub(super) fn read(group: &CatchUpGroup, source: &dyn Source) -> Result<Scan, HistoryError> {
     let mut selection = Selection::new(&group.members);
     // Clients may request a start revision below 1, where no history exists.
     let from = Revision::new(group.from.max(1), 0);
@@ -63,16 +71,18 @@ pub(super) fn read(group: &CatchUpGroup, source: &dyn Source) -> Result<Found, H
         next = selection.revision;
         changes.truncate(changes.partition_point(|change| change.at.main < next));
     }
-    let previous = previous::load(&changes, source, REPLAYED_BYTES);
+    let previous = previous::load(&changes, source, selection.max_bytes() / 2);
     if let Some(first_left) = changes.get(selection.fitting(&previous)) {
         next = first_left.at.main;
         changes.truncate(changes.partition_point(|change| change.at.main < next));
     }
-    if selection.first == Some(next) {
-        return Ok(Found::Large { revision: next, subs: selection.subs() });
-    }
-    let events = selection.encode(&group.members, &changes, &previous);
-    Ok(Found::Events { events, end: next - 1 })
+    let found = if selection.first == Some(next) {
+        Found::Large { revision: next, subs: selection.subs() }
+    } else {
+        let events = selection.encode(&group.members, &changes, &previous);
+        Found::Events { events, end: next - 1 }
+    };
+    Ok(Scan { found, long_revision: selection.long_revision })
 }
 
 /// What a scan has found for all members with the same range, filters and `prev_kv`.
@@ -105,6 +115,7 @@ struct Selection {
     revision_bytes: usize,
     bytes: usize,
     scanned: usize,
+    long_revision: Option<i64>,
     /// Whether some tally has as many revisions as fit one response.
     has_full_response: bool,
 }
@@ -115,12 +126,20 @@ impl Selection {
         let Self { by_key, tallies, positions, .. } = &mut selection;
         for &Member { ref range, next, options, .. } in members {
             let wanted = [options.prev_kv, options.want_change(false), options.want_change(true)];
-            let position = *known.entry((range, wanted)).or_insert_with(|| {
-                let (position, taken) = (tallies.len() as u32, Vec::new());
-                by_key.insert(range, position);
-                tallies.push(Tally { next, options, taken, revisions: 0, revision: 0, subs: None });
-                position
-            });
+            let position =
+                *known.entry((range, wanted, options.compacted_start)).or_insert_with(|| {
+                    let (position, taken) = (tallies.len() as u32, Vec::new());
+                    by_key.insert(range, position);
+                    tallies.push(Tally {
+                        next,
+                        options,
+                        taken,
+                        revisions: 0,
+                        revision: 0,
+                        subs: None,
+                    });
+                    position
+                });
             if let Some(tally) = tallies.get_mut(position as usize) {
                 tally.next = tally.next.min(next);
             }
@@ -138,6 +157,9 @@ impl Selection {
             (self.revision, self.revision_bytes) = (revision, 0);
         }
         self.scanned += 1;
+        if candidate.at.sub >= SCANNED_RECORDS as i64 {
+            self.long_revision = Some(revision);
+        }
         let (copies, previous_copies) = self.count(candidate);
         let bytes = copies * (candidate.bytes + EVENT_BYTES);
         self.revision_bytes = self.revision_bytes.saturating_add(bytes);
@@ -173,7 +195,7 @@ impl Selection {
             }
             tally.taken.extend(index);
             copies += 1;
-            previous_copies += usize::from(tally.options.prev_kv);
+            previous_copies += usize::from(tally.options.want_previous(at.main));
         });
         (copies, previous_copies)
     }
@@ -186,16 +208,21 @@ impl Selection {
     }
 
     fn is_large(&self) -> bool {
-        self.revision_bytes > LARGE_REVISION_BYTES
+        self.revision_bytes > self.max_bytes()
+    }
+
+    /// The memory for the events of one revision, and as much for previous values.
+    fn max_bytes(&self) -> usize {
+        LARGE_REVISION_BYTES.max(WATCHER_BYTES * self.tallies.len())
     }
 
     /// How many of the first changes have their previous values loaded, and room for all copies.
     fn fitting(&self, previous: &[Option<Bytes>]) -> usize {
         let mut bytes = 0;
         let fits = |&(previous, copies): &(&Option<Bytes>, &usize)| {
-            let had_room = bytes < REPLAYED_BYTES;
+            let had_room = bytes < self.max_bytes() / 2;
             bytes += copies * previous.as_ref().map_or(0, Bytes::len);
-            had_room && bytes <= LARGE_REVISION_BYTES
+            had_room && bytes <= self.max_bytes()
         };
         previous.iter().zip(&self.previous_copies).take_while(fits).count()
     }
@@ -215,8 +242,9 @@ impl Selection {
     ) -> Vec<Events> {
         let stored = |tally: &Tally| -> Vec<_> {
             let event = |index: &usize| {
-                let previous = previous.get(*index)?.as_ref().filter(|_| tally.options.prev_kv);
-                Some((changes.get(*index)?, previous))
+                let change = changes.get(*index)?;
+                let is_wanted = tally.options.want_previous(change.at.main);
+                Some((change, previous.get(*index)?.as_ref().filter(|_| is_wanted)))
             };
             tally.taken.iter().map_while(event).collect()
         };

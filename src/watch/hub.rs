@@ -9,7 +9,8 @@ use tokio::task::spawn_blocking;
 
 use super::catchup::Round;
 use super::event_source::{HistoryError, Source};
-use super::history::{self, CatchUpGroup, Found};
+use super::held_history;
+use super::history::{self, CatchUpGroup, Scan};
 use super::lag::Watchers;
 use super::large_revision::{Step, Transfer};
 use super::metrics::Metrics;
@@ -42,7 +43,7 @@ pub(super) struct Inner {
     pub(super) source: Arc<dyn Source>,
     /// The newest revision whose events are available. The store's revision may already be higher.
     published: watch::Receiver<i64>,
-    table: Mutex<WatcherTable>,
+    pub(super) table: Mutex<WatcherTable>,
     totals: Arc<Totals>,
     /// Counts reads of events' previous values in the metrics of range requests.
     pub(super) ranges: Ranges,
@@ -80,6 +81,16 @@ impl Hub {
         supervisor.spawn("watch-large-revisions", Stage::Watching, {
             let (inner, stop) = (Arc::clone(&inner), stop.clone());
             async move { inner.run_transfers(requests, &stop).await }
+        });
+        supervisor.spawn("watch-held-history", Stage::Watching, {
+            let (inner, stop) = (Arc::clone(&inner), stop.clone());
+            let (hold, compactions) = inner.source.hold();
+            async move {
+                tokio::select! {
+                    () = stop.stopped() => {}
+                    () = held_history::follow(&inner, hold, compactions) => {}
+                }
+            }
         });
         supervisor.spawn("watch-catch-up", Stage::Watching, {
             let inner = Arc::clone(&inner);
@@ -193,7 +204,7 @@ impl Inner {
             }
         };
         match self.read_history(&group).await {
-            Ok(found) => self.table.lock().finish(&group, found),
+            Ok(scan) => self.table.lock().finish(&group, scan),
             // The next round cancels the watchers whose revision is compacted.
             Err(HistoryError::Compacted { .. }) => {}
             Err(HistoryError::Store(error)) => {
@@ -204,7 +215,7 @@ impl Inner {
         true
     }
 
-    async fn read_history(&self, group: &Arc<CatchUpGroup>) -> Result<Found, HistoryError> {
+    async fn read_history(&self, group: &Arc<CatchUpGroup>) -> Result<Scan, HistoryError> {
         let (source, group) = (Arc::clone(&self.source), Arc::clone(group));
         let read = spawn_blocking(move || history::read(&group, &*source));
         read.await.map_err(|error| HistoryError::Store(error.to_string()))?

@@ -24,7 +24,7 @@ pub struct LaggingWatcher {
 
 impl WatcherTable {
     pub(super) fn report(&self, limit: usize) -> Watchers {
-        let unsynced = self.unsynced.iter().take(MAX_SCANNED);
+        let unsynced = self.transferring.iter().chain(&self.unsynced).take(MAX_SCANNED);
         let mut slowest: Vec<_> = unsynced
             .filter_map(|number| self.watchers.get(*number))
             .map(|watcher| (watcher.next, watcher))
@@ -44,7 +44,7 @@ impl WatcherTable {
         });
         Watchers {
             all: self.watchers.len(),
-            lagging: self.unsynced.len(),
+            lagging: self.unsynced.len() + self.transferring.len(),
             slowest: slowest.collect(),
         }
     }

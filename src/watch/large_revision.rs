@@ -148,7 +148,7 @@ impl Transfer {
     }
 
     fn send(&mut self, left: usize, events: Bytes) -> Result<Vec<Output>, Failure> {
-        // A compaction at this very revision takes the previous values that were measured.
+        // A compaction at this very revision that stops waiting takes the measured previous values.
         let rest = left.checked_sub(events.len());
         let rest = rest.filter(|rest| *rest == 0 || self.next.is_some());
         let rest = rest.ok_or(Failure::Interrupted)?;
@@ -183,7 +183,7 @@ impl Transfer {
             }
             taken += 1;
             bytes += change.bytes;
-            Choice::Take { prev_kv: options.prev_kv }
+            Choice::Take { prev_kv: options.want_previous(*revision) }
         };
         let Changes { changes, .. } =
             source.history(Revision::new(*revision, first), *revision, &mut choose)?;

@@ -1,28 +1,24 @@
 //! Resource limits for watchers, with their reasons.
 
-/// The max number of watchers on one stream. Busy operators hold some thousands; etcd has no limit,
-/// which lets one client exhaust the server.
-pub const WATCHERS_PER_STREAM: usize = 65_536;
-
 /// Bytes of bookkeeping per watcher, besides its key and range end. They are charged to the
 /// connection's memory limit, which bounds watchers per client and in total.
 pub const WATCHER_BYTES: usize = 512;
 
-/// Bytes of keys and range ends held for the watchers of one stream. Keys may be as long as a
-/// request, so a count alone bounds nothing.
-pub const RANGE_BYTES_PER_STREAM: usize = 32 << 20;
-
-/// Responses queued on one stream before its watchers become unsynced. Large enough that a stream
-/// with thousands of watchers does not need thousands of catch-up rounds.
+/// Responses queued on one stream before its watchers become unsynced, or two for each watcher if
+/// that is more: a revision that concerns them all must not be read again for every thousand.
 pub const QUEUED_RESPONSES: usize = 1_024;
 
-/// Bytes of events queued on one stream before its watchers become unsynced. An empty queue accepts
-/// a response of any size.
+/// Bytes of events queued on one stream before its watchers become unsynced, or [`WATCHER_BYTES`]
+/// for each watcher if that is more. An empty queue accepts a response of any size.
 pub const QUEUED_BYTES: usize = 4 << 20;
 
 /// Bytes of events queued on all streams together. Above it only empty queues accept a response, so
 /// that slow clients cannot exhaust memory.
 pub const QUEUED_BYTES_IN_ALL: usize = 256 << 20;
+
+/// Revisions that may find a stream's queue full, with no response taken in between, before
+/// compactions stop waiting for its watchers. etcd buffers as many responses, whatever their size.
+pub const MISSED_REVISIONS: usize = 128;
 
 /// The most unsynced watchers served by one catch-up round: they share one read of history.
 pub const MAX_GROUP_WATCHERS: usize = 512;
@@ -49,7 +45,8 @@ pub const MERGED_REVISIONS: usize = 1 << 16;
 pub const EVENT_BYTES: usize = 64;
 
 /// The memory for one revision's events from stored history, above which each stream reads them in
-/// pages. A transaction of puts within the default request limit stays below it.
+/// pages. A transaction of puts within the default request limit stays below it. A read for very
+/// many ranges may use [`WATCHER_BYTES`] for each.
 pub const LARGE_REVISION_BYTES: usize = 4 << 20;
 
 /// Events in one page of a large revision.

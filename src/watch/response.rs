@@ -93,10 +93,11 @@ fn events<'a>(
     options: WatchOptions,
     source: &'a dyn Source,
 ) -> impl Iterator<Item = Event> + 'a {
+    let prev_kv = options.want_previous(part.revision.batch.revision);
     part.events().map(move |(index, event)| Event {
         r#type: event.r#type,
         kv: event.kv.clone(),
-        prev_kv: if options.prev_kv { part.revision.previous(index, source) } else { None },
+        prev_kv: if prev_kv { part.revision.previous(index, source) } else { None },
     })
 }
 

@@ -10,7 +10,10 @@ use parking_lot::Mutex;
 use super::encoded::Events;
 use super::event_source::Source;
 use super::large_revision::LargeRevision;
-use super::limits::{EVENT_BYTES, QUEUED_BYTES, QUEUED_BYTES_IN_ALL, QUEUED_RESPONSES};
+use super::limits::{
+    EVENT_BYTES, MISSED_REVISIONS, QUEUED_BYTES, QUEUED_BYTES_IN_ALL, QUEUED_RESPONSES,
+    WATCHER_BYTES,
+};
 use super::watcher::WatchOptions;
 use crate::proto::etcdserverpb::WatchResponse;
 use crate::proto::mvccpb::{Event, KeyValue};
@@ -108,6 +111,17 @@ impl Item {
         }
     }
 
+    /// The oldest revision at which the store is read while this item is sent.
+    fn oldest_read(&self) -> Option<i64> {
+        let (options, part) = match self {
+            Self::Control(_) | Self::Stored { .. } => return None,
+            Self::Large(large) => return Some(large.options.oldest_read(large.revision)),
+            Self::Synced { options, part, .. } => (options, part),
+            Self::Replay { options, parts, .. } => (options, parts.first()?),
+        };
+        options.prev_kv.then(|| options.oldest_read(part.revision.batch.revision))
+    }
+
     pub(super) fn events(&self) -> usize {
         match self {
             Self::Stored { events, .. } => events.count,
@@ -149,11 +163,26 @@ struct Queue {
     /// A watcher found this queue full, so catch-up must be woken once it drains.
     starved: bool,
     closed: bool,
+    /// The number of the stream's watchers, with which the queue's limits grow.
+    watchers: usize,
+    /// How many revisions found the queue full since a response was taken, and the last of them.
+    missed: usize,
+    last_missed: i64,
+    /// [`Item::oldest_read`] of the item that is being sent, and whether it is a large revision.
+    sending: Option<(i64, bool)>,
 }
 
 impl Queue {
+    fn max_items(&self) -> usize {
+        QUEUED_RESPONSES.max(2 * self.watchers)
+    }
+
+    fn max_bytes(&self) -> usize {
+        QUEUED_BYTES.max(WATCHER_BYTES * self.watchers)
+    }
+
     fn is_half_empty(&self) -> bool {
-        self.items.len() <= QUEUED_RESPONSES / 2 && self.bytes <= QUEUED_BYTES / 2
+        self.items.len() <= self.max_items() / 2 && self.bytes <= self.max_bytes() / 2
     }
 }
 
@@ -199,6 +228,33 @@ impl SendQueue {
         ready
     }
 
+    pub(super) fn set_watchers(&self, watchers: usize) {
+        self.queue.lock().watchers = watchers;
+    }
+
+    /// Records that a revision has events for an unsynced watcher of this stream.
+    pub(super) fn miss(&self, revision: i64) {
+        let mut queue = self.queue.lock();
+        if queue.starved && queue.last_missed != revision {
+            queue.missed += 1;
+            queue.last_missed = revision;
+        }
+    }
+
+    /// Whether the client has left more unread than etcd would have buffered for it.
+    pub(super) fn is_slow(&self) -> bool {
+        self.queue.lock().missed > MISSED_REVISIONS
+    }
+
+    /// The oldest revision at which the store will be read for the queued responses. etcd also reads
+    /// previous values only as it sends them, so those do not count for a slow client.
+    pub(super) fn oldest_read(&self) -> Option<i64> {
+        let queue = self.queue.lock();
+        let reads = queue.items.iter().filter_map(|(_, item)| pending_read(item));
+        let counts = |&(_, is_large): &(i64, bool)| is_large || queue.missed <= MISSED_REVISIONS;
+        reads.chain(queue.sending).filter(counts).map(|(revision, _)| revision).min()
+    }
+
     /// Whether the queue is short enough for the stream to read more requests.
     pub(super) fn is_short(&self) -> bool {
         self.queue.lock().items.len() < QUEUED_RESPONSES
@@ -217,7 +273,10 @@ impl SendQueue {
 
     pub(super) fn take(&self) -> Taken {
         let mut queue = self.queue.lock();
+        queue.sending = queue.items.front().and_then(|(_, item)| pending_read(item));
+        queue.missed = 0;
         let Some((cost, item)) = queue.items.pop_front() else {
+            queue.items.shrink_to(QUEUED_RESPONSES);
             return if queue.closed { Taken::Closed } else { Taken::Empty };
         };
         queue.bytes -= cost;
@@ -235,8 +294,8 @@ impl SendQueue {
 
     fn has_room(&self, queue: &Queue) -> bool {
         queue.items.is_empty()
-            || (queue.items.len() < QUEUED_RESPONSES
-                && queue.bytes < QUEUED_BYTES
+            || (queue.items.len() < queue.max_items()
+                && queue.bytes < queue.max_bytes()
                 && self.totals.bytes.load(Ordering::Relaxed) < QUEUED_BYTES_IN_ALL)
     }
 
@@ -256,6 +315,10 @@ impl Drop for SendQueue {
         self.totals.bytes.fetch_sub(queue.bytes, Ordering::Relaxed);
         self.totals.events.sub(signed(events));
     }
+}
+
+fn pending_read(item: &Item) -> Option<(i64, bool)> {
+    Some((item.oldest_read()?, matches!(item, Item::Large(_))))
 }
 
 fn signed(events: usize) -> i64 {

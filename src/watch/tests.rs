@@ -1,6 +1,7 @@
 //! The in-memory store and the helpers that the tests of the watch hub share.
 
 mod catchup;
+mod held_history;
 mod install_snapshot;
 mod large_revision;
 mod many;
@@ -23,6 +24,7 @@ use super::{Hub, StreamOptions, WatchStream};
 use crate::proto::etcdserverpb::{WatchCreateRequest, WatchResponse};
 use crate::proto::mvccpb::event::EventType;
 use crate::proto::mvccpb::{Event, KeyValue};
+use crate::state::mvcc::holds::Hold;
 use crate::state::mvcc::recent_events::RevisionEvents;
 use crate::state::reader::{Candidate, Change, Changes, Choice, Choose};
 use crate::tasks::{Stage, Supervisor};
@@ -132,6 +134,15 @@ impl Source for Store {
 
     fn compacted(&self) -> i64 {
         self.state.lock().compacted
+    }
+
+    /// This store compacts like one that can no longer wait for its readers.
+    fn retained(&self) -> i64 {
+        self.compacted()
+    }
+
+    fn hold(&self) -> (Hold, watch::Receiver<i64>) {
+        (Hold::default(), watch::channel(-1).1)
     }
 
     fn published(&self) -> watch::Receiver<i64> {

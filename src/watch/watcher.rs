@@ -12,6 +12,9 @@ use crate::types::range::KeyRange;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct WatchOptions {
     pub(super) prev_kv: bool,
+    /// The start revision if it was the compacted one at the watcher's creation, or else zero. As
+    /// in etcd its events have no previous values, whether or not those are deleted yet.
+    pub(super) compacted_start: i64,
     pub(super) fragment: bool,
     pub(super) progress: bool,
     no_puts: bool,
@@ -19,15 +22,26 @@ pub(super) struct WatchOptions {
 }
 
 impl WatchOptions {
-    pub(super) fn of(request: &WatchCreateRequest) -> Self {
+    pub(super) fn of(request: &WatchCreateRequest, compacted: i64) -> Self {
         let filters = |kind: FilterType| request.filters.contains(&(kind as i32));
         Self {
             prev_kv: request.prev_kv,
+            compacted_start: if request.start_revision == compacted { compacted } else { 0 },
             fragment: request.fragment,
             progress: request.progress_notify,
             no_puts: filters(FilterType::Noput),
             no_deletes: filters(FilterType::Nodelete),
         }
+    }
+
+    /// Whether the events of a revision are sent with their previous values.
+    pub(super) fn want_previous(self, revision: i64) -> bool {
+        self.prev_kv && revision != self.compacted_start
+    }
+
+    /// The highest compaction that leaves all that is sent for a revision.
+    pub(super) fn oldest_read(self, revision: i64) -> i64 {
+        revision.saturating_sub(i64::from(self.want_previous(revision)))
     }
 
     pub(super) fn want(self, event: &Event) -> bool {
@@ -54,8 +68,8 @@ pub(super) struct Watcher {
     pub(super) next: i64,
     /// The number of the catch-up pass that is reading history for the watcher; zero for none.
     pub(super) round: u64,
-    /// Whether its stream has a large revision to send; catch-up passes over it until that is done.
-    pub(super) has_transfer: bool,
+    /// Whether it is unsynced because dispatch skipped revisions. In etcd it would be synced.
+    pub(super) is_skipped: bool,
 }
 
 /// The range of a create request with copies of its keys; `None` if it can hold no key.

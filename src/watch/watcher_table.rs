@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::limits::{RANGE_BYTES_PER_STREAM, WATCHER_BYTES, WATCHERS_PER_STREAM};
+use super::limits::WATCHER_BYTES;
 use super::metrics::Metrics;
 use super::response;
 use super::send_queue::{EventIndexes, Item, Part, Revision, SendQueue};
@@ -30,6 +30,9 @@ pub(super) struct Entry {
     /// The first watch ID whose progress notification did not fit in the queue; the next tick
     /// starts there.
     first_unnotified: i64,
+    /// How many watchers are skipped, and whether a progress request waits for them.
+    skipped: usize,
+    wants_progress: bool,
 }
 
 pub(super) struct WatcherTable {
@@ -38,10 +41,12 @@ pub(super) struct WatcherTable {
     pub(super) streams: Slab<Entry>,
     /// Watchers that need catch-up.
     pub(super) unsynced: BTreeSet<u32>,
+    /// Watchers whose stream has a large revision to send. They return to `unsynced` after it.
+    pub(super) transferring: BTreeSet<u32>,
     /// The newest revision that the synced watchers have received.
     pub(super) dispatched: i64,
-    /// The last revision that was never dispatched, because it was not in memory.
-    pub(super) skipped: i64,
+    /// The revision that was last found to be slow to scan, or that all watchers missed at once.
+    pub(super) shared_scan: i64,
     /// The watcher at which the next catch-up round starts, for round-robin fairness.
     pub(super) cursor: u32,
     /// How many unsynced watchers were scanned since catch-up found one whose send queue had room.
@@ -66,8 +71,9 @@ impl WatcherTable {
             watchers: Slab::default(),
             streams: Slab::default(),
             unsynced: BTreeSet::new(),
+            transferring: BTreeSet::new(),
             dispatched,
-            skipped: 0,
+            shared_scan: 0,
             cursor: 0,
             scanned_without_room: 0,
             round: 0,
@@ -89,6 +95,8 @@ impl WatcherTable {
             next_id: 0,
             range_bytes: 0,
             first_unnotified: 0,
+            skipped: 0,
+            wants_progress: false,
         };
         let stream = self.streams.insert(entry);
         self.count();
@@ -132,18 +140,19 @@ impl WatcherTable {
             stream,
             id,
             range: range.clone(),
-            options: WatchOptions::of(request),
+            options: WatchOptions::of(request, store.compacted),
             synced: next > self.dispatched,
             quiet: true,
             next,
             round: 0,
-            has_transfer: false,
+            is_skipped: false,
         };
         let synced = watcher.synced;
         entry.range_bytes += range_bytes(&range);
         entry.send_queue.push_control(response::created(store.revision, id));
         let Some(number) = self.watchers.insert(watcher) else { return false };
         entry.ids.insert(id, number);
+        entry.send_queue.set_watchers(entry.ids.len());
         self.by_key.insert(&range, number);
         if !synced {
             self.unsynced.insert(number);
@@ -159,11 +168,15 @@ impl WatcherTable {
     pub(super) fn cancel(&mut self, stream: u32, id: i64, revision: i64) {
         let Some(entry) = self.streams.get_mut(stream) else { return };
         let Some(number) = entry.ids.remove(&id) else { return };
+        entry.send_queue.set_watchers(entry.ids.len());
         entry.send_queue.push_control(response::canceled(revision, id));
         if let Some(watcher) = self.drop_watcher(number)
             && let Some(entry) = self.streams.get_mut(stream)
         {
             entry.range_bytes -= range_bytes(&watcher.range);
+            if watcher.is_skipped {
+                self.end_skip(stream);
+            }
         }
         self.count();
     }
@@ -173,8 +186,23 @@ impl WatcherTable {
         self.streams.get(stream).map_or(0, taken)
     }
 
-    /// Sends a progress response if every watcher of the stream is synced.
+    /// Records that a skipped watcher of a stream is synced again, or gone.
+    pub(super) fn end_skip(&mut self, stream: u32) {
+        let Some(entry) = self.streams.get_mut(stream) else { return };
+        entry.skipped -= 1;
+        if entry.wants_progress {
+            self.progress(stream);
+        }
+    }
+
+    /// Sends a progress response if every watcher of the stream is synced. The request waits for
+    /// skipped watchers, because etcd would respond to it.
     pub(super) fn progress(&mut self, stream: u32) {
+        let Some(entry) = self.streams.get_mut(stream) else { return };
+        entry.wants_progress = entry.skipped > 0;
+        if entry.wants_progress {
+            return;
+        }
         let Some(entry) = self.streams.get(stream) else { return };
         let mut current = entry.ids.values().filter_map(|number| self.watchers.get(*number));
         let mut any = false;
@@ -236,12 +264,18 @@ impl WatcherTable {
             return false;
         }
         self.dispatched = revision;
-        let hits = self.hits(batch, |watcher| watcher.synced && watcher.next <= revision);
+        let hits = self.hits(batch, |watcher| watcher.next <= revision);
         let mut shared = None;
         let mut refused = false;
         for run in hits.chunk_by(|a, b| a.0 == b.0) {
-            let shared = shared.get_or_insert_with(|| Arc::new(Revision::new(Arc::clone(batch))));
             let Some((number, _)) = run.first() else { continue };
+            if let Some(watcher) = self.watchers.get(*number).filter(|watcher| !watcher.synced) {
+                if let Some(entry) = self.streams.get(watcher.stream) {
+                    entry.send_queue.miss(revision);
+                }
+                continue;
+            }
+            let shared = shared.get_or_insert_with(|| Arc::new(Revision::new(Arc::clone(batch))));
             let part = Part { revision: Arc::clone(shared), indexes: indexes(run) };
             if !self.offer_live(*number, part) {
                 self.fall_behind(*number, revision);
@@ -314,7 +348,11 @@ impl WatcherTable {
                 watcher.synced = watcher.next > self.dispatched;
                 if !watcher.synced {
                     self.unsynced.insert(number);
-                    self.skipped = self.dispatched;
+                    self.shared_scan = self.dispatched;
+                    watcher.is_skipped = true;
+                    if let Some(entry) = self.streams.get_mut(watcher.stream) {
+                        entry.skipped += 1;
+                    }
                 }
             }
         }
@@ -329,6 +367,9 @@ impl WatcherTable {
             entry.ids.insert(watcher.id, ENDED);
             entry.send_queue.push_control(response::compacted(watcher.id, compacted));
         }
+        if watcher.is_skipped {
+            self.end_skip(watcher.stream);
+        }
         self.count();
     }
 
@@ -336,6 +377,7 @@ impl WatcherTable {
         let watcher = self.watchers.remove(number)?;
         self.by_key.remove(&watcher.range, number);
         self.unsynced.remove(&number);
+        self.transferring.remove(&number);
         Some(watcher)
     }
 
@@ -343,7 +385,7 @@ impl WatcherTable {
         let number = |count: usize| i64::try_from(count).unwrap_or(i64::MAX);
         self.metrics.watchers.set(number(self.watchers.len()));
         self.metrics.streams.set(number(self.streams.len()));
-        self.metrics.unsynced.set(number(self.unsynced.len()));
+        self.metrics.unsynced.set(number(self.unsynced.len() + self.transferring.len()));
     }
 }
 
@@ -353,16 +395,6 @@ fn admit(entry: &mut Entry, request: &WatchCreateRequest) -> Result<(i64, KeyRan
     let range = range_of(request).ok_or_else(|| response::EMPTY_RANGE.to_owned())?;
     if request.watch_id != 0 && entry.ids.contains_key(&request.watch_id) {
         return Err(response::DUPLICATE_ID.to_owned());
-    }
-    if entry.ids.len() >= WATCHERS_PER_STREAM {
-        return Err(format!(
-            "mvcc: too many watchers on one stream, {WATCHERS_PER_STREAM} are allowed"
-        ));
-    }
-    if entry.range_bytes + range_bytes(&range) > RANGE_BYTES_PER_STREAM {
-        return Err(format!(
-            "mvcc: the watched keys of one stream exceed {RANGE_BYTES_PER_STREAM} bytes"
-        ));
     }
     if request.watch_id != 0 {
         return Ok((request.watch_id, range));

@@ -11,6 +11,7 @@ use crate::proto::etcdserverpb::response_op::Response as OpResponse;
 use crate::proto::etcdserverpb::{RangeRequest, TxnResponse};
 use crate::proto::mvccpb::KeyValue;
 use crate::state::error::{ReadError, StateError};
+use crate::state::mvcc::holds::Hold;
 use crate::state::mvcc::index::Root;
 use crate::state::mvcc::read::{self, ByteBudget, View};
 use crate::state::mvcc::record::{Fetch, Records, decode};
@@ -31,6 +32,8 @@ pub struct DeferredRead {
     pub(in crate::state) what: DeferredPart,
     /// The compacted revision when the request was applied.
     pub(in crate::state) compacted: i64,
+    /// Keeps later compactions from deleting the records before they are read.
+    pub(in crate::state) hold: Option<Hold>,
 }
 
 #[derive(Clone, Debug)]

@@ -57,6 +57,8 @@ pub(super) struct Tables {
     pub(super) auth: Arc<Auth>,
     pub(super) limits: Arc<Limits>,
     pub(super) compactions: Compactions,
+    /// The newest compaction that may have dropped records on this member.
+    pub(super) retained: i64,
     pub(super) v2_trim: V2Trim,
     /// Lease changes to broadcast once the batch is committed.
     pub(super) lease_events: Vec<LeaseEvent>,
@@ -107,7 +109,7 @@ impl Apply<'_> {
     /// Defers reading part of the response until after apply.
     fn defer(&mut self, what: DeferredPart) {
         let compacted = self.tables.writer.compacted();
-        self.late.push(DeferredRead { path: self.op_path.clone(), what, compacted });
+        self.late.push(DeferredRead { path: self.op_path.clone(), what, compacted, hold: None });
     }
 
     fn run(&mut self, physical: &mut Option<oneshot::Receiver<()>>) -> Result<Response, Failure> {

@@ -1,5 +1,6 @@
 //! [`Machine`], the single writer of the replicated state.
 
+mod held_history;
 mod inline_apply;
 pub(super) mod options;
 
@@ -19,6 +20,7 @@ use super::error::StateError;
 use super::hash::reported::ReportedHashes;
 use super::metrics::{DiskMetrics, Metrics};
 use super::mvcc::compaction::{CompactionThrottle, Scope, Step, Sweep};
+use super::mvcc::holds::Holds;
 use super::mvcc::read::ByteBudget;
 use super::mvcc::recent_events::RecentEvents;
 use super::persistence::changes::Changes;
@@ -47,7 +49,8 @@ use options::Options;
 
 /// Capacity of the lease event channel. A subscriber that lags further must reload the lease table.
 const LEASE_EVENTS: usize = 8192;
-/// Polling interval while a compaction or an index checkpoint waits for the checkpoint before it.
+/// Polling interval while a compaction or an index checkpoint waits for the checkpoint before it,
+/// or a compaction for earlier readers.
 const CHECKPOINT_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// When [`Machine::maintain`] should be called again.
@@ -115,6 +118,7 @@ impl Machine {
             leases: Arc::clone(&tables.leases),
             lease_events: broadcast::Sender::new(LEASE_EVENTS),
             recent: RecentEvents::new(revision, compacted, options.recent_bytes),
+            holds: Holds::default(),
             tokens: Arc::clone(&options.tokens),
             quota,
             has_rates: AtomicBool::new(tables.limits.has_rates()),
@@ -231,8 +235,9 @@ impl Machine {
                 let mut outcomes = Vec::with_capacity(proposal.requests.len());
                 let mut begun = Instant::now();
                 for request in &proposal.requests {
-                    let outcome =
+                    let mut outcome =
                         apply::apply(&mut self.tables, changes, (entry.index, request), early)?;
+                    self.hold_deferred_reads(&mut outcome);
                     let ended = Instant::now();
                     self.shared.metrics.applied(request, &outcome, ended - begun);
                     begun = ended;
@@ -296,8 +301,10 @@ impl Machine {
     pub fn maintain(&mut self) -> Result<Maintenance, StateError> {
         let compactions = self.tables.compactions;
         let now = Instant::now();
-        if let Some(sweep) = self.sweep.take().or_else(|| self.due_sweep(now)) {
-            if self.checkpoints.admit(&sweep, &self.engine, &self.tables.writer, compactions)? {
+        if let Some(mut sweep) = self.sweep.take().or_else(|| self.due_sweep(now)) {
+            if self.checkpoints.admit(&sweep, &self.engine, &self.tables.writer, compactions)?
+                && self.may_sweep(&mut sweep, now)
+            {
                 return self.sweep(sweep, now);
             }
             self.sweep = Some(sweep);
@@ -444,6 +451,7 @@ fn snapshot(tables: &Tables, log_state: &LogState) -> Published {
         root: tables.writer.root(),
         revision: progress.revision,
         compacted: tables.writer.compacted(),
+        retained: tables.retained,
         v2_trim: tables.v2_trim,
         applied: progress.applied,
         hash: log_state.rolling.at(progress.applied),

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use tokio::sync::oneshot;
 
+use super::holds::Delay;
 use super::index::{DeletionQueue, Dropped};
 use super::write::Writer;
 use crate::state::error::StateError;
@@ -60,6 +61,7 @@ impl Scope {
 pub(in crate::state) struct Sweep {
     pub(in crate::state) at: i64,
     pub(in crate::state) scope: Scope,
+    pub(in crate::state) delay: Delay,
     from: Option<Bytes>,
     swept: bool,
     /// The records dropped from the last leaf that are not queued yet.
@@ -108,6 +110,7 @@ impl Sweep {
         Self {
             at,
             scope,
+            delay: Delay::new(at, begun),
             from: None,
             swept: false,
             found: Dropped::default(),

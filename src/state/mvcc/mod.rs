@@ -5,6 +5,7 @@
 
 pub(super) mod batched_reads;
 pub mod cache;
+pub mod holds;
 pub mod index;
 pub(super) mod rebuild_index;
 pub mod recent_events;

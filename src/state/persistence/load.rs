@@ -171,6 +171,7 @@ impl Loaded {
             auth: Arc::new(self.auth),
             limits: Arc::new(self.limits),
             compactions: self.compactions,
+            retained: self.compactions.scheduled,
             v2_trim: self.v2_trim,
             lease_events: Vec::new(),
             token_events: Vec::new(),

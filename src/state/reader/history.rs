@@ -125,8 +125,11 @@ pub(super) fn scan(
     choose: &mut Choose<'_>,
 ) -> Result<Changes, ReadError> {
     let state = shared.published.load_full();
-    if from.main < state.compacted {
+    if from.main < state.retained {
         return Err(ReadError::Compacted);
+    }
+    if from.main <= state.compacted {
+        shared.holds.note_read();
     }
     let mut next = to.min(state.revision).saturating_add(1).max(from.main);
     let (low, high) = (from.to_bytes(), Revision::new(next, 0).to_bytes());
@@ -152,12 +155,12 @@ pub(super) fn scan(
                 break;
             }
         };
-        let has_prev = prev_kv && at.main > state.compacted && version(fields) != Some(1);
+        let has_prev = prev_kv && at.main > state.retained && version(fields) != Some(1);
         let prev = has_prev.then(|| state.root.get_at(key, at.main - 1)).flatten();
         changes.push(Change { at, is_delete, record: detached(record), prev });
     }
     // A concurrent compaction may have deleted records during the scan, leaving gaps in the page.
-    if from.main < shared.published.load().compacted {
+    if from.main < shared.published.load().retained {
         return Err(ReadError::Compacted);
     }
     Ok(Changes { changes, next })

@@ -25,6 +25,7 @@ use super::lease::{Lease, LeaseEvent, Leases};
 use super::membership::Members;
 use super::metrics::{DiskMetrics, OpCounts};
 use super::mvcc::batched_reads::fetch_uncached;
+use super::mvcc::holds::Hold;
 use super::mvcc::read::{self, ByteBudget, PageCounts};
 use super::mvcc::recent_events::RecentEvents;
 use super::mvcc::record::{Fetch, Records};
@@ -190,7 +191,7 @@ impl Reader {
 
     /// Fills the deferred reads into the response of a request that was applied here. Fails with
     /// [`ReadError::TooLarge`] above `limit` bytes, and with [`ReadError::Compacted`] if a later
-    /// compaction deleted a needed record.
+    /// compaction could wait no longer and deleted a needed record.
     pub fn complete(
         &self,
         response: &Response,
@@ -213,6 +214,16 @@ impl Reader {
     /// The compacted revision, -1 for none.
     pub fn compacted(&self) -> i64 {
         self.shared.published.load().compacted
+    }
+
+    /// The revision from which history is still complete, for readers that have a [`Hold`].
+    pub fn retained(&self) -> i64 {
+        self.shared.published.load().retained
+    }
+
+    /// Delays the deletions of later compactions until the hold is advanced or dropped.
+    pub fn hold(&self) -> Hold {
+        self.shared.holds.hold(self.compacted())
     }
 
     /// The revision up to which the v2 API's history is trimmed; zero for none. Reads and watches
@@ -267,12 +278,15 @@ impl Reader {
         to: i64,
         limits: Limits,
     ) -> Result<Page, ReadError> {
+        if from < self.compacted() {
+            return Err(ReadError::Compacted);
+        }
         let mut choose = history::within(range, limits);
         Ok(history::decode(self.scan_history(Revision::new(from, 0), to, &mut choose)?)?)
     }
 
     /// Reads from storage the changes that `choose` takes, from position `from` up to main revision
-    /// `to`. Fails if `from` is compacted.
+    /// `to`. Fails if `from` is below [`Self::retained`].
     pub fn scan_history(
         &self,
         from: Revision,
@@ -295,10 +309,10 @@ impl Reader {
 
     /// As [`Self::prev_kv`] when the record is known from
     /// [`RevisionEvents::prev`](super::mvcc::recent_events::RevisionEvents::prev): spares the
-    /// search.
+    /// search. It finds a compacted value as long as that is [retained](Self::retained).
     pub fn prev_record(&self, at: Revision, modified: i64) -> Result<Option<KeyValue>, ReadError> {
         self.read(|state| {
-            if modified - 1 < state.compacted {
+            if modified - 1 < state.retained {
                 return Ok(None);
             }
             match state.records.fetch_kv(at) {
@@ -316,7 +330,7 @@ impl Reader {
         limit: usize,
     ) -> Result<Vec<Option<Bytes>>, ReadError> {
         self.read(|state| {
-            let prev = |change: &Change| change.prev.filter(|_| change.at.main > state.compacted);
+            let prev = |change: &Change| change.prev.filter(|_| change.at.main > state.retained);
             let at: Vec<Revision> = changes.iter().filter_map(prev).collect();
             let budget = ByteBudget::new(limit);
             let accept = |_, record: Bytes| {

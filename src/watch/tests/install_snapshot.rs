@@ -17,17 +17,17 @@ use crate::telemetry::metrics::Registry;
 use crate::watch::{Hub, StreamOptions, WatchStream};
 
 /// A state machine and watch hub without Raft; the test applies entries directly.
-struct Member {
-    machine: Machine,
-    reader: Reader,
+pub(super) struct Member {
+    pub(super) machine: Machine,
+    pub(super) reader: Reader,
     index: u64,
-    hub: Hub,
+    pub(super) hub: Hub,
     _data: DataDir,
     _dir: TempDir,
 }
 
 impl Member {
-    fn start(recent_bytes: usize) -> Self {
+    pub(super) fn start(recent_bytes: usize) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let mut data = DataDir::open(dir.path(), None).unwrap();
         data.mark_started(b"member").unwrap();
@@ -41,7 +41,7 @@ impl Member {
         Self { machine, reader, index: 0, hub, _data: data, _dir: dir }
     }
 
-    fn apply(&mut self, op: Op) {
+    pub(super) fn apply(&mut self, op: Op) {
         self.index += 1;
         let request = Request { op: Some(op), ..Request::default() };
         let batch = ProposalBatch { requests: vec![request], ..ProposalBatch::default() };
@@ -51,14 +51,14 @@ impl Member {
     }
 
     /// Writes one key per revision, named after it, until the store reaches `revision`.
-    fn write_to(&mut self, revision: i64) {
+    pub(super) fn write_to(&mut self, revision: i64) {
         for revision in self.reader.revision() + 1..=revision {
             let key = Bytes::from(format!("k{revision}"));
             self.apply(Op::Put(PutRequest { key, ..PutRequest::default() }));
         }
     }
 
-    fn compact(&mut self, revision: i64) {
+    pub(super) fn compact(&mut self, revision: i64) {
         self.apply(Op::Compaction(CompactionRequest { revision, physical: false }));
         while self.machine.maintain().unwrap() == Maintenance::More {}
     }
@@ -72,7 +72,7 @@ impl Member {
         self.index = other.index;
     }
 
-    async fn watch(&self, start_revision: i64) -> WatchStream {
+    pub(super) async fn watch(&self, start_revision: i64) -> WatchStream {
         let options = StreamOptions {
             fragment_bytes: 2 << 20,
             progress_interval: std::time::Duration::from_secs(600),
@@ -86,7 +86,7 @@ impl Member {
 
 /// Reads a watch stream up to the event of revision `to`, and checks that each event comes once and
 /// in order. Returns the revision that must come next.
-async fn follow(stream: &mut WatchStream, from: i64, to: i64) -> i64 {
+pub(super) async fn follow(stream: &mut WatchStream, from: i64, to: i64) -> i64 {
     let mut expected = from;
     while expected <= to {
         let response = next(stream).await;

@@ -149,3 +149,38 @@ async fn watchers_of_any_range_and_options_get_from_history_what_they_get_from_m
     }
     assert!(results[0] == results[1]);
 }
+
+/// Watches each of so many keys on one stream, and returns how often their deletion is scanned.
+async fn scans_of_a_deletion(watchers: usize, is_past: bool) -> usize {
+    let bench = bench(0);
+    let keys: Vec<String> = (0..watchers).map(|number| format!("k{number}")).collect();
+    let deletion: Vec<_> = keys.iter().map(|key| (&**key, None)).collect();
+    let start = if is_past { bench.store.commit(&deletion) } else { 0 };
+    let mut stream = bench.stream();
+    for key in &keys {
+        stream.create(&WatchCreateRequest { key: key.clone().into(), ..on("", "", start) });
+    }
+    for _ in 0..watchers {
+        assert!(!next(&mut stream).await.canceled);
+    }
+    if !is_past {
+        bench.store.commit(&deletion);
+    }
+    let mut served = HashSet::new();
+    for _ in 0..watchers {
+        let response = next(&mut stream).await;
+        assert_eq!(events(&response), [event(&keys[response.watch_id as usize], 2)]);
+        assert!(served.insert(response.watch_id));
+    }
+    bench.store.state.lock().history_reads
+}
+
+#[tokio::test]
+async fn a_deletion_is_scanned_once_for_any_number_of_watchers_on_one_stream() {
+    assert_eq!(scans_of_a_deletion(70_000, false).await, 1);
+}
+
+#[tokio::test]
+async fn watchers_that_resume_before_a_large_deletion_share_its_second_scan() {
+    assert_eq!(scans_of_a_deletion(17_000, true).await, 2);
+}

@@ -3,10 +3,11 @@
 
 use std::time::Duration;
 
+use etcd::proto::etcdserverpb::request_op::Request;
 use etcd::proto::etcdserverpb::watch_request::RequestUnion;
 use etcd::proto::etcdserverpb::{
-    CompactionRequest, DeleteRangeRequest, WatchCancelRequest, WatchCreateRequest,
-    WatchProgressRequest, WatchRequest,
+    CompactionRequest, DeleteRangeRequest, RequestOp, TxnRequest, WatchCancelRequest,
+    WatchCreateRequest, WatchProgressRequest, WatchRequest,
 };
 use etcd::types::version::Level;
 use tonic::Response;
@@ -22,6 +23,7 @@ side_by_side!(watch_ids_and_cancellation, play_ids);
 side_by_side!(compacted_watchers, play_compacted);
 side_by_side!(fragments, play_fragments);
 side_by_side!(large_revision_from_history, play_large_revision);
+side_by_side!(compaction_after_a_large_deletion, play_large_deletion);
 side_by_side!(progress_on_request, play_progress);
 
 pub(crate) fn create(key: &'static str, end: &'static str) -> WatchCreateRequest {
@@ -230,6 +232,28 @@ async fn play_large_revision(session: &mut Session) {
         watch.send(cancel(0)).await;
         next(session, &mut watch).await;
     }
+}
+
+/// The deletion has too many keys for its events to be kept in memory.
+async fn play_large_deletion(session: &mut Session) {
+    for batch in 0..133 {
+        let puts = (0..128).map(|number| put(&format!("k{batch}/{number}"), ""));
+        let success = puts.map(|put| RequestOp { request: Some(Request::RequestPut(put)) });
+        let txn = TxnRequest { success: success.collect(), ..TxnRequest::default() };
+        session.kv.txn(txn).await.unwrap();
+    }
+    let (mut idle, mut affected) = (session.watch(), session.watch());
+    idle.send(opening(create("other", ""))).await;
+    next(session, &mut idle).await;
+    affected.send(opening(create("k", "l"))).await;
+    next(session, &mut affected).await;
+    delete(session, "k", "l").await;
+    let written = session.kv.put(put("a", "")).await.unwrap().into_inner();
+    let revision = written.header.unwrap().revision;
+    session.kv.compact(CompactionRequest { revision, physical: true }).await.unwrap();
+    assert_eq!(affected.next().await.events.len(), 133 * 128);
+    write(session, "other", "").await;
+    assert_eq!(idle.next().await.events.len(), 1);
 }
 
 async fn play_progress(session: &mut Session) {

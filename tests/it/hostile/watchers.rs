@@ -55,7 +55,7 @@ async fn watchers_are_bounded_per_connection_and_the_refusal_names_the_bound() {
     let mut refused = Vec::new();
     let mut streams: Vec<_> = (0..6).map(|_| session.watch()).collect();
     for stream in &mut streams {
-        // 24 MiB of keys per stream, which stays below the limit of one stream.
+        // 24 MiB of keys per stream.
         let keys = (0..400_u32).map(|number| {
             let mut key = BytesMut::zeroed(60 << 10);
             key.put_u32(number);

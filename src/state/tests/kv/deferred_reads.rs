@@ -64,13 +64,17 @@ fn prev_kv_of_plain_puts_and_deletions_can_be_deferred() {
 }
 
 #[test]
-fn a_deferred_read_of_compacted_records_fails_as_compacted() {
+fn a_compaction_waits_for_a_deferred_read_which_fails_if_it_is_overtaken() {
     let mut store = Store::new();
     store.put("a", &"v".repeat(INLINE_READ_BYTES + 1));
-    let outcome = store.run(Op::Put(PutRequest { prev_kv: true, ..put("a", "new") }));
+    let mut outcome = store.run(Op::Put(PutRequest { prev_kv: true, ..put("a", "new") }));
     let response = outcome.result.unwrap();
     assert_eq!(outcome.late.len(), 1);
     store.compact(3);
+    let whole = store.reader.complete(&response, &outcome.late, usize::MAX).unwrap();
+    assert!(matches!(whole, Response::Put(put) if put.prev_kv.is_some()));
+    outcome.late[0].hold = None;
+    store.finish_maintenance();
     let gone = store.reader.complete(&response, &outcome.late, usize::MAX);
     assert!(matches!(gone, Err(ReadError::Compacted)), "{gone:?}");
 }
