@@ -13,8 +13,10 @@ use super::Endpoint;
 use super::dialer::Dialer;
 
 /// The HTTP/2 receive window of the connection. It is far above the stream windows, so that one
-/// slowly read stream does not block the others.
-const CONNECTION_WINDOW: u32 = 1 << 30;
+/// slowly read stream does not block the others. h2 also charges each unread DATA frame what it
+/// lacks of 256 bytes, and closes the connection at half of this window. The proxy's 100 streams of
+/// 1 MiB, all full of the smallest responses, come to 700 MB.
+const CONNECTION_WINDOW: u32 = 3 << 29;
 
 /// The keepalive and flow-control settings of a channel.
 #[derive(Clone, Copy)]
@@ -78,6 +80,9 @@ impl SharedChannel {
 fn open(dialer: &Arc<Dialer>, endpoint: usize, options: ConnectionOptions) -> EndpointChannel {
     let origin = dialer.endpoints.get(endpoint).map(Endpoint::origin).unwrap_or_default();
     let mut builder = Channel::builder(origin)
+        // h2 counts the responses that cross a cancellation as errors, and by default closes the
+        // connection, with all other calls, after 1,024 in its lifetime.
+        .http2_max_local_error_reset_streams(None)
         .initial_stream_window_size(options.stream_window)
         .initial_connection_window_size(CONNECTION_WINDOW);
     if !options.keepalive_time.is_zero() {

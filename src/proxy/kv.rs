@@ -12,6 +12,7 @@ use tonic::{Code, Status};
 use super::cache::{Cache, CacheKey, Lookup};
 use super::leasing::Leasing;
 use super::metadata::{Caller, forwarded_metadata};
+use super::read_memory::reserve;
 use super::response;
 use super::services::{Call, Shared, framed, message_of};
 use crate::api::errors;
@@ -22,6 +23,7 @@ use crate::proto::etcdserverpb::{
     DeleteRangeRequest, DeleteRangeResponse, PutRequest, PutResponse, RangeRequest, TxnRequest,
     TxnResponse,
 };
+use crate::transport::Charge;
 use crate::types::method::{Changes, Method};
 use crate::types::range::KeyRange;
 
@@ -29,14 +31,23 @@ use crate::types::range::KeyRange;
 const STALE_FALLBACK_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Fast path: the fresh cached response to a range request. Hands the request back on a miss, or if
-/// leasing, call logging or `hasleader` rules the fast path out.
-pub(super) fn cached(shared: &Shared, headers: &HeaderMap, message: Bytes) -> Result<Bytes, Bytes> {
+/// leasing, call logging, `hasleader` or a lack of memory rules the fast path out.
+pub(super) fn cached(
+    shared: &Shared,
+    headers: &HeaderMap,
+    message: Bytes,
+    charge: &mut Charge,
+) -> Result<Bytes, Bytes> {
     let caller = Caller::of(headers);
     if caller.needs_leader || shared.leasing.is_some() || shared.logs_calls {
         return Err(message);
     }
     let cache_key = (caller.token, message);
-    shared.cache.fresh(&cache_key).ok_or(cache_key.1)
+    shared
+        .cache
+        .fresh(&cache_key)
+        .filter(|response| reserve(charge, response.len()))
+        .ok_or(cache_key.1)
 }
 
 /// Handles a range request; serializable ones go through the cache.
@@ -54,12 +65,13 @@ pub(super) async fn range(call: Call, message: Bytes) -> Result<Response<Body>, 
     let range = KeyRange::new(request.key, request.range_end);
     loop {
         let fetch = match call.shared.cache.look_up(&cache_key, range.clone()) {
-            Lookup::Hit(response) => return call.reply(response),
-            Lookup::Wait(mut received) => {
+            Lookup::Hit(response) => return reply(call, response, cache_key.1).await,
+            Lookup::Wait(mut fetched) => {
                 let received =
-                    received.wait_for(Option::is_some).await.map(|received| received.clone());
+                    fetched.wait_for(Option::is_some).await.map(|received| received.clone());
+                drop(fetched);
                 match received {
-                    Ok(Some(response)) => return call.reply(response),
+                    Ok(Some(response)) => return reply(call, response, cache_key.1).await,
                     _ => continue,
                 }
             }
@@ -82,12 +94,13 @@ pub(super) async fn range(call: Call, message: Bytes) -> Result<Response<Body>, 
             Ok(received) => {
                 let received = translate(&call.shared, received)?;
                 fetch.complete(&received);
-                return call.reply(received);
+                drop(stale);
+                return reply(call, received, cache_key.1).await;
             }
             Err(status) if is_unreachable(&status) => {
                 if let Some(stale) = stale {
                     fetch.serve_stale(&stale);
-                    return call.reply(stale);
+                    return reply(call, stale, cache_key.1).await;
                 }
                 // Wake the calls waiting for the same range, then retry it without the cache.
                 drop(fetch);
@@ -99,6 +112,16 @@ pub(super) async fn range(call: Call, message: Bytes) -> Result<Response<Body>, 
             }
         }
     }
+}
+
+/// Sends a response that is at hand. If the client's account has no room for it, the request is
+/// forwarded instead, and waits for room there.
+async fn reply(mut call: Call, response: Bytes, request: Bytes) -> Result<Response<Body>, Status> {
+    if reserve(&mut call.charge, response.len()) {
+        return call.reply(response);
+    }
+    drop(response);
+    Box::pin(call.pass(request)).await
 }
 
 /// Whether the error means that no member responded.

@@ -16,6 +16,7 @@ mod members;
 mod metadata;
 mod namespace;
 mod ordering;
+mod read_memory;
 mod read_your_writes;
 mod readonly;
 mod refresh;

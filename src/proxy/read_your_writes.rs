@@ -32,6 +32,10 @@ const MAX_ATTEMPTS: usize = 4;
 const HEAD_BYTES: usize = 64;
 const NOT_CAUGHT_UP: &str = "no member has caught up with the writes through this proxy";
 
+/// An extension of a response: the length of its message with the gRPC prefix.
+#[derive(Clone, Copy)]
+pub(super) struct FramedLength(pub(super) usize);
+
 /// The highest revision of any write that the proxy has acknowledged to a client.
 #[derive(Debug, Default)]
 pub(super) struct Acknowledged(AtomicI64);
@@ -116,7 +120,7 @@ impl Acknowledged {
         send_message(client, method, metadata, &Bytes::from(linearizable)).await
     }
 
-    async fn read(
+    pub(super) async fn read(
         &self,
         client: &Client,
         method: Method,
@@ -164,7 +168,7 @@ fn is_future_revision(response: &Response<Body>) -> bool {
 }
 
 /// A key that the request reads, for a probe with the same permissions; `None` if it may write.
-fn key_if_read_only(method: Method, message: &Bytes) -> Option<Bytes> {
+pub(super) fn key_if_read_only(method: Method, message: &Bytes) -> Option<Bytes> {
     if method == Method::Range {
         return RangeRequest::decode(message.clone()).ok().map(|range| range.key);
     }
@@ -178,9 +182,9 @@ fn key_if_read_only(method: Method, message: &Bytes) -> Option<Bytes> {
 }
 
 /// Reads just enough of a response to find its revision (`None` for an error), and returns the
-/// response intact.
+/// response intact, with its [`FramedLength`].
 async fn peek(response: Response<Body>) -> (Option<i64>, Response<Body>) {
-    let (parts, mut rest) = response.into_parts();
+    let (mut parts, mut rest) = response.into_parts();
     let (mut frames, mut head, mut revision) = (VecDeque::new(), Vec::new(), None);
     while revision.is_none() && head.len() < HEAD_BYTES {
         let Some(frame) = poll_fn(|context| Pin::new(&mut rest).poll_frame(context)).await else {
@@ -191,6 +195,9 @@ async fn peek(response: Response<Body>) -> (Option<i64>, Response<Body>) {
         let Some(data) = data else { break };
         head.extend(data.iter().take(HEAD_BYTES));
         revision = revision_of(&head);
+    }
+    if let Some(&[_, length @ ..]) = head.first_chunk::<5>() {
+        parts.extensions.insert(FramedLength(5 + u32::from_be_bytes(length) as usize));
     }
     (revision, Response::from_parts(parts, Body::new(Peeked { frames, rest })))
 }

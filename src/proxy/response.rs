@@ -21,7 +21,7 @@ use crate::transport::{Account, Charge, Full, Purpose, Refusal, Reserver, charge
 const PREFIX_BYTES: usize = 5;
 /// Response bytes that the memory reserved at a call's start covers, so that the response to a put
 /// or a keep-alive is never dropped.
-const PREPAID_BYTES: usize = 1 << 10;
+pub(super) const PREPAID_BYTES: usize = 1 << 10;
 /// Upper limit of the memory charge for one chunk of a stream. Larger chunks are events that all
 /// watchers share, which would otherwise be counted once per watcher.
 const MAX_STREAM_CHARGE: usize = 32 << 10;

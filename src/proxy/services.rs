@@ -14,6 +14,7 @@ use super::members::Members;
 use super::metadata::{Caller, forwarded_metadata};
 use super::namespace::Namespace;
 use super::ordering::HighestRevision;
+use super::read_memory;
 use super::read_your_writes::Acknowledged;
 use super::upstream::Upstream;
 use super::watch::Hub;
@@ -70,7 +71,7 @@ impl service::GrpcHandler for Services {
             Err(status) => return ready_reply(Err(status)),
         };
         let account = head.extensions.remove().unwrap_or_else(|| Memory::default().account());
-        let charge = match account.charge_call(CALL_BYTES) {
+        let mut charge = match account.charge_call(CALL_BYTES) {
             Ok(charge) => charge,
             Err(full) => return ready_reply(Err(errors::memory_full(full))),
         };
@@ -82,11 +83,12 @@ impl service::GrpcHandler for Services {
         if method == Method::Range
             && let Poll::Ready(message) = frames.poll_only(&mut Context::from_waker(Waker::noop()))
         {
-            early = Some(match message.map(|it| kv::cached(&self.0, &head.headers, it)) {
-                Ok(Ok(response)) => return ready_reply(reply(response, charge)),
-                Ok(Err(message)) => Ok(message),
-                Err(status) => Err(status),
-            });
+            early =
+                Some(match message.map(|it| kv::cached(&self.0, &head.headers, it, &mut charge)) {
+                    Ok(Ok(response)) => return ready_reply(reply(response, charge)),
+                    Ok(Err(message)) => Ok(message),
+                    Err(status) => Err(status),
+                });
         }
         let shared = Arc::clone(&self.0);
         let call = Call { shared, method, headers: head.headers, frames, account, charge };
@@ -192,7 +194,7 @@ impl Call {
         if many && self.shared.namespace.rewrites_responses(self.method) {
             return stream::translated(self, message).await;
         }
-        let Self { shared, method, headers, frames, charge, .. } = self;
+        let Self { shared, method, headers, frames, mut charge, .. } = self;
         if let Some(highest_revision) =
             shared.highest_revision.as_ref().filter(|_| HighestRevision::concerns(method))
         {
@@ -207,9 +209,13 @@ impl Call {
         } else {
             None
         };
-        let client = stream_client.clone().unwrap_or_else(|| shared.upstream.client());
         let metadata = forwarded_metadata(headers);
-        let received = shared.acknowledged.call(&client, method, metadata, &message).await?;
+        let received = if matches!(method, Method::Range | Method::Txn) {
+            read_memory::call(&shared, method, &metadata, &message, &mut charge).await?
+        } else {
+            let client = stream_client.clone().unwrap_or_else(|| shared.upstream.client());
+            shared.acknowledged.call(&client, method, metadata, &message).await?
+        };
         // Free the request's memory before the response counts against the client's memory limit.
         drop((frames, message));
         if !shared.namespace.rewrites_responses(method) {

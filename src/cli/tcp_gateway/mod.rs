@@ -102,6 +102,9 @@ async fn serve(values: &Values) -> Result<(), String> {
     }
     let listener = TcpListener::bind(listen).await;
     let listener = listener.map_err(|error| format!("cannot listen on {listen}: {error}"))?;
+    // Raise the backlog to the kernel's limit, as Go does, for clients that all reconnect at once.
+    rustix::net::listen(&listener, i32::MAX)
+        .map_err(|error| format!("cannot listen on {listen}: {error}"))?;
     let addresses: Vec<&str> = endpoints.iter().map(|remote| remote.address.as_str()).collect();
     let address = listener.local_addr().map(|address| address.to_string()).unwrap_or_default();
     tracing::info!(address, endpoints = ?addresses, "ready to proxy client requests");

@@ -79,8 +79,11 @@ impl Remotes {
 
     /// Connects to the first member that accepts a TCP connection; `None` if none does.
     pub(super) async fn connect(&self) -> Option<TcpStream> {
-        for _ in 0..=self.all.len() {
-            if let Some(stream) = self.pick()?.dial().await {
+        // Members that are marked as down are the last resort. A rolling restart or a burst of
+        // clients can mark them all, which must not shut everyone out until the next retest.
+        let up = std::iter::from_fn(|| self.pick()).take(self.all.len() + 1);
+        for remote in up.chain(&self.all) {
+            if let Some(stream) = remote.dial().await {
                 return Some(stream);
             }
         }
@@ -110,6 +113,16 @@ mod tests {
         let count = |weight| picked.iter().filter(|picked| **picked == weight).count();
         assert!(count(0) == 0 && count(250).abs_diff(25) <= 1, "{picked:?}");
         assert!(picked.windows(8).all(|some| some.contains(&250)), "no turns: {picked:?}");
+    }
+
+    #[tokio::test]
+    async fn a_member_that_is_marked_as_down_is_tried_if_no_other_is_up() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        let remotes = Remotes::new(vec![Remote::new(address, 0, 0)]);
+        remotes.all[0].is_down.store(true, Ordering::Relaxed);
+        assert!(remotes.connect().await.is_some());
+        assert!(remotes.pick().is_some());
     }
 
     #[test]

@@ -312,6 +312,7 @@ impl ClientStream {
             subscription.subscriber.acknowledge();
             match subscription.group.next(&mut subscription.at) {
                 Next::Entry(entry) => {
+                    subscription.subscriber.set_position(subscription.at);
                     watcher.send(&entry, &mut self.buffer);
                     self.notified.push_front(id);
                     // The member that sent the progress response may be behind the revision that

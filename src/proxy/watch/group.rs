@@ -4,7 +4,7 @@
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::task::Waker;
 
 use bytes::Bytes;
@@ -22,6 +22,11 @@ use crate::proxy::metadata::Caller;
 const MAX_LOG_BYTES: usize = 1 << 20;
 const MAX_TOTAL_LOG_BYTES: usize = 256 << 20;
 const MAX_LOG_ENTRIES: usize = 4_096;
+/// A response that a watcher has yet to read is kept until so many bytes or responses follow it,
+/// within half of the total. A compaction may keep the watcher from fetching it again, and etcd's
+/// proxy buffers as many responses.
+const MAX_UNREAD_BYTES: usize = 16 << 20;
+const MAX_UNREAD_ENTRIES: usize = 1_024;
 
 /// What must be equal for watchers to share an upstream watch. Keys include the namespace prefix.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -94,6 +99,8 @@ pub(super) struct Subscriber {
     notifier: Arc<Notifier>,
     /// Whether the client's stream was notified of new watch responses and has not read them yet.
     notified: AtomicBool,
+    /// The sequence number of the next response that the watcher reads.
+    position: AtomicU64,
     ending: Mutex<Option<WatchEnd>>,
 }
 
@@ -104,6 +111,7 @@ impl Subscriber {
             watcher,
             notifier,
             notified: AtomicBool::new(false),
+            position: AtomicU64::new(0),
             ending: Mutex::default(),
         }
     }
@@ -121,6 +129,10 @@ impl Subscriber {
     /// Re-arms the watcher's wake-up. Call this before reading the buffered watch responses.
     pub(super) fn acknowledge(&self) {
         self.notified.store(false, Ordering::Release);
+    }
+
+    pub(super) fn set_position(&self, at: u64) {
+        self.position.store(at, Ordering::Relaxed);
     }
 
     pub(super) fn end(&self, ending: WatchEnd) {
@@ -185,7 +197,9 @@ impl Group {
         }
         subscribers.insert(Arc::as_ptr(subscriber) as usize, Arc::clone(subscriber));
         let passed = log.entries.partition_point(|entry| entry.last < next);
-        Some(log.first + passed as u64)
+        let at = log.first + passed as u64;
+        subscriber.set_position(at);
+        Some(at)
     }
 
     /// Removes a watcher, and returns whether it was the last.
@@ -219,6 +233,7 @@ impl Group {
 
     /// Adds a response of the cluster, and returns how many watchers are notified.
     pub(super) fn publish(&self, entry: Entry) -> usize {
+        let subscribers = self.subscribers.lock();
         let mut log = self.log.lock();
         // After a reconnect the cluster may resend events.
         if entry.has_events && entry.last <= log.complete {
@@ -234,11 +249,17 @@ impl Group {
                 || log.entries.len() > MAX_LOG_ENTRIES
                 || total_bytes > MAX_TOTAL_LOG_BYTES
         };
-        while log.entries.len() > 1 && is_over_limit(&log) {
+        let is_awaited = |log: &Log| {
+            let following = log.bytes - log.entries.front().map_or(0, |first| first.bytes());
+            following <= MAX_UNREAD_BYTES
+                && log.entries.len() <= MAX_UNREAD_ENTRIES
+                && total_bytes <= MAX_TOTAL_LOG_BYTES / 2
+                && subscribers.values().any(|it| it.position.load(Ordering::Relaxed) == log.first)
+        };
+        while log.entries.len() > 1 && is_over_limit(&log) && !is_awaited(&log) {
             self.forget_first(&mut log);
         }
         drop(log);
-        let subscribers = self.subscribers.lock();
         // Wake only after marking all subscribers, so that each stream sends for all its watchers
         // in one batch.
         let streams: Vec<Waker> = subscribers.values().filter_map(|it| it.notify()).collect();
@@ -260,5 +281,29 @@ impl Group {
 impl Drop for Group {
     fn drop(&mut self) {
         self.total_bytes.fetch_sub(self.log.get_mut().bytes, Ordering::Relaxed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::proto::mvccpb::{Event, KeyValue};
+
+    #[test]
+    fn a_large_response_is_kept_for_its_watcher_until_too_much_follows() {
+        let spec = WatchSpec::of(&WatchCreateRequest::default(), &Caller::default());
+        let group = Group::new(1, spec, 2, Arc::default());
+        let subscriber = Arc::new(Subscriber::new(Caller::default(), 0, Arc::default()));
+        assert_eq!(group.subscribe(&subscriber, 2), Some(0));
+        let publish = |mod_revision, bytes| {
+            let kv = KeyValue { mod_revision, value: vec![0; bytes].into(), ..KeyValue::default() };
+            let events = vec![Event { kv: Some(kv), ..Event::default() }];
+            group.publish(Entry::of(WatchResponse { events, ..Default::default() }).unwrap());
+        };
+        publish(2, 2 * MAX_LOG_BYTES);
+        publish(3, 1);
+        assert!(matches!(group.next(&mut 0), Next::Entry(entry) if entry.last == 2));
+        publish(4, MAX_UNREAD_BYTES);
+        assert!(matches!(group.next(&mut 0), Next::Behind));
     }
 }

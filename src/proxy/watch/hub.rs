@@ -22,6 +22,12 @@ use crate::telemetry::metrics::{IntCounter, IntGauge, Registry};
 /// How many revisions in the past a new shared watch may start. More would delay watchers that only
 /// want new events.
 const MAX_START_LAG: i64 = 10_000;
+/// Shared watches on one stream to the cluster. A connection has at most 100 streams, so its
+/// watchers take less than half of the memory that a member allows it.
+const GROUPS_PER_STREAM: usize = 1_024;
+
+/// The credentials of a stream to the cluster, and its number among the streams with those.
+type StreamKey = (Caller, usize);
 
 pub(in crate::proxy) struct Hub {
     pub(super) upstream: Arc<Upstream>,
@@ -41,15 +47,15 @@ pub(in crate::proxy) struct Hub {
 struct State {
     groups: HashMap<WatchSpec, WatchedGroup>,
     last_group: i64,
-    streams: HashMap<Caller, OpenStream>,
+    streams: HashMap<StreamKey, OpenStream>,
     /// The newest response header received from the cluster.
     header: ResponseHeader,
 }
 
-/// A shared watch, and the client credentials with which it is opened at the cluster.
+/// A shared watch, and the stream on which it is opened at the cluster.
 struct WatchedGroup {
     group: Arc<Group>,
-    caller: Caller,
+    stream: StreamKey,
 }
 
 /// A watch stream to the cluster, and how many shared watches it carries.
@@ -76,7 +82,7 @@ impl Hub {
     ) -> Arc<Self> {
         Arc::new(Self {
             upstream: Arc::clone(upstream),
-            permissions: PermissionChecker::new(Arc::clone(upstream)),
+            permissions: PermissionChecker::new(Arc::clone(upstream), supervisor.clone()),
             namespace,
             catch_ups: Slots::new(MAX_CATCH_UPS),
             supervisor,
@@ -114,10 +120,8 @@ impl Hub {
                 state.last_group += 1;
                 let (id, total_bytes) = (state.last_group, Arc::clone(&self.total_bytes));
                 let group = Group::new(id, spec.clone(), since, total_bytes);
-                let (group, caller) = (Arc::new(group), subscriber.caller.clone());
-                self.watch(&mut state, &caller, &group);
-                let watched = WatchedGroup { group: Arc::clone(&group), caller };
-                state.groups.insert(spec.clone(), watched);
+                let group = Arc::new(group);
+                self.watch(&mut state, &subscriber.caller, &group);
                 group
             }
         };
@@ -126,9 +130,15 @@ impl Hub {
         Some(Subscription { hub: Arc::clone(self), group, subscriber, at })
     }
 
-    /// Opens a shared watch on the upstream stream of `caller`, starting that stream if needed.
+    /// Registers a shared watch and opens it on an upstream stream of `caller` that has room.
     fn watch(self: &Arc<Self>, state: &mut State, caller: &Caller, group: &Arc<Group>) {
-        let stream = state.streams.entry(caller.clone()).or_insert_with(|| {
+        let mut key = (caller.clone(), 0);
+        while state.streams.get(&key).is_some_and(|stream| stream.groups >= GROUPS_PER_STREAM) {
+            key.1 += 1;
+        }
+        let watched = WatchedGroup { group: Arc::clone(group), stream: key.clone() };
+        state.groups.insert(group.spec.clone(), watched);
+        let stream = state.streams.entry(key).or_insert_with(|| {
             let (commands, receiver) = unbounded_channel();
             let stream = UpstreamStream::new(
                 Arc::downgrade(self),
@@ -150,7 +160,7 @@ impl Hub {
 
     pub(super) fn request_progress(&self, group: &Group) {
         let state = self.state.lock();
-        let stream = state.groups.get(&group.spec).and_then(|it| state.streams.get(&it.caller));
+        let stream = state.groups.get(&group.spec).and_then(|it| state.streams.get(&it.stream));
         if let Some(stream) = stream {
             let _ = stream.commands.send(StreamCommand::Progress(group.id));
         }
@@ -172,25 +182,25 @@ impl Hub {
             .into_iter()
             .partition(|subscriber| for_all || subscriber.caller == *caller);
         // The shared watch is no longer registered if all its watchers have left meanwhile.
-        let is_watched = |it: &WatchedGroup| Arc::ptr_eq(&it.group, group) && it.caller == *caller;
-        if state.groups.get(&group.spec).is_some_and(is_watched) {
-            Self::release_stream(&mut state, caller);
-            state.groups.remove(&group.spec);
+        let is_watched =
+            |it: &WatchedGroup| Arc::ptr_eq(&it.group, group) && it.stream.0 == *caller;
+        if state.groups.get(&group.spec).is_some_and(is_watched)
+            && let Some(watched) = state.groups.remove(&group.spec)
+        {
+            Self::release_stream(&mut state, &watched.stream);
             if let Some(other) = others.first() {
-                let (group, caller) = (Arc::clone(group), other.caller.clone());
-                self.watch(&mut state, &caller, &group);
-                state.groups.insert(group.spec.clone(), WatchedGroup { group, caller });
+                self.watch(&mut state, &other.caller, group);
             }
         }
         drop(state);
         ended.iter().for_each(|subscriber| subscriber.end(ending.clone()));
     }
 
-    fn release_stream(state: &mut State, caller: &Caller) {
-        let Some(stream) = state.streams.get_mut(caller) else { return };
+    fn release_stream(state: &mut State, key: &StreamKey) {
+        let Some(stream) = state.streams.get_mut(key) else { return };
         stream.groups -= 1;
         if stream.groups == 0 {
-            state.streams.remove(caller);
+            state.streams.remove(key);
         }
     }
 
@@ -199,14 +209,14 @@ impl Hub {
         let mut state = self.state.lock();
         let is_watched = |it: &&WatchedGroup| Arc::ptr_eq(&it.group, group);
         if group.unsubscribe(subscriber)
-            && let Some(caller) =
-                state.groups.get(&group.spec).filter(is_watched).map(|it| it.caller.clone())
+            && let Some(key) =
+                state.groups.get(&group.spec).filter(is_watched).map(|it| it.stream.clone())
         {
             state.groups.remove(&group.spec);
-            if let Some(stream) = state.streams.get(&caller) {
+            if let Some(stream) = state.streams.get(&key) {
                 let _ = stream.commands.send(StreamCommand::Close(group.id));
             }
-            Self::release_stream(&mut state, &caller);
+            Self::release_stream(&mut state, &key);
         }
     }
 

@@ -8,7 +8,7 @@ use futures::FutureExt;
 use futures::future::{BoxFuture, Shared, WeakShared};
 use parking_lot::Mutex;
 use prost::Message;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, oneshot};
 use tonic::Status;
 
 use crate::api::errors;
@@ -20,6 +20,7 @@ use crate::proxy::metadata::Caller;
 use crate::proxy::response;
 use crate::proxy::services::message_of;
 use crate::proxy::upstream::{Upstream, send_message};
+use crate::tasks::{Stage, Supervisor};
 use crate::types::method::Method;
 use crate::types::range::UNBOUNDED;
 
@@ -36,15 +37,16 @@ type Waiting = WeakShared<BoxFuture<'static, Result<ResponseHeader, Status>>>;
 
 pub(super) struct PermissionChecker {
     upstream: Arc<Upstream>,
+    supervisor: Supervisor,
     permits: Arc<Semaphore>,
     /// The permission checks that were not sent to the cluster yet.
     waiting: Mutex<HashMap<CheckKey, Waiting>>,
 }
 
 impl PermissionChecker {
-    pub(super) fn new(upstream: Arc<Upstream>) -> Arc<Self> {
+    pub(super) fn new(upstream: Arc<Upstream>, supervisor: Supervisor) -> Arc<Self> {
         let permits = Arc::new(Semaphore::new(MAX_CONCURRENT));
-        Arc::new(Self { upstream, permits, waiting: Mutex::default() })
+        Arc::new(Self { upstream, supervisor, permits, waiting: Mutex::default() })
     }
 
     pub(super) fn check(
@@ -65,6 +67,16 @@ impl PermissionChecker {
             checker.waiting.lock().remove(&own_key);
             checker.send(&own_key).await
         };
+        // A task runs the check, because a client's stream is not polled while the client does not
+        // read. It would keep its permits from all other clients.
+        let (mut sender, result) = oneshot::channel();
+        self.supervisor.spawn("check a watcher's permission", Stage::Watching, async move {
+            tokio::select! {
+                () = sender.closed() => {}
+                checked = check => drop(sender.send(checked)),
+            }
+        });
+        let check = result.map(|result| result.unwrap_or_else(|_| Err(errors::stopped())));
         let check = check.boxed().shared();
         // Removes permission checks whose clients have gone, each time the map would have to grow.
         if waiting.len() == waiting.capacity() {

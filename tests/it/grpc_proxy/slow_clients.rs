@@ -1,13 +1,19 @@
 //! Clients that never read their responses.
 
+use std::pin::pin;
+use std::time::Duration;
+
 use bytes::Bytes;
-use etcd::proto::etcdserverpb::{RangeRequest, WatchCreateRequest};
+use etcd::proto::etcdserverpb::request_op::Request as Op;
+use etcd::proto::etcdserverpb::{RangeRequest, RequestOp, TxnRequest, WatchCreateRequest};
 use etcd::transport::MemoryLimits;
+use futures::future::join_all;
 use h2::RecvStream;
 use h2::client::{Builder, SendRequest};
 use http::Request;
 use prost::Message;
 use tokio::net::TcpStream;
+use tokio::time::timeout;
 use tonic::{Code, Status};
 
 use super::Proxy;
@@ -30,13 +36,21 @@ impl StalledClient {
 
     /// Sends a request and returns the response body once the headers have arrived.
     async fn call(&self, method: &str, message: &impl Message) -> RecvStream {
+        self.stream(method, std::slice::from_ref(message)).await
+    }
+
+    async fn stream(&self, method: &str, messages: &[impl Message]) -> RecvStream {
         let request = Request::post(format!("http://proxy/etcdserverpb.{method}"))
             .header("content-type", "application/grpc");
         let mut sender = self.0.clone().ready().await.unwrap();
         let (response, mut body) = sender.send_request(request.body(()).unwrap(), false).unwrap();
-        let length = (message.encoded_len() as u32).to_be_bytes();
-        body.send_data([&[0], &length[..], &message.encode_to_vec()].concat().into(), true)
-            .unwrap();
+        let mut framed = Vec::new();
+        for message in messages {
+            framed.push(0);
+            framed.extend((message.encoded_len() as u32).to_be_bytes());
+            framed.extend(message.encode_to_vec());
+        }
+        body.send_data(framed.into(), true).unwrap();
         within("an answer", response).await.unwrap().into_body()
     }
 }
@@ -50,8 +64,11 @@ async fn unread_responses_are_limited_by_the_memory_account() {
     neighbour.kv().put(put("k", &"v".repeat(VALUE_BYTES))).await.unwrap();
     let get = RangeRequest { key: "k".into(), ..RangeRequest::default() };
     let (capacity, mut unread) = (MemoryLimits::default().connection / VALUE_BYTES, Vec::new());
+    let ops = [Op::RequestPut(put("other", "")), Op::RequestRange(get.clone())];
+    let success = ops.map(|op| RequestOp { request: Some(op) }).into();
+    let txn = TxnRequest { success, ..TxnRequest::default() };
     let refusal = loop {
-        let mut response = stalled.call("KV/Range", &get).await;
+        let mut response = stalled.call("KV/Txn", &txn).await;
         if within("its first byte", response.data()).await.is_none() {
             break Status::from_header_map(&response.trailers().await.unwrap().unwrap()).unwrap();
         }
@@ -61,8 +78,16 @@ async fn unread_responses_are_limited_by_the_memory_account() {
     assert!(unread.len() > capacity * 9 / 10, "only {} answers are held", unread.len());
     assert_eq!(refusal.code(), Code::ResourceExhausted, "{refusal}");
     assert!(refusal.message().starts_with("the cluster has responded"), "{refusal}");
-    let read = neighbour.kv().range(get).await.unwrap().into_inner();
+    // A read can be repeated, so it waits for room, whether or not the cache is involved.
+    let cached = RangeRequest { serializable: true, ..get.clone() };
+    let mut reads = pin!(join_all([&get, &cached].map(|get| stalled.call("KV/Range", get))));
+    assert!(timeout(Duration::from_millis(200), &mut reads).await.is_err(), "no read has waited");
+    let read = neighbour.kv().range(get.clone()).await.unwrap().into_inner();
     assert_eq!(read.kvs[0].value.len(), VALUE_BYTES);
+    drop(unread);
+    for mut response in reads.await {
+        assert!(within("its first byte", response.data()).await.is_some());
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -89,4 +114,26 @@ async fn stalled_watchers_do_not_block_the_catch_up_of_others() {
     watch.send(late).await;
     assert!(watch.next().await.created);
     assert_eq!(watch.next().await.events[0].kv.as_ref().unwrap().value, "v");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_client_that_stalls_while_it_creates_watchers_keeps_nobody_from_creating_theirs() {
+    /// More than the proxy puts on one stream to the cluster.
+    const WATCHERS: usize = 1_100;
+    let server = Server::start(&Kind::Ours);
+    let proxy = Proxy::before(&server);
+    let (stalled, neighbour) = (StalledClient::connect(&proxy, 1).await, proxy.client().await);
+    let on = |key: String| opening(WatchCreateRequest { key: key.into(), ..Default::default() });
+    let requests: Vec<_> = (0..10_000).map(|number| on(format!("stalled{number}"))).collect();
+    let mut unread = stalled.stream("Watch/Watch", &requests).await;
+    assert!(within("its first byte", unread.data()).await.is_some());
+    let mut watch = WatchSession::over(&neighbour);
+    for number in 0..WATCHERS {
+        watch.send(on(format!("k{number}"))).await;
+        assert!(!watch.next().await.canceled);
+    }
+    for number in [0, WATCHERS - 1] {
+        neighbour.kv().put(put(&format!("k{number}"), "")).await.unwrap();
+        assert_eq!(watch.next().await.watch_id, number as i64);
+    }
 }

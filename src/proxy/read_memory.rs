@@ -1,0 +1,68 @@
+//! Makes a read wait until its client's account has room for the response.
+//!
+//! The size of a response is known only when it begins to arrive. To keep it while the read waits
+//! would take the very memory that is lacking, so it is dropped and the read is repeated.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::{HeaderMap, Response};
+use tonic::Status;
+use tonic::body::Body;
+
+use super::read_your_writes::{FramedLength, key_if_read_only};
+use super::response::PREPAID_BYTES;
+use super::services::Shared;
+use super::upstream::STREAM_WINDOW;
+use crate::api::grpc::CALL_BYTES;
+use crate::transport::Charge;
+use crate::types::method::Method;
+
+/// A response above `SMALL_BYTES` leaves `HEADROOM` of the account to further calls.
+const SMALL_BYTES: usize = 128 << 10;
+const HEADROOM: usize = 8 << 20;
+/// The memory of a response that is forwarded as it arrives: its window and its first chunk.
+const FORWARDED_BYTES: usize = STREAM_WINDOW as usize + (32 << 10);
+/// The limit on what a read waits for, so that it never waits for more than an account holds.
+const MAX_AWAITED_BYTES: usize = 64 << 20;
+/// A waiting read polls the account: `Account::poll_charge` would take the reserve of the streams.
+const MIN_PAUSE: Duration = Duration::from_millis(5);
+const MAX_PAUSE: Duration = Duration::from_millis(500);
+
+/// Grows a call's charge to cover a response. Returns `false` if the account has no room.
+pub(super) fn reserve(charge: &mut Charge, bytes: usize) -> bool {
+    let headroom = if bytes > SMALL_BYTES { HEADROOM } else { 0 };
+    bytes <= charge.bytes()
+        || (charge.resize(bytes + headroom).is_ok() && charge.resize(bytes).is_ok())
+}
+
+/// Sends a range or a transaction. Unless it may write, `charge` then covers its response.
+pub(super) async fn call(
+    shared: &Shared,
+    method: Method,
+    metadata: &HeaderMap,
+    message: &Bytes,
+    charge: &mut Charge,
+) -> Result<Response<Body>, Status> {
+    let is_buffered = shared.namespace.rewrites_responses(method);
+    let max_bytes = if is_buffered { MAX_AWAITED_BYTES } else { FORWARDED_BYTES };
+    loop {
+        let client = shared.upstream.client();
+        let response = shared.acknowledged.read(&client, method, metadata, message).await?;
+        let Some(&FramedLength(length)) = response.extensions().get() else { return Ok(response) };
+        let bytes = CALL_BYTES + length.min(max_bytes);
+        if length <= PREPAID_BYTES
+            || reserve(charge, bytes)
+            || key_if_read_only(method, message).is_none()
+        {
+            return Ok(response);
+        }
+        drop(response);
+        let mut pause = MIN_PAUSE;
+        // Reserve a little more, since the response may grow meanwhile.
+        while !reserve(charge, bytes + bytes / 8) {
+            tokio::time::sleep(pause.mul_f64(fastrand::f64())).await;
+            pause = MAX_PAUSE.min(2 * pause);
+        }
+    }
+}
