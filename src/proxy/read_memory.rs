@@ -25,7 +25,7 @@ const HEADROOM: usize = 8 << 20;
 const FORWARDED_BYTES: usize = STREAM_WINDOW as usize + (32 << 10);
 /// The limit on what a read waits for, so that it never waits for more than an account holds.
 const MAX_AWAITED_BYTES: usize = 64 << 20;
-/// A waiting read polls the account: `Account::poll_charge` would take the reserve of the streams.
+/// A waiting read polls the account, which has no queue.
 const MIN_PAUSE: Duration = Duration::from_millis(5);
 const MAX_PAUSE: Duration = Duration::from_millis(500);
 
@@ -58,11 +58,33 @@ pub(super) async fn call(
             return Ok(response);
         }
         drop(response);
-        let mut pause = MIN_PAUSE;
-        // Reserve a little more, since the response may grow meanwhile.
-        while !reserve(charge, bytes + bytes / 8) {
-            tokio::time::sleep(pause.mul_f64(fastrand::f64())).await;
-            pause = MAX_PAUSE.min(2 * pause);
-        }
+        wait_for_room(charge, bytes).await;
     }
+}
+
+/// Waits until `charge` covers a little more than `bytes`, since the response may grow meanwhile.
+async fn wait_for_room(charge: &mut Charge, bytes: usize) {
+    let mut pause = MIN_PAUSE;
+    while !reserve(charge, bytes + bytes / 8) {
+        tokio::time::sleep(pause.mul_f64(fastrand::f64())).await;
+        pause = MAX_PAUSE.min(2 * pause);
+    }
+}
+
+/// Passes on a buffered response, unless it is that of a read and has no room. Then it waits for
+/// room and returns `None`, and the caller repeats the read.
+pub(super) async fn admit(
+    method: Method,
+    message: &Bytes,
+    response: Bytes,
+    charge: &mut Charge,
+) -> Option<Bytes> {
+    let bytes = response.len().min(MAX_AWAITED_BYTES);
+    let may_read = matches!(method, Method::Range | Method::Txn);
+    if !may_read || reserve(charge, bytes) || key_if_read_only(method, message).is_none() {
+        return Some(response);
+    }
+    drop(response);
+    wait_for_room(charge, bytes).await;
+    None
 }

@@ -163,12 +163,14 @@ impl Call {
         Box::pin(self.call_cluster(message)).await
     }
 
-    async fn call_cluster(self, message: Bytes) -> Result<Response<Body>, Status> {
-        if let Some(leasing) = self.shared.leasing.clone() {
-            let (metadata, message) = (forwarded_metadata(self.headers.clone()), message.clone());
-            let received =
-                kv::leased(&self.shared, &leasing, self.method, metadata, message).await?;
-            if let Some(received) = received {
+    async fn call_cluster(mut self, message: Bytes) -> Result<Response<Body>, Status> {
+        while let Some(leasing) = &self.shared.leasing {
+            let (method, metadata) = (self.method, forwarded_metadata(self.headers.clone()));
+            let received = kv::leased(&self.shared, leasing, method, metadata, message.clone());
+            let Some(received) = received.await? else { break };
+            if let Some(received) =
+                read_memory::admit(method, &message, received, &mut self.charge).await
+            {
                 return self.reply(received);
             }
         }
@@ -198,9 +200,15 @@ impl Call {
         if let Some(highest_revision) =
             shared.highest_revision.as_ref().filter(|_| HighestRevision::concerns(method))
         {
-            let received = highest_revision
-                .call(&shared, method, &forwarded_metadata(headers), &message)
-                .await?;
+            let metadata = forwarded_metadata(headers);
+            let received = loop {
+                let received = highest_revision.call(&shared, method, &metadata, &message).await?;
+                if let Some(received) =
+                    read_memory::admit(method, &message, received, &mut charge).await
+                {
+                    break received;
+                }
+            };
             let received = shared.namespace.strip_response(method, message_of(&received))?;
             return reply(framed(&received), charge);
         }

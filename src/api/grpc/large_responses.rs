@@ -169,7 +169,7 @@ pub(super) async fn read<M: WithHeader>(
 }
 
 /// Like [`read`], for the response of a write that exceeds [`SMALL_BYTES`]. It takes no turns,
-/// since a compaction meanwhile would lose it.
+/// since compactions wait for it.
 pub(super) async fn read_large<M: WithHeader>(
     caller: &WaitingCaller,
     read: impl Fn(&Reader, usize) -> Result<M, ReadError> + Send + Sync + 'static,

@@ -23,7 +23,7 @@ use crate::proto::etcdserverpb::{ResponseHeader, WatchCreateRequest, WatchReques
 use crate::proxy::metadata::Caller;
 use crate::proxy::response;
 use crate::proxy::services::{Call, Shared};
-use crate::transport::{Charge, RequestBody};
+use crate::transport::{Charge, Refusal, RequestBody};
 use crate::types::range::UNBOUNDED;
 
 /// Maximum requests of one client's watch stream whose permission checks run concurrently.
@@ -171,6 +171,7 @@ impl ClientStream {
         }
         if let Err(full) = self.watcher_memory.resize(self.watcher_memory.bytes() + cost(key, end))
         {
+            Refusal::Memory.report(&full);
             self.refuse(format!("mvcc: {full}"));
             return Ok(());
         }

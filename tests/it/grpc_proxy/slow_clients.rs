@@ -7,7 +7,9 @@ use bytes::Bytes;
 use etcd::proto::etcdserverpb::request_op::Request as Op;
 use etcd::proto::etcdserverpb::{RangeRequest, RequestOp, TxnRequest, WatchCreateRequest};
 use etcd::transport::MemoryLimits;
+use futures::StreamExt;
 use futures::future::join_all;
+use futures::stream::FuturesUnordered;
 use h2::RecvStream;
 use h2::client::{Builder, SendRequest};
 use http::Request;
@@ -87,6 +89,31 @@ async fn unread_responses_are_limited_by_the_memory_account() {
     drop(unread);
     for mut response in reads.await {
         assert!(within("its first byte", response.data()).await.is_some());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn more_reads_than_fit_the_account_wait_in_every_mode() {
+    let server = Server::start(&Kind::Ours);
+    for mode in [
+        "--namespace=n/",
+        "--experimental-serializable-ordering",
+        "--experimental-leasing-prefix=l/",
+    ] {
+        let proxy = Proxy::start(&server.url(), &[mode]);
+        proxy.client().await.kv().put(put("k", &"v".repeat(1 << 20))).await.unwrap();
+        let stalled = StalledClient::connect(&proxy, 1).await;
+        let get = RangeRequest { key: "k".into(), ..RangeRequest::default() };
+        let mut reads: FuturesUnordered<_> =
+            (0..140).map(|_| stalled.call("KV/Range", &get)).collect();
+        let unread: Vec<_> = reads.by_ref().take(100).collect().await;
+        let idle = tokio::time::sleep(Duration::from_millis(500));
+        let more: Vec<_> = reads.by_ref().take_until(idle).collect().await;
+        assert!(!reads.is_empty(), "{mode}: no read has waited");
+        drop((unread, more));
+        while let Some(mut response) = reads.next().await {
+            assert!(within("its first byte", response.data()).await.is_some(), "{mode}");
+        }
     }
 }
 
