@@ -200,6 +200,13 @@ impl WatcherTable {
                     self.advance(number, group.round, Missed { stored, ..Missed::default() }, end);
                 }
             }
+            Found::Partial { revision, events } => {
+                for (number, stored) in members.zip(events) {
+                    let Some(stored) = stored else { continue };
+                    let missed = Missed { stored, ..Missed::default() };
+                    self.advance(number, group.round, missed, revision);
+                }
+            }
             Found::Large { revision, subs } => {
                 for (number, subs) in members.zip(subs) {
                     match subs {

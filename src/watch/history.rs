@@ -20,6 +20,9 @@ use crate::state::reader::{Candidate, Change, Changes, Choice};
 use crate::types::range::KeyRange;
 use crate::types::revision::Revision;
 
+/// How many records are scanned in the time that it takes to start and end one transfer.
+const RECORDS_PER_TRANSFER: usize = 64;
+
 /// The first and the last sub revision of a watcher's events within one revision.
 pub(super) type Subs = (i64, i64);
 
@@ -55,6 +58,9 @@ pub(super) struct Scan {
 pub(super) enum Found {
     /// All events up to revision `end`.
     Events { events: Vec<Events>, end: i64 },
+    /// The previous values of the group's first revision fit in memory for many members, but not for
+    /// those with `None`. Another round for them all is cheaper than a transfer for each.
+    Partial { revision: i64, events: Vec<Option<Events>> },
     /// The group's first events are in a revision that is too large to be held in memory. `subs` is
     /// `None` for a member that has no event there.
     Large { revision: i64, subs: Vec<Option<Subs>> },
@@ -72,8 +78,17 @@ pub(super) fn read(group: &CatchUpGroup, source: &dyn Source) -> Result<Scan, Hi
         changes.truncate(changes.partition_point(|change| change.at.main < next));
     }
     let previous = previous::load(&changes, source, selection.max_bytes() / 2);
-    if let Some(first_left) = changes.get(selection.fitting(&previous)) {
+    let (fitting, left) = changes.split_at(selection.fitting(&previous));
+    if let Some(first_left) = left.first() {
         next = first_left.at.main;
+        if selection.has_many_complete_before(first_left.at) {
+            let events = selection.encode(&group.members, fitting, &previous).into_iter();
+            let events = events.zip(selection.subs()).map(|(events, subs)| {
+                subs.is_none_or(|(_, last)| last < first_left.at.sub).then_some(events)
+            });
+            let found = Found::Partial { revision: next, events: events.collect() };
+            return Ok(Scan { found, long_revision: selection.long_revision });
+        }
         changes.truncate(changes.partition_point(|change| change.at.main < next));
     }
     let found = if selection.first == Some(next) {
@@ -225,6 +240,14 @@ impl Selection {
             had_room && bytes <= self.max_bytes()
         };
         previous.iter().zip(&self.previous_copies).take_while(fits).count()
+    }
+
+    /// Whether `end` is in the group's first revision, and enough tallies have all their changes of
+    /// that revision before it to be worth the scan.
+    fn has_many_complete_before(&self, end: Revision) -> bool {
+        let subs = self.tallies.iter().filter_map(|tally| tally.subs);
+        let complete = subs.filter(|(_, last)| *last < end.sub).count();
+        self.first == Some(end.main) && complete * RECORDS_PER_TRANSFER > self.scanned
     }
 
     /// Where the events of each member are in the first revision that has any for the group.

@@ -184,3 +184,29 @@ async fn a_deletion_is_scanned_once_for_any_number_of_watchers_on_one_stream() {
 async fn watchers_that_resume_before_a_large_deletion_share_its_second_scan() {
     assert_eq!(scans_of_a_deletion(17_000, true).await, 2);
 }
+
+#[tokio::test]
+async fn many_watchers_get_previous_values_that_exceed_a_round_in_a_few_rounds() {
+    const KEYS: usize = 300;
+    let (bench, value) = (bench(0), "v".repeat(20_000));
+    let keys: Vec<String> = (0..KEYS).map(|number| format!("k{number:03}")).collect();
+    bench.store.commit(&keys.iter().map(|key| (&**key, Some(&*value))).collect::<Vec<_>>());
+    let mut stream = bench.stream();
+    let request = WatchCreateRequest { prev_kv: true, ..on("", "", 0) };
+    for key in &keys {
+        stream.create(&WatchCreateRequest { key: key.clone().into(), ..request.clone() });
+    }
+    // The first round ends within this watcher's events.
+    stream.create(&WatchCreateRequest { prev_kv: true, ..on("k080", "k120", 0) });
+    bench.store.commit(&keys.iter().map(|key| (&**key, None)).collect::<Vec<_>>());
+    let mut served = HashSet::new();
+    while served.len() <= KEYS {
+        let response = next(&mut stream).await;
+        if !response.created {
+            let complete = response.events.iter().filter(|event| event.prev_kv.is_some()).count();
+            assert_eq!(complete, if response.watch_id == KEYS as i64 { 40 } else { 1 });
+            assert!(served.insert(response.watch_id));
+        }
+    }
+    assert!(bench.store.state.lock().history_reads < 10);
+}
