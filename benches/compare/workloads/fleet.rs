@@ -109,7 +109,6 @@ fn start_parts(
             format!("--services={services}"),
             format!("--controllers={}", if part == 0 { 3 } else { 0 }),
             format!("--ttl={}", MIN_TTL_SECONDS.max(clients / CLIENTS_PER_TTL_SECOND)),
-            "--at-once=100".to_owned(),
         ]))
     };
     (0..clients.div_ceil(CLIENTS_PER_PROCESS)).map(start).collect()

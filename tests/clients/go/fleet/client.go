@@ -5,12 +5,14 @@ import (
 	"crypto/tls"
 	"errors"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 )
@@ -21,17 +23,30 @@ type client struct {
 	handshakes atomic.Int64
 }
 
-func connect(urls []string, shared *tls.Config) (c *client, err error) {
+// Connects to all members. With a user, it then calls beforeLogin and logs in.
+func connect(urls []string, shared *tls.Config, beforeLogin func()) (c *client, err error) {
 	c = &client{}
 	config := shared.Clone()
 	config.VerifyConnection = func(tls.ConnectionState) error {
 		c.handshakes.Add(1)
 		return nil
 	}
+	gate := sync.OnceFunc(func() {
+		if *user != "" {
+			await(func() bool { return c.handshakes.Load() >= int64(len(urls)) })
+			beforeLogin()
+		}
+	})
+	intercept := func(ctx context.Context, method string, request, response any,
+		conn *grpc.ClientConn, invoke grpc.UnaryInvoker, options ...grpc.CallOption) error {
+		gate()
+		return invoke(ctx, method, request, response, conn, options...)
+	}
 	name, password, _ := strings.Cut(*user, ":")
 	c.Client, err = clientv3.New(clientv3.Config{
 		Endpoints:   urls,
 		DialTimeout: *timeout,
+		DialOptions: []grpc.DialOption{grpc.WithChainUnaryInterceptor(intercept)},
 		TLS:         config,
 		Username:    name,
 		Password:    password,

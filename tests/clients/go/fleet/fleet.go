@@ -15,6 +15,8 @@ const (
 	// The watches are spread over this many keys.
 	settings        = 100
 	publishInterval = 100 * time.Millisecond
+	// The clients share a few processors, on which more handshakes at a time would time out.
+	connectingAtOnce = 50
 )
 
 type fleet struct {
@@ -35,21 +37,30 @@ type fleet struct {
 
 // Registers the services and then the controllers, which thus have the newest connections.
 func (f *fleet) start() error {
-	if f.publisher = f.join(0); f.publisher == nil {
+	if f.publisher = f.join(0, func() {}); f.publisher == nil {
 		return errors.New("the first client cannot log in")
 	}
-	var starting sync.WaitGroup
-	slots := make(chan struct{}, *atOnce)
+	var starting, connecting sync.WaitGroup
+	connecting.Add(*services)
+	slots := make(chan struct{}, connectingAtOnce)
 	for range *services {
 		slots <- struct{}{}
 		starting.Go(func() {
-			f.join(1)
-			<-slots
+			connected := sync.OnceFunc(func() {
+				<-slots
+				connecting.Done()
+			})
+			defer connected()
+			// All services log in at the same moment.
+			f.join(1, func() {
+				connected()
+				connecting.Wait()
+			})
 		})
 	}
 	starting.Wait()
 	for range *controllers {
-		f.controller = f.join(*controlled)
+		f.controller = f.join(*controlled, func() {})
 	}
 	awaitCreated(f.watches)
 	// Every watch is due an event in the first report.
@@ -79,8 +90,8 @@ func (f *fleet) publish(key string) {
 }
 
 // Adds a client with so many leases and watches. Returns nil if it cannot log in.
-func (f *fleet) join(count int) *client {
-	c, err := retry(func(context.Context) (*client, error) { return connect(f.urls, f.tls) })
+func (f *fleet) join(count int, beforeLogin func()) *client {
+	c, err := retry(func(context.Context) (*client, error) { return connect(f.urls, f.tls, beforeLogin) })
 	if err != nil {
 		f.failedLogins.Add(1)
 		logOnce("a login failed", err)

@@ -30,7 +30,6 @@ var (
 	services    = flag.Int("services", 1000, "clients with one lease and one watch")
 	controllers = flag.Int("controllers", 3, "clients with many leases and watches")
 	controlled  = flag.Int("controlled", 1000, "leases, and watches, of each controller")
-	atOnce      = flag.Int("at-once", 1000, "services that start at the same time")
 	ttl         = flag.Int64("ttl", 10, "TTL of the leases in seconds")
 	timeout     = flag.Duration("timeout", time.Minute, "limit of each wait; what is then outstanding is lost")
 )
