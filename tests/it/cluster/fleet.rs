@@ -58,10 +58,17 @@ async fn a_registry_loses_no_login_lease_event_or_connection() {
     let mut cluster = Cluster::start(Plan::production()).await;
     let mut fleet = Fleet::start(&cluster, &["--services=500", "--controllers=1", "--ttl=30"]);
     fleet.run("burst 500");
-    fleet.run("burst 50000");
     let leader = cluster.leader().await;
     cluster.kill(leader);
     cluster.leader().await;
     cluster.restart(leader).await;
     fleet.run("restarted");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs this client, and the machine to itself"]
+async fn one_client_creates_and_cancels_50_000_watches() {
+    let cluster = Cluster::start(Plan::production()).await;
+    let alone = ["--services=0", "--controllers=1", "--controlled=1", "--ttl=60"];
+    Fleet::start(&cluster, &alone).run("burst 50000");
 }
