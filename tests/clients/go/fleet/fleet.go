@@ -22,8 +22,10 @@ const (
 type fleet struct {
 	urls []string
 	tls  *tls.Config
-	// The publisher also reads what the reports compare with.
+
 	publisher, controller *client
+	// Sends one request at a time: while clientv3 replaces a token, its other requests have none.
+	checker *client
 
 	// Guards the three lists while the fleet starts. They do not change afterwards.
 	lock    sync.Mutex
@@ -37,8 +39,9 @@ type fleet struct {
 
 // Registers the services and then the controllers, which thus have the newest connections.
 func (f *fleet) start() error {
-	if f.publisher = f.join(0, func() {}); f.publisher == nil {
-		return errors.New("the first client cannot log in")
+	f.publisher, f.checker = f.join(0, func() {}), f.join(0, func() {})
+	if f.publisher == nil || f.checker == nil {
+		return errors.New("the first clients cannot log in")
 	}
 	var starting, connecting sync.WaitGroup
 	connecting.Add(*services)
@@ -143,7 +146,7 @@ func (f *fleet) burst(count int) error {
 		watches[index] = f.controller.follow(ctx, key)
 	}
 	awaitCreated(watches)
-	if err := f.publisher.put(key); err != nil {
+	if err := f.checker.put(key); err != nil {
 		return err
 	}
 	f.missedInBursts += missedEvents(watches, map[string]int64{key: 1})

@@ -35,7 +35,7 @@ func (f *fleet) check() (r report, err error) {
 	if r.LostLeases, err = f.lostLeases(); err != nil {
 		return r, err
 	}
-	current, err := f.publisher.list(*prefix+"settings/", clientv3.WithKeysOnly())
+	current, err := f.checker.list(*prefix+"settings/", clientv3.WithKeysOnly())
 	if err != nil {
 		return r, err
 	}
@@ -69,7 +69,7 @@ func (f *fleet) lostLeases() (lost int64, err error) {
 			lost++
 		}
 	}
-	registered, err := f.publisher.list(*prefix+"services/", clientv3.WithCountOnly())
+	registered, err := f.checker.list(*prefix+"services/", clientv3.WithCountOnly())
 	if err != nil {
 		return 0, err
 	}
