@@ -16,12 +16,11 @@ use bytes::Bytes;
 use etcd::config::{Tls, TlsLimits};
 use etcd::proto::etcdserverpb::{PutResponse, RangeResponse, ResponseHeader, TxnResponse};
 use etcd::proto::mvccpb::KeyValue;
-use etcd::transport::{Material, RequestBody, gather};
+use etcd::transport::{Material, gather};
 use h2::RecvStream;
 use h2::server::{Builder, SendResponse};
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Response};
-use http_body_util::BodyExt;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::{LocalSet, spawn_local, yield_now};
@@ -106,8 +105,12 @@ async fn respond(
     mut stream: SendResponse<Bytes>,
     disk: Rc<Disk>,
 ) -> Result<(), Error> {
-    let (head, body) = request.into_parts();
-    let body = RequestBody::Http2(body).collect().await?.to_bytes();
+    let (head, mut chunks) = request.into_parts();
+    let mut body = Bytes::new();
+    while let Some(chunk) = chunks.data().await.transpose()? {
+        chunks.flow_control().release_capacity(chunk.len())?;
+        body = if body.is_empty() { chunk } else { [body, chunk].concat().into() };
+    }
     let header = Some(ResponseHeader { revision: 1, ..ResponseHeader::default() });
     let framed = match head.uri.path() {
         "/etcdserverpb.KV/Range" => {

@@ -43,7 +43,7 @@ async fn a_read_waits_for_memory_and_holds_it_until_its_response_is_dropped() {
             assert!(body.frame().await.unwrap().unwrap().is_data());
             body
         });
-        assert!(tokio::time::timeout(Duration::from_millis(50), &mut begun).await.is_err());
+        assert!(timeout(Duration::from_millis(50), &mut begun).await.is_err());
         drop(all);
         let unread = begun.await;
         assert_eq!(account.reserved(Purpose::SmallResponse) >> 10, 1024);
