@@ -91,9 +91,9 @@ impl Node {
         };
         let work = apply_queue.work().downgrade();
         let newest = log.newest();
-        let core = raft.start(log, apply_queue, state).await?;
+        let (core, role) = raft.start(log, apply_queue, state).await?;
         let reader = LinearReader::new(Arc::clone(&shared), &core, links.clone(), newest);
-        raft.run_tasks(&core, &reader, parts.reader.clone());
+        raft.run_tasks(&core, role, &reader, parts.reader.clone());
         let changes = Changes::new(
             core.clone(),
             Arc::clone(&shared),

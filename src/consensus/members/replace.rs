@@ -118,7 +118,7 @@ impl Inner {
 
     /// A learner that was added to replace a voter, has caught up, and can be promoted now.
     fn ready_learner(&self, observed: &StoredMembership) -> Option<MemberId> {
-        let learners = observed.membership().learner_ids().map(MemberId);
+        let learners = observed.membership().non_write_voter_ids().map(MemberId);
         let is_in_place = |id: MemberId| {
             observed.membership().get_node(&id.0).is_some_and(|peer| peer.replaces == id.0)
         };

@@ -2,8 +2,8 @@
 
 use openraft::EntryPayload;
 use openraft::raft::{
-    AppendEntriesRequest, StreamAppendError, TransferLeaderError, TransferLeaderRequest,
-    VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, TransferLeaderError, TransferLeaderRequest, VoteRequest,
+    VoteResponse,
 };
 use prost::Message;
 
@@ -43,8 +43,8 @@ fn appended(bytes: &[u8]) {
 
 fn votes(bytes: &[u8]) {
     let request = peer::VoteRequest::decode(bytes).ok();
-    if let Some(request) = request.and_then(|request| wire::to_vote_request(&request).ok()) {
-        let again = wire::to_vote_request(&wire::from_vote_request(&request));
+    if let Some(request) = request.and_then(|request| wire::to_vote_request(&request, None).ok()) {
+        let again = wire::to_vote_request(&wire::from_vote_request(&request), None);
         assert_eq!(again.ok(), Some(request));
     }
     let response = peer::VoteAnswer::decode(bytes).ok();
@@ -115,7 +115,7 @@ pub(crate) fn seeds() -> Vec<Seed> {
     let voted = VoteResponse::<TypeConfig>::new(Vote::new(4, 2), Some(id(6)), true);
     let transfer = TransferLeaderRequest::<TypeConfig>::new(Vote::new_committed(4, 2), 7, None);
     let behind = TransferLeaderError::LogNotFlushed { expected: None, actual: Some(id(5)) };
-    let conflict = wire::from_appended(&Err(StreamAppendError::Conflict(id(5))));
+    let conflict = wire::from_appended(&Err(AppendError::Conflict { log_id: id(5), hint: None }));
     let head = peer::SnapshotHead { vote: Some(wire::from_vote(&append.vote)), transfer: 5 };
     let head = peer::SnapshotPiece { part: Some(peer::snapshot_piece::Part::Head(head)) };
     let member = peer::NewMember { peer_urls: vec!["http://h:2380".into()], is_learner: true };

@@ -7,7 +7,7 @@
 
 use std::collections::HashMap;
 
-use openraft::raft::{StreamAppendError, StreamAppendResult};
+use openraft::raft::{AppendError, AppendResult};
 use parking_lot::Mutex;
 
 use crate::consensus::raft::types::{TypeConfig, position};
@@ -40,8 +40,8 @@ impl Acknowledged {
 
 /// Whether `response` reports a conflict at an entry that was `acknowledged` before the request was
 /// sent. If a newer leader had truncated the log, the response would carry its higher vote instead.
-pub(super) fn is_reverted(response: &StreamAppendResult<TypeConfig>, acknowledged: u64) -> bool {
-    matches!(response, Err(StreamAppendError::Conflict(at)) if position(*at) <= acknowledged)
+pub(super) fn is_reverted(response: &AppendResult<TypeConfig>, acknowledged: u64) -> bool {
+    matches!(response, Err(AppendError::Conflict { log_id, .. }) if position(*log_id) <= acknowledged)
 }
 
 /// The error message for a member that has lost data, including the remedy.
@@ -72,7 +72,7 @@ mod tests {
     #[test]
     fn only_a_conflict_at_an_acknowledged_entry_is_a_loss() {
         let tenth = LogId::new_term_index(2, 9);
-        let conflict = Err(StreamAppendError::Conflict(tenth));
+        let conflict = Err(AppendError::Conflict { log_id: tenth, hint: None });
         assert!(is_reverted(&conflict, 10));
         assert!(!is_reverted(&conflict, 9) && !is_reverted(&conflict, 0));
         assert!(!is_reverted(&Ok(Some(tenth)), 10));

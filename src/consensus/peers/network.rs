@@ -12,14 +12,16 @@ use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream};
 use futures::{Stream, StreamExt};
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable};
-use openraft::network::{Backoff, RPCOption, RPCTypes, RaftNetworkFactory, RaftNetworkV2};
+use openraft::network::{
+    Backoff, RPCOption, RPCTypes, RaftNetworkFactory, RaftNetworkV2, stream_append_sequential,
+};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult,
-    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::type_config::alias::SnapshotOf;
 use openraft::{AnyError, OptionalSend};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::mpsc;
 use tonic::{Response, Status};
 
 use super::admission::{is_removed_error, mismatch_reason};
@@ -39,7 +41,7 @@ use crate::types::clock::unix_time;
 use crate::types::ids::{MemberId, RequestIds};
 
 pub(super) type Failed = RPCError<TypeConfig>;
-type Appended = Result<StreamAppendResult<TypeConfig>, Failed>;
+type Appended = Result<AppendResult<TypeConfig>, Failed>;
 
 /// Bounds of openraft's backoff for an unreachable peer.
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
@@ -120,7 +122,11 @@ impl RaftNetworkFactory<TypeConfig> for Network {
     async fn new_client(&mut self, target: u64, node: &Peer) -> PeerClient {
         self.links.add(target, node);
         let local = self.links.identity().member.0;
-        PeerClient { network: self.clone(), local, target }
+        PeerClient { network: self.clone(), local, target, sends_heartbeats: false }
+    }
+
+    async fn new_heartbeat_client(&mut self, target: u64, node: &Peer) -> PeerClient {
+        PeerClient { sends_heartbeats: true, ..self.new_client(target, node).await }
     }
 }
 
@@ -128,6 +134,7 @@ pub(crate) struct PeerClient {
     pub(super) network: Network,
     local: u64,
     target: u64,
+    sends_heartbeats: bool,
 }
 
 impl PeerClient {
@@ -188,7 +195,7 @@ impl PeerClient {
     /// openraft must not see a log shrink.
     fn check_appended(
         &self,
-        response: StreamAppendResult<TypeConfig>,
+        response: AppendResult<TypeConfig>,
         (term, acknowledged): (u64, u64),
     ) -> Appended {
         if let Ok(Some(last)) = response {
@@ -217,26 +224,12 @@ impl PeerClient {
     }
 }
 
-/// Wraps `input` so that it ends when the returned session handle is dropped.
-///
-/// hyper keeps reading a request stream after its responses are dropped, until the peer resets it.
-/// openraft's next replication session shares its position with the old stream, so entries read
-/// meanwhile would be neither acknowledged nor resent until newer ones arrive.
-fn bound<S>(input: S) -> (oneshot::Sender<()>, impl Stream<Item = S::Item> + Unpin)
-where
-    S: Stream + Unpin,
-{
-    let (session, over) = oneshot::channel();
-    (session, input.take_until(over))
-}
-
 impl PeerClient {
     async fn begin_append<S>(&self, input: S) -> Result<BoxStream<'_, Appended>, Failed>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
         let mut client = self.client()?;
-        let (session, input) = bound(input);
         let (shared, target) = (Arc::clone(&self.network.shared), self.target());
         // The leader's term, and the log index that the follower had acknowledged in that term
         // before this replication stream began.
@@ -259,7 +252,6 @@ impl PeerClient {
         let ping_timeout = self.network.links.identity().ping_timeout;
         let replies = self.within(RPCTypes::AppendEntries, ping_timeout, call).await?.into_inner();
         let replies = replies.map(move |reply| {
-            let _bound = &session;
             let reply = reply.map_err(|status| self.failed(&status))?;
             let response = wire::to_appended(reply).map_err(|error| self.malformed(&error))?;
             self.check_appended(response, began.get().copied().unwrap_or_default())
@@ -271,15 +263,20 @@ impl PeerClient {
 impl RaftNetworkV2<TypeConfig> for PeerClient {
     type SnapshotData = SnapshotHandle;
 
+    /// A single append, as for a heartbeat. openraft sends no further heartbeat until it ends.
     async fn append_entries(
         &mut self,
         request: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, Failed> {
-        let request = stream::iter([request]);
-        let reply = self.stream_append(request, option).await?.next().await;
-        let reply = reply.ok_or_else(|| self.unreachable("no response to an append"))??;
-        Ok(AppendEntriesResponse::from(reply))
+    ) -> Appended {
+        let call = async {
+            let mut responses = self.begin_append(stream::iter([request])).await?;
+            let response = responses.next().await;
+            response.ok_or_else(|| self.unreachable("no response to an append"))?
+        };
+        let limit = option.hard_ttl();
+        let response = tokio::time::timeout(limit, call).await;
+        response.map_err(|_| self.timed_out(RPCTypes::AppendEntries, limit))?
     }
 
     /// Replicates over one bidirectional gRPC stream. Single messages have no timeout, since HTTP/2
@@ -287,20 +284,15 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
     fn stream_append<'s, S>(
         &'s mut self,
         input: S,
-        _option: RPCOption,
+        option: RPCOption,
     ) -> BoxFuture<'s, Result<BoxStream<'s, Appended>, Failed>>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
-        Box::pin(async move {
-            let begun = self.begin_append(input).await;
-            if begun.is_err() {
-                // Pause after failing to open a replication stream: openraft retries at once, and
-                // backs off only after one of its requests was read.
-                tokio::time::sleep(FIRST_PAUSE).await;
-            }
-            begun
-        })
+        if self.sends_heartbeats {
+            return stream_append_sequential(self, input, option);
+        }
+        Box::pin(self.begin_append(input))
     }
 
     async fn vote(
@@ -349,25 +341,5 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         let pauses =
             std::iter::successors(Some(FIRST_PAUSE), |pause| Some((*pause * 2).min(LONGEST_PAUSE)));
         Some(Backoff::new(pauses))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use tokio_stream::wrappers::ReceiverStream;
-
-    use super::*;
-
-    #[tokio::test]
-    async fn an_append_stream_takes_no_requests_after_its_session_ends() {
-        let (entries, input) = mpsc::channel(4);
-        let (session, mut requests) = bound(ReceiverStream::new(input));
-        entries.send("first").await.unwrap();
-        assert_eq!(requests.next().await, Some("first"));
-        entries.send("for the next session").await.unwrap();
-        drop(session);
-        assert_eq!(requests.next().await, None);
-        drop(requests);
-        assert!(entries.is_closed(), "what the next session shares is still held");
     }
 }

@@ -167,7 +167,8 @@ impl Raft for PeerService {
 
     async fn vote(&self, request: Request<VoteRequest>) -> Result<Response<VoteAnswer>, Status> {
         self.admit(&request)?;
-        let request = wire::to_vote_request(request.get_ref()).map_err(|e| malformed(&e))?;
+        let own = self.core.with_raft_state(|state| *state.vote_ref()).await.ok();
+        let request = wire::to_vote_request(request.get_ref(), own).map_err(|e| malformed(&e))?;
         let response = self.core.vote(request).await.map_err(|error| gone(&error))?;
         Ok(Response::new(wire::from_vote_response(&response)))
     }
@@ -177,7 +178,7 @@ impl Raft for PeerService {
         request: Request<VoteRequest>,
     ) -> Result<Response<VoteAnswer>, Status> {
         self.admit(&request)?;
-        let request = wire::to_vote_request(request.get_ref()).map_err(|e| malformed(&e))?;
+        let request = wire::to_vote_request(request.get_ref(), None).map_err(|e| malformed(&e))?;
         let response = self.core.pre_vote(request).await.map_err(|error| gone(&error))?;
         Ok(Response::new(wire::from_vote_response(&response)))
     }

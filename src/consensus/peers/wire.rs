@@ -3,8 +3,8 @@
 use std::io;
 
 use openraft::raft::{
-    AppendEntriesRequest, StreamAppendError, StreamAppendResult, TransferLeaderError,
-    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, TransferLeaderError, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 
 use crate::consensus::raft::types::{
@@ -72,24 +72,24 @@ pub(crate) fn to_append(
     })
 }
 
-pub(crate) fn from_appended(result: &StreamAppendResult<TypeConfig>) -> peer::AppendAnswer {
+pub(crate) fn from_appended(result: &AppendResult<TypeConfig>) -> peer::AppendAnswer {
     use append_answer::Result::{Conflict, HigherVote, Matched};
     let result = match result {
         Ok(last) => Matched(peer::Matched { last: last.map(from_log_id) }),
-        Err(StreamAppendError::Conflict(at)) => Conflict(from_log_id(*at)),
-        Err(StreamAppendError::HigherVote(vote)) => HigherVote(from_vote(vote)),
+        Err(AppendError::Conflict { log_id, hint: _ }) => Conflict(from_log_id(*log_id)),
+        Err(AppendError::HigherVote(vote)) => HigherVote(from_vote(vote)),
     };
     peer::AppendAnswer { result: Some(result) }
 }
 
 pub(crate) fn to_appended(
     response: peer::AppendAnswer,
-) -> Result<StreamAppendResult<TypeConfig>, Malformed> {
+) -> Result<AppendResult<TypeConfig>, Malformed> {
     use append_answer::Result::{Conflict, HigherVote, Matched};
     Ok(match response.result.ok_or(Malformed::Lacks("result"))? {
         Matched(matched) => Ok(matched.last.map(to_log_id)),
-        Conflict(at) => Err(StreamAppendError::Conflict(to_log_id(at))),
-        HigherVote(vote) => Err(StreamAppendError::HigherVote(to_vote(Some(vote))?)),
+        Conflict(at) => Err(AppendError::Conflict { log_id: to_log_id(at), hint: None }),
+        HigherVote(vote) => Err(AppendError::HigherVote(to_vote(Some(vote))?)),
     })
 }
 
@@ -97,15 +97,21 @@ pub(crate) fn from_vote_request(request: &VoteRequest<TypeConfig>) -> peer::Vote
     peer::VoteRequest {
         vote: Some(from_vote(&request.vote)),
         last: request.last_log_id.map(from_log_id),
-        leadership_transfer: request.leadership_transfer,
+        leadership_transfer: request.leadership_transfer_from.is_some(),
     }
 }
 
+/// `own` is the receiver's vote. Only the leader of the term before the candidate's can have
+/// transferred leadership to it, so a late request does not depose a newer leader.
 pub(crate) fn to_vote_request(
     request: &peer::VoteRequest,
+    own: Option<Vote>,
 ) -> Result<VoteRequest<TypeConfig>, Malformed> {
-    let mut vote = VoteRequest::new(to_vote(request.vote)?, request.last.map(to_log_id));
-    vote.leadership_transfer = request.leadership_transfer;
+    let mut vote =
+        VoteRequest::<TypeConfig>::new(to_vote(request.vote)?, request.last.map(to_log_id));
+    let previous_term = vote.vote.leader_id.term.checked_sub(1);
+    vote.leadership_transfer_from =
+        own.filter(|own| request.leadership_transfer && Some(own.leader_id.term) == previous_term);
     Ok(vote)
 }
 
@@ -196,8 +202,8 @@ mod tests {
         for result in [
             Ok(None),
             Ok(Some(ID(6))),
-            Err(StreamAppendError::Conflict(ID(4))),
-            Err(StreamAppendError::HigherVote(Vote::new(4, 1))),
+            Err(AppendError::Conflict { log_id: ID(4), hint: None }),
+            Err(AppendError::HigherVote(Vote::new(4, 1))),
         ] {
             assert_eq!(to_appended(from_appended(&result)).unwrap(), result);
         }
@@ -208,8 +214,12 @@ mod tests {
     #[test]
     fn vote_and_transfer_messages_round_trip() {
         let mut request = VoteRequest::<TypeConfig>::new(Vote::new(4, 2), Some(ID(1)));
-        request.leadership_transfer = true;
-        assert_eq!(to_vote_request(&from_vote_request(&request)).unwrap(), request);
+        let leader = Some(Vote::new_committed(3, 1));
+        assert_eq!(to_vote_request(&from_vote_request(&request), leader).unwrap(), request);
+        request.leadership_transfer_from = leader;
+        assert_eq!(to_vote_request(&from_vote_request(&request), leader).unwrap(), request);
+        let late = to_vote_request(&from_vote_request(&request), Some(Vote::new_committed(4, 3)));
+        assert_eq!(late.unwrap().leadership_transfer_from, None);
         let response = VoteResponse::<TypeConfig>::new(Vote::new(4, 2), None, true);
         assert_eq!(to_vote_response(&from_vote_response(&response)).unwrap(), response);
         let vote = Vote::new_committed(4, 2);

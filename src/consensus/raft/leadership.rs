@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use openraft::async_runtime::{Instant, WatchReceiver};
 use openraft::metrics::RaftServerMetrics;
+use tokio::sync::watch;
 
 use super::types::TypeConfig;
 use crate::consensus::node::Core;
@@ -12,19 +13,40 @@ use crate::consensus::peers::Links;
 use crate::consensus::propose::proposer::Shared;
 use crate::consensus::read::read_index::leads;
 use crate::consensus::status::Leadership;
-use crate::tasks::{Stop, Supervisor};
+use crate::tasks::{Stop, Supervisor, joined};
 use crate::types::ids::MemberId;
+
+/// Signals each change of the vote, the role or the membership, and closes when openraft stops.
+///
+/// A follower's server metrics change with every append. To spare a wake-up of another task for
+/// each, call this in the [`joined::FutureSet`] of openraft's core.
+pub(crate) fn watch_role(core: &Core) -> watch::Receiver<()> {
+    let (changes, receiver) = watch::channel(());
+    let mut server = core.server_metrics();
+    joined::spawn(async move {
+        let mut known = None;
+        while server.changed().await.is_ok() {
+            let now = server.borrow_watched();
+            let role = (now.vote, now.state, now.current_leader, *now.membership_config.log_id());
+            if known.replace(role) != Some(role) {
+                changes.send_replace(());
+            }
+        }
+    });
+    receiver
+}
 
 /// Publishes leadership changes and updates the peer links until openraft stops. An unexpected stop
 /// ends the process.
 pub(crate) async fn track_leadership(
     shared: Arc<Shared>,
     core: Core,
+    mut role: watch::Receiver<()>,
     links: Links,
     supervisor: Supervisor,
     stop: Stop,
 ) {
-    let mut server = core.server_metrics();
+    let server = core.server_metrics();
     let mut applied = shared.progress.watch_applied();
     let mut recheck = tokio::time::interval(shared.limits.election / 4);
     recheck.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -40,7 +62,7 @@ pub(crate) async fn track_leadership(
         let arriving = observed.leader == Some(MemberId(*core.node_id())) && !observed.is_leader;
         publish(&shared, observed, MemberId(*core.node_id()));
         tokio::select! {
-            changed = server.changed() => if changed.is_err() { break },
+            changed = role.changed() => if changed.is_err() { break },
             advanced = applied.changed(), if arriving => if advanced.is_err() { break },
             _ = recheck.tick() => {}
         }

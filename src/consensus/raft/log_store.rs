@@ -91,6 +91,10 @@ impl LogStore {
     /// decoded.
     pub(crate) fn new(wal: Wal, recovered: &Recovered, id: MemberId) -> io::Result<Self> {
         let vote = recovered.vote.as_deref().map(decode_vote).transpose()?;
+        // A restarted member knows no leader, as in etcd. With a committed vote, a leader would
+        // campaign at once, and a follower would refuse to vote for an election timeout, to protect
+        // a leader lease that nothing here relies on.
+        let vote = vote.map(|vote| Vote { committed: false, ..vote });
         let committed = recovered.committed.as_deref().map(decode_log_id).transpose()?;
         let marks = Marks { vote, committed, members: None };
         let on_disk = OnDisk::before(recovered.last.as_ref().map_or(0, |last| last.index + 1));

@@ -8,11 +8,12 @@ use std::time::Duration;
 use openraft::errors::{InitializeError, RaftError};
 use openraft::storage::RaftLogStorage;
 use openraft::{Config, EntryPayload, SnapshotPolicy};
+use tokio::sync::watch;
 
 use super::early_election::watch_leader;
 use super::election_timer::run_election_timer;
 use super::heartbeats::run_heartbeats;
-use super::leadership::track_leadership;
+use super::leadership::{track_leadership, watch_role};
 use super::log_store::LogStore;
 use super::quorum_warning::QuorumWarning;
 use super::types::{LogEntry, LogId, Peer, Vote};
@@ -44,12 +45,13 @@ pub(crate) struct RaftCoreParts {
 
 impl RaftCoreParts {
     /// Starts openraft, and initializes the cluster if this is a founding member with an empty log.
+    /// Also returns the signal of [`watch_role`].
     pub(crate) async fn start(
         &self,
         mut log: LogStore,
         apply_queue: ApplyQueue,
         state: Durable,
-    ) -> Result<Core, ConsensusError> {
+    ) -> Result<(Core, watch::Receiver<()>), ConsensusError> {
         if let Bootstrap::Found(founders) = &self.bootstrap
             && let [only] = founders.as_slice()
             && only.id == self.id
@@ -63,8 +65,11 @@ impl RaftCoreParts {
             Applier::new(apply_queue, Arc::clone(&self.shared), state, log.on_disk(), owner);
         let config = Arc::clone(&self.config);
         let network = self.network.clone();
-        let core = FutureSet::scope(Core::new(self.id.0, config, network, log, applier)).await;
-        let core = core.map_err(core_error)?;
+        let started = FutureSet::scope(async {
+            let core = Core::new(self.id.0, config, network, log, applier).await;
+            core.map(|core| (watch_role(&core), core))
+        });
+        let (role, core) = started.await.map_err(core_error)?;
         if let Bootstrap::Found(founders) = &self.bootstrap {
             let founders: BTreeMap<u64, Peer> = founders.iter().map(founder).collect();
             match core.initialize(founders).await {
@@ -83,10 +88,16 @@ impl RaftCoreParts {
             // the start.
             core.trigger().elect(false).await.map_err(core_error)?;
         }
-        Ok(core)
+        Ok((core, role))
     }
 
-    pub(crate) fn run_tasks(&self, core: &Core, reader: &LinearReader, state: Reader) {
+    pub(crate) fn run_tasks(
+        &self,
+        core: &Core,
+        role: watch::Receiver<()>,
+        reader: &LinearReader,
+        state: Reader,
+    ) {
         let stop = || self.supervisor.stop_token(Stage::Consensus);
         let shared = || Arc::clone(&self.shared);
         let links = self.network.links.clone();
@@ -112,7 +123,7 @@ impl RaftCoreParts {
         self.spawn("reads", reader.clone().run(stop()));
         self.spawn(
             "leadership",
-            track_leadership(shared(), core.clone(), links, self.supervisor.clone(), stop()),
+            track_leadership(shared(), core.clone(), role, links, self.supervisor.clone(), stop()),
         );
         let (keeper, core_to_trim) = (shared(), core.clone());
         let (entries, stop_keeping) = (self.config.max_in_snapshot_log_to_keep, stop());
@@ -141,7 +152,7 @@ async fn bootstrap_single_member(log: &mut LogStore, member: &Member) -> std::io
 /// Shuts openraft down at `stop`. The apply thread then drains its queue, syncs and ends by itself.
 async fn shut_down(core: Core, shared: Arc<Shared>, stop: Stop) {
     stop.stopped().await;
-    if core.shutdown().await.is_err() {
+    if core.try_shutdown().await.is_err() {
         tracing::error!("consensus core panicked while it stopped");
     }
     shared.queue.close();
@@ -166,16 +177,11 @@ pub(crate) fn core_config(settings: &Settings) -> Result<Config, ConsensusError>
         election_timeout_max: election,
         enable_heartbeat: false,
         enable_elect: false,
-        // A restarted leader campaigns like any other member, so clients see a new term, as with
-        // etcd.
-        enable_leader_restore: Some(false),
         install_snapshot_timeout: 10 * 60 * 1000,
         // Applying stalls when the disk does; openraft's core task must not stall with it.
         state_machine_channel_size: Some(64 * 1024),
         snapshot_policy: SnapshotPolicy::LogsSinceLast(count.max(1)),
         max_in_snapshot_log_to_keep: catchup,
-        // A follower further behind than this is sent a snapshot, so the log must reach as far.
-        replication_lag_threshold: count.saturating_add(catchup),
         // openraft must never purge by itself, since it does not know about snapshots being sent.
         purge_batch_size: u64::MAX / 2,
         ..Config::default()

@@ -15,7 +15,7 @@ use tokio::sync::oneshot;
 
 use crate::tasks::joined;
 
-type Tokio = openraft::impls::TokioRuntime;
+type Tokio = openraft_rt_tokio::TokioRuntime;
 type Instant = <Tokio as AsyncRuntime>::Instant;
 
 /// The shortest wait worth a timer: tokio's wheel ticks in milliseconds.

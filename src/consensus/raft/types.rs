@@ -30,7 +30,9 @@ impl RaftTypeConfig for TypeConfig {
     type Term = u64;
     type LeaderId = leader_id_std::LeaderId<u64, u64>;
     type Vote = openraft::impls::Vote<Self::LeaderId>;
-    type Payload = EntryPayload<Proposal, u64, Peer>;
+    type Membership = Membership;
+    type MembershipEdit = openraft::ChangeMembers<u64, Peer>;
+    type Payload = EntryPayload<Proposal, Membership>;
     type Entry = openraft::Entry<leader_id_std::CommittedLeaderId<u64>, Self::Payload>;
     type AsyncRuntime = Runtime;
     type Responder<T>
