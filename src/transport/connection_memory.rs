@@ -6,7 +6,7 @@
 //! connection holds nothing.
 
 mod reservation;
-mod slow_reader;
+mod slow_client;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -19,7 +19,7 @@ use tokio::sync::Notify;
 
 use reservation::{Allowance, Budget};
 pub use reservation::{Purpose, Reservation};
-pub(super) use slow_reader::SLOW_READER;
+pub(super) use slow_client::SLOW_READER;
 
 /// Memory limits, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -209,6 +209,13 @@ pub fn request_never_ends(timeout: Duration) -> Status {
     refused(Refusal::SlowRequest, status)
 }
 
+pub fn request_too_slow() -> Status {
+    let status = Status::deadline_exceeded(
+        "etcdserver: the client sent less than 64 KiB/s for 10 s while others waited for its requests' memory",
+    );
+    refused(Refusal::SlowRequest, status)
+}
+
 pub fn too_many_json_requests(max: u32) -> Status {
     let status = Status::resource_exhausted(format!(
         "etcdserver: {max} requests over JSON are under way, the most that --max-concurrent-streams allows"

@@ -94,7 +94,7 @@ pub(super) struct Allowance {
     pub(super) waiting: AtomicUsize,
     /// Bytes of the budget that only the client can free, by reading.
     pub(super) sending: AtomicUsize,
-    /// Grows as the client reads.
+    /// Grows as the client reads responses, or sends requests.
     pub(super) progress: AtomicUsize,
 }
 

@@ -1,6 +1,7 @@
 //! Requests that are too large, too deep, too many, or never end.
 
 use std::io::Write;
+use std::time::Duration;
 
 use bytes::Bytes;
 use etcd::proto::etcdserverpb::request_op::Request as Inner;
@@ -162,6 +163,34 @@ async fn total_memory_is_bounded_and_small_requests_still_pass() {
     assert!(taken < 1024 * MIB, "{} MiB", taken / MIB);
     assert_eq!(other.call_to_end(PUT, framed(&message)).await.0, 0);
     neighbour.leave().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn trickling_requests_give_up_their_memory_to_one_that_waits() {
+    let mut server = server();
+    // Eight connections announce 32 MiB each, which is all the memory for requests.
+    let mut senders: Vec<Raw> = (0..8).map(|_| Raw::open(&server)).collect();
+    let streams = || (1..).step_by(2).take(32);
+    for raw in &mut senders {
+        streams().for_each(|id| raw.call(id, PUT, &[0, 0, 0x10, 0, 0], false).unwrap());
+        raw.call(101, STATUS, &[0; 5], true).unwrap();
+        assert_eq!(raw.count_messages(1), 1);
+    }
+    let trickle = async {
+        loop {
+            for raw in &mut senders {
+                streams().for_each(|id| raw.send(DATA, 0, id, &[0]).unwrap());
+            }
+            tokio::time::sleep(Duration::from_secs(1)).await;
+        }
+    };
+    let put = PutRequest { key: "k".into(), value: vec![7; MIB].into(), ..Default::default() };
+    let mut other = Connection::open(&server, WINDOW).await;
+    tokio::select! {
+        (code, message) = other.call_to_end(PUT, framed(&put)) => assert_eq!(code, 0, "{message}"),
+        () = trickle => {}
+    }
+    assert_reported(&mut server, REFUSED, "slow_request");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use axum::BoxError;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use futures::FutureExt;
+use futures::future::BoxFuture;
 use hyper::body::Body;
 use prost::Message;
 use tonic::Status;
@@ -40,6 +42,8 @@ pub(crate) struct Frames<B> {
     encoding: Encoding,
     ended: bool,
     stall: StallTimer,
+    /// Set while a message with reserved memory waits for more of its bytes.
+    too_slow: Option<BoxFuture<'static, ()>>,
     memory: Reserver,
     is_prepaid: bool,
     /// The memory of the message being received, or of the last one returned.
@@ -63,6 +67,7 @@ impl<B> Frames<B> {
             encoding: Encoding::Identity,
             ended: false,
             stall: StallTimer::new(STALL_TIMEOUT),
+            too_slow: None,
             memory: Reserver::new(account),
             is_prepaid: false,
             reserved: None,
@@ -126,11 +131,24 @@ impl<B> Frames<B> {
         let count = self.chunk.len().min(length - message.len());
         message.extend_from_slice(&self.chunk[..count]);
         self.chunk.advance(count);
+        self.memory.account.count_received(count);
         if message.len() < length {
             return Poll::Ready(Ok(None));
         }
-        self.prefix_len = 0;
+        (self.prefix_len, self.too_slow) = (0, None);
         Poll::Ready(Ok(self.message.take().map(Bytes::from)))
+    }
+
+    /// Waits for the error of a message that has stalled, or that arrives too slowly.
+    fn poll_timeout(&mut self, context: &mut Context<'_>) -> Poll<Status> {
+        if self.message.is_some() && self.reserved.is_some() {
+            let watch = || self.memory.account.clone().until_sending_too_slowly().boxed();
+            if self.too_slow.get_or_insert_with(watch).poll_unpin(context).is_ready() {
+                self.too_slow = None;
+                return Poll::Ready(errors::request_too_slow());
+            }
+        }
+        self.stall.poll(context)
     }
 
     fn is_compressed(&self) -> bool {
@@ -196,7 +214,7 @@ where
                 if self.prefix_len == 0 {
                     return Poll::Pending;
                 }
-                return self.stall.poll(context).map(|status| Some(Err(status)));
+                return self.poll_timeout(context).map(|status| Some(Err(status)));
             };
             self.stall.reset();
             match frame {

@@ -1,4 +1,5 @@
-//! Detects a client that does not read its responses while other calls wait for their memory.
+//! Detects a client that does not read its responses, or finish its requests, while other calls wait
+//! for their memory.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -8,9 +9,9 @@ use tokio::time::{Instant, sleep};
 use super::Account;
 use super::reservation::{Allowance, Purpose};
 
-/// The period over which a connection's reading is measured.
+/// The period over which a connection's progress is measured.
 const PERIOD: Duration = Duration::from_secs(10);
-/// The bytes that a client must read in a period: 64 KiB/s, as for a snapshot.
+/// The bytes that a client must read or send in a period: 64 KiB/s, as for a snapshot.
 const MIN_PROGRESS: usize = 640 << 10;
 /// The time that blocked streams get to end, before their whole connection is closed.
 const EVICTION: Duration = Duration::from_secs(1);
@@ -68,6 +69,26 @@ impl Account {
         let own = if purpose == Purpose::Stream { 0 } else { allowance.waiting.load(Relaxed) };
         allowance.progress.load(Relaxed).wrapping_sub(progress_before) < MIN_PROGRESS
             && own + budget.waiting.load(Relaxed) > 0
+    }
+
+    /// Records that `bytes` of a request have arrived.
+    pub fn count_received(&self, bytes: usize) {
+        self.budget(Purpose::Request).0.progress.fetch_add(bytes, Relaxed);
+    }
+
+    /// Resolves when a request that is arriving has to end, to free its memory for one that waits.
+    pub async fn until_sending_too_slowly(self) {
+        let (allowance, budget) = self.budget(Purpose::Request);
+        loop {
+            let before = allowance.progress.load(Relaxed);
+            sleep(PERIOD).await;
+            if allowance.progress.load(Relaxed).wrapping_sub(before) < MIN_PROGRESS
+                && self.reserved(Purpose::Request) > Purpose::Request.limits().granted
+                && budget.waiting.load(Relaxed) > 0
+            {
+                return;
+            }
+        }
     }
 
     /// Resolves when a stream that is blocked from now on has to be reset.
