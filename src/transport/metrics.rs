@@ -67,7 +67,7 @@ impl Metrics {
                 &["listener"],
             ),
             reloads,
-refusals: Counters::new(registry),
+            refusals: Counters::new(registry),
             events: CertificateEvents::default(),
             generation: registry.gauge(
                 "etcd_rs_tls_generation",

@@ -37,6 +37,7 @@ reasons! {
     /// Why a request was refused.
     Refusal {
         Alarms "alarms" "disarm alarms that no longer apply",
+        Http2 "http2" "let the client send smaller headers, and obey --max-concurrent-streams",
         JsonRequests "json_requests" "raise --max-concurrent-streams",
         Logins "logins" "let clients reuse their tokens or log in by certificate",
         Memory "memory" "let the client send less at once, or use more connections and members",
@@ -58,6 +59,7 @@ reasons! {
     /// Why the server closed a connection.
     Closure {
         Connections "connections" "raise the limit of open files (LimitNOFILE), or add members",
+        Handshake "handshake" "check the client's CPU and network, and let fewer clients connect at once",
         Idle "idle" "let the client close idle connections sooner",
         Keepalive "keepalive" "check the client and its network, or raise --grpc-keepalive-timeout",
         Pings "pings" "let the client ping less often, or lower --grpc-keepalive-min-time",

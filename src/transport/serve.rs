@@ -179,7 +179,7 @@ fn start<S, B>(
                     metrics.handshake_seconds.with_label_values(&[name]).observe(seconds);
                     metrics.handshakes.with_label_values(&[*name, group]).inc();
                 }
-let reporter = shared.reporter(ready.identity.clone());
+                let reporter = shared.reporter(ready.identity.clone());
                 // Boxed, so that a half-open connection does not pay for this future.
                 let connection = pin!(reporter.scope(Box::pin(shared.serve_connection(ready))));
                 match &shared.serving.client_time {
@@ -249,6 +249,10 @@ impl<S> Shared<S> {
             // Health checks and port scans connect and close; that is not worth a warning.
             tracing::debug!("remote-addr" = remote, listener, "connection closed without a word");
             return;
+        }
+        if rejected.reason == "timeout" {
+            let client = Identity { certificate: None, remote: remote.into(), tls: false };
+            self.reporter(client).closed(Closure::Handshake, &rejected.error);
         }
         // A timeout on a plaintext port is not a TLS handshake failure.
         if self.accepts.credentials.is_some() || rejected.reason == "tls_on_plaintext" {

@@ -23,6 +23,7 @@ use tower::Service;
 use self::backpressure::Backpressure;
 use self::pacing::{Paced, Pacer, pace};
 use self::rapid_reset::{EARLY, EarlyResets};
+use self::refused_streams::{LastStream, RefusedStreams};
 use super::authority::AnyAuthority;
 use super::inbox::{Filler, Inbox};
 use super::keepalive_pings::PingPolicy;
@@ -39,6 +40,7 @@ use crate::transport::{Account, BoxError};
 mod backpressure;
 pub(super) mod pacing;
 mod rapid_reset;
+mod refused_streams;
 
 /// The cap on concurrent streams, whatever is configured. etcd's default is no limit, and its
 /// clients wait when they hit one; busy clients have about a thousand streams.
@@ -51,9 +53,10 @@ type Reads = ReadTimer<AnyAuthority<Prefixed<Stream>>>;
 
 /// An established HTTP/2 connection. Dropping it drops its requests in flight.
 pub(crate) struct Http2Connection {
-    protocol: h2::server::Connection<Paced<PingPolicy<Coalescing<Reads>>>, Bytes>,
+    protocol: h2::server::Connection<RefusedStreams<Paced<PingPolicy<Coalescing<Reads>>>>, Bytes>,
     pacer: Pacer,
     early_resets: EarlyResets,
+    last_stream: LastStream,
     outbox: Outbox<Reads>,
     last_read: LastRead,
     /// The requests in flight; each resolves to whether the client reset it early.
@@ -79,6 +82,8 @@ impl Http2Connection {
         let (stream, last_read) = ReadTimer::of(AnyAuthority::of(stream));
         let (stream, outbox) = gather(stream);
         let (stream, pacer) = pace(PingPolicy::new(stream, ping_interval), MAX_BACKLOG);
+        let last_stream = LastStream::default();
+        let stream = RefusedStreams::new(stream, last_stream.clone());
         let mut opening = pin!(builder(limits).handshake(stream));
         let protocol = poll_fn(|context| {
             let opened = opening.as_mut().poll(context);
@@ -91,6 +96,7 @@ impl Http2Connection {
             protocol,
             pacer,
             early_resets,
+            last_stream,
             outbox,
             last_read,
             running,
@@ -185,6 +191,7 @@ impl Http2Connection {
         S::Future: Send + 'static,
         B: Body<Data = Bytes, Error: Into<BoxError>> + Send + 'static,
     {
+        self.last_stream.advance(stream.stream_id().as_u32());
         if stream.poll_reset(&mut Context::from_waker(Waker::noop())).is_ready() {
             return self.count_early_reset();
         }

@@ -4,6 +4,7 @@
 pub(crate) const PREFACE: usize = 24;
 
 pub(crate) const HEADERS: u8 = 1;
+pub(crate) const RST_STREAM: u8 = 3;
 pub(crate) const CONTINUATION: u8 = 9;
 
 /// A frame header without its length (RFC 9113, section 4.1).

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-use super::{MIB, Neighbour, peak, server};
+use super::{CLOSED, MIB, Neighbour, assert_reported, peak, server};
 use crate::support::pki::Pki;
 use crate::support::server::{Kind, Server};
 
@@ -43,7 +43,7 @@ fn a_handshake_that_stops_half_way_is_ended() {
     let pki = Pki::new();
     let flags = pki.server_flags();
     let flags: Vec<_> = flags.iter().map(String::as_str).collect();
-    let server = Server::start_with(&Kind::Ours, "https", &flags);
+    let mut server = Server::start_with(&Kind::Ours, "https", &flags);
     let mut stopped = TcpStream::connect(server.address()).unwrap();
     // The header of a TLS handshake record whose body never comes.
     stopped.write_all(&[0x16, 3, 1, 2, 0]).unwrap();
@@ -54,4 +54,13 @@ fn a_handshake_that_stops_half_way_is_ended() {
         Ok(_) => {}
         Err(error) => assert_ne!(error.kind(), std::io::ErrorKind::WouldBlock, "still open"),
     }
+    let is_reported = |line: &str| line.contains(r#""reason":"handshake""#).then_some(());
+    server.process.wait_line("the closed connection", is_reported);
+}
+
+#[test]
+fn a_connection_that_stays_silent_is_closed_and_counted() {
+    let mut server = server();
+    let _silent = TcpStream::connect(server.address()).unwrap();
+    assert_reported(&mut server, CLOSED, "handshake");
 }

@@ -4,8 +4,9 @@ use super::raw::{
     CONTINUATION, DATA, END_HEADERS, END_STREAM, HEADERS, PING, RST_STREAM, Raw, SETTINGS, head,
     literal,
 };
-use super::{CLOSED, MIB, Neighbour, assert_reported, peak, server};
+use super::{CLOSED, MIB, Neighbour, REFUSED, assert_reported, peak, server};
 use crate::support::http;
+use crate::support::server::{Kind, Server};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn malformed_frames_end_their_connection_with_a_reason_and_nobody_elses() {
@@ -49,6 +50,29 @@ fn any_http2_authority_is_served() {
         raw.send(DATA, END_STREAM, stream, &[0; 5]).unwrap();
         assert_eq!(raw.count_messages(1), 1, "{name}");
     }
+}
+
+#[test]
+fn streams_that_h2_refuses_are_counted() {
+    const STATUS: &str = "/etcdserverpb.Maintenance/Status";
+    let mut server = Server::start_with(&Kind::Ours, "http", &["--max-concurrent-streams=2"]);
+    let mut raw = Raw::open(&server);
+    let mut filler = Vec::new();
+    literal(&mut filler, "x-filler", &[b'x'; 15_000]);
+    raw.send(HEADERS, END_STREAM, 1, &head(STATUS)).unwrap();
+    for flags in [0, 0, 0, 0, END_HEADERS] {
+        raw.send(CONTINUATION, flags, 1, &filler).unwrap();
+    }
+    assert_reported(&mut server, REFUSED, "http2");
+
+    let mut raw = Raw::open(&server);
+    for stream in [1, 3, 5] {
+        raw.send(HEADERS, END_HEADERS, stream, &head(STATUS)).unwrap();
+    }
+    assert_eq!(raw.count_messages(1), 0, "the third stream is reset");
+    raw.send(DATA, END_STREAM, 1, &[0; 5]).unwrap();
+    assert_eq!(raw.count_messages(1), 1);
+    assert_eq!(server.metric(&format!("{REFUSED}{{reason=\"http2\"}}")), 2.0);
 }
 
 #[tokio::test(flavor = "multi_thread")]
