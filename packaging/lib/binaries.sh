@@ -8,6 +8,7 @@ libraries='^(libc\.so\.6|libm\.so\.6|libdl\.so\.2|libpthread\.so\.0|librt\.so\.1
 ziglang=0.17.1
 zigbuild=0.24.0
 auditable=0.7.7
+tool_cache=$(realpath -m "${PACKAGING_CACHE:-${CARGO_TARGET_DIR:-$source/target}/packaging}")
 
 build_binaries() { # FOLDER
   local built=${BINARIES:-} target=${CARGO_TARGET_DIR:-$source/target} name
@@ -30,13 +31,15 @@ build_binaries() { # FOLDER
 # Zig's linker knows the symbols of every old glibc; the one of this machine does not matter.
 compile() { # TARGET
   (
-    with_zig "$1"
-    with_auditable "$1"
+    with_zig
+    with_auditable
     cd "$source"
     # What dist sets itself it would not inherit from these.
     for variable in "${!CARGO_PROFILE_RELEASE_@}"; do
       [[ -v ${variable/RELEASE/DIST} ]] || export "${variable/RELEASE/DIST}=${!variable}"
     done
+    # Generated sources must lie below TARGET, whose name is replaced.
+    export CARGO_BUILD_BUILD_DIR=$(realpath -m "$1")
     without_build_paths "$1"
     rustc --print target-libdir --target "$machine-unknown-linux-gnu" | xargs test -d ||
       rustup target add "$machine-unknown-linux-gnu"
@@ -48,6 +51,7 @@ compile() { # TARGET
 # and toolchain give the same bytes wherever they are built.
 without_build_paths() { # TARGET
   local directory pair pairs=("$source=/etcd" "$(realpath -m "$1")=/target" "$(rustc --print sysroot)=/rust") flags
+  pairs+=("$tool_cache=/target/packaging")
   cargo fetch --locked --quiet
   for directory in "${CARGO_HOME:-$HOME/.cargo}"/registry/src/*; do pairs+=("$directory=/crates"); done
   read -ra flags <<<"${RUSTFLAGS:-}"
@@ -60,8 +64,8 @@ without_build_paths() { # TARGET
 }
 
 # cargo-auditable puts the list of crates into each program, where Trivy, Grype and cargo-audit read it.
-with_auditable() { # TARGET
-  local tools=$1/packaging/auditable-$auditable
+with_auditable() {
+  local tools=$tool_cache/auditable-$auditable
   [[ -x $tools/bin/cargo-auditable ]] ||
     twice cargo install --quiet --locked --debug --root "$tools" "cargo-auditable@$auditable" ||
     fail "cargo cannot install cargo-auditable $auditable"
@@ -69,18 +73,20 @@ with_auditable() { # TARGET
 }
 
 # Installs Zig and cargo-zigbuild, and puts them on this shell's PATH.
-with_zig() { # TARGET
-  local tools=$1/packaging/zig-$ziglang-$zigbuild
-  mkdir -p "$1/packaging"
+with_zig() {
+  local tools=$tool_cache/zig-$ziglang-$zigbuild
+  mkdir -p "$tool_cache"
   # Another build may be installing them.
   (
     flock 9
-    [[ ! -x $tools/bin/cargo-zigbuild ]] || exit 0
-    python3 -m venv "$tools"
+    [[ ! -e $tools/complete ]] || ! "$tools/bin/python3" -c 'import ziglang' 2>/dev/null || exit 0
+    rm -f "$tools/complete"
+    python3 -m venv --clear "$tools"
     twice "$tools/bin/pip" install --quiet --disable-pip-version-check "ziglang==$ziglang" \
       "cargo-zigbuild==$zigbuild" || fail "pip cannot install ziglang $ziglang and cargo-zigbuild $zigbuild from PyPI"
+    touch "$tools/complete"
   ) 9>"$tools.lock"
-  export PATH=$tools/bin:$PATH ZIG_GLOBAL_CACHE_DIR=$1/packaging/zig-cache XDG_CACHE_HOME=$1/packaging/cache
+  export PATH=$tools/bin:$PATH ZIG_GLOBAL_CACHE_DIR=$tool_cache/zig-cache XDG_CACHE_HOME=$tool_cache/cache
 }
 
 check_binaries() { # FOLDER
@@ -100,7 +106,8 @@ check_binaries() { # FOLDER
 
 check_compiled() { # PROGRAM
   local directory
-  for directory in "$source/src" "${CARGO_TARGET_DIR:-$source/target}" "${CARGO_HOME:-$HOME/.cargo}" "$(rustc --print sysroot)"; do
+  for directory in "$source/src" "${CARGO_TARGET_DIR:-$source/target}" "$tool_cache" "${CARGO_HOME:-$HOME/.cargo}" \
+    "$(rustc --print sysroot)"; do
     ! grep -qaF "$directory/" "$1" || fail "${1##*/} contains the build path $directory"
   done
   [[ $("${binutils}objdump" -h "$1") == *.dep-v0* ]] || fail "${1##*/} lacks cargo-auditable's list of crates"

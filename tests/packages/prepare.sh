@@ -7,7 +7,9 @@ validator=$cache/kubernetes-validate-1.37.0
 centos_libraries=$cache/sysroot-2.17
 centos_etcd=$cache/etcd-3.3.11
 
-fetched() { [[ -e $1/complete ]]; }
+# This file names the versions and shapes the base system, so a change of it makes every folder stale.
+recipe=$({ cat "$here/prepare.sh" && system_release; } | sha256sum)
+fetched() { [[ $(cat "$1/complete" 2>/dev/null) == "$recipe" ]]; }
 
 # Fills a folder unless that was done. The lock lets `run` start while a `run --prepare` is still at work.
 once() { # FOLDER COMMAND...
@@ -15,9 +17,10 @@ once() { # FOLDER COMMAND...
   (
     flock 9
     ! fetched "$1" || exit 0
+    rm -f "$1/complete"
     rm -rf --one-file-system "$1"
     "${@:2}" "$1" 9>&-
-    touch "$1/complete"
+    echo "$recipe" >"$1/complete"
     say "${1##*/} took $((SECONDS - began)) s"
   ) 9>"$1.lock"
 }
@@ -33,7 +36,8 @@ bootstrap() { # FOLDER
   rm -rf --one-file-system "$1"
   mkdir -p "$1/etc/dpkg/dpkg.cfg.d"
   echo force-unsafe-io >"$1/etc/dpkg/dpkg.cfg.d/unsafe-io"
-  debootstrap --variant=minbase --include=systemd,systemd-sysv,dbus,libpam-systemd,passwd,adduser,dnf \
+  # In a namespace, so that an interruption leaves nothing mounted in the cache.
+  unshare --mount debootstrap --variant=minbase --include=systemd,systemd-sysv,dbus,libpam-systemd,passwd,adduser,dnf \
     "$(debian_suite)" "$1" "$(debian_mirror)" >"$work/debootstrap.log" 2>&1
 }
 
@@ -69,7 +73,7 @@ fetch_validator() { # FOLDER
 }
 
 fetch_from_conda() { # PACKAGE FOLDER
-  twice micromamba create --quiet --yes --no-deps --root-prefix "$cache/micromamba" --prefix "$2" \
+  twice micromamba create --quiet --yes --no-deps --root-prefix "$(mktemp -d -p "$work")" --prefix "$2" \
     --override-channels --channel conda-forge "$1" || fail "micromamba cannot install $1 from conda-forge"
 }
 
