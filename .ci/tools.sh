@@ -218,10 +218,9 @@ build_commit() { # FOLDER COMMIT
     install -D --target-directory="$1" "$sources"/target/debug/etcd{,ctl,utl} && rm -rf "$sources"
 }
 
-# The programs of the newest commit in tests/released, for the rolling upgrade.
+# The release from which the step upgrade starts.
 get_earlier() {
   [[ -z ${ETCD_EARLIER_DIR:-} ]] || return 0
-  local commits commit
-  mapfile -t commits < <(ls --ignore='format-*' tests/released)
-  commit=$(git rev-list --max-count=1 "${commits[@]}") && cached "$cache/earlier" build_commit "$commit"
+  local commit
+  commit=$(git rev-parse --verify "${EARLIER_COMMIT:-e857114f}^{commit}") && cached "$cache/earlier" build_commit "$commit"
 }
