@@ -185,6 +185,14 @@ get_packaging() {
     have apt_lists && tests/packages/run --prepare
 }
 
+get_fips_tools() { apt_install cmake:cmake perl:perl && go version; }
+
+# Without its dependencies, so that it uses this machine's C compiler and libraries.
+oldest_rust=$(sed -n 's/^rust-version = "\(.*\)"$/\1/p' Cargo.toml)
+get_oldest_rust() {
+  cached "$tools/rust" from_conda --no-deps "rust=$oldest_rust" "rust-std-$(uname -m)-unknown-linux-gnu=$oldest_rust"
+}
+
 get_arm64() {
   local libc=()
   [[ -e /usr/aarch64-linux-gnu/lib/libc.so.6 ]] || libc=(libc6-arm64-cross:libc6-arm64-cross)
