@@ -11,8 +11,8 @@
 //! | 11 | `bin/`: the three programs; `fuzzing`: every decoder, for tests alone |
 //! | 10 | `server` builds and stops a node; `cli` command-line tools |
 //! | 9 | `proxy` the gRPC proxy |
-//! | 8 | `api` the gRPC and HTTP handlers |
-//! | 7 | `bootstrap` discovery and joining; `lessor` lease expiry; `maintenance` compaction, alarms and other background jobs; `issuer` certificate enrolment and renewal; `backup` etcd's own database files |
+//! | 8 | `api` the gRPC and HTTP handlers; `backup` reads and restores snapshot files, and copies data directories |
+//! | 7 | `bootstrap` discovery and joining; `lessor` lease expiry; `maintenance` compaction, alarms and other background jobs; `issuer` certificate enrolment and renewal; `export` writes the state as a snapshot file |
 //! | 6 | `consensus` the only module that uses openraft |
 //! | 5 | `watch` events for watchers; `client` gRPC client |
 //! | 4 | `state` the replicated state machine; `audit` the audit log |
@@ -63,6 +63,7 @@ mod audit;
 mod backup;
 mod bootstrap;
 mod consensus;
+mod export;
 mod files;
 mod issuer;
 mod lessor;

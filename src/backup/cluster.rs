@@ -8,8 +8,8 @@ use tonic::{Code, IntoRequest, Response, Status, Streaming};
 
 use super::download::download_to_scratch;
 use super::error::BackupError;
-use super::export::WITHOUT_KEYS;
 use crate::client::Client;
+use crate::export::WITHOUT_KEYS;
 use crate::proto::etcdserverpb::watch_request::RequestUnion;
 use crate::proto::etcdserverpb::{
     AuthStatusRequest, AuthUserListRequest, HashKvRequest, HashKvResponse, LeaseLeasesRequest,

@@ -9,8 +9,8 @@ use prost::Message;
 use serde::Deserialize;
 
 use super::error::BackupError;
-use super::schema::{LIMITS, V2_TRIMMED};
 use crate::consensus::Member;
+use crate::export::schema::{LIMITS, V2_TRIMMED};
 use crate::proto::authpb::{Role, User};
 use crate::proto::etcdserverpb::{AlarmMember, AlarmType};
 use crate::proto::internal::AllLimits;

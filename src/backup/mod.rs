@@ -8,7 +8,6 @@ mod cluster;
 pub mod contents;
 pub mod download;
 mod error;
-pub mod export;
 #[cfg(any(test, fuzzing))]
 pub(crate) mod fuzz;
 pub mod go;
@@ -17,7 +16,6 @@ pub mod live_copy;
 pub mod live_migration;
 pub mod own_data;
 pub mod restore;
-mod schema;
 pub mod seal;
 pub mod snapshot_file;
 mod spool;

@@ -5,11 +5,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::contents::Contents;
 use super::error::BackupError;
-use super::live_migration::TAKEOVER;
 use super::own_data::snapshot::MemberCopy;
 use super::seal::Identities;
 use super::snapshot_file;
 use crate::consensus::{Member, RestorePoint};
+use crate::export::schema::TAKEOVER;
 use crate::state::{self, Built, StateMetadata};
 use crate::storage::StorageError;
 use crate::storage::datadir::StoppedMember;

@@ -20,7 +20,7 @@ pub use auth::*;
 pub use consensus::*;
 pub use state::*;
 
-use crate::backup::export::ExportError;
+use crate::export::ExportError;
 use crate::maintenance::DefragmentError;
 use crate::transport::{Full, Refusal};
 

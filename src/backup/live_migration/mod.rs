@@ -36,7 +36,7 @@ use old_cluster::ClusterStatus;
 use replay::Replay;
 use v2_reader::V2Reader;
 
-pub use old_cluster::{TAKEOVER, freeze};
+pub use old_cluster::freeze;
 pub use v2_reader::V2Options;
 
 /// Interval for polling the old cluster's status.

@@ -8,15 +8,13 @@ use crate::backup::cluster::{Cluster, into_body};
 use crate::backup::error::BackupError;
 use crate::backup::spool::Spool;
 use crate::client::Client;
+use crate::export::schema::TAKEOVER;
 use crate::proto::etcdserverpb::alarm_request::AlarmAction;
 use crate::proto::etcdserverpb::{
     AlarmRequest, AlarmType, HashKvRequest, HashKvResponse, StatusRequest,
 };
 use crate::types::version::Minor;
 
-/// The member ID of the alarm that stops the writes of the old cluster. No member has it, so that
-/// operators do not take the alarm for a sign of damage.
-pub const TAKEOVER: u64 = u64::from_be_bytes(*b"takeover");
 /// Pause before a broken watch is opened again.
 const PAUSE: Duration = Duration::from_millis(200);
 

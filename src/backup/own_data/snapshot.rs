@@ -11,9 +11,9 @@ use futures::FutureExt;
 
 use super::{copy_folder, copy_log};
 use crate::backup::BackupError;
-use crate::backup::export::{Blob, Export, ExportError};
 use crate::backup::seal::Recipients;
 use crate::consensus::{self, ConsensusError};
+use crate::export::{Blob, Export, ExportError};
 use crate::state::{self, Machine, Reader};
 use crate::storage::StorageError;
 use crate::storage::datadir::StoppedMember;

@@ -18,7 +18,7 @@ use tonic::Status;
 use crate::api::errors;
 use crate::api::grpc::Shared;
 use crate::api::grpc::identity::CallCredentials;
-use crate::backup::export::{Blob, Export, ExportError};
+use crate::export::{Blob, Export, ExportError};
 use crate::failpoint::scaled;
 use crate::proto::etcdserverpb::{SnapshotRequest, SnapshotResponse};
 use crate::state::CompactionGuard;

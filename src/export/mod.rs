@@ -1,10 +1,12 @@
 //! Exports the state as an etcd snapshot file: a bbolt database followed by its SHA-256.
 
+pub mod schema;
+
 use std::io;
 
 use bytes::{Bytes, BytesMut};
 
-use super::schema::{self, Sink};
+use self::schema::Sink;
 use crate::state::{CompactionGuard, Contents, StateError};
 use crate::storage::bbolt::page::PAGE_BYTES;
 use crate::storage::bbolt::write::{Writer, max_pages};

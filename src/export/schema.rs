@@ -8,8 +8,7 @@ use bytes::Bytes;
 use prost::Message;
 use serde::Serialize;
 
-use super::export::ExportError;
-use super::live_migration::TAKEOVER;
+use super::ExportError;
 use crate::consensus::{Configuration, term_of};
 use crate::proto::etcdserverpb::AlarmType;
 use crate::proto::internal::AllLimits;
@@ -18,15 +17,19 @@ use crate::storage::bbolt::write::{Pair, Writer};
 use crate::types::ids::MemberId;
 use crate::types::revision::Revision;
 
+/// The member ID of the alarm by which `etcdctl freeze` stops a cluster's writes. No member has it,
+/// so that operators do not take the alarm for a sign of damage. Snapshot files leave it out.
+pub const TAKEOVER: u64 = u64::from_be_bytes(*b"takeover");
+
 /// The bucket of revision records.
 pub(super) const KEY: &str = "key";
 
 /// A key of our own in the bucket `meta`, which the Go etcd keeps and ignores: revisions up to this
 /// one may have no records, because the history of API version 2 was trimmed.
-pub(super) const V2_TRIMMED: &str = "v2TrimmedRev";
+pub const V2_TRIMMED: &str = "v2TrimmedRev";
 
 /// Another such key: the limits, if there are any.
-pub(super) const LIMITS: &str = "limits";
+pub const LIMITS: &str = "limits";
 
 /// A row of the bucket `members`.
 #[derive(Serialize)]
