@@ -9,7 +9,7 @@ use prost::Message;
 
 use crate::api::grpc::fuzz as api;
 use crate::api::json_gateway::fuzz as gateway;
-use crate::backup::archive::fuzz as archive;
+use crate::archive::fuzz as archive;
 use crate::backup::fuzz as backup;
 use crate::bootstrap::{Identity, fuzz as bootstrap};
 use crate::certs::fuzz as certs;

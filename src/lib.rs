@@ -8,8 +8,11 @@
 //!
 //! | layer | modules |
 //! |---|---|
-//! | 11 | `bin/`: the three programs; `fuzzing`: every decoder, for tests alone |
-//! | 10 | `server` builds and stops a node; `cli` command-line tools |
+//! | 14 | `bin/`: the three programs; `fuzzing`: every decoder, for tests alone |
+//! | 13 | `cli` command-line tools |
+//! | 12 | `undo` reverts changes in a running cluster |
+//! | 11 | `archive` continuous backup |
+//! | 10 | `server` builds and stops a node |
 //! | 9 | `proxy` the gRPC proxy |
 //! | 8 | `api` the gRPC and HTTP handlers; `backup` reads and restores snapshot files, and copies data directories |
 //! | 7 | `bootstrap` discovery and joining; `lessor` lease expiry; `maintenance` compaction, alarms and other background jobs; `issuer` certificate enrolment and renewal; `export` writes the state as a snapshot file |
@@ -58,6 +61,7 @@ pub mod transport;
 pub mod types;
 
 mod api;
+mod archive;
 mod args;
 mod audit;
 mod backup;
@@ -72,4 +76,5 @@ mod open_file_limit;
 mod proxy;
 mod systemd;
 mod tokens;
+mod undo;
 mod watch;

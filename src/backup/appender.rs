@@ -8,15 +8,15 @@ use crate::proto::internal::request::Op;
 use crate::proto::internal::{ProposalBatch, Request};
 use crate::state::{Entry, Machine, Payload};
 
-pub(super) struct Appender<'a> {
-    pub(super) machine: &'a mut Machine,
+pub struct Appender<'a> {
+    pub machine: &'a mut Machine,
     /// The newest applied entry.
-    pub(super) last: &'a mut RestorePoint,
+    pub last: &'a mut RestorePoint,
 }
 
 impl Appender<'_> {
     /// Applies `ops` as the next log entry, bypassing authorization. Fails if one is refused.
-    pub(super) fn append(&mut self, ops: Vec<Op>) -> Result<(), BackupError> {
+    pub fn append(&mut self, ops: Vec<Op>) -> Result<(), BackupError> {
         if ops.is_empty() {
             return Ok(());
         }

@@ -27,14 +27,14 @@ use crate::types::range::UNBOUNDED;
 const CONCURRENT_REQUESTS: usize = 64;
 
 /// A watch, which lasts as long as the sender is kept.
-pub(super) type Watch = (mpsc::Sender<WatchRequest>, Streaming<WatchResponse>);
+pub type Watch = (mpsc::Sender<WatchRequest>, Streaming<WatchResponse>);
 
 #[derive(Clone)]
-pub(super) struct Cluster {
-    pub(super) client: Client,
+pub struct Cluster {
+    pub client: Client,
 }
 
-pub(super) fn into_body<T>(
+pub fn into_body<T>(
     what: &'static str,
     response: Result<Response<T>, Status>,
 ) -> Result<T, BackupError> {
@@ -44,14 +44,14 @@ pub(super) fn into_body<T>(
 
 impl Cluster {
     /// The cluster's ID, term and newest revision, by a linearizable read.
-    pub(super) async fn header(&self) -> Result<ResponseHeader, BackupError> {
+    pub async fn header(&self) -> Result<ResponseHeader, BackupError> {
         let request = RangeRequest { key: UNBOUNDED.into(), ..RangeRequest::default() };
         let response = into_body("get the last revision", self.client.kv().range(request).await)?;
         Ok(response.header.unwrap_or_default())
     }
 
     /// Writes a snapshot into a file.
-    pub(super) async fn snapshot(
+    pub async fn snapshot(
         &self,
         file: &ScratchFile,
         progress: impl FnMut(u64, u64),
@@ -62,10 +62,7 @@ impl Cluster {
     }
 
     /// Writes a snapshot without the bucket `key` into a file. The Go etcd sends a whole one.
-    pub(super) async fn snapshot_without_keys(
-        &self,
-        file: &ScratchFile,
-    ) -> Result<u64, BackupError> {
+    pub async fn snapshot_without_keys(&self, file: &ScratchFile) -> Result<u64, BackupError> {
         let mut request = SnapshotRequest {}.into_request();
         request.metadata_mut().insert(WITHOUT_KEYS, MetadataValue::from_static("true"));
         let stream = into_body("get the users", self.client.maintenance().snapshot(request).await)?;
@@ -73,7 +70,7 @@ impl Cluster {
     }
 
     /// Whether authentication is enabled, and the auth revision.
-    pub(super) async fn auth_state(&self) -> Result<(bool, u64), BackupError> {
+    pub async fn auth_state(&self) -> Result<(bool, u64), BackupError> {
         let response = self.client.auth().auth_status(AuthStatusRequest {}).await;
         if response.as_ref().is_err_and(|status| status.code() == Code::Unimplemented) {
             return Err(BackupError::TooOld);
@@ -83,7 +80,7 @@ impl Cluster {
     }
 
     /// All limits; `None` if the server has no such method, or does not allow it to this client.
-    pub(super) async fn limits(&self) -> Result<Option<AllLimits>, BackupError> {
+    pub async fn limits(&self) -> Result<Option<AllLimits>, BackupError> {
         let response = self.client.load().limit_list(LimitListRequest {}).await;
         let code = response.as_ref().err().map(Status::code);
         if matches!(code, Some(Code::Unimplemented | Code::PermissionDenied)) {
@@ -94,13 +91,13 @@ impl Cluster {
     }
 
     /// Fails if authentication is enabled and the client lacks the role root.
-    pub(super) async fn check_is_root(&self) -> Result<(), BackupError> {
+    pub async fn check_is_root(&self) -> Result<(), BackupError> {
         into_body("get the users", self.client.auth().user_list(AuthUserListRequest {}).await)
             .map(drop)
     }
 
     /// `HashKV` of the newest revision, which the header names.
-    pub(super) async fn newest_hash(&self) -> Result<HashKvResponse, BackupError> {
+    pub async fn newest_hash(&self) -> Result<HashKvResponse, BackupError> {
         into_body(
             "get the hash",
             self.client.maintenance().hash_kv(HashKvRequest { revision: 0 }).await,
@@ -108,12 +105,12 @@ impl Cluster {
     }
 
     /// All leases, with the time to live they were granted.
-    pub(super) async fn leases(&self) -> Result<Vec<Lease>, BackupError> {
+    pub async fn leases(&self) -> Result<Vec<Lease>, BackupError> {
         self.granted(self.lease_ids().await?.1).await
     }
 
     /// The cluster's revision, and the IDs of all leases.
-    pub(super) async fn lease_ids(&self) -> Result<(i64, Vec<i64>), BackupError> {
+    pub async fn lease_ids(&self) -> Result<(i64, Vec<i64>), BackupError> {
         let response = self.client.lease().lease_leases(LeaseLeasesRequest {}).await;
         let all = into_body("get the leases", response)?;
         let revision = all.header.map_or(0, |header| header.revision);
@@ -121,7 +118,7 @@ impl Cluster {
     }
 
     /// Those of the leases `ids` that still exist, with the time to live they were granted.
-    pub(super) async fn granted(&self, ids: Vec<i64>) -> Result<Vec<Lease>, BackupError> {
+    pub async fn granted(&self, ids: Vec<i64>) -> Result<Vec<Lease>, BackupError> {
         let fetch = |id| async move {
             let request = LeaseTimeToLiveRequest { id, keys: false };
             let response = self.client.lease().lease_time_to_live(request).await;
@@ -136,12 +133,12 @@ impl Cluster {
     }
 
     /// The cluster's compacted revision; -1 for none.
-    pub(super) async fn compacted(&self) -> Result<i64, BackupError> {
+    pub async fn compacted(&self) -> Result<i64, BackupError> {
         self.compacted_since(-1).await
     }
 
     /// Like [`Self::compacted`], with a single small read if it is still `known`.
-    pub(super) async fn compacted_since(&self, known: i64) -> Result<i64, BackupError> {
+    pub async fn compacted_since(&self, known: i64) -> Result<i64, BackupError> {
         let what = "get the compacted revision";
         let (key, revision) = (UNBOUNDED.into(), known.max(1));
         let first = RangeRequest { key, revision, serializable: true, ..Default::default() };
@@ -170,11 +167,7 @@ impl Cluster {
     }
 
     /// Watches all keys. With `fragment`, a large revision comes in several responses.
-    pub(super) async fn watch_all(
-        &self,
-        start_revision: i64,
-        fragment: bool,
-    ) -> Result<Watch, Status> {
+    pub async fn watch_all(&self, start_revision: i64, fragment: bool) -> Result<Watch, Status> {
         let (key, range_end) = (UNBOUNDED.into(), UNBOUNDED.into());
         let create =
             WatchCreateRequest { key, range_end, start_revision, fragment, ..Default::default() };

@@ -12,7 +12,7 @@ use tokio::io::{AsyncWriteExt, BufWriter};
 use tokio::task::{JoinHandle, spawn_blocking};
 use tonic::Status;
 
-use super::seal::Recipients;
+use super::encryption::Recipients;
 use crate::proto::etcdserverpb::SnapshotResponse;
 use crate::storage::scratch::ScratchFile;
 use crate::transport::Sha256;

@@ -159,7 +159,7 @@ pub enum BackupError {
 
 impl BackupError {
     /// Returns a `map_err` adapter that adds the operation and the path to an I/O error.
-    pub(super) fn io(what: &'static str, path: &Path) -> impl Fn(io::Error) -> Self + Copy {
+    pub fn io(what: &'static str, path: &Path) -> impl Fn(io::Error) -> Self + Copy {
         move |source| Self::Open { what, path: path.to_path_buf(), source }
     }
 }

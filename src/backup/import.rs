@@ -14,7 +14,8 @@ use super::go::log::{Entry, GoLog};
 use super::go::members::GoMembers;
 use super::go::snapshot::GoSnapshot;
 use super::go::v2::V2Content;
-use super::go::{schema, v2_writes};
+use super::go::v2_writes;
+use super::known_schema;
 use super::restore::{fill, metadata, open};
 use super::status::live_keys;
 use crate::consensus::{Member, RestorePoint};
@@ -67,7 +68,7 @@ pub fn import(old: Old<'_>, new: NewDataDir, stop: &AtomicBool) -> Result<Import
     let _held = lock(&path)?;
     let contents = Contents::open(&path, false)?;
     contents.check_is_etcds(&path)?;
-    schema::check(&contents)?;
+    known_schema::check(&contents)?;
     let (term, applied) = contents.applied()?;
     let member_dir = old.data_dir.join("member");
     let wal = old.wal_dir.map_or_else(|| member_dir.join("wal"), Path::to_path_buf);

@@ -1,26 +1,36 @@
 //! Backup and migration: reads and writes etcd snapshot files, and builds our data directories from
 //! them, from data directories of the Go etcd, and from running clusters.
 
-mod appender;
-pub mod archive;
+pub mod appender;
 pub mod carried;
-mod cluster;
+pub mod cluster;
 pub mod contents;
 pub mod download;
+pub mod encryption;
 mod error;
 #[cfg(any(test, fuzzing))]
 pub(crate) mod fuzz;
 pub mod go;
 pub mod import;
+pub mod known_schema;
 pub mod live_copy;
 pub mod live_migration;
 pub mod own_data;
 pub mod restore;
-pub mod seal;
 pub mod snapshot_file;
-mod spool;
+pub mod spool;
 pub mod status;
-pub mod undo;
 pub mod usage;
 
 pub use error::BackupError;
+
+/// Runs disk-bound work on tokio's blocking pool, so that connections keep being served.
+pub async fn blocking<R: Send + 'static>(
+    work: impl FnOnce() -> Result<R, BackupError> + Send + 'static,
+) -> Result<R, BackupError> {
+    match tokio::task::spawn_blocking(work).await {
+        Ok(done) => done,
+        // The task is never cancelled, so the error is a panic; propagate it.
+        Err(error) => std::panic::resume_unwind(error.into_panic()),
+    }
+}

@@ -4,9 +4,9 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::contents::Contents;
+use super::encryption::Identities;
 use super::error::BackupError;
 use super::own_data::snapshot::MemberCopy;
-use super::seal::Identities;
 use super::snapshot_file;
 use crate::consensus::{Member, RestorePoint};
 use crate::export::schema::TAKEOVER;
@@ -68,7 +68,7 @@ pub fn restore(
 
 /// Opens the new state database with a minimal cache, since it is only written and read
 /// sequentially.
-pub(super) fn open(new: &NewDataDir) -> Result<Engine, StorageError> {
+pub fn open(new: &NewDataDir) -> Result<Engine, StorageError> {
     Engine::open(
         &new.state(),
         &engine::Options { cache_bytes: CACHE, cipher: new.cipher(), ..engine::Options::default() },
@@ -76,10 +76,7 @@ pub(super) fn open(new: &NewDataDir) -> Result<Engine, StorageError> {
 }
 
 /// Reads everything but the revision records from a snapshot.
-pub(super) fn metadata(
-    contents: &Contents,
-    origin: &RestorePoint,
-) -> Result<StateMetadata, BackupError> {
+pub fn metadata(contents: &Contents, origin: &RestorePoint) -> Result<StateMetadata, BackupError> {
     let (compacted, swept) = contents.compactions()?;
     let (users, roles) = contents.users_and_roles()?;
     let (auth_enabled, auth_revision) = contents.auth_state()?;
@@ -102,7 +99,7 @@ pub(super) fn metadata(
 }
 
 /// Writes records and metadata to the new state database, and closes it.
-pub(super) fn fill(
+pub fn fill(
     new: &NewDataDir,
     contents: &Contents,
     metadata: &StateMetadata,

@@ -10,8 +10,8 @@ use age::stream::StreamReader;
 use parking_lot::Mutex;
 
 use super::contents::Contents;
+use super::encryption::{self, Identities};
 use super::error::BackupError;
-use super::seal::{self, Identities};
 use crate::storage::read_at::ReadAt;
 
 /// Like [`Contents::open`], for a plain or an encrypted file.
@@ -23,7 +23,7 @@ pub fn open(
     let file = File::open(path).map_err(BackupError::io("open", path))?;
     let mut start = [0; 32];
     // A file that is too short or unreadable is reported by `Contents`.
-    if file.fill_at(&mut start, 0).is_err() || !seal::is_encrypted(&start) {
+    if file.fill_at(&mut start, 0).is_err() || !encryption::is_encrypted(&start) {
         return Contents::read(file, path, check_hash);
     }
     let name = path.display().to_string();

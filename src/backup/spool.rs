@@ -14,7 +14,7 @@ use crate::storage::scratch::ScratchFile;
 const HEAD: usize = 8;
 
 /// A queue of messages in an unlinked file, which is truncated whenever the queue is empty.
-pub(super) struct Spool {
+pub struct Spool {
     inner: Mutex<Inner>,
     grown: Notify,
 }
@@ -26,11 +26,11 @@ struct Inner {
 }
 
 impl Spool {
-    pub(super) fn new(file: ScratchFile) -> Self {
+    pub fn new(file: ScratchFile) -> Self {
         Self { inner: Mutex::new(Inner { file, read: 0, written: 0 }), grown: Notify::new() }
     }
 
-    pub(super) fn add(&self, message: &impl Message) -> io::Result<()> {
+    pub fn add(&self, message: &impl Message) -> io::Result<()> {
         let mut bytes = vec![0; HEAD];
         message.encode(&mut bytes).map_err(io::Error::other)?;
         let length = (bytes.len() - HEAD) as u64;
@@ -44,7 +44,7 @@ impl Spool {
     }
 
     /// Takes the oldest messages, stopping once `enough` bytes have been read.
-    pub(super) fn take<M: Message + Default>(&self, enough: u64) -> io::Result<Vec<M>> {
+    pub fn take<M: Message + Default>(&self, enough: u64) -> io::Result<Vec<M>> {
         let mut inner = self.inner.lock();
         let (begin, mut messages) = (inner.read, Vec::new());
         while inner.read < inner.written && inner.read - begin < enough {
@@ -64,7 +64,7 @@ impl Spool {
     }
 
     /// Waits until a message has been added since the last call.
-    pub(super) async fn grown(&self) {
+    pub async fn grown(&self) {
         self.grown.notified().await;
     }
 }

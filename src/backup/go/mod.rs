@@ -5,7 +5,6 @@ pub mod directory;
 pub(super) mod entry;
 pub(super) mod log;
 pub(super) mod members;
-pub(super) mod schema;
 pub(super) mod snapshot;
 pub mod v2;
 mod v2_tree;

@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use super::POLL_INTERVAL;
 use super::replay::Replay;
-use super::{POLL_INTERVAL, blocking};
+use crate::backup::blocking;
 use crate::backup::cluster::Cluster;
 use crate::backup::error::BackupError;
 

@@ -13,14 +13,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::task::spawn_blocking;
 
+use super::blocking;
 use super::carried::Carried;
 use super::cluster::Cluster;
 use super::contents::Contents;
 use super::error::BackupError;
-use super::go::schema;
 use super::go::v2::{V2Auth, V2Content, V2Counts};
+use super::known_schema;
 use super::restore::fill;
 use super::spool::Spool;
 use crate::client::Client;
@@ -169,7 +169,7 @@ impl<T: FnMut(Step)> Follower<'_, T> {
         };
         // Skip the snapshot's SHA-256: the download has verified it already.
         let contents = Contents::read(file, Path::new("the snapshot"), false)?;
-        schema::check(&contents)?;
+        known_schema::check(&contents)?;
         let (users, roles) = contents.users_and_roles()?;
         let (enabled, revision) = contents.auth_state()?;
         let limits = contents.limits()?;
@@ -316,16 +316,5 @@ impl<T: FnMut(Step)> Follower<'_, T> {
             Ok(followed)
         })
         .await
-    }
-}
-
-/// Runs disk-bound work on tokio's blocking pool, so that connections keep being served.
-pub(super) async fn blocking<R: Send + 'static>(
-    work: impl FnOnce() -> Result<R, BackupError> + Send + 'static,
-) -> Result<R, BackupError> {
-    match spawn_blocking(work).await {
-        Ok(done) => done,
-        // The task is never cancelled, so the error is a panic; propagate it.
-        Err(error) => std::panic::resume_unwind(error.into_panic()),
     }
 }

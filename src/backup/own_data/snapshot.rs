@@ -11,7 +11,7 @@ use futures::FutureExt;
 
 use super::{copy_folder, copy_log};
 use crate::backup::BackupError;
-use crate::backup::seal::Recipients;
+use crate::backup::encryption::Recipients;
 use crate::consensus::{self, ConsensusError};
 use crate::export::{Blob, Export, ExportError};
 use crate::state::{self, Machine, Reader};

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use crate::args::{Flag, Values};
-use crate::backup::seal::{Identities, Recipients};
+use crate::backup::encryption::{Identities, Recipients};
 use crate::cli::command::failure::{Exit, Failure};
 use crate::config::{Encryption, KeySource};
 use crate::storage::encryption::MasterKeys;

@@ -5,7 +5,6 @@ use std::io::{IsTerminal, stdin, stdout};
 use bytes::Bytes;
 
 use crate::args::{Parsed, flags};
-use crate::backup::undo::{self, Applied, Plan, Reason, Undo, UndoError};
 use crate::cli::command::Command;
 use crate::cli::command::failure::{Exit, Failure};
 use crate::cli::command::output::show;
@@ -21,6 +20,7 @@ use crate::cli::ctl::print::undo::{Style, keys};
 use crate::cli::ctl::session::{Environment, Session, block_on};
 use crate::proto::etcdserverpb::RangeRequest;
 use crate::types::range::{KeyRange, UNBOUNDED};
+use crate::undo::{self, Applied, Plan, Reason, Undo, UndoError};
 
 flags! { FLAGS + [TO_REVISION, TO_TIME, ARCHIVE, IDENTITY, TIMELINE, SCRATCH_DIR];
     ALL_KEYS: bool = "all-keys", "all keys of the cluster, instead of a prefix";

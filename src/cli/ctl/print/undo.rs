@@ -5,9 +5,9 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use serde_json::{Map, Value, json};
 
-use crate::backup::archive::moment;
-use crate::backup::undo::{Action, Applied, Change, Origin, Plan, Reason};
+use crate::archive::moment;
 use crate::types::go_formats::quote;
+use crate::undo::{Action, Applied, Change, Origin, Plan, Reason};
 
 /// Keys in each list on a terminal.
 const MAX_LISTED: usize = 20;

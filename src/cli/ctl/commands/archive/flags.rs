@@ -5,13 +5,13 @@ use std::path::{Path, PathBuf};
 use rustix::fs::Mode;
 use rustix::process::umask;
 
+use crate::archive::history::{Source, Target};
+use crate::archive::names::Time;
+use crate::archive::retention::Retention;
+use crate::archive::store::Store;
+use crate::archive::{ArchiveError, moment};
 use crate::args::{Flag, Values};
 use crate::backup::BackupError;
-use crate::backup::archive::history::{Source, Target};
-use crate::backup::archive::names::Time;
-use crate::backup::archive::retention::Retention;
-use crate::backup::archive::store::Store;
-use crate::backup::archive::{ArchiveError, moment};
 use crate::cli::command::failure::{Exit, Failure};
 pub(in crate::cli::ctl) use crate::cli::utl::encryption::{
     ENCRYPT_TO, IDENTITY, identities, recipients,

@@ -4,7 +4,7 @@ use std::io;
 use std::path::Path;
 
 use crate::args::{Parsed, flags};
-use crate::backup::seal;
+use crate::backup::encryption;
 use crate::cli::command::Command;
 use crate::cli::command::failure::{Exit, Failure};
 use crate::cli::command::output::show;
@@ -32,7 +32,7 @@ fn keygen(parsed: &Parsed) -> Result<(), Failure> {
             "archive keygen needs one argument, the file of the new key",
         ));
     };
-    let pair = seal::generate(parsed.values.get(&POST_QUANTUM))
+    let pair = encryption::generate(parsed.values.get(&POST_QUANTUM))
         .map_err(|why| Failure::new(Exit::BadFeature, why))?;
     create_private(Path::new(path), pair.identity.as_bytes()).map_err(|error| {
         let why = match error.kind() {

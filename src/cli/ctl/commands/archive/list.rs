@@ -5,10 +5,10 @@ use std::path::Path;
 use serde_json::{Value, json};
 
 use super::flags::{ARCHIVE, failed, store};
+use crate::archive::catalog::{Catalog, Position, Timeline};
+use crate::archive::moment::display;
+use crate::archive::names::Heartbeat;
 use crate::args::{Parsed, flags};
-use crate::backup::archive::catalog::{Catalog, Position, Timeline};
-use crate::backup::archive::moment::display;
-use crate::backup::archive::names::Heartbeat;
 use crate::cli::command::failure::Failure;
 use crate::cli::command::output::show;
 use crate::cli::command::{Arguments, Command};

@@ -1,9 +1,9 @@
 //! `archive prune`: applies the retention once.
 
 use super::flags::{ARCHIVE, KEEP_FOR, KEEP_SNAPSHOTS, failed, retention, store};
+use crate::archive::names::Time;
+use crate::archive::retention::{self, Pruned};
 use crate::args::{Parsed, flags};
-use crate::backup::archive::names::Time;
-use crate::backup::archive::retention::{self, Pruned};
 use crate::cli::command::failure::Failure;
 use crate::cli::command::output::show;
 use crate::cli::command::{Arguments, Command};

@@ -4,8 +4,8 @@ use std::io::{Write, stdout};
 
 use parking_lot::Mutex;
 
-use crate::backup::archive::job::Step;
-use crate::backup::archive::moment::display;
+use crate::archive::job::Step;
+use crate::archive::moment::display;
 use crate::cli::ctl::print::progress::Progress;
 use crate::types::byte_size::byte_size as size;
 

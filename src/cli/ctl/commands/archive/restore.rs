@@ -4,10 +4,10 @@ use super::flags::{
     ARCHIVE, IDENTITY, SCRATCH_DIR, TIMELINE, TO_REVISION, TO_TIME, failed, source, target,
 };
 use super::report::reporter;
+use crate::archive::history::Target;
+use crate::archive::moment::display;
+use crate::archive::restore::{self, NewMember, Restored};
 use crate::args::{Parsed, flags};
-use crate::backup::archive::history::Target;
-use crate::backup::archive::moment::display;
-use crate::backup::archive::restore::{self, NewMember, Restored};
 use crate::cli::command::failure::Failure;
 use crate::cli::command::output::show;
 use crate::cli::command::{Arguments, Command};

@@ -13,8 +13,8 @@ use super::flags::{
     ARCHIVE, ENCRYPT_TO, KEEP_FOR, KEEP_SNAPSHOTS, SCRATCH_DIR, failed, recipients, retention,
     scratch_dir, store,
 };
+use crate::archive::agent::{Agent, Event, Monitor, Settings};
 use crate::args::{Flag, Parsed, Values, flags};
-use crate::backup::archive::agent::{Agent, Event, Monitor, Settings};
 use crate::cli::command::Command;
 use crate::cli::command::failure::{Exit, Failure};
 use crate::cli::ctl::commands::command;

@@ -2,8 +2,8 @@
 
 use super::flags::{ARCHIVE, IDENTITY, SCRATCH_DIR, TIMELINE, failed, source};
 use super::report::reporter;
+use crate::archive::verify::{self, Verified};
 use crate::args::{Parsed, flags};
-use crate::backup::archive::verify::{self, Verified};
 use crate::cli::command::failure::{Exit, Failure};
 use crate::cli::command::output::show;
 use crate::cli::command::{Arguments, Command};

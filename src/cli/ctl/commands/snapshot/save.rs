@@ -13,7 +13,7 @@ use tonic::Status;
 use crate::api::errors::as_go_prints;
 use crate::args::Parsed;
 use crate::backup::download::{DownloadError, download};
-use crate::backup::seal::Recipients;
+use crate::backup::encryption::Recipients;
 use crate::cli::command::Command;
 use crate::cli::command::failure::{Exit, Failure};
 use crate::cli::command::output::show;

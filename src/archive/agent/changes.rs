@@ -13,8 +13,8 @@ use super::monitor::Operation;
 use super::revisions::Assembler;
 use super::timeline::Timeline;
 use super::{REQUEST_TIMEOUT, within};
+use crate::archive::ArchiveError;
 use crate::backup::BackupError;
-use crate::backup::archive::ArchiveError;
 use crate::backup::cluster::Cluster;
 use crate::proto::etcdserverpb::ResponseHeader;
 

@@ -16,6 +16,7 @@ mod replay;
 pub mod restore;
 pub mod retention;
 mod scratch;
+mod seal;
 mod select;
 pub mod store;
 #[cfg(test)]

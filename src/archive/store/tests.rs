@@ -9,8 +9,8 @@ use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpListener;
 
 use super::*;
-use crate::backup::archive::scratch::scratch_file;
-use crate::backup::seal::{Identities, Recipients};
+use crate::archive::scratch::scratch_file;
+use crate::backup::encryption::{DecryptError, Identities, Recipients};
 use crate::storage::scratch::ScratchFile;
 
 const TIMELINE: &str = "20261226T140500.007Z-0000000000000abc-0001";
@@ -147,12 +147,15 @@ async fn a_snapshot_of_several_parts_comes_back_or_is_called_damaged() {
 #[tokio::test]
 async fn an_encrypted_snapshot_needs_its_identity() {
     let (dir, store) = archive().await;
-    let (recipients, identities) = crate::backup::seal::tests::keys(false);
+    let (recipients, identities) = crate::backup::encryption::tests::keys(false);
     let (file, name) = (scratch_file(dir.path()).unwrap(), "t/a.db.zst.age");
     file.append(b"secret").unwrap();
     store.upload(name, file.clone(), &recipients, |_, _| {}).await.unwrap();
     let result = store.download(name, &file, &Identities::default(), |_, _| {}).await;
-    assert!(matches!(result, Err(ArchiveError::NoIdentity { .. })), "{result:?}");
+    assert!(
+        matches!(result, Err(ArchiveError::Decrypt(DecryptError::NoIdentity { .. }))),
+        "{result:?}"
+    );
     store.download(name, &file, &identities, |_, _| {}).await.unwrap();
     assert_eq!(contents(&file), b"secret");
 }
@@ -196,7 +199,7 @@ async fn serve_in_fragments(listener: &TcpListener, object: &[u8], end: usize) {
 #[tokio::test]
 async fn a_broken_download_resumes_while_it_advances_and_is_never_damage() {
     let plain = b"a snapshot that takes several connections";
-    let object = crate::backup::seal::seal(plain, &Recipients::default()).unwrap();
+    let object = crate::archive::seal::seal(plain, &Recipients::default()).unwrap();
     for end in [object.len(), 25] {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());

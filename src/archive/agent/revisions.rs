@@ -5,10 +5,10 @@ use std::path::{Path, PathBuf};
 use prost::Message;
 
 use super::feed::revision_of;
-use crate::backup::archive::ArchiveError;
-use crate::backup::archive::names::Time;
-use crate::backup::archive::scratch::scratch_file;
-use crate::backup::seal::Recipients;
+use crate::archive::ArchiveError;
+use crate::archive::names::Time;
+use crate::archive::scratch::scratch_file;
+use crate::backup::encryption::Recipients;
 use crate::proto::archive::record::Kind;
 use crate::proto::archive::{self, Record, Segment};
 use crate::proto::etcdserverpb::WatchResponse;

@@ -7,9 +7,9 @@
 use std::collections::VecDeque;
 
 use super::revisions::{Revision, Salt};
-use crate::backup::archive::ArchiveError;
-use crate::backup::archive::names::{Folder, SegmentName, TimelineId};
-use crate::backup::archive::store::Store;
+use crate::archive::ArchiveError;
+use crate::archive::names::{Folder, SegmentName, TimelineId};
+use crate::archive::store::Store;
 use crate::proto::etcdserverpb::ResponseHeader;
 
 /// How many of a timeline's last revisions are compared, as far as the cluster still has them.
@@ -211,7 +211,7 @@ impl Overlap {
 mod tests {
     use super::super::revisions::tests::{revisions, salt};
     use super::*;
-    use crate::backup::archive::names::Time;
+    use crate::archive::names::Time;
 
     const TIMELINE: TimelineId = TimelineId { began: Time(1), cluster: 7, nonce: 0 };
     const ARCHIVED: [(i64, &str); 4] = [(2, "a"), (3, "b"), (4, "c"), (5, "d")];

@@ -1,21 +1,17 @@
-//! Seals backups: zstd with a checksum, then the age format if there are public keys. The programs
-//! `age` and `zstd` undo both.
+//! Encrypts snapshot files and the objects of an archive in the age format.
 
 use std::fs::File;
-use std::io::{self, BufRead, Read, Write};
+use std::io::{self, BufRead, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use age::secrecy::ExposeSecret;
 use age::stream::{StreamReader, StreamWriter};
-use age::{DecryptError, Decryptor, Encryptor, IdentityFile};
+use age::{Decryptor, Encryptor, IdentityFile};
 use zeroize::Zeroizing;
 
-use super::archive::ArchiveError;
 use crate::types::signatures::FIPS;
 
-/// The fastest of zstd's regular levels: the agent may share its cores with a member.
-const LEVEL: i32 = 1;
 const MAGIC: &[u8] = b"age-encryption.org/";
 const POST_QUANTUM_PREFIX: &str = "age1pq1";
 const NOT_IN_FIPS: &str = "this is a FIPS build, and the algorithms of age are not approved: let \
@@ -116,6 +112,27 @@ impl<W: Write> Write for Encrypting<W> {
     }
 }
 
+#[derive(Debug, thiserror::Error)]
+pub enum DecryptError {
+    #[error("{object} is encrypted: give the file with its private key as --identity")]
+    NoIdentity { object: String },
+    #[error("{object} is encrypted to another key than those of --identity: give its private key")]
+    WrongIdentity { object: String },
+    #[error("{object} is damaged: {why}")]
+    Damaged { object: String, why: String },
+}
+
+impl DecryptError {
+    /// The error for a failed read of the contents of the object `name`.
+    pub fn damaged(name: &str, error: &io::Error) -> Self {
+        let why = match error.kind() {
+            io::ErrorKind::UnexpectedEof => "it is cut off".to_owned(),
+            _ => error.to_string(),
+        };
+        Self::Damaged { object: name.to_owned(), why }
+    }
+}
+
 /// The private keys to decrypt with.
 #[derive(Clone, Default)]
 pub struct Identities(Vec<Arc<Identity>>);
@@ -137,17 +154,17 @@ impl Identities {
         &self,
         name: &str,
         input: R,
-    ) -> Result<StreamReader<R>, ArchiveError> {
+    ) -> Result<StreamReader<R>, DecryptError> {
         let keys = self.0.iter().map(|key| key.as_ref() as &dyn age::Identity);
         let opened = Decryptor::new_buffered(input).and_then(|file| file.decrypt(keys));
         let object = name.to_owned();
         opened.map_err(|error| match error {
-            DecryptError::NoMatchingKeys if self.0.is_empty() => {
-                ArchiveError::NoIdentity { object }
+            age::DecryptError::NoMatchingKeys if self.0.is_empty() => {
+                DecryptError::NoIdentity { object }
             }
-            DecryptError::NoMatchingKeys => ArchiveError::WrongIdentity { object },
-            DecryptError::Io(error) => damaged(name, &error),
-            _ => ArchiveError::Damaged { object, why: "its age header is invalid".to_owned() },
+            age::DecryptError::NoMatchingKeys => DecryptError::WrongIdentity { object },
+            age::DecryptError::Io(error) => DecryptError::damaged(name, &error),
+            _ => DecryptError::Damaged { object, why: "its age header is invalid".to_owned() },
         })
     }
 }
@@ -194,101 +211,16 @@ pub fn generate(is_post_quantum: bool) -> Result<KeyPair, String> {
     Ok(KeyPair { identity: Zeroizing::new(identity), recipient })
 }
 
-pub fn seal(plain: &[u8], recipients: &Recipients) -> io::Result<Vec<u8>> {
-    seal_into(plain, plain.len() as u64, Vec::new(), recipients)
-}
-
-/// Seals `plain`, which has `length` bytes, and returns `output`.
-pub(super) fn seal_into<W: Write>(
-    mut plain: impl Read,
-    length: u64,
-    output: W,
-    recipients: &Recipients,
-) -> io::Result<W> {
-    let mut encoder = zstd::Encoder::new(recipients.encrypt(output)?, LEVEL)?;
-    encoder.include_checksum(true)?;
-    encoder.set_pledged_src_size(Some(length))?;
-    io::copy(&mut plain, &mut encoder)?;
-    encoder.finish()?.finish()
-}
-
-/// Undoes [`seal`]. The object is encrypted if its `name` ends in `.age`.
-pub fn unseal(name: &str, sealed: &[u8], identities: &Identities) -> Result<Vec<u8>, ArchiveError> {
-    let mut plain = Vec::new();
-    unsealing(name, sealed, identities)?
-        .read_to_end(&mut plain)
-        .map_err(|error| damaged(name, &error))?;
-    Ok(plain)
-}
-
-/// A reader that undoes [`seal_into`]. The checksum is compared only at the end.
-pub(super) fn unsealing<'a>(
-    name: &str,
-    sealed: impl BufRead + 'a,
-    identities: &Identities,
-) -> Result<Box<dyn Read + 'a>, ArchiveError> {
-    let compressed: Box<dyn Read + 'a> = if name.ends_with(".age") {
-        Box::new(identities.decrypt(name, sealed)?)
-    } else {
-        Box::new(sealed)
-    };
-    let decoder = zstd::Decoder::new(compressed);
-    Ok(Box::new(decoder.map_err(|source| ArchiveError::Io { what: "decompress", source })?))
-}
-
-/// The error for a failed read from [`unsealing`] or [`Identities::decrypt`].
-pub(super) fn damaged(name: &str, error: &io::Error) -> ArchiveError {
-    let why = match error.kind() {
-        io::ErrorKind::UnexpectedEof => "it is cut off".to_owned(),
-        _ => error.to_string(),
-    };
-    ArchiveError::Damaged { object: name.to_owned(), why }
-}
-
 #[cfg(test)]
-pub(super) mod tests {
+pub(crate) mod tests {
     use super::*;
 
-    pub(in crate::backup) fn keys(is_post_quantum: bool) -> (Recipients, Identities) {
+    pub(crate) fn keys(is_post_quantum: bool) -> (Recipients, Identities) {
         let pair = generate(is_post_quantum).unwrap();
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(file.path(), pair.identity.as_bytes()).unwrap();
         let identities = Identities::read(&[file.path().to_owned()]).unwrap();
         (Recipients::parse(&[pair.recipient]).unwrap(), identities)
-    }
-
-    #[test]
-    fn every_recipient_unseals_and_a_wrong_key_is_not_damage() {
-        for is_post_quantum in [false, true] {
-            let [(one, first), (two, second), (_, other)] = [is_post_quantum; 3].map(keys);
-            let both = Recipients::parse(&[one.text(), two.text()]).unwrap();
-            let sealed = seal(b"secret", &both).unwrap();
-            assert!(is_encrypted(&sealed) && !sealed.windows(6).any(|bytes| bytes == b"secret"));
-            let open = |identities| unseal("a.zst.age", &sealed, identities);
-            assert_eq!(open(&first).unwrap(), b"secret");
-            assert_eq!(open(&second).unwrap(), b"secret");
-            assert!(matches!(open(&other), Err(ArchiveError::WrongIdentity { .. })));
-            let without = unseal("a.zst.age", &sealed, &Identities::default());
-            assert!(matches!(without, Err(ArchiveError::NoIdentity { .. })));
-        }
-    }
-
-    #[test]
-    fn no_cut_and_no_changed_byte_gives_other_contents() {
-        let plain = b"some keys and their values, some keys and their values".repeat(3);
-        let (recipients, identities) = keys(false);
-        for (name, recipients) in [("a.zst", Recipients::default()), ("a.zst.age", recipients)] {
-            let sealed = seal(&plain, &recipients).unwrap();
-            assert_eq!(unseal(name, &sealed, &identities).unwrap(), plain);
-            for at in 0..sealed.len() {
-                let cut = unseal(name, &sealed[..at], &identities);
-                assert!(matches!(cut, Err(ArchiveError::Damaged { .. })), "{name} cut at {at}");
-                let mut changed = sealed.clone();
-                changed[at] ^= 1;
-                let read = unseal(name, &changed, &identities);
-                assert!(read.ok().is_none_or(|read| read == plain), "{name} changed at {at}");
-            }
-        }
     }
 
     #[test]

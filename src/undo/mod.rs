@@ -14,9 +14,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use tonic::Status;
 
-use super::archive::ArchiveError;
-use super::archive::history::{Point, Source, Target};
-use super::archive::names::TimelineId;
+use crate::archive::ArchiveError;
+use crate::archive::history::{Point, Source, Target};
+use crate::archive::names::TimelineId;
 use crate::client::Client;
 use crate::proto::mvccpb::KeyValue;
 use crate::types::range::KeyRange;

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 
 use super::{Origin, Undo, UndoError};
-use crate::backup::archive::history::{Point, Source, Target, keys_at, locate};
-use crate::backup::archive::names::TimelineId;
+use crate::archive::history::{Point, Source, Target, keys_at, locate};
+use crate::archive::names::TimelineId;
 use crate::proto::mvccpb::KeyValue;
 
 /// The state to go back to.

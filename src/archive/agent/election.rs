@@ -10,8 +10,8 @@ use tokio::time::sleep;
 use super::monitor::Operation;
 use super::uploads::Uploads;
 use super::{Agent, within};
-use crate::backup::archive::ArchiveError;
-use crate::backup::archive::names::{HEARTBEAT, Heartbeat};
+use crate::archive::ArchiveError;
+use crate::archive::names::{HEARTBEAT, Heartbeat};
 use crate::backup::cluster::Cluster;
 use crate::tasks::Stop;
 

@@ -3,6 +3,7 @@
 use std::io;
 
 use crate::backup::BackupError;
+use crate::backup::encryption::DecryptError;
 
 #[derive(Debug, thiserror::Error)]
 pub enum ArchiveError {
@@ -26,10 +27,9 @@ pub enum ArchiveError {
     Store { what: &'static str, object: String, why: String },
     #[error("{object} is damaged: {why}")]
     Damaged { object: String, why: String },
-    #[error("{object} is encrypted: give the file with its private key as --identity")]
-    NoIdentity { object: String },
-    #[error("{object} is encrypted to another key than those of --identity: give its private key")]
-    WrongIdentity { object: String },
+    /// No identity fits an encrypted object.
+    #[error(transparent)]
+    Decrypt(DecryptError),
     #[error("cannot {what}: {source}")]
     Io { what: &'static str, source: io::Error },
     #[error(
@@ -47,4 +47,13 @@ pub enum ArchiveError {
     Unrestorable(String),
     #[error("interrupted")]
     Interrupted,
+}
+
+impl From<DecryptError> for ArchiveError {
+    fn from(error: DecryptError) -> Self {
+        match error {
+            DecryptError::Damaged { object, why } => Self::Damaged { object, why },
+            error => Self::Decrypt(error),
+        }
+    }
 }

@@ -14,7 +14,7 @@ use rustix::fs::{Advice, fadvise};
 use tokio::task::spawn_blocking;
 
 use super::Cause;
-use crate::backup::archive::names::{FORMAT, HEARTBEAT, TimelineId};
+use crate::archive::names::{FORMAT, HEARTBEAT, TimelineId};
 
 /// A half-written file that has not changed for this long has no writer any more.
 pub(super) const ABANDONED_AFTER: Duration = Duration::from_secs(600);

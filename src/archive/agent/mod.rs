@@ -30,7 +30,7 @@ use super::scratch::scratch_file;
 use super::store::Store;
 use crate::backup::BackupError;
 use crate::backup::cluster::Cluster;
-use crate::backup::seal::Recipients;
+use crate::backup::encryption::Recipients;
 use crate::client::{Client, Options};
 use crate::proto::etcdserverpb::ResponseHeader;
 use crate::tasks::Stop;

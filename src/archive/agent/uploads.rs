@@ -10,10 +10,10 @@ use tokio::sync::watch;
 use super::Agent;
 use super::monitor::Operation;
 use super::revisions::Body;
-use crate::backup::archive::ArchiveError;
-use crate::backup::archive::names::{SegmentName, Time, TimelineId};
-use crate::backup::archive::scratch::scratch_file;
-use crate::backup::seal::seal;
+use crate::archive::ArchiveError;
+use crate::archive::names::{SegmentName, Time, TimelineId};
+use crate::archive::scratch::scratch_file;
+use crate::archive::seal::seal;
 use crate::backup::spool::Spool;
 use crate::storage::scratch::ScratchFile;
 

@@ -8,9 +8,9 @@ use futures::FutureExt;
 use tonic::Status;
 
 use super::Agent;
+use crate::archive::ArchiveError;
+use crate::archive::scratch::scratch_file;
 use crate::backup::BackupError;
-use crate::backup::archive::ArchiveError;
-use crate::backup::archive::scratch::scratch_file;
 use crate::backup::cluster::{Cluster, Watch};
 use crate::backup::spool::Spool;
 use crate::proto::etcdserverpb::WatchResponse;

@@ -15,8 +15,8 @@ use tokio::sync::mpsc::{self, Receiver, Sender};
 use tokio::task::{JoinError, spawn_blocking};
 
 use super::{Backend, Cause, Store, TIMEOUT};
-use crate::backup::archive::ArchiveError;
-use crate::backup::seal::{self, Identities, Recipients};
+use crate::archive::{ArchiveError, seal};
+use crate::backup::encryption::{DecryptError, Identities, Recipients};
 use crate::storage::scratch::ScratchFile;
 
 /// The smallest part that S3 takes. Three parts are in memory at a time.
@@ -154,7 +154,7 @@ fn unseal_into(
     let mut plain = seal::unsealing(name, sealed, identities)?;
     let mut buffer = vec![0; COPY_BYTES];
     loop {
-        match plain.read(&mut buffer).map_err(|error| seal::damaged(name, &error))? {
+        match plain.read(&mut buffer).map_err(|error| DecryptError::damaged(name, &error))? {
             0 => return Ok(()),
             read => file.append(&buffer[..read]).map_err(unwritable)?,
         };

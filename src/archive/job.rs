@@ -16,11 +16,11 @@ use super::catalog::{Catalog, Listed};
 use super::decode::decode;
 use super::history::{Point, Source};
 use super::names::{SegmentName, SnapshotName, TimelineId};
+use super::seal::unseal;
 use super::verify::Verdict;
 use crate::backup::BackupError;
 use crate::backup::contents::Contents;
-use crate::backup::go::schema;
-use crate::backup::seal::unseal;
+use crate::backup::known_schema;
 use crate::proto::archive::Record;
 use crate::storage::scratch::ScratchFile;
 
@@ -122,7 +122,7 @@ impl Job {
                 BackupError::Open { .. } => error.into(),
                 error => ArchiveError::Damaged { object, why: error.to_string() },
             })?;
-        schema::check(&contents)?;
+        known_schema::check(&contents)?;
         Ok(contents)
     }
 

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-use crate::backup::archive::names::Time;
+use crate::archive::names::Time;
 use crate::telemetry::metrics::{IntCounter, IntCounterVec, IntGauge, Registry};
 
 /// How often a failure that goes on is reported.

@@ -11,7 +11,7 @@ use super::Agent;
 use super::continuity::{Divergence, Overlap, Tail};
 use super::revisions::{Body, Revision, encode};
 use super::uploads::{Position, Uploads};
-use crate::backup::archive::names::{Folder, SegmentName, Time, TimelineId};
+use crate::archive::names::{Folder, SegmentName, Time, TimelineId};
 use crate::proto::archive::Segment;
 use crate::proto::archive::record::Kind;
 use crate::proto::etcdserverpb::ResponseHeader;

@@ -1,9 +1,9 @@
-//! Refuses a Go etcd database with buckets or keys that an import would silently drop.
+//! Refuses a database with buckets or keys that a conversion would silently drop.
 
 use prost::Message;
 
-use crate::backup::contents::Contents;
-use crate::backup::error::BackupError;
+use super::contents::Contents;
+use super::error::BackupError;
 use crate::proto::etcdserverpb::{AlarmMember, AlarmType};
 use crate::types::version::Minor;
 
@@ -36,7 +36,7 @@ const BUCKETS: [(&str, &[&str]); 10] = [
     ),
 ];
 
-pub(in crate::backup) fn check(contents: &Contents) -> Result<(), BackupError> {
+pub fn check(contents: &Contents) -> Result<(), BackupError> {
     let unknown = |what: String| Err(BackupError::Unknown { what });
     if let Some(version) = contents.storage_version()?
         && Minor::read(&version).is_none_or(|it| Some(it) > Minor::read(MAX_STORAGE_VERSION))

@@ -18,7 +18,7 @@ use super::replay::{Limit, Replay};
 use super::scratch::scratch_file;
 use super::store::Store;
 use crate::backup::contents::Contents;
-use crate::backup::seal::Identities;
+use crate::backup::encryption::Identities;
 use crate::proto::archive::Record;
 use crate::proto::archive::record::Kind;
 use crate::proto::mvccpb::KeyValue;
