@@ -10,7 +10,6 @@ use prost::Message;
 use crate::api::grpc::fuzz as api;
 use crate::api::json_gateway::fuzz as gateway;
 use crate::archive::fuzz as archive;
-use crate::backup::fuzz as backup;
 use crate::bootstrap::{Identity, fuzz as bootstrap};
 use crate::certs::fuzz as certs;
 use crate::cli::cert;
@@ -18,6 +17,7 @@ use crate::cli::ctl::fuzz as ctl;
 use crate::config::fuzz as config;
 use crate::consensus::fuzz as consensus;
 use crate::issuer::fuzz as issuer;
+use crate::migration::fuzz as migration;
 use crate::proto::peer;
 use crate::state::fuzz as state;
 use crate::storage::fuzz as storage;
@@ -37,8 +37,8 @@ pub const TARGETS: [(&str, Target); 37] = [
     ("wal_segment", wal::segment),
     ("data_dir", storage::format),
     ("journal", storage::journal),
-    ("go_log", backup::log),
-    ("go_members", backup::members),
+    ("go_log", migration::log),
+    ("go_members", migration::members),
     ("archive_segment", archive::segment),
     ("bolt", storage::bolt),
     ("identity", identity),

@@ -13,7 +13,7 @@
 //! | 12 | `undo` reverts changes in a running cluster |
 //! | 11 | `archive` continuous backup |
 //! | 10 | `server` builds and stops a node |
-//! | 9 | `proxy` the gRPC proxy |
+//! | 9 | `proxy` the gRPC proxy; `migration` moves data from the Go etcd |
 //! | 8 | `api` the gRPC and HTTP handlers; `backup` reads and restores snapshot files, and copies data directories |
 //! | 7 | `bootstrap` discovery and joining; `lessor` lease expiry; `maintenance` compaction, alarms and other background jobs; `issuer` certificate enrolment and renewal; `export` writes the state as a snapshot file |
 //! | 6 | `consensus` the only module that uses openraft |
@@ -72,6 +72,7 @@ mod files;
 mod issuer;
 mod lessor;
 mod maintenance;
+mod migration;
 mod open_file_limit;
 mod proxy;
 mod systemd;

@@ -6,7 +6,6 @@ use std::path::{Path, PathBuf};
 use tonic::Status;
 
 use super::download::DownloadError;
-use super::go::v2::V2Auth;
 use crate::consensus::ConsensusError;
 use crate::state::{ApplyError, ReadError, StateError};
 use crate::storage::StorageError;
@@ -80,7 +79,7 @@ pub enum BackupError {
         "users and roles of API version 2 cannot come along ({0}), and every client could then read and write its \
          keys: accept that with --drop-v2-auth, or leave its keys behind too with --drop-v2"
     )]
-    V2Auth(V2Auth),
+    V2Auth(String),
     #[error(
         "the keys of API version 2 cannot be read: entries {first} to {last} are neither in the log nor in a file in \
          member/snap; use a complete copy of the directory, or import without those keys with --drop-v2"

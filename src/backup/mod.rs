@@ -1,20 +1,14 @@
-//! Backup and migration: reads and writes etcd snapshot files, and builds our data directories from
-//! them, from data directories of the Go etcd, and from running clusters.
+//! Backups as files: downloads, encrypts, reads and restores snapshot files, and copies data
+//! directories. Migration and the archive build on it.
 
 pub mod appender;
-pub mod carried;
 pub mod cluster;
 pub mod contents;
 pub mod download;
 pub mod encryption;
 mod error;
-#[cfg(any(test, fuzzing))]
-pub(crate) mod fuzz;
-pub mod go;
-pub mod import;
 pub mod known_schema;
 pub mod live_copy;
-pub mod live_migration;
 pub mod own_data;
 pub mod restore;
 pub mod snapshot_file;

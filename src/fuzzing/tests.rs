@@ -11,7 +11,7 @@ use proptest::sample::Index;
 use prost::Message;
 
 use super::{
-    TARGETS, Target, api, archive, backup, config, consensus, ctl, dns, gateway, issuer, state,
+    TARGETS, Target, api, archive, config, consensus, ctl, dns, gateway, issuer, migration, state,
     storage, tokens, transport, wal,
 };
 use crate::certs::{Ca, Key, Leaf, Purpose, Request, Validity};
@@ -75,7 +75,7 @@ fn seeds() -> Vec<Seed> {
     let groups = [
         wal::seeds(),
         storage::seeds(),
-        backup::seeds(),
+        migration::seeds(),
         archive::seeds(),
         state::seeds(),
         tokens::seeds(),

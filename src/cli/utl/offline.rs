@@ -8,9 +8,9 @@ use rustix::process::umask;
 
 use crate::args::Parsed;
 use crate::backup::BackupError;
-use crate::backup::carried::Carried;
-use crate::backup::go::v2::V2Counts;
 use crate::cli::command::failure::{Exit, Failure};
+use crate::migration::carried::Carried;
+use crate::migration::go::v2::V2Counts;
 use crate::storage::datadir::cancel_lock_waits_on;
 use crate::types::go_formats::io_error;
 

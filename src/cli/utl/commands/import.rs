@@ -3,14 +3,14 @@
 use std::path::{Path, PathBuf};
 
 use crate::args::{Flag, Parsed, flags};
-use crate::backup::go::directory::rank;
-use crate::backup::import::{self, Old};
 use crate::cli::command::failure::{Exit, Failure};
 use crate::cli::command::{Arguments, Command};
 use crate::cli::utl::commands::command;
 use crate::cli::utl::data_dir::path;
 use crate::cli::utl::encryption::{KEY, master_keys};
 use crate::cli::utl::offline::{backup_failure, interrupt_flag, print_carried, with_private_umask};
+use crate::migration::go::directory::rank;
+use crate::migration::import::{self, Old};
 use crate::storage::new_data_dir::NewDataDir;
 
 flags! { FLAGS + [KEY];

@@ -8,8 +8,7 @@ use rustix::fs::Mode;
 use rustix::process::umask;
 
 use crate::args::{Parsed, Values, flags};
-use crate::backup::live_migration::{Followed, Step, V2Options};
-use crate::backup::{BackupError, live_migration};
+use crate::backup::BackupError;
 use crate::cli::command::Command;
 use crate::cli::command::failure::{Exit, Failure};
 use crate::cli::command::output::show;
@@ -21,6 +20,8 @@ use crate::cli::utl::new_cluster::{
     ADVERTISE, INITIAL_CLUSTER, NAME, NEW_WAL_DIR, TOKEN, added, new_cluster,
 };
 use crate::cli::utl::offline::{backup_failure, interrupt_flag, print_carried};
+use crate::migration::live;
+use crate::migration::live::{Followed, Step, V2Options};
 use crate::storage::new_data_dir::NewDataDir;
 use crate::types::byte_size::byte_size as size;
 
@@ -69,7 +70,7 @@ async fn follow(parsed: &mut Parsed, environment: &Environment) -> Result<(), Fa
         Report { progress: Progress::new(), last: None, endpoints: session.endpoints() };
     let client = session.client.clone().requiring_leader();
     let followed =
-        live_migration::follow(client, new, founders, &v2, &stop, |step| report.update(step)).await;
+        live::follow(client, new, founders, &v2, &stop, |step| report.update(step)).await;
     drop(report);
     let followed = followed.map_err(failed)?;
     eprint!("{added}");

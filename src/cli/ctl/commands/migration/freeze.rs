@@ -2,12 +2,12 @@
 
 use super::follow::failed;
 use crate::args::Parsed;
-use crate::backup::live_migration;
 use crate::cli::command::Command;
 use crate::cli::command::failure::Failure;
 use crate::cli::command::output::show;
 use crate::cli::ctl::commands::command;
 use crate::cli::ctl::session::{Environment, Session, block_on};
+use crate::migration::live;
 
 pub(in crate::cli::ctl) static COMMAND: Command = Command {
     run: Some(|_, parsed, environment| block_on(freeze(parsed, environment))),
@@ -23,8 +23,7 @@ async fn freeze(parsed: &mut Parsed, environment: &Environment) -> Result<(), Fa
         return Err(Failure::bad_args("freeze accepts no arguments"));
     }
     let session = Session::open(&mut parsed.values, environment).await?;
-    let revision =
-        session.within(live_migration::freeze(&session.client)).await?.map_err(failed)?;
+    let revision = session.within(live::freeze(&session.client)).await?.map_err(failed)?;
     show(format!("Writes stopped at revision {revision}\n").as_bytes())?;
     eprintln!("`etcdctl alarm disarm` lets this cluster write again");
     Ok(())

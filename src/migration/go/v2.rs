@@ -13,22 +13,22 @@ use super::log::GoLog;
 use super::members::GoMembers;
 use super::snapshot::GoSnapshot;
 use super::v2_tree::V2Tree;
-use crate::backup::error::BackupError;
+use crate::backup::BackupError;
 
 /// A key or a directory of the v2 store.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(in crate::backup) struct V2Node {
+pub(in crate::migration) struct V2Node {
     /// The key's value; `None` for a directory.
-    pub(in crate::backup) value: Option<Bytes>,
-    pub(in crate::backup) created: i64,
-    pub(in crate::backup) modified: i64,
+    pub(in crate::migration) value: Option<Bytes>,
+    pub(in crate::migration) created: i64,
+    pub(in crate::migration) modified: i64,
     /// Expiry in nanoseconds since 1970; zero for never.
-    pub(in crate::backup) expires: u64,
+    pub(in crate::migration) expires: u64,
 }
 
 /// Parses an RFC 3339 time for [`V2Node::expires`]. Go's zero time is before 1970, and becomes
 /// zero.
-pub(in crate::backup) fn parse_expiry(text: &str) -> Result<u64, String> {
+pub(in crate::migration) fn parse_expiry(text: &str) -> Result<u64, String> {
     let time = OffsetDateTime::parse(text, &Rfc3339);
     let time = time.map_err(|error| format!("{text:?} is not a time: {error}"))?;
     Ok(u64::try_from(time.unix_timestamp_nanos().max(0)).unwrap_or(u64::MAX))
@@ -78,12 +78,12 @@ impl fmt::Display for V2Counts {
 #[derive(Clone, Debug, Default)]
 pub struct V2Content {
     /// The v2 nodes, keyed by the path that clients see.
-    pub(in crate::backup) nodes: BTreeMap<String, V2Node>,
+    pub(in crate::migration) nodes: BTreeMap<String, V2Node>,
     /// The v2 store's index (`X-Etcd-Index`) at its last change.
-    pub(in crate::backup) index: i64,
+    pub(in crate::migration) index: i64,
     /// Whether clients are known to have written v2 keys, even if all are gone by now.
-    pub(in crate::backup) is_used: bool,
-    pub(in crate::backup) auth: V2Auth,
+    pub(in crate::migration) is_used: bool,
+    pub(in crate::migration) auth: V2Auth,
 }
 
 impl V2Content {
@@ -97,7 +97,7 @@ impl V2Content {
     }
 
     /// Rebuilds a Go etcd's v2 store by replaying its WAL on top of its `.snap` file.
-    pub(in crate::backup) fn of(
+    pub(in crate::migration) fn of(
         snapshot: Option<&GoSnapshot>,
         log: &GoLog,
         members: &GoMembers,

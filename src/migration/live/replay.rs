@@ -6,11 +6,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use crate::backup::BackupError;
 use crate::backup::appender::Appender;
-use crate::backup::error::BackupError;
-use crate::backup::go::v2::V2Content;
-use crate::backup::go::v2_writes;
 use crate::consensus::RestorePoint;
+use crate::migration::go::v2::V2Content;
+use crate::migration::go::v2_writes;
 use crate::proto::etcdserverpb::request_op::Request as Inner;
 use crate::proto::etcdserverpb::{
     CompactionRequest, DeleteRangeRequest, LeaseGrantRequest, PutRequest, RequestOp, TxnRequest,

@@ -1,5 +1,5 @@
 //! Readers for the data directory of the Go etcd: its WAL, its `.snap` files and its v2 store.
-//! Its bbolt database has the format of a snapshot file, which [`super::contents`] reads.
+//! Its bbolt database has the format of a snapshot file, which [`crate::backup::contents`] reads.
 
 pub mod directory;
 pub(super) mod entry;

@@ -10,7 +10,7 @@ use http::header::AUTHORIZATION;
 use serde_json::Value;
 use tokio::time::timeout;
 
-use crate::backup::error::BackupError;
+use crate::backup::BackupError;
 use crate::client::Client;
 use crate::transport::http_client;
 

@@ -10,19 +10,19 @@ use serde_json::Value;
 
 use super::log::{Entry, GoLog};
 use super::snapshot::GoSnapshot;
-use crate::backup::error::BackupError;
+use crate::backup::BackupError;
 use crate::consensus::Member;
 use crate::types::ids::MemberId;
 
 /// `raftpb.ConfChange`.
 #[derive(Clone, PartialEq, Message)]
-pub(in crate::backup) struct Change {
+pub(in crate::migration) struct Change {
     #[prost(int32, tag = "2")]
-    pub(in crate::backup) kind: i32,
+    pub(in crate::migration) kind: i32,
     #[prost(uint64, tag = "3")]
-    pub(in crate::backup) node: u64,
+    pub(in crate::migration) node: u64,
     #[prost(bytes = "bytes", tag = "4")]
-    pub(in crate::backup) context: Bytes,
+    pub(in crate::migration) context: Bytes,
 }
 
 const ADD: i32 = 0;
@@ -45,7 +45,7 @@ struct MemberAttributes {
 
 /// A membership change that etcd accepted, with the member's ID.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::backup) enum MemberChange {
+pub(in crate::migration) enum MemberChange {
     Added(u64),
     /// A learner was promoted, or a member got other peer URLs.
     Updated,
@@ -54,17 +54,17 @@ pub(in crate::backup) enum MemberChange {
 
 /// The present and the removed members of a Go etcd cluster.
 #[derive(Debug, Default)]
-pub(in crate::backup) struct GoMembers {
+pub(in crate::migration) struct GoMembers {
     present: BTreeMap<u64, Member>,
     removed: BTreeSet<u64>,
     /// The membership changes accepted since the `.snap` file, by log index.
-    pub(in crate::backup) accepted: BTreeMap<u64, MemberChange>,
+    pub(in crate::migration) accepted: BTreeMap<u64, MemberChange>,
 }
 
 impl GoMembers {
     /// Applies the WAL's membership changes to the `.snap` file. `rows` and `removed` come from the
     /// database.
-    pub(in crate::backup) fn replay(
+    pub(in crate::migration) fn replay(
         snapshot: Option<&GoSnapshot>,
         log: &GoLog,
         rows: Vec<Member>,
@@ -153,17 +153,17 @@ impl GoMembers {
     }
 
     /// The current members, sorted by ID.
-    pub(in crate::backup) fn present(&self) -> Vec<Member> {
+    pub(in crate::migration) fn present(&self) -> Vec<Member> {
         self.present.values().cloned().collect()
     }
 
-    pub(in crate::backup) fn removed(&self) -> Vec<MemberId> {
+    pub(in crate::migration) fn removed(&self) -> Vec<MemberId> {
         self.removed.iter().map(|id| MemberId(*id)).collect()
     }
 }
 
 /// Extracts the membership from the v2 tree of a `.snap` file.
-pub(in crate::backup) fn members_in(tree: &Value) -> Result<GoMembers, String> {
+pub(in crate::migration) fn members_in(tree: &Value) -> Result<GoMembers, String> {
     let below = |name: &str| {
         tree.pointer(&format!("/Root/Children/0/Children/{name}/Children"))
             .and_then(Value::as_object)

@@ -6,8 +6,8 @@ use bytes::Bytes;
 use prost::Message;
 
 use super::v2::V2Content;
+use crate::backup::BackupError;
 use crate::backup::appender::Appender;
-use crate::backup::error::BackupError;
 use crate::proto::etcdserverpb::request_op::Request;
 use crate::proto::etcdserverpb::{LeaseGrantRequest, PutRequest, RequestOp, TxnRequest};
 use crate::proto::internal::request::Op;
@@ -19,7 +19,7 @@ use crate::types::range::{KeyRange, V2_PREFIX};
 const NODES_PER_REVISION: usize = 1000;
 
 /// Fails if v3 keys already exist under the prefix for v2 nodes.
-pub(in crate::backup) fn check_no_conflict(
+pub(in crate::migration) fn check_no_conflict(
     content: &V2Content,
     reader: &Reader,
 ) -> Result<(), BackupError> {
@@ -31,7 +31,7 @@ pub(in crate::backup) fn check_no_conflict(
 
 /// Writes the v2 nodes, and returns the leases of those that expire. Adds no revision if the v2
 /// store was never used.
-pub(in crate::backup) fn write(
+pub(in crate::migration) fn write(
     content: &V2Content,
     reader: &Reader,
     appender: &mut Appender<'_>,
@@ -84,7 +84,7 @@ fn put(key: Bytes, value: &impl Message, lease: Option<Lease>) -> PutRequest {
 }
 
 /// Converts bytes to text as the Go etcd does: U+FFFD for each byte that is not UTF-8.
-pub(in crate::backup) fn to_text(bytes: &[u8]) -> String {
+pub(in crate::migration) fn to_text(bytes: &[u8]) -> String {
     let mut text = String::with_capacity(bytes.len());
     for chunk in bytes.utf8_chunks() {
         text.push_str(chunk.valid());

@@ -6,9 +6,9 @@ use tokio::time::Instant;
 
 use super::POLL_INTERVAL;
 use super::replay::Replay;
+use crate::backup::BackupError;
 use crate::backup::blocking;
 use crate::backup::cluster::Cluster;
-use crate::backup::error::BackupError;
 
 /// How long an unstable hash must stay the same before its mismatch counts. The Go etcd changes
 /// that hash with each batch of a compaction.

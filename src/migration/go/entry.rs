@@ -100,44 +100,44 @@ struct Header {
 
 /// The fields of `etcdserverpb.Request` that matter to writes.
 #[derive(Clone, PartialEq, Message)]
-pub(in crate::backup) struct V2Request {
+pub(in crate::migration) struct V2Request {
     #[prost(string, tag = "2")]
-    pub(in crate::backup) method: String,
+    pub(in crate::migration) method: String,
     #[prost(bytes = "bytes", tag = "3")]
-    pub(in crate::backup) path: Bytes,
+    pub(in crate::migration) path: Bytes,
     #[prost(bytes = "bytes", tag = "4")]
-    pub(in crate::backup) value: Bytes,
+    pub(in crate::migration) value: Bytes,
     #[prost(bool, tag = "5")]
-    pub(in crate::backup) dir: bool,
+    pub(in crate::migration) dir: bool,
     #[prost(bytes = "bytes", tag = "6")]
-    pub(in crate::backup) prev_value: Bytes,
+    pub(in crate::migration) prev_value: Bytes,
     #[prost(uint64, tag = "7")]
-    pub(in crate::backup) prev_index: u64,
+    pub(in crate::migration) prev_index: u64,
     #[prost(bool, optional, tag = "8")]
-    pub(in crate::backup) prev_exist: Option<bool>,
+    pub(in crate::migration) prev_exist: Option<bool>,
     #[prost(int64, tag = "9")]
     expiration: i64,
     #[prost(bool, tag = "12")]
-    pub(in crate::backup) recursive: bool,
+    pub(in crate::migration) recursive: bool,
     /// The leader's time, in a `SYNC` request.
     #[prost(int64, tag = "15")]
-    pub(in crate::backup) time: i64,
+    pub(in crate::migration) time: i64,
     #[prost(bool, tag = "17")]
-    pub(in crate::backup) refresh: bool,
+    pub(in crate::migration) refresh: bool,
 }
 
 impl V2Request {
-    pub(in crate::backup) fn has_condition(&self) -> bool {
+    pub(in crate::migration) fn has_condition(&self) -> bool {
         self.prev_index != 0 || !self.prev_value.is_empty()
     }
 
     /// The value that a v2 request stores; `None` for a directory.
-    pub(in crate::backup) fn new_value(&self) -> Option<Bytes> {
+    pub(in crate::migration) fn new_value(&self) -> Option<Bytes> {
         (!self.dir).then(|| self.value.clone())
     }
 
     /// The expiry in nanoseconds since 1970. A TTL that overflowed Go's time counts as none.
-    pub(in crate::backup) fn expires(&self) -> u64 {
+    pub(in crate::migration) fn expires(&self) -> u64 {
         u64::try_from(self.expiration).unwrap_or_default()
     }
 }
@@ -166,7 +166,7 @@ struct MemberAttributes {
 }
 
 /// The v2 store request in an entry, if it holds one.
-pub(in crate::backup) fn v2_request(entry: &Entry) -> Option<V2Request> {
+pub(in crate::migration) fn v2_request(entry: &Entry) -> Option<V2Request> {
     if entry.is_change_of_members() {
         return None;
     }
@@ -194,7 +194,7 @@ pub(in crate::backup) fn v2_request(entry: &Entry) -> Option<V2Request> {
 
 /// Converts a Go etcd WAL entry to our Raft payload. Membership changes and v2 requests become
 /// blank, because they are applied elsewhere. Fails on an unknown request or field.
-pub(in crate::backup) fn payload(entry: &Entry) -> Result<Payload, String> {
+pub(in crate::migration) fn payload(entry: &Entry) -> Result<Payload, String> {
     if entry.is_change_of_members() || entry.data.is_empty() || v2_request(entry).is_some() {
         return Ok(Payload::Blank);
     }

@@ -4,10 +4,7 @@
 use std::path::Path;
 use std::sync::atomic::AtomicBool;
 
-use super::appender::Appender;
 use super::carried::Carried;
-use super::contents::{Contents, database};
-use super::error::BackupError;
 use super::go::directory::lock;
 use super::go::entry::payload;
 use super::go::log::{Entry, GoLog};
@@ -15,9 +12,12 @@ use super::go::members::GoMembers;
 use super::go::snapshot::GoSnapshot;
 use super::go::v2::V2Content;
 use super::go::v2_writes;
-use super::known_schema;
-use super::restore::{fill, metadata, open};
-use super::status::live_keys;
+use crate::backup::BackupError;
+use crate::backup::appender::Appender;
+use crate::backup::contents::{Contents, database};
+use crate::backup::known_schema;
+use crate::backup::restore::{fill, metadata, open};
+use crate::backup::status::live_keys;
 use crate::consensus::{Member, RestorePoint};
 use crate::export::schema::TAKEOVER;
 use crate::proto::etcdserverpb::alarm_request::AlarmAction;
@@ -118,7 +118,7 @@ fn split_v2(
             let dropped = V2Content { auth: content.auth, ..V2Content::default() };
             Ok((content, dropped))
         }
-        Ok(content) => Err(BackupError::V2Auth(content.auth)),
+        Ok(content) => Err(BackupError::V2Auth(content.auth.to_string())),
         Err(error) => Err(error),
     }
 }

@@ -10,8 +10,8 @@ use rustix::fs::FlockOperation;
 use rustix::io::Errno;
 
 use super::log::GoLog;
+use crate::backup::BackupError;
 use crate::backup::contents::database;
-use crate::backup::error::BackupError;
 use crate::storage::datadir::flock_with_timeout;
 use crate::types::ids::{ClusterId, MemberId};
 
@@ -51,7 +51,7 @@ pub fn rank<'a>(
 }
 
 /// Takes a shared `flock` on the Go etcd's database, which fails while its server runs.
-pub(in crate::backup) fn lock(path: &Path) -> Result<File, BackupError> {
+pub(in crate::migration) fn lock(path: &Path) -> Result<File, BackupError> {
     let open = BackupError::io("open", path);
     let file = File::open(path).map_err(open)?;
     match flock_with_timeout(&file, FlockOperation::NonBlockingLockShared) {

@@ -7,9 +7,9 @@ use std::time::Duration;
 use serde::Deserialize;
 
 use super::v2_api::{V2Api, escape, failed};
-use crate::backup::error::BackupError;
-use crate::backup::go::v2::{V2Auth, V2Content, V2Node, parse_expiry};
+use crate::backup::BackupError;
 use crate::client::Client;
+use crate::migration::go::v2::{V2Auth, V2Content, V2Node, parse_expiry};
 
 /// How long the v2 index must stay unchanged before the contents count as final.
 const QUIET_PERIOD: Duration = Duration::from_secs(2);
@@ -123,7 +123,7 @@ impl<'a> V2Reader<'a> {
             enabled: api.credentials.is_some(),
         };
         if !auth.is_empty() && !self.options.drop_auth {
-            return Err(BackupError::V2Auth(auth));
+            return Err(BackupError::V2Auth(auth.to_string()));
         }
         let mut nodes = BTreeMap::new();
         let index = list(api, "/", &mut nodes).await?;

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use prost::Message;
 
 use super::entry::v2_request;
-use crate::backup::error::BackupError;
+use crate::backup::BackupError;
 use crate::types::ids::{ClusterId, MemberId};
 
 /// The unit that disks write atomically; a torn write leaves whole sectors zero.
@@ -20,28 +20,28 @@ const LONGEST_REST: u64 = 16 << 20;
 
 /// `walpb.Record`.
 #[derive(Clone, PartialEq, Message)]
-pub(in crate::backup) struct Record {
+pub(in crate::migration) struct Record {
     #[prost(int64, tag = "1")]
-    pub(in crate::backup) kind: i64,
+    pub(in crate::migration) kind: i64,
     #[prost(uint32, tag = "2")]
-    pub(in crate::backup) crc: u32,
+    pub(in crate::migration) crc: u32,
     #[prost(bytes = "bytes", optional, tag = "3")]
-    pub(in crate::backup) data: Option<Bytes>,
+    pub(in crate::migration) data: Option<Bytes>,
 }
 
-pub(in crate::backup) const METADATA: i64 = 1;
-pub(in crate::backup) const ENTRY: i64 = 2;
+pub(in crate::migration) const METADATA: i64 = 1;
+pub(in crate::migration) const ENTRY: i64 = 2;
 const STATE: i64 = 3;
-pub(in crate::backup) const CRC: i64 = 4;
+pub(in crate::migration) const CRC: i64 = 4;
 const SNAPSHOT: i64 = 5;
 
 /// `etcdserverpb.Metadata`: the member and cluster that wrote the WAL.
 #[derive(Clone, Copy, PartialEq, Message)]
-pub(in crate::backup) struct Metadata {
+pub(in crate::migration) struct Metadata {
     #[prost(uint64, tag = "1")]
-    pub(in crate::backup) node: u64,
+    pub(in crate::migration) node: u64,
     #[prost(uint64, tag = "2")]
-    pub(in crate::backup) cluster: u64,
+    pub(in crate::migration) cluster: u64,
 }
 
 /// `walpb.Snapshot`: the entry at which a `.snap` file was taken.
@@ -55,47 +55,47 @@ struct Mark {
 
 /// `raftpb.Entry`.
 #[derive(Clone, PartialEq, Message)]
-pub(in crate::backup) struct Entry {
+pub(in crate::migration) struct Entry {
     #[prost(int32, tag = "1")]
-    pub(in crate::backup) kind: i32,
+    pub(in crate::migration) kind: i32,
     #[prost(uint64, tag = "2")]
-    pub(in crate::backup) term: u64,
+    pub(in crate::migration) term: u64,
     #[prost(uint64, tag = "3")]
-    pub(in crate::backup) index: u64,
+    pub(in crate::migration) index: u64,
     #[prost(bytes = "bytes", tag = "4")]
-    pub(in crate::backup) data: Bytes,
+    pub(in crate::migration) data: Bytes,
 }
 
 impl Entry {
     /// Whether the entry is a Raft configuration change.
-    pub(in crate::backup) fn is_change_of_members(&self) -> bool {
+    pub(in crate::migration) fn is_change_of_members(&self) -> bool {
         self.kind != 0
     }
 }
 
 /// The parts of a Go etcd's WAL that an import needs.
 #[derive(Debug, Default)]
-pub(in crate::backup) struct GoLog {
-    pub(in crate::backup) member: MemberId,
-    pub(in crate::backup) cluster: ClusterId,
+pub(in crate::migration) struct GoLog {
+    pub(in crate::migration) member: MemberId,
+    pub(in crate::migration) cluster: ClusterId,
     /// The WAL entries to replay: membership changes, v2 writes, and all after the applied index.
-    pub(in crate::backup) entries: BTreeMap<u64, Entry>,
+    pub(in crate::migration) entries: BTreeMap<u64, Entry>,
     /// The term of the entry at the applied index, if the WAL still has it.
-    pub(in crate::backup) applied_term: u64,
+    pub(in crate::migration) applied_term: u64,
     /// Term and index of the newest WAL entry.
-    pub(in crate::backup) last: (u64, u64),
+    pub(in crate::migration) last: (u64, u64),
     /// The log index from which on the WAL has no missing entry.
-    pub(in crate::backup) complete_from: u64,
+    pub(in crate::migration) complete_from: u64,
     /// Index of the most recently decoded entry.
     read: u64,
     /// Term and index of each snapshot record.
-    pub(in crate::backup) marks: Vec<(u64, u64)>,
+    pub(in crate::migration) marks: Vec<(u64, u64)>,
 }
 
 impl GoLog {
     /// Reads all segments in a directory. Entries up to `applied` are dropped, except membership
     /// changes and v2 writes. Tolerates a torn last write.
-    pub(in crate::backup) fn read(folder: &Path, applied: u64) -> Result<Self, BackupError> {
+    pub(in crate::migration) fn read(folder: &Path, applied: u64) -> Result<Self, BackupError> {
         let mut log = Self::default();
         let segments = segments(folder)?;
         if segments.is_empty() {

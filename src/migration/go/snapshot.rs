@@ -9,34 +9,34 @@ use prost::Message;
 use serde_json::Value;
 
 use super::log::GoLog;
-use crate::backup::error::BackupError;
+use crate::backup::BackupError;
 
 /// `snappb.Snapshot`: a checksum and a snapshot of Raft.
 #[derive(Clone, PartialEq, Message)]
-pub(in crate::backup) struct Checked {
+pub(in crate::migration) struct Checked {
     #[prost(uint32, tag = "1")]
-    pub(in crate::backup) crc: u32,
+    pub(in crate::migration) crc: u32,
     #[prost(bytes = "bytes", tag = "2")]
-    pub(in crate::backup) data: Bytes,
+    pub(in crate::migration) data: Bytes,
 }
 
 /// etcd's protobuf message `raftpb.Snapshot`, as stored in a `.snap` file.
 #[derive(Clone, PartialEq, Message)]
-pub(in crate::backup) struct Written {
+pub(in crate::migration) struct Written {
     #[prost(bytes = "bytes", tag = "1")]
-    pub(in crate::backup) data: Bytes,
+    pub(in crate::migration) data: Bytes,
 }
 
 /// The v2 tree of a `.snap` file, as of log entry `index`.
-pub(in crate::backup) struct GoSnapshot {
-    pub(in crate::backup) path: PathBuf,
-    pub(in crate::backup) index: u64,
-    pub(in crate::backup) tree: Value,
+pub(in crate::migration) struct GoSnapshot {
+    pub(in crate::migration) path: PathBuf,
+    pub(in crate::migration) index: u64,
+    pub(in crate::migration) tree: Value,
 }
 
 impl GoSnapshot {
     /// Reads the newest `.snap` file in `folder` for which the WAL has a snapshot record.
-    pub(in crate::backup) fn newest(
+    pub(in crate::migration) fn newest(
         folder: &Path,
         log: &GoLog,
     ) -> Result<Option<Self>, BackupError> {
@@ -60,7 +60,7 @@ impl GoSnapshot {
 }
 
 /// Verifies a `.snap` file's checksum and parses its JSON tree.
-pub(in crate::backup) fn decode(bytes: &[u8]) -> Result<Value, String> {
+pub(in crate::migration) fn decode(bytes: &[u8]) -> Result<Value, String> {
     let failed = |error: prost::DecodeError| error.to_string();
     let Checked { crc, data } = Checked::decode(bytes).map_err(failed)?;
     let got = crc32c::crc32c(&data);

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use tonic::{Code, Status};
 
+use crate::backup::BackupError;
 use crate::backup::cluster::{Cluster, into_body};
-use crate::backup::error::BackupError;
 use crate::backup::spool::Spool;
 use crate::client::Client;
 use crate::export::schema::TAKEOVER;

@@ -31,7 +31,7 @@ struct SavedNode {
 }
 
 /// All v2 nodes by path; the root's path is empty.
-pub(in crate::backup) struct V2Tree {
+pub(in crate::migration) struct V2Tree {
     nodes: BTreeMap<String, V2Node>,
     expiries: BTreeSet<(u64, String)>,
     index: i64,
@@ -39,13 +39,13 @@ pub(in crate::backup) struct V2Tree {
 }
 
 impl V2Tree {
-    pub(in crate::backup) fn new() -> Self {
+    pub(in crate::migration) fn new() -> Self {
         let nodes = ["", CLUSTER, KEYS].map(|path| (path.to_owned(), V2Node::default())).into();
         Self { nodes, expiries: BTreeSet::new(), index: 0, is_used: false }
     }
 
     /// Reads the v2 store's JSON tree from a `.snap` file.
-    pub(in crate::backup) fn parse(saved: &Value) -> Result<Self, String> {
+    pub(in crate::migration) fn parse(saved: &Value) -> Result<Self, String> {
         let root = SavedNode::deserialize(&saved["Root"]).map_err(|error| error.to_string())?;
         let index = saved["CurrentIndex"].as_i64().ok_or("it has no index")?;
         let events = saved.pointer("/WatcherHub/EventHistory/Queue/Events");
@@ -70,7 +70,7 @@ impl V2Tree {
     }
 
     /// Extracts the keys, users and roles that clients have stored.
-    pub(in crate::backup) fn into_content(self) -> V2Content {
+    pub(in crate::migration) fn into_content(self) -> V2Content {
         let enabled = self.value("/2/enabled").is_some_and(|value| value == b"true");
         let (users, roles) = (self.below("/2/users").count(), self.below("/2/roles").count());
         let nodes = self.nodes.into_iter().filter(|(path, _)| is_key(path));
@@ -81,7 +81,7 @@ impl V2Tree {
     }
 
     /// Applies an accepted membership change.
-    pub(in crate::backup) fn change_members(&mut self, change: MemberChange) {
+    pub(in crate::migration) fn change_members(&mut self, change: MemberChange) {
         match change {
             MemberChange::Added(id) => {
                 self.create(format!("/0/members/{id:x}"), None, 0);
@@ -96,7 +96,7 @@ impl V2Tree {
     }
 
     /// Applies an entry's v2 request, if it has one.
-    pub(in crate::backup) fn apply(&mut self, entry: &Entry) {
+    pub(in crate::migration) fn apply(&mut self, entry: &Entry) {
         let Some(request) = v2_request(entry) else { return };
         let path = clean(&request.path);
         let is_read_only = ["", CLUSTER, KEYS].contains(&&*path);

@@ -14,15 +14,15 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use super::blocking;
 use super::carried::Carried;
-use super::cluster::Cluster;
-use super::contents::Contents;
-use super::error::BackupError;
 use super::go::v2::{V2Auth, V2Content, V2Counts};
-use super::known_schema;
-use super::restore::fill;
-use super::spool::Spool;
+use crate::backup::BackupError;
+use crate::backup::blocking;
+use crate::backup::cluster::Cluster;
+use crate::backup::contents::Contents;
+use crate::backup::known_schema;
+use crate::backup::restore::fill;
+use crate::backup::spool::Spool;
 use crate::client::Client;
 use crate::consensus::{Member, RestorePoint};
 use crate::proto::authpb::{Role, User};
