@@ -61,6 +61,16 @@ pub(crate) fn flag_table(flags: &[Spec], command: &str) -> String {
     columns("  ", Padding::Spaces(3), rows)
 }
 
+/// [`flag_table`] in alphabetical order.
+pub(crate) fn sorted_flag_table<'a>(
+    flags: impl IntoIterator<Item = &'a Spec>,
+    command: &str,
+) -> String {
+    let mut flags: Vec<Spec> = flags.into_iter().copied().collect();
+    flags.sort_by_key(|flag| flag.name);
+    flag_table(&flags, command)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

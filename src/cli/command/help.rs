@@ -1,8 +1,8 @@
 //! Help in the default layout of Go's cobra library.
 
 use super::Command;
-use crate::args::help::{Padding, columns, flag_table};
-use crate::args::{HELP, Spec};
+use crate::args::HELP;
+use crate::args::help::{Padding, columns, sorted_flag_table};
 
 /// cobra pads command names to at least this width.
 const MIN_NAME_WIDTH: usize = 11;
@@ -43,16 +43,6 @@ pub(in crate::cli) fn usage(command: &Command) -> String {
         sections.push(format!("Use \"{full_name} [command] --help\" {hint}.\n"));
     }
     sections.join("\n")
-}
-
-/// [`flag_table`] in alphabetical order.
-pub(in crate::cli) fn sorted_flag_table<'a>(
-    flags: impl IntoIterator<Item = &'a Spec>,
-    command: &str,
-) -> String {
-    let mut flags: Vec<Spec> = flags.into_iter().copied().collect();
-    flags.sort_by_key(|flag| flag.name);
-    flag_table(&flags, command)
 }
 
 #[cfg(test)]

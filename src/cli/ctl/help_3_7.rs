@@ -4,12 +4,12 @@
 use std::ffi::OsString;
 
 use super::ETCDCTL;
+use crate::args::help::sorted_flag_table;
 use crate::args::help::{Padding, columns};
 use crate::args::{self, HELP};
 use crate::cli::command::Command;
 use crate::cli::command::failure::{Exit, Failure};
 use crate::cli::command::find::{Found, find};
-use crate::cli::command::help::sorted_flag_table;
 
 /// The headings of the top-level help, with their commands. All others are utility commands.
 const GROUPS: [(&str, &[&str]); 4] = [

@@ -24,8 +24,6 @@ use crate::args::{Dialect, Token, Tokenizer};
 use crate::cli::ctl::global_flags::EMULATED_VERSION;
 use crate::types::version::Level;
 
-pub(in crate::cli) use session::discover;
-
 pub(in crate::cli) static ETCDCTL: Tool = Tool {
     name: "etcdctl",
     commands: commands::COMMANDS,

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use crate::args::help::sorted_flag_table;
 use crate::args::{HELP, flags};
-use crate::cli::command::help::sorted_flag_table;
 
 flags! { pub(super) FLAGS + [HELP];
     ADVERTISE_CLIENT_URL: String = "advertise-client-url",

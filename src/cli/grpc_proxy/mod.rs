@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use self::flags::FLAGS;
-use super::ctl::discover;
+use super::srv_endpoints::discover;
 use crate::args::{Flag, HELP, Values, parse};
 use crate::certs::CertificateInfo;
 use crate::client::Options;
@@ -240,7 +240,7 @@ async fn cluster(values: &Values) -> Result<Options, String> {
     let (domain, service) =
         (values.text(&flags::DISCOVERY_SRV), values.text(&flags::DISCOVERY_SRV_NAME));
     let found = discover(domain, service, values.get(&flags::INSECURE_DISCOVERY)).await;
-    let found = found.map_err(|failure| failure.message.unwrap_or_default())?.unwrap_or_default();
+    let found = found?.unwrap_or_default();
     let discovered = !found.endpoints.is_empty();
     let endpoints = if discovered { found.endpoints } else { values.get(&flags::ENDPOINTS) };
     let tls = Tls {

@@ -14,7 +14,7 @@ use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream};
 
 use self::remotes::{Remote, Remotes};
-use super::command::help::sorted_flag_table;
+use crate::args::help::sorted_flag_table;
 use crate::args::{self, HELP, Values, flags};
 use crate::client::{Resolver, Service};
 use crate::config::{Exit, Tls, TlsLimits};

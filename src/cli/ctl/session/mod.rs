@@ -4,7 +4,6 @@ pub(in crate::cli::ctl) mod client_log;
 pub(in crate::cli::ctl) mod connection_hints;
 pub(in crate::cli::ctl) mod resume;
 pub(in crate::cli::ctl) mod settings;
-mod srv_endpoints;
 
 use std::io::{BufRead, IsTerminal, Write};
 use std::path::{Path, PathBuf};
@@ -27,13 +26,12 @@ use crate::cli::ctl::global_flags::{
 use crate::cli::ctl::print::{Format, KvResponse, Output, render};
 use crate::cli::ctl::session::client_log::log;
 use crate::cli::ctl::session::settings::Settings;
+use crate::cli::srv_endpoints::discover;
 use crate::client::{Client, ClientError, Options, parse_endpoints};
 use crate::config::Tls;
 use crate::transport::TlsError;
 use crate::types::go_formats::io_error;
 use crate::types::version::Level;
-
-pub(in crate::cli) use srv_endpoints::discover;
 
 pub(in crate::cli::ctl) use crate::cli::command::Environment;
 
@@ -77,7 +75,7 @@ impl Session {
             values.text(&DISCOVERY_SRV_NAME),
             values.get(&INSECURE_DISCOVERY),
         );
-        if let Some(found) = discovered.await? {
+        if let Some(found) = discovered.await.map_err(|text| Failure::new(Exit::Error, text))? {
             options.endpoints = found.endpoints;
             options.tls = options.tls.or(found.server_name.is_some().then(Tls::default));
             options.server_name = found.server_name;

@@ -19,7 +19,7 @@ use super::{failure, plain_failure, settings};
 use crate::args::Values;
 use crate::cli::command::Environment;
 use crate::cli::command::failure::{Exit, Failure};
-use crate::cli::ctl::session::discover;
+use crate::cli::srv_endpoints::discover;
 use crate::config::Tls;
 use crate::transport::{DialError, dial_as, http_client};
 use crate::types::url::Url;
@@ -166,10 +166,11 @@ impl Client {
             values.text(&DISCOVERY_SRV_NAME),
             values.get(&INSECURE_DISCOVERY),
         );
-        let (endpoints, server_name) = match discovered.await? {
-            Some(found) => (found.endpoints, found.server_name),
-            None => (settings::endpoints(values), None),
-        };
+        let (endpoints, server_name) =
+            match discovered.await.map_err(|text| Failure::new(Exit::Error, text))? {
+                Some(found) => (found.endpoints, found.server_name),
+                None => (settings::endpoints(values), None),
+            };
         endpoints
             .iter()
             .try_for_each(|endpoint| split(endpoint).map(drop))

@@ -2,7 +2,6 @@
 
 use std::path::Path;
 
-use crate::cli::command::failure::{Exit, Failure};
 use crate::client::{Resolver, Service};
 
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -18,20 +17,19 @@ pub(in crate::cli) async fn discover(
     domain: &str,
     service_name: &str,
     allow_plaintext: bool,
-) -> Result<Option<Discovered>, Failure> {
+) -> Result<Option<Discovered>, String> {
     if domain.is_empty() {
         return Ok(None);
     }
     let resolver = Resolver::read(Path::new("/etc/resolv.conf"));
 
     let found = resolver.of_domain("etcd-client", domain, service_name).await;
-    let found = found.map_err(|[secure, plain]| {
-        Failure::new(Exit::Error, format!("dns lookup errors: {secure} and {plain}"))
-    })?;
+    let found =
+        found.map_err(|[secure, plain]| format!("dns lookup errors: {secure} and {plain}"))?;
     choose(domain, &found, allow_plaintext).map(Some)
 }
 
-fn choose(domain: &str, found: &[Vec<Service>; 2], plaintext: bool) -> Result<Discovered, Failure> {
+fn choose(domain: &str, found: &[Vec<Service>; 2], plaintext: bool) -> Result<Discovered, String> {
     let [secure, plain] = found;
     let urls = |scheme: &str, services: &[Service]| {
         let url = |one: &Service| format!("{scheme}://{}:{}", one.host, one.port);
@@ -47,8 +45,7 @@ fn choose(domain: &str, found: &[Vec<Service>; 2], plaintext: bool) -> Result<Di
     }
     if endpoints.is_empty() {
         // Without SRV records for TLS, etcd falls back to `--endpoints`: often local plaintext.
-        let text = format!("{domain} has no SRV records of endpoints with TLS");
-        return Err(Failure::new(Exit::Error, text));
+        return Err(format!("{domain} has no SRV records of endpoints with TLS"));
     }
     Ok(Discovered { endpoints, server_name: Some(domain.to_owned()) })
 }
@@ -71,6 +68,6 @@ mod tests {
         assert_eq!(secure.endpoints, ["https://a.org:1"]);
         assert_eq!(secure.server_name.as_deref(), Some("d.org"));
         let none = choose("d.org", &[Vec::new(), vec![service("b.org", 2)]], false).unwrap_err();
-        assert_eq!(none.exit, Exit::Error);
+        assert_eq!(none, "d.org has no SRV records of endpoints with TLS");
     }
 }
