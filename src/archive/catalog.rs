@@ -47,7 +47,8 @@ impl Catalog {
     /// Lists the whole archive. An agent may write to it meanwhile.
     pub async fn read(store: &Store) -> Result<Self, ArchiveError> {
         store.check().await?;
-        // Read the heartbeat first, so that the listing has every object that it speaks of.
+        // Read the heartbeat first, so that the listing includes every object that the heartbeat
+        // covers.
         let (heartbeat, heartbeat_damage) = heartbeat(store).await?;
         let active = heartbeat.as_ref().and_then(written);
         let mut ids = timelines(store).await?;
@@ -68,7 +69,7 @@ impl Catalog {
 }
 
 impl Timeline {
-    /// The size of all its objects.
+    /// The total size of the timeline's objects.
     pub fn bytes(&self) -> u64 {
         let snapshots = self.snapshots.iter().map(|snapshot| snapshot.bytes);
         snapshots.chain(self.segments.iter().map(|segment| segment.bytes)).sum()

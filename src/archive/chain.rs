@@ -9,23 +9,23 @@ use super::names::{SegmentName, SnapshotName, Time};
 /// Consecutive segments of one run.
 type Stretch<'a> = &'a [Listed<SegmentName>];
 
-/// A snapshot, and the segments that lead on from it.
+/// A snapshot, and the segments that continue it.
 #[derive(Clone, Debug)]
 pub(super) struct Chain<'a> {
     pub(super) timeline: &'a Timeline,
     pub(super) base: SnapshotName,
     stretches: Vec<Stretch<'a>>,
     pub(super) end: Position,
-    /// What keeps the chain from reaching the end of the timeline.
+    /// The gap that keeps the chain from reaching the end of the timeline, if there is one.
     pub(super) gap: Option<Gap>,
 }
 
 /// Missing segments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Gap {
-    /// The last position before them.
+    /// The last position before the missing segments.
     pub from: Position,
-    /// Their last revision, and a time by which they had been written.
+    /// The last missing revision, and a time by which the missing segments had been written.
     pub to: Position,
 }
 
@@ -34,7 +34,7 @@ pub struct Gap {
 pub struct Span {
     pub from: Position,
     pub to: Position,
-    /// The gap that ends it.
+    /// The gap that ends the span, if there is one.
     pub gap: Option<Gap>,
 }
 
@@ -45,7 +45,7 @@ impl Timeline {
         self.snapshots.iter().map(move |base| Chain::follow(self, &stretches, base.name))
     }
 
-    /// What can be restored, oldest first.
+    /// The spans that can be restored, oldest first.
     pub fn spans(&self) -> Vec<Span> {
         let mut spans: Vec<Span> = Vec::new();
         for span in self.chains().map(|chain| chain.span()) {
@@ -85,13 +85,13 @@ fn is_consecutive(one: &Listed<SegmentName>, next: &Listed<SegmentName>) -> bool
         && one.last == next.after
 }
 
-/// The part of a stretch that holds something beyond a position.
+/// A stretch that has records after a given position.
 #[derive(Clone, Copy)]
 struct Candidate<'a> {
     stretch: Stretch<'a>,
     /// The first segment of the stretch.
     first: &'a SegmentName,
-    /// Its first segment beyond the position, and the index of that.
+    /// The stretch's first segment after the position; `index` is its index.
     next: &'a SegmentName,
     index: usize,
 }
@@ -112,12 +112,12 @@ impl<'a> Candidate<'a> {
 
 impl<'a> Chain<'a> {
     fn follow(timeline: &'a Timeline, all: &[Stretch<'a>], base: SnapshotName) -> Self {
-        // Records of the snapshot's own millisecond may be newer than it.
+        // A record from the same millisecond as the snapshot may be newer than the snapshot.
         let mut at = Position { revision: base.revision, time: Time(base.time.0 - 1) };
         let mut stretches = Vec::new();
         let unreached = loop {
             let candidates = || all.iter().filter_map(|stretch| Candidate::new(stretch, at));
-            // A run that began after a hole does not know what happened in it.
+            // A run that began after missing segments cannot replace their records.
             let hole = candidates().filter(|it| it.follows_hole(at)).map(|it| it.first.time).min();
             let usable = candidates().filter(|it| {
                 it.next.after <= at.revision
@@ -136,7 +136,8 @@ impl<'a> Chain<'a> {
             let last = chosen.stretch.last().map_or(chosen.next, |last| &last.name);
             at = Position { revision: at.revision.max(last.last), time: at.time.max(last.time) };
         };
-        // A late segment does not show that nothing else had happened by its time.
+        // A late segment may lack changes from before its time, so it does not extend the chain's
+        // end time.
         let names =
             stretches.iter().flat_map(|stretch| stretch.iter().rev().find(|it| !it.name.is_late));
         let time = names.map(|it| it.name.time).fold(base.time, Time::max);

@@ -118,7 +118,7 @@ pub(super) fn find<'a>(
     Ok((timeline, Point { timeline: timeline.id, revision, time, warning }))
 }
 
-/// Downloads the newest undamaged snapshot that leads to a target and its revision.
+/// Downloads the newest undamaged snapshot from which the target can be restored.
 pub(super) fn download_base<'a>(
     job: &Job,
     timeline: &'a Timeline,
@@ -165,7 +165,7 @@ fn revision_at(
     time: Time,
 ) -> Result<(i64, Option<String>), ArchiveError> {
     let mut revision = chain.base.revision;
-    // The first run that sealed a segment at or after the time.
+    // `witness` is the first run that sealed a segment at or after `time`.
     let mut witness = None;
     for segment in chain.segments() {
         let has_ended = witness.is_some();

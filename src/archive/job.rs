@@ -152,7 +152,7 @@ pub(super) struct Segments<'a> {
     waiting: VecDeque<Listed<SegmentName>>,
     requested: VecDeque<(Listed<SegmentName>, Download)>,
     requested_bytes: u64,
-    /// Tasks, so that a request does not time out while the reader is busy.
+    /// Downloads run as tasks, so that a request does not time out while the reader is busy.
     downloads: JoinSet<()>,
 }
 

@@ -24,14 +24,14 @@ const UNITS: [(&[&str], u64); 7] = [
 const DAY: u64 = 86_400_000;
 const MAX_AGE: u64 = 1000 * 365 * DAY;
 
-/// Parses RFC 3339, a local date with or without a time, a time of day (the last time that it was),
-/// `yesterday 14:05`, `@UNIX_SECONDS` or `AGE ago`.
+/// Parses RFC 3339, a local date with or without a time, a time of day (its most recent
+/// occurrence), `yesterday 14:05`, `@UNIX_SECONDS` or `AGE ago`.
 pub fn parse(text: &str, now: Time) -> Result<Time, String> {
     parse_in(text, now, &local_zone())
 }
 
-/// Local time in RFC 3339 with milliseconds, which [`parse`] reads back and a shell needs no quotes
-/// for.
+/// Formats local time in RFC 3339 with milliseconds. [`parse`] accepts the result, and it needs no
+/// quotes in a shell.
 pub fn display(time: Time) -> String {
     display_in(time, &local_zone().unwrap_or(TimeZone::UTC))
 }

@@ -58,7 +58,7 @@ impl fmt::Display for Time {
 pub struct TimelineId {
     pub began: Time,
     pub cluster: u64,
-    /// Tells apart timelines that began at the same time.
+    /// A random number that distinguishes timelines that began at the same time.
     pub nonce: u16,
 }
 
@@ -90,7 +90,7 @@ impl fmt::Display for TimelineId {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SnapshotName {
     pub revision: i64,
-    /// When the cluster began to send it.
+    /// When the cluster began to send the snapshot.
     pub time: Time,
     pub is_encrypted: bool,
 }
@@ -140,7 +140,7 @@ pub struct SegmentName {
     /// The segment holds every revision above `after`, up to and including `last`.
     pub after: i64,
     pub last: i64,
-    /// When it was sealed.
+    /// When the segment was sealed.
     pub time: Time,
     /// The cluster's Raft term at that time.
     pub term: u64,
@@ -187,11 +187,12 @@ impl SegmentName {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Heartbeat {
-    /// The agent's name, for people.
+    /// The agent's name, as shown in messages.
     pub agent: String,
     /// The random number of the agent's process.
     pub process: u64,
-    /// Counts heartbeats, so that other agents need no clock to see that this one lives.
+    /// Increases with each heartbeat, so that other agents can see that this one is alive without
+    /// comparing clocks.
     pub count: u64,
     /// The agent has stopped, and another one need not wait.
     pub released: bool,

@@ -37,7 +37,7 @@ const REPORT_INTERVAL: u64 = 4096;
 pub(super) struct Limit {
     target: Target,
     revision: i64,
-    /// Ends it earlier, at the first recorded hash of this revision or a later one.
+    /// Ends the replay earlier, at the first recorded hash of this revision or a later one.
     pub(super) hash_from: Option<i64>,
 }
 
@@ -70,7 +70,8 @@ pub(super) struct Replay<'a> {
     events: vec::IntoIter<Event>,
     /// The position of the next MVCC record, if it belongs to the current revision.
     at: Revision,
-    /// The revision before the current segment; it may repeat earlier ones.
+    /// The last revision replayed before the current segment, which may repeat revisions up to this
+    /// one.
     known: i64,
     count: u64,
     is_done: bool,
@@ -305,8 +306,9 @@ impl Replayed {
         StateMetadata { leases: self.leases.iter().map(lease).collect(), ..self.metadata.clone() }
     }
 
-    /// The compacted revision and the v2 trim at the end of the replay. The agent may see either
-    /// before the revisions that it covers; then it had not happened yet.
+    /// The compacted revision and the v2 trim at the end of the replay. The agent may record either
+    /// before the revisions that it covers; a replay that ends before those revisions treats it as
+    /// not having happened yet.
     pub(super) fn compactions(&self) -> (i64, i64) {
         let newest = |all: &BTreeSet<i64>, max: i64, base: i64| {
             all.range(..=max).next_back().map_or(base, |newest| base.max(*newest))

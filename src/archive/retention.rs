@@ -1,4 +1,5 @@
-//! Deletes what no kept snapshot needs. The order of deletions makes it safe to kill at any point.
+//! Deletes old snapshots, and the segments that no remaining snapshot needs. The order of deletions
+//! makes it safe to kill the process at any point.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -10,9 +11,9 @@ use super::store::Store;
 
 #[derive(Clone, Copy, Debug)]
 pub struct Retention {
-    /// Every moment of this long stays restorable.
+    /// Every point in time up to this age stays restorable.
     pub age: Duration,
-    /// So many snapshots stay with the changes after them, whatever their age.
+    /// This many of the newest snapshots are kept with the changes after them, whatever their age.
     pub count: usize,
 }
 
@@ -99,7 +100,7 @@ pub(super) async fn plan(
                 let oldest = Position { revision, time: oldest.name.time };
                 folders_before(store, id, &folders, oldest).await?
             }
-            // Its first snapshot may be on its way.
+            // The timeline's first snapshot may still be uploading.
             None if is_current => Vec::new(),
             None => folders,
         };
@@ -127,7 +128,7 @@ async fn has_changes_after(
     Ok(false)
 }
 
-/// The folders that can go if no snapshot is older than `oldest`.
+/// The folders that can be deleted if no snapshot is older than `oldest`.
 async fn folders_before(
     store: &Store,
     timeline: TimelineId,
@@ -147,7 +148,8 @@ async fn folders_before(
         }
         // The folder before a needed one proves that no segment is missing between them.
         let precedes_needed = is_next_needed.insert(folder.run, is_needed) == Some(true);
-        // An agent recognises the cluster's history by the newest changes.
+        // Keep the newest changes before the snapshot: an agent compares them with the cluster's
+        // history.
         if !is_needed && has_earlier_changes && !precedes_needed {
             unneeded.push(*folder);
         }

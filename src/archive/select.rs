@@ -38,7 +38,8 @@ impl Catalog {
         let named = self.named(prefix)?;
         let mut found = named.clone();
         found.retain(|timeline| timeline.extent().is_some_and(|extent| extent.has(target)));
-        // Of two timelines that agents began at once, the one that goes on need not be the later one.
+        // If two agents began timelines at the same time, the one that continues need not have the
+        // later name. So choose by the time of the last write.
         let newest = named.iter().max_by_key(|timeline| {
             let times = timeline.segments.iter().map(|segment| segment.name.time);
             times.chain(timeline.written.map(|written| written.time)).max()
@@ -89,7 +90,7 @@ impl Timeline {
         }
     }
 
-    /// From its first snapshot to the last thing known to have been written, gaps included.
+    /// The span from the timeline's first snapshot to its last known write, including gaps.
     fn extent(&self) -> Option<Span> {
         let snapshots = || self.snapshots.iter().map(|it| (it.name.revision, it.name.time));
         let segments = self.segments.iter().map(|it| (it.name.last, it.name.time));
@@ -107,7 +108,7 @@ impl Span {
         self.distance(target) == 0
     }
 
-    /// How far outside the target lies, in revisions or milliseconds.
+    /// The distance from this span to the target, in revisions or milliseconds.
     fn distance(&self, target: Target) -> i64 {
         let (at, from, to) = match target {
             Target::Newest => return 0,

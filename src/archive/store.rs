@@ -22,9 +22,9 @@ use directory::Directory;
 
 /// The contents of the object [`FORMAT`].
 const VERSION: &str = "etcd archive 1\n";
-/// Bounds a request with all its retries, and a file system that hangs.
+/// The timeout of a request including its retries. It also covers a file system that hangs.
 const TIMEOUT: Duration = Duration::from_secs(150);
-/// A proxy may respond with a whole web page.
+/// The maximum length of an error message, since a proxy may respond with a whole web page.
 const MAX_ERROR_CHARS: usize = 1000;
 
 type Cause = Box<dyn Error + Send + Sync>;
@@ -77,7 +77,7 @@ impl Store {
         &self.location
     }
 
-    /// Makes the location an archive, unless it is one.
+    /// Initialises the location as an archive, unless it already is one.
     pub async fn create(&self) -> Result<(), ArchiveError> {
         if let Backend::Directory(directory) = &self.backend {
             self.request("create", "", directory.create()).await?;
@@ -201,7 +201,7 @@ impl Store {
         }
     }
 
-    /// Gives a request its timeout, and its error the object's full name.
+    /// Runs a request with a timeout, and adds the object's full name to its error.
     async fn request<T>(
         &self,
         what: &'static str,
@@ -225,7 +225,7 @@ fn last_part(path: &Path) -> Option<String> {
     path.filename().map(str::to_owned)
 }
 
-/// An error with those of its causes that it does not quote, on one line.
+/// Formats an error and its causes on one line, without causes that the message already contains.
 fn describe(error: &(dyn Error + 'static)) -> String {
     let mut text = error.to_string();
     for cause in std::iter::successors(error.source(), |&cause| cause.source()) {

@@ -50,7 +50,7 @@ pub struct Verified {
 }
 
 /// Reports a [`Verdict`] for each snapshot, and one for each gap or other damaged object. An error
-/// means that the archive could not be judged.
+/// means that the verification could not be completed.
 pub async fn verify(
     source: &Source,
     stop: Arc<AtomicBool>,
@@ -95,7 +95,8 @@ impl Verifier<'_> {
         let revision = |index: usize| timeline.snapshots.get(index).map(|it| it.name.revision);
         let mut gaps = Vec::new();
         for (index, chain) in timeline.chains().enumerate() {
-            // Go on to the hash that follows the next snapshot, which covers all changes before it.
+            // Replay up to the first hash after the next snapshot, since that hash covers all
+            // changes before it.
             let last = revision(index + 2).unwrap_or(i64::MAX);
             let mut limit =
                 Limit::new(Target::Newest, last.clamp(chain.base.revision, chain.end.revision));
@@ -112,7 +113,8 @@ impl Verifier<'_> {
         for (name, records) in job.segments(timeline.id, unread) {
             match records {
                 Err(error @ ArchiveError::Damaged { .. }) => {
-                    // Retention may have deleted it; a needed one would have failed its restore.
+                    // Pruning may have deleted the segment since the listing. If a snapshot needed
+                    // it, that snapshot's restore has already failed.
                     if job.wait(job.source.store.get(&name.path(timeline.id)))?.is_some() {
                         self.fail(&error);
                     }
@@ -172,7 +174,7 @@ impl Verifier<'_> {
             what: "make a key for temporary files",
             source: std::io::Error::other(error.to_string()),
         })?;
-        // It is never finished, so dropping it deletes it.
+        // The directory is never finished, so it is deleted when dropped.
         let dir = NewDataDir::begin_with(&job.source.scratch.join(name), None, &keys)?;
         let contents = job.snapshot(chain.timeline.id, chain.base, file)?;
         let engine = snapshot::open(&dir)?;

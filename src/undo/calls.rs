@@ -14,9 +14,10 @@ use crate::proto::mvccpb::KeyValue;
 use crate::types::range::{KeyRange, UNBOUNDED, next_key};
 
 const MAX_ATTEMPTS: u32 = 6;
-/// The pause after the first failed attempt; it doubles, so that an election fits into all of them.
+/// The pause after the first failed attempt. It doubles each time, so that the retries outlast a
+/// leader election.
 const FIRST_PAUSE: Duration = Duration::from_millis(200);
-/// Each page's limit follows from the size of the page before, to come near this size.
+/// The target size of a page. Each page's key limit is computed from the size of the previous page.
 const PAGE_BYTES: usize = 4 << 20;
 const FIRST_PAGE_KEYS: usize = 64;
 const MAX_PAGE_KEYS: usize = 10_000;
@@ -43,7 +44,7 @@ fn is_transient(status: &Status) -> bool {
 }
 
 impl Undo {
-    /// Repeats `work`, at the next endpoint, while it fails in a way that may pass.
+    /// Retries `work` at the next endpoint while it fails with a transient error.
     pub(super) async fn retry<T>(
         &self,
         work: impl AsyncFn() -> Result<T, Status>,
@@ -107,7 +108,7 @@ impl Undo {
         }
     }
 
-    /// Those of the leases that no longer exist. 0 stands for no lease.
+    /// Returns those of `leases` that no longer exist. The ID 0 stands for no lease.
     pub(super) async fn ended_leases(
         &self,
         leases: impl Iterator<Item = i64>,

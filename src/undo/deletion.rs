@@ -18,8 +18,8 @@ use crate::proto::etcdserverpb::{
 };
 use crate::proto::mvccpb::Event;
 
-/// A watch only goes forward, so the search starts this many revisions back, and then
-/// [`GROWTH`] times as far each time.
+/// A watch only reads forward, so the search starts this many revisions back, and multiplies that
+/// distance by [`GROWTH`] after each miss.
 const FIRST_WINDOW: i64 = 1_000;
 const GROWTH: i64 = 8;
 /// A server ignores progress requests until the watch has caught up, so they are repeated.
@@ -59,13 +59,13 @@ async fn check_version(undo: &Undo) -> Result<(), UndoError> {
         Ok(status) if has_early_progress(&status.version) => {
             Err(UndoError::TooOld { version: status.version })
         }
-        // Only releases with reliable progress keep their status from some users.
+        // Only releases whose progress notifications are reliable deny `Status` to some users.
         Err(status) if status.message().ends_with("permission denied") => Ok(()),
         result => result.map(drop).map_err(failed("get the status")),
     }
 }
 
-/// Whether a release may respond to a progress request ahead of events, or never.
+/// Whether a release may send a progress notification ahead of pending events, or never send one.
 fn has_early_progress(version: &str) -> bool {
     let numbers: Vec<u32> = version.split('.').map_while(|part| part.parse().ok()).collect();
     matches!(numbers[..], [3, 0..=3, _] | [3, 4, 0..=30] | [3, 5, 0..=12])
@@ -124,7 +124,8 @@ async fn search(undo: &Undo, start: i64, end: i64) -> Result<Found, Status> {
     }
 }
 
-/// The events of a revision that has some, with the previous values. `None` if it is compacted.
+/// The events of a revision that changed the range, with the previous values. `None` if it is
+/// compacted.
 async fn events_of(undo: &Undo, revision: i64) -> Result<Option<Vec<Event>>, Status> {
     let create =
         WatchCreateRequest { start_revision: revision, prev_kv: true, ..Default::default() };
@@ -154,7 +155,8 @@ struct Watch {
 }
 
 impl Watch {
-    /// Returns once the server has created the watch, which has `revisions` of history to read.
+    /// Returns once the server has created the watch. `revisions` is the length of the history that
+    /// the watch has to read.
     async fn open(undo: &Undo, create: WatchCreateRequest, revisions: i64) -> Result<Self, Status> {
         let (key, range_end) = bounds(&undo.range);
         let create = WatchCreateRequest { key, range_end, fragment: true, ..create };

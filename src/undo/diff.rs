@@ -62,7 +62,7 @@ async fn differences(undo: &Undo, earlier: &mut Earlier) -> Result<Vec<Candidate
     Ok(found)
 }
 
-/// Whether one history can have a key as `before` at `revision`, and as `current` later.
+/// Whether a key that was `before` at `revision` can have become `current` within the same history.
 fn can_follow(before: Option<&KeyValue>, current: &KeyValue, revision: i64) -> bool {
     if current.mod_revision <= revision {
         return before == Some(current);
@@ -85,7 +85,7 @@ fn difference(
     let lacks_only_lease =
         current.lease == 0 && before.as_ref().is_some_and(|before| before.value == current.value);
     let change = Change {
-        // A copy, so that the plan does not keep the whole page in memory.
+        // Copy the bytes, so that the plan does not keep the whole page in memory.
         key: current.key.to_vec().into(),
         wanted: before.map(|before| (before.value, before.lease)),
         seen: current.mod_revision,

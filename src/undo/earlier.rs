@@ -9,7 +9,7 @@ use crate::archive::history::{Point, Source, Target, keys_at, locate};
 use crate::archive::names::TimelineId;
 use crate::proto::mvccpb::KeyValue;
 
-/// The state to go back to.
+/// The state to revert to.
 pub(super) struct Earlier {
     pub(super) origin: Origin,
     pub(super) revision: i64,
@@ -19,7 +19,8 @@ pub(super) struct Earlier {
     pub(super) only: Option<BTreeSet<Bytes>>,
     /// The cluster's revision to compare with.
     pub(super) newest: i64,
-    /// The timeline of `keys`, if it has to be the cluster's own history.
+    /// The archive's timeline that `keys` come from, if it must be checked against the cluster's
+    /// history.
     pub(super) verify: Option<TimelineId>,
 }
 
@@ -28,7 +29,8 @@ pub(super) async fn at(
     target: Target,
     archive: Option<&Source>,
 ) -> Result<Earlier, UndoError> {
-    // A timeline that the user names may be any history, so the cluster's cannot stand in for it.
+    // A timeline that the user names may differ from the cluster's history, so it must be read from
+    // the archive.
     let is_named = archive.is_some_and(|source| source.timeline.is_some());
     if let (Target::Revision(revision), false) = (target, is_named) {
         match from_history(undo, revision).await? {
@@ -74,7 +76,8 @@ async fn from_history(undo: &Undo, revision: i64) -> Result<Option<Earlier>, Und
 
 /// Refuses a timeline other than the one that the agent last wrote for this cluster.
 async fn check_timeline(undo: &Undo, source: &Source, point: &Point) -> Result<(), UndoError> {
-    // Read before the header, so that a cluster with this history cannot seem to be behind.
+    // Read the heartbeat before the header, so that a cluster with this history cannot appear to be
+    // behind it.
     let heartbeat = source.store.heartbeat().await?.unwrap_or_default();
     let (header, timeline) = (undo.header().await?, point.timeline);
     let why = if timeline.cluster != header.cluster_id {

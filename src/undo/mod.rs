@@ -1,4 +1,4 @@
-//! Brings the keys of a prefix back to an earlier state, in a running cluster.
+//! Reverts the keys of a prefix to an earlier state, in a running cluster.
 //!
 //! [`plan`] only reads. [`apply`] guards each write by the mod revision that the plan saw, so that
 //! a transaction whose outcome is unknown can be sent again.
@@ -57,7 +57,7 @@ pub enum UndoError {
     OtherHistory { timeline: TimelineId, why: &'static str },
 }
 
-/// The cluster to change, and how.
+/// The client and the options of an undo.
 pub struct Undo {
     pub client: Client,
     /// The timeout of one request.
@@ -65,7 +65,7 @@ pub struct Undo {
     pub range: KeyRange,
     /// Whether keys that conflict are overwritten.
     pub force: bool,
-    /// Whether keys whose lease has ended come back, without a lease.
+    /// Whether keys whose lease has ended are restored, without a lease.
     pub restore_expired: bool,
 }
 
@@ -76,7 +76,7 @@ pub enum Action {
     Delete,
 }
 
-/// A key that is not as it was.
+/// A key whose current state differs from its earlier one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Change {
     pub key: Bytes,
@@ -131,11 +131,11 @@ pub enum Origin {
 
 pub struct Plan {
     pub origin: Origin,
-    /// The revision whose state the keys get.
+    /// The revision to which the keys are reverted.
     pub revision: i64,
     /// That revision in the archive, if the archive was used.
     pub point: Option<Point>,
-    /// In the order of their keys, as are those left.
+    /// The changes to make. They are sorted by key, as is `left`.
     pub changes: Vec<Change>,
     pub left: Vec<(Bytes, Reason)>,
 }
@@ -149,7 +149,7 @@ pub struct Applied {
     pub left: Vec<(Bytes, Reason)>,
 }
 
-/// Works out what brings the keys back to `target`, or without one, what reverts the newest
+/// Plans the changes that revert the keys to `target`. Without a target, plans to revert the newest
 /// deletion among them.
 pub async fn plan(
     undo: &Undo,

@@ -17,8 +17,8 @@ const MAX_OPS: usize = 128;
 const MAX_BYTES: usize = 512 << 10;
 const WHAT: &str = "write the keys";
 
-/// Makes the changes. `applied` is up to date also after an error, except for the last transaction,
-/// whose outcome may be unknown.
+/// Writes the changes. Even after an error, `applied` covers every transaction but the last, whose
+/// outcome may be unknown.
 pub async fn apply(
     undo: &Undo,
     changes: Vec<Change>,
@@ -84,8 +84,8 @@ impl Writer<'_> {
         Ok(batch)
     }
 
-    /// Settles the keys whose guard failed. One that has the wanted state counts as changed: an
-    /// attempt that timed out may have been applied.
+    /// Classifies the keys whose guard failed. A key that already has the wanted state counts as
+    /// changed, because an attempt that timed out may have been applied.
     fn without_changed(&mut self, batch: Vec<Change>, response: &TxnResponse) -> Vec<Change> {
         let mut rest = Vec::new();
         for (index, change) in batch.into_iter().enumerate() {
@@ -106,7 +106,7 @@ impl Writer<'_> {
         rest
     }
 
-    /// Deals with leases that ended after the plan was made. `None` if there are none.
+    /// Handles leases that ended after the plan was made. Returns `None` if there are none.
     async fn without_ended_leases(
         &mut self,
         batch: Vec<Change>,
@@ -125,12 +125,13 @@ impl Writer<'_> {
     }
 }
 
-/// A key is in its guard, its write and its read.
+/// The bytes that a change adds to a transaction. The key appears three times: in the guard, the
+/// write and the read.
 fn size(change: &Change) -> usize {
     3 * change.key.len() + change.wanted.as_ref().map_or(0, |(value, _)| value.len())
 }
 
-/// Writes all keys if none has changed, and otherwise reads them.
+/// Builds a transaction that writes all keys if none has changed, and otherwise reads them.
 fn transaction(batch: &[Change], is_guarded: bool) -> TxnRequest {
     let op = |request| RequestOp { request: Some(request) };
     let mut txn = TxnRequest::default();

@@ -21,11 +21,11 @@ use crate::proto::etcdserverpb::ResponseHeader;
 /// Interval of the linearizable reads that show how far the watch is behind.
 const PROBE_INTERVAL: Duration = Duration::from_millis(200);
 const RECONNECT_PAUSE: Duration = Duration::from_millis(200);
-/// The longest wait for a revision that exists. The wait doubles up to this, because the Go etcd
-/// assembles a whole revision before it sends any of it.
+/// The maximum timeout for a watch to deliver a revision that is known to exist. The timeout
+/// doubles up to this, because the Go etcd assembles a whole revision before it sends any of it.
 const MAX_STALL: Duration = Duration::from_secs(300);
 
-/// Failed watches in a row after which an agent sends no more heartbeats.
+/// The agent stops sending heartbeats after this many watches have failed in a row.
 const MAX_FAILURES: u32 = 3;
 
 /// Why a watch ended.
@@ -57,7 +57,7 @@ impl From<BackupError> for End {
 pub(super) struct Changes<'a> {
     pub(super) timeline: &'a Timeline<'a>,
     pub(super) metadata: &'a Metadata<'a>,
-    /// The timeline has just begun, and there is nothing to recognise yet.
+    /// Whether the timeline is new, and so has no revisions to compare with the cluster's.
     pub(super) is_new: bool,
     /// Watches that have failed since the timeline was last confirmed.
     pub(super) failures: u32,
@@ -101,7 +101,8 @@ impl Changes<'_> {
     async fn connect(&self) -> Result<Infallible, End> {
         let agent = self.timeline.agent;
         let (cluster, header) = agent.connect().await?;
-        // Catching up may take long. An agent that keeps failing makes way for another instead.
+        // Keep the heartbeats going while the watch catches up, which may take long. An agent whose
+        // watches keep failing lets another agent take over instead.
         let staying_active = async {
             loop {
                 sleep(PROBE_INTERVAL).await;
@@ -157,7 +158,8 @@ impl Changes<'_> {
         })
     }
 
-    /// Handles the next response, if one comes in time. One must if `newest` has not arrived yet.
+    /// Handles the next response, if one arrives in time. A timeout is an error only while revision
+    /// `newest` has not been delivered.
     async fn receive(
         &self,
         watcher: &mut Watcher<'_>,
@@ -196,8 +198,8 @@ struct Watcher<'a> {
     assembler: Assembler,
 }
 
-/// Confirms the timeline again and again: once the watch has delivered the revision of a
-/// linearizable read, nothing from before that read is missing.
+/// Periodically confirms that the timeline is complete: once the watch has delivered the revision
+/// of a linearizable read, no change from before that read is missing.
 async fn probe(
     timeline: &Timeline<'_>,
     cluster: &Cluster,

@@ -14,12 +14,12 @@ use crate::proto::etcdserverpb::ResponseHeader;
 
 /// How many of a timeline's last revisions are compared, as far as the cluster still has them.
 const COMPARED_REVISIONS: i64 = 1000;
-/// How many folders are listed to find them.
+/// The maximum number of folders to list in search of those revisions.
 const MAX_FOLDERS: usize = 16;
 /// No election raises the Raft term by this much, but a restore by our tools does.
 const TERM_JUMP: u64 = 1_000_000;
 
-/// Why a timeline cannot go on.
+/// Why a timeline cannot continue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Divergence {
     #[error("this is another cluster, {0:x}")]
@@ -137,7 +137,7 @@ impl Tail {
         }
     }
 
-    /// What a new watch of this cluster must deliver again.
+    /// The archived revisions that a new watch of this cluster must deliver again.
     pub(super) fn overlap(
         &self,
         header: &ResponseHeader,
@@ -179,7 +179,7 @@ pub(super) struct Overlap {
 }
 
 impl Overlap {
-    /// For a timeline that has nothing to compare yet, and ends at `revision`.
+    /// An empty overlap, for a new timeline that ends at `revision`.
     pub(super) fn none(revision: i64) -> Self {
         Self { marks: VecDeque::new(), next: revision + 1, empty: 0, digest: 0 }
     }

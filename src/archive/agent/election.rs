@@ -15,10 +15,11 @@ use crate::archive::names::{HEARTBEAT, Heartbeat};
 use crate::backup::cluster::Cluster;
 use crate::tasks::Stop;
 
-/// Heartbeats within the takeover timeout.
+/// The number of heartbeats that the active agent writes per takeover timeout.
 const HEARTBEATS: u32 = 4;
 const MAX_STANDBY_INTERVAL: Duration = Duration::from_secs(1);
-/// How long a claim waits for a simultaneous one to overwrite it.
+/// The pause between writing a claim and reading it back, in which a concurrent claim can overwrite
+/// it.
 const CLAIM_PAUSE: Duration = Duration::from_millis(300);
 
 pub(super) struct Election<'a> {
@@ -40,7 +41,8 @@ impl<'a> Election<'a> {
         }
     }
 
-    /// Writes a heartbeat. Until this agent has stored something, it repeats its predecessor's end.
+    /// Writes a heartbeat. Until this agent has uploaded a segment, the heartbeat keeps the
+    /// position of the previous agent.
     async fn write(
         &mut self,
         uploads: Option<&Uploads<'_>>,
@@ -70,7 +72,8 @@ impl<'a> Election<'a> {
             match self.read().await {
                 Err(error) => {
                     monitor.failed(Operation::Store, &error);
-                    // The active agent cannot write either, and gets its time to show up again.
+                    // The active agent cannot reach the object store either, so restart its
+                    // takeover timeout.
                     unchanged_since = Instant::now();
                 }
                 Ok(read) => {

@@ -1,8 +1,8 @@
 //! The changes of a cluster from some revision on.
 //!
 //! The Go etcd sends a watcher that is behind at most 10,000 revisions a second, so under heavy writes
-//! it would never catch up. Therefore a second watch begins at the present, and is spooled until the
-//! first one has reached it.
+//! it would never catch up. Therefore a second watch begins at the current revision, and is spooled
+//! until the first one has reached that revision.
 
 use futures::FutureExt;
 use tonic::Status;
@@ -17,9 +17,10 @@ use crate::proto::etcdserverpb::WatchResponse;
 use crate::proto::mvccpb::Event;
 
 pub(super) struct Feed {
-    /// The watch that responses come from, after those in the spool.
+    /// The watch to read from once the spool is empty.
     current: Watch,
-    /// The watch of the present, until it becomes the current one or the spool has no room for it.
+    /// The watch that began at the newest revision. It is kept until it replaces `current` or the
+    /// spool is full.
     ahead: Option<Watch>,
     /// The first revision in the spool.
     first: Option<i64>,
@@ -124,7 +125,7 @@ impl Feed {
             self.spool = None;
             return Ok(None);
         }
-        // Only every other time, so that the spool comes to an end.
+        // Read the watch only on every second call, so that the spool drains faster than it fills.
         self.reads_ahead = !self.reads_ahead;
         if self.reads_ahead
             && let Some(newer) = receive(&mut self.current).now_or_never()

@@ -1,4 +1,5 @@
-//! Records what no watch reports: leases, users, roles, limits, compactions, and hashes to verify by.
+//! Records what a watch does not report: leases, users, roles, limits, compactions, and the hashes
+//! that verify a restore.
 
 use std::collections::{BTreeSet, HashMap};
 use std::path::Path;
@@ -28,33 +29,34 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// snapshot cost the cluster little.
 const POLL_PAUSE_FACTOR: u32 = 10;
 const HASH_INTERVAL: Duration = Duration::from_secs(10);
-/// The same for a hash, which reads the whole store.
+/// Like [`POLL_PAUSE_FACTOR`], for `HashKV`, which reads all of the cluster's keys.
 const HASH_PAUSE_FACTOR: u32 = 500;
-/// A hash that takes no longer is also taken when the agent stops.
+/// A stopping agent records a final hash if the previous one took at most this long.
 const QUICK_HASH: Duration = Duration::from_millis(500);
 const REFRESH_INTERVAL: Duration = Duration::from_millis(10);
 const MAX_POLL_PAUSE: Duration = Duration::from_secs(60);
-/// How long revisions wait for the time to live of their new leases.
+/// The timeout for reading the TTLs of new leases, which delays the revisions that use them.
 const GRANT_TIMEOUT: Duration = Duration::from_millis(400);
-/// Timeout of requests whose duration grows with the store.
+/// The timeout of requests whose duration grows with the cluster's data.
 const LONG_TIMEOUT: Duration = Duration::from_secs(3600);
 
 #[derive(Default)]
 struct Known {
-    /// The time to live of each lease, zero if it was gone too soon, and the poll during which it
-    /// was found.
+    /// For each lease, its TTL (zero if it could not be read) and the number of the poll during
+    /// which it was found.
     leases: HashMap<i64, (i64, u64)>,
     polls: u64,
     /// The users and roles, and the cluster's auth status from before they were read.
     auth: Option<((bool, u64), Auth)>,
     limits: Option<AllLimits>,
     compacted: i64,
-    /// The cluster sends snapshots without keys, which cost it next to nothing.
+    /// Whether the cluster supports snapshots without keys, which are cheap to produce.
     omits_keys: bool,
     is_v2_used: bool,
-    /// The rounds in which leases, users and compaction were last written whole.
+    /// The last round in which the leases, the users and the compacted revision were each recorded
+    /// in full.
     rounds: [u64; 3],
-    /// The newest round that needs a hash at once.
+    /// The newest round that requires a hash without waiting for the hash interval.
     hash_round: u64,
     last_hash: Option<(Instant, i64)>,
     hash_pause: Duration,
@@ -63,7 +65,7 @@ struct Known {
 pub(super) struct Metadata<'a> {
     timeline: &'a Timeline<'a>,
     known: Mutex<Known>,
-    /// Counts the demands to write everything again.
+    /// The current round. Incrementing it makes each poll record its full state again.
     round: watch::Sender<u64>,
     /// The round of the last hash.
     hashed: watch::Sender<u64>,
@@ -84,8 +86,8 @@ impl<'a> Metadata<'a> {
         Self { timeline, known, round, hashed, downloading: tokio::sync::Mutex::new(()) }
     }
 
-    /// Takes what a new snapshot shows, and has everything written again: the snapshot may be of a
-    /// member that lagged. Returns the round for [`Self::hashed`].
+    /// Notes the users and the v2 trim of a new snapshot, and starts a new round, because the
+    /// snapshot may come from a lagging member. Returns the round to pass to [`Self::hashed`].
     pub(super) fn after_snapshot(&self, auth: Auth, v2_trimmed: i64) -> u64 {
         let mut known = self.known.lock();
         known.auth.get_or_insert(((auth.enabled, auth.revision), auth));
@@ -95,8 +97,8 @@ impl<'a> Metadata<'a> {
         known.hash_round
     }
 
-    /// Waits until leases, users and the compaction have been read once more, and a hash if that is
-    /// quick.
+    /// Waits until the leases, the users and the compacted revision have been polled once more.
+    /// Also waits for a new hash, if hashing is quick.
     pub(super) async fn refresh(&self) {
         self.round.send_modify(|round| *round += 1);
         let round = *self.round.borrow();
@@ -185,7 +187,7 @@ impl<'a> Metadata<'a> {
         let mut known = self.known.lock();
         let mut leases = Leases { complete: known.rounds[0] < round, ..Leases::default() };
         known.leases.retain(|id, (_, found_in)| {
-            // One that the watch has shown during this poll may be newer than the list.
+            // A lease that the watch reported during this poll may be newer than the list.
             let stays = *found_in == poll || ids.binary_search(id).is_ok();
             leases.revoked.extend((!stays).then_some(*id));
             stays
@@ -228,7 +230,7 @@ impl<'a> Metadata<'a> {
         if !is_changed && self.known.lock().rounds[1] >= round {
             return Ok(took);
         }
-        // The users of the present must not precede revisions that the watch has yet to deliver.
+        // Record the current users only after the watch has delivered all earlier revisions.
         self.timeline.reached(within(cluster.header()).await?.revision).await;
         let mut known = self.known.lock();
         known.auth = found.or(known.auth.take());
@@ -240,7 +242,8 @@ impl<'a> Metadata<'a> {
         Ok(took)
     }
 
-    /// Reads the users and the trim of API version 2, which only a snapshot has.
+    /// Reads the users and the revision up to which the v2 history is trimmed. Only a snapshot
+    /// contains them.
     async fn read_without_keys(&self, cluster: &Cluster) -> Result<(Auth, i64), ArchiveError> {
         let file = scratch_file(&self.timeline.agent.settings.scratch_dir)?;
         limited(LONG_TIMEOUT, cluster.snapshot_without_keys(&file)).await?;

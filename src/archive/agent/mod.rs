@@ -52,8 +52,8 @@ const RETRY_PAUSE: Duration = Duration::from_millis(500);
 /// How long a stopping agent waits for the last changes, and then for the store.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(4);
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(20);
-/// A new timeline begins this many revisions in the past, so that it can recognise its history
-/// from the start.
+/// A new timeline begins this many revisions in the past, so that it has revisions to compare with
+/// the cluster's after a reconnection.
 const FIRST_REVISIONS: i64 = 100;
 
 pub struct Settings {
@@ -74,9 +74,9 @@ pub struct Agent {
     store: Store,
     monitor: Arc<Monitor>,
     salt: Salt,
-    /// When the agent last got on with the cluster, and the cluster's ID.
+    /// When the cluster last responded to the agent, and the cluster's ID.
     seen: Mutex<(Instant, u64)>,
-    /// How long to wait for a revision that exists.
+    /// The timeout for a watch to deliver a revision that is known to exist.
     stall_timeout: Mutex<Duration>,
 }
 
@@ -102,7 +102,7 @@ impl Agent {
         Self { settings, store, monitor, salt, seen, stall_timeout: Mutex::new(REQUEST_TIMEOUT) }
     }
 
-    /// Runs until `stop`. Fails on wrong settings at its start; later it repeats whatever fails.
+    /// Runs until `stop`. Invalid settings are an error at the start; later failures are retried.
     pub async fn run(&self, stop: &Stop) -> Result<(), ArchiveError> {
         let mut election = Election::new(self);
         tokio::select! {
@@ -131,7 +131,7 @@ impl Agent {
                 self.monitor.warn(&format!("the agent {rival:?} has taken over"));
             }
             self.drain(&uploads).await?;
-            // Without the release, another agent only waits for the takeover timeout.
+            // If the release fails, another agent still takes over after the takeover timeout.
             let _ = timeout(DRAIN_TIMEOUT, election.release(&uploads)).await;
             Ok(())
         };
@@ -214,7 +214,8 @@ impl Agent {
                 let _ = timeout(CATCH_UP_TIMEOUT, last).await;
             };
             let divergence = tokio::select! {
-                // The first snapshot must begin before a poll downloads one only for the users.
+                // Start the first snapshot before the polls, which would otherwise download another
+                // one only to read the users.
                 biased;
                 () = catching_up => return timeline.flush_or_mark(),
                 never = snapshots.run() => never,
@@ -237,7 +238,8 @@ impl Agent {
     ) -> (Tail, bool) {
         while ended.is_none() {
             uploads.drained().await;
-            // What this agent stored in an earlier turn may be of a timeline that has ended since.
+            // The position that this agent uploaded when it was last active may belong to a
+            // timeline that has ended since.
             uploads.stored.send_replace(None);
             match Tail::load(&self.store, &self.salt).await {
                 Ok(Some(tail)) => return (tail, false),

@@ -8,12 +8,12 @@ use parking_lot::Mutex;
 use crate::archive::names::Time;
 use crate::telemetry::metrics::{IntCounter, IntCounterVec, IntGauge, Registry};
 
-/// How often a failure that goes on is reported.
+/// The interval at which a persistent failure is reported again.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(60);
-/// How often failures with differing texts are reported.
+/// The minimum interval between reports of failures with different messages.
 const MIN_INTERVAL: Duration = Duration::from_secs(2);
 
-/// What an agent has to say.
+/// A log message or progress report of an agent.
 #[derive(Clone, Copy, Debug)]
 pub enum Event<'a> {
     Info(&'a str),
@@ -72,8 +72,9 @@ pub struct Monitor {
     last_snapshot: IntGauge,
     spool: IntGauge,
     failures: IntCounterVec,
-    /// The time up to which the store has everything, at first the agent's start, and when that was
-    /// noted. The lag grows from then on whatever the system's clock does.
+    /// The time up to which all changes are uploaded (initially the agent's start), and the instant
+    /// at which it was noted. The lag is measured from that instant, so changes of the system clock
+    /// do not affect it.
     stored: Mutex<(Time, Instant)>,
     failed: Mutex<[Option<Failure>; 4]>,
 }

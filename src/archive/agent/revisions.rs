@@ -62,8 +62,9 @@ pub(super) fn encode(time: Time, late: bool, kind: Kind) -> Vec<u8> {
     Segment { records, ..Segment::default() }.encode_to_vec()
 }
 
-/// What all digests begin with. Digests stand in object names; the recipients, which the archive
-/// does not name, keep its readers from testing guesses of a value against them.
+/// The prefix of every digest's input. Digests appear in object names. The salt is derived from the
+/// recipients, which the archive does not name, so that its readers cannot test guesses of a value
+/// against a digest.
 #[derive(Clone)]
 pub(super) struct Salt(Vec<u8>);
 
@@ -83,7 +84,8 @@ pub(super) struct Revision {
     pub(super) body: Body,
     time: Time,
     late: bool,
-    /// A SHA-256 chained over the salt and each event, so that fragments make no difference.
+    /// A SHA-256 chained over the salt and each event, so that it does not depend on how the
+    /// revision was fragmented.
     hash: Vec<u8>,
 }
 

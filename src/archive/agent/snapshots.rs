@@ -1,4 +1,5 @@
-//! Adds snapshots to the timeline while its changes go on, and applies the retention after each.
+//! Adds snapshots to the timeline while changes are being recorded, and prunes the archive after
+//! each.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -30,9 +31,9 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// The bounds of the exponential backoff after a failure.
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
 const MAX_PAUSE: Duration = Duration::from_secs(300);
-/// How long a download may send nothing.
+/// A download fails if it receives nothing for this long.
 const STALL_TIMEOUT: Duration = Duration::from_secs(120);
-/// How long the announcement of the first snapshot waits for a hash to verify it by.
+/// How long to wait for a hash that verifies a new snapshot, before the agent reports the snapshot.
 const HASH_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(super) struct Snapshots<'a> {
@@ -109,11 +110,13 @@ impl Snapshots<'_> {
             let status = Box::new(Status::aborted("it is not of the archived history"));
             return Err(BackupError::Rpc { what: "use the snapshot", status }.into());
         }
-        // Had the cluster been restored meanwhile, the timeline would end instead of catching up.
+        // If the cluster was restored during the download, the timeline ends here and the snapshot
+        // is dropped.
         timeline.caught_up().await;
         let round = self.metadata.after_snapshot(auth, v2_trimmed);
         drop(turn);
-        // A snapshot that no changes in the store reach would show as a gap.
+        // Upload the changes up to the snapshot first; otherwise the archive would appear to have a
+        // gap.
         self.wait_until_stored().await;
 
         let recipients = &agent.settings.recipients;
@@ -130,7 +133,7 @@ impl Snapshots<'_> {
         Ok((name, size))
     }
 
-    /// Returns when the first chunk arrived.
+    /// Returns the time at which the first chunk arrived.
     async fn download(&self, cluster: &Cluster, file: &ScratchFile) -> Result<Time, ArchiveError> {
         let (mut first, last) = (None, Mutex::new(Instant::now()));
         let progress = |bytes, all| {

@@ -16,7 +16,7 @@ use crate::proto::archive::Segment;
 use crate::proto::archive::record::Kind;
 use crate::proto::etcdserverpb::ResponseHeader;
 
-/// Size at which a segment is sealed before its time.
+/// A segment of this size is sealed without waiting for the flush interval.
 const SEGMENT_BYTES: usize = 4 << 20;
 /// How long a segment stays open while earlier ones wait for the store.
 const MAX_OPEN: Duration = Duration::from_secs(30);
@@ -37,15 +37,15 @@ struct Open {
     sealed: Instant,
     /// The last time taken from the system's clock, and when that was.
     clock: (Time, Instant),
-    /// Bytes of all segments of this run, before compression.
+    /// The total size of this run's segments, before compression.
     written: u64,
 }
 
-/// What the timeline is known to have.
+/// How far the timeline is known to be complete.
 #[derive(Clone, Copy)]
 pub(super) struct Progress {
     pub(super) revision: i64,
-    /// Every change that was acknowledged before this time.
+    /// The timeline has every change that was acknowledged before this time.
     pub(super) confirmed: Time,
 }
 
@@ -106,12 +106,14 @@ impl<'a> Timeline<'a> {
         Ok(())
     }
 
-    /// Whether a linearizable read through another connection, sent at `revision`, fits.
+    /// Whether a linearizable read through another connection, sent when the timeline was at
+    /// `revision`, is consistent with the timeline.
     pub(super) fn accepts(&self, header: &ResponseHeader, revision: i64) -> bool {
         self.open.lock().tail.check(header, revision).is_ok()
     }
 
-    /// What a new watch must deliver again. The open segment must have no revisions.
+    /// The archived revisions that a new watch must deliver again. The open segment must have no
+    /// revisions.
     pub(super) fn overlap(
         &self,
         header: &ResponseHeader,
@@ -180,7 +182,8 @@ impl<'a> Timeline<'a> {
         }
     }
 
-    /// Seals the open segment; an empty one only if it can vouch for the time up to now.
+    /// Seals the open segment. An empty one is sealed only if the agent is up to date, since it
+    /// states that nothing has changed until now.
     pub(super) fn flush_or_mark(&self) {
         if self.is_late() { self.flush() } else { self.seal_records(&mut self.open.lock()) }
     }
@@ -234,7 +237,8 @@ impl<'a> Timeline<'a> {
 }
 
 impl Open {
-    /// Never falls. After the system's clock was set back, it runs at half speed until they meet.
+    /// The current time, which never decreases. After the system clock is set back, this time runs
+    /// at half speed until the system clock has caught up.
     fn now(&mut self) -> Time {
         let (last, taken) = self.clock;
         let passed = i64::try_from(taken.elapsed().as_millis() / 2).unwrap_or(0);

@@ -17,9 +17,9 @@ use crate::archive::seal::seal;
 use crate::backup::spool::Spool;
 use crate::storage::scratch::ScratchFile;
 
-/// Bytes of segments that wait in memory; more go to the spool.
+/// The maximum bytes of queued segments in memory; further segments go to the spool.
 const MEMORY_BYTES: u64 = 8 << 20;
-/// Segments at which the queue is full whatever their size, which bounds its memory.
+/// The maximum number of queued segments of any size, which bounds the queue's memory.
 const MAX_SEGMENTS: usize = 50_000;
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
@@ -36,11 +36,11 @@ pub(super) struct Position {
 enum Payload {
     /// Encoded records.
     Plain(Bytes),
-    /// The same, compressed and encrypted.
+    /// Records that are encoded, compressed and possibly encrypted.
     Sealed(Bytes),
-    /// The oldest message of the spool is the sealed segment.
+    /// The sealed segment is in the spool, as its oldest message.
     Spooled,
-    /// Encoded records that are too large for memory, and what is still to be appended to them.
+    /// Encoded records that are too large for memory, and the header to append to them.
     File { file: ScratchFile, header: Vec<u8> },
 }
 
@@ -66,7 +66,7 @@ pub(super) struct Uploads<'a> {
     queue: Mutex<Queue>,
     spool: Spool,
     is_empty: watch::Sender<bool>,
-    /// What the store has.
+    /// The position up to which the timeline has been uploaded.
     pub(super) stored: watch::Sender<Option<Position>>,
 }
 
@@ -128,12 +128,13 @@ impl<'a> Uploads<'a> {
         self.queue.lock().is_full
     }
 
-    /// Waits until the store has everything.
+    /// Waits until every queued segment has been uploaded.
     pub(super) async fn drained(&self) {
         let _ = self.is_empty.subscribe().wait_for(|is_empty| *is_empty).await;
     }
 
-    /// Moves the time of what is queued or stored forward, because nothing has changed since.
+    /// Advances the time of the newest queued or uploaded position, when the cluster has not
+    /// changed since.
     pub(super) fn unchanged_until(&self, position: Position) {
         match self.queue.lock().segments.back_mut() {
             Some(last) => last.position = position,

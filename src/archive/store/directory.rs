@@ -1,5 +1,5 @@
-//! An archive in a directory. The library writes an object as `NAME#1`, syncs it and renames it;
-//! the modes of what it creates follow the umask.
+//! An archive in a directory. object_store writes an object as `NAME#1`, syncs it and renames it;
+//! the modes of its files follow the umask.
 
 use std::fs::{self, DirBuilder, File};
 use std::io;
@@ -16,7 +16,7 @@ use tokio::task::spawn_blocking;
 use super::Cause;
 use crate::archive::names::{FORMAT, HEARTBEAT, TimelineId};
 
-/// A half-written file that has not changed for this long has no writer any more.
+/// A half-written file counts as abandoned once it has not changed for this long.
 pub(super) const ABANDONED_AFTER: Duration = Duration::from_secs(600);
 
 #[derive(Clone)]
@@ -47,7 +47,7 @@ impl Directory {
         .await
     }
 
-    /// With `needs_format`, fails unless the archive is still there. The library would take an
+    /// With `needs_format`, fails unless the archive is still there. object_store would take an
     /// unmounted file system for an empty archive, and write onto the disk below it.
     pub(super) async fn client(&self, needs_format: bool) -> Result<Arc<dyn ObjectStore>, Cause> {
         self.blocking(move |root| {
@@ -70,7 +70,8 @@ impl Directory {
         self.blocking(move |root| {
             let Some(file) = unless_missing(File::open(root.join(staged)))? else { return Ok(()) };
             file.sync_data()?;
-            // Advice only: a backup should not push the member's tables out of the page cache.
+            // Keep the backup from pushing the member's tables out of the page cache. A failure is
+            // harmless.
             let _ = fadvise(&file, 0, None, Advice::DontNeed);
             Ok(())
         })
@@ -103,7 +104,7 @@ fn sweep(dir: &Path, is_selected: fn(&str) -> bool) -> io::Result<()> {
         let Some(name) = name.to_str().filter(|name| is_selected(name)) else { continue };
         if entry.file_type()?.is_dir() {
             unless_missing(sweep(&entry.path(), |_| true))?;
-            // Fails unless it is empty.
+            // This removes the directory only if it is empty.
             let _ = fs::remove_dir(entry.path());
         } else if staged_object(name).is_some()
             && let Some(found) = unless_missing(entry.metadata())?
@@ -115,13 +116,13 @@ fn sweep(dir: &Path, is_selected: fn(&str) -> bool) -> io::Result<()> {
     Ok(())
 }
 
-/// The object that a file with this name was to become, if it is a half-written one.
+/// If `name` is that of a half-written file, returns the name of the object that it was to become.
 fn staged_object(name: &str) -> Option<&str> {
     let (object, number) = name.split_once('#')?;
     number.parse::<u64>().is_ok().then_some(object)
 }
 
-/// Other agents rename and remove files at any time.
+/// Treats a missing file as `None`, because other agents rename and remove files at any time.
 fn unless_missing<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     match result {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),

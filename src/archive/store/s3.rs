@@ -11,7 +11,8 @@ use object_store::{BackoffConfig, Certificate, ClientOptions, ObjectStore, Retry
 
 use super::describe;
 
-/// The longest silence of the server. Sending a request's body counts as silence.
+/// The timeout for receiving data from the server. It also runs while a request's body is being
+/// sent.
 const READ_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The variables that name the server, by precedence.
@@ -95,7 +96,7 @@ fn configure(variables: &Variables<'_>) -> Result<AmazonS3Builder, String> {
         .with_disable_bulk_delete(endpoint.is_some());
     for (name, value) in variables {
         let Ok(key) = name.to_ascii_lowercase().parse() else { continue };
-        // The library panics on what it cannot put into a header or a URL.
+        // object_store panics on values that are invalid in a header or a URL.
         if value.contains(char::is_control) || name.ends_with("_REGION") && !is_name(value) {
             return Err(format!("{name} has a character that is not allowed there"));
         }
@@ -124,7 +125,7 @@ fn client_options(variables: &Variables<'_>, is_plain: bool) -> Result<ClientOpt
         .with_timeout_disabled()
         .with_read_timeout(READ_TIMEOUT)
         .with_allow_http(is_plain)
-        // The library fails on a system without CA certificates, even if it will need none.
+        // object_store fails on a system without CA certificates, even if it will need none.
         .with_no_system_certificates(is_plain && variables.contains_key("AWS_ACCESS_KEY_ID"));
     if let Some(path) = variables.get("AWS_CA_BUNDLE") {
         let invalid = |why: String| format!("AWS_CA_BUNDLE {path:?}: {why}");

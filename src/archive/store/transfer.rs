@@ -1,5 +1,5 @@
-//! Uploads and downloads of snapshots, a part at a time. A blocking thread seals or unseals one part
-//! while another is on its way.
+//! Uploads and downloads snapshots in parts. A blocking thread seals or unseals one part while
+//! another is being transferred.
 
 use std::io::{self, BufRead, Read, Write};
 use std::sync::Arc;
@@ -88,12 +88,13 @@ impl Store {
         });
         let fetched = self.fetch(name, sender, progress).await;
         let unsealed = unsealing.await.map_err(lost_thread)?;
-        // To the thread, a failed request is an object that is cut off.
+        // Prefer the download's error: the unsealing thread reports a failed request as a truncated
+        // object.
         fetched.and(unsealed)
     }
 
-    /// The library resumes a broken response only for a while after the request. This goes on for as
-    /// long as each attempt brings something.
+    /// Downloads an object, and resumes after an error for as long as each attempt receives data.
+    /// object_store itself resumes only for a limited time after the request.
     async fn fetch(
         &self,
         name: &str,
@@ -133,7 +134,7 @@ impl Store {
         if let Backend::Bucket(_) = self.backend {
             return Ok((size, found.into_stream()));
         }
-        // The library's stream of a file changes threads every 8 KiB.
+        // object_store's stream of a file switches threads every 8 KiB.
         let starts = futures::stream::iter((start..size).step_by(PART_BYTES as usize));
         let chunks = starts.then(move |start| {
             let (client, path) = (Arc::clone(&client), path.clone());
@@ -171,7 +172,7 @@ struct Unfinished(Option<Box<dyn MultipartUpload>>);
 impl Drop for Unfinished {
     fn drop(&mut self) {
         if let (Some(mut upload), Ok(runtime)) = (self.0.take(), Handle::try_current()) {
-            // Nobody waits for it, since the store may be what failed.
+            // The abort is not awaited, since the object store may be unreachable.
             runtime.spawn(async move { tokio::time::timeout(TIMEOUT, upload.abort()).await });
         }
     }
