@@ -18,7 +18,11 @@ use crate::types::go_formats::io_error;
 
 pub(super) static GROUP: Command = Command {
     arguments: Arguments::Subcommand,
-    ..command("encryption", "[command]", "Makes master keys, and shows what data is under")
+    ..command(
+        "encryption",
+        "[command]",
+        "Generates master keys, and shows which key encrypts a data directory",
+    )
 };
 
 pub(super) static KEYGEN: Command = Command {
