@@ -2,7 +2,7 @@
 //!
 //! Other programs may rely on [`config::load`], [`server::Embedded`] and [`server::ServerError`] for a node of their
 //! own, on [`client`] with [`config::Tls`], and on the messages in [`proto`]; `examples/` uses them. Everything else may
-//! change.
+//! change. The default feature `tools` builds `etcdctl` and `etcdutl`; none of these items needs it.
 //!
 //! The layers, from top to bottom. Imports only go down (`tests/layers` checks it):
 //!
@@ -30,6 +30,14 @@
     all(fuzzing, not(test)),
     expect(dead_code, reason = "the tests write the inputs that fuzzing begins with")
 )]
+#![cfg_attr(
+    not(feature = "tools"),
+    expect(
+        dead_code,
+        unused_imports,
+        reason = "the lower layers have functions for the tools; the default build finds unused code"
+    )
+)]
 
 // The modules that other programs may use.
 pub mod client;
@@ -44,7 +52,7 @@ pub mod certs;
 pub mod cli;
 #[doc(hidden)]
 pub mod failpoint;
-#[cfg(any(test, fuzzing))]
+#[cfg(all(any(test, fuzzing), feature = "tools"))]
 #[doc(hidden)]
 pub mod fuzzing;
 #[doc(hidden)]
@@ -61,10 +69,8 @@ pub mod transport;
 pub mod types;
 
 mod api;
-mod archive;
 mod args;
 mod audit;
-mod backup;
 mod bootstrap;
 mod consensus;
 mod export;
@@ -72,10 +78,18 @@ mod files;
 mod issuer;
 mod lessor;
 mod maintenance;
-mod migration;
 mod open_file_limit;
 mod proxy;
 mod systemd;
 mod tokens;
-mod undo;
 mod watch;
+
+// Only `etcdctl` and `etcdutl` use these modules.
+#[cfg(feature = "tools")]
+mod archive;
+#[cfg(feature = "tools")]
+mod backup;
+#[cfg(feature = "tools")]
+mod migration;
+#[cfg(feature = "tools")]
+mod undo;

@@ -3,9 +3,12 @@
 pub mod cert;
 mod command;
 pub mod config;
+#[cfg(feature = "tools")]
 pub mod ctl;
 pub mod grpc_proxy;
 mod srv_endpoints;
 pub mod tcp_gateway;
+#[cfg(feature = "tools")]
 mod usage_flags;
+#[cfg(feature = "tools")]
 pub mod utl;

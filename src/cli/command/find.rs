@@ -89,6 +89,7 @@ pub(in crate::cli) fn unknown(tool: &Tool, word: &str) -> String {
     text
 }
 
+#[cfg(feature = "tools")]
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -45,6 +45,7 @@ pub(in crate::cli) fn usage(command: &Command) -> String {
     sections.join("\n")
 }
 
+#[cfg(feature = "tools")]
 #[cfg(test)]
 mod tests {
     use super::*;
