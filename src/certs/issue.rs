@@ -6,11 +6,11 @@ use rcgen::{
     CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, KeyUsagePurpose,
     PublicKeyData, SerialNumber,
 };
-use sha1::{Digest, Sha1};
 use time::OffsetDateTime;
 
 use super::CertError;
 use super::key::Secret;
+use crate::types::hash::sha1;
 
 /// Certificates are backdated by this much, so that machines with a slow clock accept them.
 pub(super) const BACKDATED: Duration = Duration::from_secs(3600);
@@ -118,7 +118,7 @@ pub(super) fn set_validity(
 /// key may be certified more than once.
 pub(super) fn serial(key: &impl PublicKeyData, validity: Validity) -> SerialNumber {
     let moment = validity.from.as_nanos().to_be_bytes();
-    let digest = Sha1::new().chain_update(key.der_bytes()).chain_update(moment).finalize();
+    let digest = sha1(&[key.der_bytes(), &moment].concat());
     let mut bytes: Vec<u8> = digest.into_iter().take(16).collect();
     if let Some(first) = bytes.first_mut() {
         // Clear the sign bit and set the next one, so that the serial is positive and always 16

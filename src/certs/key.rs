@@ -6,11 +6,11 @@ use std::path::Path;
 use rcgen::{KeyPair, PublicKeyData, SignatureAlgorithm, SigningKey};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer};
-use sha1::{Digest, Sha1};
 use zeroize::Zeroize;
 
 use super::CertError;
 use super::store::read;
+use crate::types::hash::sha1;
 use crate::types::hex::hex;
 use crate::types::keys;
 
@@ -96,7 +96,7 @@ impl Key {
     /// Eight hex digits of the key's hash, to make CA names unique. With equal names, a wrong CA
     /// would be reported as a bad signature.
     pub(super) fn mark(&self) -> String {
-        Sha1::digest(self.public()).first_chunk::<4>().map(|start| hex(start)).unwrap_or_default()
+        sha1(self.public()).first_chunk::<4>().map(|start| hex(start)).unwrap_or_default()
     }
 
     /// Signs `message` with the algorithm that this key uses for certificates.

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use sha1::{Digest, Sha1};
+use super::hash::sha1;
 
 /// Identifies a member for ever; a removed id never comes back. Text form is unpadded lower-case hex.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -50,15 +50,8 @@ impl MemberId {
     pub fn derive(peer_urls: &[String], token: &str, added_at: Option<i64>) -> Self {
         let mut urls: Vec<&str> = peer_urls.iter().map(String::as_str).collect();
         urls.sort_unstable();
-        let mut hash = Sha1::new();
-        for url in urls {
-            hash.update(url);
-        }
-        hash.update(token);
-        if let Some(seconds) = added_at {
-            hash.update(seconds.to_string());
-        }
-        Self(first_word(hash))
+        let added_at = added_at.map(|seconds| seconds.to_string()).unwrap_or_default();
+        Self(hash_prefix(format!("{}{token}{added_at}", urls.concat()).as_bytes()))
     }
 }
 
@@ -67,16 +60,14 @@ impl ClusterId {
     pub fn derive(members: &[MemberId]) -> Self {
         let mut sorted = members.to_vec();
         sorted.sort_unstable();
-        let mut hash = Sha1::new();
-        for member in sorted {
-            hash.update(member.0.to_be_bytes());
-        }
-        Self(first_word(hash))
+        let bytes: Vec<u8> = sorted.iter().flat_map(|member| member.0.to_be_bytes()).collect();
+        Self(hash_prefix(&bytes))
     }
 }
 
-fn first_word(hash: Sha1) -> u64 {
-    hash.finalize().iter().take(8).fold(0, |word, byte| (word << 8) | u64::from(*byte))
+/// The first eight bytes of the SHA-1 hash, as a big-endian number.
+fn hash_prefix(bytes: &[u8]) -> u64 {
+    sha1(bytes).iter().take(8).fold(0, |word, byte| (word << 8) | u64::from(*byte))
 }
 
 /// Hands out request ids: 16 bits of the member id, 40 bits of start time, a counter that starts at

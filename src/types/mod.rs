@@ -7,6 +7,7 @@ pub mod der;
 #[cfg(any(test, fuzzing))]
 pub(crate) mod fuzz;
 pub(crate) mod go_formats;
+pub mod hash;
 pub mod hex;
 pub mod hosts;
 pub mod identity;

@@ -17,6 +17,7 @@ const LIBRARIES: [(&str, &[&str]); 3] = [
         &[
             "storage/encryption/cipher.rs",
             "transport/tls/provider.rs",
+            "types/hash.rs",
             "types/keys.rs",
             "types/signatures",
         ],

@@ -16,7 +16,6 @@ use axum::http::{HeaderMap, HeaderName, HeaderValue, Method as Verb, StatusCode}
 use axum::response::Response;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use sha1::{Digest, Sha1};
 use tonic::Status;
 
 use super::schema::Method;
@@ -25,6 +24,7 @@ use crate::api::errors;
 use crate::api::grpc::Via;
 use crate::api::http::respond;
 use crate::transport::{Departure, Memory, Takeover};
+use crate::types::hash::sha1;
 use session::{IDLE_TIMEOUT, Session};
 
 /// The GUID that is appended to the client's key (RFC 6455, section 1.3).
@@ -116,7 +116,7 @@ fn key(request: &Request) -> Result<String, Status> {
 
 /// Computes `Sec-WebSocket-Accept`.
 fn accepted(key: &str) -> String {
-    STANDARD.encode(Sha1::digest([key, SUFFIX].concat()))
+    STANDARD.encode(sha1([key, SUFFIX].concat().as_bytes()))
 }
 
 /// The auth token from the cookie or the subprotocol.
