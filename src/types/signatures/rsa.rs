@@ -1,11 +1,18 @@
-//! RSA verification (RFC 8017) for keys that are smaller or larger than aws-lc-rs accepts. The
-//! crate `rsa` would do this, but has an open advisory about private keys (RUSTSEC-2023-0071).
+//! RSA verification (RFC 8017) for keys that are smaller or larger than rustls accepts.
+//!
+//! aws-lc-rs verifies small keys with PKCS #1 v1.5 and SHA-256 or SHA-512. The rest is done here: the
+//! crate `rsa` would do it, but has an open advisory about private keys (RUSTSEC-2023-0071).
 //!
 //! The padding is never parsed: the expected encoding is built and compared as a whole.
 
 use std::ops::RangeInclusive;
 
 use aws_lc_rs::digest::{SHA256, SHA384, SHA512, digest};
+use aws_lc_rs::signature::{
+    RSA_PKCS1_1024_8192_SHA256_FOR_LEGACY_USE_ONLY as SMALL_SHA256,
+    RSA_PKCS1_1024_8192_SHA512_FOR_LEGACY_USE_ONLY as SMALL_SHA512, RsaParameters,
+    UnparsedPublicKey,
+};
 use num_bigint::BigUint;
 use rustls::pki_types::{AlgorithmIdentifier, alg_id};
 
@@ -14,16 +21,20 @@ use crate::types::der;
 
 /// The accepted modulus sizes: Go refuses smaller keys, and OpenSSL generates no larger ones.
 const BITS: RangeInclusive<u64> = 1024..=16384;
-/// The RSA modulus sizes, in bits, that aws-lc-rs verifies itself.
+/// The RSA modulus sizes, in bits, that the algorithms of rustls verify.
 const PROVIDER_BITS: RangeInclusive<u64> = 2048..=8192;
 /// Public exponents that Go accepts, if they are odd.
 const EXPONENTS: RangeInclusive<u32> = 3..=(1 << 31) - 1;
 const INTEGER: u8 = 0x02;
 
 pub(super) static ALGORITHMS: [Algorithm; 6] = [
-    &fallback(alg_id::RSA_PKCS1_SHA256, |key, data, sig| pkcs1(&SHA256, 1, key, data, sig)),
+    &fallback(alg_id::RSA_PKCS1_SHA256, |key, data, sig| {
+        small_or_pkcs1(&SMALL_SHA256, &SHA256, 1, key, data, sig)
+    }),
     &fallback(alg_id::RSA_PKCS1_SHA384, |key, data, sig| pkcs1(&SHA384, 2, key, data, sig)),
-    &fallback(alg_id::RSA_PKCS1_SHA512, |key, data, sig| pkcs1(&SHA512, 3, key, data, sig)),
+    &fallback(alg_id::RSA_PKCS1_SHA512, |key, data, sig| {
+        small_or_pkcs1(&SMALL_SHA512, &SHA512, 3, key, data, sig)
+    }),
     &fallback(alg_id::RSA_PSS_SHA256, |key, data, sig| pss(&SHA256, key, data, sig)),
     &fallback(alg_id::RSA_PSS_SHA384, |key, data, sig| pss(&SHA384, key, data, sig)),
     &fallback(alg_id::RSA_PSS_SHA512, |key, data, sig| pss(&SHA512, key, data, sig)),
@@ -33,8 +44,8 @@ const fn fallback(signature: AlgorithmIdentifier, verify: Verify) -> Fallback {
     Fallback { key: alg_id::RSA_ENCRYPTION, signature, verify }
 }
 
-/// RSAVP1 (RFC 8017, section 5.2.2); also returns the size of the modulus in bits.
-fn open(key: &[u8], signature: &[u8]) -> Option<(BigUint, usize)> {
+/// The modulus and exponent of a key that Go accepts and rustls does not.
+fn parse(key: &[u8]) -> Option<(BigUint, BigUint)> {
     let (der::SEQUENCE, numbers, []) = der::read(key)? else { return None };
     let (INTEGER, modulus, rest) = der::read(numbers)? else { return None };
     let (INTEGER, exponent, []) = der::read(rest)? else { return None };
@@ -43,9 +54,32 @@ fn open(key: &[u8], signature: &[u8]) -> Option<(BigUint, usize)> {
     let is_key = modulus.bit(0)
         && exponent.bit(0)
         && u32::try_from(&exponent).is_ok_and(|exponent| EXPONENTS.contains(&exponent));
+    (is_ours && is_key).then_some((modulus, exponent))
+}
+
+/// RSAVP1 (RFC 8017, section 5.2.2); also returns the size of the modulus in bits.
+fn open(key: &[u8], signature: &[u8]) -> Option<(BigUint, usize)> {
+    let (modulus, exponent) = parse(key)?;
     let (bits, number) = (usize::try_from(modulus.bits()).ok()?, BigUint::from_bytes_be(signature));
     let fits = signature.len() == bits.div_ceil(8) && number < modulus;
-    (is_ours && is_key && fits).then(|| (number.modpow(&exponent, &modulus), bits))
+    fits.then(|| (number.modpow(&exponent, &modulus), bits))
+}
+
+/// Verifies with the algorithm `small` of aws-lc-rs if the key is small, and with [`pkcs1`] if it is
+/// large.
+fn small_or_pkcs1(
+    small: &'static RsaParameters,
+    hash: Hash,
+    arc: u8,
+    key: &[u8],
+    message: &[u8],
+    signature: &[u8],
+) -> Option<()> {
+    let (modulus, _) = parse(key)?;
+    if modulus.bits() < *PROVIDER_BITS.start() {
+        return UnparsedPublicKey::new(small, key).verify(message, signature).ok();
+    }
+    pkcs1(hash, arc, key, message, signature)
 }
 
 /// RSASSA-PKCS1-v1_5 (RFC 8017, section 8.2.2). `arc` is the last number of the hash's OID.
