@@ -1,4 +1,4 @@
-//! Times and ages as people type and read them.
+//! Times as people type and read them.
 
 use std::time::Duration;
 
@@ -7,22 +7,9 @@ use jiff::civil::{self, DateTime};
 use jiff::tz::{AmbiguousOffset, Offset, TimeZone};
 
 use super::names::Time;
+use crate::types::duration::{self, split_while};
 
 const EXAMPLES: &str = "write it as '2026-12-26 14:05', 2026-12-26T14:05:00Z, 14:05 or '10m ago'";
-
-/// The names of each unit, and its milliseconds. Months are left out: their length varies, and `1M`
-/// is too close to `1m`.
-const UNITS: [(&[&str], u64); 7] = [
-    (&["ms"], 1),
-    (&["s", "sec", "secs", "second", "seconds"], 1000),
-    (&["m", "min", "mins", "minute", "minutes"], 60_000),
-    (&["h", "hr", "hrs", "hour", "hours"], 3_600_000),
-    (&["d", "day", "days"], DAY),
-    (&["w", "week", "weeks"], 7 * DAY),
-    (&["y", "year", "years"], 365 * DAY),
-];
-const DAY: u64 = 86_400_000;
-const MAX_AGE: u64 = 1000 * 365 * DAY;
 
 /// Parses RFC 3339, a local date with or without a time, a time of day (its most recent
 /// occurrence), `yesterday 14:05`, `@UNIX_SECONDS` or `AGE ago`.
@@ -36,29 +23,9 @@ pub fn display(time: Time) -> String {
     display_in(time, &local_zone().unwrap_or(TimeZone::UTC))
 }
 
-/// Parses `7d`, `1h30m`, `1.5h` or `2 days`. A day is 24 hours.
-pub fn parse_age(text: &str) -> Result<Duration, String> {
-    age(text.trim()).map(Duration::from_millis).ok_or_else(|| {
-        format!("{text:?} is not a length of time: write it as 90s, 10m, 1h30m, 7d or '2 weeks'")
-    })
-}
-
-fn age(text: &str) -> Option<u64> {
-    let (mut rest, mut sum) = (text, 0.0);
-    while !rest.is_empty() && text != "0" {
-        let (number, after) = split_while(rest, |c| c.is_ascii_digit() || c == '.');
-        let (unit, after) = split_while(after, |c| c.is_ascii_alphabetic());
-        let (_, millis) = UNITS.iter().find(|(names, _)| names.contains(&unit))?;
-        sum += number.parse::<f64>().ok()? * *millis as f64;
-        rest = after;
-    }
-    (!text.is_empty() && sum <= MAX_AGE as f64).then(|| sum.round() as u64)
-}
-
-/// The longest start of `text` whose characters match, and the rest without leading spaces.
-fn split_while(text: &str, matches: fn(char) -> bool) -> (&str, &str) {
-    let (start, rest) = text.split_at(text.find(|c| !matches(c)).unwrap_or(text.len()));
-    (start, rest.trim_start())
+/// A length of time, rounded to milliseconds.
+fn millis(length: Duration) -> Option<i64> {
+    (length + Duration::from_micros(500)).as_millis().try_into().ok()
 }
 
 /// As in the C library, a system without a time zone is in UTC. A misspelt `TZ` is an error, though.
@@ -83,12 +50,13 @@ fn parse_in(text: &str, now: Time, local: &Result<TimeZone, String>) -> Result<T
     let invalid = || format!("{text:?} is not a time: {EXAMPLES}");
     let trimmed = text.trim();
     if let Some(age) = trimmed.strip_suffix("ago") {
-        let millis = i64::try_from(parse_age(age.trim())?.as_millis()).map_err(|_| invalid())?;
-        return Ok(Time(now.0.saturating_sub(millis)));
+        let age = millis(duration::parse(age.trim())?).ok_or_else(invalid)?;
+        return Ok(Time(now.0.saturating_sub(age)));
     }
     if let Some(seconds) = trimmed.strip_prefix('@') {
-        let millis = age(&format!("{seconds}s")).filter(|_| seconds.parse::<f64>().is_ok());
-        return millis.and_then(|millis| millis.try_into().ok()).map(Time).ok_or_else(invalid);
+        let length = duration::parse(&format!("{seconds}s")).ok();
+        let length = length.filter(|_| seconds.parse::<f64>().is_ok());
+        return length.and_then(millis).map(Time).ok_or_else(invalid);
     }
     let (day, clock, offset) = split(trimmed).ok_or_else(invalid)?;
     let clock_time = || clock.parse::<civil::Time>().ok().filter(|_| clock.contains(':'));
@@ -228,16 +196,5 @@ mod tests {
         assert_eq!(parse("14:05"), Err("unknown".to_owned()));
         assert_eq!(parse("2026-12-26T14:05:00.007Z"), Ok(NOW));
         assert_eq!(parse("0s ago"), Ok(NOW));
-    }
-
-    #[test]
-    fn ages_need_units() {
-        for (text, seconds) in [("0", 0), ("7d", 604_800), ("1.5h", 5400), ("1 hour 1 min", 3660)] {
-            assert_eq!(parse_age(text), Ok(Duration::from_secs(seconds)), "{text}");
-        }
-        for text in ["", "7", "d", "1M", "1 month", "-1d", "1h30", "1..5h", "99999999999999999999d"]
-        {
-            assert!(parse_age(text).is_err(), "{text}");
-        }
     }
 }

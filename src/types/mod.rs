@@ -4,6 +4,7 @@ pub mod byte_size;
 pub mod certificate;
 pub mod clock;
 pub mod der;
+pub(crate) mod duration;
 #[cfg(any(test, fuzzing))]
 pub(crate) mod fuzz;
 pub(crate) mod go_formats;

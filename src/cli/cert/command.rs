@@ -9,7 +9,7 @@ use super::report::{CommandError, Report};
 use crate::args::{
     Dialect, Flag, HELP, Kind, Spec, SyntaxErrorKind, Token, Tokenizer, Values, flags,
 };
-use crate::types::go_formats;
+use crate::types::{duration, go_formats};
 
 flags! { pub(super) COMMON;
     PKI_DIR: String = "pki-dir", "Directory of certificates and keys; /etc/etcd/pki if not given.",
@@ -143,19 +143,10 @@ impl Args {
     }
 }
 
-/// Parses a validity period between a minute and 100 years: days (`90d`), years of 365 days
-/// (`10y`), or a Go duration (`12h`).
+/// Parses a validity period, which is a length of time between a minute and 100 years.
 pub(super) fn parse_ttl(text: &str) -> Result<Duration, String> {
     const DAY: u64 = 86_400;
-    let days = |count: &str, each: u64| {
-        let count = count.parse::<u64>().ok().and_then(|count| count.checked_mul(each * DAY));
-        count.map(Duration::from_secs).ok_or_else(|| format!("{text:?} is no time to live"))
-    };
-    let life = match text.char_indices().last() {
-        Some((end, 'd')) => days(text.get(..end).unwrap_or_default(), 1),
-        Some((end, 'y')) => days(text.get(..end).unwrap_or_default(), 365),
-        _ => go_formats::parse_duration(text),
-    }?;
+    let life = duration::parse(text)?;
     if life < Duration::from_secs(60) || life > Duration::from_secs(100 * 365 * DAY) {
         return Err(format!("{text:?} is not between one minute and a hundred years"));
     }
@@ -195,6 +186,8 @@ mod tests {
             assert!(parse_ttl(bad).is_err(), "{bad}");
         }
         assert_eq!(parse_ttl("12h"), Ok(Duration::from_secs(43_200)));
+        assert_eq!(parse_ttl("1d12h"), Ok(Duration::from_secs(129_600)));
+        assert_eq!(parse_ttl("2w"), parse_ttl("14d"));
     }
 
     #[test]

@@ -125,7 +125,7 @@ fn split_while(text: &str, keep: impl Fn(char) -> bool) -> (&str, &str) {
 }
 
 /// Converts `whole.fraction` units of `scale` nanoseconds each to nanoseconds, rounding down.
-fn scaled(whole: &str, fraction: &str, scale: i128) -> Option<i128> {
+pub(in crate::types) fn scaled(whole: &str, fraction: &str, scale: i128) -> Option<i128> {
     let mut total = if whole.is_empty() { 0 } else { whole.parse::<i128>().ok()? };
     total = total.checked_mul(scale)?;
     let mut unit = scale;

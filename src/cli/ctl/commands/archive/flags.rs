@@ -17,6 +17,7 @@ pub(in crate::cli::ctl) use crate::cli::utl::encryption::{
     ENCRYPT_TO, IDENTITY, identities, recipients,
 };
 use crate::cli::utl::offline::backup_failure;
+use crate::types::duration;
 
 pub(in crate::cli::ctl) const ARCHIVE: Flag<String> =
     Flag::new("archive", "the archive: a directory, or s3://BUCKET/PREFIX");
@@ -68,7 +69,7 @@ pub(in crate::cli::ctl) fn target(values: &Values) -> Result<Target, Failure> {
 }
 
 pub(in crate::cli::ctl) fn retention(values: &Values) -> Result<Retention, Failure> {
-    let age = moment::parse_age(values.text(&KEEP_FOR))
+    let age = duration::parse(values.text(&KEEP_FOR))
         .map_err(|why| Failure::bad_args(format!("--keep-for: {why}")))?;
     match values.get(&KEEP_SNAPSHOTS) {
         0 => Err(Failure::bad_args("--keep-snapshots must be at least 1")),
