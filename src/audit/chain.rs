@@ -5,8 +5,8 @@ use std::io::{self, BufRead, Read};
 use std::time::Duration;
 
 use super::json;
-use crate::transport::{Sha256, sha256};
 use crate::types::clock::rfc3339;
+use crate::types::hash::{Sha256, sha256};
 
 /// No line is longer, so each fits into a datagram.
 pub(super) const MAX_LINE_BYTES: usize = 64 << 10;

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use super::AuditError;
 use super::entry::{Entry, Kind};
 use crate::config::yaml::{self, Content, Node, YamlError};
-use crate::transport::sha256;
+use crate::types::hash::sha256;
 use crate::types::hex::hex;
 use crate::types::range::KeyRange;
 

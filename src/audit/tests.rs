@@ -79,7 +79,7 @@ fn a_line_has_the_documented_form() {
          \"keys\":[{{\"op\":\"put\",\"key\":\"a\"}}],\"result\":\"OK\",\"prev\":\"{}\"",
         "0".repeat(64)
     );
-    let hash = hex(&crate::transport::sha256(hashed.as_bytes()));
+    let hash = hex(&crate::types::hash::sha256(hashed.as_bytes()));
     assert_eq!(line, format!("{hashed},\"hash\":\"{hash}\"}}\n"));
 }
 

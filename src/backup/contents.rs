@@ -18,7 +18,7 @@ use crate::proto::load::Limit;
 use crate::state::lease::Lease;
 use crate::storage::bbolt::read::{Bolt, Pairs};
 use crate::storage::read_at::ReadAt;
-use crate::transport::Sha256;
+use crate::types::hash::Sha256;
 use crate::types::ids::MemberId;
 use crate::types::revision::Revision;
 

@@ -15,7 +15,7 @@ use tonic::Status;
 use super::encryption::Recipients;
 use crate::proto::etcdserverpb::SnapshotResponse;
 use crate::storage::scratch::ScratchFile;
-use crate::transport::Sha256;
+use crate::types::hash::Sha256;
 
 /// A bbolt file's length is a multiple of this, so any remainder is the appended checksum.
 const PAGE: u64 = 512;
@@ -217,7 +217,7 @@ impl TrailingHash {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::transport::sha256;
+    use crate::types::hash::sha256;
 
     #[tokio::test]
     async fn a_download_over_several_syncs_is_whole() {

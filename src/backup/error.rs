@@ -10,7 +10,7 @@ use crate::consensus::ConsensusError;
 use crate::state::{ApplyError, ReadError, StateError};
 use crate::storage::StorageError;
 use crate::storage::bbolt::read::BoltError;
-use crate::transport::Sha256;
+use crate::types::hash::Sha256;
 
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {

@@ -10,7 +10,7 @@ use self::schema::Sink;
 use crate::state::{CompactionGuard, Contents, StateError};
 use crate::storage::bbolt::page::PAGE_BYTES;
 use crate::storage::bbolt::write::{Writer, max_pages};
-use crate::transport::Sha256;
+use crate::types::hash::Sha256;
 use crate::types::revision::TOMBSTONE_BYTES;
 
 /// The gRPC metadata by which a client requests a snapshot without the bucket `key`, to read users

@@ -16,7 +16,8 @@ use crate::proto::enrol::issuer_client::IssuerClient;
 use crate::proto::enrol::{
     Credential, EnrolRequest, FollowRequest, RegisterRequest, RenewRequest, Trust,
 };
-use crate::transport::{TlsError, dial, pinned, sha256};
+use crate::transport::{TlsError, dial, pinned};
+use crate::types::hash::sha256;
 use crate::types::url::Url;
 
 /// Timeout for connecting, and for each call.

@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::certs::{CertError, New, Pki, read, write_all};
-use crate::transport::sha256;
+use crate::types::hash::sha256;
 use crate::types::hex::hex;
 
 /// How long the record of an expired token stays visible in `etcd cert token list`.

@@ -12,8 +12,9 @@ use crate::proto::enrol::{
     Credential, EnrolAnswer, EnrolRequest, FollowAnswer, FollowRequest, RenewAnswer, RenewRequest,
     Trust,
 };
-use crate::transport::{sha256, signed_by};
+use crate::transport::signed_by;
 use crate::types::clock::unix_time;
+use crate::types::hash::sha256;
 use crate::types::hex::hex;
 
 /// Maximum SANs in an issued certificate.

@@ -7,7 +7,7 @@ use zeroize::Zeroizing;
 
 use super::records::Role;
 use crate::proto::enrol as proto;
-use crate::transport::sha256;
+use crate::types::hash::sha256;
 use crate::types::url::Url;
 
 /// The start of every join token, which marks the format and its version.

@@ -73,7 +73,7 @@ impl IssuerAddress {
     /// A copy of the issuer's address with the version and the root CA pin of this trust bundle.
     pub fn pinned_to(&self, trust: &Trust) -> Result<Self, CertError> {
         let roots = CertificateInfo::from_pem("the root", &trust.root)?;
-        let root = roots.first().map(|info| crate::transport::sha256(&info.spki));
+        let root = roots.first().map(|info| crate::types::hash::sha256(&info.spki));
         let root = root.unwrap_or_else(|| self.root.clone());
         Ok(Self { issuers: self.issuers.clone(), root, generation: trust.generation })
     }

@@ -54,6 +54,6 @@ pub use tls::pinned::{Pin, pinned};
 pub use tls::probe::{
     ChainError, HandshakeFailure, ProbeResult, VerifyFailure, probe, speaks_plaintext, verify_chain,
 };
-pub use tls::provider::{Sha256, random, sha256};
+pub use tls::provider::random;
 
 type BoxError = Box<dyn std::error::Error + Send + Sync>;

@@ -14,7 +14,7 @@ use crate::proto::archive::{self, Record, Segment};
 use crate::proto::etcdserverpb::WatchResponse;
 use crate::proto::mvccpb::Event;
 use crate::storage::scratch::ScratchFile;
-use crate::transport::sha256;
+use crate::types::hash::sha256;
 
 /// Size from which encoded records move from memory to a scratch file.
 const MAX_MEMORY_BYTES: usize = 8 << 20;

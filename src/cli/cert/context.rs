@@ -11,7 +11,7 @@ use crate::args::Flag;
 use crate::certs::{
     CertError, CertificateInfo, Layout, Lifetimes, Owner, Purpose, make_dir as make_cert_dir, read,
 };
-use crate::transport::sha256;
+use crate::types::hash::sha256;
 use crate::types::url::Url;
 
 /// The certificate directory of the packaged service.

@@ -12,6 +12,7 @@ use super::provider;
 use super::verify::{NoVerification, delegate_signature_checks};
 use crate::config::TlsLimits;
 use crate::transport::error::TlsError;
+use crate::types::hash::sha256;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Pin {
@@ -56,7 +57,7 @@ struct Pinned {
 impl Pinned {
     fn is_root(&self, certificate: &CertificateDer<'_>) -> bool {
         let parsed = ParsedCertificate::try_from(certificate);
-        parsed.is_ok_and(|parsed| provider::sha256(&parsed.subject_public_key_info()) == self.root)
+        parsed.is_ok_and(|parsed| sha256(&parsed.subject_public_key_info()) == self.root)
     }
 }
 

@@ -1,9 +1,7 @@
-//! The rustls crypto provider (aws-lc-rs), restricted by the TLS settings, and its SHA-256 and
-//! random numbers.
+//! The rustls crypto provider (aws-lc-rs), restricted by the TLS settings, and its random numbers.
 
 use std::sync::{Arc, LazyLock};
 
-use ::aws_lc_rs::digest::{Context, SHA256};
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
 use rustls::pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer};
 use rustls::sign::SigningKey;
@@ -93,42 +91,6 @@ pub(crate) fn require_fips<C>(config: C, is_fips: fn(&C) -> bool) -> Result<C, T
         ));
     }
     Ok(config)
-}
-
-pub fn sha256(bytes: &[u8]) -> Vec<u8> {
-    let mut sum = Sha256::new();
-    sum.update(bytes);
-    sum.finish()
-}
-
-pub struct Sha256(Context);
-
-impl Sha256 {
-    pub const BYTES: usize = 32;
-
-    pub fn new() -> Self {
-        Self(Context::new(&SHA256))
-    }
-
-    pub fn update(&mut self, chunk: &[u8]) {
-        self.0.update(chunk);
-    }
-
-    pub fn finish(self) -> Vec<u8> {
-        self.0.finish().as_ref().to_vec()
-    }
-}
-
-impl Default for Sha256 {
-    fn default() -> Self {
-        Self::new()
-    }
-}
-
-impl std::fmt::Debug for Sha256 {
-    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        out.write_str("Sha256")
-    }
 }
 
 /// Cryptographically secure random bytes.

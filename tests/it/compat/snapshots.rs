@@ -15,7 +15,7 @@ use etcd::proto::etcdserverpb::{
     RangeRequest, RequestOp, SnapshotRequest, SnapshotResponse, TxnRequest, request_op,
 };
 use etcd::storage::engine::{self, Engine, Space};
-use etcd::transport::sha256;
+use etcd::types::hash::sha256;
 use etcd::types::version::Level;
 use prost::Message;
 use tonic::{Code, Streaming};

@@ -4,7 +4,8 @@ use std::path::Path;
 use std::process::Command;
 
 use etcd::certs::CertificateInfo;
-use etcd::transport::{Pin, pinned, sha256};
+use etcd::transport::{Pin, pinned};
+use etcd::types::hash::sha256;
 use rustls::crypto::aws_lc_rs::{default_provider, kx_group};
 use rustls::crypto::{CryptoProvider, SupportedKxGroup};
 use rustls::pki_types::pem::PemObject;

@@ -17,7 +17,7 @@ use crate::cli::cert::server_config::{self, Settings};
 use crate::issuer::{
     CertificateRequest, EnrolClient, Enrolled, IssuerAddress, IssuerError, Role, Token,
 };
-use crate::transport::sha256;
+use crate::types::hash::sha256;
 use crate::types::url::Url;
 
 flags! { FLAGS + [SAN];

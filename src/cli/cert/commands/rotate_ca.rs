@@ -12,8 +12,8 @@ use crate::cli::cert::command::{Args, Command, ENDPOINTS};
 use crate::cli::cert::context::{self, Context, dir_flag, root_key_advice, timestamp};
 use crate::cli::cert::report::{CommandError, Report};
 use crate::issuer::{Cluster, IssuerAddress, Reports, ensure_own, is_from_other_ca};
-use crate::transport::sha256;
 use crate::types::clock::unix_time;
+use crate::types::hash::sha256;
 use crate::types::hex::hex;
 
 flags! { FLAGS + [ENDPOINTS];

@@ -11,8 +11,9 @@ use crate::cli::cert::command::{Args, Command};
 use crate::cli::cert::context::{self, Context, dir_flag, short_duration, timestamp};
 use crate::cli::cert::report::{CommandError, Report};
 use crate::issuer::{PORT, Record, Role, Token, Tokens};
-use crate::transport::{TlsError, random, sha256};
+use crate::transport::{TlsError, random};
 use crate::types::go_formats;
+use crate::types::hash::sha256;
 use crate::types::hex::hex;
 
 flags! { FLAGS;

@@ -10,7 +10,7 @@ use crate::audit::{Report, Verifier, files_of, open_log};
 use crate::cli::command::failure::{Exit, Failure};
 use crate::cli::command::output::show;
 use crate::cli::command::{Arguments, Command};
-use crate::transport::Sha256;
+use crate::types::hash::Sha256;
 use crate::types::hex::{hex, unhex};
 
 flags! { FLAGS;
