@@ -20,7 +20,7 @@
 //! | 5 | `watch` events for watchers; `client` gRPC client |
 //! | 4 | `state` the replicated state machine; `audit` the audit log |
 //! | 3 | `transport` sockets and TLS; `storage` log and state database; `certs` certificates; `tokens` passwords and tokens |
-//! | 2 | `config`, `tasks`, `systemd`, `telemetry`, `files` change detection, `open_file_limit`, `failpoint` where tests let a process die |
+//! | 2 | `config`, `tasks`, `systemd`, `telemetry`, `files` atomic replacement and change detection, `open_file_limit`, `failpoint` where tests let a process die |
 //! | 1 | `args` the command-line parser |
 //! | 0 | `types`, `proto` |
 //!

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use super::chain::{self, MAX_LINE_BYTES, Tail};
 use super::verify::open_log;
 use super::writer::Output;
+use crate::files;
 use crate::telemetry::logging::{Rotating, Rotation, backups_of};
 
 /// How much of a file's end is searched first for its last intact line.
@@ -142,8 +143,7 @@ impl Output for LogFile {
         }
         self.file.file().sync_data()?;
         if self.is_new {
-            let dir = self.path.parent().filter(|dir| !dir.as_os_str().is_empty());
-            File::open(dir.unwrap_or(Path::new(".")))?.sync_all()?;
+            files::sync_dir(files::parent(&self.path))?;
             self.is_new = false;
         }
         Ok(())

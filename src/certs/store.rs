@@ -1,16 +1,15 @@
 //! Reads and atomically writes PEM files; private keys get mode 0600.
 
-use std::fmt;
-use std::fs::{self, File, OpenOptions, Permissions};
-use std::io::{self, Write};
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::{fmt, fs, io};
 
 use x509_parser::pem::Pem;
 use zeroize::Zeroizing;
 
 use super::CertError;
 use super::key::Secret;
+use crate::files::{Access, Replacement, replace};
 
 const PUBLIC: u32 = 0o644;
 const PRIVATE: u32 = 0o600;
@@ -66,43 +65,18 @@ impl New {
         &self.path
     }
 
-    fn to_error(&self, source: io::Error) -> CertError {
-        CertError::Write { path: self.path.clone(), source }
-    }
-
-    fn temporary_path(&self) -> PathBuf {
+    fn replacement(&self) -> Replacement<'_> {
         let mut name = self.path.file_name().unwrap_or_default().to_owned();
         name.push(".tmp");
-        self.path.with_file_name(name)
-    }
-
-    /// Writes and syncs the contents to a temporary file beside the target.
-    fn prepare(&self) -> io::Result<()> {
-        let temporary_path = self.temporary_path();
-        // Remove a leftover temporary file, whose mode `open` would keep.
-        match fs::remove_file(&temporary_path) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-            _ => {}
-        }
-        let mut file =
-            OpenOptions::new().write(true).create_new(true).mode(PRIVATE).open(&temporary_path)?;
-        // Set the mode explicitly: the daemon's umask, or a hardened machine's, would hide CA
+        // The mode is exact because the daemon's umask, or a hardened machine's, would hide CA
         // certificates from clients.
-        file.set_permissions(Permissions::from_mode(self.mode))?;
-        if let Some(Owner { uid, gid }) = self.owner {
-            fchown(&file, Some(uid), Some(gid))?;
+        let owner = self.owner.map(|Owner { uid, gid }| (uid, gid));
+        Replacement {
+            path: &self.path,
+            temporary: self.path.with_file_name(name),
+            contents: self.text.as_bytes(),
+            access: Access::Exact { mode: self.mode, owner },
         }
-        file.write_all(self.text.as_bytes())?;
-        file.sync_all()
-    }
-
-    fn rename(&self) -> io::Result<()> {
-        fs::rename(self.temporary_path(), &self.path)
-    }
-
-    fn dir(&self) -> &Path {
-        let parent = self.path.parent().filter(|parent| !parent.as_os_str().is_empty());
-        parent.unwrap_or(Path::new("."))
     }
 }
 
@@ -110,28 +84,9 @@ impl New {
 /// read it at any moment. All are synced before the first rename, so a key and its certificate
 /// mismatch only between two renames.
 pub fn write_all(files: &[New]) -> Result<(), CertError> {
-    for (done, file) in files.iter().enumerate() {
-        if let Err(source) = file.prepare() {
-            for written in files.iter().take(done + 1) {
-                // A temporary file that cannot be removed is replaced by the next attempt.
-                let _ = fs::remove_file(written.temporary_path());
-            }
-            return Err(file.to_error(source));
-        }
-    }
-    for file in files {
-        file.rename().map_err(|source| file.to_error(source))?;
-    }
-    let mut synced: Vec<&Path> = Vec::new();
-    for file in files {
-        let dir = file.dir();
-        if !synced.contains(&dir) {
-            let opened = File::open(dir).and_then(|dir| dir.sync_all());
-            opened.map_err(|source| file.to_error(source))?;
-            synced.push(dir);
-        }
-    }
-    Ok(())
+    let replacements: Vec<_> = files.iter().map(New::replacement).collect();
+    replace(&replacements, |_| {})
+        .map_err(|error| CertError::Write { path: error.target, source: error.source })
 }
 
 pub fn write_certificate(path: &Path, pem: &str) -> Result<(), CertError> {
@@ -174,6 +129,8 @@ fn not_public(path: &Path) -> CertError {
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::fs::PermissionsExt;
+
     use super::*;
 
     #[test]

@@ -3,14 +3,13 @@
 //!
 //! It is text for operators to read; the last line is a checksum of the preceding lines.
 
-use std::fs::{self, File, OpenOptions};
-use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
+use std::{fs, io};
 
 use super::encryption::Keyring;
 use super::error::StorageError;
 use crate::failpoint::{self, Point};
+use crate::files::{self, Access, Progress, ReplaceError, Replacement};
 use crate::types::hex::{hex, unhex};
 
 /// The format version of a data directory in plaintext.
@@ -137,20 +136,16 @@ pub(crate) fn write(path: &Path, header: &Header) -> Result<(), StorageError> {
 
 /// Replaces a small file so that a crash leaves either the old or the new contents.
 pub(crate) fn write_atomically(path: &Path, contents: &[u8]) -> Result<(), StorageError> {
-    let tmp = path.with_extension("tmp");
-    let mut options = OpenOptions::new();
-    let options = options.write(true).create(true).truncate(true).mode(0o600);
-    let mut file = options.open(&tmp).map_err(StorageError::io("create", &tmp))?;
-    file.write_all(contents).map_err(StorageError::io("write", &tmp))?;
-    file.sync_all().map_err(StorageError::io("fsync", &tmp))?;
-    failpoint::hit(Point::HeaderWritten);
-    fs::rename(&tmp, path).map_err(StorageError::io("rename to", path))?;
-    failpoint::hit(Point::HeaderRenamed);
-    path.parent().map_or(Ok(()), sync_dir)
+    let (temporary, access) = (path.with_extension("tmp"), Access::Masked(0o600));
+    let reached = |progress| match progress {
+        Progress::Written => failpoint::hit(Point::HeaderWritten),
+        Progress::Renamed => failpoint::hit(Point::HeaderRenamed),
+    };
+    files::replace(&[Replacement { path, temporary, contents, access }], reached)
+        .map_err(|ReplaceError { what, path, source, .. }| StorageError::Io { what, path, source })
 }
 
 /// Makes created, renamed and removed names in a directory durable.
 pub(crate) fn sync_dir(dir: &Path) -> Result<(), StorageError> {
-    let sync = || File::open(dir)?.sync_all();
-    sync().map_err(StorageError::io("fsync", dir))
+    files::sync_dir(dir).map_err(StorageError::io("fsync", dir))
 }

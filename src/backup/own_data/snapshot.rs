@@ -14,6 +14,7 @@ use crate::backup::BackupError;
 use crate::backup::encryption::Recipients;
 use crate::consensus::{self, ConsensusError};
 use crate::export::{Blob, Export, ExportError};
+use crate::files;
 use crate::state::{self, Machine, Reader};
 use crate::storage::StorageError;
 use crate::storage::datadir::StoppedMember;
@@ -116,8 +117,7 @@ pub fn save(
     let file = file.finish().map_err(StorageError::io("write", &path))?;
     file.sync_all().map_err(StorageError::io("fsync", &path))?;
     fs::rename(&path, target).map_err(StorageError::io("rename to", target))?;
-    let parent = target.parent().filter(|parent| !parent.as_os_str().is_empty());
-    let parent = parent.unwrap_or(Path::new("."));
-    File::open(parent).and_then(|it| it.sync_all()).map_err(StorageError::io("fsync", parent))?;
+    let parent = files::parent(target);
+    files::sync_dir(parent).map_err(StorageError::io("fsync", parent))?;
     Ok(copy.reader.revision())
 }

@@ -3,9 +3,8 @@
 //! it, and its CRL number says which of two is newer (RFC 5280, sections 5.1 and 5.2.3).
 
 use std::collections::HashSet;
-use std::fs::{self, File};
-use std::io::{self, Write};
 use std::path::Path;
+use std::{fs, io};
 
 use ::pem::{EncodeConfig, LineEnding, Pem};
 use x509_parser::certificate::X509Certificate;
@@ -15,6 +14,7 @@ use x509_parser::revocation_list::CertificateRevocationList;
 
 use super::pem;
 use crate::config::Tls;
+use crate::files::{self, Access, Replacement};
 use crate::transport::error::TlsError;
 use crate::types::certificate::without_leading_zeros;
 use crate::types::hex::hex;
@@ -330,20 +330,10 @@ fn to_pem(der: &[u8]) -> String {
     ::pem::encode_config(&Pem::new("X509 CRL", der), config)
 }
 
-/// Replaces a file atomically and durably.
+/// Replaces a file atomically and durably, and creates its directory if necessary.
 fn replace(path: &Path, contents: &[u8]) -> io::Result<()> {
-    let dir = path.parent().unwrap_or(Path::new("."));
-    fs::create_dir_all(dir)?;
-    let beside = path.with_extension("tmp");
-    let written = File::create(&beside).and_then(|mut file| {
-        file.write_all(contents)?;
-        file.sync_all()
-    });
-    if written.is_err() {
-        // Remove the partial file, since the disk may be full.
-        let _ = fs::remove_file(&beside);
-    }
-    written?;
-    fs::rename(&beside, path)?;
-    File::open(dir)?.sync_all()
+    fs::create_dir_all(files::parent(path))?;
+    let (temporary, access) = (path.with_extension("tmp"), Access::Masked(0o666));
+    files::replace(&[Replacement { path, temporary, contents, access }], |_| {})
+        .map_err(|error| error.source)
 }

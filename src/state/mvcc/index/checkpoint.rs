@@ -18,6 +18,7 @@ use std::path::{Path, PathBuf};
 use super::codec::{Entry, put_entry};
 use super::root::{Root, Totals};
 use crate::failpoint::{self, Point};
+use crate::files;
 use crate::state::error::CheckpointError;
 use crate::storage::disk_space::is_full;
 use crate::storage::encryption::Cipher;
@@ -170,9 +171,7 @@ fn replace(
     let replaced = OpenOptions::new().write(true).open(path).ok();
     fs::rename(&temporary, path).map_err(at("put in place", path))?;
     failpoint::hit(Point::CheckpointRenamed);
-    let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty());
-    let directory = directory.unwrap_or(Path::new("."));
-    File::open(directory).and_then(|file| file.sync_all()).map_err(at("make durable", path))?;
+    files::sync_dir(files::parent(path)).map_err(at("make durable", path))?;
     Ok(replaced.into_iter().collect())
 }
 

@@ -24,6 +24,7 @@ use crate::cli::ctl::print::progress::Progress;
 use crate::cli::ctl::session::client_log::log;
 use crate::cli::ctl::session::{Environment, Session, block_on};
 use crate::cli::utl::encryption::{ENCRYPT_TO, recipients};
+use crate::files;
 use crate::proto::etcdserverpb::SnapshotRequest;
 use crate::tasks::Signals;
 use crate::types::go_formats::io_error;
@@ -143,10 +144,9 @@ async fn save(session: &Session, path: &Path, recipients: &Recipients) -> Result
         interrupted(format!("could not rename {from} to {to} ({error})"))
     })?;
     partial.is_renamed = true;
-    let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty());
     // Sync the directory so that the rename survives a power cut. Some network file systems refuse
     // this and do not need it.
-    let _ = std::fs::File::open(dir.unwrap_or(Path::new("."))).and_then(|it| it.sync_all());
+    let _ = files::sync_dir(files::parent(path));
     log("info", &[("msg", "saved"), ("path", &path.display().to_string())]);
     Ok(version)
 }
