@@ -20,9 +20,7 @@ fn main() -> ExitCode {
         Some((first, rest)) if first == "config" => {
             return print_exit(&cli::config::run(rest, environment()));
         }
-        Some((first, rest)) if first == "cert" => {
-            return print_exit(&cli::cert::run(rest, environment()));
-        }
+        Some((first, rest)) if first == "cert" => return cli::cert::run(rest, environment()),
         Some((first, rest)) if first == "gateway" => {
             return print_exit(&cli::tcp_gateway::run(rest));
         }

@@ -5,6 +5,7 @@ mod command;
 pub mod config;
 #[cfg(feature = "tools")]
 pub mod ctl;
+pub mod daemon;
 pub mod grpc_proxy;
 mod srv_endpoints;
 pub mod tcp_gateway;

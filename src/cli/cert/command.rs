@@ -1,14 +1,19 @@
-//! A subcommand of `etcd cert`: its declaration, its help and its parsed command line.
+//! What the subcommands of `etcd cert` share: flags, the syntax of the command line, and the help.
 
 use std::ffi::OsString;
 use std::fmt::Write as _;
 use std::time::Duration;
 
 use super::context::Context;
-use super::report::{CommandError, Report};
+use super::report::{CommandError, Output, Report};
 use crate::args::{
-    Dialect, Flag, HELP, Kind, Spec, SyntaxErrorKind, Token, Tokenizer, Values, flags,
+    Dialect, Flag, HELP, Kind, Parsed, Spec, SyntaxErrorKind, Token, Tokenizer, Values, flags,
 };
+use crate::cli::command::failure::{Exit, Failure};
+use crate::cli::command::{Command, Environment};
+use crate::cli::daemon::ETCD;
+use crate::config;
+use crate::types::clock::unix_time;
 use crate::types::{duration, go_formats};
 
 flags! { pub(super) COMMON;
@@ -32,73 +37,96 @@ pub(super) const ENDPOINTS: Flag<Vec<String>> =
         .default("https://127.0.0.1:2379")
         .placeholder("URL,…");
 
-pub(super) struct Command {
-    pub(super) name: &'static str,
-    /// The positional arguments in the usage line, with a leading space.
-    pub(super) usage: &'static str,
-    pub(super) about: &'static str,
-    pub(super) description: &'static str,
-    pub(super) example: &'static str,
-    pub(super) flags: &'static [Spec],
-    /// Whether unknown flags are left in [`Args::rest`] for the server's configuration loader.
-    pub(super) takes_server_flags: bool,
-    pub(super) run: fn(&Args, &Context) -> Result<Report, CommandError>,
+/// A subcommand without flags of its own or a handler, as the base for struct update syntax.
+pub(super) const fn command(
+    path: &'static str,
+    usage: &'static str,
+    about: &'static str,
+) -> Command {
+    Command { inherited: COMMON, ..Command::new(&ETCD, path, usage, about) }
 }
 
-impl Command {
-    /// Parses the words after the command's name. Flags have one dash or two, like the server's.
-    pub(super) fn parse(&self, words: &[OsString]) -> Result<Args, String> {
-        let flags = [self.flags, COMMON, &[HELP.spec]].concat();
-        let mut args = Args { values: Values::new(&flags), rest: Vec::new() };
-        let text = |word: &OsString| word.to_string_lossy().into_owned();
-        let mut tokens = Tokenizer::new(Dialect::Go, words);
-        while let Some(token) = tokens.next_token(flags.as_slice()) {
-            match token {
-                // Only boolean flags can fail validation: the others are strings or lists.
-                Ok(Token::Flag { flag, value, .. }) => {
-                    args.values.set(&flag, &value).map_err(|_| {
-                        format!("--{} is a switch; it is true or false, not {value:?}", flag.name)
-                    })?
-                }
-                Ok(Token::Argument(word)) => args.rest.push(text(&word)),
-                Ok(Token::Separator) => {
-                    args.rest.extend(tokens.rest().iter().map(text));
-                    break;
-                }
-                Err(error) if error.kind == SyntaxErrorKind::MissingValue => {
-                    let flag = flags.iter().find(|flag| flag.name == error.name);
-                    let expected = flag.map_or("", |flag| flag.placeholder);
-                    return Err(format!("--{} needs a value: {expected}", error.name));
-                }
-                Err(error) if self.takes_server_flags => args.rest.push(text(&error.word)),
-                Err(error) => {
-                    let (word, name) = (text(&error.word), self.name);
-                    return Err(format!("unknown flag {word}; `etcd cert {name} --help` has all"));
-                }
+/// Runs a subcommand, and prints its report or error in the format of `--output`.
+pub(super) fn perform(
+    run: fn(&Args, &Context) -> Result<Report, CommandError>,
+    parsed: &mut Parsed,
+    env: &Environment,
+) -> Result<(), Failure> {
+    let args = Args::from(std::mem::take(parsed));
+    let output = match Output::of(args.get(&OUTPUT)) {
+        Ok(output) => output,
+        Err(message) => return print(&CommandError::Usage(message).finish(Output::Text)),
+    };
+    let context = Context { now: unix_time(), env: env.clone().into_iter().collect() };
+    print(&match run(&args, &context) {
+        Ok(report) => report.finish(output),
+        Err(error) => error.finish(output),
+    })
+}
+
+/// Prints a subcommand's output; fails with its exit code unless that is 0.
+pub(super) fn print(exit: &config::Exit) -> Result<(), Failure> {
+    print!("{}", exit.stdout);
+    eprint!("{}", exit.stderr);
+    match u8::try_from(exit.code).unwrap_or(u8::MAX) {
+        0 => Ok(()),
+        code => Err(Failure::silent(Exit::Child(code))),
+    }
+}
+
+/// Parses the words after the command's name. Flags have one dash or two, like the server's.
+/// If the command takes the server's flags, unknown flags are kept among the arguments.
+pub(super) fn parse(command: &Command, words: &[OsString]) -> Result<Parsed, String> {
+    let flags = [command.flags, command.inherited, &[HELP.spec]].concat();
+    let mut parsed = Parsed { values: Values::new(&flags), ..Parsed::default() };
+    let mut tokens = Tokenizer::new(Dialect::Go, words);
+    while let Some(token) = tokens.next_token(flags.as_slice()) {
+        match token {
+            // Only boolean flags can fail validation: the others are strings or lists.
+            Ok(Token::Flag { flag, value, .. }) => {
+                parsed.values.set(&flag, &value).map_err(|_| {
+                    format!("--{} is a switch; it is true or false, not {value:?}", flag.name)
+                })?
+            }
+            Ok(Token::Argument(word)) => parsed.arguments.push(word),
+            Ok(Token::Separator) => {
+                parsed.arguments.extend_from_slice(tokens.rest());
+                break;
+            }
+            Err(error) if error.kind == SyntaxErrorKind::MissingValue => {
+                let flag = flags.iter().find(|flag| flag.name == error.name);
+                let expected = flag.map_or("", |flag| flag.placeholder);
+                return Err(format!("--{} needs a value: {expected}", error.name));
+            }
+            Err(error) if command.takes_server_flags => parsed.arguments.push(error.word),
+            Err(error) => {
+                let (word, name) = (error.word.to_string_lossy(), command.name());
+                return Err(format!("unknown flag {word}; `etcd cert {name} --help` has all"));
             }
         }
-        Ok(args)
     }
+    Ok(parsed)
+}
 
-    pub(super) fn help(&self) -> String {
-        let Self { name, usage, about, description, example, .. } = self;
-        let more = if self.takes_server_flags { " [flags of the server]" } else { "" };
-        let mut out = format!(
-            "{about}.\n\nUsage:\n\n  etcd cert {name}{usage} [flags]{more}\n\n{description}\n\n\
-             Example:\n\n{example}\n\nFlags:\n\n"
-        );
-        for flag in self.flags.iter().chain(COMMON) {
-            let gap = if flag.kind == Kind::Bool { "" } else { " " };
-            let Spec { name, placeholder, help, .. } = flag;
-            let default = match flag.default {
-                "" | "false" => String::new(),
-                default => format!(" Default: {default}"),
-            };
-            // Writing to a `String` cannot fail.
-            let _ = writeln!(out, "  --{name}{gap}{placeholder}\n    {help}{default}");
-        }
-        out + "  --help\n    Show this help.\n"
+pub(super) fn help(command: &Command) -> String {
+    let Command { path, usage, about, description, .. } = command;
+    let example = command.examples().join("\n  ");
+    let more = if command.takes_server_flags { " [flags of the server]" } else { "" };
+    let mut out = format!(
+        "{about}.\n\nUsage:\n\n  etcd {path} {usage}{more}\n\n{description}\n\n\
+         Example:\n\n  {example}\n\nFlags:\n\n"
+    );
+    for flag in command.flags.iter().chain(command.inherited) {
+        let gap = if flag.kind == Kind::Bool { "" } else { " " };
+        let Spec { name, placeholder, help, .. } = flag;
+        let default = match flag.default {
+            "" | "false" => String::new(),
+            default => format!(" Default: {default}"),
+        };
+        // Writing to a `String` cannot fail.
+        let _ = writeln!(out, "  --{name}{gap}{placeholder}\n    {help}{default}");
     }
+    out + "  --help\n    Show this help.\n"
 }
 
 /// The parsed command line of a subcommand. An empty value counts as not given.
@@ -107,6 +135,13 @@ pub(super) struct Args {
     values: Values,
     /// The command-line words that are not flags of the subcommand, in order.
     pub(super) rest: Vec<String>,
+}
+
+impl From<Parsed> for Args {
+    fn from(parsed: Parsed) -> Self {
+        let rest = parsed.arguments.iter().map(|word| word.to_string_lossy().into_owned());
+        Self { values: parsed.values, rest: rest.collect() }
+    }
 }
 
 impl Args {
@@ -159,7 +194,8 @@ mod tests {
     use crate::cli::cert::commands::find;
 
     fn parse(command: &str, words: &[&str]) -> Result<Args, String> {
-        find(command).unwrap().parse(&words.iter().map(OsString::from).collect::<Vec<_>>())
+        let words: Vec<_> = words.iter().map(OsString::from).collect();
+        super::parse(find(command).unwrap(), &words).map(Args::from)
     }
 
     #[test]

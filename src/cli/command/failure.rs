@@ -22,7 +22,7 @@ pub(in crate::cli) enum Exit {
     /// Standard output was closed by its reader. etcd's tools die of SIGPIPE, which shells report
     /// as 141.
     BrokenPipe,
-    /// The exit code of a child process, as of `lock NAME COMMAND`.
+    /// The exit code of a child process, as of `lock NAME COMMAND`, or of an `etcd cert` report.
     Child(u8),
 }
 

@@ -24,7 +24,7 @@ pub(in crate::cli) fn usage(command: &Command) -> String {
     let mut sections =
         vec![format!("Usage:\n  {full_name} {}", command.usage).trim_end().to_owned() + "\n"];
     if !command.example.is_empty() {
-        let lines = command.example.lines().map(|line| format!("  {tool} {line}\n"));
+        let lines = command.examples().into_iter().map(|line| format!("  {line}\n"));
         sections.push(format!("Examples:\n{}", lines.collect::<String>()));
     }
     if is_group {

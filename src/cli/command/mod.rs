@@ -1,4 +1,4 @@
-//! The command framework of `etcdctl` and `etcdutl`, which behaves like Go's cobra library.
+//! The command framework of `etcdctl`, `etcdutl` and `etcd`, which behaves like Go's cobra library.
 
 pub(in crate::cli) mod completion;
 pub(in crate::cli) mod dispatch;
@@ -48,11 +48,13 @@ pub(in crate::cli) struct Command {
     pub(in crate::cli) about: &'static str,
     /// A longer description for the help; may be empty.
     pub(in crate::cli) description: &'static str,
-    /// Example command lines, without the tool's name.
+    /// Example command lines, without the tool's name. An indented line continues the one before.
     pub(in crate::cli) example: &'static str,
     pub(in crate::cli) flags: &'static [Spec],
     /// Flags of this command that its subcommands accept as well.
     pub(in crate::cli) inherited: &'static [Spec],
+    /// Whether the command accepts the flags of the server too.
+    pub(in crate::cli) takes_server_flags: bool,
     /// Flags that must be given.
     pub(in crate::cli) required: &'static [Spec],
     pub(in crate::cli) arguments: Arguments,
@@ -92,6 +94,7 @@ impl Command {
             example: "",
             flags: &[],
             inherited: &[],
+            takes_server_flags: false,
             required: &[],
             arguments: Arguments::Any,
             hidden: false,
@@ -131,6 +134,18 @@ impl Command {
     /// The last word of the command's path.
     pub(in crate::cli) fn name(&self) -> &'static str {
         self.path.rsplit(' ').next().unwrap_or(self.path)
+    }
+
+    /// The lines of the examples, with the tool's name.
+    pub(in crate::cli) fn examples(&self) -> Vec<String> {
+        let complete = |line: &str| {
+            if line.starts_with(' ') {
+                line.to_owned()
+            } else {
+                format!("{} {line}", self.tool.name)
+            }
+        };
+        self.example.lines().map(complete).collect()
     }
 
     /// The direct subcommands and subgroups, in the order of the command table.

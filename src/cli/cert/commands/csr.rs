@@ -8,9 +8,10 @@ use crate::certs::{
     Action, CertificateInfo, Key, Leaf, Lifetimes, New, Owner, Pki, Purpose, Request, Step,
     Validity, check_name, own_names, read, sibling, write_all,
 };
-use crate::cli::cert::command::{Args, Command, FORCE, SAN, TTL};
+use crate::cli::cert::command::{Args, FORCE, SAN, TTL, command, perform};
 use crate::cli::cert::context::{self, Context, dir_flag, timestamp};
 use crate::cli::cert::report::{CommandError, Report};
+use crate::cli::command::Command;
 use crate::types::hex::hex;
 
 flags! { CSR_FLAGS + [SAN];
@@ -18,19 +19,20 @@ flags! { CSR_FLAGS + [SAN];
     FORCE_REQUEST: bool = "force", "Replace a request that is there already; never the key.";
 }
 
-pub(in crate::cli::cert) const CSR: Command = Command {
-    name: "csr",
-    usage: " server|peer|client NAME",
-    about: "Makes a private key and a certificate signing request (CSR)",
+pub(in crate::cli) static CSR: Command = Command {
     description:
         "\
 For keys that never leave the machine they are used on. The CSR is signed on the machine with the CA
 (`etcd cert sign`); only public files travel between the machines. An existing key is used again.
 The CSR of a server or peer has this machine's names as SANs, found as `etcd cert init` finds them.",
-    example: "  etcd cert csr peer db2 --san 10.0.0.6",
+    example: "cert csr peer db2 --san 10.0.0.6",
     flags: CSR_FLAGS,
-    takes_server_flags: false,
-    run: request,
+    run: Some(|_, parsed, env| perform(request, parsed, env)),
+    ..command(
+        "cert csr",
+        "server|peer|client NAME [flags]",
+        "Makes a private key and a certificate signing request (CSR)",
+    )
 };
 
 flags! { SIGN_FLAGS + [TTL, FORCE];
@@ -40,17 +42,18 @@ flags! { SIGN_FLAGS + [TTL, FORCE];
     OUT_FILE: String = "out", "Where the certificate goes.", placeholder("FILE");
 }
 
-pub(in crate::cli::cert) const SIGN: Command = Command {
-    name: "sign",
-    usage: " server|peer|client FILE.csr",
-    about: "Signs a certificate signing request (CSR)",
+pub(in crate::cli) static SIGN: Command = Command {
     description: "\
 The first argument sets the certificate's purpose, whatever the CSR requests. The SANs are those of
 the CSR, and are printed; --san gives others instead. The certificate is written beside the CSR.",
-    example: "  etcd cert sign peer peer.csr",
+    example: "cert sign peer peer.csr",
     flags: SIGN_FLAGS,
-    takes_server_flags: false,
-    run: sign,
+    run: Some(|_, parsed, env| perform(sign, parsed, env)),
+    ..command(
+        "cert sign",
+        "server|peer|client FILE.csr [flags]",
+        "Signs a certificate signing request (CSR)",
+    )
 };
 
 pub(in crate::cli::cert) fn request(

@@ -2,25 +2,23 @@
 
 use crate::args::flags;
 use crate::certs::{Action, New, Owner, Step, read, write_all};
-use crate::cli::cert::command::{Args, Command, FORCE};
+use crate::cli::cert::command::{Args, FORCE, command, perform};
 use crate::cli::cert::context::{self, Context, fingerprint, timestamp};
 use crate::cli::cert::report::{CommandError, Report};
+use crate::cli::command::Command;
 
 flags! { FLAGS + [FORCE];
     OUT: String = "out", "Write into this file.", placeholder("FILE");
 }
 
-pub(in crate::cli::cert) const COMMAND: Command = Command {
-    name: "export-trust",
-    usage: "",
-    about: "Prints the root certificate and its fingerprints",
+pub(in crate::cli) static COMMAND: Command = Command {
     description: "\
 The certificate, which is all a client needs to trust servers, goes to standard output, or to the
 file --out names; its fingerprints go to standard error.",
-    example: "  etcd cert export-trust > ca.crt",
+    example: "cert export-trust > ca.crt",
     flags: FLAGS,
-    takes_server_flags: false,
-    run,
+    run: Some(|_, parsed, env| perform(run, parsed, env)),
+    ..command("cert export-trust", "[flags]", "Prints the root certificate and its fingerprints")
 };
 
 pub(in crate::cli::cert) fn run(args: &Args, _context: &Context) -> Result<Report, CommandError> {

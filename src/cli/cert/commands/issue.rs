@@ -4,10 +4,11 @@ use std::path::Path;
 
 use crate::args::flags;
 use crate::certs::{Action, Files, Layout, Leaf, Pki, Purpose, Step, check_name, write_all};
-use crate::cli::cert::command::{Args, Command, FORCE, SAN, TTL};
+use crate::cli::cert::command::{Args, FORCE, SAN, TTL, command, perform};
 use crate::cli::cert::context::{self, Context, dir_flag};
 use crate::cli::cert::report::{CommandError, Report};
 use crate::cli::cert::server_config::client_urls;
+use crate::cli::command::Command;
 use crate::issuer::IssuerAddress;
 use crate::types::hex::hex;
 
@@ -22,22 +23,23 @@ flags! { FLAGS + [SAN, TTL, FORCE];
              name, and `etcd grpc-proxy` must have none.";
 }
 
-pub(in crate::cli::cert) const COMMAND: Command = Command {
-    name: "issue",
-    usage: " server|peer|client NAME",
-    about: "Issues a certificate to another machine or client",
+pub(in crate::cli) static COMMAND: Command = Command {
     description: "\
 A client's goes to clients/NAME.crt and .key; NAME is its common name, which is the user etcd takes
 it for. What another machine needs goes to nodes/NAME: its contents are what that machine has in
 /etc/etcd/pki, the CAs' certificates included, and none of their keys. Such a certificate is
 valid for NAME, for localhost, 127.0.0.1 and ::1, and for what --san says: a member's must name the
 addresses it reaches the others from.",
-    example: "  etcd cert issue server db2 --san db2.example.org,10.0.0.6
-  etcd cert issue peer db2 --san db2.example.org,10.0.0.6
-  etcd cert issue client backup --ttl 30d",
+    example: "cert issue server db2 --san db2.example.org,10.0.0.6
+cert issue peer db2 --san db2.example.org,10.0.0.6
+cert issue client backup --ttl 30d",
     flags: FLAGS,
-    takes_server_flags: false,
-    run,
+    run: Some(|_, parsed, env| perform(run, parsed, env)),
+    ..command(
+        "cert issue",
+        "server|peer|client NAME [flags]",
+        "Issues a certificate to another machine or client",
+    )
 };
 
 pub(in crate::cli::cert) fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {

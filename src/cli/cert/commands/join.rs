@@ -10,10 +10,11 @@ use crate::certs::{
     Action, CertError, CertificateInfo, Files, Key, Layout, Leaf, New, Owner, Purpose, Step,
     Validity, check_name, own_names, read, write_all,
 };
-use crate::cli::cert::command::{Args, Command, SAN};
+use crate::cli::cert::command::{Args, SAN, command, perform};
 use crate::cli::cert::context::{self, Context, dir_flag};
 use crate::cli::cert::report::{CommandError, Report};
 use crate::cli::cert::server_config::{self, Settings};
+use crate::cli::command::Command;
 use crate::issuer::{
     CertificateRequest, EnrolClient, Enrolled, IssuerAddress, IssuerError, Role, Token,
 };
@@ -32,10 +33,7 @@ flags! { FLAGS + [SAN];
     FORCE: bool = "force", "Replace keys, certificates and the configuration that are there.";
 }
 
-pub(in crate::cli::cert) const COMMAND: Command = Command {
-    name: "join",
-    usage: " TOKEN",
-    about: "Joins this machine to a cluster as a member or a client",
+pub(in crate::cli) static COMMAND: Command = Command {
     description: "\
 Makes private keys, which never leave this machine, and has the issuer sign certificates for them.
 Nothing is sent before the issuer has proved to be the one in the token. A member is then added to the
@@ -45,11 +43,11 @@ same token.
 
 No member can join while another is down. To replace a dead member, possibly under the same name, first run
 `etcdctl member replace ID --peer-urls=URL`, and join with that URL as --peer-url.",
-    example: "  etcd cert join etcd1.…
-  etcd cert join etcd1.… --peer-url https://10.0.0.6:2380 --client-url https://10.0.0.6:2379",
+    example: "cert join etcd1.…
+cert join etcd1.… --peer-url https://10.0.0.6:2380 --client-url https://10.0.0.6:2379",
     flags: FLAGS,
-    takes_server_flags: false,
-    run,
+    run: Some(|_, parsed, env| perform(run, parsed, env)),
+    ..command("cert join", "TOKEN [flags]", "Joins this machine to a cluster as a member or a client")
 };
 
 /// How long to wait for the cluster to admit the member.

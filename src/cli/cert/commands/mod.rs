@@ -1,67 +1,59 @@
 //! The subcommands of `etcd cert`. Each file has a command's flags, help and code.
 
-mod csr;
-mod export_trust;
-pub(super) mod init;
-mod issue;
-mod join;
-mod renew;
-mod revoke;
-mod rotate_ca;
-mod serve;
-mod status;
-mod token;
-mod verify;
+pub(in crate::cli) mod csr;
+pub(in crate::cli) mod export_trust;
+pub(in crate::cli) mod init;
+pub(in crate::cli) mod issue;
+pub(in crate::cli) mod join;
+pub(in crate::cli) mod renew;
+pub(in crate::cli) mod revoke;
+pub(in crate::cli) mod rotate_ca;
+pub(in crate::cli) mod serve;
+pub(in crate::cli) mod status;
+pub(in crate::cli) mod token;
+pub(in crate::cli) mod verify;
 
 use std::fmt::Write as _;
 
-use super::command::Command;
+use crate::cli::command::Command;
+use crate::cli::daemon::ETCD;
+
+pub(in crate::cli) static GROUP: Command = Command {
+    description: "\
+One directory (--pki-dir, /etc/etcd/pki if not given) holds everything:
+
+  ca.crt                  the root: what clients trust
+  client-ca.crt           signs servers and clients: what client ports trust
+  peer-ca.crt             signs members: what peer ports trust
+  client.crl, peer.crl    revoked certificates
+  server.crt, server.key  what this machine shows to clients
+  peer.crt, peer.key      what it shows to other members
+  clients/NAME.crt, .key  what clients show
+  nodes/NAME/             the same for another machine, to be copied there
+  ca/                     keys of the CAs; nobody else may read them
+
+No command replaces a file unless it says so, each may be run again, and
+`etcd cert COMMAND --help` explains it. Exit codes: 0 success, 1 failed or needs attention,
+2 expired (status), or a wrong command line.",
+    ..Command::new(
+        &ETCD,
+        "cert",
+        "COMMAND [flags]",
+        "Issues, checks, renews and revokes certificates for etcd, its members and its clients",
+    )
+};
 
 pub(super) fn find(name: &str) -> Option<&'static Command> {
-    COMMANDS.iter().find(|command| command.name == name)
+    GROUP.subcommands().into_iter().find(|command| command.name() == name)
 }
 
 /// The text of `etcd cert --help`.
 pub(super) fn overview() -> String {
-    let mut out = String::from(
-        "Issues, checks, renews and revokes certificates for etcd, its members and its clients.\n\n\
-         Usage:\n\n  etcd cert COMMAND [flags]\n\nCommands:\n\n",
-    );
-    for command in COMMANDS {
+    let Command { about, usage, description, .. } = GROUP;
+    let mut out = format!("{about}.\n\nUsage:\n\n  etcd cert {usage}\n\nCommands:\n\n");
+    for command in GROUP.subcommands() {
         // Writing to a string cannot fail.
-        let _ = writeln!(out, "  {:13} {}.", command.name, command.about);
+        let _ = writeln!(out, "  {:13} {}.", command.name(), command.about);
     }
-    out.push_str(
-        "\nOne directory (--pki-dir, /etc/etcd/pki if not given) holds everything:\n\n\
-         \x20 ca.crt                  the root: what clients trust\n\
-         \x20 client-ca.crt           signs servers and clients: what client ports trust\n\
-         \x20 peer-ca.crt             signs members: what peer ports trust\n\
-         \x20 client.crl, peer.crl    revoked certificates\n\
-         \x20 server.crt, server.key  what this machine shows to clients\n\
-         \x20 peer.crt, peer.key      what it shows to other members\n\
-         \x20 clients/NAME.crt, .key  what clients show\n\
-         \x20 nodes/NAME/             the same for another machine, to be copied there\n\
-         \x20 ca/                     keys of the CAs; nobody else may read them\n\n\
-         No command replaces a file unless it says so, each may be run again, and\n\
-         `etcd cert COMMAND --help` explains it. Exit codes: 0 success, 1 failed or needs attention,\n\
-         2 expired (status), or a wrong command line.\n",
-    );
-    out
+    format!("{out}\n{description}\n")
 }
-
-/// The subcommands, in the order in which `etcd cert --help` lists them.
-pub(super) static COMMANDS: &[Command] = &[
-    init::COMMAND,
-    serve::COMMAND,
-    token::COMMAND,
-    join::COMMAND,
-    issue::COMMAND,
-    status::COMMAND,
-    verify::COMMAND,
-    csr::CSR,
-    csr::SIGN,
-    renew::COMMAND,
-    rotate_ca::COMMAND,
-    revoke::COMMAND,
-    export_trust::COMMAND,
-];

@@ -6,9 +6,10 @@ use crate::args::flags;
 use crate::certs::{
     Action, CertError, CertificateInfo, Files, Key, Layout, Pki, RevocationList, Step,
 };
-use crate::cli::cert::command::{Args, Command};
+use crate::cli::cert::command::{Args, command, perform};
 use crate::cli::cert::context::{self, Context, short_duration};
 use crate::cli::cert::report::{CommandError, Report};
+use crate::cli::command::Command;
 use crate::issuer::{
     IssuerAddress, IssuerError, Trust, TrustUpdater, is_from_other_ca, renew_pair, take_trust,
 };
@@ -23,10 +24,7 @@ flags! { FLAGS;
              ETCD_PKI_DIR, which is how the service's timer runs it; does nothing otherwise.";
 }
 
-pub(in crate::cli::cert) const COMMAND: Command = Command {
-    name: "renew",
-    usage: " [NAME…|--all]",
-    about: "Renews certificates that have passed two thirds of their validity",
+pub(in crate::cli) static COMMAND: Command = Command {
     description: "\
 Keeps the names, purpose and length of validity, and makes a new key. Without a name all certificates
 of the directory are checked; a name is `server`, `peer`, that of a client, or that of a node. A
@@ -36,11 +34,11 @@ Revoked certificates are renewed only with --force.
 
 On a machine without CA keys the issuer named in issuer.json renews the certificates and updates the
 trusted CAs. This is how clients that joined stay valid.",
-    example: "  etcd cert renew
-  etcd cert renew server --san db1.example.org",
+    example: "cert renew
+cert renew server --san db1.example.org",
     flags: FLAGS,
-    takes_server_flags: false,
-    run,
+    run: Some(|_, parsed, env| perform(run, parsed, env)),
+    ..command("cert renew", "[NAME…|--all] [flags]", "Renews certificates that have passed two thirds of their validity")
 };
 
 pub(in crate::cli::cert) fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
@@ -325,6 +323,7 @@ mod tests {
 
     use super::*;
     use crate::certs::{Leaf, Lifetimes, Purpose};
+    use crate::cli::cert::command::parse;
     use crate::cli::cert::report::Output;
 
     const NOW: Duration = Duration::from_secs(1_800_000_000);
@@ -345,7 +344,7 @@ mod tests {
     /// Runs `etcd cert renew` with ETCD_PKI_DIR set to `variable`; returns whether files changed.
     fn renews(args: &[&str], variable: &str, now: Duration) -> Result<bool, CommandError> {
         let args: Vec<std::ffi::OsString> = args.iter().map(Into::into).collect();
-        let args = COMMAND.parse(&args).unwrap();
+        let args = Args::from(parse(&COMMAND, &args).unwrap());
         let env = vec![("ETCD_PKI_DIR".to_owned(), variable.to_owned())];
         let report = run(&args, &Context { now, env })?;
         let output = report.finish(Output::Json).stdout;

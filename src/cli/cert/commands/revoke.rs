@@ -5,25 +5,22 @@ use std::path::Path;
 use serde_json::{Value, json};
 
 use crate::certs::{Action, CertificateInfo, Pki, Purpose, Side, Step};
-use crate::cli::cert::command::{Args, Command};
+use crate::cli::cert::command::{Args, command, perform};
 use crate::cli::cert::context::{self, Context, timestamp};
 use crate::cli::cert::report::{CommandError, Report};
+use crate::cli::command::Command;
 use crate::types::hex::hex;
 
-pub(in crate::cli::cert) const COMMAND: Command = Command {
-    name: "revoke",
-    usage: " SERIAL|NAME|FILE",
-    about: "Revokes certificates",
+pub(in crate::cli) static COMMAND: Command = Command {
     description: "\
 Puts one certificate, or all of a name, on the revocation list of their CA, or of its successor:
 client.crl (--client-crl-file) or peer.crl (--peer-crl-file). A server that uses the list rereads it
 when it changes, closes the connections of the certificate, and passes the list on to the other
 members of its cluster.",
-    example: "  etcd cert revoke backup
-  etcd cert revoke 59165c9df9e88ebbfc37f119df1acf27",
-    flags: &[],
-    takes_server_flags: false,
-    run,
+    example: "cert revoke backup
+cert revoke 59165c9df9e88ebbfc37f119df1acf27",
+    run: Some(|_, parsed, env| perform(run, parsed, env)),
+    ..command("cert revoke", "SERIAL|NAME|FILE [flags]", "Revokes certificates")
 };
 
 pub(in crate::cli::cert) fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {

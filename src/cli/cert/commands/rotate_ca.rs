@@ -8,9 +8,10 @@ use crate::args::flags;
 use crate::certs::{
     Action, CertificateInfo, Layout, Lifetimes, Phase, Pki, Side, Step, Trusted, read, write_all,
 };
-use crate::cli::cert::command::{Args, Command, ENDPOINTS};
+use crate::cli::cert::command::{Args, ENDPOINTS, command, perform};
 use crate::cli::cert::context::{self, Context, dir_flag, root_key_advice, timestamp};
 use crate::cli::cert::report::{CommandError, Report};
+use crate::cli::command::Command;
 use crate::issuer::{Cluster, IssuerAddress, Reports, ensure_own, is_from_other_ca};
 use crate::types::clock::unix_time;
 use crate::types::hash::sha256;
@@ -22,10 +23,7 @@ flags! { FLAGS + [ENDPOINTS];
     FORCE: bool = "force", "After --timeout, continue without what is missing.";
 }
 
-pub(in crate::cli::cert) const COMMAND: Command = Command {
-    name: "rotate-ca",
-    usage: " start|status|finish|abort",
-    about: "Replaces the certificate authorities without downtime",
+pub(in crate::cli) static COMMAND: Command = Command {
     description: "\
 start makes new CAs beside the old ones and has both trusted. Once every member has reported that it
 trusts both, the new CAs sign, and every certificate is reissued: members do that by themselves,
@@ -36,12 +34,12 @@ meanwhile, and for start the old root's key must be back in ca/root.key. Each co
 Clients that know only the old root are not locked out: servers also present the new CA cross-signed by
 the old root, and each root signs the next, which works for six rotations. Where that does not help,
 start refuses and names the clients that would be locked out.",
-    example: "  etcd cert rotate-ca start
-  etcd cert rotate-ca status
-  etcd cert rotate-ca finish",
+    example: "cert rotate-ca start
+cert rotate-ca status
+cert rotate-ca finish",
     flags: FLAGS,
-    takes_server_flags: false,
-    run,
+    run: Some(|_, parsed, env| perform(run, parsed, env)),
+    ..command("cert rotate-ca", "start|status|finish|abort [flags]", "Replaces the certificate authorities without downtime")
 };
 
 /// How long a CA rotation waits for the members if `--timeout` is not given.

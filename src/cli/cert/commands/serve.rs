@@ -5,9 +5,10 @@ use std::net::IpAddr;
 use crate::args::flags;
 use crate::audit::AuditLog;
 use crate::certs::Layout;
-use crate::cli::cert::command::{Args, Command, ENDPOINTS};
+use crate::cli::cert::command::{Args, ENDPOINTS, command, perform};
 use crate::cli::cert::context::{self, Context, dir_flag};
 use crate::cli::cert::report::{CommandError, Report};
+use crate::cli::command::Command;
 use crate::config::{Audit, AuditMode, AuditOutput};
 use crate::issuer::{Issuer, IssuerOptions, PORT};
 use crate::systemd::Notifier;
@@ -28,20 +29,17 @@ flags! { FLAGS + [ENDPOINTS];
         "While it cannot be written: drop (the default) or refuse.", placeholder("MODE");
 }
 
-pub(in crate::cli::cert) const COMMAND: Command = Command {
-    name: "serve",
-    usage: "",
-    about: "Runs the issuer, which signs certificates for joining and renewing machines",
+pub(in crate::cli) static COMMAND: Command = Command {
     description: "\
 Runs until it is stopped, on the machine with the CA keys and as the owner of their directory. It signs
 certificates for holders of a token (`etcd cert token create`), adds new members to the cluster as
 learners and promotes them once they have caught up, and renews the certificates of servers after two
 thirds of their validity. Every signature is logged. It is a separate process so that no CA key is in
 a process that serves clients.",
-    example: "  etcd cert serve --endpoints https://10.0.0.5:2379",
+    example: "cert serve --endpoints https://10.0.0.5:2379",
     flags: FLAGS,
-    takes_server_flags: false,
-    run,
+    run: Some(|_, parsed, env| perform(run, parsed, env)),
+    ..command("cert serve", "[flags]", "Runs the issuer, which signs certificates for joining and renewing machines")
 };
 
 /// How long calls in flight may take to finish at shutdown.

@@ -7,10 +7,11 @@ use serde_json::{Value, json};
 
 use crate::args::flags;
 use crate::certs::{CertError, CertificateInfo, Files, Layout, RevocationList, Side, read};
-use crate::cli::cert::command::{Args, Command, TIMEOUT};
+use crate::cli::cert::command::{Args, TIMEOUT, command, perform};
 use crate::cli::cert::context::{self, Context, short_duration, timestamp};
 use crate::cli::cert::handshake::{self, Probe, Prober, load_pair};
 use crate::cli::cert::report::{CommandError, Report};
+use crate::cli::command::Command;
 use crate::transport::{ChainError, TlsError, verify_chain};
 use crate::types::hex::hex;
 
@@ -19,20 +20,21 @@ flags! { FLAGS + [TIMEOUT];
         "Check these servers instead of files.", placeholder("URL,…");
 }
 
-pub(in crate::cli::cert) const COMMAND: Command = Command {
-    name: "status",
-    usage: " [FILE…]",
-    about: "Shows certificates, when they expire, and what is wrong with them",
+pub(in crate::cli) static COMMAND: Command = Command {
     description: "\
 Lists every certificate and revocation list of the directory; or the files named; or, with
 --endpoints, the certificates that servers present, for which no client certificate is needed.
 `renew` means that two thirds of the validity are over. Exit code: 0 all is well, 1 something needs
 attention, 2 something has expired.",
-    example: "  etcd cert status
-  etcd cert status --endpoints https://db1:2379,https://db2:2379 --output json",
+    example: "cert status
+cert status --endpoints https://db1:2379,https://db2:2379 --output json",
     flags: FLAGS,
-    takes_server_flags: false,
-    run,
+    run: Some(|_, parsed, env| perform(run, parsed, env)),
+    ..command(
+        "cert status",
+        "[FILE…] [flags]",
+        "Shows certificates, when they expire, and what is wrong with them",
+    )
 };
 
 /// Exit codes of `etcd cert status`: a certificate needs attention, or has expired.

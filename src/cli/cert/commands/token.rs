@@ -7,9 +7,10 @@ use zeroize::Zeroizing;
 
 use crate::args::{Flag, flags};
 use crate::certs::{Pki, check_name, full_name, host_name};
-use crate::cli::cert::command::{Args, Command};
+use crate::cli::cert::command::{Args, command, perform};
 use crate::cli::cert::context::{self, Context, dir_flag, short_duration, timestamp};
 use crate::cli::cert::report::{CommandError, Report};
+use crate::cli::command::Command;
 use crate::issuer::{PORT, Record, Role, Token, Tokens};
 use crate::transport::{TlsError, random};
 use crate::types::go_formats;
@@ -27,21 +28,18 @@ flags! { FLAGS;
         "The only names a member's certificates may carry beside NAME.", placeholder("NAME,…");
 }
 
-pub(in crate::cli::cert) const COMMAND: Command = Command {
-    name: "token",
-    usage: " create|list|revoke ID",
-    about: "Manages tokens that let machines join",
+pub(in crate::cli) static COMMAND: Command = Command {
     description: "\
 A token allows one machine (or --uses clients) to have its key certified by the issuer for NAME. The
 string holds where the issuer is, the pin of the root by which it is known, and a secret of which only
 a hash is kept here. It goes to standard output, what to do with it to standard error.",
-    example: "  etcd cert token create --role member --name db2 --issuer https://10.0.0.5:2382
-  etcd cert token create --role client --name backup --ttl 1d
-  etcd cert token list
-  etcd cert token revoke 59165c9df9e88ebb",
+    example: "cert token create --role member --name db2 --issuer https://10.0.0.5:2382
+cert token create --role client --name backup --ttl 1d
+cert token list
+cert token revoke 59165c9df9e88ebb",
     flags: FLAGS,
-    takes_server_flags: false,
-    run,
+    run: Some(|_, parsed, env| perform(run, parsed, env)),
+    ..command("cert token", "create|list|revoke ID [flags]", "Manages tokens that let machines join")
 };
 
 const DEFAULT_TTL: Duration = Duration::from_secs(30 * 60);

@@ -6,10 +6,11 @@ use std::path::{Path, PathBuf};
 use crate::args::flags;
 use crate::certs::{CertificateInfo, Layout, Purpose, RevocationList, Side, read};
 use crate::cli::cert::checks::Checks;
-use crate::cli::cert::command::{Args, CACERT, Command, TIMEOUT};
+use crate::cli::cert::command::{Args, CACERT, TIMEOUT, command, perform};
 use crate::cli::cert::context::{self, Context, dir_flag, short_duration, timestamp};
 use crate::cli::cert::handshake::{self, Probe, Prober, load_pair};
 use crate::cli::cert::report::{CommandError, Report};
+use crate::cli::command::Command;
 use crate::transport::{ChainError, HandshakeFailure, ProbeResult, TlsError, verify_chain};
 use crate::types::hex::hex;
 use crate::types::url::Url;
@@ -23,21 +24,18 @@ flags! { FLAGS + [CACERT, TIMEOUT];
         "The name for SNI and verification, if not the one in the URL.", placeholder("NAME");
 }
 
-pub(in crate::cli::cert) const COMMAND: Command = Command {
-    name: "verify",
-    usage: " URL | --pair CERT KEY",
-    about: "Checks a TLS connection step by step and explains what fails",
+pub(in crate::cli) static COMMAND: Command = Command {
     description: "\
 With a URL: connects, makes a handshake, and reports for each step whether it passed and how to fix it:
 whether the server is reachable, speaks TLS, presents a chain that leads to --cacert, is within its
 dates, has serverAuth, has the requested name, and accepts our certificate.
 With --pair: whether a key belongs to its certificate, who can read it, dates, chain and purpose.
 Exit code: 0 when all is well, 1 when not.",
-    example: "  etcd cert verify https://db1:2379
-  etcd cert verify --pair /etc/etcd/pki/server.crt /etc/etcd/pki/server.key",
+    example: "cert verify https://db1:2379
+cert verify --pair /etc/etcd/pki/server.crt /etc/etcd/pki/server.key",
     flags: FLAGS,
-    takes_server_flags: false,
-    run,
+    run: Some(|_, parsed, env| perform(run, parsed, env)),
+    ..command("cert verify", "URL | --pair CERT KEY [flags]", "Checks a TLS connection step by step and explains what fails")
 };
 
 pub(in crate::cli::cert) fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {

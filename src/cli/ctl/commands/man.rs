@@ -138,8 +138,7 @@ fn section(out: &mut String, command: &Command) {
     own.extend(command.parent().map_or(&[][..], |parent| parent.inherited));
     flags(out, &own);
     if !command.example.is_empty() {
-        let lines = command.example.lines().map(|line| format!("{tool} {line}"));
-        let lines = escape(&lines.collect::<Vec<_>>().join("\n"));
+        let lines = escape(&command.examples().join("\n"));
         let _ = writeln!(out, ".PP\nExample:\n.PP\n.RS 4\n.nf\n{lines}\n.fi\n.RE");
     }
 }

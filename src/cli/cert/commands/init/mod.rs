@@ -13,12 +13,13 @@ use crate::args::{Flag, flags};
 use crate::certs::{
     Action, Layout, Leaf, Lifetimes, Pki, Purpose, Step, full_name, host_name, own_names, write_all,
 };
-use crate::cli::cert::command::{Args, Command, FORCE, SAN, TTL};
+use crate::cli::cert::command::{Args, FORCE, SAN, TTL, command, perform};
 use crate::cli::cert::commands::init::described_set::Set;
 use crate::cli::cert::commands::join;
 use crate::cli::cert::context::{self, Context, dir_flag, root_key_advice};
 use crate::cli::cert::report::{CommandError, Report};
 use crate::cli::cert::server_config::{self, Settings};
+use crate::cli::command::Command;
 use crate::config::{self, Config};
 use crate::issuer::{IssuerAddress, PORT};
 use crate::types::url::{Scheme, Url};
@@ -44,10 +45,7 @@ flags! { FLAGS + [SAN, TTL, FORCE];
         placeholder("URL,…");
 }
 
-pub(in crate::cli::cert) const COMMAND: Command = Command {
-    name: "init",
-    usage: "",
-    about: "Makes a certificate authority and the certificates of this machine",
+pub(in crate::cli) static COMMAND: Command = Command {
     description: "\
 Makes a root, two issuing CAs (one for servers and clients, one for members), certificates
 for this machine's server and member, and one for a first client, `admin`. Names and addresses are
@@ -57,11 +55,16 @@ from the flags, the variables and the file a server would be started with; --san
 What is there is kept, so it may be run again: it then continues where an earlier run stopped, or
 says that nothing is missing. --force makes everything anew, CAs included, after which
 nothing trusts what was issued before.",
-    example: "  etcd cert init --listen-client-urls https://0.0.0.0:2379 \\
-    --advertise-client-urls https://10.0.0.5:2379 --san db1.example.org",
+    example: "cert init --listen-client-urls https://0.0.0.0:2379 \\
+  --advertise-client-urls https://10.0.0.5:2379 --san db1.example.org",
     flags: FLAGS,
     takes_server_flags: true,
-    run,
+    run: Some(|_, parsed, env| perform(run, parsed, env)),
+    ..command(
+        "cert init",
+        "[flags]",
+        "Makes a certificate authority and the certificates of this machine",
+    )
 };
 
 /// The name of the client certificate that `init` creates.
