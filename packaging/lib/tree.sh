@@ -16,7 +16,7 @@ make_bill_of_materials() {
 make_completions() { # FOLDER
   local name shell
   mkdir -p "$1"
-  for name in etcdctl etcdutl; do
+  for name in "${programs[@]}"; do
     for shell in bash zsh fish; do
       if ! "${emulator[@]}" "$work/bin/$name" completion "$shell" >"$1/$name.$shell" 2>/dev/null; then
         rm "$1/$name.$shell"

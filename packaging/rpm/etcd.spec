@@ -45,6 +45,7 @@ find usr/share/doc -type f -printf '%%%%doc /%%p\n' >>%{_topdir}/completions
 %{_unitdir}/etcd-discovery.service
 /usr/lib/sysusers.d/etcd.conf
 /usr/share/man/man1/etcd.1.gz
+/usr/share/man/man1/etcd-cert.1.gz
 /usr/share/man/man1/etcdctl.1.gz
 /usr/share/man/man1/etcdutl.1.gz
 /usr/share/man/man8/etcd.8.gz

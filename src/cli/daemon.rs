@@ -1,7 +1,17 @@
-//! The command tree of `etcd`.
+//! The command tree of `etcd`, from which its shell completion and `etcd-cert(1)` are generated.
+//!
+//! Only the subcommands of `cert` and `completion` have handlers here. The others parse their own
+//! command lines, with the syntax and the error messages of the Go etcd or of the server.
+
+use std::ffi::OsString;
+use std::process::ExitCode;
 
 use super::cert::commands as cert;
-use super::command::{Command, Tool, help};
+use super::command::completion::{Shell, script};
+use super::command::dispatch::{finish, resolve};
+use super::command::{Arguments, Command, Environment, Tool, help};
+use super::{grpc_proxy, tcp_gateway};
+use crate::types::version::Level;
 
 pub(in crate::cli) static ETCD: Tool = Tool {
     name: "etcd",
@@ -17,6 +27,7 @@ pub(in crate::cli) static ETCD: Tool = Tool {
 
 /// `etcd cert --help` lists its subcommands in this order.
 static COMMANDS: &[&Command] = &[
+    &Command { takes_server_flags: true, ..command("", "Starts a server") },
     &cert::GROUP,
     &cert::init::COMMAND,
     &cert::serve::COMMAND,
@@ -31,4 +42,65 @@ static COMMANDS: &[&Command] = &[
     &cert::rotate_ca::COMMAND,
     &cert::revoke::COMMAND,
     &cert::export_trust::COMMAND,
+    &Command {
+        arguments: Arguments::Subcommand,
+        ..Command::new(&ETCD, "completion", "[command]", "Generates completion scripts for shells")
+    },
+    &Command {
+        example: "completion bash > /etc/bash_completion.d/etcd",
+        ..script(&ETCD, Shell::Bash)
+    },
+    &Command {
+        example: "completion fish > ~/.config/fish/completions/etcd.fish",
+        ..script(&ETCD, Shell::Fish)
+    },
+    &Command {
+        example: "completion zsh > /usr/share/zsh/site-functions/_etcd",
+        ..script(&ETCD, Shell::Zsh)
+    },
+    &command("config", "Shows and checks settings"),
+    &command("config check", "Lists the errors of a configuration file"),
+    &Command {
+        takes_server_flags: true,
+        ..command("config show", "Shows every setting, its value and its origin")
+    },
+    &command("discovery", "Runs the discovery service"),
+    &Command {
+        takes_server_flags: true,
+        ..command("discovery serve", "Gives out URLs by which first members find each other")
+    },
+    &command("gateway", "Runs the TCP proxy"),
+    &Command { flags: tcp_gateway::FLAGS, ..command("gateway start", "Starts the TCP proxy") },
+    &command("grpc-proxy", "Runs the gRPC proxy"),
+    &Command { flags: grpc_proxy::FLAGS, ..command("grpc-proxy start", "Starts the gRPC proxy") },
 ];
+
+const fn command(path: &'static str, about: &'static str) -> Command {
+    Command::new(&ETCD, path, "", about)
+}
+
+/// Runs `etcd completion …`. `arguments` begins with the word `completion`.
+pub fn completion(arguments: &[OsString]) -> ExitCode {
+    finish(resolve(&ETCD, Level::default(), arguments).and_then(|found| match found {
+        Some((command, run, mut parsed)) => run(command, &mut parsed, &Environment::new()),
+        None => Ok(()),
+    }))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use super::*;
+    use crate::args::Kind;
+
+    /// The completion scripts have one list of the flags that take a value.
+    #[test]
+    fn no_flag_is_a_switch_in_one_command_and_takes_a_value_in_another() {
+        let mut switches = BTreeMap::new();
+        for flag in COMMANDS.iter().flat_map(|command| command.all_flags()) {
+            let is_switch = flag.kind == Kind::Bool;
+            assert_eq!(*switches.entry(flag.name).or_insert(is_switch), is_switch, "{}", flag.name);
+        }
+    }
+}

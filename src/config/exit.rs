@@ -46,6 +46,9 @@ Usage:
   etcd cert COMMAND
     Issue, check, renew and revoke certificates; `etcd cert --help` lists the commands.
 
+  etcd completion bash|zsh|fish
+    Print the completion script for a shell.
+
   etcd discovery serve [flags]
     Give out URLs by which the first members of clusters find each other.
 

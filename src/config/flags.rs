@@ -7,7 +7,7 @@ use super::stack::{Entry, Origin};
 use super::value::Kind;
 use super::{invisible, settings};
 use crate::args::suggest::nearest;
-use crate::args::{Dialect, FlagSet, SyntaxErrorKind, Token, Tokenizer};
+use crate::args::{self, Dialect, FlagSet, Spec, SyntaxErrorKind, Token, Tokenizer};
 
 #[derive(Debug, Default)]
 pub(super) struct CommandLine {
@@ -29,6 +29,16 @@ impl FlagSet for ServerFlags {
     fn is_bool(flag: &Self::Flag) -> bool {
         matches!(flag.kind, Kind::Bool | Kind::Gate(_) | Kind::Removed)
     }
+}
+
+/// The server's flags that have an effect, for shell completion. Their values are not typed.
+pub(crate) fn server_flags() -> impl Iterator<Item = Spec> {
+    let flags = settings::all().filter(|flag| flag.no_effect.is_none() && !flag.is_gate());
+    flags.map(|flag| {
+        let kind = if ServerFlags::is_bool(&flag) { args::Kind::Bool } else { args::Kind::String };
+        let Setting { name, default, help, .. } = *flag;
+        Spec { name, short: None, kind, default, placeholder: "", help }
+    })
 }
 
 /// Parses flags up to the first positional argument. The error is the first one, in Go's wording.

@@ -56,6 +56,7 @@ pub use settings::member::{Member, MetricsMode};
 pub use settings::process::{Hardening, LooseDirectories};
 pub use settings::tls::{Tls, TlsLimits, TlsVersion};
 
+pub(crate) use flags::server_flags;
 pub(crate) use load::Launch;
 pub(crate) use settings::cipher_suites::supported as supported_suite;
 pub(crate) use systemd_unit::Service;

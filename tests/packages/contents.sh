@@ -15,6 +15,9 @@ check_contents() {
     "-rw-r--r-- root /etc/etcd/etcd.conf" \
     "-rw-r--r-- root /usr/share/man/man8/etcd.8.gz" "-rw-r--r-- root /usr/share/man/man1/etcd.1.gz" \
     "-rw-r--r-- root /usr/share/man/man1/etcdctl.1.gz" "-rw-r--r-- root /usr/share/man/man1/etcdutl.1.gz" \
+    "-rw-r--r-- root /usr/share/man/man1/etcd-cert.1.gz" \
+    "-rw-r--r-- root /usr/share/bash-completion/completions/etcd" "-rw-r--r-- root /usr/share/zsh/site-functions/_etcd" \
+    "-rw-r--r-- root /usr/share/fish/vendor_completions.d/etcd.fish" \
     "-rw-r--r-- root /usr/share/bash-completion/completions/etcdctl" \
     "-rw-r--r-- root /usr/share/zsh/site-functions/_etcdctl" \
     "-rw-r--r-- root /usr/share/fish/vendor_completions.d/etcdctl.fish" \
@@ -32,8 +35,8 @@ check_contents() {
   done
   for name in /usr/lib/systemd/system/etcd{,-archive,-discovery}.service /usr/lib/systemd/system/etcd-{renew,backup}.{service,timer} /etc/etcd/etcd.conf \
     /usr/lib/sysusers.d/etcd.conf /usr/share/doc/etcd/{copyright,THIRD-PARTY.gz,alerts.yml,dashboard.json,etcd.cdx.json,docs/troubleshooting.md} \
-    /usr/share/man/man{8/etcd.8,1/etcd.1,1/etcdctl.1,1/etcdutl.1}.gz /usr/share/zsh/vendor-completions/_etcdctl \
-    /usr/share/bash-completion/completions/etcdctl /usr/share/fish/vendor_completions.d/etcdctl.fish; do
+    /usr/share/man/man{8/etcd.8,1/etcd.1,1/etcd-cert.1,1/etcdctl.1,1/etcdutl.1}.gz /usr/share/zsh/vendor-completions/_etcd{,ctl} \
+    /usr/share/bash-completion/completions/etcd{,ctl} /usr/share/fish/vendor_completions.d/etcd{,ctl}.fish; do
     contains "$list" "-rw-r--r-- root/root $name" || fail "the deb lacks $name"
   done
   check "the deb's only setting is etcd.conf" test "$(awk '$3 ~ "^/etc/etcd/[^/]" { print $3 }' <<<"$list")" = /etc/etcd/etcd.conf
@@ -93,7 +96,7 @@ check_tar() {
   local folder=$programs name
   check "the tar has its name" test "$(basename "$first"/etcd-v*.tar.gz)" = "etcd-v$version-linux-amd64.tar.gz"
   for name in etcd{,ctl,utl} etcd.conf etcd.conf.yml etcd.cdx.json LICENSE THIRD-PARTY README.md \
-    systemd/etcd.service completions/etcdctl.{bash,zsh,fish} man/etcd{,ctl,utl}.1; do
+    systemd/etcd.service completions/etcd{,ctl}.{bash,zsh,fish} man/etcd{,-cert,ctl,utl}.1; do
     [[ -s $folder/$name ]] || fail "the tar lacks $name"
   done
   check "the tar's program runs" "$folder/etcd" --version

@@ -64,7 +64,7 @@ fn print(tool: &Tool, shell: Shell, parsed: &Parsed) -> Result<(), Failure> {
             return Err(Failure::new(Exit::BadFeature, text));
         }
     };
-    show_help(&text.replace("etcdctl", tool.name))
+    show_help(&text)
 }
 
 /// A node of the command tree (the tool, a group or a command), with the words and flags that may
@@ -76,17 +76,14 @@ struct Node {
 }
 
 fn nodes(tool: &Tool) -> Vec<Node> {
-    let visible = |command: &&Command| {
-        command.path.is_empty() || command.run.is_some() || !command.children().is_empty()
-    };
     let mut nodes: Vec<Node> = tool
         .commands
         .iter()
         .copied()
-        .filter(visible)
         .map(|command| {
             let mut flags = command.all_flags();
             flags.sort_by_key(|flag| flag.name);
+            flags.dedup_by_key(|flag| flag.name);
             Node { path: command.path, next: words_after(command), flags }
         })
         .collect();
@@ -159,8 +156,8 @@ fn follow(tool: &Tool) -> String {
 
 fn bash(tool: &Tool) -> String {
     format!(
-        "# bash completion for etcdctl
-_etcdctl() {{
+        "# bash completion for {program}
+_{program}() {{
   local cur=${{COMP_WORDS[COMP_CWORD]}} prev=${{COMP_WORDS[COMP_CWORD-1]}}
   local path='' skip='' word next='' flags='' index
   for ((index = 1; index < COMP_CWORD; index++)); do
@@ -173,7 +170,7 @@ _etcdctl() {{
   [[ $prev == = ]] && prev=${{COMP_WORDS[COMP_CWORD-2]}}
   case $prev in
     -w|--write-out) COMPREPLY=($(compgen -W 'fields json protobuf simple table' -- \"$cur\")); return ;;
-    --cacert|--cert|--key|--dest-cacert|--dest-cert|--dest-key) COMPREPLY=($(compgen -f -- \"$cur\")); return ;;
+    --cacert|--cert|--key|--dest-cacert|--dest-cert|--dest-key|--*-file|--*-dir) COMPREPLY=($(compgen -f -- \"$cur\")); return ;;
     {value_flags}) return ;;
   esac
   case $path in
@@ -188,8 +185,9 @@ _etcdctl() {{
     COMPREPLY=($(compgen -f -- \"$cur\"))
   fi
 }}
-complete -F _etcdctl etcdctl
+complete -F _{program} {program}
 ",
+        program = tool.name,
         follow = follow(tool),
         value_flags = value_flags(tool).join("|"),
         next = cases(tool, |node| format!("next='{}'", names(&node.next))),
@@ -215,9 +213,9 @@ fn zsh(tool: &Tool, with_descriptions: bool) -> String {
         format!("flags=({})", items.collect::<Vec<_>>().join(" "))
     });
     format!(
-        "#compdef etcdctl
-# zsh completion for etcdctl
-_etcdctl() {{
+        "#compdef {program}
+# zsh completion for {program}
+_{program}() {{
   local path='' skip='' word
   local -a next flags
   for word in \"${{(@)words[2,CURRENT-1]}}\"; do
@@ -244,12 +242,13 @@ _etcdctl() {{
     _files
   fi
 }}
-if [[ $funcstack[1] == _etcdctl ]]; then
-  _etcdctl \"$@\"
+if [[ $funcstack[1] == _{program} ]]; then
+  _{program} \"$@\"
 else
-  compdef _etcdctl etcdctl
+  compdef _{program} {program}
 fi
 ",
+        program = tool.name,
         follow = follow(tool).replace("path", "typed"),
     )
     .replace("local path=''", "local typed=''")
@@ -260,9 +259,10 @@ fn fish(tool: &Tool, with_descriptions: bool) -> String {
     let about = |text: &str| {
         if with_descriptions { format!(" -d {}", quoted(text)) } else { String::new() }
     };
-    let mut out = String::from(
-        "# fish completion for etcdctl
-function __etcdctl_at
+    let program = tool.name;
+    let mut out = format!(
+        "# fish completion for {program}
+function __{program}_at
   set -l path
   set -l skip 0
   for word in (commandline -opc)[2..-1]
@@ -285,16 +285,16 @@ function __etcdctl_at
     );
     for node in &nodes {
         let path = if node.path.is_empty() { String::new() } else { format!(" {}", node.path) };
-        let at = quoted(&format!("__etcdctl_at {}", quoted(&path)));
+        let at = quoted(&format!("__{program}_at {}", quoted(&path)));
         for command in &node.next {
             let (name, about) = (command.name(), about(command.about));
-            let _ = writeln!(out, "complete -c etcdctl -f -n {at} -a {name}{about}");
+            let _ = writeln!(out, "complete -c {program} -f -n {at} -a {name}{about}");
         }
         for flag in &node.flags {
             let value = if flag.kind == Kind::Bool { "" } else { " -r" };
             let short = flag.short.map(|letter| format!(" -s {letter}")).unwrap_or_default();
             let (name, help) = (flag.name, about(flag.help));
-            let _ = writeln!(out, "complete -c etcdctl -n {at}{short} -l {name}{value}{help}");
+            let _ = writeln!(out, "complete -c {program} -n {at}{short} -l {name}{value}{help}");
         }
     }
     out

@@ -35,7 +35,7 @@ pub(in crate::cli) fn usage(command: &Command) -> String {
     let (name, own) =
         if is_root { (tool, command.tool.global) } else { (command.name(), command.flags) };
     sections.push(format!("Flags:\n{}", sorted_flag_table(own.iter().chain([&HELP.spec]), name)));
-    if !is_root {
+    if !is_root && !command.tool.global.is_empty() {
         sections.push(format!("Global Flags:\n{}", sorted_flag_table(command.tool.global, name)));
     }
     if is_group {

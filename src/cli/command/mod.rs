@@ -10,6 +10,7 @@ pub(in crate::cli) mod output;
 use failure::Failure;
 
 use crate::args::{Parsed, Spec};
+use crate::config::server_flags;
 use crate::types::version::Level;
 
 pub(in crate::cli) type Environment = std::collections::BTreeMap<String, String>;
@@ -62,7 +63,8 @@ pub(in crate::cli) struct Command {
     pub(in crate::cli) hidden: bool,
     /// The fewest letters that abbreviate the name. Fewer go on meaning a command of etcd's.
     pub(in crate::cli) min_prefix: usize,
-    /// The function that runs the command; `None` for a group of subcommands.
+    /// The function that runs the command; `None` for a group of subcommands, and for a command of
+    /// `etcd` that parses its own command line.
     pub(in crate::cli) run: Option<Run>,
 }
 
@@ -166,11 +168,15 @@ impl Command {
         children
     }
 
-    /// The command's own, inherited and global flags, without `--help`.
+    /// The command's own, inherited and global flags, and the server's if it takes them; without `--help`.
     pub(in crate::cli) fn all_flags(&self) -> Vec<Spec> {
         let inherited = self.parent().map_or(&[][..], |parent| parent.inherited);
         let global = self.tool.global;
-        self.flags.iter().chain(self.inherited).chain(inherited).chain(global).copied().collect()
+        let mut flags = [self.flags, self.inherited, inherited, global].concat();
+        if self.takes_server_flags {
+            flags.extend(server_flags());
+        }
+        flags
     }
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::args::help::sorted_flag_table;
 use crate::args::{HELP, flags};
 
-flags! { pub(super) FLAGS + [HELP];
+flags! { pub(in crate::cli) FLAGS + [HELP];
     ADVERTISE_CLIENT_URL: String = "advertise-client-url",
         "address of this proxy in the member list that clients get", default("127.0.0.1:23790");
     AUTO_TLS: bool = "auto-tls", "serve TLS with a certificate that the proxy makes itself";

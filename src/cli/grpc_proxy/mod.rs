@@ -7,7 +7,7 @@ use std::num::NonZeroU32;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use self::flags::FLAGS;
+pub(super) use self::flags::FLAGS;
 use super::srv_endpoints::discover;
 use crate::args::{Flag, HELP, Values, parse};
 use crate::certs::CertificateInfo;

@@ -25,7 +25,7 @@ use crate::telemetry::logging;
 use crate::transport::{Material, dial_as};
 use crate::types::url::{Scheme, Url, socket_address};
 
-flags! { FLAGS + [HELP];
+flags! { pub(super) FLAGS + [HELP];
     DISCOVERY_SRV: String = "discovery-srv", "domain whose SRV records name the endpoints";
     DISCOVERY_SRV_NAME: String = "discovery-srv-name", "suffix of the service name in SRV records";
     ENDPOINTS: Vec<String> = "endpoints",

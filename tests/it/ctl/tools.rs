@@ -380,11 +380,12 @@ fn user_add_prompts_twice_and_never_echoes_the_password() {
     assert!(!shown.contains("secret"), "{shown}");
 }
 
-/// The completions that bash offers for the last of `words`.
+/// The completions that bash offers for the last of `words`. The script is named after its program.
 fn completed(script: &Path, words: &[&str]) -> Vec<String> {
+    let program = script.file_stem().unwrap().display();
     let quoted: Vec<String> = words.iter().map(|word| format!("'{word}'")).collect();
     let command = format!(
-        "source '{}'; COMP_WORDS=(etcdctl {}); COMP_CWORD={}; _etcdctl; printf '%s\\n' \
+        "source '{}'; COMP_WORDS=({program} {}); COMP_CWORD={}; _{program}; printf '%s\\n' \
          \"${{COMPREPLY[@]}}\"",
         script.display(),
         quoted.join(" "),
@@ -431,18 +432,55 @@ fn bash_completes_commands_flags_and_formats() {
 }
 
 #[test]
+fn bash_completes_the_flags_and_subcommands_of_the_daemon() {
+    let home = tempfile::tempdir().unwrap();
+    let script = home.path().join("etcd.bash");
+    let generate = |shell| {
+        Command::new(Kind::Ours.program("etcd")).args(["completion", shell]).output().unwrap()
+    };
+    fs::write(&script, generate("bash").stdout).unwrap();
+    let stem = home.path().join("etcd.b").display().to_string();
+    for (words, expected) in [
+        (&[""][..], &["cert", "completion", "config", "discovery", "gateway", "grpc-proxy"][..]),
+        (&["--data-d"], &["--data-dir"]),
+        (&["--name", "ce"], &[]),
+        (&["--config-file", &stem], &[script.to_str().unwrap()]),
+        (&["cert", "re"], &["renew", "revoke"]),
+        (&["cert", "issue", "client", "app", "--t"], &["--ttl"]),
+        (&["cert", "issue", "--pki"], &["--pki-dir"]),
+        (&["cert", "issue", "--data-d"], &[]),
+        (&["cert", "init", "--data-d"], &["--data-dir"]),
+        (&["cert", "init", "--pki"], &["--pki-dir"]),
+        (&["config", "show", "--data-d"], &["--data-dir"]),
+        (&["gateway", "start", "--retry"], &["--retry-delay"]),
+        (&["grpc-proxy", "start", "--names"], &["--namespace"]),
+    ] {
+        assert_eq!(completed(&script, words), expected, "{words:?}");
+    }
+    for shell in ["zsh", "fish"] {
+        let text = out(&generate(shell));
+        assert!(text.contains("rotate-ca") && text.contains("listen-peer-urls"), "{shell}");
+    }
+    assert_eq!(generate("bogus").status.code(), Some(1));
+}
+
+#[test]
 fn manual_pages_are_written_for_every_program() {
     let home = tempfile::tempdir().unwrap();
     let program = Kind::Ours.program("etcdctl");
     let written = Command::new(&program).arg("man").arg(home.path()).status().unwrap();
     assert!(written.success());
-    for name in ["etcd", "etcdctl", "etcdutl"] {
+    for name in ["etcd", "etcd-cert", "etcdctl", "etcdutl"] {
         let page = fs::read_to_string(home.path().join(format!("{name}.1"))).unwrap();
         assert!(page.starts_with(&format!(".TH {} 1 ", name.to_uppercase())), "{page}");
         assert!(page.contains(&format!(".SH NAME\n{name} \\- ")), "{name}");
     }
     let etcd = fs::read_to_string(home.path().join("etcd.1")).unwrap();
     assert!(etcd.contains("\n.TP\n\\-\\-listen\\-client\\-urls"), "every flag has its entry");
+    let cert = fs::read_to_string(home.path().join("etcd-cert.1")).unwrap();
+    for part in [".SS cert rotate\\-ca\n", "\\-\\-pki\\-dir=DIR\n", "\netcd cert token list\n"] {
+        assert!(cert.contains(part), "{part}: {cert}");
+    }
     let printed = Command::new(&program).arg("man").output().unwrap();
     assert_eq!(printed.stdout, fs::read(home.path().join("etcdctl.1")).unwrap());
     let nowhere = Command::new(&program).args(["man", "/nonexistent"]).output().unwrap();

@@ -5,6 +5,7 @@ use std::fmt::Write as _;
 use std::path::Path;
 
 use crate::args::{Kind, Spec};
+use crate::cli::cert::commands::GROUP as CERT;
 use crate::cli::command::failure::{Exit, Failure};
 use crate::cli::command::output::show_help;
 use crate::cli::command::{Command, Tool};
@@ -16,8 +17,8 @@ use crate::types::version::Level;
 pub(in crate::cli::ctl) static COMMAND: Command = Command {
     hidden: true,
     run: Some(|_, parsed, _| man(&parsed.arguments)),
-    description: "Writes the manual pages of etcd, etcdctl and etcdutl into a folder, or that of etcdctl\n\
-                  to standard output.",
+    description: "Writes the manual pages of etcd, etcd cert, etcdctl and etcdutl into a folder, or that of\n\
+                  etcdctl to standard output.",
     example: "man /usr/share/man/man1",
     ..command("man", "[folder] [flags]", "Writes manual pages")
 };
@@ -30,6 +31,7 @@ fn man(arguments: &[OsString]) -> Result<(), Failure> {
             let dir = Path::new(dir);
             let pages = [
                 ("etcd.1", plain("etcd", "distributed key-value store", &crate::config::help())),
+                ("etcd-cert.1", cert_page()),
                 ("etcdctl.1", page(&ETCDCTL)),
                 ("etcdutl.1", page(&ETCDUTL)),
             ];
@@ -48,7 +50,7 @@ fn man(arguments: &[OsString]) -> Result<(), Failure> {
 
 /// Escapes text for roff.
 fn escape(text: &str) -> String {
-    let text = text.replace('\\', "\\e").replace('-', "\\-");
+    let text = text.replace('\\', "\\e").replace('-', "\\-").replace('…', "...");
     let guarded = |line: &str| {
         if line.starts_with(['.', '\'']) { format!("\\&{line}") } else { line.to_owned() }
     };
@@ -117,6 +119,21 @@ fn page(tool: &Tool) -> String {
     out
 }
 
+fn cert_page() -> String {
+    let mut out = head("etcd-cert", "certificates for etcd, its members and its clients");
+    // The help indents its list of files by two spaces, and a literal block needs four.
+    let description = paragraphs(&CERT.description.replace("\n  ", "\n    "));
+    let _ = writeln!(
+        out,
+        ".SH SYNOPSIS\n.B etcd cert\n{}\n.SH DESCRIPTION\n{}.\n.PP\n{description}\n.SH COMMANDS",
+        CERT.usage, CERT.about
+    );
+    for command in CERT.subcommands() {
+        section(&mut out, command);
+    }
+    out + ".SH SEE ALSO\n.BR etcd (1),\n.BR etcd (8),\n.BR etcdctl (1)\n"
+}
+
 fn section(out: &mut String, command: &Command) {
     let tool = command.tool.name;
     let _ = writeln!(
@@ -134,7 +151,7 @@ fn section(out: &mut String, command: &Command) {
     if !command.description.is_empty() {
         let _ = writeln!(out, ".PP\n{}", paragraphs(command.description));
     }
-    let mut own: Vec<Spec> = command.flags.to_vec();
+    let mut own = [command.flags, command.inherited].concat();
     own.extend(command.parent().map_or(&[][..], |parent| parent.inherited));
     flags(out, &own);
     if !command.example.is_empty() {
@@ -164,6 +181,9 @@ fn flags(out: &mut String, flags: &[Spec]) {
         let value = match flag.kind {
             Kind::Bool if flag.default == "false" => String::new(),
             Kind::Bool | Kind::Int | Kind::Uint | Kind::Duration => format!("={}", flag.default),
+            _ if flag.default.is_empty() && !flag.placeholder.starts_with("string") => {
+                format!("={}", flag.placeholder)
+            }
             Kind::String | Kind::List => format!("=\"{}\"", flag.default),
         };
         let (name, value) = (escape(flag.name), escape(&value));
@@ -204,8 +224,9 @@ mod tests {
     #[test]
     fn every_command_has_its_section_and_every_flag_its_entry() {
         let commands = [&ETCDCTL, &ETCDUTL].map(|tool| tool.find("").unwrap().children());
-        for command in commands.into_iter().flatten() {
-            let page = page(command.tool);
+        let tools = commands.into_iter().flatten().map(|command| (command, page(command.tool)));
+        let cert = CERT.subcommands().into_iter().map(|command| (command, cert_page()));
+        for (command, page) in tools.chain(cert) {
             assert!(page.contains(&format!(".SS {}\n", escape(command.path))), "{}", command.path);
             for flag in command.flags {
                 let entry = format!("\\-\\-{}", escape(flag.name));
