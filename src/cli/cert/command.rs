@@ -26,7 +26,7 @@ pub(super) const FORCE: Flag<bool> = Flag::new("force", "Replace existing files.
 pub(super) const SAN: Flag<Vec<String>> =
     Flag::new("san", "More host names and addresses for the certificate.").placeholder("NAME,…");
 pub(super) const TTL: Flag<String> =
-    Flag::new("ttl", "Validity in days, years (10y) or hours (12h).").placeholder("90d");
+    Flag::new("ttl", "Validity, such as 12h, 1d12h, 2w or 10y.").placeholder("90d");
 pub(super) const CACERT: Flag<String> =
     Flag::new("cacert", "Trusted CA bundle; ca.crt of the directory if not given.")
         .placeholder("FILE");
