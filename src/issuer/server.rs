@@ -119,6 +119,7 @@ impl Issuer {
 fn limits() -> Limits {
     Limits {
         max_handshakes: 64,
+        max_handshake_extension: Duration::ZERO,
         handshake_deadline_under_load: Duration::from_secs(2),
         connections: ConnectionPool::new(1024),
         max_concurrent_streams: 8,

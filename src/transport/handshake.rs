@@ -73,20 +73,9 @@ pub(super) struct Accepts {
     pub(super) credentials: Option<Credentials>,
 }
 
-/// Detects the protocol of a new connection and performs the TLS handshake, all within `timeout`.
-pub(super) async fn negotiate(
-    stream: Stream,
-    remote: Arc<str>,
-    accepts: &Accepts,
-    timeout: Duration,
-) -> Result<Ready, Rejected> {
-    match tokio::time::timeout(timeout, sniff_and_handshake(stream, remote, accepts)).await {
-        Ok(result) => result,
-        Err(_) => Err(Rejected::new(
-            "timeout",
-            format!("no complete handshake or request line within {timeout:?}"),
-        )),
-    }
+/// The rejection of a client that did not finish its handshake.
+pub(super) fn timed_out(timeout: Duration) -> Rejected {
+    Rejected::new("timeout", format!("no complete handshake or request line within {timeout:?}"))
 }
 
 /// The rejection of a client that sent no HTTP/2 preface after the handshake.
@@ -94,7 +83,8 @@ pub(super) fn silent(timeout: Duration) -> Rejected {
     Rejected::new("timeout", format!("no HTTP/2 within {timeout:?} of the handshake"))
 }
 
-async fn sniff_and_handshake(
+/// Detects the protocol of a new connection and performs the TLS handshake.
+pub(super) async fn negotiate(
     stream: Stream,
     remote: Arc<str>,
     accepts: &Accepts,
@@ -390,8 +380,7 @@ mod tests {
         drop(probe);
         let accepts = Accepts { plain: true, credentials: None };
         let remote = Arc::from(remote.to_string());
-        let negotiated =
-            negotiate(Box::new(stream), remote, &accepts, Duration::from_secs(60)).await;
+        let negotiated = negotiate(Box::new(stream), remote, &accepts).await;
         let rejected = negotiated.err().unwrap();
         assert_eq!((rejected.reason, &*rejected.error), ("closed", "EOF"));
     }

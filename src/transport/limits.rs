@@ -39,6 +39,8 @@ pub struct Limits {
     /// The handshake timeout while more than half of `max_handshakes` are under way. A short one
     /// clears a flood of half-open connections, but also fails a fleet that reconnects at once.
     pub handshake_deadline_under_load: Duration,
+    /// How much longer a handshake may take while other slow ones keep completing.
+    pub max_handshake_extension: Duration,
     /// The maximum of concurrent handshakes; further connections wait in the kernel's accept queue.
     pub max_handshakes: usize,
     /// A connection that finds no slot here is closed at once.
@@ -82,6 +84,7 @@ impl Default for Limits {
         Self {
             handshake_deadline: Duration::from_secs(10),
             handshake_deadline_under_load: Duration::MAX,
+            max_handshake_extension: Duration::from_secs(110),
             max_handshakes: 8192,
             connections: ConnectionPool::new(100_000),
             max_concurrent_streams: u32::MAX,

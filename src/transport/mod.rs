@@ -11,6 +11,7 @@ mod events;
 #[cfg(any(test, fuzzing))]
 pub(crate) mod fuzz;
 mod handshake;
+mod handshake_timer;
 mod http1;
 mod http2;
 pub(crate) mod http_client;

@@ -59,7 +59,7 @@ reasons! {
     /// Why the server closed a connection.
     Closure {
         Connections "connections" "raise the limit of open files (LimitNOFILE), or add members",
-        Handshake "handshake" "check the client's CPU and network, and let fewer clients connect at once",
+        Handshake "handshake" "unless this is a port probe, check the client's CPU and network",
         Idle "idle" "let the client close idle connections sooner",
         Keepalive "keepalive" "check the client and its network, or raise --grpc-keepalive-timeout",
         Pings "pings" "let the client ping less often, or lower --grpc-keepalive-min-time",

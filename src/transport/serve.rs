@@ -20,7 +20,8 @@ use tower::{Service, ServiceExt};
 use super::BoxError;
 use super::connection_memory::{Account, Memory, SLOW_READER};
 use super::error::BindError;
-use super::handshake::{Accepts, Protocol, Ready, Rejected, negotiate, silent};
+use super::handshake::{Accepts, Protocol, Ready, Rejected, negotiate, silent, timed_out};
+use super::handshake_timer::HandshakeTimer;
 use super::http1::disconnect::DisconnectDetector;
 use super::http1::upgrade::{Takeover, Upgradable};
 use super::http2::connection::Http2Connection;
@@ -66,6 +67,7 @@ struct Shared<S> {
     accepts: Accepts,
     service: S,
     handshakes: Arc<Semaphore>,
+    handshake_timer: HandshakeTimer,
     quiet: RateLimitedLog,
     stop: Stop,
 }
@@ -91,6 +93,7 @@ where
         accepts: Accepts { plain: bound.is_plain(), credentials },
         service,
         handshakes: Arc::new(Semaphore::new(serving.limits.max_handshakes)),
+        handshake_timer: HandshakeTimer::new(serving.limits.max_handshake_extension),
         quiet: RateLimitedLog::default(),
         stop: supervisor.stop_token(stage),
         serving,
@@ -166,12 +169,14 @@ fn start<S, B>(
         let _seat = slot;
         let deadline = shared.handshake_timeout();
         let begun = Instant::now();
+        // Boxed, because each future that awaits it would hold a copy.
+        let negotiating = Box::pin(negotiate(stream, Arc::clone(&remote), &shared.accepts));
         let negotiated = tokio::select! {
             () = shared.stop.stopped() => return,
-            negotiated = negotiate(stream, Arc::clone(&remote), &shared.accepts, deadline) => negotiated,
+            negotiated = shared.handshake_timer.run(deadline, negotiating) => negotiated,
         };
         drop(permit);
-        match negotiated {
+        match negotiated.unwrap_or_else(|| Err(timed_out(deadline))) {
             Ok(ready) => {
                 if let Some(group) = ready.group {
                     let Serving { name, metrics, .. } = &shared.serving;
@@ -338,13 +343,13 @@ where
         let account = extensions.account.clone();
         let exempt = ready.identity.tls && limits.encrypted_ping_freely;
         let ping_interval = limits.ping_interval.filter(|_| !exempt);
-        let opening = Http2Connection::open(ready.stream, limits, account, ping_interval);
+        let opening = Box::pin(Http2Connection::open(ready.stream, limits, account, ping_interval));
         let opened = tokio::select! {
             biased;
-            opened = timeout(limits.handshake_deadline, opening) => opened,
+            opened = self.handshake_timer.run(limits.handshake_deadline, opening) => opened,
             () = self.stop.stopped() => return Ok(()),
         };
-        let Ok(opened) = opened else {
+        let Some(opened) = opened else {
             self.reject(remote, &silent(limits.handshake_deadline));
             return Ok(());
         };

@@ -1,9 +1,11 @@
 //! Legitimate bursts that resemble an attack; the client must keep its connection.
 
 use std::io::{Read, Write};
+use std::net::TcpStream;
+use std::time::{Duration, Instant};
 
 use super::raw::{DATA, END_HEADERS, END_STREAM, GOAWAY, HEADERS, RST_STREAM, Raw, head};
-use super::server;
+use super::{assert_no_refusal, server};
 
 const CANCEL: [u8; 4] = 8_u32.to_be_bytes();
 const EMPTY_MESSAGE: [u8; 5] = [0; 5];
@@ -65,4 +67,24 @@ fn any_number_of_calls_may_be_refused_before_their_messages_arrive() {
         burst(&mut raw, calls.iter().map(|id| frame(DATA, END_STREAM, *id, &EMPTY_MESSAGE)));
     }
     assert_served(&mut raw, ids.next().unwrap());
+}
+
+#[test]
+fn a_handshake_outlasts_its_timeout_while_other_slow_ones_complete() {
+    let server = server();
+    let connect = || TcpStream::connect(server.address()).unwrap();
+    let finish = |mut socket: TcpStream| {
+        socket.write_all(b"GET /version HTTP/1.0\r\n\r\n").unwrap();
+        let mut response = String::new();
+        socket.read_to_string(&mut response).unwrap();
+        assert!(response.contains("etcdserver"), "{response}");
+    };
+    let (last, began) = (connect(), Instant::now());
+    while began.elapsed() < Duration::from_secs(12) {
+        let slow = connect();
+        std::thread::sleep(Duration::from_secs(2));
+        finish(slow);
+    }
+    finish(last);
+    assert_no_refusal(server.address());
 }
