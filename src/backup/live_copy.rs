@@ -79,6 +79,7 @@ fn copy_to_empty(
             continue;
         }
         copy_log(&source.wal, &new.wal())?;
+        new.share_history_of(root)?;
         match verify(&new) {
             Ok(()) => return Ok(new.finish(&source.identity)?),
             Err(error) => why = error.to_string(),

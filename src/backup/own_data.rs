@@ -44,6 +44,7 @@ pub fn copy(
     let dir = DataDir::open_existing_with(root, wal, keys)?;
     let mut new = NewDataDir::begin(target, target_wal)?;
     new.share_key_of(&StoreFiles::read(root, wal)?, keys)?;
+    new.share_history_of(root)?;
     copy_folder(&dir.state(), &new.state())?;
     copy_log(&dir.wal(), &new.wal())?;
     new.finish(dir.identity().unwrap_or_default())

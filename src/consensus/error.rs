@@ -2,7 +2,9 @@
 
 use std::io;
 
+use crate::storage::StorageError;
 use crate::storage::wal::WalError;
+use crate::types::ids::MemberId;
 
 /// Why a proposal has no outcome.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -69,6 +71,14 @@ pub enum MoveError {
 pub enum ConsensusError {
     #[error(transparent)]
     Wal(#[from] WalError),
+    /// The history file could not be read or written.
+    #[error(transparent)]
+    History(#[from] StorageError),
+    #[error(
+        "member {0} has lost data, as an earlier start found. If --data-dir is wrong, correct it. {advice}",
+        advice = .0.replacement_advice()
+    )]
+    LostData(MemberId),
     /// The Raft log could not be read, written or decoded.
     #[error("log: {0}")]
     Log(#[source] io::Error),

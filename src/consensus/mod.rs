@@ -11,6 +11,7 @@ mod error;
 mod force_new_cluster;
 #[cfg(any(test, fuzzing))]
 pub(crate) mod fuzz;
+mod history_id;
 mod members;
 mod membership;
 mod metrics;

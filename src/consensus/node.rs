@@ -21,7 +21,9 @@ use super::error::{ConsensusError, ReadError};
 use super::members::Changes;
 use super::membership::{Member, members_of};
 use super::metrics::Metrics;
-use super::peers::{Host, Links, Network, PeerChannel, PeerService, RaftStatistics, Removal};
+use super::peers::{
+    HistoryGuard, Host, Links, Network, PeerChannel, PeerService, RaftStatistics, Removal, random,
+};
 use super::propose::proposer::{ProposeLimits, Proposer, Shared};
 use super::raft::raft_core::{RaftCoreParts, core_config, core_error};
 use super::raft::types::{TypeConfig, position};
@@ -29,7 +31,9 @@ use super::read::linearizable_reads::LinearReader;
 use super::recovery::open_log;
 use super::settings::Parts;
 use super::status::{Leadership, Reach, Status};
-use crate::tasks::Stage;
+use crate::state::Reader;
+use crate::tasks::{Stage, Supervisor};
+use crate::types::history::{HistoryId, Lineage};
 use crate::types::ids::MemberId;
 
 pub(crate) type Core = Raft<TypeConfig, Applier>;
@@ -44,6 +48,7 @@ pub struct Node {
     peers: PeerService,
     links: Links,
     removal: Removal,
+    pub(super) history: HistoryGuard,
     /// The apply thread's queue. Weak, because that thread ends when all strong senders are
     /// dropped.
     work: mpsc::WeakSender<Work>,
@@ -55,10 +60,8 @@ impl Node {
     /// Starts the Raft member without waiting for a leader. Fails if its log and state machine
     /// contradict each other.
     pub async fn start(mut parts: Parts) -> Result<Self, ConsensusError> {
-        let (log, state) = open_log(&mut parts).await?;
-        let intake = parts.machine.intake();
-        let id = parts.identity.member;
-        let removal = Removal::new();
+        let (log, state, history) = open_log(&mut parts).await?;
+        let (intake, id, removal) = (parts.machine.intake(), parts.identity.member, Removal::new());
         let shared = shared(&parts, &state);
 
         let apply = Apply {
@@ -74,7 +77,7 @@ impl Node {
         let apply_queue = ApplyThread::start(apply).map_err(ConsensusError::Thread)?;
 
         let (identity, metrics) = (parts.identity, shared.metrics.peers.clone());
-        let links = Links::new(identity, metrics, parts.supervisor.clone());
+        let links = Links::new(identity, Some(history.clone()), metrics, parts.supervisor.clone());
         // Register the peers now, so that the first probe announces this member to them.
         links.learn(state.membership.membership());
         let (work, reader) = (apply_queue.work(), parts.reader.clone());
@@ -94,24 +97,36 @@ impl Node {
         let (core, role) = raft.start(log, apply_queue, state).await?;
         let reader = LinearReader::new(Arc::clone(&shared), &core, links.clone(), newest);
         raft.run_tasks(&core, role, &reader, parts.reader.clone());
-        let changes = Changes::new(
-            core.clone(),
-            Arc::clone(&shared),
-            links.clone(),
-            parts.reader.clone(),
-            parts.settings.rules,
-        );
-        let stop = supervisor.stop_token(Stage::Consensus);
-        supervisor.spawn("replacement", Stage::Consensus, changes.clone().run_replacements(stop));
-        let peers = PeerService::new(
-            core.clone(),
-            Arc::clone(&shared),
-            changes.clone(),
-            Host { links: links.clone(), reader: parts.reader, linear: reader.clone(), intake },
-            supervisor,
-        );
+        let (state, rules) = (parts.reader.clone(), parts.settings.rules);
+        let changes = Changes::new(core.clone(), Arc::clone(&shared), links.clone(), state, rules);
+        let (state, linear, guard) = (parts.reader.clone(), reader.clone(), history.clone());
+        let host = Host { links: links.clone(), reader: state, linear, intake, history: guard };
+        let owner = supervisor.clone();
+        let peers = PeerService::new(core.clone(), shared.clone(), changes.clone(), host, owner);
         let last_commit = Arc::default();
-        Ok(Self { shared, core, reader, changes, peers, links, removal, work, id, last_commit })
+        let node = Self {
+            shared,
+            core,
+            reader,
+            changes,
+            peers,
+            links,
+            removal,
+            history,
+            work,
+            id,
+            last_commit,
+        };
+        Ok(node.with_tasks(parts.reader, HistoryId(random()?), &supervisor))
+    }
+
+    fn with_tasks(self, state: Reader, candidate: HistoryId, supervisor: &Supervisor) -> Self {
+        let stop = || supervisor.stop_token(Stage::Consensus);
+        let replacements = self.changes.clone().run_replacements(stop());
+        supervisor.spawn("replacement", Stage::Consensus, replacements);
+        let naming = self.clone().name_history(state, candidate, stop());
+        supervisor.spawn("history", Stage::Consensus, naming);
+        self
     }
 
     /// Waits until a leader is known and, if that is this member, it has applied an entry of its
@@ -158,6 +173,16 @@ impl Node {
 
     pub fn id(&self) -> MemberId {
         self.id
+    }
+
+    /// This member's history, and the incarnations that it knows of.
+    pub fn lineage(&self) -> Lineage {
+        self.history.lineage()
+    }
+
+    /// Whether a member responds to a probe within an election timeout.
+    pub async fn responds(&self, id: MemberId) -> bool {
+        self.links.responds(id, self.shared.limits.election).await
     }
 
     /// The current leader, term and indexes as this member sees them. Cheap: it does not call

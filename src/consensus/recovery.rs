@@ -3,12 +3,16 @@
 use super::applying::apply::{Durable, applied_state};
 use super::error::ConsensusError;
 use super::force_new_cluster;
+use super::peers::HistoryGuard;
 use super::raft::log_store::LogStore;
 use super::raft::types::{decode_log_id, position};
 use super::settings::{Bootstrap, Parts};
 
-/// Opens the log, checks it against the state, and applies `--force-new-cluster` if requested.
-pub(super) async fn open_log(parts: &mut Parts) -> Result<(LogStore, Durable), ConsensusError> {
+/// Opens the log and the history, checks the log against the state, and applies
+/// `--force-new-cluster` if requested.
+pub(super) async fn open_log(
+    parts: &mut Parts,
+) -> Result<(LogStore, Durable, HistoryGuard), ConsensusError> {
     let (wal, id) = (parts.wal.clone(), parts.identity.member);
     let mut log = LogStore::new(wal, &parts.recovered, id).map_err(ConsensusError::Log)?;
     // Sync the state first: it counts as a snapshot from now on, so the log may be purged up to it.
@@ -17,6 +21,7 @@ pub(super) async fn open_log(parts: &mut Parts) -> Result<(LogStore, Durable), C
     }
     let state = applied_state(&parts.machine).map_err(ConsensusError::Log)?;
     check_log_covers(&log, &state, parts.machine.received().as_deref())?;
+    let history = HistoryGuard::open(parts, &state)?;
     if parts.bootstrap == Bootstrap::Alone {
         force_new_cluster::forget_others(&mut log, &state, id)
             .await
@@ -24,7 +29,7 @@ pub(super) async fn open_log(parts: &mut Parts) -> Result<(LogStore, Durable), C
     } else {
         log.note_members(&state.membership);
     }
-    Ok((log, state))
+    Ok((log, state, history))
 }
 
 /// Checks that the log reaches at least as far as the state, since entries are synced before they

@@ -7,6 +7,7 @@ use super::membership::Member;
 use super::peers::PeerIdentity;
 use crate::config::Config;
 use crate::state::{Machine, Reader};
+use crate::storage::history_file::HistoryFile;
 use crate::storage::wal::{Recovered, Wal};
 use crate::tasks::Supervisor;
 use crate::telemetry::metrics::Registry;
@@ -86,6 +87,7 @@ pub enum Bootstrap {
 pub struct Parts {
     pub identity: PeerIdentity,
     pub bootstrap: Bootstrap,
+    pub history: HistoryFile,
     pub wal: Wal,
     pub recovered: Recovered,
     pub machine: Machine,

@@ -19,6 +19,7 @@ use crate::state::auth::Caller;
 use crate::state::{ApplyError, Machine, Options, Reader, Response};
 use crate::storage::datadir::{DataDir, segments};
 use crate::storage::engine::{self, Engine};
+use crate::storage::history_file::HistoryFile;
 use crate::storage::wal::{Wal, WalOptions};
 use crate::tasks::Supervisor;
 use crate::telemetry::metrics::Registry;
@@ -76,6 +77,7 @@ impl Running {
         let parts = Parts {
             identity,
             bootstrap,
+            history: HistoryFile::of(dir),
             wal,
             recovered,
             machine,

@@ -24,6 +24,7 @@ use crate::maintenance::{
 use crate::state::Reader;
 use crate::storage::datadir::DataDir;
 use crate::storage::disk_space::Space;
+use crate::storage::history_file::HistoryFile;
 use crate::storage::wal::{Recovered, Wal};
 use crate::systemd::Notifier;
 use crate::tasks::Supervisor;
@@ -72,6 +73,7 @@ pub(super) async fn start(
     let node = Node::start(consensus::Parts {
         identity: peer_identity(config, &plan, bound.peer_credentials().cloned()),
         bootstrap: plan.bootstrap(config),
+        history: HistoryFile::of(data_dir.root()),
         wal: wal.clone(),
         recovered,
         machine,

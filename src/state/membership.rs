@@ -8,6 +8,7 @@ use prost::Message;
 use super::persistence::changes::Changes;
 use crate::proto::internal::MemberAttributes;
 use crate::storage::engine::Space;
+use crate::types::history::HistoryId;
 use crate::types::ids::MemberId;
 
 /// The attributes that a member publishes once it serves. Peer URLs are part of the Raft membership
@@ -47,14 +48,29 @@ const VERSION_KEY: &[u8] = b"cluster_version";
 const PRESENT_KEY: &[u8] = b"present";
 const REMOVED_KEY: &[u8] = b"removed";
 
+/// The ID of the history is stored as the name of this member, which no cluster has. So earlier
+/// releases apply, hash and pass on the record like any other, and never list it.
+const HISTORY: MemberId = MemberId(0);
+
+/// The attributes that set the ID of the history. Their level holds back no kind of entry.
+pub fn history_attributes(id: HistoryId) -> MemberAttributes {
+    let name = id.to_string();
+    MemberAttributes { member_id: HISTORY.0, name, client_urls: Vec::new(), level: u32::MAX }
+}
+
 impl Members {
+    /// The committed ID of the history. A cluster that has always had one member has none.
+    pub fn history(&self) -> Option<HistoryId> {
+        HistoryId::parse(&self.get(HISTORY)?.name)
+    }
+
     pub fn get(&self, id: MemberId) -> Option<&Published> {
         self.published.get(&id)
     }
 
     /// The published attributes of all members, sorted by ID.
     pub fn iter(&self) -> impl Iterator<Item = (MemberId, &Published)> {
-        self.published.iter().map(|(id, one)| (*id, one))
+        self.published.iter().map(|(id, one)| (*id, one)).filter(|(id, _)| *id != HISTORY)
     }
 
     /// The version the cluster agreed on, such as `3.5.0`.

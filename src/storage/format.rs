@@ -125,7 +125,7 @@ pub(super) fn encode(header: &Header) -> String {
     format!("{body}checksum: {}", checksum(&body))
 }
 
-fn checksum(body: &str) -> String {
+pub(super) fn checksum(body: &str) -> String {
     format!("{:08x}\n", crc32c::crc32c(body.as_bytes()))
 }
 

@@ -12,6 +12,7 @@ use super::datadir::{
 use super::encryption::{Cipher, MasterKeys};
 use super::error::StorageError;
 use super::format;
+use super::history_file::HistoryFile;
 use super::scratch::ScratchFile;
 
 /// Name of the staging directory: inside the target if that exists, otherwise a suffix of the
@@ -111,6 +112,12 @@ impl NewDataDir {
         masters: &MasterKeys,
     ) -> Result<(), StorageError> {
         self.dir.as_mut().map_or(Ok(()), |dir| dir.share_key_of(source, masters))
+    }
+
+    /// Takes the history and the incarnation of the data directory `source`, of which this is a copy.
+    pub fn share_history_of(&self, source: &Path) -> Result<(), StorageError> {
+        let record = HistoryFile::of(source).read()?;
+        record.map_or(Ok(()), |record| HistoryFile::of(&self.staging).write(&record))
     }
 
     /// What the WAL and the state database must be encrypted with.

@@ -40,8 +40,9 @@ impl MemberId {
     /// Advice for the operator of a member that has lost data.
     pub(crate) fn replacement_advice(self) -> String {
         format!(
-            "A member cannot rejoin without all its data: stop it, run `etcdctl member replace {self} \
-             --peer-urls=URL` with its peer URL or a new one, and start it with an empty data directory"
+            "A member cannot rejoin without all its data: run `etcd rejoin` on its machine; or stop it, run \
+             `etcdctl member replace {self} --peer-urls=URL` with its peer URL or a new one, and start it with an \
+             empty data directory"
         )
     }
 

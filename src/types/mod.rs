@@ -10,6 +10,7 @@ pub(crate) mod fuzz;
 pub(crate) mod go_formats;
 pub mod hash;
 pub mod hex;
+pub mod history;
 pub mod hosts;
 pub mod identity;
 pub mod ids;

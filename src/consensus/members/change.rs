@@ -17,6 +17,8 @@ pub enum Change {
         peer_urls: Vec<String>,
     },
     Promote(MemberId),
+    /// Has the leader promote a learner once it has caught up.
+    PromoteLater(MemberId),
     /// Adds a learner that replaces the voter `id` once it has caught up.
     Replace {
         id: MemberId,
@@ -85,24 +87,26 @@ pub(crate) struct Changed {
 
 impl Change {
     pub(super) fn message(&self) -> peer::ChangeRequest {
-        use change_request::Change::{Add, Promote, Remove, Replace, Update};
+        use change_request::Change::{Add, Promote, PromoteLater, Remove, Replace, Update};
         let change = match self.clone() {
             Self::Add { peer_urls, is_learner } => Add(peer::NewMember { peer_urls, is_learner }),
             Self::Remove(id) => Remove(id.0),
             Self::Update { id, peer_urls } => Update(peer::NewAddresses { id: id.0, peer_urls }),
             Self::Promote(id) => Promote(id.0),
+            Self::PromoteLater(id) => PromoteLater(id.0),
             Self::Replace { id, peer_urls } => Replace(peer::NewAddresses { id: id.0, peer_urls }),
         };
         peer::ChangeRequest { change: Some(change) }
     }
 
     pub(crate) fn read(message: peer::ChangeRequest) -> Option<Self> {
-        use change_request::Change::{Add, Promote, Remove, Replace, Update};
+        use change_request::Change::{Add, Promote, PromoteLater, Remove, Replace, Update};
         Some(match message.change? {
             Add(new) => Self::Add { peer_urls: new.peer_urls, is_learner: new.is_learner },
             Remove(id) => Self::Remove(MemberId(id)),
             Update(new) => Self::Update { id: MemberId(new.id), peer_urls: new.peer_urls },
             Promote(id) => Self::Promote(MemberId(id)),
+            PromoteLater(id) => Self::PromoteLater(MemberId(id)),
             Replace(new) => Self::Replace { id: MemberId(new.id), peer_urls: new.peer_urls },
         })
     }
@@ -143,6 +147,7 @@ mod tests {
             Change::Remove(MemberId(1)),
             Change::Update { id: MemberId(2), peer_urls: peer_urls.clone() },
             Change::Promote(MemberId(3)),
+            Change::PromoteLater(MemberId(3)),
             Change::Replace { id: MemberId(4), peer_urls },
         ] {
             assert_eq!(Change::read(change.message()), Some(change));

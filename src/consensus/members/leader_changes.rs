@@ -35,6 +35,7 @@ impl Inner {
                 self.shared.metrics.promotion(&decided);
                 decided
             }
+            Change::PromoteLater(id) => self.promote_later(&observed, *id).await,
             Change::Replace { id, peer_urls } => self.replace(&observed, *id, peer_urls).await,
         }
     }
@@ -153,7 +154,16 @@ impl Inner {
         let Some(known) = next.nodes.get(&id.0) else { return Err(ChangeError::NotFound) };
         next.check_urls(peer_urls, Some(id))?;
         let moved = Peer { replaces: known.replaces, ..peer(known.name.clone(), peer_urls) };
-        let set = ChangeMembers::SetNodes(BTreeMap::from([(id.0, moved)]));
+        self.set_record(observed, id, moved).await
+    }
+
+    pub(super) async fn set_record(
+        &self,
+        observed: &StoredMembership,
+        id: MemberId,
+        record: Peer,
+    ) -> Result<Changed, ChangeError> {
+        let set = ChangeMembers::SetNodes(BTreeMap::from([(id.0, record)]));
         self.wait_until_decided(observed, id, self.core.change_membership(set, false)).await
     }
 

@@ -157,7 +157,7 @@ impl Inner {
         match change {
             Change::Remove(id) => known.is_removed(*id).then_some(*id),
             Change::Promote(id) => (refusal == ChangeError::NotLearner).then_some(*id),
-            Change::Update { .. } => None,
+            Change::Update { .. } | Change::PromoteLater(_) => None,
             Change::Add { peer_urls, .. } | Change::Replace { peer_urls, .. } => {
                 let new = leader_changes::peer(String::new(), peer_urls);
                 let observed = self.observed();

@@ -40,6 +40,11 @@ impl Changes {
         }
     }
 
+    /// The learners that the leader promotes by itself once they have caught up.
+    pub fn promotions(&self) -> Vec<MemberId> {
+        promotions(&self.inner.observed()).collect()
+    }
+
     async fn advance_replacement(&self) -> Result<(), ChangeError> {
         let _serial = self.inner.serial.lock().await;
         if !self.inner.shared.leadership.borrow().is_leader {
@@ -116,14 +121,23 @@ impl Inner {
         self.append(observed, next, id).await
     }
 
+    /// Lets a learner's record name itself, unless the learner replaces a voter.
+    pub(super) async fn promote_later(
+        &self,
+        observed: &StoredMembership,
+        id: MemberId,
+    ) -> Result<Changed, ChangeError> {
+        let known = observed.membership().get_node(&id.0).ok_or(ChangeError::NotFound)?;
+        if observed.voter_ids().any(|voter| voter == id.0) {
+            return Err(ChangeError::NotLearner);
+        }
+        let replaces = replaced(observed, id).unwrap_or(id).0;
+        self.set_record(observed, id, Peer { replaces, ..known.clone() }).await
+    }
+
     /// A learner that was added to replace a voter, has caught up, and can be promoted now.
     fn ready_learner(&self, observed: &StoredMembership) -> Option<MemberId> {
-        let learners = observed.membership().non_write_voter_ids().map(MemberId);
-        let is_in_place = |id: MemberId| {
-            observed.membership().get_node(&id.0).is_some_and(|peer| peer.replaces == id.0)
-        };
-        let mut replacing =
-            learners.filter(|id| replaced(observed, *id).is_some() || is_in_place(*id));
+        let mut replacing = promotions(observed);
         let newest = self.matched(self.id.0);
         replacing.find(|id| self.responded_recently(*id) && self.matched(id.0) + MAX_LAG >= newest)
     }
@@ -176,6 +190,14 @@ impl Inner {
         }
         Ok(changed)
     }
+}
+
+fn promotions(observed: &StoredMembership) -> impl Iterator<Item = MemberId> {
+    let learners = observed.membership().non_write_voter_ids().map(MemberId);
+    learners.filter(|id| {
+        let record = observed.membership().get_node(&id.0);
+        replaced(observed, *id).is_some() || record.is_some_and(|peer| peer.replaces == id.0)
+    })
 }
 
 /// The voter that the learner `new` is to replace, if it is still a voter.

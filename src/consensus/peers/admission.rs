@@ -1,5 +1,6 @@
-//! Admission of peer requests. The caller must have this cluster's ID and protocol version, and
-//! must not have been removed. Other requests are refused with the reason and never reach Raft.
+//! Admission of peer requests. The caller must have this cluster's ID, protocol version and
+//! history, and must not have been removed. Other requests are refused with the reason and never
+//! reach Raft.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -7,9 +8,12 @@ use std::time::Duration;
 use tonic::metadata::MetadataMap;
 use tonic::{Code, Status};
 
+use super::connections::Links;
+use super::history::{CALLER_LOST_DATA, HistoryGuard, OTHER_HISTORY, history_in};
 use crate::state::Reader;
 use crate::telemetry::rate_limited_log::RateLimitedLog;
 use crate::transport::Credentials;
+use crate::types::history::{Conflict, History};
 use crate::types::ids::{ClusterId, MemberId};
 
 /// Headers of every peer request; the IDs are hexadecimal, as in etcd.
@@ -71,19 +75,21 @@ impl PeerIdentity {
 /// Checks the identity headers of peer requests.
 #[derive(Clone)]
 pub(super) struct Admission {
-    identity: PeerIdentity,
+    links: Links,
+    history: HistoryGuard,
     reader: Reader,
     quiet: std::sync::Arc<RateLimitedLog>,
 }
 
 impl Admission {
-    pub(super) fn new(identity: PeerIdentity, reader: Reader) -> Self {
-        Self { identity, reader, quiet: std::sync::Arc::default() }
+    pub(super) fn new(links: Links, history: HistoryGuard, reader: Reader) -> Self {
+        Self { links, history, reader, quiet: std::sync::Arc::default() }
     }
 
     /// Returns the ID of the calling member, or the error to send back. Logs refusals,
     /// rate-limited.
     pub(super) fn admit(&self, metadata: &MetadataMap) -> Result<MemberId, Status> {
+        self.history.check_intact()?;
         let id = |name| {
             let text = metadata.get(name).and_then(|value| value.to_str().ok())?;
             u64::from_str_radix(text, 16).ok()
@@ -94,7 +100,7 @@ impl Admission {
             )));
         };
         let protocol = metadata.get(PROTOCOL).and_then(|value| value.to_str().ok());
-        let (ours, local) = (self.identity.cluster.0, self.identity.member);
+        let (ours, local) = (self.links.identity().cluster.0, self.links.identity().member);
         let refusal = if cluster != ours {
             format!("{MISMATCH}: caller has {cluster:x}, this member has {ours:x}")
         } else if protocol != Some(VERSION) {
@@ -102,10 +108,8 @@ impl Admission {
             format!("{INCOMPATIBLE}: caller speaks protocol {got}, this member {VERSION}")
         } else if to != local.0 {
             format!("{WRONG_RECIPIENT}: caller wants {to:x}, this member is {local}")
-        } else if self.reader.members().is_removed(MemberId(from)) {
-            return Err(Status::new(Code::PermissionDenied, REMOVED));
         } else {
-            return Ok(MemberId(from));
+            return self.admit_member(MemberId(from), metadata);
         };
         // The first two messages are etcd's; operators and start scripts search for them.
         let message = if cluster != ours {
@@ -118,7 +122,7 @@ impl Admission {
         self.quiet.log(|hidden| {
             tracing::warn!(
                 "local-member-id" = %local,
-                "local-member-cluster-id" = %self.identity.cluster,
+                "local-member-cluster-id" = %ClusterId(ours),
                 "remote-peer-server-name" = %MemberId(from),
                 "remote-peer-cluster-id" = %ClusterId(cluster),
                 reason = refusal,
@@ -128,11 +132,38 @@ impl Admission {
         });
         Err(Status::failed_precondition(refusal))
     }
+
+    /// Checks a caller that has this cluster's ID.
+    fn admit_member(&self, from: MemberId, metadata: &MetadataMap) -> Result<MemberId, Status> {
+        let members = self.reader.members();
+        if members.is_removed(from) && !self.history.is_unrelated(metadata) {
+            return Err(Status::new(Code::PermissionDenied, REMOVED));
+        }
+        // Nobody joins without the knowledge of a sole member. This also stops earlier releases,
+        // which send no lineage.
+        if members.present().eq([self.links.identity().member]) && self.links.is_empty() {
+            let theirs = history_in(metadata).unwrap_or(History::Unnamed);
+            if theirs != self.history.history() {
+                return Err(self.history.refuse(from, theirs, Conflict::OtherHistory));
+            }
+        }
+        self.history.admit(from, metadata).map(|()| from)
+    }
 }
 
 /// Whether a peer's error says that the calling member was removed from the cluster.
 pub(super) fn is_removed_error(status: &Status) -> bool {
     status.code() == Code::PermissionDenied && status.message() == REMOVED
+}
+
+/// Whether a peer's error says that the calling member has lost data.
+pub(super) fn is_lost_data_error(status: &Status) -> bool {
+    refuses(status, CALLER_LOST_DATA)
+}
+
+/// Whether a peer's error says that the two members have different histories.
+pub(super) fn is_history_error(status: &Status) -> bool {
+    refuses(status, OTHER_HISTORY)
 }
 
 /// etcd's text for the reason, if a peer's error reports a wrong cluster ID or protocol version.
@@ -145,6 +176,7 @@ pub(super) fn is_wrong_peer(status: &Status) -> bool {
     status.code() == Code::Unimplemented
         || refuses(status, MISMATCH)
         || refuses(status, WRONG_RECIPIENT)
+        || is_history_error(status)
 }
 
 fn refuses(status: &Status, reason: &str) -> bool {

@@ -15,6 +15,7 @@ use tonic::{Request, Status};
 
 use super::admission::{self, PeerIdentity};
 use super::connector::Connector;
+use super::history::HistoryGuard;
 use super::metrics::PeerMetrics;
 use super::tunnel::Tunnel;
 use crate::consensus::raft::types::{Membership, Peer};
@@ -32,6 +33,8 @@ pub(crate) struct Links {
 
 struct Inner {
     identity: PeerIdentity,
+    /// `None` only in tests of connections.
+    history: Option<HistoryGuard>,
     metrics: PeerMetrics,
     supervisor: Supervisor,
     links: Mutex<HashMap<u64, Link>>,
@@ -67,13 +70,15 @@ impl Links {
     /// Creates channels to `identity.initial_peers`, which tasks of `supervisor` dial.
     pub(crate) fn new(
         identity: PeerIdentity,
+        history: Option<HistoryGuard>,
         metrics: PeerMetrics,
         supervisor: Supervisor,
     ) -> Self {
         let members = identity.initial_peers.clone();
         let (new_links, receiver) = mpsc::unbounded_channel();
         let (links, new_links_receiver) = (Mutex::default(), Mutex::new(Some(receiver)));
-        let inner = Inner { identity, metrics, supervisor, links, new_links, new_links_receiver };
+        let inner =
+            Inner { identity, history, metrics, supervisor, links, new_links, new_links_receiver };
         let links = Self { inner: Arc::new(inner) };
         for (id, peer_urls) in members {
             links.add(id.0, &Peer { peer_urls, ..Peer::default() });
@@ -83,6 +88,15 @@ impl Links {
 
     pub(crate) fn identity(&self) -> &PeerIdentity {
         &self.inner.identity
+    }
+
+    pub(super) fn history(&self) -> Option<&HistoryGuard> {
+        self.inner.history.as_ref()
+    }
+
+    /// Whether this member knows of no other.
+    pub(super) fn is_empty(&self) -> bool {
+        self.inner.links.lock().is_empty()
     }
 
     pub(super) fn metrics(&self) -> &PeerMetrics {
@@ -161,7 +175,7 @@ impl Links {
     }
 
     fn link(&self, id: u64, connector: Arc<Connector>) -> Link {
-        let headers = PeerHeaders::new(&self.inner.identity, id);
+        let headers = PeerHeaders::new(&self.inner.identity, self.inner.history.clone(), id);
         let channel = InterceptedService::new(connector.channel(), headers.clone());
         let bulk = InterceptedService::new(connector.bulk_channel(), headers);
         let (_end, end) = oneshot::channel();
@@ -214,20 +228,24 @@ impl Links {
     }
 }
 
-/// A tonic interceptor that adds cluster ID, sender, recipient and protocol version to a request.
+/// A tonic interceptor that adds cluster ID, sender, recipient, protocol version and lineage to a
+/// request.
 #[derive(Clone)]
 pub struct PeerHeaders {
     cluster: MetadataValue<Ascii>,
     from: MetadataValue<Ascii>,
     to: MetadataValue<Ascii>,
+    recipient: MemberId,
+    history: Option<HistoryGuard>,
 }
 
 impl PeerHeaders {
-    fn new(identity: &PeerIdentity, to: u64) -> Self {
+    fn new(identity: &PeerIdentity, history: Option<HistoryGuard>, to: u64) -> Self {
         // Hexadecimal digits are always a valid header value, so the fallback is never used.
         let hex =
             |id: u64| format!("{id:x}").parse().unwrap_or_else(|_| MetadataValue::from_static("0"));
-        Self { cluster: hex(identity.cluster.0), from: hex(identity.member.0), to: hex(to) }
+        let (cluster, from) = (hex(identity.cluster.0), hex(identity.member.0));
+        Self { cluster, from, to: hex(to), recipient: MemberId(to), history }
     }
 }
 
@@ -238,6 +256,9 @@ impl Interceptor for PeerHeaders {
         metadata.insert(admission::FROM, self.from.clone());
         metadata.insert(admission::TO, self.to.clone());
         metadata.insert(admission::PROTOCOL, MetadataValue::from_static(admission::VERSION));
+        if let Some(history) = &self.history {
+            history.sign(self.recipient, metadata)?;
+        }
         Ok(request)
     }
 }

@@ -9,6 +9,7 @@ mod forwarded;
 mod full_disk;
 #[cfg(any(test, fuzzing))]
 pub(crate) mod fuzz;
+mod history;
 mod log_reversion;
 mod metrics;
 mod network;
@@ -25,6 +26,7 @@ mod wire;
 pub use admission::PeerIdentity;
 pub(crate) use connections::Links;
 pub use connections::PeerChannel;
+pub(crate) use history::{HistoryGuard, random};
 pub(crate) use metrics::PeerMetrics;
 pub(crate) use network::Network;
 pub use removal::Removal;

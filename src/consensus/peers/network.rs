@@ -24,7 +24,7 @@ use openraft::{AnyError, OptionalSend};
 use tokio::sync::mpsc;
 use tonic::{Response, Status};
 
-use super::admission::{is_removed_error, mismatch_reason};
+use super::admission::{is_history_error, is_lost_data_error, is_removed_error, mismatch_reason};
 use super::connections::{Links, PeerChannel};
 use super::log_reversion::{self, Acknowledged};
 use super::removal::Removal;
@@ -92,12 +92,17 @@ impl Network {
         self.transfers.next_id()
     }
 
-    /// Handles a failed peer call: counts it, notes a removal of this member, and logs a cluster ID
-    /// or version mismatch (rate-limited).
+    /// Handles a failed peer call: counts it, notes that this member was removed or has lost data,
+    /// and logs a mismatch of cluster ID, version or history (rate-limited).
     pub(super) fn call_failed(&self, by: MemberId, status: &Status) {
         self.links.metrics().send_failed(by);
         if is_removed_error(status) {
             self.removal.set();
+        }
+        match self.links.history() {
+            Some(history) if is_lost_data_error(status) => history.lose_by(by),
+            Some(history) if is_history_error(status) => history.was_refused(by, status.message()),
+            _ => {}
         }
         if let Some(error) = mismatch_reason(status) {
             let identity = self.links.identity();
@@ -198,6 +203,9 @@ impl PeerClient {
         response: AppendResult<TypeConfig>,
         (term, acknowledged): (u64, u64),
     ) -> Appended {
+        if let Some(history) = self.network.links.history() {
+            history.check_intact().map_err(|status| self.unreachable(status.message()))?;
+        }
         if let Ok(Some(last)) = response {
             self.network.acknowledged.record(term, self.target(), position(last));
         }

@@ -17,6 +17,7 @@ use super::admission::Admission;
 use super::connections::Links;
 use super::forwarded::ForwardedBatches;
 use super::full_disk;
+use super::history::HistoryGuard;
 use super::metrics::PeerMetrics;
 use super::receive_snapshot::SnapshotReceiver;
 use super::tunnel::{self, Tunnel, open_tunnels};
@@ -54,6 +55,7 @@ pub struct PeerService {
     snapshots: SnapshotReceiver,
     forwarded: ForwardedBatches,
     admission: Admission,
+    history: HistoryGuard,
     space: Space,
     supervisor: Supervisor,
 }
@@ -64,6 +66,7 @@ pub(crate) struct Host {
     pub(crate) links: Links,
     pub(crate) reader: Reader,
     pub(crate) linear: LinearReader,
+    pub(crate) history: HistoryGuard,
     /// Where received snapshots are stored.
     pub(crate) intake: Option<SnapshotInbox>,
 }
@@ -76,10 +79,10 @@ impl PeerService {
         host: Host,
         supervisor: Supervisor,
     ) -> Self {
-        let Host { links, reader, linear, intake } = host;
+        let Host { links, reader, linear, history, intake } = host;
         let space = intake.as_ref().map_or_else(Space::unlimited, |it| it.engine.space.clone());
         let snapshots = SnapshotReceiver::new(core.clone(), intake, shared.metrics.peers.clone());
-        let admission = Admission::new(links.identity().clone(), reader);
+        let admission = Admission::new(links.clone(), history.clone(), reader);
         let forwarded = ForwardedBatches::new(core.clone(), Arc::clone(&shared));
         Self {
             core,
@@ -90,6 +93,7 @@ impl PeerService {
             snapshots,
             forwarded,
             admission,
+            history,
             space,
             supervisor,
         }
@@ -133,6 +137,7 @@ impl Raft for PeerService {
         request: Request<Streaming<AppendRequest>>,
     ) -> Result<Response<Self::AppendStream>, Status> {
         let from = self.admit(&request)?;
+        self.history.follow();
         let metrics = self.shared.metrics.peers.clone();
         let traffic = metrics.traffic(from);
         let inbound = traffic.clone();
@@ -150,12 +155,13 @@ impl Raft for PeerService {
             let message = message.inspect(|message| inbound.received(message.encoded_len()));
             ready(message.and_then(|message| readable(message, &metrics, from)))
         });
-        let (supervisor, id) = (self.supervisor.clone(), self.links.identity().member);
+        let (history, id) = (self.history.clone(), self.links.identity().member);
         let responses = self.core.stream_append(requests).map(move |response| {
             let response = response.map_err(|error| gone(&error))?;
+            history.check_intact()?;
             let acknowledged = acknowledged.load(Ordering::Relaxed);
             if log_reversion::is_reverted(&response, acknowledged) {
-                supervisor.fail("consensus", log_reversion::describe(id, acknowledged));
+                history.lose(log_reversion::describe(id, acknowledged));
             }
             Ok(wire::from_appended(&response))
         });
@@ -208,6 +214,7 @@ impl Raft for PeerService {
         request: Request<Streaming<SnapshotPiece>>,
     ) -> Result<Response<Self::SnapshotStream>, Status> {
         let from = self.admit(&request)?;
+        self.history.follow();
         let (responses, sent) = mpsc::channel(1);
         let snapshots = self.snapshots.clone();
         let chunks = request.into_inner();
@@ -255,7 +262,9 @@ impl Raft for PeerService {
         let (traffic, linear) = (self.shared.metrics.peers.traffic(from), self.linear.clone());
         let stop = self.supervisor.stop_token(Stage::Consensus);
         let questions = request.into_inner().take_until(async move { stop.stopped().await });
+        let history = self.history.clone();
         let responses = questions.map(move |question| {
+            history.check_intact()?;
             let question = question?;
             let response = TermAnswer { round: question.round, term: linear.term() };
             traffic.received(question.encoded_len());

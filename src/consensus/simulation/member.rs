@@ -23,6 +23,7 @@ use crate::consensus::{Bootstrap, ConsensusError, Member, Node, Parts, PeerIdent
 use crate::state::{Machine, Options, Reader, SnapshotInbox};
 use crate::storage::datadir::DataDir;
 use crate::storage::engine::{self, Engine};
+use crate::storage::history_file::HistoryFile;
 use crate::storage::wal::stepped::Stepper;
 use crate::storage::wal::{Wal, WalOptions};
 use crate::tasks::{Stage, Supervisor};
@@ -151,6 +152,7 @@ impl Slot {
         let parts = Parts {
             identity,
             bootstrap,
+            history: HistoryFile::of(&self.dir),
             wal,
             recovered,
             machine,

@@ -16,7 +16,7 @@ use crate::types::ids::ClusterId;
 fn links(initial_peers: Vec<(MemberId, Vec<String>)>, supervisor: &Supervisor) -> Links {
     let identity = PeerIdentity::new(ClusterId(7), MemberId(1), None, Duration::from_secs(60));
     let identity = PeerIdentity { initial_peers, ..identity };
-    Links::new(identity, PeerMetrics::new(&Registry::new()), supervisor.clone())
+    Links::new(identity, None, PeerMetrics::new(&Registry::new()), supervisor.clone())
 }
 
 fn at(listener: &TcpListener) -> Peer {

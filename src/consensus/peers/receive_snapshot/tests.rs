@@ -54,6 +54,7 @@ async fn start(
     let parts = Parts {
         identity: PeerIdentity::new(ClusterId(7), MemberId(1), None, LONG),
         bootstrap: Bootstrap::Join,
+        history: crate::storage::history_file::HistoryFile::of(data.root()),
         wal,
         recovered,
         machine,

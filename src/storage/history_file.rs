@@ -1,0 +1,93 @@
+//! `member/history`: the history that a store belongs to, and the incarnations of the members that
+//! it has worked with. Earlier releases ignore the file, and it is never encrypted.
+
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use serde::{Deserialize, Serialize};
+
+use super::datadir::MEMBER;
+use super::error::StorageError;
+use super::format;
+use crate::types::history::{History, HistoryId, Lineage};
+use crate::types::identity::Identity;
+
+/// The contents of the file.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HistoryRecord {
+    /// The member and cluster IDs that the record is about, as in the header.
+    identity: String,
+    pub lineage: Lineage,
+    /// The history that `--force-new-cluster` continued.
+    pub previous: Option<HistoryId>,
+    /// Whether the member is known to have lost data, so that it must not use its ID again.
+    pub lost: bool,
+}
+
+impl HistoryRecord {
+    pub fn new(identity: Identity, history: History) -> Self {
+        let (identity, lineage) = (identity.to_text(), Lineage::of(history));
+        Self { identity, lineage, previous: None, lost: false }
+    }
+
+    pub fn identity(&self) -> Option<Identity> {
+        Identity::from_text(self.identity.as_bytes()).ok()
+    }
+
+    pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
+        let (json, sum) = std::str::from_utf8(bytes).ok()?.split_once("\nchecksum: ")?;
+        serde_json::from_str(json).ok().filter(|_| sum == format::checksum(json))
+    }
+}
+
+/// The file in one data directory, which need not exist.
+#[derive(Clone, Debug)]
+pub struct HistoryFile(PathBuf);
+
+impl HistoryFile {
+    pub fn of(data_dir: &Path) -> Self {
+        Self(data_dir.join(MEMBER).join("history"))
+    }
+
+    /// `None` if the file is missing or damaged. The store then gets a new incarnation, which other
+    /// members refuse, and a sole member goes on.
+    pub fn read(&self) -> Result<Option<HistoryRecord>, StorageError> {
+        let bytes = match fs::read(&self.0) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            read => read.map_err(StorageError::io("read", &self.0))?,
+        };
+        let record = HistoryRecord::decode(&bytes);
+        if record.is_none() {
+            tracing::warn!(path = %self.0.display(), "ignored a damaged history file");
+        }
+        Ok(record)
+    }
+
+    /// Replaces the file atomically and durably.
+    pub fn write(&self, record: &HistoryRecord) -> Result<(), StorageError> {
+        let json = serde_json::to_string(record).map_err(io::Error::other);
+        let json = json.map_err(StorageError::io("encode", &self.0))?;
+        let text = format!("{json}\nchecksum: {}", format::checksum(&json));
+        format::write_atomically(&self.0, text.as_bytes())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::ids::{ClusterId, MemberId};
+
+    #[test]
+    fn a_record_reads_back_unless_it_is_damaged() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = HistoryFile::of(dir.path());
+        assert_eq!(file.read().unwrap(), None);
+        fs::create_dir(dir.path().join(MEMBER)).unwrap();
+        let identity = Identity { member: MemberId(1), cluster: ClusterId(2) };
+        let record = HistoryRecord::new(identity, History::Named(HistoryId(0xabc)));
+        file.write(&record).unwrap();
+        assert_eq!(file.read().unwrap(), Some(record));
+        fs::write(&file.0, fs::read_to_string(&file.0).unwrap().replace("abc", "abd")).unwrap();
+        assert_eq!(file.read().unwrap(), None);
+    }
+}
