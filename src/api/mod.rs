@@ -16,6 +16,7 @@ pub mod json_gateway;
 mod member_state;
 pub mod metrics;
 pub mod peer;
+mod peer_repair;
 mod rate_limit;
 pub mod service;
 mod stall;

@@ -72,6 +72,7 @@ pub fn router(backend: &Arc<Backend>) -> Router {
     // tonic's fallback replies to unknown paths with a gRPC status, where etcd sends HTTP 404.
     grpc.reset_fallback()
         .merge(members)
+        .merge(super::peer_repair::router(backend))
         .merge(peer_router(backend))
         .fallback(respond::not_found_for)
 }

@@ -1,9 +1,12 @@
 //! Fuzz entry point for the HTTP responses of the peer port.
 
 use super::probe::{ListedMember, Versions};
+use super::{RepairRequest, Standing};
 
-/// Decodes `bytes` as the responses to `/members` and `/version`.
+/// Decodes `bytes` as the responses to `/members` and `/version`, and as the messages of a repair.
 pub(crate) fn peer_responses(bytes: &[u8]) {
     let _ = serde_json::from_slice::<Vec<ListedMember>>(bytes);
     let _ = serde_json::from_slice::<Versions>(bytes);
+    let _ = serde_json::from_slice::<Standing>(bytes);
+    let _ = serde_json::from_slice::<RepairRequest>(bytes);
 }

@@ -1,9 +1,9 @@
-//! Joining a running cluster: fetches its member list, checks the flags against it, and finds this
-//! member's ID.
+//! Joining a running cluster: fetches its member list, and finds this member's ID in it.
 
 use futures::future::join_all;
 
-use super::probe::{self, ListedCluster, ListedMember};
+use super::lost_data;
+use super::probe::{self, Dialer, ListedCluster, ListedMember};
 use super::resolve::resolve;
 use crate::config::{Config, InitialMember};
 use crate::transport::Credentials;
@@ -11,6 +11,9 @@ use crate::types::identity::Identity;
 use crate::types::ids::{ClusterId, MemberId};
 use crate::types::url::Url;
 use crate::types::version::{self, Minor};
+
+/// A joining member's identity, and the peer URLs of all members.
+pub(super) type Joined = (Identity, Vec<(MemberId, Vec<String>)>);
 
 /// Why a cluster cannot be joined; the messages are etcd's.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -25,7 +28,7 @@ pub enum JoinError {
          given URLs"
     )]
     Empty,
-    /// `--initial-cluster` names more or fewer members than the running cluster has.
+    /// The cluster lacks this member, and `--initial-cluster` names more or fewer than it has.
     #[error("error validating peerURLs {cluster}: member count is unequal")]
     Count { cluster: String },
     #[error(
@@ -59,11 +62,11 @@ pub enum JoinError {
 }
 
 /// Fetches the member list from the other members of `--initial-cluster` and finds this member in
-/// it by its peer URLs. Also returns the peer URLs of all members.
+/// it by its peer URLs.
 pub(super) async fn join(
     config: &Config,
     credentials: Option<&Credentials>,
-) -> Result<(Identity, Vec<(MemberId, Vec<String>)>), JoinError> {
+) -> Result<Joined, JoinError> {
     let joined = join_listed_cluster(config, credentials).await;
     joined.map_err(|cause| match foreign_url(config) {
         Some(url) => {
@@ -83,17 +86,35 @@ fn foreign_url(config: &Config) -> Option<&Url> {
 async fn join_listed_cluster(
     config: &Config,
     credentials: Option<&Credentials>,
-) -> Result<(Identity, Vec<(MemberId, Vec<String>)>), JoinError> {
-    let (others, dialer) = (probe::others(config), probe::Dialer::for_member(config, credentials));
-    let listed = probe::first_cluster(&others, dialer).await;
-    let (url, cluster) = listed.ok_or(JoinError::NoResponse)?;
+) -> Result<Joined, JoinError> {
+    let (others, dialer) = (probe::sources(config, None), Dialer::for_member(config, credentials));
+    let expects = |cluster: &ListedCluster| cluster.expected_member(config).is_some();
+    let mut survey = probe::clusters(&others, dialer, probe::JOIN_TIMEOUT, expects).await;
+    survey.failures.iter().for_each(|(url, failure)| failure.log(url));
+    // Some members may lag, or belong to another cluster.
+    survey.views.sort_by_key(|(_, it)| (!expects(it), it.local_member(config).is_none()));
+    let (url, cluster) = survey.views.into_iter().next().ok_or(JoinError::NoResponse)?;
     if cluster.members.is_empty() {
         return Err(JoinError::Empty);
     }
-    let own = find_local_member(config, &cluster).await?;
+    let own = match cluster.local_member(config) {
+        Some(own) => MemberId(own.id),
+        None => find_local_member(config, &cluster).await?,
+    };
     if cluster.members.iter().any(|listed| listed.id == own.0 && listed.has_served()) {
+        lost_data::mark(config, Identity { member: own, cluster: cluster.id });
         return Err(JoinError::LostData(own));
     }
+    enter(config, dialer, (url, cluster), own).await
+}
+
+/// Joins the cluster that the member at `url` has listed, as its member `own`.
+pub(super) async fn enter(
+    config: &Config,
+    dialer: Dialer<'_>,
+    (url, cluster): (Url, ListedCluster),
+    own: MemberId,
+) -> Result<Joined, JoinError> {
     let name = &config.member.name;
     if let Some(other) = cluster.members.iter().find(|it| it.name == *name && it.id != own.0) {
         let other = MemberId(other.id);
@@ -107,14 +128,17 @@ async fn join_listed_cluster(
             let (server, cluster) = (versions.server, versions.cluster);
             tracing::info!(address = %url, server, cluster, "joining a running cluster");
         }
-        Err(error) => tracing::warn!(address = %url, %error, "failed to get version"),
+        Err(failure) => {
+            tracing::warn!(address = %url, error = failure.reason, "failed to get version")
+        }
     }
     let members = cluster.members.into_iter().map(|listed| (MemberId(listed.id), listed.peer_urls));
     Ok((Identity { member: own, cluster: cluster.id }, members.collect()))
 }
 
 /// Matches every member of `cluster` with an `--initial-cluster` entry, and returns this member's
-/// ID. As in etcd, members are matched by peer URLs, not by name.
+/// ID. As in etcd, members are matched by peer URLs, not by name. This is for a member whose
+/// advertised URLs are not listed as they are written.
 async fn find_local_member(
     config: &Config,
     cluster: &ListedCluster,
@@ -126,7 +150,7 @@ async fn find_local_member(
     let (mut found, mut differing) = (Vec::new(), Vec::new());
     let mut left: Vec<&InitialMember> = named.iter().collect();
     for listed in &cluster.members {
-        match left.iter().position(|(_, urls)| has_same_urls(listed, urls)) {
+        match left.iter().position(|(_, urls)| listed.has_urls(urls)) {
             Some(index) => found.push((listed.id, &left.remove(index).0)),
             None => differing.push(listed),
         }
@@ -150,14 +174,6 @@ async fn find_local_member(
     // Every `--initial-cluster` entry was matched, so one of them has this member's name.
     let own = found.into_iter().find(|(_, name)| **name == config.member.name);
     own.map(|(id, _)| MemberId(id)).ok_or_else(|| JoinError::Count { cluster: describe(cluster) })
-}
-
-pub(super) fn has_same_urls(listed: &ListedMember, urls: &[Url]) -> bool {
-    let mut written: Vec<String> = urls.iter().map(ToString::to_string).collect();
-    let mut reached = listed.peer_urls.clone();
-    written.sort_unstable();
-    reached.sort_unstable();
-    written == reached
 }
 
 async fn addresses(listed: &ListedMember) -> Result<Vec<String>, String> {

@@ -1,11 +1,20 @@
 //! Decides whether to found a cluster, join one, or restart. The checks and messages are etcd's.
 
-use super::{discovery, join, probe, resolve};
-use crate::config::{Cluster, ClusterState, Config};
+use std::time::Duration;
+
+use super::member_file::{self, MemberFileError};
+use super::probe::{Dialer, ListedCluster};
+use super::{discovery, join, lost_data, probe, resolve};
+use crate::config::{Cluster, ClusterState, Config, MemberFile};
 use crate::consensus::{Bootstrap, Member};
+use crate::telemetry::rate_limited_log::RateLimitedLog;
 use crate::transport::Credentials;
 use crate::types::identity::{Identity, IdentityError};
 use crate::types::ids::{ClusterId, MemberId};
+
+/// Pause before a peer that has refused a probe is probed again, and between the warnings of that.
+const RETRY: Duration = Duration::from_secs(1);
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// How a member starts.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -74,6 +83,12 @@ impl Plan {
     }
 }
 
+impl From<join::Joined> for Plan {
+    fn from((identity, peers): join::Joined) -> Self {
+        Self::Join { identity, peers }
+    }
+}
+
 /// Why a member cannot start with its bootstrap flags.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PlanError {
@@ -94,6 +109,8 @@ pub enum PlanError {
     Discovery(#[from] discovery::DiscoveryError),
     #[error(transparent)]
     Join(#[from] join::JoinError),
+    #[error(transparent)]
+    MemberFile(#[from] MemberFileError),
     /// The identity stored in the data directory cannot be parsed.
     #[error(transparent)]
     Identity(#[from] IdentityError),
@@ -109,34 +126,122 @@ pub async fn plan(
     if let Some(text) = stored {
         return Ok(Plan::Restart { identity: Identity::from_text(text)? });
     }
+    let plan = match member_file::read(config)? {
+        Some(file) => return_to_cluster(config, &file, credentials).await?,
+        None => first_start(config, credentials).await?,
+    };
+    let Identity { member, .. } = plan.identity();
+    match plan {
+        _ if !lost_data::is_marked(config, plan.identity()) => Ok(plan),
+        Plan::Found { .. } => Err(PlanError::AlreadyBootstrapped(member)),
+        _ => Err(join::JoinError::LostData(member).into()),
+    }
+}
+
+/// A machine that has been a member never founds. It joins a cluster that expects it under another
+/// ID than it had.
+async fn return_to_cluster(
+    config: &Config,
+    file: &MemberFile,
+    credentials: Option<&Credentials>,
+) -> Result<Plan, PlanError> {
+    member_file::check_data_dir(config, file)?;
+    let (urls, dialer) =
+        (probe::sources(config, Some(file)), Dialer::for_member(config, credentials));
+    let new_id = |cluster: &ListedCluster| {
+        let id = cluster.expected_member(config)?.id;
+        (id != file.member && cluster.has_served()).then_some(MemberId(id))
+    };
+    let survey =
+        probe::clusters(&urls, dialer, probe::JOIN_TIMEOUT, |it| new_id(it).is_some()).await;
+    if let Some((view, id)) = survey.views.iter().find_map(|it| Some((it, new_id(&it.1)?))) {
+        return Ok(join::enter(config, dialer, view.clone(), id).await?.into());
+    }
+    let wants_to_join = config.cluster.initial_cluster_state == ClusterState::Existing;
+    if file.others().next().is_none() && (urls.is_empty() || !wants_to_join) {
+        return Err(member_file::only_member(config).into());
+    }
+    let reason = match survey.reasons().filter(|_| survey.views.is_empty()) {
+        Some(reasons) => format!("no other member can be asked ({reasons})"),
+        None => "the cluster expects no new member at its peer URLs".to_owned(),
+    };
+    Err(member_file::not_expected(config, file, reason).into())
+}
+
+async fn first_start(
+    config: &Config,
+    credentials: Option<&Credentials>,
+) -> Result<Plan, PlanError> {
     let discovered = discovery::discover(config).await?;
     let is_new = discovered.as_ref().is_some_and(|discovered| discovered.is_new);
     let config = discovered.as_ref().map_or(config, |discovered| &discovered.config);
-    config.check_initial_members().map_err(PlanError::Founding)?;
-    if config.cluster.initial_cluster_state == ClusterState::Existing {
-        let (identity, peers) = join::join(config, credentials).await?;
-        return Ok(Plan::Join { identity, peers });
+    let limit = if is_new { probe::NEW_MEMBER_TIMEOUT } else { probe::RESTART_TIMEOUT };
+    if let Err(error) = config.check_initial_members() {
+        // A cluster that expects this member needs no entry for it in `--initial-cluster`.
+        let (urls, dialer) =
+            (probe::sources(config, None), Dialer::for_member(config, credentials));
+        let expects = |cluster: &ListedCluster| cluster.expected_member(config).is_some();
+        let survey = probe::clusters(&urls, dialer, limit, expects).await;
+        if !survey.views.iter().any(|(_, cluster)| expects(cluster) && cluster.has_served()) {
+            return Err(PlanError::Founding(error));
+        }
+    } else if config.cluster.initial_cluster_state == ClusterState::New
+        && let Some(plan) = found(config, credentials, limit).await?
+    {
+        return Ok(plan);
     }
-    let (identity, founders) = founders(config).await?;
-    let dialer = probe::Dialer::for_member(config, credentials);
-    let running = probe::running_cluster(config, dialer, is_new).await;
-    let listed = running.as_ref().map_or(&[][..], |cluster| &cluster.members);
-    if listed.iter().any(|member| member.id == identity.member.0 && member.has_served()) {
-        return Err(PlanError::AlreadyBootstrapped(identity.member));
-    }
-    if running.is_some_and(|cluster| was_replaced(config, identity, &cluster)) {
-        let (identity, peers) = join::join(config, credentials).await?;
-        return Ok(Plan::Join { identity, peers });
-    }
-    Ok(Plan::Found { identity, founders })
+    Ok(join::join(config, credentials).await?.into())
 }
 
-/// Whether the cluster that this node once founded has another member at its peer URLs now. The pods of a StatefulSet
-/// share their flags, so one that was replaced still says `--initial-cluster-state=new`.
-fn was_replaced(config: &Config, founder: Identity, cluster: &probe::ListedCluster) -> bool {
-    let urls = &config.member.initial_advertise_peer_urls;
-    let mut others = cluster.members.iter().filter(|member| member.id != founder.member.0);
-    cluster.id == founder.cluster && others.any(|member| join::has_same_urls(member, urls))
+/// Founds a cluster unless the other initial members show that it exists; `None` to join it.
+/// Members that are silent for `limit` are ignored, since they do not serve before they have
+/// founded. One that refuses to respond may belong to a running cluster, and is waited for.
+async fn found(
+    config: &Config,
+    credentials: Option<&Credentials>,
+    limit: Duration,
+) -> Result<Option<Plan>, PlanError> {
+    let (identity, founders) = founders(config).await?;
+    let (urls, dialer) = (probe::sources(config, None), Dialer::for_member(config, credentials));
+    let had_served = |cluster: &ListedCluster| {
+        cluster.members.iter().any(|member| member.id == identity.member.0 && member.has_served())
+    };
+    let quiet = RateLimitedLog::once_in(LOG_INTERVAL);
+    loop {
+        let survey =
+            probe::clusters(&urls, dialer, limit, |it| it.has_served() && !had_served(it)).await;
+        let mut views = survey.views.iter().map(|(_, cluster)| cluster);
+        if views.clone().any(|cluster| was_replaced(config, identity, cluster)) {
+            return Ok(None);
+        }
+        if views.clone().any(had_served) {
+            lost_data::mark(config, identity);
+            return Err(PlanError::AlreadyBootstrapped(identity.member));
+        }
+        let refusal = survey.failures.iter().find(|(_, failure)| failure.is_refusal);
+        let Some((url, failure)) = refusal.filter(|_| !views.any(ListedCluster::has_served)) else {
+            return Ok(Some(Plan::Found { identity, founders }));
+        };
+        quiet.log(|hidden| {
+            tracing::warn!(
+                address = %url,
+                error = failure.reason,
+                hidden,
+                "a peer refuses to say whether the cluster exists, so this member does not found it \
+                 yet; check the peer certificates and what listens at that address"
+            );
+        });
+        tokio::time::sleep(RETRY).await;
+    }
+}
+
+/// Whether a running cluster has another member than this founder at its peer URLs. The pods of a StatefulSet share
+/// their flags, so one that was replaced or added still says `--initial-cluster-state=new`.
+fn was_replaced(config: &Config, founder: Identity, cluster: &ListedCluster) -> bool {
+    cluster.local_member(config).is_some_and(|member| {
+        let is_added = cluster.has_served() && (member.is_learner || config.cluster.auto_rejoin);
+        member.id != founder.member.0 && (cluster.id == founder.cluster || is_added)
+    })
 }
 
 /// Derives this member's identity and all founding members from the flags alone.

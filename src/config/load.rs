@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use super::check::{self, Diagnostics};
 use super::exit::{self, Exit};
@@ -11,7 +11,9 @@ use super::settings::member::Member;
 use super::settings::process::General;
 use super::settings::{self, Config};
 use super::stack::{Entry, Layer, Stack};
-use super::{derive, discovery_service, env, file, flags, help, invisible, overrides, pki};
+use super::{
+    derive, discovery_service, env, file, flags, help, invisible, member_file, overrides, pki,
+};
 
 /// A valid configuration, and the messages to log about it.
 #[derive(Clone, Debug)]
@@ -64,7 +66,7 @@ pub fn load(
 /// Validates the file at `path` on its own, without opening any other file.
 pub fn check_file(path: &str) -> Checked {
     let file::Contents { entries, errors, warnings, ignored } = file::read(path);
-    match validate(settings::defaults(), &entries, Diagnostics { errors, warnings }) {
+    match validate(settings::defaults(), &entries, Diagnostics { errors, warnings }, None) {
         Ok(Loaded { config, warnings, .. }) => {
             Checked { errors: ignored, warnings, config: Some(config) }
         }
@@ -141,7 +143,8 @@ impl Launch {
             errors: [file.errors, environment.errors].concat(),
             warnings: [file.ignored, file.warnings, environment.warnings, risky].concat(),
         };
-        let mut loaded = validate(defaults, &[file.entries, above].concat(), diagnostics)
+        let entries = [file.entries, above].concat();
+        let mut loaded = validate(defaults, &entries, diagnostics, Some(&self.directory))
             .map_err(|diagnostics| Exit::invalid(&diagnostics.errors))?;
         loaded.notes.splice(0..0, notes);
         loaded.config.member.discovery_only = service.is_some();
@@ -193,13 +196,16 @@ impl Default for Config {
 
 /// Merges the user's settings over the defaults in `stack`, derives the remaining values, and
 /// extracts and checks the configuration. `diagnostics` holds what parsing the sources reported.
+/// The member file is read only if the server's working `directory` is given.
 fn validate(
     mut stack: Stack,
     entries: &[Entry],
     mut diagnostics: Diagnostics,
+    directory: Option<&Path>,
 ) -> Result<Loaded, Diagnostics> {
     stack.merge(entries.iter().cloned());
     let mut notes = overridden(&stack);
+    notes.extend(directory.and_then(|directory| member_file::keep_data_dir(&mut stack, directory)));
     notes.extend(derive::derive(&mut stack, derive::default_host));
     let config = Config::extract(&stack, &mut diagnostics.errors);
     check::check(&stack, &config, &mut diagnostics);

@@ -27,6 +27,7 @@ mod generated;
 mod help;
 mod invisible;
 mod load;
+mod member_file;
 mod overrides;
 mod pki;
 mod schema;
@@ -58,5 +59,6 @@ pub use settings::tls::{Tls, TlsLimits, TlsVersion};
 
 pub(crate) use flags::server_flags;
 pub(crate) use load::Launch;
+pub(crate) use member_file::{MemberFile, RecordedMember};
 pub(crate) use settings::cipher_suites::supported as supported_suite;
 pub(crate) use systemd_unit::Service;

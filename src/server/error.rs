@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use crate::audit::AuditError;
-use crate::bootstrap::{DiscoveryError, PlanError};
+use crate::bootstrap::{DiscoveryError, PlanError, RejoinError};
 use crate::certs::CertError;
 use crate::consensus::{ConsensusError, ProposeError};
 use crate::maintenance::HashMismatch;
@@ -34,6 +34,9 @@ pub enum ServerError {
     /// The bootstrap settings are inconsistent, or joining the cluster failed.
     #[error(transparent)]
     Plan(#[from] PlanError),
+    /// `--auto-rejoin` cannot mend this member.
+    #[error(transparent)]
+    Rejoin(#[from] RejoinError),
     /// In proxy mode, discovery of the cluster's members failed.
     #[error("cannot find the members: {0}")]
     Elsewhere(#[source] DiscoveryError),

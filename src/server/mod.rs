@@ -11,6 +11,7 @@ mod hardening;
 mod listeners;
 mod master_keys;
 mod open_stores;
+mod own_membership;
 mod proxy_mode;
 mod reload;
 mod service_status;

@@ -9,12 +9,13 @@ use super::auth_tokens::Authenticators;
 use super::error::ServerError;
 use super::listeners::Listeners;
 use super::open_stores::{check_for_go_etcd_data, open_state, open_wal, wait_for_space};
+use super::own_membership::{record_membership, warn_if_moved};
 use super::service_status::{Phase, Serving, StatusReporter};
 use super::{certificates, encryption, hardening, listeners, master_keys, start_log, watchdog};
 use crate::api::{Backend, Health, RateLimits, Tracer, peer};
 use crate::audit::AuditLog;
-use crate::bootstrap::{Identity, Plan, local_address, peer_url_mismatch, plan};
-use crate::config::Config;
+use crate::bootstrap::{Identity, Plan, PlanError, local_address, plan, rejoin_at_start};
+use crate::config::{ClusterState, Config};
 use crate::consensus::{self, Node, PeerIdentity, Settings};
 use crate::lessor::{Lessor, LessorParts};
 use crate::maintenance::{
@@ -63,10 +64,9 @@ pub(super) async fn start(
     let reporter = StatusReporter::start(Arc::clone(notifier), supervisor);
     let opened = open(config, &registry, &reporter, inherited, supervisor).await?;
     let Opened { mut data_dir, mut bound, plan, space, wal, recovered, access, audit } = opened;
-    let identity = plan.identity();
+    let (identity, served_before) = (plan.identity(), !plan.is_new());
     let (machine, reader) = open_state(config, &data_dir, &space, &access, supervisor, &registry)?;
     let logged = recovered.last.as_ref().map_or(0, |last| last.index + 1);
-    let served_before = !plan.is_new();
     // The identity is recorded after the WAL and state exist and before the first vote; see "First
     // start" in docs/architecture.md.
     record_identity(&mut data_dir, &plan)?;
@@ -106,6 +106,7 @@ pub(super) async fn start(
     // Replaying the log has revived simple tokens from before the restart; invalidate them.
     access.simple.end_all();
     confirm(&mut data_dir)?;
+    record_membership(config, identity, &node, supervisor).await;
     bound.serve(&backend, config, supervisor)?;
     reporter.start_serving(status_sources(&parts));
     // systemd expects watchdog pings only after `READY=1`.
@@ -162,8 +163,10 @@ async fn open(
 ) -> Result<Opened, ServerError> {
     let access = Authenticators::open(config, registry)?;
     check_for_go_etcd_data(config)?;
-    let mut data_dir =
-        hardening::open_data_dir(config, &master_keys::load(config, reporter).await?)?;
+    let keys = master_keys::load(config, reporter).await?;
+    // A repair may set the store aside, so the data directory is then opened after it.
+    let rejoins = config.cluster.auto_rejoin && !config.cluster.force_new;
+    let data_dir = (!rejoins).then(|| hardening::open_data_dir(config, &keys)).transpose()?;
     // Bind before the WAL is written, so that a port in use does not leave a half-bootstrapped
     // member.
     let bound = listeners::bind(config, registry, inherited).await?;
@@ -173,7 +176,20 @@ async fn open(
     }
     let peer_credentials = bound.peer_credentials();
     reporter.set_phase(Phase::Waiting("looking for the other members"));
-    let plan = plan(config, data_dir.identity(), peer_credentials).await?;
+    let (mut config, report) = (config.clone(), |what| reporter.set_phase(Phase::Waiting(what)));
+    if rejoins && rejoin_at_start(&config, peer_credentials, report).await? {
+        config.cluster.initial_cluster_state = ClusterState::Existing;
+    }
+    let config = &config;
+    let mut data_dir = data_dir.map_or_else(|| hardening::open_data_dir(config, &keys), Ok)?;
+    let plan = match plan(config, data_dir.identity(), peer_credentials).await {
+        Err(error @ PlanError::MemberFile(_)) => {
+            // The remedy may be a restore, which needs an empty directory.
+            data_dir.abandon()?;
+            return Err(error.into());
+        }
+        plan => plan?,
+    };
     data_dir.prepare_log()?;
     let space = Space::new(&data_dir.state(), &data_dir.wal());
     wait_for_space(&space, reporter).await;
@@ -219,32 +235,6 @@ async fn initial_corruption_check(
         }
         // The member was removed from the cluster, which `wait_for_end` reports.
         () = backend.node.removed() => Ok(()),
-    }
-}
-
-/// Warns, with the remedy, if the member list lacks this member or has other peer URLs for it.
-async fn warn_if_moved(config: &Config, node: &Node) {
-    let members = node.members();
-    let Some(own) = members.iter().find(|member| member.id == node.id()) else {
-        if !members.is_empty() {
-            tracing::warn!(
-                "local-member-id" = %node.id(),
-                "this member is not in the member list of its data directory; unless it has just joined or was \
-                 removed, member/ was moved here without its header: copy the file `format` that lay beside it to \
-                 member/format"
-            );
-        }
-        return;
-    };
-    if let Some(moved) = peer_url_mismatch(config, node.id(), &own.peer_urls).await {
-        tracing::warn!(
-            "local-member-id" = %node.id(),
-            "listed-peer-urls" = own.peer_urls.join(","),
-            "peer-urls-of-this-start" = moved.to,
-            "tell-the-cluster" = moved.command,
-            "the member list has other peer URLs than this start, and other members go by the list; if the new \
-             ones are right, change it with `member update`"
-        );
     }
 }
 

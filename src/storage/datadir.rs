@@ -8,6 +8,7 @@ mod layout;
 mod log_owner;
 mod read_only;
 mod restored_log;
+mod set_aside;
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io;
@@ -38,15 +39,18 @@ pub(super) use layout::{Layout, resolve};
 pub(crate) use layout::{is_same, is_within};
 use log_owner::{STORE, STORE_UNFINISHED};
 pub use read_only::{StoppedMember, StoreFiles};
+pub use set_aside::{has_used_log, set_aside, stored_identity};
 
 pub(super) const LOCK: &str = "lock";
 pub(super) const FORMAT: &str = "format";
 pub(super) const MEMBER: &str = "member";
 pub(super) const PROXY: &str = "proxy";
+const SET_ASIDE: &str = "set-aside";
 /// Every name that etcd creates in a data directory, plus `lost+found`.
-pub const OWN: [&str; 7] = [LOCK, FORMAT, MEMBER, PROXY, "revocations", "fixtures", "lost+found"];
-/// Names that do not make a directory non-empty: our files without data, and `lost+found`.
-const IGNORED: [&str; 5] = [LOCK, STORE, STORE_UNFINISHED, "format.tmp", "lost+found"];
+pub const OWN: [&str; 8] =
+    [LOCK, FORMAT, MEMBER, PROXY, SET_ASIDE, "revocations", "fixtures", "lost+found"];
+/// Names that do not make a directory non-empty: our files without data in use, and `lost+found`.
+const IGNORED: [&str; 6] = [LOCK, STORE, STORE_UNFINISHED, SET_ASIDE, "format.tmp", "lost+found"];
 /// Mode of the data directory: as in etcd, only the owner has access.
 const MODE: u32 = 0o700;
 /// Interval between attempts to take a lock, as in bbolt.
@@ -231,6 +235,15 @@ impl DataDir {
         headers::write(&self.layout, &self.header)?;
         failpoint::hit(Point::StartMarked);
         create_snap(&self.layout)
+    }
+
+    /// Removes the remains of a first start that was refused, so that a tool can fill the directory.
+    pub(crate) fn abandon(mut self) -> Result<(), StorageError> {
+        // Keep the lock of the data directory; that of the WAL directory is taken again.
+        self._locks.truncate(1);
+        let wal_dir = Some(self.layout.wal.as_path());
+        let wal_dir = wal_dir.filter(|wal| *wal != self.layout.default_wal());
+        first_start::discard(&self.layout.root, wal_dir)
     }
 
     /// Marks the member's identity as verified, so that the top-level `format` cannot override it.

@@ -44,6 +44,9 @@ settings! {
         /// Force a new one-member cluster from this member's data; for when the quorum is lost for
         /// good.
         pub force_new: bool = Bool("force-new-cluster", "false");
+        /// At start, take this member back into its cluster if it has lost its data, was removed or
+        /// has new peer URLs; wait for the other members if need be.
+        pub auto_rejoin: bool = Bool("auto-rejoin", "false");
         /// Reject membership changes that would cause quorum loss.
         pub strict_reconfig_check: bool = Bool("strict-reconfig-check", "true");
         /// Maximum number of learners in the cluster.

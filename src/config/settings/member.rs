@@ -34,6 +34,9 @@ settings! {
         /// Dedicated directory of the write-ahead log (WAL). Every write waits for it, so a disk of
         /// its own is best.
         pub wal_dir: Option<PathBuf> = Text("wal-dir", "") as WAL_DIR;
+        /// File outside the data directory in which the member records its cluster. With it, a
+        /// machine that has been a member never begins an empty store by itself.
+        pub member_file: Option<PathBuf> = Text("member-file", "") as MEMBER_FILE;
         /// URLs to listen on for clients: http, https, unix or unixs, with an IP address or
         /// localhost; 0.0.0.0 is every interface. Needs --advertise-client-urls as well.
         pub listen_client_urls: Vec<Url> =

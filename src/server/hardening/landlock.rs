@@ -66,8 +66,8 @@ fn create_directories(config: &Config) -> Result<(), String> {
     Ok(())
 }
 
-/// The directories in which the server writes: data and WAL, certificates (renewed in place), log
-/// files and the audit log (rotated), and the temporary directory if the profiler needs it.
+/// The directories in which the server writes: data and WAL, the member file, certificates (renewed
+/// in place), log files and the audit log (rotated), and the temporary directory for the profiler.
 fn writable(config: &Config) -> Vec<PathBuf> {
     let member = &config.member;
     let mut found = vec![member.data_dir.clone()];
@@ -82,6 +82,7 @@ fn writable(config: &Config) -> Vec<PathBuf> {
         found.push(parent(&path));
     }
     found.extend(config.audit.file().map(parent));
+    found.extend(member.member_file.as_deref().map(parent));
     existing_directories(found)
 }
 

@@ -1,0 +1,110 @@
+//! The endpoints of the peer port through which a machine mends its membership. Like every call
+//! between members they need a peer certificate, where those are checked, and no user.
+
+use std::sync::Arc;
+
+use axum::Router;
+use axum::body::Bytes;
+use axum::extract::State;
+use axum::http::StatusCode;
+use axum::response::Response;
+use axum::routing::{get, post};
+use tokio::time::timeout;
+
+use super::backend::Backend;
+use super::http::respond;
+use crate::bootstrap::{
+    ListedMember, REPAIR_PATH, Refusal, RepairRequest, STANDING_PATH, Standing, Step,
+};
+use crate::consensus::{Change, ChangeError};
+use crate::proto::etcdserverpb::Member;
+use crate::types::ids::MemberId;
+use crate::types::url::Url;
+
+pub(super) fn router(backend: &Arc<Backend>) -> Router {
+    Router::new()
+        .route(STANDING_PATH, get(standing))
+        .route(REPAIR_PATH, post(repair))
+        .with_state(Arc::clone(backend))
+}
+
+async fn standing(State(backend): State<Arc<Backend>>) -> Response {
+    let confirmed = async {
+        backend.node.status().leader?;
+        backend.linear.read_index().await.ok()?;
+        backend.members_now().await.ok()
+    };
+    let confirmed = timeout(backend.settings.election_timeout, confirmed).await.ok().flatten();
+    let listed = |member: Member| ListedMember {
+        id: member.id,
+        peer_urls: member.peer_ur_ls,
+        name: member.name,
+        client_urls: member.client_ur_ls,
+        is_learner: member.is_learner,
+    };
+    respond::json_line(&Standing {
+        cluster: backend.cluster.0,
+        member: backend.member.0,
+        lineage: backend.node.lineage(),
+        has_quorum: confirmed.is_some(),
+        members: confirmed.unwrap_or_else(|| backend.members()).into_iter().map(listed).collect(),
+        removed: backend.reader.members().removed().map(|id| id.0).collect(),
+        promotions: backend.node.changes().promotions().into_iter().map(|id| id.0).collect(),
+    })
+}
+
+async fn repair(State(backend): State<Arc<Backend>>, body: Bytes) -> Response {
+    match serde_json::from_slice(&body) {
+        Ok(request) => respond::json_line(&take_step(&backend, request).await),
+        Err(_) => respond::text(StatusCode::BAD_REQUEST, "error unmarshalling request\n"),
+    }
+}
+
+async fn take_step(backend: &Backend, request: RepairRequest) -> Result<u64, Refusal> {
+    let history = backend.node.lineage().history.id();
+    if (request.cluster, request.history) != (backend.cluster.0, history) {
+        return Err(refusal("this member has another cluster ID or history", false));
+    }
+    let change = match request.step {
+        Step::Update { id, peer_urls } => {
+            Change::Update { id: MemberId(id), peer_urls: valid(&peer_urls)? }
+        }
+        Step::Replace { id, peer_urls } => {
+            Change::Replace { id: MemberId(id), peer_urls: valid(&peer_urls)? }
+        }
+        Step::Remove { id } => Change::Remove(MemberId(id)),
+        Step::AddLearner { peer_urls } => {
+            Change::Add { peer_urls: valid(&peer_urls)?, is_learner: true }
+        }
+        Step::PromoteLater { id } => Change::PromoteLater(MemberId(id)),
+    };
+    if let Change::Update { id, .. } | Change::Replace { id, .. } | Change::Remove(id) = change
+        && backend.node.responds(id).await
+    {
+        return Err(refusal(format!("member {id} still responds"), false));
+    }
+    match backend.node.changes().change(change.clone()).await {
+        Ok(id) => {
+            tracing::info!(?change, "remote-peer-id" = %id, "changed the members for a machine that rejoins");
+            Ok(id.0)
+        }
+        Err(error) => {
+            // A member's ID derives from the current second, so a taken one is free a moment later.
+            let transient = [ChangeError::Unhealthy, ChangeError::IdExists];
+            Err(refusal(error, transient.contains(&error)))
+        }
+    }
+}
+
+/// Validates and normalizes peer URLs.
+fn valid(urls: &[String]) -> Result<Vec<String>, Refusal> {
+    let parsed = urls.iter().map(|url| Url::parse(url).ok().map(|url| url.to_string()));
+    let parsed: Option<Vec<String>> = parsed.collect();
+    parsed
+        .filter(|urls| !urls.is_empty())
+        .ok_or_else(|| refusal("the peer URLs are invalid", false))
+}
+
+fn refusal(reason: impl std::fmt::Display, is_transient: bool) -> Refusal {
+    Refusal { reason: reason.to_string(), is_transient }
+}

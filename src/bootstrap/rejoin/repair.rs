@@ -1,0 +1,132 @@
+//! What a member needs in order to take part in its cluster.
+
+use std::fmt;
+
+use crate::types::history::HistoryId;
+use crate::types::ids::MemberId;
+use crate::types::url::Url;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Repair {
+    Nothing,
+    /// There is no store, and the cluster waits for this member's first start.
+    Expected(MemberId),
+    /// There is a store, and the cluster cannot be asked for this reason.
+    Unchecked(String),
+    /// The store is intact, and the cluster has other peer URLs for it.
+    Move {
+        contact: Contact,
+        id: MemberId,
+        peer_urls: Vec<String>,
+    },
+    /// The member is a learner that nobody promotes.
+    Promote {
+        contact: Contact,
+        id: MemberId,
+    },
+    /// The member begins again with an empty store and another ID.
+    Rejoin {
+        contact: Contact,
+        cause: Cause,
+        entry: Entry,
+    },
+}
+
+/// The member through which the membership is changed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Contact {
+    pub(super) url: Url,
+    pub(super) cluster: u64,
+    pub(super) history: Option<HistoryId>,
+}
+
+/// Why a member cannot go on under its ID.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Cause {
+    NoStore,
+    LostData,
+    Removed,
+    OtherHistory,
+}
+
+/// How the new member gets into the member list.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Entry {
+    /// It is there already, and has not started.
+    Listed {
+        id: MemberId,
+        is_learner: bool,
+    },
+    ReplaceVoter(MemberId),
+    ReplaceLearner(MemberId),
+    Add,
+}
+
+impl Repair {
+    pub fn is_needed(&self) -> bool {
+        matches!(self, Self::Move { .. } | Self::Promote { .. } | Self::Rejoin { .. })
+    }
+
+    /// False if there is a store, and the cluster could not be asked about it.
+    pub fn is_checked(&self) -> bool {
+        !matches!(self, Self::Unchecked(_))
+    }
+}
+
+impl fmt::Display for Repair {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Nothing => write!(
+                out,
+                "This member has its store and its membership, so there is nothing to mend."
+            ),
+            Self::Expected(id) => write!(
+                out,
+                "The cluster expects this machine as member {id}, so it only needs to start."
+            ),
+            Self::Unchecked(reason) => write!(
+                out,
+                "This member has its store, but the cluster cannot be asked ({reason}), so nothing will be changed."
+            ),
+            Self::Move { id, peer_urls, .. } => write!(
+                out,
+                "The cluster has other peer URLs for member {id}, so they will be changed to {}, \
+                 and the member keeps its ID and its data.",
+                peer_urls.join(",")
+            ),
+            Self::Promote { id, .. } => write!(
+                out,
+                "Member {id} is a learner that nobody promotes, so the leader will promote it once \
+                 it has caught up."
+            ),
+            Self::Rejoin { cause, entry, .. } => write!(out, "{cause} {entry}."),
+        }
+    }
+}
+
+impl fmt::Display for Cause {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let wrong = match self {
+            Self::NoStore => return out.write_str("This machine has no data, so it will"),
+            Self::LostData => "This member has lost data",
+            Self::Removed => "This member was removed from the cluster",
+            Self::OtherHistory => "This member has another history than the cluster",
+        };
+        write!(out, "{wrong}, so its store will be set aside, and it will")
+    }
+}
+
+impl fmt::Display for Entry {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let learner = "as a learner that is promoted once it has caught up";
+        match self {
+            Self::Listed { id, .. } => {
+                write!(out, "join as member {id}, which the cluster expects")
+            }
+            Self::ReplaceVoter(old) | Self::ReplaceLearner(old) => {
+                write!(out, "replace member {old} {learner}")
+            }
+            Self::Add => write!(out, "be added {learner}"),
+        }
+    }
+}

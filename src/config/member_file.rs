@@ -1,0 +1,82 @@
+//! `--member-file`: what a machine remembers of its membership outside the data directory.
+
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use serde::{Deserialize, Serialize};
+
+use super::settings::member::Member;
+use super::stack::Stack;
+
+/// The contents of the member file. IDs are hexadecimal, as `etcdctl` prints them.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) struct MemberFile {
+    /// The absolute path of the data directory.
+    pub(crate) data_dir: PathBuf,
+    #[serde(with = "hex")]
+    pub(crate) cluster: u64,
+    #[serde(with = "hex")]
+    pub(crate) member: u64,
+    /// The ID of the history, or a word while it has none.
+    pub(crate) history: String,
+    pub(crate) name: String,
+    /// All members, including this one.
+    pub(crate) members: Vec<RecordedMember>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) struct RecordedMember {
+    #[serde(with = "hex")]
+    pub(crate) id: u64,
+    pub(crate) peer_urls: Vec<String>,
+}
+
+impl MemberFile {
+    /// `None` if there is no such file.
+    pub(crate) fn read(path: &Path) -> io::Result<Option<Self>> {
+        match fs::read(path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            bytes => Ok(Some(serde_json::from_slice(&bytes?)?)),
+        }
+    }
+
+    pub(crate) fn others(&self) -> impl Iterator<Item = &RecordedMember> {
+        self.members.iter().filter(|other| other.id != self.member)
+    }
+}
+
+/// Lets a data directory that is not configured stay the recorded one when the name changes, unless
+/// the store was moved to where the name leads. Relative paths start at `directory`. Returns a note
+/// to log. An unreadable file is left to the start, which refuses it if it matters.
+pub(super) fn keep_data_dir(stack: &mut Stack, directory: &Path) -> Option<String> {
+    let path = Member::MEMBER_FILE.get(stack);
+    if path.is_empty() || !Member::DATA_DIR.get(stack).is_empty() {
+        return None;
+    }
+    let recorded = MemberFile::read(&directory.join(&path)).ok()??.data_dir;
+    let named = directory.join(format!("{}.etcd", Member::NAME.get(stack)));
+    let has_store =
+        |dir: &Path| dir.join("member/wal").exists() || dir.join("member/snap").exists();
+    if has_store(&named) && !has_store(&recorded) {
+        return None;
+    }
+    let recorded = recorded.display().to_string();
+    let note = format!("'data-dir' was empty; using {recorded}, which {path} records");
+    Member::DATA_DIR.derive(stack, recorded, "--member-file");
+    Some(note)
+}
+
+mod hex {
+    use serde::de::Error;
+    use serde::{Deserialize, Deserializer, Serializer};
+
+    pub(super) fn serialize<S: Serializer>(id: &u64, out: S) -> Result<S::Ok, S::Error> {
+        out.collect_str(&format_args!("{id:x}"))
+    }
+
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(input: D) -> Result<u64, D::Error> {
+        u64::from_str_radix(&String::deserialize(input)?, 16).map_err(D::Error::custom)
+    }
+}

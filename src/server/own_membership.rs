@@ -1,0 +1,65 @@
+//! Compares this member's entry in the member list with its configuration, and records it.
+
+use crate::bootstrap::{Identity, keep_member_file, peer_url_mismatch};
+use crate::config::Config;
+use crate::consensus::{Change, Node};
+use crate::tasks::Supervisor;
+
+/// Brings the member list and the member file up to date, once the cluster has accepted this member.
+pub(super) async fn record_membership(
+    config: &Config,
+    identity: Identity,
+    node: &Node,
+    supervisor: &Supervisor,
+) {
+    update_if_alone(config, node).await;
+    keep_member_file(config, identity, node, supervisor);
+}
+
+/// Warns, with the remedy, if the member list lacks this member or has other peer URLs for it.
+pub(super) async fn warn_if_moved(config: &Config, node: &Node) {
+    let members = node.members();
+    let Some(own) = members.iter().find(|member| member.id == node.id()) else {
+        if !members.is_empty() {
+            tracing::warn!(
+                "local-member-id" = %node.id(),
+                "this member is not in the member list of its data directory; unless it has just joined or was \
+                 removed, member/ was moved here without its header: copy the file `format` that lay beside it to \
+                 member/format"
+            );
+        }
+        return;
+    };
+    if !updates_itself(config, node)
+        && let Some(moved) = peer_url_mismatch(config, node.id(), &own.peer_urls).await
+    {
+        tracing::warn!(
+            "local-member-id" = %node.id(),
+            "listed-peer-urls" = own.peer_urls.join(","),
+            "peer-urls-of-this-start" = moved.to,
+            "tell-the-cluster" = moved.command,
+            "the member list has other peer URLs than this start, and other members go by the list; if the new \
+             ones are right, change it with `etcd rejoin` or `member update`"
+        );
+    }
+}
+
+/// A sole member with a member file follows its configuration: no other member goes by the list.
+fn updates_itself(config: &Config, node: &Node) -> bool {
+    config.member.member_file.is_some() && node.members().len() == 1
+}
+
+/// Gives a sole member its advertised peer URLs, so that members which are added can reach it.
+async fn update_if_alone(config: &Config, node: &Node) {
+    let urls = config.member.initial_advertise_peer_urls.iter();
+    let mut peer_urls: Vec<String> = urls.map(ToString::to_string).collect();
+    peer_urls.sort_unstable();
+    let id = node.id();
+    let has_moved = node.members().iter().any(|own| own.id == id && own.peer_urls != peer_urls);
+    if has_moved
+        && updates_itself(config, node)
+        && let Err(error) = node.changes().change(Change::Update { id, peer_urls }).await
+    {
+        tracing::warn!(%error, "failed to update the peer URLs of this member; use `member update`");
+    }
+}

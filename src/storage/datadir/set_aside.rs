@@ -1,0 +1,107 @@
+//! Takes a member's store out of use without deleting it.
+
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::{MetadataExt, lchown};
+use std::path::{Path, PathBuf};
+
+use super::layout::{Layout, is_within};
+use super::log_owner::STORE;
+use super::{FORMAT, LOCK, MEMBER, SET_ASIDE, StorageError, create_private, headers, lock_file};
+use crate::storage::{format, wal};
+use crate::types::clock::unix_time;
+
+/// The identity in the header of a data directory, which may be in use; `None` without a store.
+pub fn stored_identity(root: &Path) -> Result<Option<Vec<u8>>, StorageError> {
+    let header = headers::find(&Layout::new(root, None))?;
+    Ok(header.and_then(|header| header.identity().map(<[u8]>::to_vec)))
+}
+
+/// Whether the WAL holds a vote or an entry, as it may after the loss of the data directory's disk.
+pub fn has_used_log(root: &Path, wal_dir: Option<&Path>) -> Result<bool, StorageError> {
+    wal::is_used(&Layout::new(root, wal_dir).wal)
+}
+
+/// Moves the store into `set-aside/<n>`, which is a data directory itself, and a separate WAL into
+/// `set-aside/<n>` of its own directory. Returns the first of these that was needed. Fails while a
+/// process holds the data directory, and completes an interrupted call.
+pub fn set_aside(root: &Path, wal_dir: Option<&Path>) -> Result<Option<PathBuf>, StorageError> {
+    let (layout, lock) = (Layout::new(root, wal_dir), root.join(LOCK));
+    // The lock file is not created, because root may run this and the member could not open it.
+    let _lock = match File::open(&lock) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => None,
+        file => Some(lock_file(file.map_err(StorageError::io("open", &lock))?, &lock)?),
+    };
+    let target = |dir: &Path, number: u64| dir.join(SET_ASIDE).join(number.to_string());
+    let mut number = unix_time().as_secs();
+    while target(root, number).exists() || target(&layout.wal, number).exists() {
+        number += 1;
+    }
+    let mut log = Vec::new();
+    if !is_within(&layout.wal, &layout.member) {
+        log = wal::segments(&layout.wal)?;
+        log.push(layout.wal.join(STORE));
+    }
+    // `member` goes last: until then the directory shows whose store this is.
+    let log = move_into(&layout.wal, log, target(&layout.wal, number))?;
+    let store = move_into(root, vec![root.join(FORMAT), root.join(MEMBER)], target(root, number))?;
+    Ok(store.or(log))
+}
+
+/// Moves those of `paths` that exist from `dir` into `target`, which gets the owner of `dir`.
+fn move_into(
+    dir: &Path,
+    mut paths: Vec<PathBuf>,
+    target: PathBuf,
+) -> Result<Option<PathBuf>, StorageError> {
+    paths.retain(|path| path.symlink_metadata().is_ok());
+    if paths.is_empty() {
+        return Ok(None);
+    }
+    let owner = fs::metadata(dir).map_err(StorageError::io("inspect", dir))?;
+    let parent = dir.join(SET_ASIDE);
+    for made in [&parent, &target] {
+        create_private(made)?;
+        match lchown(made, Some(owner.uid()), Some(owner.gid())) {
+            // Only root can give a directory away, and only root's would be in the member's way.
+            Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {}
+            given => given.map_err(StorageError::io("change the owner of", made))?,
+        }
+    }
+    format::sync_dir(&parent)?;
+    format::sync_dir(dir)?;
+    for path in paths {
+        let moved = target.join(path.file_name().unwrap_or_default());
+        fs::rename(&path, &moved).map_err(StorageError::io("rename to", &moved))?;
+    }
+    format::sync_dir(&target)?;
+    format::sync_dir(dir)?;
+    Ok(Some(target))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::storage::datadir::DataDir;
+    use crate::storage::wal::{Wal, WalOptions};
+
+    #[test]
+    fn a_store_and_its_log_are_set_aside_whole_unless_they_are_in_use() {
+        let home = tempfile::tempdir().unwrap();
+        let (root, log) = (home.path().join("data"), home.path().join("log"));
+        assert_eq!(set_aside(&root, Some(&log)).unwrap(), None);
+        let mut dir = DataDir::open(&root, Some(&log)).unwrap();
+        Wal::open(&log, WalOptions::default()).unwrap().0.close().unwrap();
+        dir.mark_started(b"me").unwrap();
+        assert!(matches!(set_aside(&root, Some(&log)), Err(StorageError::Locked { .. })));
+        assert_eq!(stored_identity(&root).unwrap().as_deref(), Some(&b"me"[..]));
+        drop(dir);
+
+        let kept = set_aside(&root, Some(&log)).unwrap().unwrap();
+        let kept_log = log.join(kept.strip_prefix(&root).unwrap());
+        assert!(!wal::segments(&kept_log).unwrap().is_empty());
+        assert_eq!(DataDir::open(&kept, Some(&kept_log)).unwrap().identity(), Some(&b"me"[..]));
+        assert_eq!(set_aside(&root, Some(&log)).unwrap(), None);
+        assert_eq!(DataDir::open(&root, Some(&log)).unwrap().identity(), None);
+    }
+}
