@@ -20,6 +20,10 @@
 # is best.
 #wal-dir: ""
 
+# File outside the data directory in which the member records its cluster. With it, a machine that
+# has been a member never begins an empty store by itself.
+#member-file: ""
+
 # URLs to listen on for clients: http, https, unix or unixs, with an IP address or localhost;
 # 0.0.0.0 is every interface. Needs --advertise-client-urls as well.
 #listen-client-urls: http://localhost:2379
@@ -105,6 +109,10 @@ socket-options:
 
 # Force a new one-member cluster from this member's data; for when the quorum is lost for good.
 #force-new-cluster: false
+
+# At start, take this member back into its cluster if it has lost its data, was removed or has new
+# peer URLs; wait for the other members if need be.
+#auto-rejoin: false
 
 # Reject membership changes that would cause quorum loss.
 #strict-reconfig-check: true
