@@ -222,6 +222,14 @@ impl Slot {
         self.dir = self.dir.with_file_name(format!("{}-{}", self.index, self.lives));
     }
 
+    /// Empties the disk of a member that is down. It starts under its old ID, as one of `founders`.
+    pub(super) fn wipe(&mut self, founders: usize) {
+        self.renew(self.id);
+        self.founders = Some(founders);
+        // A second history counts its terms from the start.
+        self.terms = Arc::new(LeaderHistory::new(&self.world));
+    }
+
     /// Crashes the running member and keeps what survives of its disk.
     pub(super) fn crash(&mut self, running: &Running, death: Crash) {
         self.world.note(format_args!("{} dies: {death:?}", self.index));

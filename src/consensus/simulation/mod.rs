@@ -17,6 +17,7 @@
 //! | `script.rs`, `scenarios` | scripted faults |
 //! | `partitions.rs` | every partial partition of the network |
 //! | `forwarding.rs` | writes whose connection or leader fails |
+//! | `lost_data.rs` | wiped disks and second foundings |
 //! | `replacement.rs`, `joint_consensus.rs` | replacing a member in several steps, or in one |
 //! | `run.rs`, `check.rs` | one seed, and its final checks |
 
@@ -34,6 +35,7 @@ mod faults;
 mod forwarding;
 mod joint_consensus;
 mod locks;
+mod lost_data;
 mod member;
 mod network;
 mod partitions;

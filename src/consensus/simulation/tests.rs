@@ -5,7 +5,7 @@ use std::process::Output;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use super::{child, forwarding, partitions, run};
+use super::{child, forwarding, lost_data, partitions, run};
 
 /// The prefix of the summary line of a successful seed.
 const SUCCESS: &str = "all is right: ";
@@ -149,6 +149,20 @@ fn a_write_outlasts_its_connection_and_its_leader_and_is_applied_once() {
 #[ignore = "is started by another one, in a process prepared for it"]
 fn forwarding_in_this_process() {
     in_this_process(forwarding::play);
+}
+
+#[test]
+fn a_wiped_member_never_votes_and_a_second_founding_stays_apart() {
+    for seed in 1..=variable("SIMULATION_SEEDS").unwrap_or(12) {
+        let output = child::run("lost_data_in_this_process", seed, "", Path::new(""));
+        report_of(&output).unwrap_or_else(|output_text| panic!("seed {seed}: {output_text}"));
+    }
+}
+
+#[test]
+#[ignore = "is started by another one, in a process prepared for it"]
+fn lost_data_in_this_process() {
+    in_this_process(lost_data::play);
 }
 
 /// The cluster sizes for partition tests, each with the number of processes that share its

@@ -1,5 +1,8 @@
 //! A cluster of an earlier release is upgraded one member at a time under load, and taken back.
 
+use etcd::storage::history_file::HistoryFile;
+use etcd::types::history::HistoryId;
+
 use super::linearizability::Workload;
 use crate::support::cluster::requests::{move_leader, put};
 use crate::support::cluster::{Cluster, Plan};
@@ -10,6 +13,11 @@ fn earlier_release() -> Vec<String> {
     let earlier = std::env::var("ETCD_EARLIER_DIR").unwrap() + "/etcd";
     // The shell gets the path of this build's daemon as `$1`, and drops it.
     ["sh", "-c", "shift; exec \"$0\" \"$@\"", &earlier].map(String::from).to_vec()
+}
+
+/// The ID of the history in a member's data directory.
+fn history(cluster: &Cluster, member: usize) -> Option<HistoryId> {
+    HistoryFile::of(&cluster.members[member].data()).read().unwrap()?.lineage.history.id()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -45,6 +53,11 @@ async fn a_cluster_of_an_earlier_release_is_upgraded_and_downgraded_under_load()
                 workload.progress(30).await;
             }
         }
+        comes_true("all members to have one history", async || {
+            let ids = [0, 1, 2].map(|member| history(&cluster, member));
+            (ids[0].is_some() && ids.iter().all(|id| *id == ids[0])).then_some(())
+        })
+        .await;
     }
     workload.finish(&cluster).await;
 }
@@ -59,6 +72,10 @@ async fn a_member_of_an_earlier_release_joins_a_cluster_of_this_one() {
     cluster.restart(joiner).await;
     put(&cluster.client(joiner), "after", "1").await;
     cluster.same_everywhere().await;
+    cluster.stop(joiner);
+    cluster.members[joiner].by.clear();
+    cluster.restart(joiner).await;
+    assert_eq!(history(&cluster, joiner).unwrap(), history(&cluster, 0).unwrap());
 }
 
 /// Each member gets its state from the one before it, which runs the other release.

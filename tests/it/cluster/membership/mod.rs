@@ -1,10 +1,13 @@
 //! Membership changes while the cluster serves.
 
+mod auto_rejoin;
 mod bootstrap;
 mod foreign_clusters;
 mod growing;
+mod histories;
 mod learners;
 mod lost_data;
+mod member_file;
 mod quorum;
 mod recovery;
 mod refusals;
@@ -19,7 +22,39 @@ use tonic::{Code, Status};
 
 use crate::support::cluster::requests::{refusal, rpc};
 use crate::support::cluster::{Cluster, accepted, add};
-use crate::support::wait::comes_true;
+use crate::support::wait::{comes_true, eventually};
+
+/// A member file in each member's own working directory.
+const MEMBER_FILE: &str = "--member-file=member.json";
+
+/// Deletes the data directory of a member that is down.
+fn wipe(cluster: &Cluster, member: usize) {
+    std::fs::remove_dir_all(cluster.members[member].data()).unwrap();
+}
+
+/// Waits until a member's last process has logged `words`.
+fn logs(cluster: &Cluster, member: usize, words: &str) {
+    eventually(&format!("m{member} to log {words:?}"), || {
+        cluster.members[member].output().into_iter().find(|line| line.contains(words))
+    });
+}
+
+/// Starts a member with extra flags, and checks that it fails with `words` in its output.
+fn exits_with(cluster: &mut Cluster, member: usize, once: &[&str], words: &str) {
+    cluster.launch_with(member, once);
+    let status = cluster.members[member].wait_end();
+    let output = cluster.members[member].output().join("\n");
+    assert!(
+        status.code() == Some(1) && output.contains(words),
+        "{status}, no {words:?} in\n{output}"
+    );
+}
+
+/// Waits until a member is no learner.
+async fn votes(cluster: &Cluster, member: usize) {
+    comes_true("the promotion", async || (!cluster.status(member).await.is_learner).then_some(()))
+        .await;
+}
 
 /// One attempt to remove a member; returns the remaining members.
 async fn remove(client: &Client, id: u64) -> Result<Vec<Member>, Status> {

@@ -16,7 +16,7 @@ pub(crate) fn host() -> Ipv4Addr {
 }
 
 /// A listener on a reserved address.
-pub(super) fn listener() -> TcpListener {
+pub(crate) fn listener() -> TcpListener {
     TcpListener::bind(reserve()).unwrap()
 }
 
