@@ -12,6 +12,7 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use http::header::HOST;
 use http::{HeaderMap, Method, Request, Response, StatusCode};
+use rustls::{AlertDescription, CertificateError};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -285,7 +286,9 @@ async fn fetch(
     let stream = dial_from(url, tls.as_ref(), dialer.local_address).await.map_err(|error| {
         let is_refusal = match &error {
             DialError::Connect { .. } => false,
-            DialError::Handshake { source, .. } => source.kind() == ErrorKind::InvalidData,
+            DialError::Handshake { source, .. } => {
+                source.kind() == ErrorKind::InvalidData && !is_not_allowed(source)
+            }
             _ => true,
         };
         Failure { reason: error.to_string(), is_refusal }
@@ -301,7 +304,21 @@ async fn fetch(
     response.map_err(|reason| Failure { reason, is_refusal: is_heard.load(Ordering::Relaxed) })
 }
 
-/// A connection that notes whether it has received anything.
+/// Whether `--peer-cert-allowed-cn` or `--peer-cert-allowed-hostname` of either end has excluded the
+/// other. Then the two are no peers by the operator's word, and as in etcd the rest found without it.
+fn is_not_allowed(error: &io::Error) -> bool {
+    matches!(
+        error.get_ref().and_then(|cause| cause.downcast_ref()),
+        Some(
+            rustls::Error::AlertReceived(AlertDescription::AccessDenied)
+                | rustls::Error::InvalidCertificate(
+                    CertificateError::ApplicationVerificationFailure
+                )
+        )
+    )
+}
+
+/// A connection that notes whether a possible peer has sent anything.
 struct Overheard {
     inner: Connection,
     is_heard: Arc<AtomicBool>,
@@ -316,6 +333,9 @@ impl AsyncRead for Overheard {
         let before = buffer.filled().len();
         let read = Pin::new(&mut self.inner).poll_read(context, buffer);
         self.is_heard.fetch_or(buffer.filled().len() > before, Ordering::Relaxed);
+        if matches!(&read, Poll::Ready(Err(error)) if is_not_allowed(error)) {
+            self.is_heard.store(false, Ordering::Relaxed);
+        }
         read
     }
 }

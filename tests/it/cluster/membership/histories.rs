@@ -2,9 +2,12 @@
 
 use std::io::{Read, Write};
 
+use etcd::certs::Purpose;
+
 use super::{exits_with, logs, wipe};
 use crate::support::cluster::requests::{get, put};
 use crate::support::cluster::{Cluster, Plan, address};
+use crate::support::pki::{Pki, valid};
 use crate::support::server::Kind;
 use crate::support::wait::eventually;
 
@@ -116,6 +119,25 @@ async fn a_peer_that_refuses_the_probe_holds_up_a_founding() {
         drop(peer);
         logs(&cluster, 0, "starting local member");
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_founder_waits_for_a_peer_that_distrusts_it_but_not_for_one_that_is_not_allowed() {
+    let mut cluster = Cluster::found(Plan::of(3).with_mutual_tls());
+    cluster.launch_with(2, &["--peer-cert-allowed-cn=nobody"]);
+    logs(&cluster, 2, "now serving peer/client/metrics");
+    (0..2).for_each(|member| cluster.launch(member));
+    cluster.wait_ready(0).await;
+
+    cluster.kill(2);
+    wipe(&cluster, 2);
+    let stranger = Pki::new();
+    stranger.issue("peer", Purpose::Peer, &[&address::host().to_string()], valid());
+    let flags = [("cert", "peer.crt"), ("key", "peer.key")]
+        .map(|(flag, file)| format!("--peer-{flag}-file={}", stranger.file(file).display()));
+    cluster.launch_with(2, &flags.each_ref().map(String::as_str));
+    logs(&cluster, 2, "a peer refuses");
+    assert!(!cluster.members[2].data().join("member/wal").exists());
 }
 
 /// Each member is restored while the others still run, with the IDs that it had.
