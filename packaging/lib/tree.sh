@@ -52,7 +52,8 @@ make_tree() { # TREE
   make_completions "$work/completions"
   make_manuals "$work/man"
   for name in "${programs[@]}"; do put 755 "$work/bin/$name" "$tree/usr/bin/$name"; done
-  for name in "$source"/systemd/*; do put 644 "$name" "$tree/usr/lib/systemd/system/$(basename "$name")"; done
+  for name in "$source"/systemd/*.{service,timer}; do put 644 "$name" "$tree/usr/lib/systemd/system/$(basename "$name")"; done
+  put 755 "$source/systemd/etcd-generator" "$tree/usr/lib/systemd/system-generators/etcd-generator"
   put 644 "$packaging/sysusers.conf" "$tree/usr/lib/sysusers.d/etcd.conf"
   put 644 "$packaging/etcd.conf" "$tree/etc/etcd/etcd.conf"
   for page in "$work"/man/*; do

@@ -43,6 +43,7 @@ find usr/share/doc -type f -printf '%%%%doc /%%p\n' >>%{_topdir}/completions
 %{_unitdir}/etcd-backup.service
 %{_unitdir}/etcd-backup.timer
 %{_unitdir}/etcd-discovery.service
+/usr/lib/systemd/system-generators/etcd-generator
 /usr/lib/sysusers.d/etcd.conf
 /usr/share/man/man1/etcd.1.gz
 /usr/share/man/man1/etcd-cert.1.gz

@@ -12,6 +12,7 @@ check_contents() {
     "-rw-r--r-- root /usr/lib/systemd/system/etcd-backup.timer" \
     "-rw-r--r-- root /usr/lib/systemd/system/etcd-discovery.service" \
     "-rw-r--r-- root /usr/lib/systemd/system/etcd-renew.timer" "-rw-r--r-- root /usr/lib/sysusers.d/etcd.conf" \
+    "-rwxr-xr-x root /usr/lib/systemd/system-generators/etcd-generator" \
     "-rw-r--r-- root /etc/etcd/etcd.conf" \
     "-rw-r--r-- root /usr/share/man/man8/etcd.8.gz" "-rw-r--r-- root /usr/share/man/man1/etcd.1.gz" \
     "-rw-r--r-- root /usr/share/man/man1/etcdctl.1.gz" "-rw-r--r-- root /usr/share/man/man1/etcdutl.1.gz" \
@@ -30,8 +31,8 @@ check_contents() {
   check "the rpm's only setting is etcd.conf" test "$(awk '$3 ~ "^/etc/etcd/[^/]*\\." { print $3 }' <<<"$list")" = /etc/etcd/etcd.conf
   say "ok: the rpm's files, their modes and owners"
   list=$(dpkg-deb --contents "$deb" | awk '{ print $1, $2, substr($6, 2) }')
-  for name in etcd etcdctl etcdutl; do
-    contains "$list" "-rwxr-xr-x root/root /usr/bin/$name" || fail "the deb lacks $name"
+  for name in /usr/bin/etcd{,ctl,utl} /usr/lib/systemd/system-generators/etcd-generator; do
+    contains "$list" "-rwxr-xr-x root/root $name" || fail "the deb lacks $name"
   done
   for name in /usr/lib/systemd/system/etcd{,-archive,-discovery}.service /usr/lib/systemd/system/etcd-{renew,backup}.{service,timer} /etc/etcd/etcd.conf \
     /usr/lib/sysusers.d/etcd.conf /usr/share/doc/etcd/{copyright,THIRD-PARTY.gz,alerts.yml,dashboard.json,etcd.cdx.json,docs/troubleshooting.md} \
@@ -96,7 +97,7 @@ check_tar() {
   local folder=$programs name
   check "the tar has its name" test "$(basename "$first"/etcd-v*.tar.gz)" = "etcd-v$version-linux-amd64.tar.gz"
   for name in etcd{,ctl,utl} etcd.conf etcd.conf.yml etcd.cdx.json LICENSE THIRD-PARTY README.md \
-    systemd/etcd.service completions/etcd{,ctl}.{bash,zsh,fish} man/etcd{,-cert,ctl,utl}.1; do
+    systemd/etcd{.service,-generator} completions/etcd{,ctl}.{bash,zsh,fish} man/etcd{,-cert,ctl,utl}.1; do
     [[ -s $folder/$name ]] || fail "the tar lacks $name"
   done
   check "the tar's program runs" "$folder/etcd" --version

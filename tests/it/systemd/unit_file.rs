@@ -1,6 +1,8 @@
 //! The packaged units: their validity, their sandbox, compatibility with systemd 219, and the
 //! backup job.
 
+use std::collections::BTreeSet;
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
@@ -26,6 +28,42 @@ fn unit_dir() -> PathBuf {
 
 fn unit() -> PathBuf {
     unit_dir().join("etcd.service")
+}
+
+/// What `systemctl --version` prints where systemd knows all of the sandbox.
+const CURRENT: &str = "systemd 252 (252.39-1~deb12u2)";
+
+/// The text of a unit, followed by the drop-in that the generator adds to it on a machine whose
+/// `systemctl --version` begins with `version`.
+fn in_effect(unit: &str, version: &str) -> String {
+    let folder = tempfile::tempdir().unwrap();
+    // A function, because a script that was just written may still be open in another thread's
+    // child, and then cannot be run.
+    let script = r#"systemctl() { printf '%s\n+PAM -SECCOMP\n' "$VERSION"; }; . "$0""#;
+    let mut generator = Command::new("/bin/sh");
+    generator.args(["-c", script]).arg(unit_dir().join("etcd-generator")).arg(folder.path());
+    let output = generator.env("VERSION", version).output().unwrap();
+    assert!(output.status.success() && output.stderr.is_empty(), "{output:?}");
+    let mut text = std::fs::read_to_string(unit_dir().join(unit)).unwrap();
+    for drop_in in std::fs::read_dir(folder.path().join(format!("{unit}.d"))).into_iter().flatten()
+    {
+        text += &std::fs::read_to_string(drop_in.unwrap().path()).unwrap();
+    }
+    text
+}
+
+fn services() -> impl Iterator<Item = &'static str> {
+    UNITS.into_iter().filter(|unit| unit.ends_with(".service"))
+}
+
+#[test]
+fn every_file_of_the_directory_is_checked_here() {
+    let entries = std::fs::read_dir(unit_dir()).unwrap();
+    let mut others: Vec<_> = entries.map(|entry| entry.unwrap().file_name()).collect();
+    others.retain(|name| !UNITS.iter().any(|unit| name == unit));
+    assert_eq!(others, ["etcd-generator"]);
+    let mode = unit_dir().join("etcd-generator").metadata().unwrap().permissions().mode();
+    assert_ne!(mode & 0o100, 0, "the archive has the generator with the mode that it has here");
 }
 
 /// Runs systemd-analyze; `None` if it is not installed.
@@ -62,7 +100,7 @@ fn root() -> tempfile::TempDir {
 fn verify(change: impl Fn(String) -> String) -> Option<String> {
     let root = root();
     for unit in UNITS {
-        let text = change(std::fs::read_to_string(unit_dir().join(unit)).unwrap());
+        let text = change(in_effect(unit, CURRENT));
         std::fs::write(root.path().join("usr/lib/systemd/system").join(unit), text).unwrap();
     }
     let at = format!("--root={}", root.path().display());
@@ -82,8 +120,10 @@ fn the_units_pass_systemd_analyze_verify() {
 
 #[test]
 fn the_units_have_a_low_exposure_score() {
-    for unit in UNITS.iter().filter(|unit| unit.ends_with(".service")) {
-        let path = unit_dir().join(unit);
+    let folder = tempfile::tempdir().unwrap();
+    for unit in services() {
+        let path = folder.path().join(unit);
+        std::fs::write(&path, in_effect(unit, CURRENT)).unwrap();
         let words = ["security", "--offline=true", "--no-pager", path.to_str().unwrap()];
         let Some(output) = analyze(&words) else { return };
         let report = String::from_utf8_lossy(&output.stdout).into_owned();
@@ -99,6 +139,11 @@ fn the_units_have_a_low_exposure_score() {
 fn settings(text: &str) -> Vec<(&str, &str)> {
     let lines = text.lines().filter(|line| !line.starts_with(['#', '[']));
     lines.filter_map(|line| line.split_once('=')).collect()
+}
+
+/// The values of one key, in order.
+fn values<'a>(text: &'a str, key: &str) -> Vec<&'a str> {
+    settings(text).into_iter().filter(|(found, _)| *found == key).map(|(_, value)| value).collect()
 }
 
 /// Operators and their scripts rely on these settings.
@@ -130,7 +175,7 @@ fn the_unit_says_what_is_promised() {
     }
 }
 
-/// The keys of our units that systemd 219 supports.
+/// The keys of our units that CentOS 7's systemd 219 supports.
 const KNOWN_TO_219: &[&str] = &[
     "Description",
     "Documentation",
@@ -167,91 +212,83 @@ const KNOWN_TO_219: &[&str] = &[
     "RestrictAddressFamilies",
     "SystemCallArchitectures",
     "SystemCallErrorNumber",
+    "ProtectSystem",
+    "PartOf",
+    "OnCalendar",
+    "RandomizedDelaySec",
+    "Persistent",
     "WantedBy",
 ];
-/// Newer keys, which systemd 219 ignores with a warning.
-const NEWER_THAN_219: &[&str] = &[
-    "StateDirectory",
-    "StateDirectoryMode",
-    "LogsDirectory",
-    "LogsDirectoryMode",
-    "ProtectKernelTunables",
-    "ProtectKernelModules",
-    "ProtectKernelLogs",
-    "ProtectControlGroups",
-    "ProtectClock",
-    "ProtectHostname",
-    "ProtectProc",
-    "ProcSubset",
-    "PrivateUsers",
-    "PrivateIPC",
-    "PrivateMounts",
-    "KeyringMode",
-    "RestrictNamespaces",
-    "RestrictRealtime",
-    "RestrictSUIDSGID",
-    "LockPersonality",
-    "MemoryDenyWriteExecute",
-    "RemoveIPC",
+/// The generator's keys, by the version of systemd that first understands them with our values.
+const NEWER: &[(u32, &[&str])] = &[
+    (231, &["RestrictRealtime", "MemoryDenyWriteExecute"]),
+    (232, &["ProtectSystem", "ProtectKernelTunables", "ProtectKernelModules"]),
+    (232, &["ProtectControlGroups", "PrivateUsers", "RemoveIPC"]),
+    (233, &["RestrictNamespaces", "SystemCallFilter"]),
+    (235, &["StateDirectory", "StateDirectoryMode", "LogsDirectory", "LogsDirectoryMode"]),
+    (235, &["LockPersonality", "KeyringMode"]),
+    (239, &["PrivateMounts"]),
+    (242, &["ProtectHostname", "RestrictSUIDSGID"]),
+    (244, &["ProtectKernelLogs"]),
+    (245, &["ProtectClock"]),
+    (247, &["ProtectProc", "ProcSubset"]),
+    (248, &["PrivateIPC"]),
 ];
-/// Keys for which systemd 219 supports only some values; a separate test checks them.
-const KNOWN_IN_PART: &[&str] = &["ProtectSystem", "SystemCallFilter"];
 
+/// CentOS 7's systemd is not available to the tests. It warns of every key that it does not know.
 #[test]
-fn every_setting_is_one_whose_fate_on_systemd_219_is_known() {
-    for unit in UNITS.iter().filter(|unit| unit.ends_with(".service")) {
-        let text = std::fs::read_to_string(unit_dir().join(unit)).unwrap();
+fn systemd_219_is_given_only_what_it_knows() {
+    for unit in UNITS {
+        let text = in_effect(unit, "systemd 219");
         let settings = settings(&text);
         for (index, (key, value)) in settings.iter().enumerate() {
-            let lists = [KNOWN_TO_219, NEWER_THAN_219, KNOWN_IN_PART];
-            assert_eq!(lists.iter().filter(|list| list.contains(key)).count(), 1, "{unit}: {key}");
-            let again = settings[..index].iter().filter(|(before, _)| before == key).count();
-            // Only lists may repeat, and keys whose second value is a stricter one for newer
-            // versions.
-            let may = ["Wants", "Environment", "ProtectSystem", "SystemCallFilter"].contains(key);
-            assert!(again == 0 || may, "{unit}: {key}={value} covers the one before");
-        }
-        let is_newer = |key: &str| NEWER_THAN_219.contains(&key);
-        let first = settings.iter().position(|(key, _)| is_newer(key)).unwrap();
-        let sandbox_keys =
-            ["CapabilityBoundingSet", "ReadWriteDirectories", "SystemCallErrorNumber"];
-        for sandbox_key in sandbox_keys {
-            assert!(
-                settings.iter().position(|(key, _)| *key == sandbox_key).unwrap() < first,
-                "{sandbox_key}"
-            );
+            assert!(KNOWN_TO_219.contains(key), "{unit}: {key}");
+            let is_first = settings[..index].iter().all(|(before, _)| before != key);
+            let is_list = ["Wants", "After", "Environment"].contains(key);
+            assert!(is_first || is_list, "{unit}: {key}={value} covers the one before");
+            // It knows neither the newer prefixes of commands nor `strict`.
+            assert!(!key.starts_with("Exec") || value.starts_with('/'), "{unit}: {value}");
+            assert!(*key != "ProtectSystem" || *value == "full", "{unit}: {value}");
         }
     }
 }
 
-/// Checks for constructs that break CentOS 7's systemd 219, which is not available to the tests.
 #[test]
-fn the_unit_is_one_that_systemd_219_starts() {
-    let text = std::fs::read_to_string(unit()).unwrap();
-    let settings = settings(&text);
-    let values = |key: &str| -> Vec<&str> {
-        settings.iter().filter(|(found, _)| *found == key).map(|(_, value)| *value).collect()
-    };
-    // systemd 219 ignores system call groups, so an allow list would allow almost nothing. The
-    // first line makes it a deny list, and the second exempts one call.
-    let filter = values("SystemCallFilter");
-    assert!(filter[0].starts_with('~') && filter[1..] == ["quotactl"], "{filter:?}");
-    // systemd 219 ignores `strict`, which leaves `full` in force.
-    assert_eq!(values("ProtectSystem"), ["full", "strict"]);
-    // systemd 219 knows only the old name of `ReadWritePaths`, and not the newer command prefixes.
-    assert!(values("ReadWritePaths").is_empty());
-    assert_eq!(values("ReadWriteDirectories"), ["-/var/lib/etcd -/etc/etcd/pki"]);
-    for command in [values("ExecStartPre"), values("ExecStart"), values("ExecReload")].concat() {
-        assert!(command.starts_with('/'), "{command}");
+fn a_newer_systemd_is_given_all_that_it_knows_and_no_more() {
+    for (version, banner) in
+        [(239, "systemd 239 (239-82.el8)"), (245, "systemd 245"), (252, CURRENT)]
+    {
+        let known = NEWER.iter().filter(|(since, _)| *since <= version);
+        let known: BTreeSet<&str> = known.flat_map(|(_, keys)| keys.iter().copied()).collect();
+        for unit in services() {
+            let text = in_effect(unit, banner);
+            let added = text.strip_prefix(&in_effect(unit, "systemd 219")).unwrap();
+            let added: BTreeSet<&str> = settings(added).into_iter().map(|(key, _)| key).collect();
+            assert!(added.is_subset(&known), "{unit} on {version}: {added:?}");
+            for key in known.difference(&added) {
+                let is_exempt = key.contains("Directory") && unit != "etcd.service";
+                assert!(is_exempt, "{unit} on {version} lacks {key}");
+            }
+            assert_eq!(values(&text, "ProtectSystem"), ["full", "strict"], "{unit}");
+            // The first line decides whether the list denies or allows.
+            assert!(values(&text, "SystemCallFilter")[0].starts_with("~@privileged "), "{unit}");
+        }
+    }
+}
+
+#[test]
+fn a_systemd_of_unknown_version_is_given_the_whole_sandbox() {
+    for banner in ["", "something else"] {
+        assert_eq!(in_effect("etcd.service", banner), in_effect("etcd.service", CURRENT));
     }
 }
 
 /// `quotactl` takes the path of the disk, so the service must see that, yet not be able to open it.
 #[test]
 fn the_service_can_read_its_disk_quotas() {
-    let text = std::fs::read_to_string(unit()).unwrap();
+    let text = in_effect("etcd.service", CURRENT);
     let settings = settings(&text);
-    assert!(settings.contains(&("SystemCallFilter", "quotactl")));
+    assert_eq!(values(&text, "SystemCallFilter")[1..], ["quotactl"]);
     assert!(settings.contains(&("DevicePolicy", "closed")));
     assert!(!settings.iter().any(|(key, _)| *key == "PrivateDevices"));
 }
