@@ -57,6 +57,7 @@ find usr/share/doc -type f -printf '%%%%doc /%%p\n' >>%{_topdir}/completions
 %attr(0700,etcd,etcd) %dir /etc/etcd/pki
 %attr(0700,etcd,etcd) %dir /var/lib/etcd
 %attr(0700,etcd,etcd) %dir /var/lib/etcd-archive
+%attr(0700,etcd,etcd) %dir /var/log/etcd
 
 %pre
 # CentOS 7's Go etcd has this package's name, so any yum update comes here. This program cannot open its data or join

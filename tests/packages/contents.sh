@@ -25,7 +25,8 @@ check_contents() {
     "-rw-r--r-- root /usr/share/doc/etcd/alerts.yml" "-rw-r--r-- root /usr/share/doc/etcd/dashboard.json" \
     "-rw-r--r-- root /usr/share/doc/etcd/THIRD-PARTY.gz" "-rw-r--r-- root /usr/share/doc/etcd/LICENSE" \
     "-rw-r--r-- root /usr/share/doc/etcd/etcd.cdx.json" "-rw-r--r-- root /usr/share/doc/etcd/docs/troubleshooting.md" \
-    "drwx------ etcd /var/lib/etcd" "drwx------ etcd /var/lib/etcd-archive" "drwx------ etcd /etc/etcd/pki"; do
+    "drwx------ etcd /var/lib/etcd" "drwx------ etcd /var/lib/etcd-archive" "drwx------ etcd /etc/etcd/pki" \
+    "drwx------ etcd /var/log/etcd"; do
     contains "$list" "$row" || fail "the rpm lacks what it must contain"
   done
   check "the rpm's only setting is etcd.conf" test "$(awk '$3 ~ "^/etc/etcd/[^/]*\\." { print $3 }' <<<"$list")" = /etc/etcd/etcd.conf

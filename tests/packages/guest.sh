@@ -370,7 +370,7 @@ rpm) made_anew; unresolved; starts; archives; survives ;;
 rpm-again) back; tutorial; waits; upgrades_alone; scriptlets ;;
 deb)
   apt_install /srv/etcd
-  [ "$(stat -c '%a %U %G' /etc/etcd/pki /var/lib/etcd /var/lib/etcd-archive | sort -u)" = "700 etcd etcd" ]
+  [ "$(stat -c '%a %U %G' /etc/etcd/pki /var/lib/etcd /var/lib/etcd-archive /var/log/etcd | sort -u)" = "700 etcd etcd" ]
   ok "apt makes the directories, for the service alone"
   starts
   survives

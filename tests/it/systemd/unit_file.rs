@@ -298,15 +298,15 @@ fn the_service_can_read_its_disk_quotas() {
 fn the_renewal_reads_the_settings_of_the_service() {
     let [service, renewal] = ["etcd.service", "etcd-renew.service"]
         .map(|name| std::fs::read_to_string(unit_dir().join(name)).unwrap());
-    let (service, renewal) = (settings(&service), settings(&renewal));
-    for key in ["WorkingDirectory", "EnvironmentFile", "ReadWriteDirectories"] {
-        let [own, other] = [&renewal, &service].map(|settings| -> Vec<&str> {
-            settings.iter().filter(|(found, _)| *found == key).map(|(_, value)| *value).collect()
-        });
+    for key in ["WorkingDirectory", "EnvironmentFile"] {
+        let (own, other) = (values(&renewal, key), values(&service, key));
         assert!(own == other && !own.is_empty(), "{key}: {own:?}, not {other:?}");
     }
+    let written = "-/var/lib/etcd -/etc/etcd/pki";
+    assert_eq!(values(&renewal, "ReadWriteDirectories"), [written]);
+    assert_eq!(values(&service, "ReadWriteDirectories"), [format!("{written} -/var/log/etcd")]);
     let dir = ("Environment", "ETCD_PKI_DIR=/etc/etcd/pki");
-    assert!(renewal.contains(&dir) && service.contains(&dir));
+    assert!(settings(&renewal).contains(&dir) && settings(&service).contains(&dir));
 }
 
 /// Runs the command of the backup unit as systemd would, with its files in `backups`.
