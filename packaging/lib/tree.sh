@@ -55,6 +55,8 @@ make_tree() { # TREE
   for name in "$source"/systemd/*.{service,timer}; do put 644 "$name" "$tree/usr/lib/systemd/system/$(basename "$name")"; done
   put 755 "$source/systemd/etcd-generator" "$tree/usr/lib/systemd/system-generators/etcd-generator"
   put 644 "$packaging/sysusers.conf" "$tree/usr/lib/sysusers.d/etcd.conf"
+  # firewalld's own package has the names etcd-client and etcd-server.
+  put 644 "$packaging/firewalld.xml" "$tree/usr/lib/firewalld/services/etcd.xml"
   put 644 "$packaging/etcd.conf" "$tree/etc/etcd/etcd.conf"
   for page in "$work"/man/*; do
     install -d "$tree/usr/share/man/man${page##*.}"

@@ -45,6 +45,7 @@ find usr/share/doc -type f -printf '%%%%doc /%%p\n' >>%{_topdir}/completions
 %{_unitdir}/etcd-discovery.service
 /usr/lib/systemd/system-generators/etcd-generator
 /usr/lib/sysusers.d/etcd.conf
+/usr/lib/firewalld/services/etcd.xml
 /usr/share/man/man1/etcd.1.gz
 /usr/share/man/man1/etcd-cert.1.gz
 /usr/share/man/man1/etcdctl.1.gz

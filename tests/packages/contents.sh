@@ -13,7 +13,7 @@ check_contents() {
     "-rw-r--r-- root /usr/lib/systemd/system/etcd-discovery.service" \
     "-rw-r--r-- root /usr/lib/systemd/system/etcd-renew.timer" "-rw-r--r-- root /usr/lib/sysusers.d/etcd.conf" \
     "-rwxr-xr-x root /usr/lib/systemd/system-generators/etcd-generator" \
-    "-rw-r--r-- root /etc/etcd/etcd.conf" \
+    "-rw-r--r-- root /etc/etcd/etcd.conf" "-rw-r--r-- root /usr/lib/firewalld/services/etcd.xml" \
     "-rw-r--r-- root /usr/share/man/man8/etcd.8.gz" "-rw-r--r-- root /usr/share/man/man1/etcd.1.gz" \
     "-rw-r--r-- root /usr/share/man/man1/etcdctl.1.gz" "-rw-r--r-- root /usr/share/man/man1/etcdutl.1.gz" \
     "-rw-r--r-- root /usr/share/man/man1/etcd-cert.1.gz" \
@@ -36,6 +36,7 @@ check_contents() {
     contains "$list" "-rwxr-xr-x root/root $name" || fail "the deb lacks $name"
   done
   for name in /usr/lib/systemd/system/etcd{,-archive,-discovery}.service /usr/lib/systemd/system/etcd-{renew,backup}.{service,timer} /etc/etcd/etcd.conf \
+    /usr/lib/firewalld/services/etcd.xml \
     /usr/lib/sysusers.d/etcd.conf /usr/share/doc/etcd/{copyright,THIRD-PARTY.gz,alerts.yml,dashboard.json,etcd.cdx.json,docs/troubleshooting.md} \
     /usr/share/man/man{8/etcd.8,1/etcd.1,1/etcd-cert.1,1/etcdctl.1,1/etcdutl.1}.gz /usr/share/zsh/vendor-completions/_etcd{,ctl} \
     /usr/share/bash-completion/completions/etcd{,ctl} /usr/share/fish/vendor_completions.d/etcd{,ctl}.fish; do
@@ -48,6 +49,10 @@ check_contents() {
   check "both packages are named etcd" test \
     "$(rpm -qp --qf '%{NAME} %{ARCH}' "$rpm" 2>/dev/null) $(dpkg-deb --show --showformat '${Package} ${Architecture}' "$deb")" = \
     "etcd x86_64 etcd amd64"
+  check "the service for firewalld has the ports of clients, peers and the issuer" python3 -c '
+import sys, xml.etree.ElementTree as xml
+ports = [(port.get("protocol"), port.get("port")) for port in xml.parse(sys.argv[1]).findall("port")]
+assert ports == [("tcp", "2379"), ("tcp", "2380"), ("tcp", "2382")], ports' "$source/packaging/firewalld.xml"
   check_old_systems
   check "a later build leaves one rpm and one deb beside the repositories" \
     test "$(cd "$second" && echo etcd-*.rpm etcd_*.deb)" = "etcd-$version-2.x86_64.rpm etcd_$version-2_amd64.deb"
