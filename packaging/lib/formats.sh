@@ -34,7 +34,7 @@ make_rpm() {
   place_completions "$tree" /usr/share/zsh/site-functions
   put 644 "$source/LICENSE" "$tree/usr/share/doc/etcd/LICENSE"
   put 644 "$source/CHANGELOG.md" "$tree/usr/share/doc/etcd/CHANGELOG.md"
-  install -d -m 700 "$tree"/var/lib/etcd{,-archive} "$tree/var/log/etcd" "$tree/etc/etcd/pki"
+  install -d -m 700 "$tree"/var/lib/etcd{,-archive} "$tree"/var/log/etcd{,-issuer} "$tree"/etc/etcd/pki{,-issuer}
   clocked "$tree"
   rpmbuild -bb --quiet --nodeps --target "$machine-linux" \
     --define "_topdir $work/rpm/top" --define "tree $tree" \

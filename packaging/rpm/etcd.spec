@@ -37,6 +37,8 @@ find usr/share/doc -type f -printf '%%%%doc /%%p\n' >>%{_topdir}/completions
 /usr/bin/etcdctl
 /usr/bin/etcdutl
 %{_unitdir}/etcd.service
+%{_unitdir}/etcd-pki.service
+%{_unitdir}/etcd-issuer.service
 %{_unitdir}/etcd-renew.service
 %{_unitdir}/etcd-renew.timer
 %{_unitdir}/etcd-archive.service
@@ -59,6 +61,8 @@ find usr/share/doc -type f -printf '%%%%doc /%%p\n' >>%{_topdir}/completions
 %attr(0700,etcd,etcd) %dir /var/lib/etcd
 %attr(0700,etcd,etcd) %dir /var/lib/etcd-archive
 %attr(0700,etcd,etcd) %dir /var/log/etcd
+%attr(0700,etcd-issuer,etcd-issuer) %dir /etc/etcd/pki-issuer
+%attr(0700,etcd-issuer,etcd-issuer) %dir /var/log/etcd-issuer
 
 %pre
 # CentOS 7's Go etcd has this package's name, so any yum update comes here. This program cannot open its data or join
@@ -83,6 +87,9 @@ fi
 getent group etcd >/dev/null || groupadd -r etcd
 getent passwd etcd >/dev/null ||
   useradd -r -g etcd -d /var/lib/etcd -s /sbin/nologin -c "etcd key-value store" etcd
+getent group etcd-issuer >/dev/null || groupadd -r etcd-issuer
+getent passwd etcd-issuer >/dev/null ||
+  useradd -r -g etcd-issuer -d / -s /sbin/nologin -c "etcd certificate issuer" etcd-issuer
 exit 0
 
 %post
@@ -102,7 +109,8 @@ done
 if [ $1 -eq 0 ]; then
   systemctl --no-reload disable etcd.service etcd-archive.service etcd-backup.timer etcd-discovery.service >/dev/null 2>&1 || :
   if [ -d /run/systemd/system ]; then
-    systemctl stop etcd-archive.service etcd-backup.timer etcd-discovery.service etcd.service >/dev/null 2>&1 || :
+    systemctl stop etcd-archive.service etcd-backup.timer etcd-discovery.service etcd.service \
+      etcd-issuer.service etcd-pki.service >/dev/null 2>&1 || :
   fi
 fi
 
@@ -112,10 +120,11 @@ if [ -d /run/systemd/system ]; then
   # Whoever upgrades one host after the other counts on this one to serve again; but without a quorum that
   # may take for ever, with the lock of rpm held.
   if [ $1 -ge 1 ]; then
-    timeout 20 systemctl try-restart etcd.service etcd-discovery.service etcd-archive.service >/dev/null 2>&1 || :
+    timeout 20 systemctl try-restart etcd.service etcd-issuer.service etcd-discovery.service etcd-archive.service \
+      >/dev/null 2>&1 || :
   fi
 fi
-# Data, certificates and the user that owns them stay when the package goes.
+# Data, certificates and the users that own them stay when the package goes.
 
 %changelog
 * %{package_date} The etcd maintainers <maintainers@etcd.invalid> - %{version}-%{release}

@@ -6,6 +6,8 @@ check_contents() {
   list=$(rpm -qp --qf '[%{FILEMODES:perms} %{FILEUSERNAME} %{FILENAMES}\n]' "$rpm" 2>/dev/null)
   for row in "-rwxr-xr-x root /usr/bin/etcd" "-rwxr-xr-x root /usr/bin/etcdctl" "-rwxr-xr-x root /usr/bin/etcdutl" \
     "-rw-r--r-- root /usr/lib/systemd/system/etcd.service" \
+    "-rw-r--r-- root /usr/lib/systemd/system/etcd-pki.service" \
+    "-rw-r--r-- root /usr/lib/systemd/system/etcd-issuer.service" \
     "-rw-r--r-- root /usr/lib/systemd/system/etcd-renew.service" \
     "-rw-r--r-- root /usr/lib/systemd/system/etcd-archive.service" \
     "-rw-r--r-- root /usr/lib/systemd/system/etcd-backup.service" \
@@ -26,7 +28,8 @@ check_contents() {
     "-rw-r--r-- root /usr/share/doc/etcd/THIRD-PARTY.gz" "-rw-r--r-- root /usr/share/doc/etcd/LICENSE" \
     "-rw-r--r-- root /usr/share/doc/etcd/etcd.cdx.json" "-rw-r--r-- root /usr/share/doc/etcd/docs/troubleshooting.md" \
     "drwx------ etcd /var/lib/etcd" "drwx------ etcd /var/lib/etcd-archive" "drwx------ etcd /etc/etcd/pki" \
-    "drwx------ etcd /var/log/etcd"; do
+    "drwx------ etcd /var/log/etcd" "drwx------ etcd-issuer /etc/etcd/pki-issuer" \
+    "drwx------ etcd-issuer /var/log/etcd-issuer"; do
     contains "$list" "$row" || fail "the rpm lacks what it must contain"
   done
   check "the rpm's only setting is etcd.conf" test "$(awk '$3 ~ "^/etc/etcd/[^/]*\\." { print $3 }' <<<"$list")" = /etc/etcd/etcd.conf
@@ -35,7 +38,7 @@ check_contents() {
   for name in /usr/bin/etcd{,ctl,utl} /usr/lib/systemd/system-generators/etcd-generator; do
     contains "$list" "-rwxr-xr-x root/root $name" || fail "the deb lacks $name"
   done
-  for name in /usr/lib/systemd/system/etcd{,-archive,-discovery}.service /usr/lib/systemd/system/etcd-{renew,backup}.{service,timer} /etc/etcd/etcd.conf \
+  for name in /usr/lib/systemd/system/etcd{,-archive,-discovery,-issuer,-pki}.service /usr/lib/systemd/system/etcd-{renew,backup}.{service,timer} /etc/etcd/etcd.conf \
     /usr/lib/firewalld/services/etcd.xml \
     /usr/lib/sysusers.d/etcd.conf /usr/share/doc/etcd/{copyright,THIRD-PARTY.gz,alerts.yml,dashboard.json,etcd.cdx.json,docs/troubleshooting.md} \
     /usr/share/man/man{8/etcd.8,1/etcd.1,1/etcd-cert.1,1/etcdctl.1,1/etcdutl.1}.gz /usr/share/zsh/vendor-completions/_etcd{,ctl} \
@@ -78,6 +81,7 @@ check_old_systems() {
   ! grep -qE 'rm -|userdel|systemctl (enable|start|restart)' <<<"$scripts" || fail "a scriptlet deletes, enables or starts"
   # What each of them must do; rpm.sh and guest.sh look at what comes of it.
   for name in {pre,post}{,un}'install scriptlet (using /bin/sh):' 'groupadd -r etcd' 'useradd -r -g etcd' \
+    'groupadd -r etcd-issuer' 'useradd -r -g etcd-issuer' \
     'systemctl preset etcd' 'if [ -d /run/systemd/system ]; then' 'systemctl daemon-reload' \
     'systemctl --no-reload disable etcd' 'systemctl stop etcd' 'timeout 20 systemctl try-restart etcd'; do
     grep -qF -- "$name" <<<"$scripts" || fail "no scriptlet of the rpm says $name"

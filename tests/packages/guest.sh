@@ -7,6 +7,7 @@ ended() {
   journalctl --sync
   systemctl status --no-pager --full --lines=0 etcd
   journalctl --no-pager --lines=25 --output=cat --unit=etcd --unit=etcd-archive
+  journalctl --no-pager --lines=25 --output=cat --unit=etcd-pki --unit=etcd-issuer --unit=etcd-renew
 }
 trap 'ended $?' EXIT
 
@@ -16,9 +17,12 @@ export ETCDCTL_CERT=/etc/etcd/pki/clients/admin.crt ETCDCTL_KEY=/etc/etcd/pki/cl
 
 ok() { echo "ok: $*"; }
 shows() { systemctl show --value --property "$1" etcd; }
-is() { # PROPERTY VALUE
-  [ "$(shows "$1")" = "$2" ] || { echo "$1 is '$(shows "$1")', not '$2'"; return 1; }
+unit_is() { # UNIT PROPERTY VALUE
+  local value
+  value=$(systemctl show --value --property "$2" "$1")
+  [ "$value" = "$3" ] || { echo "$2 of $1 is '$value', not '$3'"; return 1; }
 }
+is() { unit_is etcd "$@"; } # PROPERTY VALUE
 journal() { # PATTERN
   journalctl --sync
   # With --quiet, grep would end at the first match, and the pipeline fail by SIGPIPE if more were to come.
@@ -77,6 +81,7 @@ starts() {
   ok "they leave it what reading disk quotas needs"
   [[ $(etcd config show 2>/dev/null | grep '^require-tls ') == *' true '*ETCD_REQUIRE_TLS*/etcd.service:* ]]
   ok "etcd config show has the settings of the service"
+  keeps_the_ca_from_the_member
   systemctl is-active --quiet etcd-renew.timer
   systemctl start etcd-renew.service
   [ "$(systemctl show --value --property Result etcd-renew.service)" = success ]
@@ -120,14 +125,17 @@ restores_archived_key() {
 }
 
 # What the scriptlet made is what sysusers makes at boot, where the system is made anew each time; and the
-# unit makes the directory of the data.
+# units make the directories of data and logs.
 made_anew() {
-  rmdir /var/lib/etcd
+  rmdir /var/lib/etcd /var/log/etcd /var/log/etcd-issuer
   userdel etcd
+  userdel etcd-issuer
   systemd-sysusers etcd.conf
   [ "$(getent passwd etcd | cut -d: -f6,7)" = /var/lib/etcd:/usr/sbin/nologin ]
+  [ "$(getent passwd etcd-issuer | cut -d: -f6,7)" = /:/usr/sbin/nologin ]
   chown etcd:etcd /etc/etcd/pki
-  ok "sysusers makes the user too"
+  chown etcd-issuer:etcd-issuer /etc/etcd/pki-issuer
+  ok "sysusers makes the users too"
 }
 
 # A machine whose names lead nowhere says so, and serves once that is mended.
@@ -158,6 +166,7 @@ tutorial() {
   local folder
   systemctl stop etcd
   refused systemctl is-active etcd-renew.timer
+  eventually unit_is etcd-issuer ActiveState inactive
   tar -C /opt -xzf /srv/etcd/etcd-v*-linux-amd64.tar.gz
   folder=$(echo /opt/etcd-v*)
   cat >/usr/lib/systemd/system/tutorial.service <<UNIT
@@ -258,6 +267,7 @@ scriptlets() {
   systemctl --quiet is-enabled etcd
   sh /guest/PREUN 0
   is ActiveState inactive
+  unit_is etcd-issuer ActiveState inactive
   is Result success
   refused systemctl is-enabled etcd
   sh /guest/POSTUN 0
@@ -335,6 +345,7 @@ leaves() {
   systemctl --quiet enable --now etcd-archive
   apt-get -qq remove etcd >/dev/null
   refused systemctl is-active etcd-archive
+  refused systemctl is-active etcd-issuer
   refused test -L /etc/systemd/system/multi-user.target.wants/etcd-archive.service
   refused test -e /usr/bin/etcd
   refused test -e "/proc/$pid"
@@ -350,7 +361,8 @@ leaves() {
   refused test -e /etc/etcd/etcd.conf
   test -d /var/lib/etcd/default.etcd
   test -e /etc/etcd/pki/server.key
-  getent passwd etcd >/dev/null
+  test -e /etc/etcd/pki-issuer/ca/client-ca.key
+  getent passwd etcd etcd-issuer >/dev/null
   [ -z "$(find /etc/systemd/system /var/lib/systemd/deb-systemd-helper-* -name 'etcd.service*' -not -name '*.d')" ]
   [ "$(dpkg-query -W -f '${Status}' etcd 2>&1)" != "install ok installed" ]
   ok "purged: the configuration goes, data and certificates stay"
@@ -361,22 +373,24 @@ leaves() {
   ok "installed once more, it serves the data that stayed"
 }
 
+. /guest/guest_units.sh
 . /guest/guest_manual.sh
 . /guest/guest_go_etcd.sh
 . /guest/guest_update.sh
 
 case $1 in
 rpm) made_anew; unresolved; starts; archives; survives ;;
-rpm-again) back; tutorial; waits; upgrades_alone; scriptlets ;;
+rpm-again) back; issuer_runs; serves_without_newer_sandbox; tutorial; waits; upgrades_alone; scriptlets ;;
 deb)
   apt_install /srv/etcd
   [ "$(stat -c '%a %U %G' /etc/etcd/pki /var/lib/etcd /var/lib/etcd-archive /var/log/etcd | sort -u)" = "700 etcd etcd" ]
-  ok "apt makes the directories, for the service alone"
+  [ "$(stat -c '%a %U %G' /etc/etcd/pki-issuer /var/log/etcd-issuer | sort -u)" = "700 etcd-issuer etcd-issuer" ]
+  ok "apt makes the directories, each for its service alone"
   starts
   survives
   upgrades
   ;;
-deb-again) back; leaves ;;
+deb-again) back; issuer_runs; yields_to_the_administrator; outlives_its_helpers; leaves ;;
 update-rpm) updates_by_yum ;;
 update-deb) updates_by_apt ;;
 manual) plays_the_manual ;;

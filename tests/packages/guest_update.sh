@@ -5,11 +5,14 @@ rpm_version() { rpm --query --queryformat '%{VERSION}-%{RELEASE}' etcd; }
 deb_version() { dpkg-query --show --showformat '${Version}' etcd; }
 
 updates_running_service() { # COMMAND-THAT-PRINTS-THE-VERSION COMMAND-THAT-UPDATES...
-  local old new own pid files commit
+  local old new own pid files keys commit
   echo '#edited' >>/etc/etcd/etcd.conf
   bash -e /guest/blocks/start
   etcdctl put before update >/dev/null
   old=$("$1") pid=$(shows MainPID) files=$(cksum /etc/etcd/etcd.conf /etc/etcd/pki/*.crt)
+  keys=$(cksum /etc/etcd/pki/ca/*.key)
+  # Without the issuer's unit the keys are the member's, and the update has to take them away.
+  [ -e /usr/lib/systemd/system/etcd-issuer.service ] || as_etcd cat /etc/etcd/pki/ca/client-ca.key >/dev/null
   ok "$old serves"
   "${@:2}" >/dev/null
   new=$("$1")
@@ -24,6 +27,9 @@ updates_running_service() { # COMMAND-THAT-PRINTS-THE-VERSION COMMAND-THAT-UPDAT
   etcdctl put after update >/dev/null
   [ "$files" = "$(cksum /etc/etcd/etcd.conf /etc/etcd/pki/*.crt)" ]
   ok "the new program serves, with data, certificates and the edited configuration"
+  [ "$keys" = "$(cksum /etc/etcd/pki/ca/*.key)" ]
+  keeps_the_ca_from_the_member
+  is ProtectSystem strict
   own=${new#*+} commit=$(etcd --version | sed -n 's/^Git SHA: //p')
   journalctl --sync
   journalctl --output=cat "_PID=$pid" | grep -F "\"version\":\"${own%-*}\",\"git-sha\":\"$commit\"" >/dev/null

@@ -41,7 +41,7 @@ with_yum() ( # BLOCK
   cd "$work/checkout" && . "$blocks/$1"
 )
 
-state_is_kept() { in_root sh -c 'test "$(cat /var/lib/etcd/kept)" = data && test "$(cat /etc/etcd/pki/kept)" = key'; }
+state_is_kept() { [[ $(cat "$root"/{var/lib/etcd,etc/etcd/pki,etc/etcd/pki-issuer}/kept | xargs) == "data key ca" ]]; }
 
 install_by_dnf() {
   root=$work/rpm-root
@@ -56,9 +56,13 @@ install_by_dnf() {
   check "the user is made" in_root sh -c 'test "$(getent passwd etcd | cut -d: -f6,7)" = /var/lib/etcd:/sbin/nologin'
   check "data is the user's" test "$(in_root stat -c '%a %U %G' /var/lib/etcd)" = "700 etcd etcd"
   check "certificates are the user's" test "$(in_root stat -c '%a %U %G' /etc/etcd/pki)" = "700 etcd etcd"
+  check "the audit log's directory is the user's" test "$(in_root stat -c '%a %U %G' /var/log/etcd)" = "700 etcd etcd"
+  check "the issuer has directories of its own" \
+    test "$(in_root stat -c '%a %U %G' /etc/etcd/pki-issuer /var/log/etcd-issuer | sort -u)" = "700 etcd-issuer etcd-issuer"
   refused "nothing is enabled" in_root systemctl is-enabled etcd
   echo data >"$root/var/lib/etcd/kept"
   echo key >"$root/etc/etcd/pki/kept"
+  echo ca >"$root/etc/etcd/pki-issuer/kept"
   echo '#edited' >>"$root/etc/etcd/etcd.conf"
   in_root systemctl enable --quiet etcd
   use_repository "$at/second"
@@ -71,8 +75,9 @@ install_by_dnf() {
   refused "the program is gone" test -e "$root/usr/bin/etcd"
   check "the edited configuration is saved" grep -q edited "$root/etc/etcd/etcd.conf.rpmsave"
   check "data and certificates stay" state_is_kept
+  check "the users that own them stay" in_root getent passwd etcd etcd-issuer
   refused "it is not enabled any more" test -e "$root/etc/systemd/system/multi-user.target.wants/etcd.service"
-  rm "$root/var/lib/etcd/kept" "$root/etc/etcd/pki/kept"
+  rm "$root"/{var/lib/etcd,etc/etcd/pki,etc/etcd/pki-issuer}/kept
   check "README's line installs it again" with_yum readme-yum
   check "it is the last build's" test "$(rpm --root "$root" -q --qf '%{VERSION}-%{RELEASE}' etcd)" = "$version-2"
 }

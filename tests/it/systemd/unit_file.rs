@@ -10,8 +10,10 @@ use crate::support::allowed::skip;
 use crate::support::cluster::address;
 use crate::support::server::{Kind, Server};
 
-const UNITS: [&str; 7] = [
+const UNITS: [&str; 9] = [
     "etcd.service",
+    "etcd-pki.service",
+    "etcd-issuer.service",
     "etcd-renew.service",
     "etcd-renew.timer",
     "etcd-archive.service",
@@ -21,6 +23,8 @@ const UNITS: [&str; 7] = [
 ];
 /// The highest acceptable exposure score of `systemd-analyze security`.
 const EXPOSURE: f64 = 1.5;
+/// That of `etcd-pki.service`, which needs to be root and to own and read the files of others.
+const EXPOSURE_OF_ROOT: f64 = 2.6;
 
 fn unit_dir() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("systemd")
@@ -131,7 +135,8 @@ fn the_units_have_a_low_exposure_score() {
         let level = report.lines().find_map(|line| line.split_once(&before));
         let level = level.and_then(|(_, rest)| rest.split_whitespace().next()?.parse::<f64>().ok());
         let level = level.unwrap_or_else(|| panic!("no level in\n{report}"));
-        assert!(level <= EXPOSURE, "{unit}: {level}, more than {EXPOSURE}:\n{report}");
+        let limit = if unit == "etcd-pki.service" { EXPOSURE_OF_ROOT } else { EXPOSURE };
+        assert!(level <= limit, "{unit}: {level}, more than {limit}:\n{report}");
     }
 }
 
@@ -213,6 +218,9 @@ const KNOWN_TO_219: &[&str] = &[
     "SystemCallArchitectures",
     "SystemCallErrorNumber",
     "ProtectSystem",
+    "InaccessibleDirectories",
+    "StartLimitInterval",
+    "Before",
     "PartOf",
     "OnCalendar",
     "RandomizedDelaySec",
@@ -266,7 +274,8 @@ fn a_newer_systemd_is_given_all_that_it_knows_and_no_more() {
             let added: BTreeSet<&str> = settings(added).into_iter().map(|(key, _)| key).collect();
             assert!(added.is_subset(&known), "{unit} on {version}: {added:?}");
             for key in known.difference(&added) {
-                let is_exempt = key.contains("Directory") && unit != "etcd.service";
+                let is_exempt = key.contains("Directory") && unit != "etcd.service"
+                    || (unit, *key) == ("etcd-pki.service", "PrivateUsers");
                 assert!(is_exempt, "{unit} on {version} lacks {key}");
             }
             assert_eq!(values(&text, "ProtectSystem"), ["full", "strict"], "{unit}");
@@ -291,6 +300,22 @@ fn the_service_can_read_its_disk_quotas() {
     assert_eq!(values(&text, "SystemCallFilter")[1..], ["quotactl"]);
     assert!(settings.contains(&("DevicePolicy", "closed")));
     assert!(!settings.iter().any(|(key, _)| *key == "PrivateDevices"));
+}
+
+#[test]
+fn no_unit_of_the_members_user_sees_the_keys_of_the_ca() {
+    for unit in services() {
+        let text = in_effect(unit, "systemd 219");
+        match unit {
+            "etcd-pki.service" => assert!(values(&text, "User").is_empty()),
+            "etcd-issuer.service" => assert_eq!(values(&text, "User"), ["etcd-issuer"]),
+            _ => {
+                assert_eq!(values(&text, "User"), ["etcd"], "{unit}");
+                let hidden = values(&text, "InaccessibleDirectories");
+                assert_eq!(hidden, ["-/etc/etcd/pki-issuer"], "{unit}");
+            }
+        }
+    }
 }
 
 /// The renewal unit must find the same certificates as the server, however those are configured.

@@ -1,0 +1,125 @@
+# Part of guest.sh: the units around the member, and the sandbox that the generator adds.
+# shellcheck shell=bash
+
+as_etcd() { setpriv --reuid=etcd --regid=etcd --init-groups "$@"; }
+as_the_member() { nsenter --target "$(shows MainPID)" --mount setpriv --reuid=etcd --regid=etcd --init-groups "$@"; }
+issuer_pid() { systemctl show --value --property MainPID etcd-issuer; }
+
+issuer_runs() {
+  unit_is etcd-pki Result success
+  # Restarted twice in an upgrade, it may still be on its way.
+  eventually unit_is etcd-issuer ActiveState active
+  [ "$(stat -c '%U %G' "/proc/$(issuer_pid)")" = "etcd-issuer etcd-issuer" ]
+  ok "the issuer is active, as its own user"
+}
+
+keeps_the_ca_from_the_member() {
+  local ca=/etc/etcd/pki-issuer/ca as key name=client-$RANDOM
+  issuer_runs
+  [ "$(readlink /etc/etcd/pki/ca)" = ../pki-issuer/ca ]
+  [ "$(stat -c '%a %U %G' /etc/etcd/pki-issuer)" = "700 etcd-issuer etcd-issuer" ]
+  [ "$(stat -c '%a %U %G' /etc/etcd/pki)" = "700 etcd etcd" ]
+  test -s "$ca/client-ca.key"
+  for as in as_etcd as_the_member; do
+    # This shows that what follows is refused for the file's sake.
+    "$as" cat /etc/etcd/pki/server.key >/dev/null
+    for key in "$ca"/*.key; do
+      refused "$as" cat "$key"
+      refused "$as" cat "/etc/etcd/pki/ca/${key##*/}"
+    done
+    refused "$as" touch "$ca/planted"
+    refused "$as" touch /etc/etcd/pki/ca/planted
+    refused "$as" touch /etc/etcd/pki-issuer/planted
+  done
+  for key in "$ca"/*.key; do
+    refused grep --recursive --fixed-strings -- "$(sed -n 2p "$key")" /etc/etcd/pki /var/lib/etcd
+  done
+  ok "the user etcd neither reads a key of the CA nor writes beside them, and has no copy"
+  bare etcd cert issue client "$name" >/dev/null
+  ETCDCTL_CERT=/etc/etcd/pki/clients/$name.crt ETCDCTL_KEY=/etc/etcd/pki/clients/$name.key etcdctl get foo >/dev/null
+  bare etcd cert status >/dev/null
+  diff /dev/null <(find /etc/etcd/pki-issuer -not -user etcd-issuer)
+  ok "root issues a certificate that the member accepts, and leaves the issuer's files to the issuer"
+}
+
+# Starts in quick succession are this test's, and must not count against the unit's limit.
+reload_and_restart() {
+  systemctl daemon-reload
+  systemctl reset-failed
+  systemctl restart etcd
+}
+
+# The units as CentOS 7 has them, where the generator adds nothing.
+serves_without_newer_sandbox() {
+  mkdir -p /etc/systemd/system-generators
+  ln -s /dev/null /etc/systemd/system-generators/etcd-generator
+  echo 'ETCD_AUDIT_LOG_OUTPUT=/var/log/etcd/audit.log' >>/etc/etcd/etcd.conf
+  echo 'ISSUER_OPTIONS="--audit-log-output /var/log/etcd-issuer/audit.log"' >/etc/etcd/issuer.conf
+  reload_and_restart
+  is ProtectSystem full
+  keeps_the_ca_from_the_member
+  etcdctl put audited-in-the-unit yes >/dev/null
+  eventually grep audited-in-the-unit /var/log/etcd/audit.log
+  rm /etc/systemd/system-generators/etcd-generator /var/log/etcd-issuer/audit.log
+  ok "with only what systemd 219 knows, the member serves and writes its audit log"
+  reload_and_restart
+  is ProtectSystem strict
+  etcdctl put audited-in-the-sandbox yes >/dev/null
+  eventually grep audited-in-the-sandbox /var/log/etcd/audit.log
+  rm /var/log/etcd-issuer/audit.log
+  systemctl reload etcd-issuer
+  eventually test -e /var/log/etcd-issuer/audit.log
+  ok "in the whole sandbox both write their audit logs, and the issuer opens its own again at a reload"
+  sed -i '/^ETCD_AUDIT_LOG_OUTPUT=/d' /etc/etcd/etcd.conf
+  rm /etc/etcd/issuer.conf
+  reload_and_restart
+}
+
+yields_to_the_administrator() {
+  is PrivateUsers yes
+  mkdir /etc/systemd/system/etcd.service.d
+  printf '[Service]\nPrivateUsers=false\n' >/etc/systemd/system/etcd.service.d/00-local.conf
+  systemctl daemon-reload
+  is PrivateUsers no
+  is ProtectSystem strict
+  rm -r /etc/systemd/system/etcd.service.d
+  cp /usr/lib/systemd/system/etcd.service /etc/systemd/system/
+  systemctl daemon-reload
+  is DropInPaths ""
+  unit_is etcd-issuer ProtectSystem strict
+  rm /etc/systemd/system/etcd.service
+  systemctl daemon-reload
+  is PrivateUsers yes
+  ok "a drop-in overrides the generator, and a whole unit in /etc is left alone"
+}
+
+issuer_restarted_after() { # PID
+  [ "$(issuer_pid)" != "$1" ] && unit_is etcd-issuer ActiveState active
+}
+
+outlives_its_helpers() {
+  local unit member issuer
+  for unit in etcd-pki etcd-issuer; do
+    mkdir "/etc/systemd/system/$unit.service.d"
+    printf '[Service]\nExecStart=\nExecStart=/bin/false\n' >"/etc/systemd/system/$unit.service.d/test.conf"
+  done
+  reload_and_restart
+  unit_is etcd-pki Result exit-code
+  refused systemctl is-active etcd-issuer
+  holds foo bar
+  ok "the member starts although the setup and the issuer fail"
+  member=$(shows MainPID)
+  rm -r /etc/systemd/system/etcd-{pki,issuer}.service.d
+  systemctl daemon-reload
+  eventually unit_is etcd-issuer ActiveState active
+  issuer_runs
+  # More than the five starts in ten seconds after which systemd would give a unit up.
+  for _ in 1 2 3 4 5 6; do
+    issuer=$(issuer_pid)
+    systemctl restart etcd-issuer
+    issuer_restarted_after "$issuer"
+    unit_is etcd-pki Result success
+  done
+  is MainPID "$member"
+  ok "the issuer comes back by itself and as often as it is asked to, and the member goes on meanwhile"
+}
