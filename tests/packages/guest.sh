@@ -237,7 +237,8 @@ tells() { # UNIT PATTERN
 upgrades_alone() {
   local cluster=default=https://localhost:2380,b=https://localhost:22380,c=https://localhost:32380
   mkdir -p /etc/systemd/system/etcd.service.d
-  printf '[Service]\nEnvironment=ETCD_DATA_DIR=/var/lib/etcd/alone ETCD_INITIAL_CLUSTER=%s\n' "$cluster" \
+  # With the record of its membership, this machine would refuse a second, empty store.
+  printf '[Service]\nEnvironment=ETCD_MEMBER_FILE= ETCD_DATA_DIR=/var/lib/etcd/alone ETCD_INITIAL_CLUSTER=%s\n' "$cluster" \
     >/etc/systemd/system/etcd.service.d/test.conf
   systemctl daemon-reload
   systemctl start --no-block etcd

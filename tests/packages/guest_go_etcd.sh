@@ -139,6 +139,8 @@ refuses_to_begin() {
 # The other way of the manual: begin empty, and copy the keys.
 brings_keys_over() {
   local mirror
+  # Whoever goes this way has not served the imported store, as this machine has.
+  rm /etc/etcd/pki/member.json
   echo 'ETCD_DATA_DIR="/var/lib/etcd/default.etcd"' >>/etc/etcd/etcd.conf
   systemctl reset-failed
   systemctl enable --quiet --now etcd

@@ -160,6 +160,7 @@ fn the_unit_says_what_is_promised() {
         ("Wants", "network-online.target"),
         ("Type", "notify"),
         ("User", "etcd"),
+        ("Environment", "ETCD_MEMBER_FILE=/etc/etcd/pki/member.json"),
         ("EnvironmentFile", "-/etc/etcd/etcd.conf"),
         ("ExecStart", "/usr/bin/etcd"),
         ("Restart", "on-failure"),
