@@ -107,10 +107,11 @@ done
 
 %preun
 if [ $1 -eq 0 ]; then
-  systemctl --no-reload disable etcd.service etcd-archive.service etcd-backup.timer etcd-discovery.service >/dev/null 2>&1 || :
+  systemctl --no-reload disable etcd.service etcd-archive.service etcd-backup.timer etcd-discovery.service \
+    etcd-renew.timer >/dev/null 2>&1 || :
   if [ -d /run/systemd/system ]; then
     systemctl stop etcd-archive.service etcd-backup.timer etcd-discovery.service etcd.service \
-      etcd-issuer.service etcd-pki.service >/dev/null 2>&1 || :
+      etcd-issuer.service etcd-pki.service etcd-renew.timer >/dev/null 2>&1 || :
   fi
 fi
 

@@ -266,7 +266,9 @@ scriptlets() {
   sh /guest/PREUN 1
   is MainPID "$pid"
   systemctl --quiet is-enabled etcd
+  systemctl --quiet enable etcd-renew.timer
   sh /guest/PREUN 0
+  refused systemctl is-enabled etcd-renew.timer
   is ActiveState inactive
   unit_is etcd-issuer ActiveState inactive
   is Result success
@@ -343,11 +345,13 @@ back() {
 leaves() {
   local pid
   pid=$(shows MainPID)
-  systemctl --quiet enable --now etcd-archive
+  systemctl --quiet enable --now etcd-archive etcd-renew.timer
+  test -L /etc/systemd/system/timers.target.wants/etcd-renew.timer
   apt-get -qq remove etcd >/dev/null
   refused systemctl is-active etcd-archive
   refused systemctl is-active etcd-issuer
   refused test -L /etc/systemd/system/multi-user.target.wants/etcd-archive.service
+  refused test -L /etc/systemd/system/timers.target.wants/etcd-renew.timer
   refused test -e /usr/bin/etcd
   refused test -e "/proc/$pid"
   refused systemctl is-active etcd-renew.timer

@@ -211,7 +211,6 @@ const KNOWN_TO_219: &[&str] = &[
     "NoNewPrivileges",
     "PrivateTmp",
     "PrivateDevices",
-    "PrivateNetwork",
     "DevicePolicy",
     "ProtectHome",
     "ReadWriteDirectories",
