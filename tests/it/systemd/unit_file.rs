@@ -24,7 +24,7 @@ const UNITS: [&str; 9] = [
 /// The highest acceptable exposure score of `systemd-analyze security`.
 const EXPOSURE: f64 = 1.5;
 /// That of `etcd-pki.service`, which needs to be root and to own and read the files of others.
-const EXPOSURE_OF_ROOT: f64 = 2.6;
+const EXPOSURE_OF_ROOT: f64 = 2.3;
 
 fn unit_dir() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("systemd")
