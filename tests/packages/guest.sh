@@ -291,7 +291,8 @@ survives() {
   kill -KILL "$pid"
   eventually restarted_after "$pid"
   holds foo bar
-  ok "restarted after kill -9, with its data"
+  set_up_between_stop_and_start
+  ok "restarted after kill -9, with its data, and with the certificates looked at first"
   # Shorter times than the unit's, for a test; a stopped process cannot obey the watchdog's signal.
   mkdir -p /etc/systemd/system/etcd.service.d
   printf '[Service]\nWatchdogSec=2\nTimeoutAbortSec=1\nRestartSec=1\n' >/etc/systemd/system/etcd.service.d/test.conf

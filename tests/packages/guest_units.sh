@@ -13,6 +13,16 @@ issuer_runs() {
   ok "the issuer is active, as its own user"
 }
 
+# Also a restart that systemd makes by itself has to renew expired certificates first.
+set_up_between_stop_and_start() {
+  local stopped began ended started
+  stopped=$(shows ActiveExitTimestampMonotonic) started=$(shows ExecMainStartTimestampMonotonic)
+  began=$(systemctl show --value --property ExecMainStartTimestampMonotonic etcd-pki)
+  ended=$(systemctl show --value --property ExecMainExitTimestampMonotonic etcd-pki)
+  ((stopped < began && ended < started)) ||
+    { echo "the setup ran from $began to $ended, and the member was down from $stopped to $started"; return 1; }
+}
+
 keeps_the_ca_from_the_member() {
   local ca=/etc/etcd/pki-issuer/ca as key name=client-$RANDOM
   issuer_runs
