@@ -140,7 +140,7 @@ refuses_to_begin() {
 brings_keys_over() {
   local mirror
   # Whoever goes this way has not served the imported store, as this machine has.
-  rm /etc/etcd/pki/member.json
+  rm -f /etc/etcd/pki/member.json
   echo 'ETCD_DATA_DIR="/var/lib/etcd/default.etcd"' >>/etc/etcd/etcd.conf
   systemctl reset-failed
   systemctl enable --quiet --now etcd
