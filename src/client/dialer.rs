@@ -11,8 +11,9 @@ use parking_lot::Mutex;
 use rustls::ClientConfig;
 
 use super::{Availability, ClientError, Endpoint, Options, parse_endpoints};
-use crate::config::TlsLimits;
-use crate::transport::{Connection, DialError, Material, check_http2, dial_as, random};
+use crate::config::{Tls, TlsLimits};
+use crate::files::Stamp;
+use crate::transport::{Connection, DialError, Material, TlsError, check_http2, dial_as, random};
 
 /// The bounds of the exponential backoff between rounds over unreachable endpoints.
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
@@ -38,11 +39,39 @@ impl fmt::Display for Failed {
     }
 }
 
+/// A TLS configuration that follows its files, since a client may run longer than its certificate
+/// is valid.
+struct Reloading {
+    files: Tls,
+    skip_verify: bool,
+    stamp: Stamp,
+    config: Arc<ClientConfig>,
+}
+
+impl Reloading {
+    fn load(files: Tls, skip_verify: bool) -> Result<(Self, Material), TlsError> {
+        let stamp = Stamp::take(files.files());
+        let material = Material::load(&files, &TlsLimits::default())?;
+        let config = Arc::new(material.client_config(skip_verify)?);
+        Ok((Self { files, skip_verify, stamp, config }, material))
+    }
+
+    /// Files that do not load, such as a pair in the middle of its renewal, change nothing.
+    fn current(&mut self) -> Arc<ClientConfig> {
+        if Stamp::take(self.files.files()) != self.stamp
+            && let Ok((reloaded, _)) = Self::load(self.files.clone(), self.skip_verify)
+        {
+            *self = reloaded;
+        }
+        Arc::clone(&self.config)
+    }
+}
+
 /// Connects to one of several endpoints.
 pub(super) struct Dialer {
     pub(super) endpoints: Vec<Endpoint>,
-    tls: Option<Arc<ClientConfig>>,
-    /// The loaded certificates and key from which the TLS configuration was built.
+    tls: Option<Mutex<Reloading>>,
+    /// The loaded certificates and key from which the first TLS configuration was built.
     pub(super) material: Option<Material>,
     server_name: Option<String>,
     pub(super) shows_certificate: bool,
@@ -59,18 +88,13 @@ impl Dialer {
     pub(super) fn new(options: &Options) -> Result<Self, ClientError> {
         let endpoints = parse_endpoints(&options.endpoints, options.tls.is_some())?;
         let encrypted = endpoints.iter().any(|endpoint| endpoint.url.scheme.is_tls());
-        let material = if encrypted {
-            let files = options.tls.clone().unwrap_or_default();
-            Some(Material::load(&files, &TlsLimits::default())?)
-        } else {
-            None
-        };
-        let config = |material: &Material| material.client_config(options.insecure_skip_verify);
-        let tls = material.as_ref().map(config).transpose()?.map(Arc::new);
+        let files = options.tls.clone().unwrap_or_default();
+        let loaded = encrypted.then(|| Reloading::load(files, options.insecure_skip_verify));
+        let (tls, material) = loaded.transpose()?.unzip();
         let start = if endpoints.len() > 1 { usize::from_ne_bytes(random()?) } else { 0 };
         Ok(Self {
             endpoints,
-            tls,
+            tls: tls.map(Mutex::new),
             material,
             server_name: options.server_name.clone(),
             shows_certificate: options.tls.as_ref().is_some_and(|tls| tls.cert_file.is_some()),
@@ -151,7 +175,8 @@ impl Dialer {
             if !endpoint.url.scheme.is_tls() {
                 check_http2(&endpoint.url).await?;
             }
-            dial_as(&endpoint.url, self.tls.as_ref(), self.server_name.as_deref()).await
+            let tls = self.tls.as_ref().map(|tls| tls.lock().current());
+            dial_as(&endpoint.url, tls.as_ref(), self.server_name.as_deref()).await
         };
         let result = if self.timeout.is_zero() {
             dialling.await
