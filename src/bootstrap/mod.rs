@@ -23,6 +23,6 @@ pub use plan::{Plan, PlanError, founders, plan};
 pub use probe::ListedMember;
 pub use proxied_cluster::{ClusterUrls, cluster_urls, initial_peer_urls};
 pub use rejoin::{
-    REPAIR_PATH, Refusal, RejoinError, Repair, RepairRequest, STANDING_PATH, Standing, Step,
-    diagnose, rejoin_at_start, repair, set_aside, stored_identity,
+    REPAIR_PATH, Refusal, RejoinError, RepairRequest, STANDING_PATH, Standing, Step, diagnose,
+    rejoin_at_start, repair, set_aside, stored_identity,
 };

@@ -21,6 +21,8 @@ pub(super) enum Verdict {
         contact: Contact,
         standing: Box<Standing>,
         own: ListedMember,
+        /// Whether the other voters that responded are a majority without it.
+        is_dispensable: bool,
     },
 }
 
@@ -42,8 +44,17 @@ pub(super) fn decide(
     let contact = Contact { url: url.clone(), cluster, history };
     let Some(cause) = cause(local, standing) else {
         let own = local.store.as_ref().and_then(|store| standing.get(store.identity.member));
+        let responds = |id: u64| views.iter().any(|(_, view)| view.member == id);
+        let others = standing.members.iter().filter(|one| own.is_some_and(|own| own.id != one.id));
+        let others = others.filter(|one| !one.is_learner && responds(one.id)).count();
+        let is_dispensable = 2 * others > standing.voters();
         return Ok(match own.filter(|_| standing.has_quorum).cloned() {
-            Some(own) => Verdict::Member { contact, standing: Box::new(standing.clone()), own },
+            Some(own) => Verdict::Member {
+                contact,
+                standing: Box::new(standing.clone()),
+                own,
+                is_dispensable,
+            },
             None => Verdict::Repair(Repair::Unchecked("the other members have no quorum".into())),
         });
     };

@@ -52,8 +52,8 @@ pub enum RejoinError {
     )]
     Ambiguous { one: String, other: String },
     #[error(
-        "this member has new peer URLs, and the only other voter has no quorum without it: while \
-         both run, run `{command}`"
+        "this member has new peer URLs, and the other voters have no quorum without it: start those \
+         that are down, or, while this one runs, run `{command}`"
     )]
     NeededForQuorum { command: String },
     #[error(

@@ -45,11 +45,11 @@ pub async fn diagnose(
     let survey = survey(config, &local, Dialer::for_member(config, credentials)).await;
     match decide::decide(config, &local, survey)? {
         decide::Verdict::Repair(repair) => Ok(repair),
-        decide::Verdict::Member { contact, standing, own } => {
+        decide::Verdict::Member { contact, standing, own, is_dispensable } => {
             let id = MemberId(own.id);
             Ok(match peer_url_mismatch(config, id, &own.peer_urls).await {
-                // The other voter cannot change the membership alone, once this one has stopped.
-                Some(moved) if !own.is_learner && standing.voters() == 2 => {
+                // The others must change the membership alone, once this one has stopped.
+                Some(moved) if !own.is_learner && !is_dispensable => {
                     return Err(RejoinError::NeededForQuorum { command: moved.command });
                 }
                 Some(moved) => {
