@@ -40,6 +40,8 @@ fn main() -> Result<(), Box<dyn Error>> {
         "internal.Authenticate",
         "enrol.Token",
         "enrol.Credential",
+        "enrol.CaFile",
+        "enrol.EnrolRequest",
         "v2.EncryptRequest",
         "v2.DecryptResponse",
     ];

@@ -1,5 +1,5 @@
-//! The daemon, and the commands that share its name: `etcd config …`, `etcd cert …`, `etcd gateway …`,
-//! `etcd grpc-proxy …`, `etcd completion …`.
+//! The daemon, and the commands that share its name: `etcd config …`, `etcd cert …`, `etcd rejoin`,
+//! `etcd gateway …`, `etcd grpc-proxy …`, `etcd completion …`.
 
 mod allocator;
 mod tls_environment;
@@ -21,6 +21,7 @@ fn main() -> ExitCode {
             return print_exit(&cli::config::run(rest, environment()));
         }
         Some((first, rest)) if first == "cert" => return cli::cert::run(rest, environment()),
+        Some((first, rest)) if first == "rejoin" => return cli::cert::rejoin(rest, environment()),
         Some((first, _)) if first == "completion" => return cli::daemon::completion(&arguments),
         Some((first, rest)) if first == "gateway" => {
             return print_exit(&cli::tcp_gateway::run(rest));

@@ -1,11 +1,13 @@
 //! Parses the CRL files (RFC 5280, section 5) of the PKI directory.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use x509_parser::pem::Pem;
 
-use super::CertError;
+use super::{CertError, CertificateInfo};
 use crate::types::certificate::without_leading_zeros;
+use crate::types::signatures::signed_by;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Revoked {
@@ -22,6 +24,9 @@ pub struct RevocationList {
     pub number: u64,
     /// The CRL's `nextUpdate` in Unix seconds.
     pub next_update: Option<i64>,
+    /// The distinguished name of the CA.
+    pub issuer: String,
+    pub der: Vec<u8>,
 }
 
 impl RevocationList {
@@ -52,7 +57,20 @@ impl RevocationList {
             revoked: revoked.collect(),
             number: number.and_then(|digits| digits.first().copied()).unwrap_or_default(),
             next_update: list.next_update().map(|time| time.timestamp()),
+            issuer: list.issuer().to_string(),
+            der: block.contents.clone(),
         })
+    }
+
+    pub fn is_signed_by(&self, ca: &CertificateInfo) -> bool {
+        self.issuer == ca.subject
+            && x509_parser::parse_x509_crl(&self.der).is_ok_and(|(_, list)| {
+                signed_by(&ca.public_key, list.tbs_cert_list.as_ref(), &list.signature_value.data)
+            })
+    }
+
+    pub fn serials(&self) -> BTreeSet<Vec<u8>> {
+        self.revoked.iter().map(|one| one.serial.clone()).collect()
     }
 
     /// Whether the CRL revokes this serial number.

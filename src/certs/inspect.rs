@@ -6,6 +6,19 @@ use x509_parser::pem::Pem;
 
 use super::issue::{BACKDATED, name_of};
 use super::{CertError, CertificateInfo};
+use crate::types::hash::sha256;
+use crate::types::hex::hex;
+use crate::types::signatures::signed_by;
+
+/// RFC 2606 reserves `.invalid`, so these names never resolve.
+const MEMBER_DOMAIN: &str = ".member.etcd.invalid";
+
+/// The SAN in a certificate of the member `name` that has another common name, by which revoking
+/// the member finds it. It holds a hash, since a member's name need not be a valid DNS label.
+pub fn member_mark(name: &str) -> String {
+    let hash: Vec<u8> = sha256(name.as_bytes()).into_iter().take(8).collect();
+    hex(&hash) + MEMBER_DOMAIN
+}
 
 impl CertificateInfo {
     /// Parses every certificate of a PEM text and fails if there is none; `what` names the file in
@@ -43,6 +56,26 @@ impl CertificateInfo {
                 (Some(named), Some(own)) => named == own,
                 _ => true,
             }
+    }
+
+    /// Whether `ca` is the named issuer, and its key made the signature.
+    pub fn is_signed_by(&self, ca: &Self) -> bool {
+        self.names_issuer(ca)
+            && x509_parser::parse_x509_certificate(&self.der).is_ok_and(|(_, parsed)| {
+                let (signed, signature) =
+                    (parsed.tbs_certificate.as_ref(), &parsed.signature_value);
+                signed_by(&ca.public_key, signed, &signature.data)
+            })
+    }
+
+    /// The newest SAN that ties the certificate to a member; see [`member_mark`].
+    pub fn member_mark(&self) -> Option<&String> {
+        self.dns_names.iter().rfind(|name| name.ends_with(MEMBER_DOMAIN))
+    }
+
+    pub fn to_pem(&self) -> String {
+        let config = pem::EncodeConfig::new().set_line_ending(pem::LineEnding::LF);
+        pem::encode_config(&pem::Pem::new("CERTIFICATE", self.der.clone()), config)
     }
 
     /// When renewal is due, in Unix seconds: after two thirds of the lifetime, but for a CA no

@@ -17,15 +17,18 @@ mod store;
 pub use auto::{Pair, ensure_self_signed};
 pub use ca::Ca;
 pub use crl_file::{RevocationList, Revoked};
+pub use inspect::member_mark;
 pub use issue::{Issued, Leaf, Purpose, Validity};
 pub use key::{Key, Secret};
 pub use names::{full_name, host_name, own_names};
 pub use pki::{
-    Action, Files, INSECURE, Layout, Lifetimes, Phase, Pki, Side, Step, Trusted, check_name,
-    make_dir, sibling,
+    ADMIN, Action, CaFile, Files, INSECURE, IssuedRecord, Layout, Lifetimes, Phase, Pki, Side,
+    Step, Trusted, check_name, make_dir, no_ca, separate_cas, set_cas_aside, sibling,
 };
 pub use request::Request;
-pub use store::{New, Owner, read, write_all, write_certificate, write_key};
+pub use store::{
+    New, Owner, certificates_in, lock_dir, read, write_all, write_certificate, write_key,
+};
 
 use std::path::PathBuf;
 
@@ -56,6 +59,12 @@ pub enum CertError {
          etcd cert rotate-ca start --force"
     )]
     Ended { name: String },
+    #[error(
+        "the CA keys in {path} are no longer those that this machine trusts; if the CAs were replaced on \
+         another machine, run `etcd cert token create --role member --name NAME --can-issue` there, and \
+         `etcd cert join TOKEN` here"
+    )]
+    Superseded { path: PathBuf },
     /// Another rotation would lock out clients that still trust only an older root CA.
     #[error(
         "clients that were not given a new ca.crt when the CAs were replaced last would be shut out: {names}; \

@@ -7,8 +7,8 @@ use std::{fmt, fs, io};
 use x509_parser::pem::Pem;
 use zeroize::Zeroizing;
 
-use super::CertError;
 use super::key::Secret;
+use super::{CertError, CertificateInfo};
 use crate::files::{Access, Replacement, replace};
 
 const PUBLIC: u32 = 0o644;
@@ -104,6 +104,19 @@ pub fn read(path: &Path) -> Result<Option<String>, CertError> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(source) => Err(CertError::Read { path: path.to_owned(), source }),
     }
+}
+
+/// The certificates of a PEM file; none if it is missing, unreadable or malformed.
+pub fn certificates_in(path: &Path) -> Vec<CertificateInfo> {
+    let text = read(path).ok().flatten().unwrap_or_default();
+    CertificateInfo::from_pem("", &text).unwrap_or_default()
+}
+
+/// Locks a directory until the result is dropped. Writers of the same file need it, because they
+/// use the same temporary name.
+pub fn lock_dir(dir: &Path) -> Result<fs::File, CertError> {
+    let locked = fs::File::open(dir).and_then(|dir| dir.lock().map(|()| dir));
+    locked.map_err(|source| CertError::Write { path: dir.to_owned(), source })
 }
 
 /// Reads a file that must hold only certificates or CRLs; an empty file counts as missing. Root

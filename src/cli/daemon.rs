@@ -1,7 +1,7 @@
 //! The command tree of `etcd`, from which its shell completion and `etcd-cert(1)` are generated.
 //!
-//! Only the subcommands of `cert` and `completion` have handlers here. The others parse their own
-//! command lines, with the syntax and the error messages of the Go etcd or of the server.
+//! Only `rejoin` and the subcommands of `cert` and `completion` have handlers here. The others parse
+//! their own command lines, with the syntax and the error messages of the Go etcd or of the server.
 
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -42,6 +42,8 @@ static COMMANDS: &[&Command] = &[
     &cert::rotate_ca::COMMAND,
     &cert::revoke::COMMAND,
     &cert::export_trust::COMMAND,
+    &cert::recover::COMMAND,
+    &cert::setup::COMMAND,
     &Command {
         arguments: Arguments::Subcommand,
         ..Command::new(&ETCD, "completion", "[command]", "Generates completion scripts for shells")
@@ -73,6 +75,7 @@ static COMMANDS: &[&Command] = &[
     &Command { flags: tcp_gateway::FLAGS, ..command("gateway start", "Starts the TCP proxy") },
     &command("grpc-proxy", "Runs the gRPC proxy"),
     &Command { flags: grpc_proxy::FLAGS, ..command("grpc-proxy start", "Starts the gRPC proxy") },
+    &cert::rejoin::COMMAND,
 ];
 
 const fn command(path: &'static str, about: &'static str) -> Command {

@@ -11,5 +11,6 @@ mod srv_endpoints;
 pub mod tcp_gateway;
 #[cfg(feature = "tools")]
 mod usage_flags;
+mod user_certificate;
 #[cfg(feature = "tools")]
 pub mod utl;

@@ -46,6 +46,9 @@ Usage:
   etcd cert COMMAND
     Issue, check, renew and revoke certificates; `etcd cert --help` lists the commands.
 
+  etcd rejoin [TOKEN]
+    Bring this machine's member back after a lost disk, a new address or expired certificates.
+
   etcd completion bash|zsh|fish
     Print the completion script for a shell.
 

@@ -151,10 +151,14 @@ impl Launch {
         Ok(loaded)
     }
 
+    /// The configuration file that the server reads, if any.
+    pub(crate) fn file(&self) -> Option<String> {
+        self.file_path(&self.environment().entries, &self.flags())
+    }
+
     /// Whether the server reads the configuration file at `path`.
     pub(crate) fn reads(&self, path: &str) -> bool {
-        let used = self.file_path(&self.environment().entries, &self.flags());
-        let used = used.and_then(|used| std::fs::canonicalize(used).ok());
+        let used = self.file().and_then(|used| std::fs::canonicalize(used).ok());
         used.is_some() && used == std::fs::canonicalize(path).ok()
     }
 
@@ -183,6 +187,13 @@ impl Launch {
             pki::config_file(&General::PKI_DIR.get(stack))
         })?;
         Some(self.directory.join(path).display().to_string())
+    }
+}
+
+impl Config {
+    /// The file for CRLs from other members, for the `side` "client" or "peer".
+    pub(crate) fn passed_crl_file(&self, side: &str) -> PathBuf {
+        self.member.data_dir.join("revocations").join(format!("{side}.crl"))
     }
 }
 

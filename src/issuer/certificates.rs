@@ -32,6 +32,11 @@ pub fn ensure_own(pki: &Pki) -> Result<(), CertError> {
     }
 }
 
+/// Whether this is one of the certificates that an issuer makes for itself.
+pub fn is_own(info: &CertificateInfo) -> bool {
+    [ISSUER_NAME, CLIENT].contains(&info.common_name.as_str())
+}
+
 /// Creates or renews the issuer's server and client certificates as needed. `hosts` are extra SANs
 /// for tools such as curl; joining machines check only [`ISSUER_NAME`].
 pub(super) fn ensure(pki: &Pki, hosts: &[String], now: Duration) -> Result<Own, CertError> {

@@ -1,26 +1,30 @@
+//! The gRPC client of the issuers.
+
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::sync::Arc;
 use std::time::Duration;
 
 use hyper_util::rt::TokioIo;
 use tonic::transport::{Channel, Uri};
-use tonic::{Code, Status};
+use tonic::{Code, Response, Status};
 use tower::service_fn;
 
+use super::addresses::parse_issuers;
 use super::issuer_file::IssuerAddress;
 use super::records::Role;
 use super::token::Token;
-use super::{MAX_RESPONSE_BYTES, renewal_text, report_text};
-use crate::certs::{CertificateInfo, Key, Leaf, Purpose, Request};
+use super::{MAX_RESPONSE_BYTES, admin_text, renewal_text};
+use crate::certs::{CaFile, CertificateInfo, Key, Leaf, Purpose, Request, Validity};
 use crate::proto::enrol::issuer_client::IssuerClient;
 use crate::proto::enrol::{
-    Credential, EnrolRequest, FollowRequest, RegisterRequest, RenewRequest, Trust,
+    Credential, EnrolRequest, Member, RegisterRequest, RenewAnswer, RenewRequest, Trust,
 };
-use crate::transport::{TlsError, dial, pinned};
+use crate::transport::{Pin, TlsError, dial, pinned};
 use crate::types::hash::sha256;
 use crate::types::url::Url;
 
-/// Timeout for connecting, and for each call.
+/// Timeout for connecting, after which the next issuer is tried.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Debug, thiserror::Error)]
@@ -42,6 +46,16 @@ pub enum IssuerError {
     Tls(#[from] TlsError),
 }
 
+impl IssuerError {
+    /// The error of one issuer, without the claim that no other is reachable.
+    pub fn reason(&self) -> String {
+        match self {
+            Self::Unreachable(reason) => reason.clone(),
+            other => other.to_string(),
+        }
+    }
+}
+
 /// A private key, which never leaves this machine, and the names for its certificate.
 pub struct CertificateRequest {
     pub key: Key,
@@ -50,57 +64,79 @@ pub struct CertificateRequest {
 }
 
 /// The result of enrolling with a token.
-#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Enrolled {
     /// One PEM chain for each requested key, in the order of the requests.
     pub certificates: Vec<String>,
     pub trust: Trust,
     /// The cluster's client URLs; empty if the issuer does not know them.
     pub client_urls: Vec<String>,
+    /// The cluster's members; empty if the issuer does not know them.
+    pub members: Vec<Member>,
+    /// The CAs with their keys, if the token allows this machine to issue.
+    pub ca_files: Vec<CaFile>,
+    /// The issuers of the token, followed by the others that are known.
+    pub issuers: Vec<Url>,
 }
 
-/// The gRPC client of the issuer. It sends nothing unless the issuer's chain leads to the pinned
-/// root.
+/// A client of one issuer, which connects on its first call. It sends nothing unless the issuer's
+/// chain leads to the pinned root. Needs a tokio runtime.
+pub(super) fn connect(url: &Url, pin: &Pin) -> Result<IssuerClient<Channel>, IssuerError> {
+    let (tls, url) = (pinned(pin)?, url.clone());
+    let connector = service_fn(move |_: Uri| {
+        let (tls, url) = (Arc::clone(&tls), url.clone());
+        async move {
+            match tokio::time::timeout(CONNECT_TIMEOUT, dial(&url, Some(&tls))).await {
+                Ok(Ok(connection)) => Ok(TokioIo::new(connection)),
+                Ok(Err(error)) => Err(std::io::Error::other(explain(&url, &error.to_string()))),
+                Err(_) => Err(std::io::Error::other(format!("{url} does not respond"))),
+            }
+        }
+    });
+    let channel = Channel::builder(Uri::from_static("http://issuer"))
+        .timeout(REQUEST_TIMEOUT)
+        .connect_with_connector_lazy(connector);
+    Ok(IssuerClient::new(channel).max_decoding_message_size(MAX_RESPONSE_BYTES))
+}
+
+/// Makes each call at the first of several issuers that responds.
 pub struct EnrolClient {
-    root: Vec<u8>,
-    issuer: IssuerClient<Channel>,
+    address: IssuerAddress,
 }
 
 impl EnrolClient {
-    /// Creates a client that connects on its first call, trying the URLs in order. Needs a tokio
-    /// runtime.
-    pub fn of(address: &IssuerAddress) -> Result<Self, IssuerError> {
-        let (tls, issuers) = (pinned(&address.pin())?, Arc::new(address.issuers.clone()));
-        let connector = service_fn(move |_: Uri| {
-            let (tls, issuers) = (Arc::clone(&tls), Arc::clone(&issuers));
-            async move {
-                let mut errors = Vec::new();
-                for url in issuers.iter() {
-                    match tokio::time::timeout(REQUEST_TIMEOUT, dial(url, Some(&tls))).await {
-                        Ok(Ok(connection)) => return Ok(TokioIo::new(connection)),
-                        Ok(Err(error)) => errors.push(explain(url, &error.to_string())),
-                        Err(_) => errors.push(format!("{url} does not respond")),
-                    }
-                }
-                Err(std::io::Error::other(errors.join("; ")))
+    pub fn of(address: &IssuerAddress) -> Self {
+        Self { address: address.clone() }
+    }
+
+    async fn call<T, F: Future<Output = Result<Response<T>, Status>>>(
+        &self,
+        call: impl Fn(IssuerClient<Channel>) -> F,
+    ) -> Result<T, IssuerError> {
+        let mut errors = Vec::new();
+        for url in &self.address.issuers {
+            let response = call(connect(url, &self.address.pin())?).await;
+            match response.map_err(|status| classify(&status)) {
+                Err(IssuerError::Unreachable(error)) => errors.push(error),
+                response => return response.map(Response::into_inner),
             }
-        });
-        let channel = Channel::builder(Uri::from_static("http://issuer"))
-            .timeout(REQUEST_TIMEOUT)
-            .connect_with_connector_lazy(connector);
-        let issuer = IssuerClient::new(channel).max_decoding_message_size(MAX_RESPONSE_BYTES);
-        Ok(Self { root: address.root.clone(), issuer })
+        }
+        Err(IssuerError::Unreachable(errors.join("; ")))
     }
 
     /// Redeems a token for certificates: server and peer for a member, or one for a client.
-    /// Verifies that the response matches the keys and the pin.
+    /// Verifies that the response matches the keys and the pin. A token that allows issuing is
+    /// bound to the secret `nonce` as well as to the keys.
     pub async fn enrol(
-        &mut self,
+        &self,
         token: &Token,
         wanted: &[CertificateRequest],
+        nonce: Vec<u8>,
     ) -> Result<Enrolled, IssuerError> {
-        let mut request =
-            EnrolRequest { credential: Some(credential(token)), ..EnrolRequest::default() };
+        let mut request = EnrolRequest {
+            credential: Some(credential(token)),
+            nonce: nonce.into(),
+            ..EnrolRequest::default()
+        };
         for CertificateRequest { key, leaf } in wanted {
             *match leaf.purpose {
                 Purpose::Server => &mut request.server,
@@ -108,8 +144,8 @@ impl EnrolClient {
                 Purpose::Client => &mut request.client,
             } = Request::make(leaf, key)?;
         }
-        let response = self.issuer.enrol(request).await.map_err(|status| classify(&status))?;
-        let response = response.into_inner();
+        let request = &request;
+        let response = self.call(|mut to| async move { to.enrol(request.clone()).await }).await?;
         let trust = self.trust(response.trust.clone(), token.role)?;
         let mut certificates = Vec::new();
         for CertificateRequest { key, leaf } in wanted {
@@ -121,7 +157,19 @@ impl EnrolClient {
             check_key(certificate, key)?;
             certificates.push(certificate.clone());
         }
-        Ok(Enrolled { certificates, trust, client_urls: response.client_urls })
+        let mut issuers = parse_issuers(&response.issuers);
+        issuers.retain(|url| !token.issuers.contains(url));
+        let files = response.ca_files.into_iter();
+        Ok(Enrolled {
+            certificates,
+            trust,
+            client_urls: response.client_urls,
+            members: response.members,
+            ca_files: files
+                .map(|file| CaFile { name: file.name, text: file.text.into() })
+                .collect(),
+            issuers: [token.issuers.clone(), issuers].concat(),
+        })
     }
 
     fn trust(&self, message: Option<Trust>, role: Role) -> Result<Trust, IssuerError> {
@@ -129,69 +177,66 @@ impl EnrolClient {
         let message = message.ok_or_else(|| invalid("it names no CA"))?;
         let roots = CertificateInfo::from_pem("the root", &message.root)?;
         // During a CA rotation there are two roots, and the pinned one may be either.
-        if !roots.iter().any(|info| sha256(&info.spki) == self.root) {
+        if !roots.iter().any(|info| sha256(&info.spki) == self.address.root) {
             return Err(invalid("its root is another than is known here"));
         }
         read_trust(message, role == Role::Member)
     }
 
-    /// Reports which version (`generation`) of the trust bundle a member has, and returns the
-    /// issuer's bundle if that differs. `certificates` are the member's in DER, and `key`, which
-    /// signs the report, belongs to the first. Without certificates nothing is reported.
-    pub async fn follow(
-        &mut self,
-        (member, generation): (u64, u64),
-        certificates: &[Vec<u8>],
-        key: Option<&Key>,
-    ) -> Result<Option<Trust>, IssuerError> {
-        let parts: Vec<&[u8]> = certificates.iter().map(Vec::as_slice).collect();
-        let text = report_text(member, generation, &parts);
-        let signature = key.map(|key| key.sign(&text)).transpose()?.unwrap_or_default();
-        let request = FollowRequest {
-            generation,
-            member_id: member,
-            certificates: certificates.iter().cloned().map(Into::into).collect(),
-            signature: signature.into(),
-        };
-        let response = self.issuer.follow(request).await.map_err(|status| classify(&status))?;
-        // The TLS handshake has checked the pinned root, so accept the trust bundle even with a new
-        // root.
-        response.into_inner().trust.map(|message| read_trust(message, true)).transpose()
-    }
-
     /// Registers this machine as a learner, and returns the value for `--initial-cluster`. Fails
     /// with [`IssuerError::Later`] while another machine is joining.
-    pub async fn register(&mut self, token: &Token, peers: &[Url]) -> Result<String, IssuerError> {
+    pub async fn register(&self, token: &Token, peers: &[Url]) -> Result<String, IssuerError> {
         let peer_urls = peers.iter().map(ToString::to_string).collect();
-        let request = RegisterRequest { credential: Some(credential(token)), peer_urls };
-        let response = self.issuer.register(request).await.map_err(|status| classify(&status))?;
-        Ok(response.into_inner().initial_cluster)
+        let request = &RegisterRequest { credential: Some(credential(token)), peer_urls };
+        let response =
+            self.call(|mut to| async move { to.register(request.clone()).await }).await?;
+        Ok(response.initial_cluster)
     }
 
-    /// Renews the certificate `pem` for the key `new`. The request is signed with its current key,
-    /// `old`.
-    pub async fn renew(&mut self, pem: &str, old: &Key, new: &Key) -> Result<String, IssuerError> {
-        let info = CertificateInfo::from_pem("the certificate", pem)?;
-        let invalid = |text: &str| IssuerError::BadResponse(text.to_owned());
-        let info = info.first().ok_or_else(|| invalid("there is no certificate to renew"))?;
-        let purpose = match (info.serves, info.connects) {
-            (true, true) => Purpose::Peer,
-            (true, false) => Purpose::Server,
-            _ => Purpose::Client,
-        };
-        let (common_name, hosts) = (info.common_name.clone(), info.hosts.clone());
-        // The issuer copies everything from the old certificate; of the CSR only the key counts.
-        let validity =
-            crate::certs::Validity { from: Duration::ZERO, until: Duration::from_secs(1) };
-        let request = Request::make(&Leaf { common_name, hosts, purpose, validity }, new)?;
-        let signature = old.sign(&renewal_text(&info.der, &request))?;
-        let (certificate, signature) = (info.der.clone().into(), signature.into());
-        let request = RenewRequest { certificate, request, signature };
-        let response = self.issuer.renew(request).await.map_err(|status| classify(&status))?;
-        let certificate = response.into_inner().certificate;
-        check_key(&certificate, new)?;
-        Ok(certificate)
+    /// Renews the certificate `info`, whose key is `old`, for the key `new`.
+    pub(super) async fn renew(
+        &self,
+        info: &CertificateInfo,
+        old: &Key,
+        new: &Key,
+    ) -> Result<RenewAnswer, IssuerError> {
+        let request = &signed_request(info, old, new, renewal_text)?;
+        let response = self.call(|mut to| async move { to.renew(request.clone()).await }).await?;
+        check_key(&response.certificate, new).map(|()| response)
     }
+
+    /// Has an administrator's certificate signed for the key `new`, by right of a peer certificate.
+    pub(super) async fn administer(
+        &self,
+        peer: &CertificateInfo,
+        key: &Key,
+        new: &Key,
+    ) -> Result<String, IssuerError> {
+        let request = &signed_request(peer, key, new, admin_text)?;
+        let response =
+            self.call(|mut to| async move { to.administer(request.clone()).await }).await?;
+        check_key(&response.certificate, new).map(|()| response.certificate)
+    }
+}
+
+/// A CSR for `new`, signed by the key of the certificate `info`.
+fn signed_request(
+    info: &CertificateInfo,
+    key: &Key,
+    new: &Key,
+    text: fn(&[u8], &str) -> Vec<u8>,
+) -> Result<RenewRequest, IssuerError> {
+    let purpose = match (info.serves, info.connects) {
+        (true, true) => Purpose::Peer,
+        (true, false) => Purpose::Server,
+        _ => Purpose::Client,
+    };
+    let (common_name, hosts) = (info.common_name.clone(), info.hosts.clone());
+    // The issuer takes everything from the certificate; of the CSR only the key counts.
+    let validity = Validity { from: Duration::ZERO, until: Duration::from_secs(1) };
+    let request = Request::make(&Leaf { common_name, hosts, purpose, validity }, new)?;
+    let signature = key.sign(&text(&info.der, &request))?.into();
+    Ok(RenewRequest { certificate: info.der.clone().into(), request, signature })
 }
 
 /// Validates the PEM certificates of a trust bundle from the issuer.
@@ -226,7 +271,7 @@ fn explain(url: &Url, error: &str) -> String {
     format!("{url}: {error}")
 }
 
-fn classify(status: &Status) -> IssuerError {
+pub(super) fn classify(status: &Status) -> IssuerError {
     let message = status.message().to_owned();
     match status.code() {
         // A busy or rate-limiting issuer has not judged the request, so it can be retried.

@@ -8,7 +8,7 @@ use super::{IssuerAddress, Token, client, service, sign};
 use crate::certs::{Phase, Trusted};
 use crate::proto::enrol::{
     EnrolAnswer, EnrolRequest, FollowAnswer, FollowRequest, RegisterAnswer, RegisterRequest,
-    RenewAnswer, RenewRequest,
+    RenewAnswer, RenewRequest, SyncAnswer, SyncRequest, SyncState,
 };
 use crate::types::fuzz::Seed;
 #[cfg(test)]
@@ -43,6 +43,7 @@ pub(crate) fn enrolment(bytes: &[u8]) {
     }
     let _ = (RenewRequest::decode(bytes), FollowRequest::decode(bytes));
     let _ = (RenewAnswer::decode(bytes), RegisterAnswer::decode(bytes));
+    let _ = (SyncRequest::decode(bytes), SyncState::decode(bytes), SyncAnswer::decode(bytes));
     let trust = EnrolAnswer::decode(bytes).ok().and_then(|response| response.trust);
     let again = FollowAnswer::decode(bytes).ok().and_then(|response| response.trust);
     for trust in [trust, again].into_iter().flatten() {
@@ -65,6 +66,7 @@ fn some_record(role: Role) -> Record {
         keys: vec!["11".repeat(32)],
         member: None,
         revoked: false,
+        can_issue: false,
     }
 }
 
@@ -89,7 +91,16 @@ pub(crate) fn seeds() -> Vec<Seed> {
 pub(crate) fn some_token() -> String {
     let issuers = vec![Url::parse("https://db1:2382").unwrap()];
     let (root, secret, id) = (vec![1; 32], vec![2; 32].into(), "0011223344556677".to_owned());
-    Token { issuers, root, id, secret, role: Role::Member, name: "db2".to_owned() }.to_text()
+    Token {
+        issuers,
+        root,
+        id,
+        secret,
+        role: Role::Member,
+        name: "db2".to_owned(),
+        can_issue: false,
+    }
+    .to_text()
 }
 
 /// A valid `issuer.json`.

@@ -11,15 +11,17 @@ use super::records::Membership;
 use crate::certs::{Files, Layout, Purpose};
 use crate::client::{Client, ClientError, Options};
 use crate::config::Tls;
+use crate::proto::enrol;
 use crate::proto::etcdserverpb::{
     Member, MemberAddRequest, MemberListRequest, MemberPromoteRequest, StatusRequest,
 };
 use crate::types::roles::JOIN;
+use crate::types::url::Url;
 
 /// Timeout of a call to the cluster.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
-/// Timeout for listing the client URLs, which enrolment can do without.
-const CLIENT_URLS_TIMEOUT: Duration = Duration::from_secs(2);
+/// Timeout for listing the members where the caller can do without.
+const LIST_TIMEOUT: Duration = Duration::from_secs(2);
 /// Pause between two probes of a member that does not respond.
 const PROBE_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -68,11 +70,14 @@ impl Cluster {
         Ok(members.into_iter().map(|member| (member.id, member.name)).collect())
     }
 
-    /// The client URLs of all members; empty if the cluster does not respond in time.
-    pub(super) async fn client_urls(&self) -> Vec<String> {
+    /// All members; none if the cluster does not respond in time.
+    pub(super) async fn listed(&self) -> Vec<Member> {
         let call = async { list(&self.connect().await.ok()?).await.ok() };
-        let members = tokio::time::timeout(CLIENT_URLS_TIMEOUT, call).await.ok().flatten();
-        members.into_iter().flatten().flat_map(|member| member.client_ur_ls).collect()
+        tokio::time::timeout(LIST_TIMEOUT, call).await.ok().flatten().unwrap_or_default()
+    }
+
+    pub(super) async fn client_urls(&self) -> Vec<String> {
+        self.listed().await.into_iter().flat_map(|member| member.client_ur_ls).collect()
     }
 
     /// Whether a member responds to clients within the timeout; it may just be starting.
@@ -131,8 +136,9 @@ impl Cluster {
         let client = self.connect().await?;
         let members = list(&client).await.map_err(|status| classify(&status))?;
         if let Some(existing) = find(&members, name, peer_urls)? {
-            return Ok((existing, initial_cluster(&members, existing, name)));
+            return Ok((existing, initial_cluster(&public(&members), existing, name)));
         }
+        check_reachable(&members, peer_urls)?;
         // A member's `--initial-cluster` must list all others, so only one member at a time may be
         // added and not yet started.
         if let Some(other) = members.iter().find(|member| member.name.is_empty()) {
@@ -149,7 +155,7 @@ impl Cluster {
             added => added.map_err(|status| classify(&status))?,
         };
         let id = added.member.as_ref().map_or(0, |member| member.id);
-        Ok((id, initial_cluster(&added.members, id, name)))
+        Ok((id, initial_cluster(&public(&added.members), id, name)))
     }
 
     /// Promotes a learner that has caught up, and returns the member's state.
@@ -215,17 +221,43 @@ fn find(members: &[Member], name: &str, peer_urls: &[String]) -> Result<Option<u
         if member.name == name {
             let (urls, wanted) = (urls.join(","), wanted.join(","));
             return Err(NotYet::Never(format!(
-                "{name:?} is a member already, at {urls}; if it is gone, replace it by this machine: etcdctl \
-                 member replace {id:x} --peer-urls={wanted}; then repeat this command"
+                "{name:?} is a member already, at {urls}; if it is gone, this machine takes its place \
+                 with `etcd rejoin TOKEN`, or with: etcdctl member replace {id:x} --peer-urls={wanted}; then \
+                 repeat this command"
             )));
         }
     }
     Ok(None)
 }
 
+/// Refuses a machine that could not reach a member, because that is listed at a loopback address.
+fn check_reachable(members: &[Member], peer_urls: &[String]) -> Result<(), NotYet> {
+    let is_local =
+        |urls: &[String]| urls.iter().all(|url| Url::parse(url).is_ok_and(|url| url.is_local()));
+    match members.iter().find(|member| is_local(&member.peer_ur_ls) && !is_local(peer_urls)) {
+        None => Ok(()),
+        Some(member) => Err(NotYet::Never(format!(
+            "member {:?} is listed at {}, which no other machine can reach; run `etcd cert init --address \
+             ADDRESS --now` there, then repeat this command",
+            member.name,
+            member.peer_ur_ls.join(",")
+        ))),
+    }
+}
+
+/// What a joining machine is told of the members.
+pub(super) fn public(members: &[Member]) -> Vec<enrol::Member> {
+    let public = |member: &Member| enrol::Member {
+        id: member.id,
+        name: member.name.clone(),
+        peer_urls: member.peer_ur_ls.clone(),
+    };
+    members.iter().map(public).collect()
+}
+
 /// Formats the members for `--initial-cluster`. The names of other members are not checked at
 /// startup and only need to differ from `name`.
-fn initial_cluster(members: &[Member], own: u64, name: &str) -> String {
+pub fn initial_cluster(members: &[enrol::Member], own: u64, name: &str) -> String {
     let mut all = Vec::new();
     for member in members {
         let called = match member.name.as_str() {
@@ -233,7 +265,7 @@ fn initial_cluster(members: &[Member], own: u64, name: &str) -> String {
             known if known.is_empty() || known == name => format!("member-{:x}", member.id),
             known => known.to_owned(),
         };
-        all.extend(member.peer_ur_ls.iter().map(|url| format!("{called}={url}")));
+        all.extend(member.peer_urls.iter().map(|url| format!("{called}={url}")));
     }
     all.join(",")
 }
@@ -302,6 +334,7 @@ mod tests {
     fn initial_cluster_gives_every_member_a_distinct_name() {
         let members =
             [member(1, "a", &["https://a:1"]), member(2, "", &["u", "v"]), member(3, "", &["w"])];
+        let members = public(&members);
         assert_eq!(initial_cluster(&members, 2, "b"), "a=https://a:1,b=u,b=v,member-3=w");
         assert_eq!(initial_cluster(&members[..2], 2, "a"), "member-1=https://a:1,a=u,a=v");
     }

@@ -5,7 +5,11 @@
 //! a [`Token`] or from the `issuer.json` that joining leaves ([`IssuerAddress`]). A token
 //! authorises one enrolment, and a certificate authorises its own renewal. Each server runs the
 //! tasks in `renewal_task` and `trust_task` to keep its certificates and trusted CAs current.
+//!
+//! Several machines may run an issuer with the same CA keys. Each works alone, and `sync` spreads
+//! what it has signed and revoked to the others. Keys travel only in the response to a token.
 
+mod addresses;
 mod audit;
 mod certificates;
 mod client;
@@ -21,24 +25,27 @@ mod reports;
 mod server;
 mod service;
 mod sign;
+mod sync;
 mod token;
 mod trust_task;
 mod trust_updates;
 
-pub use certificates::ensure_own;
+pub use addresses::{Addresses, OtherIssuers};
+pub use certificates::{ensure_own, is_own};
 pub use client::{CertificateRequest, EnrolClient, Enrolled, IssuerError};
 pub use issuer_file::IssuerAddress;
-pub use members::Cluster;
+pub use members::{Cluster, initial_cluster};
 pub use records::{Record, Role, Tokens};
-pub use renewal::{is_from_other_ca, renew_pair};
-pub use renewal_task::{complete_interrupted_renewals, start_renewal};
+pub use renewal::{is_from_other_ca, renew_client, renew_pair, request_admin};
+pub use renewal_task::{complete_interrupted_renewals, renewed_certificates, start_renewal};
 pub use reports::Reports;
 pub use server::{Issuer, IssuerOptions};
+pub use sync::{Revoked, sync_with_all};
 pub use token::Token;
 pub use trust_task::start_trust_updates;
-pub use trust_updates::{TrustUpdater, take_trust};
+pub use trust_updates::{Poll, TrustUpdater};
 
-pub use crate::proto::enrol::Trust;
+pub use crate::proto::enrol::{Member, Trust};
 
 /// The SAN that only the issuer's certificate has. Clients verify it, so that a member cannot
 /// impersonate the issuer with a certificate from the same root. RFC 2606 reserves `.invalid`, so
@@ -47,8 +54,8 @@ pub const ISSUER_NAME: &str = "issuer.etcd.invalid";
 
 pub const PORT: u16 = 2382;
 
-/// Size limit of the issuer's responses, which hold a few certificates and CRLs.
-const MAX_RESPONSE_BYTES: usize = 4 << 20;
+/// Size limit of the issuer's responses, which hold CRLs and a batch of records.
+const MAX_RESPONSE_BYTES: usize = 16 << 20;
 /// Size limit of requests to the issuer, which hold at most two CSRs.
 const MAX_REQUEST_BYTES: usize = 64 << 10;
 
@@ -56,6 +63,16 @@ const MAX_REQUEST_BYTES: usize = 64 << 10;
 /// the new CSR.
 fn renewal_text(certificate: &[u8], request: &str) -> Vec<u8> {
     signed_text(b"etcd certificate renewal 1\0", &[certificate, request.as_bytes()])
+}
+
+/// The message that a member's key signs to request an administrator's certificate.
+fn admin_text(certificate: &[u8], request: &str) -> Vec<u8> {
+    signed_text(b"etcd administrator 1\0", &[certificate, request.as_bytes()])
+}
+
+/// The message that an issuer signs when it calls another.
+fn sync_text(state: &[u8]) -> Vec<u8> {
+    signed_text(b"etcd issuer sync 1\0", &[state])
 }
 
 /// The message that a member signs to report to the issuer: its ID, the version of its trust

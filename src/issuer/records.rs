@@ -70,6 +70,9 @@ pub struct Record {
     pub member: Option<(u64, Membership)>,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub revoked: bool,
+    /// Whether the member also gets the keys of the issuing CAs.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub can_issue: bool,
 }
 
 impl Record {

@@ -1,40 +1,69 @@
 //! Renews a certificate and its key through the issuer.
 
-use std::path::Path;
-
 use tokio::task::spawn_blocking;
+use zeroize::Zeroizing;
 
 use super::client::{EnrolClient, IssuerError};
 use super::issuer_file::IssuerAddress;
+use super::trust_updates::TrustUpdater;
 use crate::certs::{
-    CertError, CertificateInfo, Files, Key, Layout, New, Owner, Side, read, write_all,
+    CertError, CertificateInfo, Files, Key, Layout, New, Owner, Purpose, Side, certificates_in,
+    make_dir, read, write_all,
 };
+use crate::files::parent;
 
-/// Generates a new key, has the issuer renew the certificate for it, and replaces both files.
-pub async fn renew_pair(address: &IssuerAddress, files: &Files) -> Result<(), IssuerError> {
-    let pem = read(&files.certificate)?.ok_or_else(|| absent(&files.certificate))?;
-    let old = key_of(files)?;
-    let new = Key::generate()?;
-    let renewed = EnrolClient::of(address)?.renew(&pem, &old, &new).await?;
-    let files = files.clone();
+/// Generates a new key, has an issuer renew the certificate for it, and replaces both files. For a
+/// client, returns the members' client URLs if the issuer knows them.
+pub async fn renew_pair(
+    address: &IssuerAddress,
+    files: &Files,
+) -> Result<Vec<String>, IssuerError> {
+    let ((info, old), new) = (load_pair(files)?, Key::generate()?);
+    let renewed = EnrolClient::of(address).renew(&info, &old, &new).await?;
+    write(files.clone(), renewed.certificate, new).await?;
+    Ok(renewed.client_urls)
+}
+
+/// Like [`renew_pair`], for a machine on which no server follows the issuers and their CAs.
+pub async fn renew_client(layout: &Layout, files: &Files) -> Result<Vec<String>, IssuerError> {
+    let read = || IssuerAddress::read(&layout.issuer())?.ok_or_else(|| absent(&layout.issuer()));
+    TrustUpdater::anonymous(layout).poll(&read()?, 0).await?.install(layout)?;
+    renew_pair(&read()?, files).await
+}
+
+/// Has an issuer sign a new administrator's certificate for this member.
+pub async fn request_admin(address: &IssuerAddress, layout: &Layout) -> Result<(), IssuerError> {
+    let ((peer, key), new) = (load_pair(&layout.pair(Purpose::Peer, ""))?, Key::generate()?);
+    let chain = EnrolClient::of(address).administer(&peer, &key, &new).await?;
+    make_dir(&layout.clients_dir(), 0o700, Owner::of(layout.dir())?)?;
+    write(layout.admin(), chain, new).await
+}
+
+/// Replaces a certificate and its key, and the PEM bundle of the two if there is one.
+async fn write(files: Files, chain: String, key: Key) -> Result<(), IssuerError> {
     let written = spawn_blocking(move || {
-        let owner = Owner::of(files.certificate.parent().unwrap_or(Path::new(".")))?;
-        write_all(&[
-            New::private(&files.key, new.secret().expose(), owner),
-            New::public(&files.certificate, &renewed, owner),
-        ])
+        let (owner, key) = (Owner::of(parent(&files.certificate))?, key.secret());
+        let [old, bundled] = [&files.certificate, &files.bundle()]
+            .map(|path| certificates_in(path).into_iter().next());
+        files.write(&chain, &key, owner)?;
+        if old.is_none() || bundled != old {
+            return Ok(());
+        }
+        write_all(&[New::private(&files.bundle(), &Zeroizing::new(chain + key.expose()), owner)])
     });
-    written
-        .await
-        .map_err(|error| IssuerError::BadResponse(error.to_string()))?
-        .map_err(IssuerError::from)
+    Ok(written.await.map_err(|error| IssuerError::BadResponse(error.to_string()))??)
 }
 
-pub(super) fn key_of(files: &Files) -> Result<Key, CertError> {
-    Key::read(&files.key)?.ok_or_else(|| absent(&files.key))
+/// A leaf certificate and its key.
+pub(super) fn load_pair(files: &Files) -> Result<(CertificateInfo, Key), CertError> {
+    let path = &files.certificate;
+    let text = read(path)?.ok_or_else(|| absent(path))?;
+    let chain = CertificateInfo::from_pem(&path.display().to_string(), &text)?;
+    let info = chain.into_iter().next().ok_or_else(|| absent(path))?;
+    Ok((info, Key::read(&files.key)?.ok_or_else(|| absent(&files.key))?))
 }
 
-fn absent(path: &Path) -> CertError {
+fn absent(path: &std::path::Path) -> CertError {
     let source = std::io::Error::from(std::io::ErrorKind::NotFound);
     CertError::Read { path: path.to_owned(), source }
 }
@@ -43,27 +72,14 @@ fn absent(path: &Path) -> CertError {
 /// renewed whatever its dates. The signing CA comes first in the CA file. CAs that no local root
 /// has signed are foreign and are ignored.
 pub fn is_from_other_ca(files: &Files, info: &CertificateInfo) -> bool {
-    let Some(layout) = files.certificate.parent().map(layout_of) else { return false };
-    let found = |path: &Path| {
-        let text = read(path).ok().flatten().unwrap_or_default();
-        CertificateInfo::from_pem("", &text).unwrap_or_default()
-    };
-    let roots = found(&layout.root());
+    let layout = Layout::around(&files.certificate);
+    let roots = certificates_in(&layout.root());
     Side::ALL.iter().any(|side| {
-        let mut cas = found(&layout.ca(*side));
+        let mut cas = certificates_in(&layout.ca(*side));
         cas.retain(|ca| roots.iter().any(|root| ca.names_issuer(root)));
         let index = cas.iter().position(|ca| info.names_issuer(ca));
         index.is_some_and(|index| index > 0)
     })
-}
-
-/// The certificate directory that a file's directory belongs to; client files are in a
-/// subdirectory.
-fn layout_of(parent: &Path) -> Layout {
-    match parent.parent().filter(|_| parent.ends_with("clients")) {
-        Some(above) => Layout::of(above),
-        None => Layout::of(parent),
-    }
 }
 
 #[cfg(test)]

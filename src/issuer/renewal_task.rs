@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use tokio::task::spawn_blocking;
 
-use super::{IssuerAddress, IssuerError, is_from_other_ca, renew_pair};
-use crate::certs::{CertError, CertificateInfo, Files, Key, Layout, read};
+use super::{IssuerAddress, IssuerError, is_from_other_ca, renew_pair, request_admin};
+use crate::certs::{CertError, CertificateInfo, Files, Key, Layout, Purpose, read};
 use crate::config::{Config, Tls};
 use crate::tasks::{Stage, Supervisor};
 use crate::telemetry::metrics::{IntCounterVec, Registry};
@@ -28,10 +28,12 @@ const IN_VAIN: &str = "renewed, and to be renewed again at once; compare the clo
 struct Renewer {
     files: Files,
     known: IssuerAddress,
+    /// Whether this is the administrator's certificate, which a member can always get anew.
+    is_admin: bool,
 }
 
 /// Starts a renewal task for each configured certificate that has an `issuer.json` in its
-/// directory.
+/// directory, and for the administrator's certificate beside the peer certificate.
 pub fn start_renewal(
     config: &Config,
     credentials: &[Credentials],
@@ -43,11 +45,13 @@ pub fn start_renewal(
         "The total number of certificate renewal requests to an issuer, by result.",
         &["result"],
     );
-    for files in pairs(config) {
+    let admin = admin_pair(config);
+    for files in pairs(config).into_iter().chain(admin.clone()) {
         let Some(known) = known(&files) else { continue };
+        let is_admin = admin.as_ref() == Some(&files);
         let (credentials, count) = (credentials.to_vec(), count.clone());
         let stop = supervisor.stop_token(Stage::Maintenance);
-        let renewer = Renewer { files, known };
+        let renewer = Renewer { files, known, is_admin };
         supervisor.spawn("renewal", Stage::Maintenance, async move {
             tokio::select! {
                 () = stop.stopped() => {}
@@ -55,6 +59,12 @@ pub fn start_renewal(
             }
         });
     }
+}
+
+/// The configured certificates that an issuer renews.
+pub fn renewed_certificates(config: &Config) -> Vec<PathBuf> {
+    let has_issuer = |files: &Files| Layout::around(&files.certificate).issuer().is_file();
+    pairs(config).into_iter().filter(has_issuer).map(|files| files.certificate).collect()
 }
 
 /// Completes renewals that were interrupted between writing the key and renaming the certificate.
@@ -108,10 +118,16 @@ pub(super) fn pairs(config: &Config) -> Vec<Files> {
     found
 }
 
+/// The administrator's certificate of a member that `etcd cert` or the package has set up.
+fn admin_pair(config: &Config) -> Option<Files> {
+    let layout = Layout::around(config.peer_tls.cert_file.as_ref()?);
+    let is_managed = config.member.member_file == Some(layout.member_file());
+    (is_managed && pairs(config).contains(&layout.pair(Purpose::Peer, ""))).then(|| layout.admin())
+}
+
 /// Reads the `issuer.json` next to a certificate. An invalid file is logged and treated as missing.
 fn known(files: &Files) -> Option<IssuerAddress> {
-    let dir = files.certificate.parent()?;
-    match IssuerAddress::read(&Layout::of(dir).issuer()) {
+    match IssuerAddress::read(&Layout::around(&files.certificate).issuer()) {
         Ok(known) => known,
         Err(error) => {
             tracing::warn!(%error, "certificates here will not be renewed");
@@ -176,23 +192,40 @@ impl Renewer {
                     );
                 }
             }
-            tokio::time::sleep(pause).await;
+            self.pause(pause).await;
+        }
+    }
+
+    /// Waits before the next attempt, but no longer than the certificate stays due: root may renew
+    /// it meanwhile.
+    async fn pause(&self, pause: Duration) {
+        let end = tokio::time::Instant::now() + pause;
+        while tokio::time::Instant::now() < end && !self.due().is_ok_and(|(due, _)| !due.is_zero())
+        {
+            tokio::time::sleep_until(end.min(tokio::time::Instant::now() + CHECK_INTERVAL)).await;
         }
     }
 
     /// Renews the certificate, or completes an interrupted renewal.
     async fn renew(&self) -> Result<(), IssuerError> {
+        let path = &self.files.certificate;
         let files = self.files.clone();
         let completed = spawn_blocking(move || complete_pair(&files)).await;
         if completed.map_err(|error| IssuerError::BadResponse(error.to_string()))?? {
             return Ok(());
         }
-        renew_pair(&self.known(), &self.files).await
+        if self.is_admin && self.due().is_ok_and(|(_, left)| left.is_zero()) {
+            return request_admin(&self.known(), &Layout::around(path)).await;
+        }
+        renew_pair(&self.known(), &self.files).await.map(drop)
     }
 
     /// The time until the certificate is due for renewal, and the time until it expires.
     fn due(&self) -> Result<(Duration, Duration), String> {
         let path = &self.files.certificate;
+        if self.is_admin && !path.exists() {
+            return Ok((Duration::ZERO, Duration::ZERO));
+        }
         let text = read(path).map_err(|error| error.to_string())?.unwrap_or_default();
         let info = CertificateInfo::from_pem(&path.display().to_string(), &text);
         let info = info.map_err(|error| error.to_string())?;
@@ -258,7 +291,7 @@ mod tests {
             let (hosts, purpose) = (Vec::new(), Purpose::Server);
             pki.ensure_leaf(&files, &Leaf { common_name, hosts, purpose, validity }, true).unwrap();
             let known = IssuerAddress { issuers: Vec::new(), root: Vec::new(), generation: 0 };
-            Renewer { files: files.clone(), known }.due().unwrap().0
+            Renewer { files: files.clone(), known, is_admin: false }.due().unwrap().0
         };
         assert!(due_when_made_at(unix_time()) > 50 * day);
         assert_eq!(due_when_made_at(unix_time() + day), Duration::ZERO);

@@ -13,6 +13,7 @@ use super::members::Cluster;
 use super::records::Membership;
 use super::service::Service;
 use super::sign::CsrSigner;
+use super::sync::{SYNC_INTERVAL, Syncer};
 use crate::audit::AuditLog;
 use crate::certs::{CertError, Layout};
 use crate::config::{Tls, TlsLimits};
@@ -37,6 +38,8 @@ pub struct IssuerOptions {
     pub layout: Layout,
     /// The URLs on which the issuer listens; all must use TLS.
     pub listen: Vec<Url>,
+    /// Where other machines reach this issuer; may be empty.
+    pub advertise: Vec<Url>,
     /// Client URLs of the cluster that new members join.
     pub endpoints: Vec<String>,
     /// Validity period of the certificates issued in exchange for join tokens.
@@ -58,6 +61,12 @@ pub enum IssuerError {
     Plaintext(String),
 }
 
+impl IssuerError {
+    pub fn is_address_in_use(&self) -> bool {
+        matches!(self, Self::Bind(BindError::Bind { source, .. }) if source.kind() == std::io::ErrorKind::AddrInUse)
+    }
+}
+
 #[derive(Debug)]
 pub struct Issuer {
     urls: Vec<Url>,
@@ -73,7 +82,8 @@ impl Issuer {
         if let Some(url) = options.listen.iter().find(|url| !url.scheme.is_tls()) {
             return Err(IssuerError::Plaintext(url.to_string()));
         }
-        let signer = CsrSigner { layout: options.layout.clone(), life: options.life };
+        let IssuerOptions { layout, life, advertise, .. } = options.clone();
+        let signer = CsrSigner { layout, life, advertise };
         let own = certificates::ensure(&signer.open()?, &options.hosts, unix_time())?;
         let metrics = Metrics::new(&Registry::new());
         let tls = Tls {
@@ -105,6 +115,7 @@ impl Issuer {
             serve(bound, serving.clone(), service.clone())?;
         }
         renew_own_certificates(&signer, options.hosts, credentials, supervisor);
+        sync(Syncer::new(signer.clone(), cluster.clone()), supervisor);
         promote(signer, cluster, supervisor);
         Ok(Self { urls })
     }
@@ -153,6 +164,25 @@ fn renew_own_certificates(
                 tracing::error!(%error, "the issuer cannot renew its own certificates");
             }
             credentials.refresh();
+        }
+    });
+}
+
+/// Starts the task that exchanges state with the other issuers.
+fn sync(mut syncer: Syncer, supervisor: &Supervisor) {
+    let stop = supervisor.stop_token(Stage::Maintenance);
+    supervisor.spawn("issuer-sync", Stage::Maintenance, async move {
+        let rounds = async {
+            loop {
+                if let Err(error) = syncer.round().await {
+                    tracing::error!(%error, "cannot exchange records with the other issuers");
+                }
+                tokio::time::sleep(SYNC_INTERVAL).await;
+            }
+        };
+        tokio::select! {
+            () = stop.stopped() => {}
+            () = rounds => {}
         }
     });
 }

@@ -10,17 +10,18 @@ use tonic::{Request, Response, Status};
 
 use super::audit::AuditedCall;
 use super::failed_attempts::Attempts;
-use super::members::{Cluster, NotYet};
+use super::members::{Cluster, NotYet, public};
 use super::records::Membership;
 use super::sign::{CsrSigner, Refusal};
 use crate::audit::AuditLog;
+use crate::certs::CertificateInfo;
 use crate::proto::enrol::issuer_server::Issuer;
 use crate::proto::enrol::{
     EnrolAnswer, EnrolRequest, FollowAnswer, FollowRequest, RegisterAnswer, RegisterRequest,
-    RenewAnswer, RenewRequest,
+    RenewAnswer, RenewRequest, SyncAnswer, SyncRequest,
 };
 use crate::telemetry::rate_limited_log::RateLimitedLog;
-use crate::transport::{Credentials, Identity};
+use crate::transport::{Credentials, Identity, check_source_address};
 use crate::types::hosts::site;
 use crate::types::url::{Scheme, Url};
 
@@ -125,7 +126,9 @@ impl Service {
         let request = request.into_inner();
         let signed = self.with_signer(&from, move |signer, remote| signer.enrol(&request, remote));
         let mut response = signed.await?;
-        if !response.client.is_empty() {
+        if response.client.is_empty() {
+            response.members = public(&self.cluster.listed().await);
+        } else {
             response.client_urls = self.cluster.client_urls().await;
         }
         Ok(response)
@@ -168,9 +171,35 @@ impl Service {
 
     async fn sign_again(&self, request: Request<RenewRequest>) -> Result<RenewAnswer, Status> {
         let from = Caller::of(&request);
+        let permit = self.admit(&from)?;
+        let request = request.into_inner();
+        let is_client = CertificateInfo::parse(&request.certificate).is_ok_and(|info| !info.serves);
+        let signed = self.with_signer(&from, move |signer, remote| signer.renew(&request, remote));
+        let mut response = signed.await?;
+        drop(permit);
+        if is_client {
+            response.client_urls = self.cluster.client_urls().await;
+        }
+        Ok(response)
+    }
+
+    async fn sign_for_member(&self, request: Request<RenewRequest>) -> Result<RenewAnswer, Status> {
+        let from = Caller::of(&request);
         let _permit = self.admit(&from)?;
         let request = request.into_inner();
-        self.with_signer(&from, move |signer, remote| signer.renew(&request, remote)).await
+        // Only the names in a certificate of this CA are resolved.
+        let der = request.certificate.clone();
+        let genuine = self.with_signer(&from, move |signer, _| {
+            let info = CertificateInfo::parse(&der).map_err(Refusal::Request)?;
+            let is_known = signer.open()?.has_signed(&info)?;
+            is_known
+                .then_some(info)
+                .ok_or_else(|| Refusal::Denied("the certificate was not signed here".to_owned()))
+        });
+        if let Err(error) = check_source_address(&genuine.await?, &from.remote).await {
+            return Err(self.refuse(&from, Refusal::Denied(error)));
+        }
+        self.with_signer(&from, move |signer, remote| signer.administer(&request, remote)).await
     }
 }
 
@@ -183,6 +212,9 @@ impl Issuer for Service {
             call.signed("server", &response.server);
             call.signed("peer", &response.peer);
             call.signed("client", &response.client);
+            if !response.ca_files.is_empty() {
+                call.text("can_issue", "true");
+            }
         });
         signed.await.map(Response::new)
     }
@@ -207,6 +239,25 @@ impl Issuer for Service {
             call.signed("new", &response.certificate);
         });
         signed.await.map(Response::new)
+    }
+
+    async fn administer(
+        &self,
+        request: Request<RenewRequest>,
+    ) -> Result<Response<RenewAnswer>, Status> {
+        let mut call = AuditedCall::new(self.audit.as_ref(), "Administer", &request);
+        call.presented(&request.get_ref().certificate);
+        let signed = call.run(self.sign_for_member(request), |call, response| {
+            call.signed("client", &response.certificate);
+        });
+        signed.await.map(Response::new)
+    }
+
+    async fn sync(&self, request: Request<SyncRequest>) -> Result<Response<SyncAnswer>, Status> {
+        let from = Caller::of(&request);
+        let _permit = self.admit(&from)?;
+        let request = request.into_inner();
+        self.with_signer(&from, move |signer, _| signer.sync(&request)).await.map(Response::new)
     }
 
     async fn follow(

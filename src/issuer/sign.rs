@@ -4,18 +4,22 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
+use super::addresses::{OtherIssuers, texts};
 use super::records::{Membership, Record, Role, Tokens};
 use super::reports::{Report, Reports};
-use super::{ISSUER_NAME, renewal_text, report_text};
-use crate::certs::{CertError, CertificateInfo, Layout, Leaf, Pki, Purpose, Request, Side};
+use super::{ISSUER_NAME, admin_text, renewal_text, report_text};
+use crate::certs::{
+    ADMIN, CertError, CertificateInfo, Layout, Leaf, Pki, Purpose, Request, Side, member_mark,
+};
 use crate::proto::enrol::{
-    Credential, EnrolAnswer, EnrolRequest, FollowAnswer, FollowRequest, RenewAnswer, RenewRequest,
-    Trust,
+    CaFile, Credential, EnrolAnswer, EnrolRequest, FollowAnswer, FollowRequest, RenewAnswer,
+    RenewRequest, Revocations, Trust,
 };
 use crate::transport::signed_by;
 use crate::types::clock::unix_time;
 use crate::types::hash::sha256;
 use crate::types::hex::hex;
+use crate::types::url::Url;
 
 /// Maximum SANs in an issued certificate.
 const MAX_HOSTS: usize = 64;
@@ -47,6 +51,8 @@ pub(super) struct CsrSigner {
     pub(super) layout: Layout,
     /// Validity of the certificates issued for tokens.
     pub(super) life: Duration,
+    /// Where other machines reach this issuer; may be empty.
+    pub(super) advertise: Vec<Url>,
 }
 
 impl CsrSigner {
@@ -56,6 +62,11 @@ impl CsrSigner {
 
     pub(super) fn tokens(&self) -> Tokens {
         Tokens::beside(&self.layout.ca_dir())
+    }
+
+    /// The URLs of this issuer and of the others.
+    pub(super) fn issuers(&self) -> Result<Vec<String>, CertError> {
+        Ok(texts(&[self.advertise.clone(), OtherIssuers::read(&self.layout)?].concat()))
     }
 
     /// Issues the certificates that a token allows. Repeating a request with the same keys costs no
@@ -76,8 +87,9 @@ impl CsrSigner {
                 )));
             }
         }
-        let keys: Vec<u8> = wanted.iter().flat_map(|(_, one)| one.public()).copied().collect();
-        let keys = hex(&sha256(&keys));
+        let ca_files = if record.can_issue { ca_files(&pki)? } else { Vec::new() };
+        let keys = wanted.iter().flat_map(|(_, one)| one.public()).chain(&request.nonce);
+        let keys = hex(&sha256(&keys.copied().collect::<Vec<u8>>()));
         if !record.keys.contains(&keys) {
             if record.uses_left == 0 {
                 let hint = "each key needs its own use; make another: etcd cert token create";
@@ -88,8 +100,18 @@ impl CsrSigner {
             // Persist the enrolment token's use before signing, so that a crash gives no extra use.
             self.tokens().write(&pki, &record)?;
         }
-        let mut response =
-            EnrolAnswer { trust: Some(trust(&pki, record.role)?), ..EnrolAnswer::default() };
+        if record.can_issue {
+            let (name, right) = (&record.name, format!("token {}", record.id));
+            tracing::warn!(
+                logger = "audit",
+                name,
+                right,
+                "remote-addr" = from,
+                "sent the keys of the issuing CAs"
+            );
+        }
+        let (trust, issuers) = (Some(trust(&pki, record.role)?), self.issuers()?);
+        let mut response = EnrolAnswer { trust, issuers, ca_files, ..EnrolAnswer::default() };
         for (purpose, request) in &wanted {
             let leaf = Leaf {
                 common_name: record.name.clone(),
@@ -148,59 +170,110 @@ impl CsrSigner {
     /// the caller's version of it is outdated.
     pub(super) fn follow(&self, request: &FollowRequest) -> Result<FollowAnswer, Refusal> {
         let pki = self.open()?;
-        if !request.certificates.is_empty() {
-            let report = reported(&pki, request)?;
+        if let Some(report) = reported(&pki, request)? {
             Reports::beside(&self.layout.ca_dir()).keep(&pki, &report)?;
         }
         let last = request.generation == pki.trusted()?.generation;
         let trust = if last { None } else { Some(trust(&pki, Role::Member)?) };
-        Ok(FollowAnswer { trust })
+        let revocations = revocations(&pki, request.revocations_digest)?;
+        Ok(FollowAnswer { trust, issuers: self.issuers()?, revocations })
     }
 
     /// Issues a certificate for a new key to the holder of a valid certificate from this CA.
     pub(super) fn renew(&self, request: &RenewRequest, from: &str) -> Result<RenewAnswer, Refusal> {
-        let (pki, now) = (self.open()?, unix_time().as_secs().cast_signed());
-        let denied = |text: &str| Err(Refusal::Denied(text.to_owned()));
-        let expired = |text: &str| Err(Refusal::Expired(text.to_owned()));
-        let info = CertificateInfo::from_der("the certificate", &request.certificate)
-            .map_err(|error| Refusal::Request(error.to_string()))?;
-        let message = renewal_text(&request.certificate, &request.request);
-        if !pki.has_signed(&info)? {
-            return denied("the certificate was not signed here");
-        }
-        if !signed_by(&info.public_key, &message, &request.signature) {
-            return denied("the request is not signed with the key of the certificate");
-        }
-        let old = hex(&info.serial);
-        if info.not_after < now {
-            return expired(
-                "the certificate has expired; a new token, or `etcd cert renew` beside \
-                           the CAs, brings another",
-            );
-        }
-        let Some(leaf) = pki.renewal_of(&info)? else {
-            return expired("the CA that signed the certificate was replaced");
-        };
-        if pki.is_revoked(&info)? {
-            return denied("the certificate was revoked");
-        }
-        if leaf.hosts.iter().any(|host| is_reserved(host)) {
-            return denied("the issuer renews its own certificate");
-        }
-        let wanted = Request::read("the request", &request.request)
-            .map_err(|error| Refusal::Request(error.to_string()))?;
-        if wanted.public() == info.public_key {
-            return Err(Refusal::Request("a renewal brings a new key".to_owned()));
-        }
+        let pki = self.open()?;
+        let (info, leaf, wanted) = authenticate(&pki, request, renewal_text)?;
         let certificate = pki.sign_request(&wanted, &leaf, Some(&info))?;
-        audit("renewed", &certificate, &leaf, &format!("certificate {old}"), from)?;
-        Ok(RenewAnswer { certificate })
+        audit("renewed", &certificate, &leaf, &format!("certificate {}", hex(&info.serial)), from)?;
+        Ok(RenewAnswer { certificate, client_urls: Vec::new() })
+    }
+
+    /// Issues an administrator's certificate to a member, which can change all data through its
+    /// peer port anyway. The caller has checked the source address, as the peer port does.
+    pub(super) fn administer(
+        &self,
+        request: &RenewRequest,
+        from: &str,
+    ) -> Result<RenewAnswer, Refusal> {
+        let pki = self.open()?;
+        let (info, peer, wanted) = authenticate(&pki, request, admin_text)?;
+        if peer.purpose != Purpose::Peer {
+            return Err(Refusal::Denied("the certificate is not a member's".to_owned()));
+        }
+        let mark = info.member_mark().cloned().unwrap_or_else(|| member_mark(info.name()));
+        let (common_name, hosts) = (ADMIN.to_owned(), vec![mark]);
+        let leaf = Leaf { common_name, hosts, purpose: Purpose::Client, validity: peer.validity };
+        let certificate = pki.sign_request(&wanted, &leaf, None)?;
+        let right = format!("certificate {}", hex(&info.serial));
+        audit("signed for a member", &certificate, &leaf, &right, from)?;
+        Ok(RenewAnswer { certificate, client_urls: Vec::new() })
     }
 }
 
-/// Authenticates a trust report: its first certificate must be a valid peer certificate from this
-/// CA, whose key signed the report.
-fn reported(pki: &Pki, request: &FollowRequest) -> Result<Report, Refusal> {
+/// Checks that a request is signed by the key of a valid certificate from this CA. Returns that
+/// certificate, what its renewal would be, and the CSR.
+fn authenticate(
+    pki: &Pki,
+    request: &RenewRequest,
+    text: fn(&[u8], &str) -> Vec<u8>,
+) -> Result<(CertificateInfo, Leaf, Request), Refusal> {
+    let denied = |text: &str| Err(Refusal::Denied(text.to_owned()));
+    let expired = |text: &str| Err(Refusal::Expired(text.to_owned()));
+    let info = CertificateInfo::from_der("the certificate", &request.certificate)
+        .map_err(|error| Refusal::Request(error.to_string()))?;
+    if !pki.has_signed(&info)? {
+        return denied("the certificate was not signed here");
+    }
+    let message = text(&request.certificate, &request.request);
+    if !signed_by(&info.public_key, &message, &request.signature) {
+        return denied("the request is not signed with the key of the certificate");
+    }
+    if info.not_after < unix_time().as_secs().cast_signed() {
+        return expired(
+            "the certificate has expired; on a member `etcd rejoin` brings another, on a client \
+             `etcd cert join` with a new token",
+        );
+    }
+    let Some(leaf) = pki.renewal_of(&info)? else {
+        return expired("the CA that signed the certificate was replaced");
+    };
+    if pki.is_revoked(&info)? {
+        return denied("the certificate was revoked");
+    }
+    if leaf.hosts.iter().any(|host| is_reserved(host)) {
+        return denied("the issuer renews its own certificate");
+    }
+    let wanted = Request::read("the request", &request.request)
+        .map_err(|error| Refusal::Request(error.to_string()))?;
+    if wanted.public() == info.public_key {
+        return Err(Refusal::Request("a renewal brings a new key".to_owned()));
+    }
+    Ok((info, leaf, wanted))
+}
+
+fn ca_files(pki: &Pki) -> Result<Vec<CaFile>, Refusal> {
+    let hint = "the CAs are being replaced, and their keys are passed on only afterwards: run `etcd cert \
+                rotate-ca finish` first, or join with a token without --can-issue";
+    let files = pki.export_cas()?.ok_or_else(|| Refusal::Request(hint.to_owned()))?;
+    Ok(files
+        .into_iter()
+        .map(|file| CaFile { text: file.text.to_string(), name: file.name })
+        .collect())
+}
+
+/// The CRLs, unless the caller's digest shows that it has them.
+pub(super) fn revocations(pki: &Pki, known: u64) -> Result<Option<Revocations>, CertError> {
+    let digest = pki.revocations_digest()?;
+    if digest == known {
+        return Ok(None);
+    }
+    Ok(Some(Revocations { client: pki.lists(Side::Client)?, peer: pki.lists(Side::Peer)?, digest }))
+}
+
+/// Authenticates a trust report: its first certificate must be a peer certificate from this CA,
+/// whose key signed the report. `None` if there is no certificate, or if it has expired: such a
+/// member still needs to learn of new CAs.
+fn reported(pki: &Pki, request: &FollowRequest) -> Result<Option<Report>, Refusal> {
     let denied = |text: &str| Err(Refusal::Denied(text.to_owned()));
     if request.certificates.len() > MAX_REPORTED_CERTIFICATES {
         return Err(Refusal::Request(format!(
@@ -217,8 +290,10 @@ fn reported(pki: &Pki, request: &FollowRequest) -> Result<Report, Refusal> {
         if index == 0 {
             let parts: Vec<&[u8]> = request.certificates.iter().map(|der| &der[..]).collect();
             let text = report_text(request.member_id, request.generation, &parts);
-            let expired = info.not_after < unix_time().as_secs().cast_signed();
-            if expired || pki.purpose(&info)? != Some(Purpose::Peer) || pki.is_revoked(&info)? {
+            if info.not_after < unix_time().as_secs().cast_signed() {
+                return Ok(None);
+            }
+            if pki.purpose(&info)? != Some(Purpose::Peer) || pki.is_revoked(&info)? {
                 return denied("the report is not shown to be a member's");
             }
             if !signed_by(&info.public_key, &text, &request.signature) {
@@ -228,7 +303,7 @@ fn reported(pki: &Pki, request: &FollowRequest) -> Result<Report, Refusal> {
         serials.push(hex(&info.serial));
     }
     let (member, generation, at) = (request.member_id, request.generation, unix_time().as_secs());
-    Ok(Report { member, generation, certificates: serials, at })
+    Ok((!serials.is_empty()).then_some(Report { member, generation, certificates: serials, at }))
 }
 
 /// The CA certificates and CRLs that a machine with this role needs.

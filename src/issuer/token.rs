@@ -34,6 +34,8 @@ pub struct Token {
     pub role: Role,
     /// The joining machine's name: the common name of its certificates, and its member name.
     pub name: String,
+    /// Whether the joining machine also gets the keys of the issuing CAs.
+    pub can_issue: bool,
 }
 
 impl std::fmt::Debug for Token {
@@ -64,6 +66,7 @@ impl Token {
             secret: self.secret.to_vec().into(),
             role: self.role.as_str().to_owned(),
             name: self.name.clone(),
+            can_issue: self.can_issue,
         };
         Self::armour(&message.encode_to_vec())
     }
@@ -114,6 +117,7 @@ impl Token {
             secret: message.secret.to_vec().into(),
             role,
             name: message.name,
+            can_issue: message.can_issue,
         })
     }
 }
@@ -130,6 +134,7 @@ mod tests {
             secret: vec![2; HASH_BYTES].into(),
             role: Role::Member,
             name: "db2".to_owned(),
+            can_issue: true,
         }
     }
 

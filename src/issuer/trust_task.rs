@@ -1,47 +1,75 @@
-//! The server's task that follows CA rotations: it polls the issuer, installs new trusted CAs, and
-//! reports which version of them it has loaded.
+//! The server's task that polls its issuers. It installs new trusted CAs and CRLs, reports which
+//! version of them it has loaded, and shows which issuers are reachable.
 
+use std::collections::HashMap;
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::task::spawn_blocking;
 
-use super::{IssuerAddress, TrustUpdater, renewal_task, take_trust};
-use crate::certs::{Layout, Purpose, Side};
+use super::{IssuerAddress, IssuerError, Poll, TrustUpdater, renewal_task};
+use crate::certs::{Layout, Purpose, RevocationList, Side};
 use crate::config::Config;
+use crate::consensus::Node;
 use crate::tasks::{Stage, Supervisor};
-use crate::telemetry::metrics::{IntGauge, Registry};
+use crate::telemetry::metrics::{IntGauge, IntGaugeVec, Registry};
 use crate::transport::Credentials;
-use crate::types::ids::MemberId;
+use crate::types::url::Url;
 
-/// How often the issuer is polled, and how often while it is unreachable; it need not always run.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
-const RETRY_INTERVAL: Duration = Duration::from_secs(15);
 
-/// Starts polling for new trusted CAs if there is an `issuer.json` next to the peer certificate.
+/// For each issuer of the last poll, why it could not be used; `None` if it responded.
+#[derive(Clone, Default)]
+pub struct Reachability(Arc<Mutex<HashMap<Url, Option<String>>>>);
+
+impl Reachability {
+    /// A phrase for the service's status line; `None` if every issuer has responded.
+    pub fn problem(&self) -> Option<String> {
+        let issuers = self.0.lock();
+        let down = issuers.iter().filter(|(_, error)| error.is_some());
+        let mut down: Vec<&str> = down.map(|(url, _)| url.authority.as_str()).collect();
+        down.sort_unstable();
+        match down.len() {
+            0 => None,
+            all if all == issuers.len() => Some("NO ISSUER IS REACHABLE".to_owned()),
+            _ => Some(format!("issuer not reachable: {}", down.join(", "))),
+        }
+    }
+}
+
+/// Starts polling the issuers if there is an `issuer.json` next to the peer certificate.
 pub fn start_trust_updates(
     config: &Config,
-    member: MemberId,
+    node: &Node,
     credentials: &[Credentials],
     registry: &Registry,
     supervisor: &Supervisor,
-) {
-    let Some(layout) = layout(config) else { return };
+) -> Reachability {
+    let reachability = Reachability::default();
+    let Some(layout) = layout(config) else { return reachability };
     let pairs = [Purpose::Peer, Purpose::Server].map(|purpose| layout.pair(purpose, ""));
     let used = renewal_task::pairs(config);
     // The peer certificate must come first: it proves to the issuer that a member is reporting.
-    if !used.contains(&pairs[0]) || known(&layout).is_none() {
-        return;
+    if !used.contains(&pairs[0]) {
+        return reachability;
     }
     let pairs = pairs.into_iter().filter(|files| used.contains(files)).collect();
-    let gauge = registry.gauge(
-        "etcd_rs_tls_trust_generation",
-        "The generation of trusted CAs that this member has loaded, as its issuer counts them.",
-    );
     let mut follower = Follower {
-        updater: TrustUpdater { layout, pairs, member: member.0 },
+        updater: TrustUpdater { layout, pairs, member: node.id().0, digests: HashMap::new() },
+        node: node.clone(),
         credentials: credentials.to_vec(),
         loaded_generation: None,
-        gauge,
+        generation_gauge: registry.gauge(
+            "etcd_rs_tls_trust_generation",
+            "The generation of trusted CAs that this member has loaded, as its issuer counts them.",
+        ),
+        up_gauge: registry.gauge_vec(
+            "etcd_rs_tls_issuer_up",
+            "Whether an issuer of certificates responded to this member's last poll.",
+            &["issuer"],
+        ),
+        reachability: reachability.clone(),
         last_error: None,
     };
     let stop = supervisor.stop_token(Stage::Maintenance);
@@ -57,6 +85,7 @@ pub fn start_trust_updates(
             }
         }
     });
+    reachability
 }
 
 /// The certificate directory, if it has an `issuer.json` and the server trusts the CA files in it.
@@ -86,54 +115,97 @@ fn known(layout: &Layout) -> Option<IssuerAddress> {
 
 struct Follower {
     updater: TrustUpdater,
+    node: Node,
     credentials: Vec<Credentials>,
     /// The trust bundle version in the loaded TLS credentials; `None` until a reload has succeeded.
     loaded_generation: Option<u64>,
-    gauge: IntGauge,
-    /// The last error from polling the issuer, kept so that it is logged only once.
+    generation_gauge: IntGauge,
+    up_gauge: IntGaugeVec,
+    reachability: Reachability,
+    /// The last local error, kept so that it is logged only once.
     last_error: Option<String>,
 }
 
 impl Follower {
-    /// Polls the issuer once and installs a new trust bundle. Returns the delay until the next
-    /// poll.
+    /// Polls the issuers once, and returns the delay until the next poll.
     async fn round(&mut self) -> Duration {
-        let Some(known) = known(&self.updater.layout) else { return RETRY_INTERVAL };
+        let result = self.follow().await;
+        let error = result.as_ref().err().map(ToString::to_string);
+        if error.is_some() && error != self.last_error {
+            tracing::error!(error, "cannot install the trusted CAs of the issuer");
+        }
+        self.last_error = error;
+        if result.unwrap_or_default() { Duration::ZERO } else { POLL_INTERVAL }
+    }
+
+    /// Returns whether a new trust bundle was installed.
+    async fn follow(&mut self) -> Result<bool, IssuerError> {
+        let Some(known) = known(&self.updater.layout) else { return Ok(false) };
         self.reload_credentials(&known);
         // Report the version of the trust bundle that is loaded, not one that is only on disk.
-        let loaded_generation = self.loaded_generation.unwrap_or_default();
-        let trust = match self.updater.poll(&known, loaded_generation).await {
-            Ok(None) => {
-                self.last_error = None;
-                return POLL_INTERVAL;
-            }
-            Ok(Some(trust)) => trust,
-            Err(error) => {
-                let text = error.to_string();
-                if self.last_error.as_ref() != Some(&text) {
-                    tracing::info!(error = text, "cannot fetch the trusted CAs from the issuer");
-                    self.last_error = Some(text);
-                }
-                return RETRY_INTERVAL;
-            }
-        };
-        if trust.generation <= known.generation && self.loaded_generation != Some(known.generation)
-        {
-            // This trust bundle is already on disk but failed to load; `reload` has logged why.
-            return POLL_INTERVAL;
+        let generation = self.loaded_generation.unwrap_or_default();
+        let mut poll = self.updater.poll(&known, generation).await?;
+        if poll.reached().is_empty() {
+            let found = self.updater.poll(&self.beside_members(&known), generation).await?;
+            poll.responses.extend(found.responses.into_iter().filter(|(_, one)| one.is_ok()));
         }
-        let (layout, generation) = (self.updater.layout.clone(), trust.generation);
-        let written = spawn_blocking(move || take_trust(&layout, &known, &trust)).await;
-        match written {
-            Ok(Ok(())) => {
-                tracing::info!(generation, "installed the trusted CAs of the issuer");
-                Duration::ZERO
+        self.show(&poll);
+        if poll.reached().is_empty() {
+            return Ok(false);
+        }
+        for (url, response) in poll.reached() {
+            let digest = response.revocations.as_ref().map(|lists| (url.clone(), lists.digest));
+            self.updater.digests.extend(digest);
+        }
+        let (layout, credentials) = (self.updater.layout.clone(), self.credentials.clone());
+        let generation = poll.trust().map(|trust| trust.generation);
+        let installed = spawn_blocking(move || {
+            take_revocations(&poll, &credentials);
+            poll.install(&layout)
+        });
+        let installed = installed.await.unwrap_or(Ok(false))?;
+        if installed {
+            // CRLs of the new CAs were refused until now.
+            self.updater.digests.clear();
+            tracing::info!(generation, "installed the trusted CAs of the issuer");
+        }
+        Ok(installed)
+    }
+
+    /// The members' hosts with the issuers' port. When all known issuers are lost, one of them may
+    /// have taken over; the pinned root tells.
+    fn beside_members(&self, known: &IssuerAddress) -> IssuerAddress {
+        let port = known.issuers.first().and_then(Url::port).unwrap_or(super::PORT);
+        let peers = self.node.members().into_iter().flat_map(|member| member.peer_urls);
+        let peers =
+            peers.filter_map(|url| Url::parse(&url).ok()).filter(|url| !url.scheme.is_unix());
+        let mut issuers: Vec<Url> = peers.map(|url| Url::https(url.host(), port)).collect();
+        issuers.retain(|url| url.host() != "localhost" && !known.issuers.contains(url));
+        issuers.dedup();
+        IssuerAddress { issuers, ..known.clone() }
+    }
+
+    /// Publishes which issuers responded, and logs the changes.
+    fn show(&self, poll: &Poll) {
+        let errors = poll
+            .responses
+            .iter()
+            .map(|(url, one)| (url.clone(), one.as_ref().err().map(IssuerError::reason)));
+        let now: HashMap<Url, Option<String>> = errors.collect();
+        let before = std::mem::replace(&mut *self.reachability.0.lock(), now.clone());
+        for gone in before.keys().filter(|url| !now.contains_key(url)) {
+            // The series exists, since its URL was in the last poll.
+            let _ = self.up_gauge.remove_label_values(&[&gone.to_string()]);
+        }
+        for (url, error) in &now {
+            self.up_gauge.with_label_values(&[&url.to_string()]).set(i64::from(error.is_none()));
+            match (error, before.get(url).and_then(Option::as_ref)) {
+                (Some(error), None) => {
+                    tracing::warn!(issuer = %url, error, "an issuer is not reachable")
+                }
+                (None, Some(_)) => tracing::info!(issuer = %url, "an issuer is reachable again"),
+                _ => {}
             }
-            Ok(Err(error)) => {
-                tracing::error!(%error, generation, "cannot install the trusted CAs of the issuer");
-                RETRY_INTERVAL
-            }
-            Err(_) => RETRY_INTERVAL,
         }
     }
 
@@ -148,6 +220,19 @@ impl Follower {
             good = held.reload().is_ok() && good;
         }
         self.loaded_generation = good.then_some(known.generation);
-        self.gauge.set(self.loaded_generation.unwrap_or_default().cast_signed());
+        self.generation_gauge.set(self.loaded_generation.unwrap_or_default().cast_signed());
+    }
+}
+
+/// Enforces the issuers' CRLs. One that merges the revocations of two machines is signed by an
+/// issuer, which cannot write this server's files.
+fn take_revocations(poll: &Poll, credentials: &[Credentials]) {
+    let received = poll.reached().into_iter().filter_map(|(_, one)| one.revocations.as_ref());
+    let texts = received.flat_map(|lists| [&lists.client, &lists.peer]);
+    for list in texts.flat_map(|text| RevocationList::all_from_pem("", text.as_bytes())).flatten() {
+        for held in credentials {
+            // Each CRL is for one of the two ports, and is usually known already.
+            let _ = held.take_list(&list.der);
+        }
     }
 }

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use super::authpb::User;
-use super::enrol::{Credential, Token};
+use super::enrol::{CaFile, Credential, EnrolRequest, Token};
 use super::etcdserverpb::{
     AuthUserAddRequest, AuthUserChangePasswordRequest, AuthenticateRequest, AuthenticateResponse,
 };
@@ -32,6 +32,8 @@ redacted_debug! {
     AuthUserChangePasswordRequest: name;
     Token: issuers, id, role, name;
     Credential: id;
+    CaFile: name;
+    EnrolRequest: credential;
     EncryptRequest: uid;
 }
 
@@ -44,7 +46,6 @@ impl fmt::Debug for DecryptResponse {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::proto::enrol::EnrolRequest;
 
     #[test]
     fn what_is_printed_of_a_message_holds_no_secret() {

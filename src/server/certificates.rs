@@ -6,13 +6,14 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use super::listeners::Listeners;
+use super::service_status::StatusReporter;
 use crate::config::Config;
+use crate::consensus::Node;
 use crate::issuer;
 use crate::tasks::{Stage, Supervisor};
 use crate::telemetry::metrics::Registry;
 use crate::transport::{Credentials, Expiry};
 use crate::types::clock::unix_time;
-use crate::types::ids::MemberId;
 
 /// New connections check the files too. Polling covers an idle server, and open connections whose
 /// certificate is revoked.
@@ -22,7 +23,8 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) fn start(
     listeners: &Listeners,
     config: &Config,
-    member: MemberId,
+    node: &Node,
+    reporter: &StatusReporter,
     registry: &Registry,
     supervisor: &Supervisor,
 ) -> Vec<Credentials> {
@@ -31,11 +33,12 @@ pub(super) fn start(
         return credentials;
     }
     issuer::start_renewal(config, &credentials, registry, supervisor);
-    issuer::start_trust_updates(config, member, &credentials, registry, supervisor);
+    let issuers = issuer::start_trust_updates(config, node, &credentials, registry, supervisor);
+    let (reporter, renewed) = (reporter.clone(), issuer::renewed_certificates(config));
     let (watched, counters) = (credentials.clone(), listeners.counters().clone());
     let stop = supervisor.stop_token(Stage::Maintenance);
     supervisor.spawn("certificates", Stage::Maintenance, async move {
-        let mut warnings = ExpiryWarnings::default();
+        let (mut warnings, mut was_expired) = (ExpiryWarnings::default(), false);
         loop {
             counters.update_client_expiry();
             for credential in &watched {
@@ -44,6 +47,12 @@ pub(super) fn start(
                     tracing::warn!("{warning}");
                 }
             }
+            let expired = expired(&watched, &renewed, unix_time());
+            if let Some(problem) = expired.as_ref().filter(|_| !was_expired) {
+                tracing::error!("{problem}");
+            }
+            was_expired = expired.is_some();
+            reporter.set_problem(expired.or_else(|| issuers.problem()));
             tokio::select! {
                 () = stop.stopped() => return,
                 () = tokio::time::sleep(POLL_INTERVAL) => {}
@@ -51,6 +60,15 @@ pub(super) fn start(
         }
     });
     credentials
+}
+
+/// The cause and remedy if one of the certificates that an issuer renews has expired. The other
+/// members then refuse this one, which otherwise looks like a lost quorum.
+fn expired(credentials: &[Credentials], renewed: &[PathBuf], now: Duration) -> Option<String> {
+    let expiries = credentials.iter().flat_map(|held| held.live().expiries.to_vec());
+    let mut expiries = expiries.filter(|one| one.not_after < now.as_secs().cast_signed());
+    let file = expiries.find(|one| renewed.contains(&one.file))?.file;
+    Some(format!("{} HAS EXPIRED, so others refuse this member: run `etcd rejoin`", file.display()))
 }
 
 /// The number of expiry warnings already logged for each certificate, by file, name and expiry

@@ -155,7 +155,7 @@ fn peer_credentials(
 /// from other members. That file is in the data directory, because the configured CRL belongs to
 /// the operator and may be read-only.
 fn certificates(config: &Config, side: &str, tls: &Tls, urls: &[Url]) -> Result<Tls, ServerError> {
-    let passed = config.member.data_dir.join("revocations").join(format!("{side}.crl"));
+    let passed = config.passed_crl_file(side);
     let tls = Tls { passed_crl_file: Some(passed), ..tls.clone() };
     if tls.auto && tls.cert_file.is_none() {
         self_signed(config, side, &tls, urls)

@@ -138,7 +138,8 @@ async fn serve(
                 let first = Some(members);
                 return proxy_mode::run(config, first, spare, &mut signals, &log, &notifier).await;
             }
-            tracing::error!(severity = "fatal", %error, "failed to start etcd");
+            let hint = service_hint(&error, &notifier);
+            tracing::error!(severity = "fatal", %error, hint, "failed to start etcd");
             stop::before_serving(&supervisor, config).await;
             return Ok(Ending::Failed);
         }
@@ -148,6 +149,24 @@ async fn serve(
     let ending = wait_for_end(&running, &supervisor, &mut signals, &reloader).await;
     stop::stop(running, &supervisor, &notifier).await;
     Ok(ending)
+}
+
+/// The usual cause of an operating system's error under systemd, and its remedy.
+fn service_hint(error: &ServerError, notifier: &Notifier) -> Option<&'static str> {
+    let text = error.to_string().to_lowercase();
+    let hints = [
+        (
+            "read-only file system",
+            "the unit lets the service write only to its own directories; for another one, give it to the \
+             user etcd, run `systemctl edit etcd`, and add [Service] ReadWriteDirectories=DIRECTORY",
+        ),
+        (
+            "cannot assign requested address",
+            "if this machine's address has changed, run `etcd rejoin`",
+        ),
+    ];
+    let found = hints.into_iter().find(|(cause, _)| text.contains(cause));
+    found.map(|(_, hint)| hint).filter(|_| notifier.is_connected())
 }
 
 /// Waits for a stop signal, the member's removal or a failure, and reloads on SIGHUP meanwhile.

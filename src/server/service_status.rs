@@ -54,26 +54,33 @@ pub(super) struct Serving {
 pub(super) struct StatusReporter {
     notifier: Arc<Notifier>,
     phase: watch::Sender<Phase>,
+    /// A problem with the certificates, which follows the status in every phase.
+    problem: watch::Sender<Option<String>>,
 }
 
 impl StatusReporter {
     /// Starts the task that reports the server's status to systemd, if it runs under systemd.
     pub(super) fn start(notifier: Arc<Notifier>, supervisor: &Supervisor) -> Self {
         let (phase, changes) = watch::channel(Phase::Working("opening the data directory"));
+        let (problem, problems) = watch::channel(None);
         if notifier.is_connected() {
             let (own, stop) = (Arc::clone(&notifier), supervisor.stop_token(Stage::Maintenance));
             supervisor.spawn("status", Stage::Maintenance, async move {
                 tokio::select! {
                     () = stop.stopped() => {}
-                    () = report_changes(&own, changes) => {}
+                    () = report_changes(&own, changes, problems) => {}
                 }
             });
         }
-        Self { notifier, phase }
+        Self { notifier, phase, problem }
     }
 
     pub(super) fn set_phase(&self, phase: Phase) {
         self.phase.send_replace(phase);
+    }
+
+    pub(super) fn set_problem(&self, problem: Option<String>) {
+        self.problem.send_replace(problem);
     }
 
     pub(super) fn start_serving(&self, serving: Serving) {
@@ -83,7 +90,10 @@ impl StatusReporter {
 
     /// Sends `READY=1` with the status line followed by `note`.
     pub(super) fn ready(&self, note: &str) {
-        self.notifier.ready(&format!("{}{note}", describe(&self.phase.borrow())));
+        self.notifier.ready(&format!(
+            "{}{note}",
+            status_line(&self.phase.borrow(), self.problem.borrow().as_deref())
+        ));
     }
 
     pub(super) fn reloading(&self) {
@@ -93,11 +103,15 @@ impl StatusReporter {
 
 /// Sends systemd the status line whenever it changes, and extends the start timeout while the
 /// server's start makes progress.
-async fn report_changes(notifier: &Notifier, mut changes: watch::Receiver<Phase>) {
+async fn report_changes(
+    notifier: &Notifier,
+    mut changes: watch::Receiver<Phase>,
+    problems: watch::Receiver<Option<String>>,
+) {
     let (mut last_status, mut cpu_time) = (String::new(), Duration::ZERO);
     loop {
         let phase = changes.borrow_and_update().clone();
-        let text = describe(&phase);
+        let text = status_line(&phase, problems.borrow().as_deref());
         if !matches!(phase, Phase::Serving(_)) {
             let now = process_cpu_time();
             if makes_progress(&phase, now.saturating_sub(cpu_time)) {
@@ -133,6 +147,10 @@ fn makes_progress(phase: &Phase, cpu_time: Duration) -> bool {
 fn process_cpu_time() -> Duration {
     let used = clock_gettime(ClockId::ProcessCPUTime);
     Duration::new(used.tv_sec.cast_unsigned(), u32::try_from(used.tv_nsec).unwrap_or_default())
+}
+
+fn status_line(phase: &Phase, problem: Option<&str>) -> String {
+    problem.map_or_else(|| describe(phase), |problem| format!("{}; {problem}", describe(phase)))
 }
 
 fn describe(phase: &Phase) -> String {
@@ -189,7 +207,14 @@ impl Serving {
             Some(_) if status.is_leader => format!("serving as leader in term {term}"),
             Some(leader) => {
                 let role = if status.is_learner { " as learner" } else { "" };
-                format!("serving{role}, led by {} in term {term}", member_name(&self.node, leader))
+                // Raft knows only the name with which a member founded the cluster.
+                let published = self
+                    .reader
+                    .members()
+                    .get(leader)
+                    .map(|member| format!("{} ({leader})", member.name));
+                let name = published.unwrap_or_else(|| member_name(&self.node, leader));
+                format!("serving{role}, led by {name} in term {term}")
             }
         };
         let count = self.node.members().len();

@@ -99,7 +99,7 @@ pub(super) async fn start(
     let backend = Arc::new(backend(config, identity, &parts, health_receiver)?);
     // Start the certificate tasks before waiting for a quorum, because the cluster's CAs may have
     // changed while this member was down.
-    let credentials = certificates::start(&bound, config, identity.member, &registry, supervisor);
+    let credentials = certificates::start(&bound, config, &node, &reporter, &registry, supervisor);
     serve_before_quorum(&mut bound, config, served_before, &backend, supervisor).await?;
     start_log::urls(identity, config);
     publish_self(config, &node, &reader, supervisor).await?;

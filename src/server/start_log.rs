@@ -95,7 +95,10 @@ fn texts(urls: &[Url]) -> Vec<String> {
 /// On a first start with certificates from `etcd cert init` on this machine, logs the commands that
 /// an operator needs next.
 pub(super) fn next_steps(config: &Config, served_before: bool) {
-    let dir = config.pki_dir.as_ref().filter(|dir| !served_before && dir.join("ca").is_dir());
+    let is_first = !served_before && config.cluster.initial_cluster_state == ClusterState::New;
+    // In the package `ca` is a link that the server may not follow.
+    let dir =
+        config.pki_dir.as_ref().filter(|dir| is_first && dir.join("ca").symlink_metadata().is_ok());
     let Some(dir) = dir else { return };
     let is_default_dir = dir.as_os_str() == "/etc/etcd/pki";
     let (admin, flag) = (dir.join("clients/admin"), format!(" --pki-dir {}", dir.display()));
@@ -112,6 +115,6 @@ pub(super) fn next_steps(config: &Config, served_before: bool) {
         "try-it" = format!("etcdctl --endpoints {endpoint}{flags} put foo bar"),
         "let-a-program-in" = format!("etcd cert issue client NAME{flag}"),
         "see-what-ends-when" = format!("etcd cert status{flag}"),
-        "this member is new; next, as root or the user of the service"
+        "this member is new; next, as root or the owner of the CAs"
     );
 }

@@ -51,6 +51,7 @@ pub use tls::credentials::{Credentials, Live};
 pub use tls::crl::{ListRefused, MAX_LIST_BYTES, RevocationList, Signed};
 pub use tls::file_expiry::Expiry;
 pub use tls::material::Material;
+pub(crate) use tls::peer_address::check as check_source_address;
 pub use tls::pinned::{Pin, pinned};
 pub use tls::probe::{
     ChainError, HandshakeFailure, ProbeResult, VerifyFailure, probe, speaks_plaintext, verify_chain,

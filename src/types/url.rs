@@ -85,6 +85,13 @@ impl Url {
         Ok(Self { scheme, authority: authority.to_owned() })
     }
 
+    /// The `https` URL of a host name or an IP address.
+    pub fn https(host: &str, port: u16) -> Self {
+        let authority =
+            if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") };
+        Self { scheme: Scheme::Https, authority }
+    }
+
     /// Parses a non-empty, comma-separated list of URLs and sorts it as etcd does.
     pub fn parse_list(text: &str) -> Result<Vec<Self>, UrlError> {
         if text.trim().is_empty() {

@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use zeroize::Zeroizing;
 
 use super::{Action, Files, Pki, Step, sibling};
-use crate::certs::store::{New, read, write_all};
-use crate::certs::{CertError, CertificateInfo};
+use crate::certs::store::{New, read, read_public, write_all};
+use crate::certs::{CertError, CertificateInfo, Secret};
 
 const WHAT: &str = "certificate, issuer and key in one file";
 
@@ -22,9 +22,10 @@ impl Pki {
     /// purpose is replaced; any other file only with `force`.
     pub fn bundle(&self, files: &Files, force: bool) -> Result<Step, CertError> {
         let path = files.bundle();
-        let certificate = read(&files.certificate)?.unwrap_or_default();
-        let key = Zeroizing::new(read(&files.key)?.unwrap_or_default());
-        let text = Zeroizing::new(format!("{certificate}{}", *key));
+        let certificate = read_public(&files.certificate)?.unwrap_or_default();
+        let key = self.layout.read_leaf_key(&files.key)?.map(|key| key.secret());
+        let text =
+            Zeroizing::new(format!("{certificate}{}", key.as_ref().map_or("", Secret::expose)));
         let existing = read(&path)?.map(Zeroizing::new);
         let action = match &existing {
             None => Action::Made,

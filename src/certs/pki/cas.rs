@@ -23,6 +23,14 @@ impl Default for Lifetimes {
     }
 }
 
+pub(super) fn root_name(key: &Key) -> String {
+    format!("etcd root CA {}", key.mark())
+}
+
+pub(super) fn issuing_name(side: Side, mark: &str) -> String {
+    format!("etcd {} CA {mark}", side.as_str())
+}
+
 impl Pki {
     /// Creates whatever is missing of the root CA, the issuing CAs and their CRLs; with `force`,
     /// replaces them all. An interrupted run is completed: a key without a certificate gets one.
@@ -34,15 +42,21 @@ impl Pki {
         let mut steps = Vec::new();
         if force {
             self.forget_issued()?;
+        } else {
+            self.check_current()?;
         }
         let what = "root certificate: what clients trust (etcdctl --cacert)";
-        let paths = (self.layout.root(), self.layout.root_key());
+        let paths = (self.cas.root(), self.cas.root_key());
         let root = self.ensure((&paths.0, &paths.1), what, force, &mut steps, |key| {
-            Ca::root(&format!("etcd root CA {}", key.mark()), validity, key)
+            Ca::root(&root_name(&key), validity, key)
         })?;
         for side in Side::ALL {
             let ca = self.ensure_issuing(side, root.as_ref(), validity, force, &mut steps)?;
             self.ensure_revocations(side, ca.as_ref(), force, &mut steps)?;
+        }
+        if self.layout.is_separated() {
+            steps.retain(|step| step.path.starts_with(self.cas.ca_dir()));
+            steps.extend(self.publish()?);
         }
         Ok(steps)
     }
@@ -51,13 +65,13 @@ impl Pki {
     fn keep_during_rotation(&self, force: bool) -> Result<Vec<Step>, CertError> {
         if force {
             return Err(CertError::Exists {
-                path: self.layout.root(),
+                path: self.cas.root(),
                 detail: "the CAs are being replaced; end that first: etcd cert rotate-ca \
                          finish, or abort"
                     .to_owned(),
             });
         }
-        let paths = [self.layout.root(), self.layout.ca(Side::Client), self.layout.ca(Side::Peer)];
+        let paths = [self.cas.root(), self.cas.ca(Side::Client), self.cas.ca(Side::Peer)];
         let what = "a CA; it is being replaced (`etcd cert rotate-ca status`)";
         Ok(paths.iter().map(|path| Step::new(path, Action::Kept, what)).collect())
     }
@@ -70,7 +84,7 @@ impl Pki {
         force: bool,
         steps: &mut Vec<Step>,
     ) -> Result<Option<Ca>, CertError> {
-        let (certificate, key) = (self.layout.ca(side), self.layout.ca_key(side));
+        let (certificate, key) = (self.cas.ca(side), self.cas.ca_key(side));
         let what = match side {
             Side::Client => {
                 "signs servers and clients; what client ports trust (--trusted-ca-file)"
@@ -79,11 +93,10 @@ impl Pki {
         };
         let made = self.ensure((&certificate, &key), what, force, steps, |key| {
             let root = root.ok_or_else(|| CertError::NoCa {
-                path: self.layout.root_key(),
+                path: self.cas.root_key(),
                 detail: "bring the root's key back for the time it takes".to_owned(),
             })?;
-            let name = format!("etcd {} CA {}", side.as_str(), key.mark());
-            root.subordinate(&name, validity, key)
+            root.subordinate(&issuing_name(side, &key.mark()), validity, key)
         })?;
         self.check_signed_by_root(&certificate)?;
         Ok(made)
@@ -120,7 +133,7 @@ impl Pki {
         let made = make(fresh)?;
         write_all(&[
             New::private(key, made.key().expose(), self.ca_owner),
-            New::public(certificate, made.certificate(), self.owner),
+            New::public(certificate, made.certificate(), self.cas_owner),
         ])?;
         steps.push(Step::new(certificate, replaced, what));
         steps.push(Step::new(key, replaced, "its key: never leaves this directory"));
@@ -132,7 +145,7 @@ impl Pki {
             let Some(text) = read(path)? else { return Ok(None) };
             Ok(CertificateInfo::from_pem(&path.display().to_string(), &text)?.into_iter().next())
         };
-        let root = self.layout.root();
+        let root = self.cas.root();
         match (first(certificate)?, first(&root)?) {
             (Some(own), Some(root)) if !own.names_issuer(&root) => Err(CertError::Exists {
                 path: certificate.to_owned(),
@@ -153,7 +166,7 @@ impl Pki {
         force: bool,
         steps: &mut Vec<Step>,
     ) -> Result<(), CertError> {
-        let path = self.layout.revocations(side);
+        let path = self.cas.revocations(side);
         let flag = match side {
             Side::Client => "--client-crl-file",
             Side::Peer => "--peer-crl-file",
@@ -166,7 +179,7 @@ impl Pki {
                 // Use the lowest CRL number: if this replaces a lost CRL, it must not override that
                 // one on the members.
                 let list = ca.revocations(&[], 1, self.now, life)?;
-                write_all(&[New::public(&path, &list, self.owner)])?;
+                write_all(&[New::public(&path, &list, self.cas_owner)])?;
                 let action = if existing { Action::Replaced } else { Action::Made };
                 steps.push(Step::new(&path, action, what));
             }
@@ -178,7 +191,7 @@ impl Pki {
 
     /// Deletes the records of issued certificates, which belong to the CAs being replaced.
     fn forget_issued(&self) -> Result<(), CertError> {
-        let dir = self.layout.issued_dir();
+        let dir = self.cas.issued_dir();
         let to_error = |source| CertError::Write { path: dir.clone(), source };
         for entry in std::fs::read_dir(&dir).map_err(to_error)?.flatten() {
             std::fs::remove_file(entry.path()).map_err(to_error)?;

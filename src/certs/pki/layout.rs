@@ -1,9 +1,14 @@
 //! The paths inside a PKI directory.
 
+use std::fs::File;
+use std::io::{ErrorKind, Read as _};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use crate::certs::CertError;
+use zeroize::Zeroizing;
+
 use crate::certs::issue::Purpose;
+use crate::certs::{CertError, Key, Owner};
 use crate::types::hex::hex;
 
 /// One of the two issuing CAs. They are separate so that a client certificate can never pass for a
@@ -56,28 +61,68 @@ pub fn sibling(path: &Path, ending: &str) -> PathBuf {
     path.with_file_name(format!("{name}.{ending}"))
 }
 
+/// The common name of the administrator's client certificate, which every member has.
+pub const ADMIN: &str = "admin";
+
 /// The file name suffix of a throwaway PKI, which must not be mistaken for a real one.
 pub const INSECURE: &str = ".insecure";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Layout {
     dir: PathBuf,
+    /// The directory with `ca/` and the originals of the CA certificates and CRLs. That is `dir`,
+    /// unless the issuer has a directory of its own.
+    issuer_dir: PathBuf,
     /// Appended to every file name in the PKI directory: empty or [`INSECURE`].
     suffix: &'static str,
 }
 
 impl Layout {
     /// The paths in the PKI directory `dir`; file names get [`INSECURE`] if the root CA's has it.
+    ///
+    /// If `DIR-issuer` exists, the CAs are kept there, unless they still are in `dir` alone. It is
+    /// found by its name, because the server can write to `dir` and so could redirect a link.
     pub fn of(dir: &Path) -> Self {
-        let plain = Self { dir: dir.to_owned(), suffix: "" };
+        let plain = Self { dir: dir.to_owned(), issuer_dir: dir.to_owned(), suffix: "" };
         let marked = plain.clone().insecure();
-        if !plain.root().exists() && marked.root().exists() { marked } else { plain }
+        let own = if !plain.root().exists() && marked.root().exists() { marked } else { plain };
+        own.separated().filter(|separate| separate.has_ca() || !own.has_ca()).unwrap_or(own)
+    }
+
+    /// This directory with its CAs in `DIR-issuer`; `None` if there is no such directory.
+    pub fn separated(&self) -> Option<Self> {
+        let mut name = self.dir.file_name()?.to_owned();
+        name.push("-issuer");
+        let issuer_dir = self.dir.with_file_name(name);
+        issuer_dir.is_dir().then(|| Self { issuer_dir, ..self.clone() })
+    }
+
+    /// The directory with the CAs, as a PKI directory of its own.
+    #[must_use]
+    pub fn of_issuer(&self) -> Self {
+        self.in_dir(&self.issuer_dir)
+    }
+
+    /// Whether the CAs are kept in a directory of the issuer's own.
+    pub fn is_separated(&self) -> bool {
+        self.issuer_dir != self.dir
+    }
+
+    /// Whether this user can see the key of an issuing CA.
+    pub fn has_ca(&self) -> bool {
+        Side::ALL.into_iter().any(|side| self.ca_key(side).is_file())
+    }
+
+    /// The directory that a certificate file belongs to; those of clients are in a subdirectory.
+    pub fn around(file: &Path) -> Self {
+        let parent = crate::files::parent(file);
+        Self::of(parent.parent().filter(|_| parent.ends_with("clients")).unwrap_or(parent))
     }
 
     /// The paths in another PKI directory that uses the same file name suffix.
     #[must_use]
     pub fn in_dir(&self, dir: &Path) -> Self {
-        Self { dir: dir.to_owned(), suffix: self.suffix }
+        Self { dir: dir.to_owned(), issuer_dir: dir.to_owned(), suffix: self.suffix }
     }
 
     #[must_use]
@@ -114,21 +159,21 @@ impl Layout {
 
     /// The private directory with the CAs' keys and records.
     pub fn ca_dir(&self) -> PathBuf {
-        self.dir.join("ca")
+        self.issuer_dir.join("ca")
     }
 
     /// The root CA's key, needed only to create issuing CAs.
     pub fn root_key(&self) -> PathBuf {
-        self.file("ca/root.key")
+        self.of_issuer().file("ca/root.key")
     }
 
     pub fn ca_key(&self, side: Side) -> PathBuf {
-        self.file(&format!("ca/{}-ca.key", side.as_str()))
+        self.of_issuer().file(&format!("ca/{}-ca.key", side.as_str()))
     }
 
     /// The directory with a copy of every issued certificate.
     pub fn issued_dir(&self) -> PathBuf {
-        self.dir.join("ca/issued")
+        self.ca_dir().join("issued")
     }
 
     /// The recorded copy of the certificate with this serial number.
@@ -139,14 +184,24 @@ impl Layout {
     /// The issuer service's own server certificate, or its client certificate for the cluster.
     pub fn issuer_pair(&self, purpose: Purpose) -> Files {
         match purpose {
-            Purpose::Client => self.files("ca/issuer/client"),
-            Purpose::Server | Purpose::Peer => self.files("ca/issuer/server"),
+            Purpose::Client => self.of_issuer().files("ca/issuer/client"),
+            Purpose::Server | Purpose::Peer => self.of_issuer().files("ca/issuer/server"),
         }
     }
 
     /// The file that names the issuer which renews this machine's certificates.
     pub fn issuer(&self) -> PathBuf {
         self.file("issuer.json")
+    }
+
+    /// The file in which the server records that this machine is a member (`--member-file`).
+    pub fn member_file(&self) -> PathBuf {
+        self.dir.join("member.json")
+    }
+
+    /// The client certificate with which root's `etcdctl` and the backup units connect.
+    pub fn admin(&self) -> Files {
+        self.pair(Purpose::Client, ADMIN)
     }
 
     pub fn clients_dir(&self) -> PathBuf {
@@ -203,6 +258,32 @@ impl Layout {
             .collect();
         stems.sort_unstable();
         stems
+    }
+}
+
+impl Layout {
+    /// Reads a private key that is to be certified or copied. Where the server must not see the CA
+    /// keys, a key in its directory must be its own: it could have linked one of those there.
+    pub fn read_leaf_key(&self, path: &Path) -> Result<Option<Key>, CertError> {
+        let is_guarded = self.is_separated() && path.starts_with(&self.dir);
+        let owner = if is_guarded { Owner::of(&self.dir)? } else { None };
+        let Some(owner) = owner else { return Key::read(path) };
+        let (what, mut text) = (path.display().to_string(), Zeroizing::new(String::new()));
+        let to_error = |source| CertError::Read { path: path.to_owned(), source };
+        let mut file = match File::open(path) {
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+            opened => opened.map_err(to_error)?,
+        };
+        if file.metadata().map_err(to_error)?.uid() != owner.uid {
+            let detail = format!(
+                "it does not belong to the owner of {}; see whether somebody put a link there, and \
+                 otherwise change its owner",
+                self.dir.display()
+            );
+            return Err(CertError::Content { what, detail });
+        }
+        file.read_to_string(&mut text).map_err(to_error)?;
+        Key::from_pem(&what, &text).map(Some)
     }
 }
 

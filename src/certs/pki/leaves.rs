@@ -3,10 +3,12 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use super::{Action, Files, Lifetimes, Pki, Side, Step};
+use super::{ADMIN, Action, Files, Lifetimes, Pki, Side, Step};
 use crate::certs::issue::{Leaf, Purpose, Validity};
-use crate::certs::store::{New, read, read_public, write_all};
-use crate::certs::{Ca, CertError, CertificateInfo, Issued, Key, Layout, Request};
+use crate::certs::store::{New, Owner, certificates_in, lock_dir, read, read_public, write_all};
+use crate::certs::{
+    Ca, CertError, CertificateInfo, Issued, Key, Layout, Request, Secret, member_mark,
+};
 
 impl Pki {
     pub fn validity(&self, life: Duration) -> Validity {
@@ -50,7 +52,7 @@ impl Pki {
         let action = if existing.is_some() { Action::Replaced } else { Action::Made };
         let replaced =
             existing.as_deref().and_then(|text| CertificateInfo::from_pem("", text).ok());
-        let key = match (existing, Key::read(&files.key)?) {
+        let key = match (existing, self.layout.read_leaf_key(&files.key)?) {
             _ if force => Key::generate()?,
             (Some(text), Some(key)) => {
                 check_pair(files, &text, &key)?;
@@ -99,11 +101,7 @@ impl Pki {
     }
 
     fn write_leaf(&self, files: &Files, issued: &Issued, tail: &str) -> Result<(), CertError> {
-        let chain = format!("{}{tail}", issued.certificate);
-        write_all(&[
-            New::private(&files.key, issued.key.expose(), self.owner),
-            New::public(&files.certificate, &chain, self.owner),
-        ])
+        files.write(&format!("{}{tail}", issued.certificate), &issued.key, self.owner)
     }
 
     /// Signs a CSR with the names and purpose of `leaf`, and returns the PEM chain. `replaced` is
@@ -138,6 +136,21 @@ impl Pki {
             let issuer = &info.issuer;
             to_error(format!("issued by {issuer:?}, which is no CA here; renew it there"))
         })?;
+        // The server can write here, and must not get a key for a certificate that it has only seen.
+        let owns = || {
+            self.layout
+                .read_leaf_key(&files.key)
+                .ok()
+                .flatten()
+                .is_some_and(|key| key.public() == info.public_key)
+        };
+        if self.layout.is_separated() && !owns() {
+            return Err(to_error(format!(
+                "its key is not in {}; delete both files, and make them anew with `etcd cert init` or \
+                 `etcd cert issue`",
+                files.key.display()
+            )));
+        }
         leaf.hosts.extend(more.iter().filter(|host| !info.is_for(host)).cloned());
         if let Some(life) = life {
             leaf.validity = self.validity(life);
@@ -150,6 +163,23 @@ impl Pki {
             Step::new(&files.key, Action::Replaced, "its key: for the owner's eyes only"),
         ];
         steps.extend(self.renew_bundle(files)?);
+        Ok(steps)
+    }
+
+    /// Adds the mark of the member `name` to those of this machine's certificates that have another
+    /// name, so that revoking the member covers them. Revoked and foreign ones stay as they are.
+    pub fn mark_as_member(&self, name: &str) -> Result<Vec<Step>, CertError> {
+        let (mark, mut steps) = ([member_mark(name)], Vec::new());
+        for purpose in [Purpose::Server, Purpose::Peer, Purpose::Client] {
+            let files = self.layout.pair(purpose, ADMIN);
+            let Some(info) = certificates_in(&files.certificate).into_iter().next() else {
+                continue;
+            };
+            let is_covered = info.name() == name || info.is_for(&mark[0]);
+            if !is_covered && self.purpose(&info)?.is_some() && !self.is_revoked(&info)? {
+                steps.extend(self.renew(&files, &mark, None)?);
+            }
+        }
         Ok(steps)
     }
 
@@ -203,7 +233,7 @@ impl Pki {
         force: bool,
     ) -> Result<Vec<Step>, CertError> {
         self.make_dir(to.dir())?;
-        let own = &self.layout;
+        let own = &self.cas;
         let mut wanted: Vec<(PathBuf, PathBuf, &str)> =
             vec![(own.root(), to.root(), "what clients trust")];
         if purpose != Purpose::Client {
@@ -219,7 +249,7 @@ impl Pki {
         Ok(steps)
     }
 
-    pub(super) fn copy(
+    fn copy(
         &self,
         from: &Path,
         to: &Path,
@@ -244,6 +274,18 @@ impl Pki {
     }
 }
 
+impl Files {
+    /// Replaces a certificate and its key. The directory is locked meanwhile, since the server, the
+    /// timer and root may all renew the same pair.
+    pub fn write(&self, chain: &str, key: &Secret, owner: Option<Owner>) -> Result<(), CertError> {
+        let _lock = lock_dir(crate::files::parent(&self.certificate))?;
+        write_all(&[
+            New::private(&self.key, key.expose(), owner),
+            New::public(&self.certificate, chain, owner),
+        ])
+    }
+}
+
 impl Purpose {
     pub const fn describe(self) -> &'static str {
         match self {
@@ -262,7 +304,7 @@ fn check_pair(files: &Files, certificate: &str, key: &Key) -> Result<(), CertErr
     Err(CertError::Exists {
         path: files.certificate.clone(),
         detail: format!(
-            "the key in {} belongs to another certificate; `etcd cert renew` makes both anew",
+            "the key in {} belongs to another certificate; delete both files and repeat the command",
             files.key.display()
         ),
     })

@@ -7,23 +7,31 @@
 
 mod bundle;
 mod cas;
+mod hierarchy;
 mod layout;
 mod leaves;
 mod records;
+mod recovery;
+mod replication;
 mod revoke;
 mod rotation;
+mod transfer;
 
 pub use cas::Lifetimes;
-pub use layout::{Files, INSECURE, Layout, Side, check_name, sibling};
+pub use layout::{ADMIN, Files, INSECURE, Layout, Side, check_name, sibling};
+pub use replication::IssuedRecord;
 pub use rotation::{Phase, Trusted};
+pub use transfer::{CaFile, separate_cas, set_cas_aside};
 
 use std::fs::{self, DirBuilder, File, Permissions};
 use std::io::ErrorKind;
-use std::os::unix::fs::{DirBuilderExt, PermissionsExt, chown};
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt, chown, fchown};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use super::store::Owner;
+use rustix::fs::OFlags;
+
+use super::store::{Owner, certificates_in};
 use super::{Ca, CertError, CertificateInfo, Purpose};
 
 /// What a command did to a file.
@@ -62,6 +70,9 @@ impl Step {
 /// A PKI directory, locked so that only one process changes it at a time.
 pub struct Pki {
     layout: Layout,
+    /// The directory with the originals of the CA certificates and CRLs, and its owner.
+    cas: Layout,
+    cas_owner: Option<Owner>,
     owner: Option<Owner>,
     ca_owner: Option<Owner>,
     now: Duration,
@@ -76,25 +87,30 @@ impl Pki {
         if let Some(owner) = owner {
             change_owner(layout.dir(), owner)?;
         }
-        // When root runs this, the service user must own the CA directory, because the service
-        // renews its own certificates.
-        make_dir(&layout.ca_dir(), 0o700, Owner::of(layout.dir())?)?;
+        // When root runs this, the CA directory still belongs to the user that the issuer runs as.
+        make_dir(&layout.ca_dir(), 0o700, Owner::of(layout.of_issuer().dir())?)?;
         make_dir(&layout.issued_dir(), 0o700, Owner::of(&layout.ca_dir())?)?;
-        Self::open(layout, now)
+        transfer::link(&layout);
+        Self::lock(layout, now)
     }
 
-    /// Locks an existing PKI directory. Fails if it has no CA directory, or if other users can
-    /// access that.
+    /// Locks an existing PKI directory. Fails if it has no CA directory, if other users can access
+    /// that, or if its CAs are no longer the ones that this machine uses.
     pub fn open(layout: Layout, now: Duration) -> Result<Self, CertError> {
+        let pki = Self::lock(layout, now)?;
+        pki.check_current()?;
+        Ok(pki)
+    }
+
+    fn lock(layout: Layout, now: Duration) -> Result<Self, CertError> {
         let ca = layout.ca_dir();
         let to_error = |source| CertError::Read { path: ca.clone(), source };
+        if fs::metadata(&ca).is_err_and(|error| error.kind() == ErrorKind::PermissionDenied) {
+            let (what, detail) = (ca.display().to_string(), "only root may use the CAs".to_owned());
+            return Err(CertError::Content { what, detail });
+        }
         if !ca.is_dir() {
-            return Err(CertError::NoCa {
-                path: ca,
-                detail: "`etcd cert init` makes a CA; where one exists on another machine, \
-                         make a request here (`etcd cert csr`) and sign it there (`etcd cert sign`)"
-                    .to_owned(),
-            });
+            return Err(no_ca(&layout, ca));
         }
         let mode = fs::metadata(&ca).map_err(to_error)?.permissions().mode();
         if mode & 0o077 != 0 {
@@ -119,7 +135,25 @@ impl Pki {
         })?;
         lock.lock().map_err(to_error)?;
         let (owner, ca_owner) = (Owner::of(layout.dir())?, Owner::of(&ca)?);
-        Ok(Self { layout, owner, ca_owner, now, _lock: lock })
+        let cas = layout.of_issuer();
+        let cas_owner = Owner::of(cas.dir())?;
+        Ok(Self { layout, cas, cas_owner, owner, ca_owner, now, _lock: lock })
+    }
+
+    /// Fails if this machine's server has moved on to a CA that the issuer's directory lacks. That
+    /// happens when the CAs are replaced on another machine.
+    fn check_current(&self) -> Result<(), CertError> {
+        if !self.layout.is_separated() || !self.layout.has_ca() {
+            return Ok(());
+        }
+        let used = certificates_in(&self.layout.ca(Side::Client));
+        let known = CertificateInfo::from_pem("", &self.ca_certificates(Side::Client)?);
+        match (used.first(), known) {
+            (Some(used), Ok(known)) if !known.contains(used) => {
+                Err(CertError::Superseded { path: self.layout.ca_dir() })
+            }
+            _ => Ok(()),
+        }
     }
 
     pub fn layout(&self) -> &Layout {
@@ -172,6 +206,19 @@ impl Pki {
     }
 }
 
+/// The error for a missing CA directory or key, with the ways to get one.
+pub fn no_ca(layout: &Layout, path: PathBuf) -> CertError {
+    let detail = if layout.ca(Side::Client).is_file() {
+        "do this on a machine that has the CA keys, or make a request here (`etcd cert csr`) and sign it \
+         there (`etcd cert sign`); a key that was moved away must come back; if every such machine is lost, \
+         `etcd cert recover ROOT-KEY` goes on from the root's key"
+    } else {
+        "`etcd cert init` makes a CA; where one exists on another machine, make a request here \
+         (`etcd cert csr`) and sign it there (`etcd cert sign`)"
+    };
+    CertError::NoCa { path, detail: detail.to_owned() }
+}
+
 /// Creates a directory and its missing parents with this mode and owner.
 pub fn make_dir(dir: &Path, mode: u32, owner: Option<Owner>) -> Result<(), CertError> {
     if dir.is_dir() {
@@ -181,9 +228,14 @@ pub fn make_dir(dir: &Path, mode: u32, owner: Option<Owner>) -> Result<(), CertE
     let missing: Vec<&Path> = dir.ancestors().take_while(|above| !above.exists()).collect();
     DirBuilder::new().recursive(true).mode(mode).create(dir).map_err(to_error)?;
     for made in missing.into_iter().filter(|made| !made.as_os_str().is_empty()) {
+        // The owner of the parent could put a link in its place meanwhile.
+        let flags = (OFlags::NOFOLLOW | OFlags::DIRECTORY).bits().cast_signed();
+        let made = File::options().read(true).custom_flags(flags).open(made).map_err(to_error)?;
         // Set the mode again, because the umask may have cleared bits.
-        fs::set_permissions(made, Permissions::from_mode(mode)).map_err(to_error)?;
-        owner.map_or(Ok(()), |owner| change_owner(made, owner))?;
+        made.set_permissions(Permissions::from_mode(mode)).map_err(to_error)?;
+        if let Some(Owner { uid, gid }) = owner {
+            fchown(&made, Some(uid), Some(gid)).map_err(to_error)?;
+        }
     }
     Ok(())
 }

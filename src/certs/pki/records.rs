@@ -6,13 +6,13 @@ use std::collections::{HashMap, HashSet};
 use std::fs;
 
 use super::Pki;
-use super::rotation::is_issued_by_any;
+use super::hierarchy::is_issued_by_any;
 use crate::certs::store::{New, read, write_all};
 use crate::certs::{CertError, CertificateInfo};
 use crate::types::hex::hex;
 
 /// The extension of the file that holds the serial number of a certificate's predecessor.
-const REPLACED: &str = "replaced";
+pub(super) const REPLACED: &str = "replaced";
 
 impl Pki {
     /// Records a newly issued certificate and, if known, the one that it replaces.
@@ -24,6 +24,16 @@ impl Pki {
         let info = CertificateInfo::from_pem("the new certificate", certificate)?;
         let Some(info) = info.first() else { return Ok(()) };
         let path = self.layout.issued(&info.serial);
+        // A predecessor without a record would escape a revocation by name.
+        if let Some(old) = replaced.filter(|old| !self.layout.issued(&old.serial).exists())
+            && self.purpose(old)?.is_some()
+        {
+            write_all(&[New::private(
+                &self.layout.issued(&old.serial),
+                &old.to_pem(),
+                self.ca_owner,
+            )])?;
+        }
         let replaced = replaced.map(|replaced| hex(&replaced.serial)).unwrap_or_default();
         write_all(&[
             New::private(&path.with_extension(REPLACED), &replaced, self.ca_owner),
@@ -51,8 +61,13 @@ impl Pki {
         Ok(found)
     }
 
-    /// Whether this CA's records of issued certificates hold exactly this certificate.
+    /// Whether the records hold this certificate, or a trusted CA has signed it: another issuer may
+    /// have been lost before it passed on its record. CAs that are being replaced need the record,
+    /// since their keys may have been stolen.
     pub fn has_signed(&self, info: &CertificateInfo) -> Result<bool, CertError> {
+        if self.is_issued_by_current_cas(info)? {
+            return Ok(true);
+        }
         let path = self.layout.issued(&info.serial);
         let Some(text) = read(&path)? else { return Ok(false) };
         let kept = CertificateInfo::from_pem(&path.display().to_string(), &text)?;
@@ -92,7 +107,9 @@ impl Pki {
     /// purpose.
     pub fn outstanding(&self) -> Result<Vec<CertificateInfo>, CertError> {
         let (hierarchies, now) = (self.hierarchies()?, self.now.as_secs().cast_signed());
-        let kind = |info: &CertificateInfo| (info.name().to_owned(), info.serves, info.connects);
+        let kind = |info: &CertificateInfo| {
+            (info.name().to_owned(), info.member_mark().cloned(), info.serves, info.connects)
+        };
         let (mut left, mut made) = (Vec::new(), HashMap::new());
         let (mut renewed, mut last) = (HashSet::<String>::new(), HashMap::new());
         let issued = self.issued()?;

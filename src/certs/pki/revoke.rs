@@ -1,30 +1,33 @@
 //! Revokes certificates and maintains the CRLs of a PKI directory.
 
+use std::collections::BTreeSet;
+use std::path::PathBuf;
 use std::time::Duration;
 
-use super::rotation::{CaHierarchy, is_issued_by_any};
+use super::hierarchy::{CaHierarchy, is_issued_by_any};
 use super::{Action, Pki, Side, Step};
 use crate::certs::store::{New, read, write_all};
 use crate::certs::{CertError, CertificateInfo, RevocationList, Revoked};
 
 impl Pki {
-    /// Whether a certificate is revoked. If its own CA has been retired, the CRLs of the remaining
-    /// CAs are searched.
+    /// Whether any CRL names the certificate. Like the servers, this compares only serial numbers.
     pub fn is_revoked(&self, info: &CertificateInfo) -> Result<bool, CertError> {
-        let all = self.hierarchies()?;
-        for hierarchy in &all {
-            if let Some(side) = hierarchy.side_of(info)? {
-                return Ok(hierarchy.revocations(side)?.names(&info.serial));
+        Ok(self.revoked_serials()?.contains(&info.serial))
+    }
+
+    pub fn has_revocations(&self) -> Result<bool, CertError> {
+        Ok(!self.revoked_serials()?.is_empty())
+    }
+
+    /// The serial numbers on all CRLs.
+    pub(super) fn revoked_serials(&self) -> Result<BTreeSet<Vec<u8>>, CertError> {
+        let mut serials = BTreeSet::new();
+        for hierarchy in self.hierarchies()? {
+            for side in Side::ALL {
+                serials.extend(hierarchy.revocations(side)?.serials());
             }
         }
-        for (hierarchy, side) in
-            all.iter().flat_map(|hierarchy| Side::ALL.map(|side| (hierarchy, side)))
-        {
-            if hierarchy.revocations(side)?.names(&info.serial) {
-                return Ok(true);
-            }
-        }
-        Ok(false)
+        Ok(serials)
     }
 
     /// Whether any certificate for this public key has been revoked.
@@ -77,6 +80,51 @@ impl Pki {
         Ok(())
     }
 
+    /// Merges a CRL that was signed elsewhere into the signing CA's, and returns whether that
+    /// changed. Members keep only the CRL with the greatest number, so that one must be complete.
+    pub fn merge_revocations(&self, side: Side, other: &RevocationList) -> Result<bool, CertError> {
+        let all = self.hierarchies()?;
+        let Some(signing) = all.first() else { return Ok(false) };
+        let mut missing = other.revoked.clone();
+        for hierarchy in &all {
+            let known = hierarchy.revocations(side)?.serials();
+            missing.retain(|one| !known.contains(&one.serial));
+        }
+        let (own, theirs) = (signing.revocations(side)?, other.serials());
+        let hides_own = other.issuer == own.issuer
+            && other.number >= own.number
+            && own.revoked.iter().any(|one| !theirs.contains(&one.serial));
+        if missing.is_empty() && !hides_own {
+            return Ok(false);
+        }
+        self.sign_list(
+            signing,
+            side,
+            &[own.revoked, missing].concat(),
+            own.number.max(other.number),
+        )?;
+        self.publish().map(|_| true)
+    }
+
+    /// Merges the CRLs that this machine's server uses, as far as a trusted CA has signed them. They
+    /// may be newer than the issuer's, and one signed without their entries would lift them.
+    pub fn merge_local_revocations(&self, more: &[PathBuf]) -> Result<(), CertError> {
+        let files = Side::ALL.map(|side| self.layout.revocations(side));
+        // Merging publishes, which overwrites these files, so read them all first.
+        let texts: Vec<String> =
+            files.iter().chain(more).filter_map(|path| read(path).ok()?).collect();
+        let lists = texts.iter().flat_map(|text| RevocationList::all_from_pem("", text.as_bytes()));
+        for list in lists.flatten() {
+            for side in Side::ALL {
+                let cas = CertificateInfo::from_pem("", &self.ca_certificates(side)?)?;
+                if cas.iter().any(|ca| list.is_signed_by(ca)) {
+                    self.merge_revocations(side, &list)?;
+                }
+            }
+        }
+        Ok(())
+    }
+
     fn add(
         &self,
         hierarchy: &CaHierarchy,
@@ -93,12 +141,21 @@ impl Pki {
         if list.revoked.len() == before {
             return Ok(false);
         }
+        self.sign_list(hierarchy, side, &list.revoked, list.number).map(|()| true)
+    }
+
+    /// Signs and stores a CRL whose number exceeds `last`.
+    pub(super) fn sign_list(
+        &self,
+        hierarchy: &CaHierarchy,
+        side: Side,
+        revoked: &[Revoked],
+        last: u64,
+    ) -> Result<(), CertError> {
         let ca = hierarchy.ca(side)?;
         let life = ca.until().saturating_sub(self.now);
-        let number = next_number(list.number, self.now);
-        let text = ca.revocations(&list.revoked, number, self.now, life)?;
-        write_all(&[New::public(&hierarchy.certificates.revocations(side), &text, self.owner)])?;
-        Ok(true)
+        let text = ca.revocations(revoked, next_number(last, self.now), self.now, life)?;
+        write_all(&[New::public(&hierarchy.certificates.revocations(side), &text, self.cas_owner)])
     }
 }
 

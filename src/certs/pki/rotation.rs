@@ -11,12 +11,13 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Layout, Pki, Side, Step};
+use super::hierarchy::{CaHierarchy, is_issued_by_any};
+use super::{Layout, Pki, Side};
 use crate::certs::issue::Validity;
 use crate::certs::store::{New, read, read_public, write_all};
-use crate::certs::{Action, Ca, CertError, CertificateInfo, Key};
+use crate::certs::{Ca, CertError, CertificateInfo, Key};
 
-const END: &str = "-----END CERTIFICATE-----\n";
+pub(super) const END: &str = "-----END CERTIFICATE-----\n";
 /// How many cross-signed former roots a server sends beside its issuing CA; webpki follows at most
 /// six intermediates.
 const MAX_FORMER_ROOTS: usize = 5;
@@ -61,16 +62,8 @@ impl Default for Trusted {
     }
 }
 
-/// One root CA with its two issuing CAs.
-#[derive(Clone, Debug)]
-pub(super) struct CaHierarchy {
-    /// The directory with this CA hierarchy's certificates and CRLs.
-    pub(super) certificates: Layout,
-    pub(super) keys: Layout,
-}
-
 impl Layout {
-    fn trusted(&self) -> PathBuf {
+    pub(super) fn trusted(&self) -> PathBuf {
         self.ca_dir().join("trust.json")
     }
 
@@ -85,19 +78,19 @@ impl Layout {
 
     /// The file with the client CA cross-signed by the previous root, followed by that root's chain
     /// of cross-signatures from earlier roots.
-    fn cross(&self) -> PathBuf {
+    pub(super) fn cross(&self) -> PathBuf {
         self.ca_dir().join(format!("client-ca-cross.crt{}", self.suffix()))
     }
 
     /// The file with the chain of roots, each cross-signed by its predecessor, newest first.
-    fn succession(&self) -> PathBuf {
+    pub(super) fn succession(&self) -> PathBuf {
         self.ca_dir().join(format!("root-succession.crt{}", self.suffix()))
     }
 }
 
 impl Pki {
     pub fn trusted(&self) -> Result<Trusted, CertError> {
-        let path = self.layout.trusted();
+        let path = self.cas.trusted();
         let Some(text) = read(&path)? else { return Ok(Trusted::default()) };
         serde_json::from_str(&text).map_err(|error| CertError::Content {
             what: path.display().to_string(),
@@ -110,16 +103,16 @@ impl Pki {
         self.keep(trusted)
     }
 
-    fn keep(&self, trusted: Trusted) -> Result<Trusted, CertError> {
+    pub(super) fn keep(&self, trusted: Trusted) -> Result<Trusted, CertError> {
         // Serialising an integer and a unit variant cannot fail.
         let text = serde_json::to_string(&trusted).unwrap_or_default();
-        write_all(&[New::private(&self.layout.trusted(), &text, self.ca_owner)])?;
+        write_all(&[New::private(&self.cas.trusted(), &text, self.ca_owner)])?;
         Ok(trusted)
     }
 
     /// The trusted CA hierarchies (two during a rotation); the first one signs new certificates.
     pub(super) fn hierarchies(&self) -> Result<Vec<CaHierarchy>, CertError> {
-        let own = &self.layout;
+        let own = &self.cas;
         let only = || CaHierarchy { certificates: own.clone(), keys: own.clone() };
         let old = || CaHierarchy { certificates: own.rotation("old"), keys: own.clone() };
         let new = || CaHierarchy { certificates: own.rotation("new"), keys: own.rotation("new") };
@@ -164,7 +157,8 @@ impl Pki {
         let Some(signing) = self.hierarchies()?.into_iter().next() else {
             return Ok(String::new());
         };
-        let usual = read_public(&signing.certificates.ca(side))?.unwrap_or_default();
+        let trusted = read_public(&signing.certificates.ca(side))?.unwrap_or_default();
+        let usual = trusted.split_inclusive(END).next().unwrap_or_default().to_owned();
         if side == Side::Peer {
             return Ok(usual);
         }
@@ -187,7 +181,7 @@ impl Pki {
         // Files left by a rotation that was interrupted at its very end would be mistaken for the
         // new CAs.
         self.clear_rotation()?;
-        let own = &self.layout;
+        let own = &self.cas;
         let (old, new) = (own.rotation("old"), own.rotation("new"));
         let old_root = self.load(&own.root(), &own.root_key())?;
         self.check_succession()?;
@@ -227,7 +221,7 @@ impl Pki {
 
     /// Whether the root's path length allows it to cross-sign another root.
     fn may_have_successors(&self) -> Result<bool, CertError> {
-        let path = self.layout.root();
+        let path = self.cas.root();
         let root = CertificateInfo::from_pem(
             &path.display().to_string(),
             &read(&path)?.unwrap_or_default(),
@@ -238,8 +232,8 @@ impl Pki {
     /// Refuses a rotation if clients may know only an older root from which no chain would lead to
     /// the new one.
     fn check_succession(&self) -> Result<(), CertError> {
-        let succession = read(&self.layout.succession())?.unwrap_or_default();
-        let replaced_before = self.layout.cross().is_file();
+        let succession = read(&self.cas.succession())?.unwrap_or_default();
+        let replaced_before = self.cas.cross().is_file();
         if !replaced_before || (1..=MAX_FORMER_ROOTS).contains(&succession.matches(END).count()) {
             return Ok(());
         }
@@ -289,7 +283,7 @@ impl Pki {
             Phase::Trusting => {
                 // An aborted CA rotation only needs the old CA certificates copied back; their
                 // private keys never moved.
-                self.restore(&self.layout.rotation("old"))?;
+                self.restore(&self.cas.rotation("old"))?;
                 self.advance(Phase::Settled)?;
             }
             Phase::Reissuing => {
@@ -304,7 +298,7 @@ impl Pki {
 
     /// Deletes the working directory of a rotation.
     fn clear_rotation(&self) -> Result<(), CertError> {
-        let path = self.layout.rotation_dir();
+        let path = self.cas.rotation_dir();
         match std::fs::remove_dir_all(&path) {
             Err(source) if source.kind() != std::io::ErrorKind::NotFound => {
                 Err(CertError::Write { path, source })
@@ -315,7 +309,7 @@ impl Pki {
 
     /// Replaces the current CAs' files with those of the new CAs.
     fn promote_new_cas(&self) -> Result<(), CertError> {
-        let (own, new) = (&self.layout, self.layout.rotation("new"));
+        let (own, new) = (&self.cas, self.cas.rotation("new"));
         let mut keys = vec![(new.root_key(), own.root_key())];
         keys.extend(Side::ALL.map(|side| (new.ca_key(side), own.ca_key(side))));
         for (from, to) in keys {
@@ -334,7 +328,7 @@ impl Pki {
 
     /// Copies a CA hierarchy's certificates and CRLs to the paths used when no CA rotation runs.
     fn restore(&self, from: &Layout) -> Result<(), CertError> {
-        let own = &self.layout;
+        let own = &self.cas;
         let mut files = vec![(from.root(), own.root())];
         for side in Side::ALL {
             files.push((from.ca(side), own.ca(side)));
@@ -343,47 +337,10 @@ impl Pki {
         let mut new = Vec::new();
         for (from, to) in files {
             if let Some(text) = read_public(&from)? {
-                new.push(New::public(&to, &text, self.owner));
+                new.push(New::public(&to, &text, self.cas_owner));
             }
         }
         write_all(&new)
-    }
-
-    /// Writes the trusted CAs and their CRLs where listeners and clients read them: in this
-    /// directory and in those prepared for other machines.
-    pub fn publish(&self) -> Result<Vec<Step>, CertError> {
-        let own = &self.layout;
-        let mut wanted = vec![(self.roots()?, own.root(), "what clients trust")];
-        for side in Side::ALL {
-            let text = self.ca_certificates(side)?;
-            wanted.push((text, own.ca(side), "what listeners trust"));
-            wanted.push((self.lists(side)?, own.revocations(side), "what was revoked"));
-        }
-        // Do not write an empty file in place of a missing CRL.
-        wanted.retain(|(text, ..)| !text.is_empty());
-        let mut steps = Vec::new();
-        for (text, path, what) in &wanted {
-            let existing = read(path)?;
-            let action = match existing {
-                Some(existing) if existing == *text => Action::Kept,
-                Some(_) => Action::Replaced,
-                None => Action::Made,
-            };
-            if action != Action::Kept {
-                write_all(&[New::public(path, text, self.owner)])?;
-            }
-            steps.push(Step::new(path, action, *what));
-        }
-        for node in std::fs::read_dir(own.nodes_dir()).into_iter().flatten().flatten() {
-            let node = own.in_dir(&node.path());
-            for (_, path, what) in &wanted {
-                let copy = node.dir().join(path.file_name().unwrap_or_default());
-                if copy.is_file() {
-                    steps.extend(self.copy(path, &copy, what, true)?);
-                }
-            }
-        }
-        Ok(steps)
     }
 
     /// Whether a certificate was issued by the hierarchy that currently signs.
@@ -402,57 +359,6 @@ fn key_in(path: &Path) -> Result<Key, CertError> {
                  with it too, so that clients that know only the old root are not shut out"
             .to_owned(),
     })
-}
-
-/// Whether a certificate names a CA of these hierarchies as its issuer.
-pub(super) fn is_issued_by_any(
-    all: &[CaHierarchy],
-    info: &CertificateInfo,
-) -> Result<bool, CertError> {
-    for hierarchy in all {
-        if hierarchy.side_of(info)?.is_some() {
-            return Ok(true);
-        }
-    }
-    Ok(false)
-}
-
-impl CaHierarchy {
-    /// Loads this hierarchy's client CA or peer CA, with its key.
-    pub(super) fn ca(&self, side: Side) -> Result<Ca, CertError> {
-        let (certificate, key) = (self.certificates.ca(side), self.keys.ca_key(side));
-        let absent = |path: &Path| CertError::NoCa {
-            path: path.to_owned(),
-            detail: "`etcd cert init` completes what is missing; a key that was moved away must \
-                     come back"
-                .to_owned(),
-        };
-        let text = read(&certificate)?.ok_or_else(|| absent(&certificate))?;
-        let key = Key::read(&key)?.ok_or_else(|| absent(&key))?;
-        Ca::load(&certificate.display().to_string(), &text, key)
-    }
-
-    /// Whether the certificate names the client CA or the peer CA as its issuer; `None` if neither.
-    pub(super) fn side_of(&self, info: &CertificateInfo) -> Result<Option<Side>, CertError> {
-        Ok(self.issuer_of(info)?.map(|(side, _)| side))
-    }
-
-    /// The issuing CA that the certificate names as its issuer, and its side (client or peer).
-    pub(super) fn issuer_of(
-        &self,
-        info: &CertificateInfo,
-    ) -> Result<Option<(Side, CertificateInfo)>, CertError> {
-        for side in Side::ALL {
-            let path = self.certificates.ca(side);
-            let Some(text) = read(&path)? else { continue };
-            let first =
-                CertificateInfo::from_pem(&path.display().to_string(), &text)?.into_iter().next();
-            if let Some(ca) = first.filter(|ca| info.names_issuer(ca)) {
-                return Ok(Some((side, ca)));
-            }
-        }
-        Ok(None)
-    }
 }
 
 #[cfg(test)]

@@ -32,6 +32,11 @@ pub(super) const CACERT: Flag<String> =
         .placeholder("FILE");
 pub(super) const TIMEOUT: Flag<String> =
     Flag::new("timeout", "Timeout for connecting, and again for the handshake.").placeholder("5s");
+pub(super) const ADDRESS: Flag<String> =
+    Flag::new("address", "The address or host name at which other machines reach this one.")
+        .placeholder("HOST");
+pub(super) const NOW: Flag<bool> =
+    Flag::new("now", "Also enable and start etcd.service, and wait until the member votes.");
 pub(super) const ENDPOINTS: Flag<Vec<String>> =
     Flag::new("endpoints", "Client URLs of the cluster.")
         .default("https://127.0.0.1:2379")
@@ -52,15 +57,25 @@ pub(super) fn perform(
     parsed: &mut Parsed,
     env: &Environment,
 ) -> Result<(), Failure> {
+    perform_as("etcd cert", run, parsed, env)
+}
+
+/// Like [`perform`], with another prefix for errors.
+pub(super) fn perform_as(
+    program: &str,
+    run: fn(&Args, &Context) -> Result<Report, CommandError>,
+    parsed: &mut Parsed,
+    env: &Environment,
+) -> Result<(), Failure> {
     let args = Args::from(std::mem::take(parsed));
     let output = match Output::of(args.get(&OUTPUT)) {
         Ok(output) => output,
-        Err(message) => return print(&CommandError::Usage(message).finish(Output::Text)),
+        Err(message) => return print(&CommandError::Usage(message).finish(program, Output::Text)),
     };
     let context = Context { now: unix_time(), env: env.clone().into_iter().collect() };
     print(&match run(&args, &context) {
         Ok(report) => report.finish(output),
-        Err(error) => error.finish(output),
+        Err(error) => error.finish(program, output),
     })
 }
 
@@ -100,8 +115,8 @@ pub(super) fn parse(command: &Command, words: &[OsString]) -> Result<Parsed, Str
             }
             Err(error) if command.takes_server_flags => parsed.arguments.push(error.word),
             Err(error) => {
-                let (word, name) = (error.word.to_string_lossy(), command.name());
-                return Err(format!("unknown flag {word}; `etcd cert {name} --help` has all"));
+                let (word, path) = (error.word.to_string_lossy(), command.path);
+                return Err(format!("unknown flag {word}; `etcd {path} --help` has all"));
             }
         }
     }
@@ -147,6 +162,10 @@ impl From<Parsed> for Args {
 impl Args {
     pub(super) fn get(&self, flag: &Flag<String>) -> Option<&str> {
         self.values.non_empty(flag)
+    }
+
+    pub(super) fn is_given(&self, flag: &Spec) -> bool {
+        self.values.is_given(flag)
     }
 
     pub(super) fn on(&self, flag: &Flag<bool>) -> bool {

@@ -5,12 +5,14 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use super::command::{Args, PKI_DIR};
+use super::command::{ADDRESS, Args, PKI_DIR};
 use super::report::CommandError;
+use super::server_config::is_foreign;
 use crate::args::Flag;
 use crate::certs::{
     CertError, CertificateInfo, Layout, Lifetimes, Owner, Purpose, make_dir as make_cert_dir, read,
 };
+use crate::cli::user_certificate;
 use crate::types::hash::sha256;
 use crate::types::url::Url;
 
@@ -27,6 +29,10 @@ impl Context {
     pub(super) fn seconds(&self) -> i64 {
         self.now.as_secs().cast_signed()
     }
+
+    pub(super) fn variable(&self, name: &str) -> Option<&str> {
+        self.env.iter().find(|(known, _)| known == name).map(|(_, value)| value.as_str())
+    }
 }
 
 /// The directory that `--pki-dir` names, or the default.
@@ -35,12 +41,44 @@ pub(super) fn layout(args: &Args) -> Result<Layout, CommandError> {
     Ok(Layout::of(&absolute(dir)?))
 }
 
+/// The directory in the user's home, if no other is named and this user may not write to the
+/// default one.
+pub(super) fn home_layout(args: &Args, context: &Context) -> Option<Layout> {
+    let is_own = rustix::process::geteuid().is_root()
+        || rustix::fs::access(DEFAULT_PKI_DIR, rustix::fs::Access::WRITE_OK).is_ok();
+    let home = user_certificate::layout(|name| context.variable(name));
+    home.filter(|_| !is_own && args.get(&PKI_DIR).is_none())
+}
+
+/// Like [`layout`], but the directory in the user's home if that is where it has joined.
+pub(super) fn own_layout(args: &Args, context: &Context) -> Result<Layout, CommandError> {
+    let home = home_layout(args, context).filter(|home| home.root().exists());
+    home.map_or_else(|| layout(args), Ok)
+}
+
+/// The value of `--address`, validated.
+pub(super) fn address(args: &Args) -> Result<Option<&str>, CommandError> {
+    let Some(host) = args.get(&ADDRESS) else { return Ok(None) };
+    let is_name =
+        host.chars().all(|letter| letter.is_ascii_alphanumeric() || "-.".contains(letter));
+    let problem = match host.parse::<IpAddr>() {
+        Ok(address) if address.is_unspecified() => "is no address that others can reach",
+        Ok(_) if is_foreign(&Url::https(host, 0)) => {
+            "is no address of this machine; `ip address` lists them"
+        }
+        Err(_) if !is_name => {
+            "is neither a host name nor an address; write it without scheme and port"
+        }
+        _ => return Ok(Some(host)),
+    };
+    Err(CommandError::Usage(format!("--address: {host:?} {problem}")))
+}
+
 /// The service's certificate directory: `--pki-dir`, else `ETCD_PKI_DIR`, else the default. An
 /// empty variable also yields the default: it only stops the server from finding certificates by
 /// itself, and they may still be named one by one.
 pub(super) fn service_layout(args: &Args, context: &Context) -> Result<Layout, CommandError> {
-    let variable = context.env.iter().find(|(name, _)| name == "ETCD_PKI_DIR");
-    let dir = args.get(&PKI_DIR).or(variable.map(|(_, dir)| dir.as_str()));
+    let dir = args.get(&PKI_DIR).or(context.variable("ETCD_PKI_DIR"));
     let dir = dir.filter(|dir| !dir.is_empty()).unwrap_or(DEFAULT_PKI_DIR);
     Ok(Layout::of(&absolute(dir)?))
 }
@@ -76,8 +114,8 @@ pub(super) fn dir_flag(layout: &Layout) -> String {
 pub(super) fn root_key_advice(layout: &Layout) -> Option<String> {
     let key = layout.root_key();
     let text = format!(
-        "move {} to a safe location off this machine; only a replacement of the CAs needs it, and wants it \
-         back there: etcd cert rotate-ca start{}",
+        "move {} to a safe location off this machine; only `etcd cert recover` needs it, and a replacement \
+         of the CAs, which wants it back there: etcd cert rotate-ca start{}",
         key.display(),
         dir_flag(layout)
     );

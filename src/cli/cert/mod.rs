@@ -5,8 +5,10 @@ mod command;
 pub(in crate::cli) mod commands;
 mod context;
 mod handshake;
+mod machine;
 mod report;
 mod server_config;
+mod systemctl;
 
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -14,7 +16,9 @@ use std::process::ExitCode;
 use command::{help, parse, print};
 use report::{CommandError, Output, USAGE_EXIT_CODE};
 
+use super::command::Command;
 use super::command::dispatch::finish;
+use super::command::failure::Failure;
 use crate::args::HELP;
 use crate::config::Exit;
 
@@ -23,8 +27,9 @@ pub fn run(args: &[OsString], env: impl IntoIterator<Item = (String, String)>) -
     let words: Vec<String> = args.iter().map(|word| word.to_string_lossy().into_owned()).collect();
     let show_help = |stdout: String| print(&Exit { code: 0, stdout, stderr: String::new() });
     // Usage errors honour `--output=json` even though the command line could not be parsed.
-    let usage_error =
-        |message: String| print(&CommandError::Usage(message).finish(Output::requested(&words)));
+    let usage_error = |message: String| {
+        print(&CommandError::Usage(message).finish("etcd cert", Output::requested(&words)))
+    };
     finish(match words.split_first() {
         None => print(&Exit {
             code: USAGE_EXIT_CODE,
@@ -39,17 +44,34 @@ pub fn run(args: &[OsString], env: impl IntoIterator<Item = (String, String)>) -
             None => usage_error(unknown(name)),
         },
         Some((name, _)) => match commands::find(name) {
-            Some(command) => match (parse(command, args.get(1..).unwrap_or_default()), command.run)
-            {
-                (Ok(mut parsed), Some(run)) if !parsed.values.get(&HELP) => {
-                    run(command, &mut parsed, &env.into_iter().collect())
-                }
-                (Ok(_), _) => show_help(help(command)),
-                (Err(message), _) => usage_error(message),
-            },
+            Some(command) => execute("etcd cert", command, args.get(1..).unwrap_or_default(), env),
             None => usage_error(unknown(name)),
         },
     })
+}
+
+/// Runs `etcd rejoin`, which shares the flags and most steps of `etcd cert join`.
+pub fn rejoin(args: &[OsString], env: impl IntoIterator<Item = (String, String)>) -> ExitCode {
+    finish(execute("etcd rejoin", &commands::rejoin::COMMAND, args, env))
+}
+
+fn execute(
+    program: &str,
+    command: &Command,
+    args: &[OsString],
+    env: impl IntoIterator<Item = (String, String)>,
+) -> Result<(), Failure> {
+    match (parse(command, args), command.run) {
+        (Ok(mut parsed), Some(run)) if !parsed.values.get(&HELP) => {
+            run(command, &mut parsed, &env.into_iter().collect())
+        }
+        (Ok(_), _) => print(&Exit { code: 0, stdout: help(command), stderr: String::new() }),
+        (Err(message), _) => {
+            let words: Vec<_> =
+                args.iter().map(|word| word.to_string_lossy().into_owned()).collect();
+            print(&CommandError::Usage(message).finish(program, Output::requested(&words)))
+        }
+    }
 }
 
 /// Fuzzing entry point for the parser of `init --set` files.

@@ -158,8 +158,20 @@ impl From<crate::certs::CertError> for CommandError {
     }
 }
 
+impl From<crate::issuer::IssuerError> for CommandError {
+    fn from(error: crate::issuer::IssuerError) -> Self {
+        Self::Failed(error.to_string())
+    }
+}
+
+impl From<crate::bootstrap::RejoinError> for CommandError {
+    fn from(error: crate::bootstrap::RejoinError) -> Self {
+        Self::Failed(error.to_string())
+    }
+}
+
 impl CommandError {
-    pub(super) fn finish(self, output: Output) -> Exit {
+    pub(super) fn finish(self, program: &str, output: Output) -> Exit {
         let (code, message) = match self {
             Self::Ended(exit) if output == Output::Text || exit.code == 0 => return exit,
             Self::Ended(exit) => (exit.code, config_errors(&exit.stderr)),
@@ -170,7 +182,7 @@ impl CommandError {
             Output::Text => String::new(),
             Output::Json => format!("{:#}\n", json!({ "error": message })),
         };
-        Exit { code, stdout, stderr: format!("etcd cert: {message}\n") }
+        Exit { code, stdout, stderr: format!("{program}: {message}\n") }
     }
 }
 

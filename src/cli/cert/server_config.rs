@@ -1,96 +1,290 @@
-//! The server configuration file that `etcd cert init` and `etcd cert join` write.
+//! The server's settings that `etcd cert init`, `etcd cert join` and `etcd rejoin` decide, and how
+//! they enter its configuration file without disturbing what the operator has written there.
 
 use std::fmt::Write as _;
+use std::net::{IpAddr, UdpSocket};
 use std::path::{Path, PathBuf};
 
 use super::context;
 use super::report::CommandError;
-use crate::certs::{Action, Layout, New, Owner, Purpose, Step, read, write_all};
+use crate::certs::{Layout, Purpose, Side, read};
 use crate::config::yaml::{self, Content};
+use crate::config::{ClusterState, Config};
+use crate::types::url::{Scheme, Url};
 
-/// The start of the first line of a configuration file that `etcd cert` has generated.
+/// The start of the first line of a configuration file that `etcd cert` has written to.
 const MARK: &str = "# Written by `etcd cert ";
 
-/// The contents of the generated server configuration file, except the certificate paths.
-pub(super) struct Settings {
-    pub(super) command: &'static str,
-    pub(super) name: String,
-    pub(super) data_dir: PathBuf,
-    /// Listen and advertise URLs for clients, then listen and advertise URLs for peers.
-    pub(super) urls: [Vec<String>; 4],
-    /// The value of `initial-cluster`: `name=url,…`.
-    pub(super) initial_cluster: String,
-    /// Whether `initial-cluster-state` is `existing`.
-    pub(super) existing: bool,
+pub(super) const NAME: &str = "name";
+pub(super) const DATA_DIR: &str = "data-dir";
+pub(super) const INITIAL_CLUSTER: &str = "initial-cluster";
+pub(super) const INITIAL_STATE: &str = "initial-cluster-state";
+
+/// Values by the names of their flags.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Settings(pub(super) Vec<(&'static str, String)>);
+
+/// The flags and values of the listen and advertise URLs for clients or for peers.
+fn urls_of(config: &Config, side: Side) -> [(&'static str, &[Url]); 2] {
+    let member = &config.member;
+    match side {
+        Side::Client => [
+            ("listen-client-urls", &member.listen_client_urls),
+            ("advertise-client-urls", &member.advertise_client_urls),
+        ],
+        Side::Peer => [
+            ("listen-peer-urls", &member.listen_peer_urls),
+            ("initial-advertise-peer-urls", &member.initial_advertise_peer_urls),
+        ],
+    }
+}
+
+pub(super) fn secure(url: &Url) -> Url {
+    let scheme = if url.scheme.is_unix() { Scheme::Unixs } else { Scheme::Https };
+    Url { scheme, authority: url.authority.clone() }
+}
+
+fn join(urls: &[Url]) -> String {
+    urls.iter().map(ToString::to_string).collect::<Vec<_>>().join(",")
+}
+
+fn address(url: &Url) -> Option<IpAddr> {
+    url.host().parse().ok().filter(|_| !url.scheme.is_unix())
+}
+
+/// Whether the URL names an IP address that this machine does not have.
+pub(super) fn is_foreign(url: &Url) -> bool {
+    address(url).is_some_and(|address| UdpSocket::bind((address, 0)).is_err())
+}
+
+/// The value of `--initial-cluster`, with TLS.
+pub(super) fn initial_cluster(config: &Config) -> String {
+    if config.cluster.initial_members.is_empty() {
+        return config.cluster.initial_cluster.clone();
+    }
+    let members = config.cluster.initial_members.iter();
+    let members = members
+        .flat_map(|(name, urls)| urls.iter().map(move |url| format!("{name}={}", secure(url))));
+    members.collect::<Vec<_>>().join(",")
 }
 
 impl Settings {
-    pub(super) fn to_text(&self, layout: &Layout) -> String {
-        let mut out = format!("{MARK}{}`. Start it with: etcd --config-file FILE\n", self.command);
-        let state = if self.existing { "existing" } else { "new" };
-        let [listen, advertise, listen_peers, advertise_peers] = &self.urls;
-        for (key, value) in [
-            ("name", self.name.clone()),
-            ("data-dir", self.data_dir.display().to_string()),
-            ("listen-client-urls", listen.join(",")),
-            ("advertise-client-urls", advertise.join(",")),
-            ("listen-peer-urls", listen_peers.join(",")),
-            ("initial-advertise-peer-urls", advertise_peers.join(",")),
-            ("initial-cluster", self.initial_cluster.clone()),
-            ("initial-cluster-state", state.to_owned()),
-        ] {
-            // Writing to a string cannot fail, here and below.
-            let _ = writeln!(out, "{key}: {}", quoted(&value));
+    /// The values in `config`.
+    pub(super) fn of(config: &Config) -> Self {
+        let member = &config.member;
+        let mut values =
+            vec![(NAME, member.name.clone()), (DATA_DIR, member.data_dir.display().to_string())];
+        for (key, urls) in Side::ALL.into_iter().flat_map(|side| urls_of(config, side)) {
+            values.push((key, join(urls)));
         }
-        out.push_str("require-tls: true\n");
+        let existing = config.cluster.initial_cluster_state == ClusterState::Existing;
+        values.push((INITIAL_CLUSTER, config.cluster.initial_cluster.clone()));
+        values.push((INITIAL_STATE, if existing { "existing" } else { "new" }.to_owned()));
+        Self(values)
+    }
+
+    /// The same values with TLS in every URL.
+    pub(super) fn secured(mut self) -> Self {
+        for (_, value) in self.0.iter_mut().filter(|(key, _)| ![NAME, DATA_DIR].contains(key)) {
+            *value = value.replace("http://", "https://").replace("unix://", "unixs://");
+        }
+        self
+    }
+
+    /// Whether every URL that the member advertises uses TLS.
+    pub(super) fn is_secure(&self) -> bool {
+        let mut advertised = self.0.iter().filter(|(key, _)| key.contains("advertise"));
+        advertised.all(|(_, urls)| {
+            Url::parse_list(urls).is_ok_and(|urls| urls.iter().all(|url| url.scheme.is_tls()))
+        })
+    }
+
+    pub(super) fn get(&self, key: &str) -> Option<&str> {
+        self.0.iter().find(|(known, _)| *known == key).map(|(_, value)| value.as_str())
+    }
+
+    pub(super) fn set(&mut self, key: &'static str, value: impl Into<String>) {
+        match self.0.iter_mut().find(|(known, _)| *known == key) {
+            Some(entry) => entry.1 = value.into(),
+            None => self.0.push((key, value.into())),
+        }
+    }
+
+    pub(super) fn flags(&self) -> impl Iterator<Item = String> {
+        self.0.iter().map(|(key, value)| format!("--{key}={value}"))
+    }
+
+    /// Advertises `urls`, and listens there. Further listen URLs of the operator stay.
+    pub(super) fn advertise(&mut self, config: &Config, side: Side, urls: &[Url]) {
+        let [(listen_key, listen), (key, advertised)] = urls_of(config, side);
+        self.set(key, join(urls));
+        let is_any = |url: &Url| address(url).is_some_and(|address| address.is_unspecified());
+        let covers = |any: &Url| is_any(any) && urls.iter().all(|url| url.port() == any.port());
+        if advertised == urls || listen.iter().any(covers) {
+            return;
+        }
+        let mut all: Vec<Url> = urls.iter().flat_map(|url| listening(url, side)).collect();
+        let is_covered = all.iter().any(is_any);
+        let is_further = |url: &&Url| {
+            let is_local =
+                url.is_local() && advertised.iter().chain(urls).any(|one| one.port() == url.port());
+            let is_old = is_local || is_any(url) || advertised.contains(url) || is_foreign(url);
+            url.scheme.is_unix() || !(is_old || is_covered)
+        };
+        all.extend(listen.iter().filter(is_further).cloned());
+        all.sort_by_key(ToString::to_string);
+        all.dedup();
+        self.set(listen_key, join(&all));
+    }
+
+    /// Puts `host` wherever the member has its present host, or `localhost`.
+    pub(super) fn move_to(&mut self, config: &Config, host: &str) {
+        let member = &config.member;
+        let old = member.initial_advertise_peer_urls.first().map_or("localhost", Url::host);
+        let moved = |urls: &[Url], hosts: &[&str]| -> Vec<Url> {
+            let moved = |url: &Url| match url.port().filter(|_| hosts.contains(&url.host())) {
+                Some(port) => Url { scheme: url.scheme, ..Url::https(host, port) },
+                None => url.clone(),
+            };
+            urls.iter().map(moved).collect()
+        };
+        for side in Side::ALL {
+            let [_, (_, advertised)] = urls_of(config, side);
+            let urls: Vec<Url> =
+                moved(advertised, &[old, "localhost"]).iter().map(secure).collect();
+            self.advertise(config, side, &urls);
+        }
+        for (key, urls) in [
+            ("listen-metrics-urls", &member.listen_metrics_urls),
+            ("listen-client-http-urls", &member.listen_client_http_urls),
+        ] {
+            if urls.iter().any(is_foreign) {
+                self.set(key, join(&moved(urls, &[old])));
+            }
+        }
+    }
+
+    /// Lists the member with its present name and peer URLs in `initial-cluster`, in place of its
+    /// entry in `config`.
+    pub(super) fn list_self(&mut self, config: &Config) {
+        let name = self.get(NAME).unwrap_or_default();
+        let [_, (key, _)] = urls_of(config, Side::Peer);
+        let own = self.get(key).unwrap_or_default().split(',').map(|url| format!("{name}={url}"));
+        let members = &config.cluster.initial_members;
+        let is_other =
+            |other: &str| members.len() > 1 && other != name && other != config.member.name;
+        let others = members.iter().filter(|(other, _)| is_other(other));
+        let others =
+            others.flat_map(|(name, urls)| urls.iter().map(move |url| format!("{name}={url}")));
+        self.set(INITIAL_CLUSTER, others.chain(own).collect::<Vec<_>>().join(","));
+    }
+
+    /// The configuration file `text` with these settings. Of the keys that it has, only `changed`
+    /// ones are rewritten; comments and all other keys stay. `tls` says whether a side is to get the
+    /// certificates of `layout`, given whether the file has a section for it.
+    pub(super) fn merge(
+        &self,
+        text: &str,
+        changed: &[&str],
+        (layout, tls): (&Layout, impl Fn(Side, bool) -> bool),
+        command: &str,
+    ) -> String {
+        let mut file = File::of(text);
+        if !text.starts_with(MARK) {
+            file.lines.insert(
+                0,
+                format!("{MARK}{command}`, which keeps other settings that are added here."),
+            );
+        }
+        for (key, value) in &self.0 {
+            if changed.contains(key) || file.find(key).is_none() {
+                file.set(key, &format!("{key}: {}", quoted(value)));
+            }
+        }
+        let path = |path: &Path| quoted(&path.display().to_string());
+        if file.find("member-file").is_none() {
+            file.set("member-file", &format!("member-file: {}", path(&layout.member_file())));
+        }
+        if text.is_empty() && !self.0.iter().any(|(_, value)| value.contains("http://")) {
+            file.set("require-tls", "require-tls: true");
+        }
         for (section, crl, purpose) in [
             ("client-transport-security", "ClientTLSInfo", Purpose::Server),
             ("peer-transport-security", "PeerTLSInfo", Purpose::Peer),
         ] {
             let (pair, side) = (layout.pair(purpose, ""), purpose.side());
-            let path = |path: &Path| quoted(&path.display().to_string());
-            let _ = writeln!(
-                out,
-                "{section}:\n  cert-file: {}\n  key-file: {}\n  client-cert-auth: true\n  \
-                 trusted-ca-file: {}\n{crl}:\n  CRLFile: {}",
-                path(&pair.certificate),
-                path(&pair.key),
-                path(&layout.ca(side)),
-                path(&layout.revocations(side)),
-            );
+            if text.contains(&pair.certificate.display().to_string())
+                || !tls(side, file.find(section).is_some())
+            {
+                continue;
+            }
+            let mut block = format!("{section}:\n  cert-file: {}\n", path(&pair.certificate));
+            // Writing to a string cannot fail.
+            let _ = write!(block, "  key-file: {}\n  client-cert-auth: true\n", path(&pair.key));
+            file.set(section, &format!("{block}  trusted-ca-file: {}", path(&layout.ca(side))));
+            file.set(crl, &format!("{crl}:\n  CRLFile: {}", path(&layout.revocations(side))));
         }
-        out
-    }
-
-    /// Writes the server configuration file. Unless `force` is set, an earlier generated file is
-    /// kept and any other file is an error.
-    pub(super) fn write(
-        &self,
-        path: &Path,
-        layout: &Layout,
-        force: bool,
-    ) -> Result<Step, CommandError> {
-        check(path, force)?;
-        let what = "the server's configuration".to_owned();
-        let existing = read(path)?;
-        if existing.is_some() && !force {
-            return Ok(Step { path: path.to_owned(), action: Action::Kept, what });
-        }
-        let dir = path.parent().unwrap_or(Path::new("/"));
-        std::fs::create_dir_all(dir).map_err(|error| {
-            CommandError::Failed(format!("cannot make {}: {error}", dir.display()))
-        })?;
-        write_all(&[New::public(path, &self.to_text(layout), Owner::of(dir)?)])?;
-        let action = if existing.is_some() { Action::Replaced } else { Action::Made };
-        Ok(Step { path: path.to_owned(), action, what })
+        file.lines.join("\n") + "\n"
     }
 }
 
-/// Fails if the path holds a file that `etcd cert` did not generate, unless `force` is set.
+/// The lines of a YAML file whose top level is a block mapping.
+struct File {
+    lines: Vec<String>,
+}
+
+impl File {
+    fn of(text: &str) -> Self {
+        Self { lines: text.trim_start_matches('\u{feff}').lines().map(str::to_owned).collect() }
+    }
+
+    /// The lines of a top-level key and its value. Of repeated keys the last one counts.
+    fn find(&self, key: &str) -> Option<std::ops::Range<usize>> {
+        let names = |line: &String| {
+            line.split_once(':')
+                .is_some_and(|(name, _)| name.trim_end().trim_matches(['"', '\'']) == key)
+        };
+        let start = self.lines.iter().rposition(names)?;
+        let mut end = start + 1;
+        for (at, line) in self.lines.iter().enumerate().skip(end) {
+            match line.trim_start() {
+                rest if rest.is_empty() || rest.starts_with('#') => {}
+                _ if line.starts_with([' ', '\t']) || line.starts_with("- ") => end = at + 1,
+                _ => break,
+            }
+        }
+        Some(start..end)
+    }
+
+    fn set(&mut self, key: &str, block: &str) {
+        let range = self.find(key).unwrap_or(self.lines.len()..self.lines.len());
+        self.lines.splice(range, block.lines().map(str::to_owned));
+    }
+}
+
+/// The listen URLs for an advertised URL: its IP address, or all addresses if it has a host name.
+/// Clients also get the loopback address, for tools on this machine.
+fn listening(url: &Url, side: Side) -> Vec<Url> {
+    let port = url.port().unwrap_or_default();
+    match address(url) {
+        Some(address)
+            if side == Side::Client && !address.is_loopback() && !address.is_unspecified() =>
+        {
+            vec![url.clone(), Url::https("127.0.0.1", port)]
+        }
+        None if url.host() != "localhost" && !url.scheme.is_unix() => {
+            vec![Url::https("0.0.0.0", port)]
+        }
+        _ => vec![url.clone()],
+    }
+}
+
+/// Fails if the path holds a file that `etcd cert` has not written to, unless `force` is set.
 pub(super) fn check(path: &Path, force: bool) -> Result<(), CommandError> {
     match read(path)? {
         Some(text) if !force && !text.starts_with(MARK) => Err(CommandError::Failed(format!(
-            "{} is there already; --force replaces it, --config-out names another",
+            "{} is there already; --force sets name, addresses and certificates in it and keeps the rest, \
+             --config-out names another",
             path.display()
         ))),
         _ => Ok(()),
@@ -123,4 +317,51 @@ pub(super) fn client_urls(layout: &Layout) -> String {
 /// A single-quoted YAML scalar, in which only the quote itself needs escaping.
 fn quoted(text: &str) -> String {
     format!("'{}'", text.replace('\'', "''"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn config(flags: &str) -> Config {
+        let flags: Vec<_> = flags.split_whitespace().map(Into::into).collect();
+        crate::config::load(&flags, []).unwrap().config
+    }
+
+    #[test]
+    fn merging_changes_only_the_named_keys() {
+        let layout = Layout::of(Path::new("/nowhere/pki"));
+        let mut settings = Settings::of(&config("--name=a")).secured();
+        let first = settings.merge("", &[], (&layout, |_, _| true), "join");
+        let own = "# mine\nlog-level: debug\n";
+        let listed =
+            "listen-peer-urls:\n- https://localhost:2380\n\n  # why\n- https://127.0.0.2:2380\n";
+        let edited = first
+            .replace("listen-peer-urls: 'https://localhost:2380'\n", &format!("{listed}{own}"));
+        assert_eq!(settings.merge(&edited, &[], (&layout, |_, _| true), "join"), edited);
+        settings.set("listen-peer-urls", "https://10.0.0.6:2380");
+        let merged = settings.merge(&edited, &["listen-peer-urls"], (&layout, |_, _| true), "join");
+        assert_eq!(merged, edited.replace(listed, "listen-peer-urls: 'https://10.0.0.6:2380'\n"));
+    }
+
+    #[test]
+    fn a_move_keeps_wildcards_names_and_ports() {
+        let before = config(
+            "--name=a --listen-client-urls=http://0.0.0.0:1 --advertise-client-urls=http://192.0.2.1:1,http://vip:1 \
+             --listen-peer-urls=http://192.0.2.1:2 --initial-advertise-peer-urls=http://192.0.2.1:2 \
+             --listen-metrics-urls=http://192.0.2.1:3 --initial-cluster=a=http://192.0.2.1:2,b=http://b:2",
+        );
+        let mut settings = Settings::of(&before).secured();
+        settings.move_to(&before, "192.0.2.9");
+        settings.list_self(&before);
+        for (key, value) in [
+            ("listen-client-urls", "https://0.0.0.0:1"),
+            ("advertise-client-urls", "https://192.0.2.9:1,https://vip:1"),
+            ("listen-peer-urls", "https://192.0.2.9:2"),
+            ("listen-metrics-urls", "http://192.0.2.9:3"),
+            (INITIAL_CLUSTER, "b=http://b:2,a=https://192.0.2.9:2"),
+        ] {
+            assert_eq!(settings.get(key), Some(value), "{key}");
+        }
+    }
 }

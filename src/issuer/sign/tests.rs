@@ -15,7 +15,10 @@ impl Fixture {
         let layout = Layout::of(dir.path());
         let pki = Pki::create(layout.clone(), None, unix_time()).unwrap();
         pki.ensure_cas(Lifetimes::default().ca, false).unwrap();
-        Self { _dir: dir, signer: CsrSigner { layout, life: Duration::from_secs(3600) } }
+        Self {
+            _dir: dir,
+            signer: CsrSigner { layout, life: Duration::from_secs(3600), advertise: Vec::new() },
+        }
     }
 
     /// A server certificate and key issued by this CA.
@@ -53,6 +56,7 @@ impl Fixture {
             keys: Vec::new(),
             member: None,
             revoked: false,
+            can_issue: false,
         };
         self.signer.tokens().write(&self.signer.open().unwrap(), &record).unwrap();
         Credential { id: record.id, secret: b"secret".to_vec().into() }
@@ -167,7 +171,7 @@ fn a_token_with_sans_overrides_the_requested_names() {
     let requested = ["db1", "10.0.0.5"];
     let (server, peer) = (request(Purpose::Server, &requested), request(Purpose::Peer, &requested));
     let request =
-        EnrolRequest { credential: Some(credential), server, peer, client: String::new() };
+        EnrolRequest { credential: Some(credential), server, peer, ..EnrolRequest::default() };
     let response = fixture.signer.enrol(&request, "there").unwrap();
     for (text, purpose) in [(&response.server, Purpose::Server), (&response.peer, Purpose::Peer)] {
         let info = CertificateInfo::from_pem("", text).unwrap().remove(0);
@@ -192,7 +196,7 @@ fn a_token_brings_no_name_of_the_issuer_and_no_certificate_of_another_role() {
         credential: Some(credential.clone()),
         server: request(host, Purpose::Server),
         peer: request("db2", Purpose::Peer),
-        client: String::new(),
+        ..EnrolRequest::default()
     };
     let client = EnrolRequest { client: request("db2", Purpose::Client), ..both("db2") };
     assert!(refused(fixture.signer.enrol(&client, "there")).contains("is for a member"));
@@ -217,7 +221,7 @@ fn a_revoked_token_allows_nothing() {
         credential: Some(credential.clone()),
         server: request(Purpose::Server),
         peer: request(Purpose::Peer),
-        client: String::new(),
+        ..EnrolRequest::default()
     };
     let id = &credential.id;
     fixture.signer.enrol(&both, "there").unwrap();

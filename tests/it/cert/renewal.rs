@@ -35,11 +35,15 @@ fn make_due(certs: &CertDir) {
 }
 
 /// `etcd cert renew --force` on a machine that joined.
-fn renew(home: &Path) -> serde_json::Value {
+fn try_renew(home: &Path) -> CommandOutput {
     let mut renew = Command::new(Kind::Ours.program("etcd"));
     renew.env_clear().current_dir(home);
     renew.args(["cert", "renew", "--force", "--pki-dir=pki", "--output=json"]);
-    CommandOutput::of(&renew.output().unwrap()).good().json()
+    CommandOutput::of(&renew.output().unwrap())
+}
+
+fn renew(home: &Path) -> serde_json::Value {
+    try_renew(home).good().json()
 }
 
 /// Waits until the server's certificate is another than `before`.
@@ -195,7 +199,9 @@ fn an_expired_certificate_keeps_no_other_from_renewal_and_its_machine_from_no_jo
     drop(pki);
     // More often than an address may guess.
     for _ in 0..11 {
-        let printed = renew(&home);
+        let result = try_renew(&home);
+        let printed = result.json();
+        assert_eq!(result.code, Some(1), "{printed}");
         assert_eq!(printed["skipped"], serde_json::json!(["clients/app"]), "{printed}");
         assert!(printed["warnings"][0].as_str().unwrap().contains("has expired"), "{printed}");
         assert_eq!(printed["changed"], true, "{printed}");

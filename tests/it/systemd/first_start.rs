@@ -110,7 +110,10 @@ ls etc/pki
 stop
 ";
     let Some(printed) = play(script) else { return };
-    assert_eq!(printed, "OK\ndb1.etcd\netcd cert join TOKEN\nallows no plaintext\nOK\n");
+    assert_eq!(
+        printed,
+        "OK\ndb1.etcd\netcd cert join TOKEN\nallows no plaintext\nOK\nmember.json\n"
+    );
 }
 
 #[test]

@@ -5,10 +5,13 @@ pub(in crate::cli) mod export_trust;
 pub(in crate::cli) mod init;
 pub(in crate::cli) mod issue;
 pub(in crate::cli) mod join;
+pub(in crate::cli) mod recover;
+pub(in crate::cli) mod rejoin;
 pub(in crate::cli) mod renew;
 pub(in crate::cli) mod revoke;
 pub(in crate::cli) mod rotate_ca;
 pub(in crate::cli) mod serve;
+pub(in crate::cli) mod setup;
 pub(in crate::cli) mod status;
 pub(in crate::cli) mod token;
 pub(in crate::cli) mod verify;
@@ -31,6 +34,8 @@ One directory (--pki-dir, /etc/etcd/pki if not given) holds everything:
   clients/NAME.crt, .key  what clients show
   nodes/NAME/             the same for another machine, to be copied there
   ca/                     keys of the CAs; nobody else may read them
+
+The package keeps ca/ in /etc/etcd/pki-issuer instead, where only root and the issuer can read it.
 
 No command replaces a file unless it says so, each may be run again, and
 `etcd cert COMMAND --help` explains it. Exit codes: 0 success, 1 failed or needs attention,

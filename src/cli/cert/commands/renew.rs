@@ -5,13 +5,14 @@ use serde_json::json;
 use crate::args::flags;
 use crate::certs::{
     Action, CertError, CertificateInfo, Files, Key, Layout, Pki, RevocationList, Step,
+    certificates_in,
 };
 use crate::cli::cert::command::{Args, command, perform};
 use crate::cli::cert::context::{self, Context, short_duration};
 use crate::cli::cert::report::{CommandError, Report};
 use crate::cli::command::Command;
 use crate::issuer::{
-    IssuerAddress, IssuerError, Trust, TrustUpdater, is_from_other_ca, renew_pair, take_trust,
+    IssuerAddress, IssuerError, Trust, TrustUpdater, is_from_other_ca, renew_pair,
 };
 
 flags! { FLAGS;
@@ -20,8 +21,10 @@ flags! { FLAGS;
     TTL: String = "ttl", "Another validity than the certificate has.", placeholder("90d");
     FORCE: bool = "force", "Renew now, due or not.";
     IF_NEEDED: bool = "if-needed",
-        "Only if there is a CA in --pki-dir or, if that is not given, in the server's own\n    \
-             ETCD_PKI_DIR, which is how the service's timer runs it; does nothing otherwise.";
+        "Only if there is a CA or an issuer.json in --pki-dir or, if that is not given, in the server's\n    \
+             own ETCD_PKI_DIR, which is how the service's timer runs it; does nothing otherwise.";
+    ISSUER: Vec<String> = "issuer",
+        "Use these issuers from now on, because those in issuer.json are gone.", placeholder("URL,…");
 }
 
 pub(in crate::cli) static COMMAND: Command = Command {
@@ -32,8 +35,8 @@ running server rereads the new files by itself; clients usually must be reloaded
 what is not due is left alone.
 Revoked certificates are renewed only with --force.
 
-On a machine without CA keys the issuer named in issuer.json renews the certificates and updates the
-trusted CAs. This is how clients that joined stay valid.",
+On a machine without CA keys an issuer named in issuer.json renews the certificates and updates the
+trusted CAs. This is how clients that joined stay valid. The exit code is 1 if it refuses one.",
     example: "cert renew
 cert renew server --san db1.example.org",
     flags: FLAGS,
@@ -43,60 +46,87 @@ cert renew server --san db1.example.org",
 
 pub(in crate::cli::cert) fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
     if !args.on(&IF_NEEDED) {
-        return renew(context::layout(args)?, args, context);
+        return renew(&context::own_layout(args, context)?, args, context);
     }
     let layout = context::service_layout(args, context)?;
-    if layout.ca_dir().is_dir() {
-        return renew(layout, args, context);
+    if layout.has_ca() || layout.issuer().is_file() {
+        return renew(&layout, args, context);
     }
-    // This machine has no CA: its server renews through the issuer service, if at all.
     let mut report = Report::default();
     report.set("changed", false.into());
     Ok(report)
 }
 
-fn renew(layout: Layout, args: &Args, context: &Context) -> Result<Report, CommandError> {
+fn renew(layout: &Layout, args: &Args, context: &Context) -> Result<Report, CommandError> {
     let more = context::sans(args, &SAN)?;
     let life = args.ttl(&TTL)?;
-    let leaves = selected(&layout, args)?;
-    if !layout.ca_dir().is_dir()
-        && let Some(known) = IssuerAddress::read(&layout.issuer())?
-    {
+    let leaves = selected(layout, args)?;
+    let pki = Pki::open(layout.clone(), context.now);
+    let can_sign = layout.has_ca() && !matches!(pki, Err(CertError::Superseded { .. }));
+    if !can_sign && let Some(mut known) = IssuerAddress::read(&layout.issuer())? {
+        drop(pki);
+        if args.is_given(&ISSUER.spec) {
+            known.issuers = context::issuers(args.list(&ISSUER), String::new())?;
+        }
         if life.is_some() || !more.is_empty() {
             let hint = "the issuer gives what the certificate had; --san and --ttl work beside the \
-                        CAs, or make a request (etcd cert csr)";
+                        CAs; a member gets a new address with `etcd rejoin TOKEN`";
             return Err(CommandError::Usage(hint.to_owned()));
         }
-        return by_issuer(&layout, known, leaves, args, context);
+        return by_issuer(layout, known, leaves, args, context);
     }
-    let pki = Pki::open(layout, context.now)?;
+    if args.is_given(&ISSUER.spec) {
+        return Err(CommandError::Usage(
+            "--issuer is for a machine that has joined and has no CA keys".to_owned(),
+        ));
+    }
+    locally(&pki?, leaves, args, context)
+}
+
+/// Renewal beside the CA keys.
+fn locally(
+    pki: &Pki,
+    leaves: Vec<(String, Files)>,
+    args: &Args,
+    context: &Context,
+) -> Result<Report, CommandError> {
+    let (more, life) = (context::sans(args, &SAN)?, args.ttl(&TTL)?);
     let forced = args.on(&FORCE) || !more.is_empty();
     let mut report = Report::default();
     let mut steps = Vec::new();
     let mut skipped = Vec::new();
     for (stem, files) in leaves {
-        let done = check_not_revoked(&pki, &files, forced);
-        let done = done.and_then(|()| due(&files, context, forced)).and_then(|due| match due {
-            Due::NotYet { left } => Ok(vec![Step {
-                path: files.certificate.clone(),
-                action: Action::Kept,
-                what: format!("to be renewed in {}", short_duration(left)),
-            }]),
-            Due::Now => pki.renew(&files, &more, life),
-        });
+        let done = check_not_revoked(pki, &files, forced);
+        let done =
+            done.and_then(|()| due(pki.layout(), &files, context, forced)).and_then(
+                |due| match due {
+                    Due::NotYet { left } => Ok(vec![Step {
+                        path: files.certificate.clone(),
+                        action: Action::Kept,
+                        what: format!("to be renewed in {}", short_duration(left)),
+                    }]),
+                    Due::Now => pki.renew(&files, &more, life),
+                },
+            );
         match done {
             Ok(done) => steps.extend(done),
             // A certificate that is unreadable or from another CA does not stop the renewal of the
             // others.
             Err(CertError::Content { what, detail }) if args.rest.is_empty() => {
+                let is_live = |info: &CertificateInfo| {
+                    pki.purpose(info).is_ok_and(|purpose| purpose.is_some())
+                        && pki.is_revoked(info).is_ok_and(|is_revoked| !is_revoked)
+                };
+                if certificates_in(&files.certificate).first().is_some_and(is_live) {
+                    report.code = 1;
+                }
                 report.warn(format!("{what}: {detail}"));
                 skipped.push(stem);
             }
             Err(error) => return Err(error.into()),
         }
     }
-    report.set("skipped", json!(skipped));
-    if report_steps(&steps, &mut report) {
+    if report_steps(&steps, &skipped, &mut report) {
         let mut next = after_renewal(pki.layout(), &steps);
         let nodes = pki.layout().nodes_dir();
         if steps.iter().any(|step| step.action != Action::Kept && step.path.starts_with(&nodes)) {
@@ -107,8 +137,27 @@ fn renew(layout: Layout, args: &Args, context: &Context) -> Result<Report, Comma
     Ok(report)
 }
 
+/// Renews the expired certificates, which an issuer would refuse. That is safe beside the CA keys,
+/// since whoever has those could make any certificate. Revoked ones stay as they are.
+pub(super) fn renew_expired(pki: &Pki, context: &Context, report: &mut Report) -> Vec<Step> {
+    let mut steps = Vec::new();
+    for (_, files) in pki.layout().leaves() {
+        if certificates_in(&files.certificate)
+            .first()
+            .is_some_and(|info| info.not_after < context.seconds())
+        {
+            match check_not_revoked(pki, &files, false).and_then(|()| pki.renew(&files, &[], None))
+            {
+                Ok(done) => steps.extend(done),
+                Err(error) => report.warn(error.to_string()),
+            }
+        }
+    }
+    steps
+}
+
 /// Rejects a revoked certificate, unless `forced`.
-fn check_not_revoked(pki: &Pki, files: &Files, forced: bool) -> Result<(), CertError> {
+pub(super) fn check_not_revoked(pki: &Pki, files: &Files, forced: bool) -> Result<(), CertError> {
     let found = context::certificates(&files.certificate)?;
     match found.first() {
         Some(info) if !forced && pki.is_revoked(info)? => Err(CertError::Content {
@@ -131,17 +180,12 @@ fn by_issuer(
 ) -> Result<Report, CommandError> {
     let (mut report, mut steps, mut skipped) = (Report::default(), Vec::new(), Vec::new());
     context::block_on(async {
-        let updater = TrustUpdater { layout: layout.clone(), pairs: Vec::new(), member: 0 };
-        // Poll the issuer as if no trusted CAs were known (version 0), so that it sends them all: a
+        // Poll the issuers as if no trusted CAs were known (version 0), so that they send them all: a
         // client machine has no local file that says which CA currently signs certificates.
-        let trust = updater.poll(&known, 0).await?;
-        let newer = trust.as_ref().filter(|trust| trust.generation != known.generation);
-        if let Some(trust) = newer {
-            take_trust(layout, &known, trust)?;
-        }
+        let poll = TrustUpdater::anonymous(layout).poll(&known, 0).await?;
+        let action = if poll.install(layout)? { Action::Replaced } else { Action::Kept };
         let what = "root certificate: what clients trust".to_owned();
-        let action = if newer.is_some() { Action::Replaced } else { Action::Kept };
-        let (signs, lists) = match &trust {
+        let (signs, lists) = match poll.trust() {
             Some(trust) => (trust.client_authority.clone(), lists(trust)?),
             None => Default::default(),
         };
@@ -151,12 +195,10 @@ fn by_issuer(
             // Only clients need the signing CA from the issuer; a server finds it in its local CA
             // files.
             let signs = stem.starts_with("clients/").then_some(&*signs);
-            let revoked = refuse_revoked(&files, &lists);
-            if revoked.is_err() {
-                report.code = 1;
-            }
-            let done = match revoked {
-                Ok(()) => renew_by_issuer(&known, &files, signs, args.on(&FORCE), context).await,
+            let done = match refuse_revoked(&files, &lists) {
+                Ok(()) => {
+                    renew_by_issuer(layout, &known, &files, signs, args.on(&FORCE), context).await
+                }
                 Err(error) => Err(error.into()),
             };
             match done {
@@ -166,6 +208,7 @@ fn by_issuer(
                     if args.rest.is_empty() =>
                 {
                     report.warn(format!("{what}: {detail}"));
+                    report.code = 1;
                     skipped.push(stem);
                 }
                 Err(error) => return Err(error.into()),
@@ -173,8 +216,7 @@ fn by_issuer(
         }
         Ok::<_, CommandError>(())
     })??;
-    report.set("skipped", json!(skipped));
-    if report_steps(&steps, &mut report) {
+    if report_steps(&steps, &skipped, &mut report) {
         report.next(&after_renewal(layout, &steps));
     }
     Ok(report)
@@ -210,6 +252,7 @@ fn refuse_revoked(files: &Files, lists: &[RevocationList]) -> Result<(), CertErr
 /// Has the issuer renew a certificate that is due, or that was not issued by the first CA in the
 /// PEM bundle `signs`.
 async fn renew_by_issuer(
+    layout: &Layout,
     known: &IssuerAddress,
     files: &Files,
     signs: Option<&str>,
@@ -219,14 +262,15 @@ async fn renew_by_issuer(
     let path = files.certificate.clone();
     let left_behind =
         signs.map(|signs| is_from_old_ca(files, signs)).transpose()?.unwrap_or_default();
-    if let Due::NotYet { left } = due(files, context, forced || left_behind)? {
+    if let Due::NotYet { left } = due(layout, files, context, forced || left_behind)? {
         let what = format!("to be renewed in {}", short_duration(left));
         return Ok(Step { path, action: Action::Kept, what });
     }
     if let Err(error) = renew_pair(known, files).await {
         // A refusal concerns only this certificate, so it is reported like a bad file and the
         // others are still tried.
-        let refused = matches!(error, IssuerError::Refused(_));
+        let refused =
+            matches!(error, IssuerError::Refused(_) | IssuerError::Certs(CertError::Read { .. }));
         let (what, detail) = (path.display().to_string(), error.to_string());
         return Err(if refused { CertError::Content { what, detail }.into() } else { error });
     }
@@ -253,10 +297,11 @@ fn after_renewal(layout: &Layout, steps: &[Step]) -> Vec<String> {
 }
 
 /// Adds what was done to each certificate file to the report; returns whether any changed.
-fn report_steps(steps: &[Step], report: &mut Report) -> bool {
+fn report_steps(steps: &[Step], skipped: &[String], report: &mut Report) -> bool {
     report.steps(steps);
+    report.set("skipped", json!(skipped));
     let changed = steps.iter().any(|step| step.action != Action::Kept);
-    if !changed {
+    if !changed && skipped.is_empty() {
         report.say("\nNothing is due; --force renews all the same.");
     }
     changed
@@ -306,13 +351,14 @@ enum Due {
     NotYet { left: i64 },
 }
 
-fn due(files: &Files, context: &Context, forced: bool) -> Result<Due, CertError> {
+fn due(layout: &Layout, files: &Files, context: &Context, forced: bool) -> Result<Due, CertError> {
     let info = context::certificates(&files.certificate)?;
     let Some(info) = info.first().filter(|_| !forced) else { return Ok(Due::Now) };
     let key = Key::read(&files.key).ok().flatten();
     let now = context.seconds();
     // An interrupted renewal leaves a key that does not match its certificate.
-    let fits = key.is_some_and(|key| key.public() == info.public_key);
+    // Without the key nothing can be renewed beside the issuer's directory, so then only dates count.
+    let fits = key.map_or(layout.is_separated(), |key| key.public() == info.public_key);
     let good = fits && !info.is_due(now) && !is_from_other_ca(files, info);
     Ok(if good { Due::NotYet { left: info.due_at() - now } } else { Due::Now })
 }

@@ -4,19 +4,29 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 
-use crate::certs::{Action, CertificateInfo, Pki, Purpose, Side, Step};
+use crate::certs::{Action, CertificateInfo, Layout, Pki, Purpose, Side, Step, member_mark};
 use crate::cli::cert::command::{Args, command, perform};
+use crate::cli::cert::commands::setup;
 use crate::cli::cert::context::{self, Context, timestamp};
+use crate::cli::cert::machine::Machine;
 use crate::cli::cert::report::{CommandError, Report};
 use crate::cli::command::Command;
+use crate::issuer::{OtherIssuers, Revoked, ensure_own, sync_with_all};
 use crate::types::hex::hex;
+
+/// How often the other issuers are asked again while they keep reporting new certificates.
+const MAX_ROUNDS: usize = 10;
+
+/// Certificates with their purposes; `None` if their CA has been replaced.
+type Found = Vec<(CertificateInfo, Option<Purpose>)>;
 
 pub(in crate::cli) static COMMAND: Command = Command {
     description: "\
 Puts one certificate, or all of a name, on the revocation list of their CA, or of its successor:
 client.crl (--client-crl-file) or peer.crl (--peer-crl-file). A server that uses the list rereads it
 when it changes, closes the connections of the certificate, and passes the list on to the other
-members of its cluster.",
+members of its cluster. The name of a member also covers the administrator's certificate that it got.
+Other issuers are asked for what they have signed, and told at once.",
     example: "cert revoke backup
 cert revoke 59165c9df9e88ebbfc37f119df1acf27",
     run: Some(|_, parsed, env| perform(run, parsed, env)),
@@ -28,20 +38,8 @@ pub(in crate::cli::cert) fn run(args: &Args, context: &Context) -> Result<Report
         let hint = "say which: etcd cert revoke SERIAL|NAME|FILE";
         return Err(CommandError::Usage(hint.to_owned()));
     };
-    let pki = Pki::open(context::layout(args)?, context.now)?;
-    let found = find(&pki, which)?;
-    let mut report = Report::default();
-    let mut steps = Vec::new();
-    for side in Side::ALL {
-        // A certificate of a replaced CA has no known purpose: list it on the client and peer CRLs.
-        let of_side = |(info, purpose): &(CertificateInfo, Option<Purpose>)| {
-            purpose.is_none_or(|purpose| purpose.side() == side).then(|| info.clone())
-        };
-        let certificates: Vec<CertificateInfo> = found.iter().filter_map(of_side).collect();
-        if !certificates.is_empty() {
-            steps.extend(pki.revoke(side, &certificates)?);
-        }
-    }
+    let (layout, mut report) = (context::layout(args)?, Report::default());
+    let (found, steps) = revoke_everywhere(&layout, which, context, &mut report)?;
     for (info, purpose) in &found {
         report.say(format!(
             "revoked   {}  {} {:?}, until {}",
@@ -61,14 +59,65 @@ pub(in crate::cli::cert) fn run(args: &Args, context: &Context) -> Result<Report
     report.set("revoked", found.iter().map(list).collect::<Vec<Value>>().into());
     report.say("");
     report.steps(&steps);
-    report.next(&next(&pki, &steps));
+    report.next(&next(&layout, &steps));
     Ok(report)
 }
 
-/// Finds certificates by serial number, file or name. The purpose is `None` if their CA has been
-/// replaced. Expired certificates are included, because connections opened with them may still be
-/// alive.
-fn find(pki: &Pki, which: &str) -> Result<Vec<(CertificateInfo, Option<Purpose>)>, CommandError> {
+/// Revokes here, and exchanges state with the other issuers until that brings no further match: the
+/// holder of a certificate may renew it at one issuer while it is revoked at another.
+fn revoke_everywhere(
+    layout: &Layout,
+    which: &str,
+    context: &Context,
+    report: &mut Report,
+) -> Result<(Found, Vec<Step>), CommandError> {
+    let open = || Pki::open(layout.clone(), context.now);
+    let config = Machine::find(layout.clone(), None, context).and_then(|machine| machine.config());
+    setup::merge_revocations(&open()?, config.ok().as_ref())?;
+    if !OtherIssuers::read(layout)?.is_empty() {
+        ensure_own(&open()?)?;
+    }
+    let (mut found, mut steps, mut revoked) = (Found::new(), Vec::new(), Revoked::default());
+    for _ in 0..MAX_ROUNDS {
+        let unreached = context::block_on(sync_with_all(layout, &revoked))??;
+        let pki = open()?;
+        let mut new = find(&pki, which)?;
+        new.retain(|one| !found.contains(one));
+        if new.is_empty() {
+            for (url, error) in unreached {
+                report.warn(format!(
+                    "the issuer at {url} was not reached ({error}); it learns of this when it is back, but \
+                     what it has signed lately may not be covered: repeat the command then"
+                ));
+            }
+            return Ok((found, steps));
+        }
+        for (side, serials) in
+            [(Side::Client, &mut revoked.clients), (Side::Peer, &mut revoked.peers)]
+        {
+            // A certificate of a replaced CA has no known purpose: list it on both CRLs.
+            let of_side = new
+                .iter()
+                .filter(|(_, purpose)| purpose.is_none_or(|purpose| purpose.side() == side));
+            let certificates: Vec<CertificateInfo> =
+                of_side.map(|(info, _)| info.clone()).collect();
+            if !certificates.is_empty() {
+                steps.extend(pki.revoke(side, &certificates)?);
+            }
+            serials.extend(certificates.into_iter().map(|info| info.serial));
+        }
+        found.extend(new);
+    }
+    Err(CommandError::Failed(format!(
+        "{} certificates were revoked, but other issuers keep signing more for {which:?}; stop them \
+         (systemctl stop etcd-issuer), start one, and repeat the command",
+        found.len()
+    )))
+}
+
+/// Finds certificates by serial number, file or name. Expired certificates are included, because
+/// connections opened with them may still be alive.
+fn find(pki: &Pki, which: &str) -> Result<Found, CommandError> {
     let mut known = pki.issued()?;
     for (_, files) in pki.layout().leaves() {
         // Skip an unreadable certificate file, so that it does not prevent a revocation.
@@ -83,7 +132,8 @@ fn find(pki: &Pki, which: &str) -> Result<Vec<(CertificateInfo, Option<Purpose>)
     } else if Path::new(which).is_file() {
         (context::certificates(Path::new(which))?.into_iter().take(1).collect(), true)
     } else {
-        known.retain(|info| info.name() == which);
+        let mark = member_mark(which);
+        known.retain(|info| info.name() == which || info.dns_names.contains(&mark));
         (known, false)
     };
     let mut signed_here = Vec::new();
@@ -107,9 +157,9 @@ fn find(pki: &Pki, which: &str) -> Result<Vec<(CertificateInfo, Option<Purpose>)
     Ok(signed_here)
 }
 
-fn next(pki: &Pki, steps: &[Step]) -> Vec<String> {
+fn next(layout: &Layout, steps: &[Step]) -> Vec<String> {
     let changed = |step: &&Step| step.action != Action::Kept;
-    let lists = Side::ALL.map(|side| pki.layout().revocations(side));
+    let lists = Side::ALL.map(|side| layout.revocations(side));
     let lists = steps.iter().filter(changed).filter(|step| lists.contains(&step.path));
     let lists: Vec<String> = lists.map(|step| step.path.display().to_string()).collect();
     if lists.is_empty() {

@@ -6,13 +6,17 @@ use serde_json::json;
 
 use crate::args::flags;
 use crate::certs::{
-    Action, CertificateInfo, Layout, Lifetimes, Phase, Pki, Side, Step, Trusted, read, write_all,
+    Action, CertError, CertificateInfo, Layout, Lifetimes, Phase, Pki, Side, Step, Trusted, read,
+    write_all,
 };
 use crate::cli::cert::command::{Args, ENDPOINTS, command, perform};
 use crate::cli::cert::context::{self, Context, dir_flag, root_key_advice, timestamp};
 use crate::cli::cert::report::{CommandError, Report};
 use crate::cli::command::Command;
-use crate::issuer::{Cluster, IssuerAddress, Reports, ensure_own, is_from_other_ca};
+use crate::issuer::{
+    Addresses, Cluster, IssuerAddress, OtherIssuers, Reports, Revoked, ensure_own,
+    is_from_other_ca, is_own, sync_with_all,
+};
 use crate::types::clock::unix_time;
 use crate::types::hash::sha256;
 use crate::types::hex::hex;
@@ -28,8 +32,9 @@ pub(in crate::cli) static COMMAND: Command = Command {
 start makes new CAs beside the old ones and has both trusted. Once every member has reported that it
 trusts both, the new CAs sign, and every certificate is reissued: members do that by themselves,
 clients by `etcd cert renew` or with new copies of clients/*. finish drops the old CAs once no
-certificate in use depends on them. abort drops the new ones instead. `etcd cert serve` must run
+certificate in use depends on them. abort drops the new ones instead. This machine's issuer must run
 meanwhile, and for start the old root's key must be back in ca/root.key. Each command may be repeated.
+Other issuers get the new keys only with a new token, after finish.
 
 Clients that know only the old root are not locked out: servers also present the new CA cross-signed by
 the old root, and each root signs the next, which works for six rotations. Where that does not help,
@@ -87,6 +92,8 @@ struct View {
     trusted: Trusted,
     members: Result<Vec<MemberState>, String>,
     outstanding: Vec<CertificateInfo>,
+    /// Old CAs of whose certificates there are no records.
+    unrecorded: Vec<String>,
     /// The ` --pki-dir DIR` to append to suggested commands.
     dir: String,
 }
@@ -94,7 +101,9 @@ struct View {
 impl Rotation {
     fn of(args: &Args, context: &Context) -> Result<Self, CommandError> {
         let layout = context::layout(args)?;
-        let endpoints = args.list(&ENDPOINTS);
+        let packaged = Addresses::read(&layout)?.filter(|_| !args.is_given(&ENDPOINTS.spec));
+        let endpoints =
+            packaged.map_or_else(|| args.list(&ENDPOINTS), |packaged| packaged.endpoints);
         // The issuer service normally creates its own client certificate, but may not have run yet.
         ensure_own(&Pki::open(layout.clone(), context.now)?)?;
         let timeout = args.duration(&TIMEOUT, DEFAULT_TIMEOUT)?;
@@ -115,15 +124,20 @@ impl Rotation {
             pki.start_rotation(life)?;
             publish(&pki)?
         };
-        let trusted = self.open()?.trusted()?;
+        let (trusted, mut report) = (self.open()?.trusted()?, Report::default());
         if trusted.phase == Phase::Trusting {
             self.wait("trust the new CAs", |view| view.missing(false))?;
-            let pki = self.open()?;
-            pki.sign_with(true)?;
-            steps.extend(publish(&pki)?);
-            steps.extend(reissue(&pki)?);
+            for (url, error) in
+                context::block_on(sync_with_all(&self.layout, &Revoked::default()))??
+            {
+                report.warn(format!("the issuer at {url} was not reached ({error}); what it has signed lately needs a new token"));
+            }
+            self.open()?.sign_with(true)?;
         }
-        let mut report = Report::default();
+        let pki = self.open()?;
+        steps.extend(publish(&pki)?);
+        steps.extend(reissue(&pki, &mut report)?);
+        drop(pki);
         report.steps(&last_of_each(steps));
         let trusted = self.open()?.trusted()?;
         report.say(format!("\nThe new CAs sign from now on (generation {}).", trusted.generation));
@@ -171,7 +185,7 @@ impl Rotation {
                 let pki = self.open()?;
                 pki.sign_with(false)?;
                 publish(&pki)?;
-                reissue(&pki)?;
+                reissue(&pki, &mut Report::default())?;
             }
         }
         self.wait("be done with the new CAs", View::shows_others)?;
@@ -196,6 +210,7 @@ impl Rotation {
                 before.push((path, text));
             }
         }
+        let was_replaced = matches!(pki.trusted()?.phase, Phase::Reissuing | Phase::Finishing);
         let trusted = pki.end_rotation()?;
         let mut steps = publish(&pki)?;
         for (path, text) in before {
@@ -212,8 +227,14 @@ impl Rotation {
         report.say(format!("\n{done} (generation {}).", trusted.generation));
         report.set("phase", trusted.phase.as_str().into());
         report.set("generation", trusted.generation.into());
-        let next = next.or_else(|| root_key_advice(&self.layout));
-        report.next(&next.into_iter().collect::<Vec<_>>());
+        let mut next = Vec::from_iter(next.or_else(|| root_key_advice(&self.layout)));
+        for url in if was_replaced { OtherIssuers::read(&self.layout)? } else { Vec::new() } {
+            next.push(format!(
+                "the issuer at {url} has only the old keys; if that machine is still trusted: `etcd cert token \
+                 create --role member --name NAME --can-issue` here, and `etcd cert join TOKEN` there"
+            ));
+        }
+        report.next(&next);
         Ok(report)
     }
 
@@ -288,14 +309,21 @@ impl Rotation {
     fn view(&self) -> Result<View, CommandError> {
         let members = context::block_on(self.cluster.members())?;
         let (pki, dir) = (self.open()?, dir_flag(&self.layout));
-        let trusted = pki.trusted()?;
+        let (trusted, unrecorded, mut outstanding) =
+            (pki.trusted()?, pki.unrecorded_cas()?, pki.outstanding()?);
+        outstanding.retain(|info| !is_own(info));
         let reports = Reports::beside(&self.layout.ca_dir());
         let mut states = Vec::new();
         let members = match members {
             Ok(members) => members,
             Err(error) => {
-                let (outstanding, members) = (pki.outstanding()?, Err(error.to_string()));
-                return Ok(View { trusted, members, outstanding, dir });
+                return Ok(View {
+                    trusted,
+                    members: Err(error.to_string()),
+                    outstanding,
+                    unrecorded,
+                    dir,
+                });
             }
         };
         for (id, name) in members {
@@ -319,7 +347,7 @@ impl Rotation {
             }
             states.push(MemberState { id, name, generation, blocker });
         }
-        Ok(View { trusted, members: Ok(states), outstanding: pki.outstanding()?, dir })
+        Ok(View { trusted, members: Ok(states), outstanding, unrecorded, dir })
     }
 }
 
@@ -332,6 +360,9 @@ impl View {
         };
         if with_certificates {
             missing.extend(self.certificates());
+            missing.extend(self.unrecorded.iter().map(|name| {
+                format!("whatever {name:?} signed before its records were lost; --force once none of it is in use")
+            }));
         }
         missing
     }
@@ -399,15 +430,21 @@ fn publish(pki: &Pki) -> Result<Vec<Step>, CommandError> {
 
 /// Reissues the certificates stored here for clients and other machines; a running server renews
 /// its own.
-fn reissue(pki: &Pki) -> Result<Vec<Step>, CommandError> {
+fn reissue(pki: &Pki, report: &mut Report) -> Result<Vec<Step>, CommandError> {
     let mut steps = Vec::new();
     for (stem, files) in pki.layout().leaves() {
         let info = context::certificates(&files.certificate)?;
         let old = info.first().is_some_and(|info| is_from_other_ca(&files, info));
         let Some(info) = info.first().filter(|_| old && stem.contains('/')) else { continue };
         // Revoked certificates are not reissued.
-        if !pki.is_revoked(info)? {
-            steps.extend(pki.renew(&files, &[], None)?);
+        if pki.is_revoked(info)? {
+            continue;
+        }
+        match pki.renew(&files, &[], None) {
+            Ok(done) => steps.extend(done),
+            // It stays among the certificates that `finish` waits for.
+            Err(error @ CertError::Content { .. }) => report.warn(error.to_string()),
+            Err(error) => return Err(error.into()),
         }
     }
     Ok(steps)

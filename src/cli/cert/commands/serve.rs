@@ -1,8 +1,9 @@
 //! `etcd cert serve`: runs the issuer on the machine that has the CA keys.
 
 use std::net::IpAddr;
+use std::time::Duration;
 
-use crate::args::flags;
+use crate::args::{Flag, flags};
 use crate::audit::AuditLog;
 use crate::certs::Layout;
 use crate::cli::cert::command::{Args, ENDPOINTS, command, perform};
@@ -10,7 +11,7 @@ use crate::cli::cert::context::{self, Context, dir_flag};
 use crate::cli::cert::report::{CommandError, Report};
 use crate::cli::command::Command;
 use crate::config::{Audit, AuditMode, AuditOutput};
-use crate::issuer::{Issuer, IssuerOptions, PORT};
+use crate::issuer::{Addresses, Issuer, IssuerAddress, IssuerOptions, PORT, TrustUpdater};
 use crate::systemd::Notifier;
 use crate::tasks::{Signal, Signals, Supervisor};
 use crate::telemetry::logging;
@@ -19,7 +20,9 @@ use crate::types::url::Url;
 
 flags! { FLAGS + [ENDPOINTS];
     LISTEN: String = "listen",
-        "Where to listen; https://0.0.0.0:2382 if not given.", placeholder("URL,…");
+        "Where to listen; port 2382 of the packaged member's addresses, or of all.", placeholder("URL,…");
+    ADVERTISE: Vec<String> = "advertise",
+        "Where other machines reach it; members and other issuers are told.", placeholder("URL,…");
     SAN: Vec<String> = "san",
         "More SANs for the issuer's own certificate.", placeholder("NAME,…");
     TTL: String = "ttl", "Validity of the certificates it signs for tokens.", placeholder("90d");
@@ -35,7 +38,8 @@ Runs until it is stopped, on the machine with the CA keys and as the owner of th
 certificates for holders of a token (`etcd cert token create`), adds new members to the cluster as
 learners and promotes them once they have caught up, and renews the certificates of servers after two
 thirds of their validity. Every signature is logged. It is a separate process so that no CA key is in
-a process that serves clients.",
+a process that serves clients. The package runs it as etcd-issuer.service, with the flags in
+ISSUER_OPTIONS of /etc/etcd/issuer.conf.",
     example: "cert serve --endpoints https://10.0.0.5:2379",
     flags: FLAGS,
     run: Some(|_, parsed, env| perform(run, parsed, env)),
@@ -43,7 +47,10 @@ a process that serves clients.",
 };
 
 /// How long calls in flight may take to finish at shutdown.
-const SHUTDOWN_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(5);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
+const STANDBY_INTERVAL: Duration = Duration::from_secs(2);
+const STANDING_BY: &str = "another issuer of these CAs is serving certificates on this port, such as \
+                           etcd-issuer.service; this one and its flags take over when that stops";
 
 pub(in crate::cli::cert) fn run(args: &Args, _context: &Context) -> Result<Report, CommandError> {
     if let Some(word) = args.rest.first() {
@@ -66,14 +73,36 @@ pub(in crate::cli::cert) fn run(args: &Args, _context: &Context) -> Result<Repor
 }
 
 fn options(args: &Args, layout: Layout) -> Result<IssuerOptions, CommandError> {
-    let listen = args.get(&LISTEN).map_or_else(|| format!("https://0.0.0.0:{PORT}"), str::to_owned);
+    let defaults = Addresses::read(&layout)?.unwrap_or_else(|| Addresses {
+        listen: vec![format!("https://0.0.0.0:{PORT}")],
+        advertise: Vec::new(),
+        endpoints: args.list(&ENDPOINTS),
+    });
+    let list = |flag: &Flag<Vec<String>>, default| {
+        if args.is_given(&flag.spec) { args.list(flag) } else { default }
+    };
+    let advertise = list(&ADVERTISE, defaults.advertise);
+    let advertise =
+        advertise.iter().map(|text| Url::parse(text).ok().filter(|url| url.scheme.is_tls()));
+    let advertise = advertise.collect::<Option<Vec<Url>>>();
+    let advertise = advertise.ok_or_else(|| {
+        CommandError::Usage("--advertise takes URLs such as https://10.0.0.5:2382".to_owned())
+    })?;
+    let listen = args.get(&LISTEN).map_or_else(|| defaults.listen.join(","), str::to_owned);
     let listen = Url::parse_list(&listen)
         .map_err(|error| CommandError::Usage(format!("--listen: {error}")))?;
-    let endpoints = args.list(&ENDPOINTS);
+    let endpoints = list(&ENDPOINTS, defaults.endpoints);
     let mut hosts = context::sans(args, &SAN)?;
     let reached = listen.iter().map(Url::host).filter(|host| !is_everywhere(host));
     hosts.extend(reached.map(str::to_owned));
-    Ok(IssuerOptions { layout, listen, endpoints, life: context::leaf_ttl(args, &TTL)?, hosts })
+    Ok(IssuerOptions {
+        layout,
+        listen,
+        advertise,
+        endpoints,
+        life: context::leaf_ttl(args, &TTL)?,
+        hosts,
+    })
 }
 
 fn audit_settings(args: &Args) -> Result<Audit, String> {
@@ -89,6 +118,14 @@ fn is_everywhere(host: &str) -> bool {
     host.is_empty() || host.parse::<IpAddr>().is_ok_and(|address| address.is_unspecified())
 }
 
+/// Whether an issuer of these CAs responds at one of the listen URLs.
+async fn is_served(options: &IssuerOptions) -> bool {
+    let Ok(root) = context::pin(&options.layout) else { return false };
+    let address = IssuerAddress { issuers: options.listen.clone(), root, generation: 0 };
+    let poll = TrustUpdater::anonymous(&options.layout).poll(&address, 0).await;
+    poll.is_ok_and(|poll| !poll.reached().is_empty())
+}
+
 async fn serve(options: IssuerOptions, audit: &Audit, layout: &Layout) -> Result<(), CommandError> {
     let failed = |text: String| CommandError::Failed(text);
     let mut signals =
@@ -96,8 +133,25 @@ async fn serve(options: IssuerOptions, audit: &Audit, layout: &Layout) -> Result
     let (supervisor, notifier) = (Supervisor::new(), Notifier::from_env());
     let audit = AuditLog::start(audit, "issuer", &Registry::new(), &supervisor);
     let audit = audit.map_err(|error| failed(error.to_string()))?;
-    let started = Issuer::start(options, audit.clone(), &supervisor).await;
-    let issuer = started.map_err(|error| failed(error.to_string()))?;
+    let mut is_standing_by = false;
+    let issuer = loop {
+        match Issuer::start(options.clone(), audit.clone(), &supervisor).await {
+            Ok(issuer) => break issuer,
+            // On a packaged member, the unit and an issuer that was started by hand want one port.
+            Err(error) if error.is_address_in_use() && is_served(&options).await => {}
+            Err(error) => return Err(failed(error.to_string())),
+        }
+        if !std::mem::replace(&mut is_standing_by, true) {
+            tracing::warn!("{STANDING_BY}");
+            notifier.ready(STANDING_BY);
+        }
+        if let Ok(Signal::Terminate | Signal::Interrupt) =
+            tokio::time::timeout(STANDBY_INTERVAL, signals.next()).await
+        {
+            supervisor.shutdown(SHUTDOWN_TIMEOUT).await;
+            return Ok(());
+        }
+    };
     for url in issuer.urls() {
         let next = format!("etcd cert token create --role member --name NAME{}", dir_flag(layout));
         tracing::info!(address = %url, next, "serving certificates");

@@ -6,12 +6,13 @@ use std::path::Path;
 use serde_json::{Value, json};
 
 use crate::args::flags;
-use crate::certs::{CertError, CertificateInfo, Files, Layout, RevocationList, Side, read};
+use crate::certs::{CertError, CertificateInfo, Files, Layout, Pki, RevocationList, Side, read};
 use crate::cli::cert::command::{Args, TIMEOUT, command, perform};
 use crate::cli::cert::context::{self, Context, short_duration, timestamp};
 use crate::cli::cert::handshake::{self, Probe, Prober, load_pair};
 use crate::cli::cert::report::{CommandError, Report};
 use crate::cli::command::Command;
+use crate::issuer::{IssuerAddress, IssuerError, TrustUpdater};
 use crate::transport::{ChainError, TlsError, verify_chain};
 use crate::types::hex::hex;
 
@@ -24,6 +25,7 @@ pub(in crate::cli) static COMMAND: Command = Command {
     description: "\
 Lists every certificate and revocation list of the directory; or the files named; or, with
 --endpoints, the certificates that servers present, for which no client certificate is needed.
+For a directory it also checks that each issuer in issuer.json responds.
 `renew` means that two thirds of the validity are over. Exit code: 0 all is well, 1 something needs
 attention, 2 something has expired.",
     example: "cert status
@@ -66,14 +68,53 @@ impl Row {
 
 pub(in crate::cli::cert) fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
     let endpoints = args.list(&ENDPOINTS);
-    let rows = if !endpoints.is_empty() {
-        of_servers(&endpoints, args, context)?
+    let mut report = if !endpoints.is_empty() {
+        table(&of_servers(&endpoints, args, context)?, context)
     } else if args.rest.is_empty() {
-        of_directory(&context::layout(args)?, context)?
+        let layout = context::own_layout(args, context)?;
+        let mut report = table(&of_directory(&layout, context)?, context);
+        check_issuers(&layout, context, &mut report)?;
+        report
     } else {
-        of_files(&args.rest, context)
+        table(&of_files(&args.rest, context), context)
     };
-    Ok(table(&rows, context))
+    let word = ["ok", "warning", "expired"];
+    let word = word.get(usize::try_from(report.code).unwrap_or(WARN as usize));
+    report.set("state", (*word.unwrap_or(&"warning")).into());
+    Ok(report)
+}
+
+/// Adds the state of each issuer. One that is down needs attention, except where it is started by
+/// hand and the CA keys are here, since `etcd cert renew` then works without it.
+fn check_issuers(
+    layout: &Layout,
+    context: &Context,
+    report: &mut Report,
+) -> Result<(), CommandError> {
+    let Some(known) = IssuerAddress::read(&layout.issuer())? else { return Ok(()) };
+    let is_optional = layout.has_ca() && !layout.is_separated() && known.issuers.len() == 1;
+    let poll = context::block_on(TrustUpdater::anonymous(layout).poll(&known, known.generation))??;
+    let mut entries = Vec::new();
+    for (url, response) in &poll.responses {
+        let error = response.as_ref().err().map(IssuerError::reason);
+        match &error {
+            None => report.note(format!("issuer {url} responds")),
+            Some(_) if is_optional => report
+                .note(format!("issuer {url} does not run; `etcd cert renew` works without it")),
+            Some(error) => {
+                report.warn(format!("issuer {url} is not reachable ({error}); there, see `systemctl status etcd-issuer`"));
+                report.code = report.code.max(WARN);
+            }
+        }
+        entries
+            .push(json!({ "url": url.to_string(), "reachable": error.is_none(), "error": error }));
+    }
+    report.set("issuers", entries.into());
+    if let Err(error @ CertError::Superseded { .. }) = Pki::open(layout.clone(), context.now) {
+        report.warn(error.to_string());
+        report.code = report.code.max(WARN);
+    }
+    Ok(())
 }
 
 fn table(rows: &[Row], context: &Context) -> Report {
@@ -84,9 +125,6 @@ fn table(rows: &[Row], context: &Context) -> Report {
     lines.extend(rows.iter().map(|row| cells(row, context)));
     report.columns(&lines);
     report.set("certificates", rows.iter().map(|row| entry(row, context)).collect());
-    let word = ["ok", "warning", "expired"];
-    let word = word.get(usize::try_from(report.code).unwrap_or(WARN as usize));
-    report.set("state", (*word.unwrap_or(&"warning")).into());
     report
 }
 

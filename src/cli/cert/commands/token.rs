@@ -6,12 +6,12 @@ use serde_json::json;
 use zeroize::Zeroizing;
 
 use crate::args::{Flag, flags};
-use crate::certs::{Pki, check_name, full_name, host_name};
+use crate::certs::{Layout, Pki, Side, check_name, full_name, host_name};
 use crate::cli::cert::command::{Args, command, perform};
 use crate::cli::cert::context::{self, Context, dir_flag, short_duration, timestamp};
 use crate::cli::cert::report::{CommandError, Report};
 use crate::cli::command::Command;
-use crate::issuer::{PORT, Record, Role, Token, Tokens};
+use crate::issuer::{Addresses, PORT, Record, Role, Token, Tokens};
 use crate::transport::{TlsError, random};
 use crate::types::go_formats;
 use crate::types::hash::sha256;
@@ -23,9 +23,12 @@ flags! { FLAGS;
     TTL: String = "ttl", "How long the token is valid.", placeholder("30m");
     USES: String = "uses", "How many clients may use it; a member's is for one.", placeholder("1");
     ISSUER: Vec<String> = "issuer",
-        "Where the issuer is reached; this machine's name, port 2382.", placeholder("URL,…");
+        "Where the issuer is reached; the member's address or this machine's name, port 2382.", placeholder("URL,…");
     SAN: Vec<String> = "san",
         "The only names a member's certificates may carry beside NAME.", placeholder("NAME,…");
+    CAN_ISSUE: bool = "can-issue",
+        "The member also gets the keys of the issuing CAs, so that it renews certificates and admits\n    \
+             machines when this one is lost.";
 }
 
 pub(in crate::cli) static COMMAND: Command = Command {
@@ -33,7 +36,7 @@ pub(in crate::cli) static COMMAND: Command = Command {
 A token allows one machine (or --uses clients) to have its key certified by the issuer for NAME. The
 string holds where the issuer is, the pin of the root by which it is known, and a secret of which only
 a hash is kept here. It goes to standard output, what to do with it to standard error.",
-    example: "cert token create --role member --name db2 --issuer https://10.0.0.5:2382
+    example: "cert token create --role member --name db2 --can-issue
 cert token create --role client --name backup --ttl 1d
 cert token list
 cert token revoke 59165c9df9e88ebb",
@@ -75,10 +78,17 @@ fn create(args: &Args, context: &Context) -> Result<Report, CommandError> {
     check_name(&name)?;
     let life = args.ttl(&TTL)?.unwrap_or(DEFAULT_TTL);
     let uses = uses(args, role)?;
-    // Without `--issuer`, a join token names an issuer URL with this machine's host name.
-    let own = full_name().or_else(host_name).unwrap_or_else(|| "localhost".to_owned());
-    let issuers = context::issuers(args.list(&ISSUER), format!("https://{own}:{PORT}"))?;
+    let can_issue = args.on(&CAN_ISSUE);
+    if can_issue && role != Role::Member {
+        return Err(CommandError::Usage("--can-issue is for --role member".to_owned()));
+    }
     let pki = Pki::open(context::layout(args)?, context.now)?;
+    let packaged = Addresses::read(pki.layout())?;
+    let issuers = match args.list(&ISSUER) {
+        given if given.is_empty() => context::issuers(given, own_url(packaged.as_ref(), role)?)?,
+        given => context::issuers(given, String::new())?,
+    };
+    pki.ca(Side::Client)?;
     let root = context::pin(pki.layout())?;
     let (id, secret) = (hex(&random::<8>()?), Zeroizing::new(random::<32>()?.to_vec()));
     let expires = context.now.saturating_add(life).as_secs();
@@ -93,12 +103,19 @@ fn create(args: &Args, context: &Context) -> Result<Report, CommandError> {
         keys: Vec::new(),
         member: None,
         revoked: false,
+        can_issue,
     };
     let tokens = Tokens::beside(&pki.layout().ca_dir());
     tokens.sweep(&pki, context.now)?;
     tokens.write(&pki, &record)?;
-    let text =
-        Token { issuers: issuers.clone(), root, id: id.clone(), secret, role, name }.to_text();
+    let token = Token { issuers, root, id, secret, role, name, can_issue };
+    Ok(describe(&token, &record, pki.layout(), packaged.is_some()))
+}
+
+/// The report of a new token, with what to do next.
+fn describe(token: &Token, record: &Record, layout: &Layout, is_packaged: bool) -> Report {
+    let (Token { issuers, id, role, can_issue, .. }, text) = (token, token.to_text());
+    let (role, can_issue, uses, expires) = (*role, *can_issue, record.uses_left, record.expires);
     let mut report = Report::default();
     report.say(&text);
     report.set("token", text.clone().into());
@@ -106,6 +123,7 @@ fn create(args: &Args, context: &Context) -> Result<Report, CommandError> {
     report.set("role", role.as_str().into());
     report.set("name", record.name.clone().into());
     report.set("uses", uses.into());
+    report.set("can_issue", can_issue.into());
     report.set("expires", expires.into());
     let urls: Vec<String> = issuers.iter().map(ToString::to_string).collect();
     report.set("issuers", urls.clone().into());
@@ -116,15 +134,31 @@ fn create(args: &Args, context: &Context) -> Result<Report, CommandError> {
         record.name,
         timestamp(expires.cast_signed())
     ));
+    let now = if is_packaged && role == Role::Member { " --now" } else { "" };
+    let by_hand = format!("etcd cert serve{}", dir_flag(layout));
+    let issuer = if is_packaged { "systemctl status etcd-issuer" } else { &by_hand };
     report.note_next(&[
-        format!("on the new machine:  etcd cert join {text}"),
-        format!(
-            "the issuer must run, and be reached from there at {}:  etcd cert serve{}",
-            urls.join(", "),
-            dir_flag(pki.layout())
-        ),
+        format!("on the new machine:  etcd cert join {text}{now}"),
+        format!("the issuer must run, and be reached from there at {}:  {issuer}", urls.join(", ")),
     ]);
-    Ok(report)
+    report
+}
+
+/// Where this machine's issuer is reached: beside the packaged member, or else by the host name.
+fn own_url(packaged: Option<&Addresses>, role: Role) -> Result<String, CommandError> {
+    match packaged.map(|packaged| packaged.advertise.first()) {
+        Some(Some(url)) => Ok(url.clone()),
+        Some(None) if role == Role::Member => Err(CommandError::Failed(
+            "this member runs on localhost, where no other machine can reach it; give it an address, \
+             which keeps its data: etcd cert init --address ADDRESS --now"
+                .to_owned(),
+        )),
+        Some(None) => Ok(format!("https://127.0.0.1:{PORT}")),
+        None => {
+            let own = full_name().or_else(host_name).unwrap_or_else(|| "localhost".to_owned());
+            Ok(format!("https://{own}:{PORT}"))
+        }
+    }
 }
 
 fn uses(args: &Args, role: Role) -> Result<u32, CommandError> {
@@ -150,7 +184,7 @@ fn list(args: &Args, context: &Context) -> Result<Report, CommandError> {
         let left = record.expires.cast_signed() - context.seconds();
         lines.push([
             record.id.clone(),
-            record.role.as_str().to_owned(),
+            record.role.as_str().to_owned() + if record.can_issue { ",issuer" } else { "" },
             record.name.clone(),
             record.uses_left.to_string(),
             timestamp(record.expires.cast_signed()),
@@ -164,6 +198,7 @@ fn list(args: &Args, context: &Context) -> Result<Report, CommandError> {
             "id": record.id,
             "role": record.role.as_str(),
             "name": record.name,
+            "can_issue": record.can_issue,
             "uses_left": record.uses_left,
             "expires": record.expires,
             "state": record.state(context.now),
@@ -194,6 +229,9 @@ fn revoke(args: &Args, context: &Context, id: &str) -> Result<Report, CommandErr
         record.revoked = true;
         tokens.write(&pki, &record)?;
         report.say(format!("revoked   {whose}"));
+    }
+    if record.can_issue && !record.keys.is_empty() {
+        report.warn("its holder has the keys of the issuing CAs; only `etcd cert rotate-ca` takes that back");
     }
     if !record.keys.is_empty() {
         report.next(&[format!(

@@ -66,6 +66,14 @@ fn of_connection(error: &DialError) -> (String, String) {
 }
 
 fn encrypted() -> (String, String) {
+    let packaged = std::fs::read_dir("/etc/etcd/pki");
+    if packaged.is_err_and(|error| error.kind() == ErrorKind::PermissionDenied) {
+        return hint(
+            "the server expects TLS, and this user may not read the certificates in /etc/etcd/pki",
+            "use sudo, or get a certificate once, after which no flags are needed: \
+             etcd cert join $(sudo etcd cert token create --role client --name $USER)",
+        );
+    }
     hint(
         "the server expects TLS, and the endpoint is plaintext",
         "write https:// in the endpoint, and give the server's CA with --cacert",

@@ -69,6 +69,7 @@ impl Session {
             settings.show(values).iter().for_each(|line| eprintln!("{line}"));
         }
         let format = Format::parse(values.text(&WRITE_OUT))?;
+        settings::renew_own(values.text(&CERT), environment).await;
         let mut options = options(values)?;
         let discovered = discover(
             values.text(&DISCOVERY_SRV),

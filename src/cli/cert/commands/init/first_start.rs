@@ -3,8 +3,8 @@
 
 use std::path::{Path, PathBuf};
 
-use super::{Args, CommandError, Config, Context, FIRST_CLIENT, Report, config, context};
-use crate::certs::{Layout, Lifetimes, Pki, Purpose};
+use super::{Args, CommandError, Config, Context, Report, config, context};
+use crate::certs::{Layout, Lifetimes, Pki};
 use crate::cli::cert::command::PKI_DIR;
 use crate::config::{ClusterState, Tls};
 
@@ -12,29 +12,43 @@ pub(in crate::cli::cert) fn run(args: &Args, context: &Context) -> Result<Report
     let mut flags: Vec<_> = args.rest.iter().map(Into::into).collect();
     flags.extend(args.get(&PKI_DIR).map(|dir| format!("--pki-dir={dir}").into()));
     let loaded = config::load(&flags, context.env.iter().cloned()).map_err(CommandError::Ended)?;
-    let config = loaded.config;
     let mut report = Report::default();
     report.set("changed", false.into());
-    let Some(dir) = &config.pki_dir else { return Ok(report) };
+    prepare(&loaded.config, args, context, &mut report)?;
+    Ok(report)
+}
+
+/// Makes the CA and the certificates if `config` needs files that are missing.
+pub(in crate::cli::cert) fn prepare(
+    config: &Config,
+    args: &Args,
+    context: &Context,
+    report: &mut Report,
+) -> Result<(), CommandError> {
+    let Some(dir) = &config.pki_dir else { return Ok(()) };
     let layout = Layout::of(&context::absolute(&dir.display().to_string())?);
-    let missing = missing(&config, layout.dir());
+    let missing = missing(config, layout.dir());
     // Without CA keys nothing can be issued: this machine joined, or its files were copied here.
     // The server reports any missing file.
     let joined = layout.root().exists() && !layout.ca_dir().exists();
     if missing.is_empty() || joined {
-        return Ok(report);
+        return Ok(());
     }
     let dir_name = layout.dir().display().to_string();
     // If each member created its own CA, the members could never trust each other.
     let cluster = &config.cluster;
     let is_alone = config::initial_members(&cluster.initial_cluster)
         .map_or(!cluster.initial_cluster.contains(','), |members| members.len() < 2);
-    if !is_alone || cluster.initial_cluster_state == ClusterState::Existing {
+    if !layout.has_ca() && (!is_alone || cluster.initial_cluster_state == ClusterState::Existing) {
         return Err(CommandError::Failed(format!(
             "this member has others, and {dir_name} has no certificates of their CA: make them \
              where that is (`etcd cert issue`, then copy nodes/NAME here), or run `etcd cert join TOKEN`; \
              where there is none yet, `etcd cert init` makes one"
         )));
+    }
+    if layout.is_separated() && !rustix::process::geteuid().is_root() {
+        let hint = "etcd-pki.service makes them; see `journalctl -u etcd-pki`";
+        return Err(CommandError::Failed(format!("{dir_name} has no certificates: {hint}")));
     }
     let pki = Pki::create(layout, context::owner(args.get(&super::OWNER))?, context.now).map_err(
         |error| {
@@ -44,14 +58,21 @@ pub(in crate::cli::cert) fn run(args: &Args, context: &Context) -> Result<Report
             ))
         },
     )?;
-    let steps = super::make(&pki, &config, args, Lifetimes::default(), &mut report)?;
+    // The server could delete its revoked files, and have the next start make others.
+    if pki.layout().is_separated() && pki.has_revocations()? {
+        let file = missing.first().map(|path| path.display().to_string()).unwrap_or_default();
+        let hint =
+            "certificates have been revoked, so it is not made unasked; `etcd cert init` makes it";
+        return Err(CommandError::Failed(format!("{file} is missing; {hint}")));
+    }
+    let steps = super::make(&pki, config, args, Lifetimes::default(), false, report)?;
     report.steps(&steps);
-    let admin = pki.layout().pair(Purpose::Client, FIRST_CLIENT).certificate;
+    let admin = pki.layout().admin().certificate;
     report.say(format!(
         "\nmade a CA and certificates for this machine, as nothing named any; etcdctl uses {}",
         admin.display()
     ));
-    Ok(report)
+    Ok(())
 }
 
 /// The files in `dir` that the server's TLS settings name and that do not exist.

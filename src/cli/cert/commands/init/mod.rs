@@ -1,30 +1,33 @@
 //! `etcd cert init`: creates the CAs and all certificates that one node needs.
 
 pub(in crate::cli::cert) mod described_set;
-mod first_start;
+pub(in crate::cli::cert) mod first_start;
 
 use std::net::IpAddr;
-use std::path::PathBuf;
 use std::time::Duration;
 
 use serde_json::{Value, json};
 
 use crate::args::{Flag, flags};
 use crate::certs::{
-    Action, Layout, Leaf, Lifetimes, Pki, Purpose, Step, full_name, host_name, own_names, write_all,
+    ADMIN, Action, Layout, Leaf, Lifetimes, Pki, Purpose, Side, Step, full_name, host_name, no_ca,
+    own_names, write_all,
 };
-use crate::cli::cert::command::{Args, FORCE, SAN, TTL, command, perform};
+use crate::cli::cert::command::{ADDRESS, Args, FORCE, NOW, SAN, TTL, command, perform};
 use crate::cli::cert::commands::init::described_set::Set;
-use crate::cli::cert::commands::join;
 use crate::cli::cert::context::{self, Context, dir_flag, root_key_advice};
+use crate::cli::cert::machine::Machine;
 use crate::cli::cert::report::{CommandError, Report};
-use crate::cli::cert::server_config::{self, Settings};
+use crate::cli::cert::server_config::{
+    DATA_DIR, INITIAL_CLUSTER, Settings, initial_cluster, secure,
+};
+use crate::cli::cert::systemctl;
 use crate::cli::command::Command;
 use crate::config::{self, Config};
 use crate::issuer::{IssuerAddress, PORT};
-use crate::types::url::{Scheme, Url};
+use crate::types::url::Url;
 
-flags! { FLAGS + [SAN, TTL, FORCE];
+flags! { FLAGS + [ADDRESS, NOW, SAN, TTL, FORCE];
     CA_TTL: String = "ca-ttl", "Validity of the CAs.", placeholder("10y");
     SET: String = "set",
         "Also make what this file describes: more members, clients, and clients of another\n    \
@@ -35,7 +38,8 @@ flags! { FLAGS + [SAN, TTL, FORCE];
              directory.",
         placeholder("USER");
     CONFIG_OUT: String = "config-out",
-        "Also write the configuration the server needs to start.", placeholder("FILE");
+        "Also write the configuration the server needs to start. With --address or --now it is\n    \
+             etcd.conf.yml beside the directory.", placeholder("FILE");
     IF_NEEDED: bool = "if-needed",
         "Only if the server's own --pki-dir leads to files that are not there, which is how a\n    \
              service makes them at its first start; does nothing otherwise.";
@@ -52,10 +56,14 @@ for this machine's server and member, and one for a first client, `admin`. Names
 found: localhost, the host name, the full name, and the hosts of the server's URLs, which are taken
 from the flags, the variables and the file a server would be started with; --san adds more.
 
+--address makes this machine the first member of a cluster: it listens there, and others can join it.
+That also works on a member that has run on localhost, which keeps its data.
+
 What is there is kept, so it may be run again: it then continues where an earlier run stopped, or
 says that nothing is missing. --force makes everything anew, CAs included, after which
 nothing trusts what was issued before.",
-    example: "cert init --listen-client-urls https://0.0.0.0:2379 \\
+    example: "cert init --name db1 --address 10.0.0.5 --now
+cert init --listen-client-urls https://0.0.0.0:2379 \\
   --advertise-client-urls https://10.0.0.5:2379 --san db1.example.org",
     flags: FLAGS,
     takes_server_flags: true,
@@ -67,8 +75,8 @@ nothing trusts what was issued before.",
     )
 };
 
-/// The name of the client certificate that `init` creates.
-const FIRST_CLIENT: &str = "admin";
+/// How long `--now` waits for the member.
+const START_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 
 pub(in crate::cli::cert) fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
     if args.on(&IF_NEEDED) {
@@ -77,7 +85,13 @@ pub(in crate::cli::cert) fn run(args: &Args, context: &Context) -> Result<Report
     let set = Set::of(args)?;
     let layout = context::layout(args)?;
     let layout = if set.insecure { layout.insecure() } else { layout };
-    let config = configuration(&layout, args, context)?;
+    let force = args.on(&FORCE);
+    check_has_keys(&layout, force)?;
+    let configured = Configured::of(&layout, args, context)?;
+    let config = match &configured {
+        Some(configured) => configured.machine.config_with(configured.settings.flags())?,
+        None => configuration(&layout, args, context)?,
+    };
     let usual = Lifetimes::default();
     let life = |flag: &Flag<String>, described: Option<Duration>, usual: Duration| {
         let given = args.ttl(flag)?;
@@ -87,41 +101,116 @@ pub(in crate::cli::cert) fn run(args: &Args, context: &Context) -> Result<Report
         ca: life(&CA_TTL, set.ca_ttl, usual.ca)?,
         leaf: life(&TTL, set.leaf_ttl, usual.leaf)?,
     };
-    let force = args.on(&FORCE);
-    let config_out = args.get(&CONFIG_OUT).map(context::absolute).transpose()?;
-    if let Some(path) = &config_out {
-        server_config::check(path, force)?;
-    }
     let pki = Pki::create(layout, context::owner(args.get(&OWNER))?, context.now)?;
     let mut report = Report::default();
-    let mut steps = make(&pki, &config, args, lives, &mut report)?;
-    steps.extend(set.make(&pki, lives.leaf, force)?);
-    if let Some(path) = &config_out {
-        let settings = settings(&pki, &config, args)?;
-        steps.push(settings.write(path, pki.layout(), force)?);
-        report.set("config", path.display().to_string().into());
+    let mut steps = make(&pki, &config, args, lives, configured.is_some(), &mut report)?;
+    if configured.is_some() {
+        for step in mark_as_member(&pki, &config)? {
+            steps.retain(|known| known.path != step.path || known.action != Action::Kept);
+            if steps.iter().all(|known| known.path != step.path) {
+                steps.push(step);
+            }
+        }
     }
-    report_files(&pki, &config, &steps, (report, config_out))
+    steps.extend(set.make(&pki, lives.leaf, force)?);
+    let (layout, is_roots) =
+        (pki.layout().clone(), pki.owner().is_some_and(|owner| owner.uid == 0));
+    // The units that `--now` starts need the lock.
+    drop(pki);
+    if let Some(Configured { machine, settings }) = &configured {
+        steps.extend(machine.write(settings, "init", force)?);
+        report.set("config", machine.file.display().to_string().into());
+    }
+    report_files(&layout, &steps, &mut report)?;
+    if args.on(&NOW) {
+        // An earlier run may have written settings that the running member does not have.
+        systemctl::stop()?;
+        systemctl::start()?;
+        report.say(systemctl::await_voter(START_TIMEOUT)?);
+    }
+    let machine = configured.map(|configured| configured.machine);
+    report_next(&layout, &config, machine.as_ref(), args, is_roots, &mut report);
+    Ok(report)
 }
 
-/// Creates the CAs, the server, peer and admin certificates, and `issuer.json`.
+/// Ties this machine's certificates to the member's name, if it has been given one.
+pub(in crate::cli::cert) fn mark_as_member(
+    pki: &Pki,
+    config: &Config,
+) -> Result<Vec<Step>, CommandError> {
+    let name = &config.member.name;
+    Ok(if name == "default" { Vec::new() } else { pki.mark_as_member(name)? })
+}
+
+/// Refuses a directory whose CAs are on another machine: what `init` made there would be of no use.
+fn check_has_keys(layout: &Layout, force: bool) -> Result<(), CommandError> {
+    if !force && !layout.has_ca() && layout.ca(Side::Client).is_file() {
+        return Err(no_ca(layout, layout.ca_key(Side::Client)).into());
+    }
+    Ok(())
+}
+
+/// The member whose configuration is to be written, and its new settings.
+struct Configured {
+    machine: Machine,
+    settings: Settings,
+}
+
+impl Configured {
+    /// `None` if only certificates are wanted.
+    fn of(layout: &Layout, args: &Args, context: &Context) -> Result<Option<Self>, CommandError> {
+        let (given, address) = (args.get(&CONFIG_OUT), context::address(args)?);
+        if given.is_none() && address.is_none() && !args.on(&NOW) {
+            return Ok(None);
+        }
+        let machine = Machine::to_configure(layout.clone(), given, args.on(&FORCE), context)?;
+        machine.check_now(args.on(&NOW))?;
+        let config = machine.config_with(args.rest.iter().cloned())?;
+        let names = |flag: &str| {
+            args.rest
+                .iter()
+                .any(|word| word.trim_start_matches('-').split('=').next() == Some(flag))
+        };
+        let mut settings = Settings::of(&config).secured();
+        if !names(DATA_DIR) {
+            machine.choose_data_dir(&mut settings, &config.member.name)?;
+        }
+        if let Some(host) = address {
+            settings.move_to(&config, host);
+        }
+        if !names(INITIAL_CLUSTER) && config.cluster.initial_members.len() == 1 {
+            settings.list_self(&config);
+        }
+        Ok(Some(Self { machine, settings }))
+    }
+}
+
+/// Creates the CAs, the server, peer and admin certificates, and `issuer.json`. With `add_names`, a
+/// certificate that lacks one of the member's hosts is renewed with it.
 fn make(
     pki: &Pki,
     config: &Config,
     args: &Args,
     lives: Lifetimes,
+    add_names: bool,
     report: &mut Report,
 ) -> Result<Vec<Step>, CommandError> {
     let force = args.on(&FORCE);
     let mut steps = pki.ensure_cas(lives.ca, force)?;
     let name = full_name().or_else(host_name).unwrap_or_else(|| "localhost".to_owned());
     for (purpose, hosts) in wanted(config, &context::sans(args, &SAN)?) {
-        let common_name =
-            if purpose == Purpose::Client { FIRST_CLIENT } else { short(&name) }.to_owned();
+        let common_name = if purpose == Purpose::Client { ADMIN } else { short(&name) }.to_owned();
         let files = pki.layout().pair(purpose, &common_name);
         let leaf =
             Leaf { common_name, hosts: hosts.clone(), purpose, validity: pki.validity(lives.leaf) };
-        let done = pki.ensure_leaf(&files, &leaf, force)?;
+        let mut done = pki.ensure_leaf(&files, &leaf, force)?;
+        if let Some(info) = context::certificates(&files.certificate)?.first()
+            && add_names
+            && !hosts.iter().all(|host| info.is_for(host))
+            && pki.purpose(info)?.is_some()
+        {
+            done = pki.renew(&files, &hosts, args.ttl(&TTL)?)?;
+        }
         if let [Step { path, action: Action::Kept, .. }] = done.as_slice() {
             check_kept(path, pki, &hosts, report)?;
         }
@@ -149,32 +238,6 @@ fn write_issuer(pki: &Pki, args: &Args, force: bool) -> Result<Step, CommandErro
         .file(&path, pki.owner())])?;
     let action = if existing { Action::Replaced } else { Action::Made };
     Ok(Step { path, action, what })
-}
-
-/// The settings for the first member's configuration file.
-fn settings(pki: &Pki, config: &Config, args: &Args) -> Result<Settings, CommandError> {
-    let member = &config.member;
-    let texts = |urls: &[Url]| urls.iter().map(|url| secure(url).to_string()).collect();
-    let given = args.rest.iter().any(|word| word.starts_with("--data-dir"));
-    let data_dir = if given {
-        std::path::absolute(&member.data_dir)
-            .map_err(|error| CommandError::Failed(format!("--data-dir: {error}")))?
-    } else {
-        join::data_dir(pki.layout(), &member.name)
-    };
-    Ok(Settings {
-        command: "init",
-        name: member.name.clone(),
-        data_dir,
-        urls: [
-            texts(&member.listen_client_urls),
-            texts(&member.advertise_client_urls),
-            texts(&member.listen_peer_urls),
-            texts(&member.initial_advertise_peer_urls),
-        ],
-        initial_cluster: initial_cluster(config),
-        existing: false,
-    })
 }
 
 /// A common name has at most 64 characters (RFC 5280, appendix A.1). A longer host name is still
@@ -210,7 +273,7 @@ fn wanted(config: &Config, more: &[String]) -> [(Purpose, Vec<String>); 3] {
 }
 
 /// The host of a URL, unless it is a wildcard address or a Unix socket.
-fn named_host(url: &Url) -> Option<String> {
+pub(in crate::cli::cert) fn named_host(url: &Url) -> Option<String> {
     let host = url.host().trim_matches(['[', ']']);
     let everywhere = host.parse::<IpAddr>().is_ok_and(|address| address.is_unspecified());
     (!url.scheme.is_unix() && !host.is_empty() && !everywhere).then(|| host.to_owned())
@@ -249,28 +312,31 @@ fn check_kept(
     Ok(())
 }
 
-fn report_files(
-    pki: &Pki,
-    config: &Config,
-    steps: &[Step],
-    (mut report, config_out): (Report, Option<PathBuf>),
-) -> Result<Report, CommandError> {
+fn report_files(layout: &Layout, steps: &[Step], report: &mut Report) -> Result<(), CommandError> {
     report.steps(steps);
     if steps.iter().all(|step| step.action == Action::Kept) {
         report.say("\nEverything is there already; nothing was changed.");
     }
-    let layout = pki.layout();
+    report.say("");
     for (word, purpose) in [("server", Purpose::Server), ("peer", Purpose::Peer)] {
         let info = context::certificates(&layout.pair(purpose, "").certificate)?;
         let hosts = info.first().map(|info| info.hosts.join(", ")).unwrap_or_default();
-        report.say(format!(
-            "{}{word}.crt is valid for {hosts}",
-            if word == "server" { "\n" } else { "" }
-        ));
+        report.say(format!("{word}.crt is valid for {hosts}"));
     }
+    Ok(())
+}
+
+fn report_next(
+    layout: &Layout,
+    config: &Config,
+    machine: Option<&Machine>,
+    args: &Args,
+    is_roots: bool,
+    report: &mut Report,
+) {
     let all: Vec<String> = flags(layout).into_iter().chain(url_flags(config)).collect();
     let url = config.member.advertise_client_urls.first().map(|url| secure(url).to_string());
-    let client = layout.pair(Purpose::Client, FIRST_CLIENT);
+    let client = layout.admin();
     let ctl = format!(
         "etcdctl --endpoints {} --cacert {} --cert {} --key {} put foo bar",
         url.unwrap_or_default(),
@@ -278,13 +344,19 @@ fn report_files(
         client.certificate.display(),
         client.key.display()
     );
-    let start = match &config_out {
-        Some(path) => format!("start the server:\netcd --config-file {}", path.display()),
-        None => format!("start the server:\netcd {}", all.join(" \\\n  ")),
-    };
-    let mut next = vec![start, format!("use it:\n{ctl}")];
+    let start =
+        machine.map_or_else(|| format!("etcd {}", all.join(" \\\n  ")), Machine::how_to_start);
+    let mut next = Vec::from_iter((!args.on(&NOW)).then(|| format!("start the server:\n{start}")));
+    if machine.is_some_and(|machine| machine.is_service) {
+        next.push(
+            "add a member:\netcd cert token create --role member --name NAME --can-issue"
+                .to_owned(),
+        );
+    } else {
+        next.push(format!("use it:\n{ctl}"));
+    }
     next.extend(root_key_advice(layout));
-    if pki.owner().is_some_and(|owner| owner.uid == 0) {
+    if is_roots {
         next.push(
             "keys belong to root; a server that runs as another user cannot read them: give them \
              to it with --owner USER, or by the owner of the directory"
@@ -295,7 +367,6 @@ fn report_files(
     report.set("flags", all.clone().into());
     report.set("environment", environment(&all));
     report.set("etcdctl", ctl.into());
-    Ok(report)
 }
 
 /// The server's TLS flags (`--cert-file` and so on) for the files that `etcd cert` created.
@@ -334,21 +405,6 @@ fn url_flags(config: &Config) -> Vec<String> {
         flags.insert(0, format!("--name={}", member.name));
     }
     flags
-}
-
-fn initial_cluster(config: &Config) -> String {
-    if config.cluster.initial_members.is_empty() {
-        return config.cluster.initial_cluster.clone();
-    }
-    let members = config.cluster.initial_members.iter();
-    let members = members
-        .flat_map(|(name, urls)| urls.iter().map(move |url| format!("{name}={}", secure(url))));
-    members.collect::<Vec<_>>().join(",")
-}
-
-fn secure(url: &Url) -> Url {
-    let scheme = if url.scheme.is_unix() { Scheme::Unixs } else { Scheme::Https };
-    Url { scheme, authority: url.authority.clone() }
 }
 
 fn environment(flags: &[String]) -> Value {

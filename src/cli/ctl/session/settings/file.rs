@@ -7,6 +7,7 @@ use crate::args::Kind;
 use crate::args::suggest::nearest;
 use crate::cli::command::Environment;
 use crate::cli::ctl::global_flags::{CACERT, CERT, GLOBAL, KEY};
+use crate::cli::user_certificate::config_dir;
 use crate::config::stack::{Entry, Origin};
 use crate::config::yaml;
 use crate::config::yaml::{Content, Node};
@@ -14,8 +15,8 @@ use crate::types::go_formats::io_error;
 
 /// The system-wide settings file of `etcdctl`, relative to the root directory.
 const MACHINE: &str = "etc/etcd/etcdctl.yml";
-/// The user's settings file of `etcdctl`, relative to `$XDG_CONFIG_HOME`.
-const USER: &str = "etcdctl/config.yml";
+/// The user's settings file of `etcdctl`, relative to `$XDG_CONFIG_HOME/etcdctl`.
+const USER: &str = "config.yml";
 /// Larger settings files are rejected.
 const MAX_FILE_BYTES: u64 = 1 << 20;
 /// Settings that are paths. In a file they are relative to the file's directory.
@@ -44,10 +45,7 @@ pub(in crate::cli::ctl) fn read_all(
 }
 
 fn user_file(environment: &Environment) -> Option<PathBuf> {
-    let named = |name| environment.get(name).filter(|value| !value.is_empty()).map(PathBuf::from);
-    let directory = named("XDG_CONFIG_HOME").filter(|path| path.is_absolute());
-    let directory = directory.or_else(|| named("HOME").map(|home| home.join(".config")));
-    directory.map(|directory| directory.join(USER))
+    config_dir(|name| environment.get(name).map(String::as_str)).map(|dir| dir.join(USER))
 }
 
 fn read(path: &Path) -> Result<String, ErrorKind> {

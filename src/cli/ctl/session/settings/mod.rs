@@ -10,6 +10,8 @@ mod local_certificates;
 
 use std::path::Path;
 
+pub(in crate::cli::ctl) use local_certificates::renew_own;
+
 use crate::args::{Spec, Values};
 use crate::cli::command::Environment;
 use crate::cli::command::failure::Failure;
@@ -55,7 +57,7 @@ impl Settings {
         }));
         let mut stack = Stack::default();
         if !entries.iter().any(|entry| CONNECTION.contains(&entry.key)) {
-            stack.merge(local_certificates::find(root));
+            stack.merge(local_certificates::find(environment, root));
         }
         stack.merge(entries);
         let effective = stack.values();

@@ -1,0 +1,206 @@
+//! Exchanges a token for certificates, and installs them.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use crate::certs::{
+    Action, CertError, CertificateInfo, Key, Layout, Leaf, New, Owner, Pki, Purpose, Side, Step,
+    Validity, certificates_in, lock_dir, read, set_cas_aside, write_all,
+};
+use crate::cli::cert::context::{self, Context};
+use crate::cli::cert::report::CommandError;
+use crate::issuer::{
+    CertificateRequest, EnrolClient, Enrolled, IssuerAddress, OtherIssuers, Role, Token,
+};
+use crate::transport::random;
+use crate::types::hash::sha256;
+use crate::types::hex::hex;
+
+/// During a join, a new private key's file is named: final name, this infix, join token ID.
+const JOINING: &str = ".joining-";
+
+/// A redeemed token.
+pub(super) struct Enrolment<'a> {
+    token: &'a Token,
+    layout: &'a Layout,
+    requests: Vec<CertificateRequest>,
+    owner: Option<Owner>,
+    pub(super) enrolled: Enrolled,
+    /// Whether the directory belongs to another CA, which `--force` replaces.
+    pub(super) leaves_ca: bool,
+}
+
+impl<'a> Enrolment<'a> {
+    /// Has the issuer sign a certificate for each purpose and its SANs. Only the new private keys
+    /// are written yet, under names of their own. Existing keys are reused unless a flag is set.
+    pub(super) fn request(
+        token: &'a Token,
+        layout: &'a Layout,
+        wanted: &[(Purpose, Vec<String>)],
+        force: bool,
+        new_keys: bool,
+        context: &Context,
+    ) -> Result<Self, CommandError> {
+        let roots = certificates_in(&layout.root());
+        // A machine that has joined may only have missed a rotation, which the response will show.
+        // For any other, refuse before the token is spent.
+        let has_joined = layout.issuer().is_file() && !layout.has_ca();
+        let is_pinned = roots.iter().any(|root| sha256(&root.spki) == token.root);
+        if layout.root().exists() && !is_pinned && !has_joined && !force {
+            return Err(is_other_root(layout));
+        }
+        let owner = context::make_dir(layout, layout.dir())?;
+        if token.role == Role::Client {
+            context::make_dir(layout, &layout.clients_dir())?;
+        }
+        let mut requests = Vec::new();
+        for (purpose, hosts) in wanted {
+            let key = key(token, layout, *purpose, force || new_keys, owner)?;
+            let validity = Validity::starting(context.now, Duration::from_secs(60));
+            let (common_name, hosts) = (token.name.clone(), hosts.clone());
+            requests.push(CertificateRequest {
+                key,
+                leaf: Leaf { common_name, hosts, purpose: *purpose, validity },
+            });
+        }
+        let nonce = if token.can_issue { nonce(layout)? } else { Vec::new() };
+        let client = EnrolClient::of(&IssuerAddress::of(token));
+        let enrolled = context::block_on(client.enrol(token, &requests, nonce))??;
+        let received = CertificateInfo::from_pem("the root", &enrolled.trust.root)?;
+        let is_known = |root: &CertificateInfo| received.iter().any(|one| one.spki == root.spki);
+        let leaves_ca = layout.root().exists() && !roots.iter().any(is_known);
+        if leaves_ca && !force {
+            return Err(is_other_root(layout));
+        }
+        Ok(Self { token, layout, requests, owner, enrolled, leaves_ca })
+    }
+
+    /// Writes the certificates, and the CA keys if they came along.
+    pub(super) fn install(&self, context: &Context) -> Result<Vec<Step>, CommandError> {
+        let mut steps = Vec::new();
+        if self.leaves_ca {
+            steps.extend(set_cas_aside(self.layout, context.now)?);
+        }
+        // The CAs come first: without an issuer's directory, they share the files of trusted CAs.
+        let layout = Layout::of(self.layout.dir());
+        if !self.enrolled.ca_files.is_empty() {
+            steps.extend(Pki::import_cas(&layout, &self.enrolled.ca_files, context.now)?);
+        }
+        steps.extend(self.write_certificates()?);
+        if !self.enrolled.ca_files.is_empty() {
+            let pki = Pki::open(Layout::of(layout.dir()), context.now)?;
+            OtherIssuers::update(&pki, &self.enrolled.issuers, &[])?;
+        }
+        Ok(steps)
+    }
+
+    pub(super) fn issuers(&self) -> Result<IssuerAddress, CertError> {
+        let issuers = self.enrolled.issuers.clone();
+        IssuerAddress { issuers, ..IssuerAddress::of(self.token) }.pinned_to(&self.enrolled.trust)
+    }
+
+    fn write_certificates(&self) -> Result<Vec<Step>, CommandError> {
+        let (layout, trust, owner) = (self.layout, &self.enrolled.trust, self.owner);
+        let issuer = self.issuers()?.to_text();
+        let mut files = vec![
+            (layout.root(), &trust.root, "root certificate: what clients trust"),
+            (layout.issuer(), &issuer, "where certificates are renewed"),
+        ];
+        if self.token.role == Role::Member {
+            files.extend([
+                (layout.ca(Side::Client), &trust.client_authority, "what client ports trust"),
+                (layout.ca(Side::Peer), &trust.peer_authority, "what peer ports trust"),
+                (layout.revocations(Side::Client), &trust.client_revocations, "revoked clients"),
+                (layout.revocations(Side::Peer), &trust.peer_revocations, "revoked members"),
+            ]);
+        }
+        let (mut new, mut steps) = (Vec::new(), Vec::new());
+        for (path, text, what) in files {
+            steps.push(step(&path, text, what)?);
+            new.push(New::public(&path, text, owner));
+        }
+        for (CertificateRequest { key, leaf }, certificate) in
+            self.requests.iter().zip(&self.enrolled.certificates)
+        {
+            let files = layout.pair(leaf.purpose, &leaf.common_name);
+            steps.push(step(&files.key, key.secret().expose(), "the key: stays here")?);
+            new.push(New::private(&files.key, key.secret().expose(), owner));
+            let what = format!("{} {:?}", leaf.purpose.describe(), leaf.common_name);
+            steps.push(step(&files.certificate, certificate, &what)?);
+            new.push(New::public(&files.certificate, certificate, owner));
+        }
+        let _lock = lock_dir(layout.dir())?;
+        write_all(&new)?;
+        Ok(steps)
+    }
+
+    /// Removes the private keys stored for unfinished joins, including those with other tokens.
+    pub(super) fn finish(&self) -> Result<(), CertError> {
+        for CertificateRequest { leaf, .. } in &self.requests {
+            let key = self.layout.pair(leaf.purpose, &leaf.common_name).key;
+            let name = key.file_name().unwrap_or_default().to_string_lossy().into_owned() + JOINING;
+            for entry in
+                std::fs::read_dir(crate::files::parent(&key)).into_iter().flatten().flatten()
+            {
+                if entry.file_name().to_string_lossy().starts_with(&name) {
+                    let path = entry.path();
+                    std::fs::remove_file(&path)
+                        .map_err(|source| CertError::Write { path, source })?;
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+fn is_other_root(layout: &Layout) -> CommandError {
+    CommandError::Failed(format!(
+        "{} is of another CA, or older than a replacement of that one. A service that was started here \
+         before has made a CA and a store of its own: --force replaces the CA, and sets another cluster's \
+         store aside. --pki-dir names another directory",
+        layout.root().display()
+    ))
+}
+
+/// The private key for a certificate. A new one is stored beside it until the join has finished: the old
+/// key may still be in use, and a repeated join must present the key that the token is bound to.
+fn key(
+    token: &Token,
+    layout: &Layout,
+    purpose: Purpose,
+    is_new: bool,
+    owner: Option<Owner>,
+) -> Result<Key, CommandError> {
+    let path = &layout.pair(purpose, &token.name).key;
+    let mut pending = path.as_os_str().to_owned();
+    pending.push(format!("{JOINING}{}", token.id));
+    let pending = PathBuf::from(pending);
+    if let Some(key) = layout.read_leaf_key(&pending)? {
+        return Ok(key);
+    }
+    let kept = if is_new { None } else { layout.read_leaf_key(path)? };
+    let key = kept.map_or_else(Key::generate, Ok)?;
+    write_all(&[New::private(&pending, key.secret().expose(), owner)])?;
+    Ok(key)
+}
+
+/// The secret that a token with the right to issue is bound to. It lies where the CA keys will.
+fn nonce(layout: &Layout) -> Result<Vec<u8>, CommandError> {
+    let cas = layout.of_issuer();
+    let path = cas.dir().join("join.secret");
+    if let Some(text) = read(&path)? {
+        return Ok(text.into_bytes());
+    }
+    let text = hex(&random::<32>()?);
+    write_all(&[New::private(&path, &text, Owner::of(cas.dir())?)])?;
+    Ok(text.into_bytes())
+}
+
+fn step(path: &Path, text: &str, what: &str) -> Result<Step, CertError> {
+    let action = match read(path)?.map(zeroize::Zeroizing::new) {
+        None => Action::Made,
+        Some(existing) if *existing == text => Action::Kept,
+        Some(_) => Action::Replaced,
+    };
+    Ok(Step { path: path.to_owned(), action, what: what.to_owned() })
+}

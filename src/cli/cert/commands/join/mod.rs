@@ -1,0 +1,118 @@
+//! `etcd cert join TOKEN`: obtains certificates from the issuer and, for a member, joins the
+//! cluster.
+
+mod enrolment;
+pub(super) mod member;
+
+use enrolment::Enrolment;
+
+use crate::args::flags;
+use crate::certs::{Layout, Purpose, check_name};
+use crate::cli::cert::command::{ADDRESS, Args, NOW, SAN, command, perform};
+use crate::cli::cert::context::{self, Context};
+use crate::cli::cert::report::{CommandError, Report};
+use crate::cli::command::Command;
+use crate::cli::user_certificate::Login;
+use crate::issuer::{Role, Token};
+use crate::types::url::Url;
+
+flags! { pub(super) FLAGS + [ADDRESS, NOW, SAN];
+    CLIENT_URL: String = "client-url",
+        "Where clients reach it; this machine's address, port 2379.", placeholder("URL,…");
+    PEER_URL: String = "peer-url",
+        "Where members reach it; this machine's address, port 2380.", placeholder("URL,…");
+    CONFIG_OUT: String = "config-out",
+        "The configuration; etcd.conf.yml beside the directory.", placeholder("FILE");
+    DATA_DIR: String = "data-dir", "Where the member keeps its data.", placeholder("DIR");
+    TIMEOUT: String = "timeout", "How long to wait for the cluster to admit the member.", placeholder("5m");
+    FORCE: bool = "force",
+        "Make new keys, and leave another CA or cluster; its CA keys and its data are set aside.";
+}
+
+pub(in crate::cli) static COMMAND: Command = Command {
+    description: "\
+Makes private keys, which never leave this machine, and has the issuer sign certificates for them.
+Nothing is sent before the issuer has proved to be the one in the token. A member is then added to the
+cluster as a learner, which is promoted once it has caught up; the command waits if another member is
+just joining, and writes the configuration to start with. Other settings in that file stay. An
+interrupted join can be repeated with the same token.
+
+A machine that is a member already keeps its data, and gets new certificates or the right to issue. No
+member can join while another is down; `etcd rejoin TOKEN` takes the place of a dead one.
+
+A client that is not root gets its certificate in ~/.config/etcdctl/pki, where etcdctl finds and renews it.",
+    example: "cert join etcd1.… --now
+cert join etcd1.… --peer-url https://10.0.0.6:2380 --client-url https://10.0.0.6:2379",
+    flags: FLAGS,
+    run: Some(|_, parsed, env| perform(run, parsed, env)),
+    ..command("cert join", "TOKEN [flags]", "Joins this machine to a cluster as a member or a client")
+};
+
+fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
+    let [text] = args.rest.as_slice() else {
+        let hint = "give the token: etcd cert join TOKEN; `etcd cert token create` makes one";
+        return Err(CommandError::Usage(hint.to_owned()));
+    };
+    let token = parse_token(text)?;
+    match token.role {
+        Role::Member => member::Member::plan(Some(token), args, context)?.join(),
+        Role::Client => join_as_client(&token, args, context),
+    }
+}
+
+pub(super) fn parse_token(text: &str) -> Result<Token, CommandError> {
+    let token = Token::parse(text).map_err(|error| CommandError::Usage(error.to_string()))?;
+    check_name(&token.name)?;
+    Ok(token)
+}
+
+fn join_as_client(token: &Token, args: &Args, context: &Context) -> Result<Report, CommandError> {
+    if args.on(&NOW) {
+        return Err(CommandError::Usage(
+            "--now starts a member, and the token is for a client".to_owned(),
+        ));
+    }
+    let home = context::home_layout(args, context);
+    let layout = home.clone().map_or_else(|| context::layout(args), Ok)?;
+    let wanted = [(Purpose::Client, Vec::new())];
+    let enrolment = Enrolment::request(token, &layout, &wanted, args.on(&FORCE), false, context)?;
+    let steps = enrolment.install(context)?;
+    enrolment.finish()?;
+    let endpoints = reached(token, enrolment.enrolled.client_urls);
+    let mut report = Report::default();
+    report.steps(&steps);
+    report.set("name", token.name.clone().into());
+    report.set("role", token.role.as_str().into());
+    if home.is_some() {
+        Login { name: token.name.clone(), endpoints }.write(&layout)?;
+        report.next(&[
+            "use it; etcdctl finds and renews the certificate:\netcdctl get foo".to_owned()
+        ]);
+    } else {
+        report.next(&[how_to_use(&layout, &token.name, &endpoints)]);
+    }
+    Ok(report)
+}
+
+/// The client URLs for this machine: the advertised ones, without loopback URLs unless the issuer
+/// is local. If none is left, port 2379 of the issuer's host, where a member usually runs.
+fn reached(token: &Token, advertised: Vec<String>) -> Vec<String> {
+    let is_near = token.issuers.iter().any(Url::is_local);
+    let serves = |text: &String| Url::parse(text).is_ok_and(|url| is_near || !url.is_local());
+    let advertised: Vec<String> = advertised.into_iter().filter(serves).collect();
+    if !advertised.is_empty() {
+        return advertised;
+    }
+    token.issuers.iter().map(|issuer| Url::https(issuer.host(), 2379).to_string()).collect()
+}
+
+fn how_to_use(layout: &Layout, name: &str, endpoints: &[String]) -> String {
+    let files = layout.pair(Purpose::Client, name);
+    format!(
+        "use it:\netcdctl --endpoints {} --cacert {} --cert {} --key {} get foo",
+        endpoints.join(","),
+        layout.root().display(),
+        files.certificate.display(),
+        files.key.display()
+    )
+}

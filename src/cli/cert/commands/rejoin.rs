@@ -1,0 +1,43 @@
+//! `etcd rejoin`: mends this machine's member.
+
+use super::join::member::Member;
+use super::join::{FLAGS, parse_token};
+use crate::cli::cert::command::{Args, command, perform_as};
+use crate::cli::cert::context::Context;
+use crate::cli::cert::report::{CommandError, Report};
+use crate::cli::command::Command;
+use crate::issuer::Role;
+
+pub(in crate::cli) static COMMAND: Command = Command {
+    description: "\
+Finds out what keeps this machine's member from its cluster, mends it, starts etcd.service, and waits
+until the member votes.
+
+  lost or refused data   it replaces its old self, as a learner that is promoted once it has caught up
+  a new address          its settings, its certificates and the member list get the address
+  expired certificates   they are renewed, and the member keeps its data
+  a new machine          it takes the place of the dead member that the token names
+
+New certificates need a token (`etcd cert token create`), unless this machine has the CA keys. No
+store is deleted. The command refuses if the old member still responds, or if the others have no quorum.",
+    example: "rejoin
+rejoin --address 10.0.0.9
+rejoin etcd1.…",
+    flags: FLAGS,
+    run: Some(|_, parsed, env| perform_as("etcd rejoin", run, parsed, env)),
+    ..command("rejoin", "[TOKEN] [flags]", "Brings this member back after a lost disk, a new address or expired certificates")
+};
+
+fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
+    let token = match args.rest.as_slice() {
+        [] => None,
+        [text] => Some(parse_token(text)?),
+        [_, word, ..] => return Err(CommandError::Usage(format!("{word:?} is one word too many"))),
+    };
+    if token.as_ref().is_some_and(|token| token.role != Role::Member) {
+        return Err(CommandError::Usage(
+            "the token is for a client; a member needs --role member".to_owned(),
+        ));
+    }
+    Member::plan(token, args, context)?.rejoin()
+}

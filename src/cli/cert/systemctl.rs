@@ -1,0 +1,105 @@
+//! Stops and starts the packaged units, with the options that systemd 219 has.
+
+use std::path::Path;
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use super::context::block_on;
+use super::report::CommandError;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// The test of sd_booted(3).
+pub(super) fn is_booted() -> bool {
+    Path::new("/run/systemd/system").is_dir()
+}
+
+fn run(program: &str, words: &[&str]) -> Result<String, CommandError> {
+    let failed = |why: String| {
+        CommandError::Failed(format!("`{program} {}` failed: {}", words.join(" "), why.trim()))
+    };
+    let output =
+        Command::new(program).args(words).output().map_err(|error| failed(error.to_string()))?;
+    if !output.status.success() {
+        return Err(failed(String::from_utf8_lossy(&output.stderr).into_owned()));
+    }
+    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+}
+
+/// Whether the member has finished starting. It may still lack a quorum.
+pub(super) fn is_active() -> bool {
+    is_booted() && run("systemctl", &["is-active", "etcd.service"]).is_ok()
+}
+
+/// Whether the member runs, or is starting.
+pub(super) fn is_started() -> bool {
+    let shown = run("systemctl", &["show", "--property=SubState", "etcd.service"]);
+    shown.is_ok_and(|shown| ["SubState=running", "SubState=start"].contains(&shown.trim()))
+}
+
+pub(super) fn stop() -> Result<(), CommandError> {
+    run("systemctl", &["stop", "etcd.service"]).map(drop)
+}
+
+/// Enables and starts the member, without waiting for it.
+pub(super) fn start() -> Result<(), CommandError> {
+    // This fails for a unit that is not loaded, which then has no failure to forget.
+    let _ = run("systemctl", &["reset-failed", "etcd.service"]);
+    run("systemctl", &["enable", "etcd.service"])?;
+    run("systemctl", &["start", "--no-block", "etcd.service"]).map(drop)
+}
+
+pub(super) fn restart_issuer() -> Result<(), CommandError> {
+    run("systemctl", &["restart", "etcd-issuer.service"]).map(drop)
+}
+
+/// The member's status line: `Ok` once it serves as a voting member, `Err` if it does not within
+/// `timeout`. Fails if the member exits.
+pub(super) fn wait_until_voter(timeout: Duration) -> Result<Result<String, String>, CommandError> {
+    let (deadline, mut has_run) = (Instant::now() + timeout, false);
+    loop {
+        let shown = run(
+            "systemctl",
+            &["show", "--property=ActiveState,SubState,StatusText", "etcd.service"],
+        )?;
+        let value =
+            |name: &str| shown.lines().find_map(|line| line.strip_prefix(name)).unwrap_or_default();
+        let (state, status) = (value("ActiveState="), value("StatusText="));
+        if state == "active"
+            && status.starts_with("serving")
+            && !status.starts_with("serving as learner")
+        {
+            return Ok(Ok(status.to_owned()));
+        }
+        if state == "failed"
+            || value("SubState=") == "auto-restart"
+            || (has_run && state == "inactive")
+        {
+            let logged = run(
+                "journalctl",
+                &["--unit=etcd.service", "--priority=err", "--lines=2", "--output=cat"],
+            );
+            let logged = logged.unwrap_or_default();
+            return Err(CommandError::Failed(format!(
+                "etcd.service has exited; see `journalctl -u etcd`\n{}",
+                logged.trim()
+            )));
+        }
+        if Instant::now() >= deadline {
+            return Ok(Err(status.to_owned()));
+        }
+        has_run |= state != "inactive";
+        block_on(async { tokio::time::sleep(POLL_INTERVAL).await })?;
+    }
+}
+
+/// Like [`wait_until_voter`], where running out of time is a failure. Returns the line to print.
+pub(super) fn await_voter(timeout: Duration) -> Result<String, CommandError> {
+    match wait_until_voter(timeout)? {
+        Ok(status) => Ok(format!("etcd.service is {status}")),
+        Err(status) => Err(CommandError::Failed(format!(
+            "etcd.service runs, but does not vote after {timeout:?} ({status}); it goes on by itself, see \
+             `systemctl status etcd`, and check that ports 2379, 2380 and 2382 are open between the members"
+        ))),
+    }
+}

@@ -1,0 +1,250 @@
+//! Exchanges records, revocations and addresses between issuers that have the same CAs.
+//!
+//! The exchange needs no quorum and no etcd user, so it also works while the cluster is down. It
+//! carries no key.
+
+use std::collections::HashMap;
+use std::time::{Duration, Instant};
+
+use futures::future::join_all;
+use prost::Message;
+use tokio::task::spawn_blocking;
+
+use super::addresses::{OtherIssuers, parse_issuers, texts};
+use super::client::{IssuerError, classify, connect};
+use super::members::Cluster;
+use super::renewal::load_pair;
+use super::sign::{CsrSigner, Refusal, revocations};
+use super::{ISSUER_NAME, sync_text};
+use crate::certs::{
+    self, CertError, CertificateInfo, IssuedRecord, Layout, Pki, Purpose, RevocationList, Side,
+};
+use crate::proto::enrol::{self, SyncAnswer, SyncRequest, SyncState};
+use crate::transport::{Pin, signed_by};
+use crate::types::clock::unix_time;
+use crate::types::hash::sha256;
+use crate::types::url::Url;
+
+pub(super) const SYNC_INTERVAL: Duration = Duration::from_secs(5);
+/// An issuer on a member's machine is forgotten after it has been unreachable for this long. It
+/// announces itself again if it returns.
+const FORGET_AFTER: Duration = Duration::from_secs(7 * 86_400);
+/// So many serial numbers of each side fit into a request; further ones arrive with the next CRL.
+const MAX_REVOKED: usize = 1500;
+
+/// Serial numbers that were just revoked, and that the other issuers must refuse at once.
+#[derive(Clone, Debug, Default)]
+pub struct Revoked {
+    pub clients: Vec<Vec<u8>>,
+    pub peers: Vec<Vec<u8>>,
+}
+
+/// Exchanges state once with every other issuer of `layout`; returns those that failed, and why.
+pub async fn sync_with_all(
+    layout: &Layout,
+    revoked: &Revoked,
+) -> Result<Vec<(Url, String)>, CertError> {
+    let caller = Caller { layout, advertise: &[], revoked };
+    let others = OtherIssuers::read(layout)?;
+    let results = join_all(others.iter().map(|url| caller.exchange(url))).await;
+    let results = others.into_iter().zip(results);
+    Ok(results.filter_map(|(url, result)| Some((url, result.err()?.reason()))).collect())
+}
+
+struct Caller<'a> {
+    layout: &'a Layout,
+    advertise: &'a [Url],
+    revoked: &'a Revoked,
+}
+
+impl Caller<'_> {
+    /// Runs `job` with the CA directory locked. The lock is never held during a call, or two
+    /// issuers that call each other would wait for each other.
+    async fn locked<T: Send + 'static>(
+        &self,
+        job: impl FnOnce(&Pki) -> Result<T, CertError> + Send + 'static,
+    ) -> Result<T, IssuerError> {
+        let layout = self.layout.clone();
+        let done = spawn_blocking(move || job(&Pki::open(layout, unix_time())?)).await;
+        Ok(done.map_err(|error| IssuerError::BadResponse(error.to_string()))??)
+    }
+
+    /// Merges the state of the issuer at `url`, and returns the issuers that it knows.
+    async fn exchange(&self, url: &Url) -> Result<Vec<Url>, IssuerError> {
+        let serials =
+            |all: &[Vec<u8>]| all.iter().rev().take(MAX_REVOKED).cloned().map(Into::into).collect();
+        let mut state = SyncState {
+            urls: texts(self.advertise),
+            revoked_clients: serials(&self.revoked.clients),
+            revoked_peers: serials(&self.revoked.peers),
+            ..SyncState::default()
+        };
+        loop {
+            let unsigned = state.clone();
+            let (request, roots) = self.locked(move |pki| request(pki, unsigned)).await?;
+            let response = call(url, &request, &roots).await?;
+            let (next, issuers) = (response.next_group, parse_issuers(&response.issuers));
+            self.locked(move |pki| merge(pki, response)).await?;
+            if next <= state.first_group {
+                return Ok(issuers);
+            }
+            state.first_group = next;
+        }
+    }
+}
+
+fn request(pki: &Pki, state: SyncState) -> Result<(SyncRequest, Vec<CertificateInfo>), CertError> {
+    let (record_digests, revocations_digest) = (pki.record_digests(), pki.revocations_digest()?);
+    let state = SyncState { record_digests, revocations_digest, ..state }.encode_to_vec();
+    let (own, key) = load_pair(&pki.layout().issuer_pair(Purpose::Server))?;
+    let signature = key.sign(&sync_text(&state))?.into();
+    let request = SyncRequest { certificate: own.der.into(), signature, state: state.into() };
+    Ok((request, CertificateInfo::from_pem("the root", &pki.roots()?)?))
+}
+
+/// Tries each trusted root as the pin: during a rotation the other issuers have only the old one.
+async fn call(
+    url: &Url,
+    request: &SyncRequest,
+    roots: &[CertificateInfo],
+) -> Result<SyncAnswer, IssuerError> {
+    let mut result = Err(IssuerError::BadResponse("no root is trusted".to_owned()));
+    for root in roots {
+        let pin = Pin { root: sha256(&root.spki), name: ISSUER_NAME };
+        let response = connect(url, &pin)?.sync(request.clone()).await;
+        result = response.map(tonic::Response::into_inner).map_err(|status| classify(&status));
+        if result.is_ok() {
+            break;
+        }
+    }
+    result
+}
+
+fn merge(pki: &Pki, response: SyncAnswer) -> Result<(), CertError> {
+    let record = |one: enrol::IssuedRecord| IssuedRecord {
+        certificate: one.certificate,
+        replaced: one.replaced,
+    };
+    pki.merge_records(&response.records.into_iter().map(record).collect::<Vec<_>>())?;
+    let lists = response.revocations.unwrap_or_default();
+    for (side, text) in [(Side::Client, lists.client), (Side::Peer, lists.peer)] {
+        if !text.is_empty() {
+            for list in RevocationList::all_from_pem("the CRL of another issuer", text.as_bytes())?
+            {
+                pki.merge_revocations(side, &list)?;
+            }
+        }
+    }
+    pki.merge_generation(response.generation, &response.client_authority)
+}
+
+impl CsrSigner {
+    /// Serves another issuer, which proves to be one by a certificate for [`ISSUER_NAME`].
+    pub(super) fn sync(&self, request: &SyncRequest) -> Result<SyncAnswer, Refusal> {
+        let (pki, now) = (self.open()?, unix_time());
+        let info = CertificateInfo::from_der("the certificate", &request.certificate)
+            .map_err(|error| Refusal::Request(error.to_string()))?;
+        if pki.purpose(&info)?.is_none() {
+            let hint = "the calling issuer has other CA keys; if they were replaced, it needs a token with --can-issue";
+            return Err(Refusal::Expired(hint.to_owned()));
+        }
+        let is_issuer = info.dns_names.iter().any(|name| name == ISSUER_NAME)
+            && info.invalid_at(now.as_secs().cast_signed()).is_none()
+            && !pki.is_revoked(&info)?
+            && signed_by(&info.public_key, &sync_text(&request.state), &request.signature);
+        if !is_issuer {
+            return Err(Refusal::Denied("the caller is not shown to be an issuer".to_owned()));
+        }
+        let state = SyncState::decode(&*request.state)
+            .map_err(|error| Refusal::Request(error.to_string()))?;
+        OtherIssuers::update(&pki, &parse_issuers(&state.urls), &self.advertise)?;
+        for (side, serials) in
+            [(Side::Client, &state.revoked_clients), (Side::Peer, &state.revoked_peers)]
+        {
+            let revoked =
+                serials.iter().map(|serial| certs::Revoked { serial: serial.to_vec(), at: now });
+            pki.merge_revocations(
+                side,
+                &RevocationList { revoked: revoked.collect(), ..RevocationList::default() },
+            )?;
+        }
+        let from = usize::try_from(state.first_group).unwrap_or(usize::MAX);
+        let (records, next) = pki.records_unlike(&state.record_digests, from)?;
+        let record = |one: IssuedRecord| enrol::IssuedRecord {
+            certificate: one.certificate,
+            replaced: one.replaced,
+        };
+        Ok(SyncAnswer {
+            records: records.into_iter().map(record).collect(),
+            next_group: next.and_then(|next| u32::try_from(next).ok()).unwrap_or_default(),
+            revocations: revocations(&pki, state.revocations_digest)?,
+            issuers: self.issuers()?,
+            generation: pki.trusted()?.generation,
+            client_authority: pki.ca_certificates(Side::Client)?,
+        })
+    }
+}
+
+/// A running issuer's periodic exchange with the others.
+pub(super) struct Syncer {
+    signer: CsrSigner,
+    cluster: Cluster,
+    /// Since when each unreachable issuer has been so.
+    down: HashMap<Url, Instant>,
+    /// Issuers that others have named. They are listed here only once they respond, or two issuers
+    /// would keep reminding each other of one that is gone.
+    heard_of: Vec<Url>,
+}
+
+impl Syncer {
+    pub(super) fn new(signer: CsrSigner, cluster: Cluster) -> Self {
+        Self { signer, cluster, down: HashMap::new(), heard_of: Vec::new() }
+    }
+
+    pub(super) async fn round(&mut self) -> Result<(), IssuerError> {
+        let CsrSigner { layout, advertise, .. } = &self.signer;
+        let listed = OtherIssuers::read(layout)?;
+        let mut others =
+            parse_issuers(&texts(&[listed.clone(), std::mem::take(&mut self.heard_of)].concat()));
+        others.retain(|url| !advertise.contains(url));
+        let caller = Caller { layout, advertise, revoked: &Revoked::default() };
+        let results = join_all(others.iter().map(|url| caller.exchange(url))).await;
+        let mut found = Vec::new();
+        for (url, result) in others.into_iter().zip(results) {
+            match result {
+                Ok(named) => {
+                    self.heard_of.extend(named);
+                    self.down.remove(&url);
+                    found.push(url);
+                }
+                Err(error) if listed.contains(&url) && !self.down.contains_key(&url) => {
+                    tracing::warn!(issuer = %url, error = error.reason(), "another issuer is not reachable");
+                    self.down.insert(url, Instant::now());
+                }
+                Err(_) => {}
+            }
+        }
+        let mut gone = self.gone().await;
+        for url in &gone {
+            tracing::info!(issuer = %url, "forgot an issuer that is gone");
+            self.down.remove(url);
+        }
+        gone.extend_from_slice(advertise);
+        caller.locked(move |pki| OtherIssuers::update(pki, &found, &gone)).await
+    }
+
+    /// The unreachable issuers whose hosts are no member's, or which have been away for long.
+    async fn gone(&self) -> Vec<Url> {
+        if self.down.is_empty() {
+            return Vec::new();
+        }
+        let members = self.cluster.listed().await;
+        let peers = members.iter().flat_map(|member| &member.peer_ur_ls);
+        let peers: Vec<Url> = peers.filter_map(|url| Url::parse(url).ok()).collect();
+        let has_left =
+            |url: &Url| !peers.is_empty() && peers.iter().all(|peer| peer.host() != url.host());
+        let gone =
+            self.down.iter().filter(|(url, since)| has_left(url) || since.elapsed() > FORGET_AFTER);
+        gone.map(|(url, _)| url.clone()).collect()
+    }
+}
