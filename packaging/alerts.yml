@@ -166,6 +166,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} cannot use its new certificate files and keeps the old ones; the log says why"
+      - alert: EtcdIssuerUnreachable
+        expr: etcd_rs_tls_issuer_up{job="etcd"} == 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} does not reach the issuer {{ $labels.issuer }}; without any, its certificates expire"
       - alert: EtcdHandshakesFail
         expr: sum by (job, instance, listener, reason) (rate(etcd_rs_tls_handshake_failures_total{job="etcd"}[5m])) > 0.2
         for: 10m

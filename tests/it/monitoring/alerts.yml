@@ -74,6 +74,15 @@ tests:
       - {series: 'etcd_rs_tls_reload_total{job="etcd", instance="a", result="failure"}', values: 0x10 1x10}
     promql_expr_test:
       - {expr: *firing, eval_time: 8m, exp_samples: [{labels: '{alertname="EtcdTlsReloadFails"}', value: 1}]}
+  - name: one of two issuers stays down
+    interval: 1m
+    input_series:
+      - {series: 'up{job="etcd", instance="a"}', values: 1x30}
+      - {series: 'etcd_rs_tls_issuer_up{job="etcd", instance="a", issuer="https://a:2382"}', values: 1x5 0x2 1x23}
+      - {series: 'etcd_rs_tls_issuer_up{job="etcd", instance="a", issuer="https://b:2382"}', values: 1x5 0x25}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 10m}
+      - {expr: *firing, eval_time: 25m, exp_samples: [{labels: '{alertname="EtcdIssuerUnreachable"}', value: 1}]}
   - name: one agent archives, one stands by and one is down
     interval: 1m
     input_series:
