@@ -386,7 +386,7 @@ leaves() {
 
 case $1 in
 rpm) made_anew; unresolved; starts; archives; survives ;;
-rpm-again) back; issuer_runs; serves_without_newer_sandbox; tutorial; waits; upgrades_alone; scriptlets ;;
+rpm-again) back; issuer_runs; serves_without_newer_sandbox; gives_the_member_no_key_for_a_link; tutorial; waits; upgrades_alone; scriptlets ;;
 deb)
   apt_install /srv/etcd
   [ "$(stat -c '%a %U %G' /etc/etcd/pki /var/lib/etcd /var/lib/etcd-archive /var/log/etcd | sort -u)" = "700 etcd etcd" ]

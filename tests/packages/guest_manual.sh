@@ -13,22 +13,12 @@ installs_as_readme_says() {
   ok "README's line installs this program"
 }
 
-# The issuer of a page, if it has left one running.
-stop_issuer() {
-  local process
-  for process in /proc/[0-9]*; do
-    [[ $(tr '\0' ' ' 2>/dev/null <"$process/cmdline") == "etcd cert serve "* ]] || continue
-    kill "${process#/proc/}"
-    eventually test ! -e "$process"
-  done
-}
-
 back_to_installed() {
-  stop_issuer
   systemctl disable --quiet --now etcd-archive etcd
   # Starts in quick succession are this test's, not a reader's.
   systemctl reset-failed
-  rm -r /etc/etcd
+  rm -rf /etc/etcd /etc/systemd/system/etcd.service.d /srv/etcd-data
+  systemctl daemon-reload
   cp -a /guest/etc-etcd /etc/etcd
   find /var/lib/etcd /var/lib/etcd-archive -mindepth 1 -delete
 }
@@ -42,7 +32,7 @@ is_sound_after() { # BLOCK
   if grep --quiet 'snapshot restore' "$1"; then
     # The data is that of the snapshot again.
     holds saved no
-  elif grep --quiet 'ETCD_DATA_DIR' "$1"; then
+  elif grep --quiet 'member.json' "$1"; then
     holds first ""
     return
   fi

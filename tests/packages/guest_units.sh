@@ -52,6 +52,22 @@ keeps_the_ca_from_the_member() {
   ok "root issues a certificate that the member accepts, and leaves the issuer's files to the issuer"
 }
 
+# Root completes and renews the member's certificates at each start, and must not copy a CA key while doing so.
+gives_the_member_no_key_for_a_link() {
+  local pki=/etc/etcd/pki
+  systemctl stop etcd
+  mkdir /root/pair
+  mv "$pki"/server.{crt,key} /root/pair/
+  as_etcd ln -s ../pki-issuer/ca/client-ca.key "$pki/server.key"
+  refused systemctl start etcd-pki
+  refused as_etcd cat "$pki/server.key"
+  mv /root/pair/* "$pki/"
+  rmdir /root/pair
+  systemctl reset-failed
+  systemctl start etcd
+  ok "a link to a CA key in place of the member's own is refused"
+}
+
 # Starts in quick succession are this test's, and must not count against the unit's limit.
 reload_and_restart() {
   systemctl daemon-reload

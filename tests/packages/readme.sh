@@ -50,6 +50,12 @@ read_manual() {
   name_block apt-replace backup.md packages 'apt-get remove'
   name_block import backup.md packages 'etcdutl import'
   name_block mirror backup.md packages make-mirror
+  name_block users clusters.md packages 'auth enable'
+  name_block not-root clusters.md packages sudo
+  name_block rejoin-by-token clusters.md packages 'rejoin TOKEN'
+  name_block rejoin clusters.md packages 'etcd rejoin'
+  name_block token-for-db1 clusters.md packages 'token create'
+  name_block recover certificates.md packages 'cert recover'
   name_install_line readme-yum 'yum install'
   name_install_line readme-apt 'apt-get install \./'
   check_build_lines
