@@ -119,7 +119,8 @@ pull_wire() {
 }
 
 users_on() {
-  run_on 2 'for user in writer operator; do etcdctl user add $user --no-password; etcdctl user grant-role $user root; done'
+  local user
+  for user in writer operator; do run_on 2 "etcdctl user add $user --no-password; etcdctl user grant-role $user root"; done
   play_on 2 "$blocks/users"
   run_on 3 'systemctl enable --now etcd-archive'
 }
@@ -129,7 +130,7 @@ as_operator() { on 3 runuser -u operator -- env HOME=/home/operator USER=operato
 administer_without_root() {
   run_on 3 'useradd --create-home --no-user-group operator'
   check "a user without a certificate is told the command" fails_with 'cert join' as_operator etcdctl --command-timeout=1s get first
-  run_on 3 "USER=operator; $(sed 's/.*\$(sudo \(.*\))"$/\1/' "$blocks/not-root")"
+  run_on 3 "USER=operator; $(sed 's/.*(sudo \(.*\))"$/\1/' "$blocks/not-root")"
   check "a user joins with one command" as_operator sh -c "$(sed "s|\"\$(sudo .*|$token|" "$blocks/not-root")"
   check "and needs no flags" as_operator etcdctl member list
 }
