@@ -14,6 +14,7 @@ use etcd::state::mvcc::checkpoint;
 use etcd::state::{Machine, Options};
 use etcd::storage::datadir::DataDir;
 use etcd::storage::engine::{self, Engine};
+use etcd::storage::history_file::HistoryFile;
 use etcd::telemetry::metrics::Registry;
 use etcd::types::range::KeyRange;
 use tempfile::TempDir;
@@ -30,6 +31,9 @@ const ENCRYPTED: &str = "format-2/encrypted.tgz";
 
 const WITH_LIMITS: &str = "format-1-limits/killed.tgz";
 
+/// The three members of the first format, after a start that has named their history.
+const WITH_HISTORY: &str = "format-1-history/three.tgz";
+
 const ONE: &str = "revision 166 compacted at 60, 102 keys with hash 56839531; leases \
                    [\"619fa29f2bd04201 of 86400 s with 1 keys\", \"619fa29f2bd04202 of 864000000 s with 0 keys\"]; \
                    users [\"ann\", \"root\"], roles [\"reader\"], enabled: true";
@@ -37,13 +41,14 @@ const THREE: &str = "revision 61 compacted at -1, 60 keys with hash 1006109146; 
                      enabled: false";
 
 /// Each archive under [`STORES`], with the expected contents of its data directories.
-const NOTES: [(&str, &str); 6] = [
+const NOTES: [(&str, &str); 7] = [
     ("0e19d5d/killed.tgz", ONE),
     ("0e19d5d/stopped.tgz", ONE),
     ("0e19d5d/three.tgz", THREE),
     ("e9a5c84/member-alone.tgz", ONE),
     ("e9a5c84/restored.tgz", ONE),
     (ENCRYPTED, ONE),
+    (WITH_HISTORY, THREE),
 ];
 
 fn listed(folder: &Path) -> Vec<PathBuf> {
@@ -157,6 +162,17 @@ fn a_released_store_has_the_limits_of_its_state_and_of_its_wal() {
     let second = (SubjectKind::Prefix("/b/".into()), false, [0, 0, 8, 5]);
     assert_eq!(limits(&data), [ann, app.clone(), first.clone()]);
     assert_eq!(limits(&served(&data, None)), [app, first, second]);
+}
+
+/// A history file that does not parse counts as lost, and the other members then refuse its member.
+#[test]
+fn released_history_files_are_read() {
+    let unpacked = unpack(&Path::new(env!("CARGO_MANIFEST_DIR")).join(STORES).join(WITH_HISTORY));
+    let lineage =
+        |data: &PathBuf| HistoryFile::of(data).read().unwrap().unwrap().lineage.to_string();
+    let expected = "4b7353072aa5e70d 53e9b92750da329c=dd60dbd2235b24ba 6dc10d0f17031163=3baea457c680e1f3 \
+                    9f885db18f987744=d4d51b123c53bdf";
+    assert_eq!(data_dirs(unpacked.path()).iter().map(lineage).collect::<Vec<_>>(), [expected; 3]);
 }
 
 /// Asserts that `etcdutl wal` accepts the WAL of a store, and dumps it up to its last entry.
