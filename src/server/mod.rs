@@ -141,6 +141,8 @@ async fn serve(
             let hint = service_hint(&error, &notifier);
             tracing::error!(severity = "fatal", %error, hint, "failed to start etcd");
             stop::before_serving(&supervisor, config).await;
+            let hint = hint.map(|hint| format!("; {hint}")).unwrap_or_default();
+            notifier.last_status(&format!("failed to start: {error}{hint}"));
             return Ok(Ending::Failed);
         }
     };
@@ -148,6 +150,9 @@ async fn serve(
     let reloader = reload::Reloader::new(log, &running, reread);
     let ending = wait_for_end(&running, &supervisor, &mut signals, &reloader).await;
     stop::stop(running, &supervisor, &notifier).await;
+    if ending == Ending::Removed {
+        notifier.last_status("removed from the cluster; `etcd rejoin` makes it a member again");
+    }
     Ok(ending)
 }
 

@@ -108,6 +108,12 @@ impl Notifier {
         self.enqueue_periodic(Vec::new(), Some(status));
     }
 
+    /// Sets the line that `systemctl status` goes on showing after the process has exited.
+    pub fn last_status(&self, status: &str) {
+        self.enqueue(Vec::new(), Some(status));
+        self.flush();
+    }
+
     /// Extends the timeout of the current start or stop to `time` from now. Needs systemd 236.
     pub fn extend_timeout(&self, time: Duration) {
         let micros = u32::try_from(time.as_micros()).unwrap_or(u32::MAX);

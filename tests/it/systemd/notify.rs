@@ -55,6 +55,22 @@ fn systemd_is_notified_of_start_reload_and_stop() {
 }
 
 #[test]
+fn the_status_says_why_a_start_failed() {
+    let (manager, home) = (Manager::new(), tempfile::tempdir().unwrap());
+    let mut command = Command::new(Kind::Ours.program("etcd"));
+    // No interface has an address of TEST-NET-1 (RFC 5737).
+    command.current_dir(home.path()).env("NOTIFY_SOCKET", manager.path()).args([
+        "--listen-peer-urls=http://192.0.2.1:2380",
+        "--listen-client-urls=http://192.0.2.1:2379",
+        "--advertise-client-urls=http://192.0.2.1:2379",
+    ]);
+    let mut process = Process::start(&mut command);
+    let lines = manager.wait_for("STATUS=failed to start: ");
+    assert!(status(&lines).ends_with("has changed, run `etcd rejoin`"), "{lines:?}");
+    assert_eq!(process.wait_end().code(), Some(1));
+}
+
+#[test]
 fn sigint_stops_a_server_without_systemd() {
     let mut server = Server::start(&Kind::Ours);
     server.process.signal("INT");
