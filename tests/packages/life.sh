@@ -133,6 +133,7 @@ administer_without_root() {
   run_on 3 "USER=operator; $(sed 's/.*(sudo \(.*\))"$/\1/' "$blocks/not-root")"
   check "a user joins with one command" as_operator sh -c "$(sed "s|\"\$(sudo .*|$token|" "$blocks/not-root")"
   check "and needs no flags" as_operator etcdctl member list
+  check "rejoin asks for root" fails_with 'as root' as_operator etcd rejoin
 }
 
 reboot_all() {

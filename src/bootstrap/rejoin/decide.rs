@@ -55,7 +55,9 @@ pub(super) fn decide(
                 own,
                 is_dispensable,
             },
-            None => Verdict::Repair(Repair::Unchecked("the other members have no quorum".into())),
+            None => Verdict::Repair(Repair::Unchecked(
+                "the other members have no quorum without it".into(),
+            )),
         });
     };
     let urls = &config.member.initial_advertise_peer_urls;

@@ -86,7 +86,7 @@ impl fmt::Display for Repair {
             ),
             Self::Unchecked(reason) => write!(
                 out,
-                "This member has its store, but the cluster cannot be asked ({reason}), so nothing will be changed."
+                "This member has its store, but the cluster cannot be asked ({reason}), so its membership was not checked."
             ),
             Self::Move { id, peer_urls, .. } => write!(
                 out,

@@ -1,9 +1,11 @@
 //! `etcd rejoin`: mends this machine's member.
 
+use std::io::ErrorKind;
+
 use super::join::member::Member;
 use super::join::{FLAGS, parse_token};
 use crate::cli::cert::command::{Args, command, perform_as};
-use crate::cli::cert::context::Context;
+use crate::cli::cert::context::{self, Context};
 use crate::cli::cert::report::{CommandError, Report};
 use crate::cli::command::Command;
 use crate::issuer::Role;
@@ -38,6 +40,15 @@ fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
         return Err(CommandError::Usage(
             "the token is for a client; a member needs --role member".to_owned(),
         ));
+    }
+    let layout = context::layout(args)?;
+    if std::fs::read_dir(layout.dir())
+        .is_err_and(|error| error.kind() == ErrorKind::PermissionDenied)
+    {
+        let dir = layout.dir().display();
+        return Err(CommandError::Failed(format!(
+            "this user may not read {dir}; run the command as root"
+        )));
     }
     Member::plan(token, args, context)?.rejoin()
 }

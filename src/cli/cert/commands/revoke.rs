@@ -165,6 +165,10 @@ fn next(layout: &Layout, steps: &[Step]) -> Vec<String> {
     if lists.is_empty() {
         return vec!["nothing to do: it was on the list already".to_owned()];
     }
+    if layout.is_separated() {
+        let done = "nothing, if this machine's member runs: within seconds all members refuse it, and close its connections";
+        return vec![done.to_owned()];
+    }
     vec![
         format!(
             "members that were started with --client-crl-file and --peer-crl-file on {} refuse it within \

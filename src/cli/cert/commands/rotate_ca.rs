@@ -371,7 +371,7 @@ impl View {
     fn certificates(&self) -> impl Iterator<Item = String> {
         self.outstanding.iter().map(|info| {
             let (what, serial, dir) = (describe(info), hex(&info.serial), &self.dir);
-            format!("{what}; if nobody uses it any more: etcd cert revoke {serial}{dir}")
+            format!("{what}; its holder must renew it, or if nobody uses it any more: etcd cert revoke {serial}{dir}")
         })
     }
 

@@ -10,7 +10,8 @@ use crate::certs::{
 use crate::cli::cert::context::{self, Context};
 use crate::cli::cert::report::CommandError;
 use crate::issuer::{
-    CertificateRequest, EnrolClient, Enrolled, IssuerAddress, OtherIssuers, Role, Token,
+    CertificateRequest, EnrolClient, Enrolled, IssuerAddress, IssuerError, OtherIssuers, Role,
+    Token,
 };
 use crate::transport::random;
 use crate::types::hash::sha256;
@@ -65,7 +66,15 @@ impl<'a> Enrolment<'a> {
         }
         let nonce = if token.can_issue { nonce(layout)? } else { Vec::new() };
         let client = EnrolClient::of(&IssuerAddress::of(token));
-        let enrolled = context::block_on(client.enrol(token, &requests, nonce))??;
+        let enrolled = match context::block_on(client.enrol(token, &requests, nonce))? {
+            Err(error @ IssuerError::Unreachable(_)) => {
+                return Err(CommandError::Failed(format!(
+                    "{error}; check that etcd-issuer.service or `etcd cert serve` runs there and that its \
+                     port is open, then repeat the command"
+                )));
+            }
+            enrolled => enrolled?,
+        };
         let received = CertificateInfo::from_pem("the root", &enrolled.trust.root)?;
         let is_known = |root: &CertificateInfo| received.iter().any(|one| one.spki == root.spki);
         let leaves_ca = layout.root().exists() && !roots.iter().any(is_known);

@@ -186,7 +186,12 @@ impl<'a> Member<'a> {
         if may_replace || was_here || (store.is_some() && !leaves) {
             self.mend(may_replace)?;
         } else {
-            self.register(&token)?;
+            self.register(&token).inspect_err(|_| {
+                eprintln!(
+                    "the new keys and certificates stay in {}; delete them if this machine is not to join",
+                    layout.dir().display()
+                );
+            })?;
         }
         enrolment.finish()?;
         Ok(self.finish())
@@ -314,7 +319,8 @@ impl<'a> Member<'a> {
                 let hint = "Its settings stay as they are; repeat the command when the others have a quorum.";
                 return Err(CommandError::Failed(format!("{repair} {hint}")));
             }
-            self.report.warn("the member list was not changed; run `etcd rejoin` again when the cluster has a quorum");
+            self.report.code = 1;
+            self.report.warn("the member list was not changed; run `etcd rejoin` again when the other members have a quorum");
         }
         let writes = self.token.is_some() || !changed.is_empty();
         if writes {
