@@ -6,6 +6,7 @@ pub(in crate::cli) mod failure;
 pub(in crate::cli) mod find;
 pub(in crate::cli) mod help;
 pub(in crate::cli) mod output;
+pub(in crate::cli) mod variables;
 
 use failure::Failure;
 

@@ -90,8 +90,9 @@ fn run_v3(api: &str, arguments: &[OsString], environment: &Environment) -> Resul
     })?;
     let Some((command, run, mut parsed)) = resolved else { return Ok(()) };
     parsed.values.set_default(&EMULATED_VERSION, level.minor().to_owned());
-    session::settings::apply_archive_variables(&mut parsed.values, environment)?;
-    run(command, &mut parsed, environment)
+    let rest =
+        session::settings::apply_command_variables(command, &mut parsed.values, environment)?;
+    run(command, &mut parsed, &rest)
 }
 
 /// The value of the last `--emulated-version`, even if other words of the command line are invalid.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::harness::state::History;
-use super::harness::{Archive, assert_mentions, endpoints, single, write};
+use super::harness::{Archive, assert_mentions, endpoints, single, succeeds, write};
 use crate::support::clock::ClockOffset;
 
 const DAY: Duration = Duration::from_secs(86_400);
@@ -30,6 +30,8 @@ async fn retention_by_age_keeps_what_its_oldest_moment_needs() {
         &archive.succeeds(&[&prune[..], &["--dry-run"]].concat()),
         &["Would delete 1 snapshots"],
     );
+    let by_variable = succeeds(archive.command(&prune).env("ETCDCTL_DRY_RUN", "true"));
+    assert_mentions(&by_variable, &["Would delete 1 snapshots"]);
     assert_eq!(archive.objects(""), objects);
 
     assert_mentions(&archive.succeeds(&prune), &["Deleted 1 snapshots"]);

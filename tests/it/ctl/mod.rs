@@ -10,6 +10,7 @@ mod outage;
 mod srv_discovery;
 mod tools;
 mod undo;
+mod variables;
 
 use std::ffi::OsStr;
 use std::io::Write;

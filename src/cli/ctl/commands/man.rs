@@ -70,7 +70,8 @@ const CTL: &str = "Reads and changes the keys of an etcd cluster, and manages th
          dashes end them. Names of commands may be shortened as long as they are unique. Each global flag can also come \
          from a variable (--write-out is ETCDCTL_WRITE_OUT) or from a line of ~/.config/etcdctl/config.yml or \
          /etc/etcd/etcdctl.yml (write-out: json); a flag overrides a variable, a variable a file. The flags of archive run, \
-         and --identity, have variables too, for every command that has the flag. When nothing says where \
+         and --identity, have variables too, for every command that has the flag. A command that the Go etcdctl lacks \
+         obeys the variable of each of its flags, or refuses to run. When nothing says where \
          the servers are and how to reach them, and the key of the client admin in /etc/etcd/pki may be read, the server \
          of this machine is reached with it.\n";
 

@@ -19,8 +19,8 @@ pub(super) static GROUP: Command = command(
     "Continuous backup, and restores to any revision or time",
 );
 
-/// The flags that `ETCDCTL_*` variables set besides the global ones: those that describe an archive
-/// and its agent, and none that chooses what a command restores.
+/// The flags that describe an archive and its agent. Their variables apply to every command that has
+/// the flag, and no other command warns of them.
 pub(in crate::cli::ctl) fn settings() -> impl Iterator<Item = &'static Spec> {
     static IDENTITY: Spec = flags::IDENTITY.spec;
     run::COMMAND.flags.iter().chain([&IDENTITY])

@@ -13,8 +13,8 @@ use std::path::Path;
 pub(in crate::cli::ctl) use local_certificates::renew_own;
 
 use crate::args::{Spec, Values};
-use crate::cli::command::Environment;
 use crate::cli::command::failure::Failure;
+use crate::cli::command::{Command, Environment, variables};
 use crate::cli::ctl::commands::archive;
 use crate::cli::ctl::global_flags::{
     AUTH_JWT_TOKEN, CACERT, CERT, DISCOVERY_SRV, DISCOVERY_SRV_NAME, EMULATED_VERSION, ENDPOINTS,
@@ -116,24 +116,23 @@ pub(in crate::cli::ctl) fn emulated_version(
     })
 }
 
-/// Sets the command's flags among [`archive::settings`] from their variables, unless they are given.
-/// An invalid value is an error: a backup must not run with other settings than were meant.
-pub(in crate::cli::ctl) fn apply_archive_variables(
+/// Sets the flags that are not global from their variables: all of a command of our own, and those
+/// among [`archive::settings`] of any other. Returns the remaining variables.
+pub(in crate::cli::ctl) fn apply_command_variables(
+    command: &Command,
     values: &mut Values,
     environment: &Environment,
-) -> Result<(), Failure> {
-    for flag in archive::settings() {
-        let name = variable(flag.name);
-        let Some(text) = environment.get(&name).filter(|text| !text.is_empty()) else { continue };
-        if values.declares(flag) && !values.is_given(flag) {
-            values.set(flag, text).map_err(|why| Failure::bad_args(format!("{name}: {why}")))?;
-        }
-    }
-    Ok(())
+) -> Result<Environment, Failure> {
+    let has_variable = |flag: &Spec| {
+        let is_same = |other: &Spec| other.name == flag.name;
+        !GLOBAL.iter().any(is_same)
+            && (variables::is_own(command) || archive::settings().any(is_same))
+    };
+    variables::apply(command, has_variable, values, environment)
 }
 
 fn variable(flag: &str) -> String {
-    format!("ETCDCTL_{}", flag.to_uppercase().replace('-', "_"))
+    variables::name("etcdctl", flag)
 }
 
 /// Settings from `ETCDCTL_*` variables. Invalid ones get a warning and are ignored, as in etcd.

@@ -170,11 +170,12 @@ fn without_all_of_the_certificates_none_is_used() {
 #[test]
 fn variables_describe_an_archive_but_not_what_to_restore() {
     let applied = |path: &str, line: &str, variables: &[(&str, &str)]| {
-        let flags = crate::cli::ctl::ETCDCTL.find(path).unwrap().all_flags();
+        let command = crate::cli::ctl::ETCDCTL.find(path).unwrap();
+        let flags = command.all_flags();
         let words: Vec<OsString> = line.split_whitespace().map(OsString::from).collect();
         let mut values = parse(&words, &flags).unwrap().values;
         let variables = variables.iter().map(|(name, text)| (variable(name), (*text).to_owned()));
-        apply_archive_variables(&mut values, &variables.collect())
+        apply_command_variables(command, &mut values, &variables.collect())
             .map_err(|e| e.message.unwrap())?;
         let given = |flag: &Spec| Some(format!("{}={}", flag.name, values.given(flag)?));
         let mut given: Vec<String> = flags.iter().filter_map(given).collect();
@@ -191,7 +192,9 @@ fn variables_describe_an_archive_but_not_what_to_restore() {
     ];
     let given = |path, line| applied(path, line, &variables).unwrap();
     assert_eq!(given("archive run", "--encrypt-to=d"), "archive=a encrypt-to=d flush-interval=1s");
-    assert_eq!(given("archive restore", ""), "archive=a identity=c");
+    assert_eq!(given("archive restore", "--to-revision=6"), "archive=a identity=c to-revision=6");
+    let error = applied("archive restore", "", &variables).unwrap_err();
+    assert!(error.starts_with("ETCDCTL_TO_REVISION: only the command line"), "{error}");
     assert_eq!(given("get", ""), "");
     let error = applied("archive run", "", &[("flush-interval", "soon")]).unwrap_err();
     assert!(error.starts_with("ETCDCTL_FLUSH_INTERVAL: invalid argument \"soon\""), "{error}");

@@ -1,0 +1,76 @@
+//! The variables of a command's flags: `--dry-run` of `etcdctl` is `ETCDCTL_DRY_RUN`.
+
+use super::failure::Failure;
+use super::{Command, Environment};
+use crate::args::{Spec, Values};
+
+/// The commands and groups that etcd's tools do not have.
+const OWN: [&str; 15] = [
+    "etcdctl archive",
+    "etcdctl du",
+    "etcdctl endpoint encryption",
+    "etcdctl follow",
+    "etcdctl freeze",
+    "etcdctl limit",
+    "etcdctl ls",
+    "etcdctl member replace",
+    "etcdctl top",
+    "etcdctl undo",
+    "etcdutl audit",
+    "etcdutl du",
+    "etcdutl encryption",
+    "etcdutl import",
+    "etcdutl wal",
+];
+
+/// The flags that choose what is restored, or consent to a loss. A variable outlives the command
+/// that it was meant for, so theirs are refused.
+const COMMAND_LINE_ONLY: [&str; 9] = [
+    "all-keys",
+    "drop-v2",
+    "drop-v2-auth",
+    "force",
+    "restore-expired",
+    "timeline",
+    "to-revision",
+    "to-time",
+    "yes",
+];
+
+/// Whether etcd's tool lacks the command. Those that it has ignore the variables of their flags.
+pub(in crate::cli) fn is_own(command: &Command) -> bool {
+    let line = format!("{} {} ", command.tool.name, command.path);
+    OWN.iter().any(|own| line.starts_with(&format!("{own} ")))
+}
+
+pub(in crate::cli) fn name(tool: &str, flag: &str) -> String {
+    format!("{tool}_{flag}").to_uppercase().replace('-', "_")
+}
+
+/// Sets the command's flags that `has_variable` selects, unless they are given, and returns the
+/// remaining variables. One that cannot be obeyed is an error: a command must not run with other
+/// settings than were meant.
+pub(in crate::cli) fn apply(
+    command: &Command,
+    has_variable: impl Fn(&Spec) -> bool,
+    values: &mut Values,
+    environment: &Environment,
+) -> Result<Environment, Failure> {
+    let mut rest = environment.clone();
+    for flag in command.all_flags().into_iter().filter(has_variable) {
+        let name = name(command.tool.name, flag.name);
+        let text = rest.remove(&name).unwrap_or_default();
+        if text.is_empty() || values.is_given(&flag) {
+            continue;
+        }
+        if !COMMAND_LINE_ONLY.contains(&flag.name) {
+            values.set(&flag, &text).map_err(|why| Failure::bad_args(format!("{name}: {why}")))?;
+        } else if flag.check(&text).as_deref() != Ok(flag.default) {
+            return Err(Failure::bad_args(format!(
+                "{name}: only the command line can give --{}; give it there, or unset the variable",
+                flag.name
+            )));
+        }
+    }
+    Ok(rest)
+}
