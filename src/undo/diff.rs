@@ -10,6 +10,8 @@ struct Candidate {
     change: Change,
     /// Whether the key has its earlier value already, without a lease.
     lacks_only_lease: bool,
+    /// The lease that the key is on now; 0 for none.
+    current_lease: i64,
 }
 
 pub(super) async fn plan(undo: &Undo, mut earlier: Earlier) -> Result<Plan, UndoError> {
@@ -17,11 +19,14 @@ pub(super) async fn plan(undo: &Undo, mut earlier: Earlier) -> Result<Plan, Undo
     let ended = undo.ended_leases(candidates.iter().map(|one| one.change.lease())).await?;
     let Earlier { origin, revision, point, .. } = earlier;
     let mut plan = Plan { origin, revision, point, changes: Vec::new(), left: Vec::new() };
-    for Candidate { mut change, lacks_only_lease } in candidates {
+    for Candidate { mut change, lacks_only_lease, current_lease } in candidates {
         change.is_expired = ended.contains(&change.lease());
         if change.is_expired && lacks_only_lease {
             continue;
         }
+        // A key on a live lease may be a lock. Its holder does not notice if the key is taken away,
+        // and one that has released it would hold it again.
+        change.is_conflict |= change.lease() != current_lease;
         if change.is_expired && !undo.restore_expired {
             plan.left.push((change.key, Reason::Expired));
         } else if change.is_conflict && !undo.force {
@@ -56,7 +61,7 @@ async fn differences(undo: &Undo, earlier: &mut Earlier) -> Result<Vec<Candidate
     found.extend(keys.into_iter().map(|(key, before)| {
         let wanted = Some((before.value, before.lease));
         let change = Change { key, wanted, seen: 0, is_conflict: false, is_expired: false };
-        Candidate { change, lacks_only_lease: false }
+        Candidate { change, lacks_only_lease: false, current_lease: 0 }
     }));
     found.sort_by(|one, other| one.change.key.cmp(&other.change.key));
     Ok(found)
@@ -92,7 +97,12 @@ fn difference(
         is_conflict,
         is_expired: false,
     };
-    (!change.is_met_by(Some(current))).then_some(Candidate { change, lacks_only_lease })
+    let current_lease = current.lease;
+    (!change.is_met_by(Some(current))).then_some(Candidate {
+        change,
+        lacks_only_lease,
+        current_lease,
+    })
 }
 
 #[cfg(test)]

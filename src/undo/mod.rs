@@ -84,7 +84,8 @@ pub struct Change {
     wanted: Option<(Bytes, i64)>,
     /// The key's mod revision when the plan was made; 0 if it did not exist.
     seen: i64,
-    /// Whether the write would overwrite something that is not part of what is undone.
+    /// Whether the write would overwrite something that is not part of what is undone, or put the key
+    /// on a live lease or take it off one.
     pub is_conflict: bool,
     /// Whether the earlier lease has ended.
     pub is_expired: bool,

@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 use super::{Ended, etcdctl, run, run_with};
 use crate::support::cluster::requests::put;
 use crate::support::cluster::{Cluster, Plan};
+use crate::support::process::Process;
 use crate::support::reference;
 use crate::support::server::{Kind, Server};
 use crate::support::terminal::Terminal;
@@ -112,7 +113,7 @@ fn ours() -> (Server, Tool) {
 fn undo_a_deletion(tool: &Tool) {
     tool.refused("undo /p/ --yes", 1, "no key with this prefix was ever deleted");
     tool.txn(&["put /p/old 1", "put /p/a 1", "put /p/b 2", r#"put "/p/c\n\x1b" 3"#, "put /q 1"]);
-    tool.ok(&format!("put /p/leased 4 --lease={}", tool.grant()));
+    tool.ok("put /p/d 4");
     tool.ok("del /p/old");
     let before = tool.state();
     let deletion = tool.txn(&["del /p/ --prefix"]);
@@ -120,7 +121,7 @@ fn undo_a_deletion(tool: &Tool) {
 
     let preview = format!(
         "Undo of revision {deletion}, the newest deletion for the prefix \"/p/\"\nRecreate 4 keys:\n  \
-         \"/p/a\"\n  \"/p/b\"\n  \"/p/c\\n\\x1b\"\n  \"/p/leased\"\n"
+         \"/p/a\"\n  \"/p/b\"\n  \"/p/c\\n\\x1b\"\n  \"/p/d\"\n"
     );
     assert_eq!(tool.ok("undo /p/ --dry-run --yes"), preview);
     assert_eq!(tool.refused("undo /p/", 128, "give --yes").out, preview);
@@ -186,6 +187,26 @@ fn undo_after_compactions(tool: &Tool) {
     assert_eq!(tool.revision(), deletion + 1);
 }
 
+fn undo_on_live_leases(tool: &Tool) {
+    tool.ok("del /p/ --prefix");
+    let (old, new) = (tool.grant(), tool.grant());
+    for key in ["detached", "kept", "passed", "released"] {
+        tool.ok(&format!("put /p/{key} 1 --lease={old}"));
+    }
+    let (target, before) = (tool.txn(&["put /p/attached 1"]), tool.state());
+    tool.ok("del /p/released");
+    tool.refused("undo /p/ --yes", 1, "left 1 key alone");
+    tool.ok("put /p/detached 2");
+    for (key, lease) in [("attached", &new), ("kept", &old), ("passed", &new), ("taken", &new)] {
+        tool.ok(&format!("put /p/{key} 2 --lease={lease}"));
+    }
+    let line = format!("undo /p/ --yes --to-revision={target}");
+    tool.refused(&line, 1, "left 5 keys alone");
+    assert_eq!(tool.values(), "attached=2 detached=2 kept=1 passed=2 taken=2");
+    assert!(tool.ok(&format!("{line} --force")).contains("overwrite 5 keys in conflict"));
+    assert_eq!(tool.state(), before);
+}
+
 #[test]
 fn a_deleted_prefix_comes_back_with_one_command() {
     let (_server, tool) = ours();
@@ -218,6 +239,7 @@ fn undo_works_on_real_etcd() {
         undo_a_deletion(&tool);
         undo_to_a_revision(&tool);
         undo_after_compactions(&tool);
+        undo_on_live_leases(&tool);
         undo_within_limits(&kind);
     }
 }
@@ -238,7 +260,8 @@ async fn undo_needs_only_the_prefix_in_the_production_profile() {
     let before = tool.state();
     tool.ok("del /p/ --prefix");
     tool.flags.push("--user=p:password".to_owned());
-    assert!(tool.ok("undo /p/ --yes").ends_with("Changed 3 keys.\n"));
+    assert!(tool.refused("undo /p/ --yes", 1, "left 1 key").out.ends_with("Changed 2 keys.\n"));
+    assert!(tool.ok("undo /p/ --yes --force").ends_with("Changed 1 key.\n"));
     assert_eq!(tool.state(), before);
     tool.refused("undo /q/ --yes", 1, "permission denied");
 }
@@ -302,17 +325,46 @@ fn a_terminal_gets_a_short_list_and_a_question() {
 #[test]
 fn what_changes_after_the_preview_is_left_alone() {
     let (server, tool) = ours();
-    let lease = tool.grant();
-    tool.ok(&format!("put /p/leased 1 --lease={lease}"));
     let target = tool.txn(&["put /p/a 1", "put /p/b 1", "put /p/c 1"]);
-    tool.txn(&["del /p/leased", "del /p/a", "put /p/b 2", "put /p/c 2", "put /p/d 2"]);
+    tool.txn(&["del /p/a", "put /p/b 2", "put /p/c 2", "put /p/d 2"]);
     let mut terminal = tool.preview(&server, &format!("--to-revision={target}"));
     tool.txn(&["put /p/a 3", "put /p/b 3", "put /p/d 3"]);
+    terminal.type_line("y");
+    let (out, code) = terminal.end();
+    assert!(out.contains("left 3 keys alone"), "{out}");
+    assert_eq!((code, tool.values().as_str()), (Some(1), "a=3 b=3 c=1 d=3"));
+}
+
+#[test]
+fn a_key_whose_lease_ends_after_the_preview_is_left_alone() {
+    let (server, tool) = ours();
+    let lease = tool.grant();
+    tool.ok(&format!("put /p/leased 1 --lease={lease}"));
+    tool.ok("put /p/a 1");
+    tool.ok("del /p/ --prefix");
+    let mut terminal = tool.preview(&server, "--force");
     tool.ok(&format!("lease revoke {lease}"));
     terminal.type_line("y");
     let (out, code) = terminal.end();
-    assert!(out.contains("left 3 keys alone") && out.contains("1 key whose lease has"), "{out}");
-    assert_eq!((code, tool.values().as_str()), (Some(1), "a=3 b=3 c=1 d=3"));
+    assert!(out.contains("1 key whose lease has"), "{out}");
+    assert_eq!((code, tool.values().as_str()), (Some(0), "a=1"));
+}
+
+#[test]
+fn keys_on_live_leases_are_conflicts() {
+    let (_server, tool) = ours();
+    undo_on_live_leases(&tool);
+}
+
+#[test]
+fn a_lock_keeps_its_holder() {
+    let (_server, tool) = ours();
+    let target = tool.txn(&["put /p/a 1"]);
+    let mut holder = Process::start(tool.command().args(["lock", "/p/lock"]));
+    holder.wait_line("the lock", |line| line.starts_with("/p/lock/").then_some(()));
+    let held = tool.state();
+    tool.refused(&format!("undo /p/ --to-revision={target} --yes"), 1, "left 1 key alone");
+    assert_eq!(tool.state(), held);
 }
 
 #[test]

@@ -39,8 +39,9 @@ pub(in crate::cli::ctl) static COMMAND: Command = Command {
                   it brings all keys with the prefix back to that moment, and deletes those created since. What\n\
                   the cluster has compacted is read from --archive, which --to-time always needs.\n\n\
                   It shows the changes first, and makes them as new writes. A key that was written after the\n\
-                  deletion, was deleted and created again, or changes after the preview is a conflict: it is\n\
-                  left alone, and the exit code is 1.",
+                  deletion, was deleted and created again, or changes after the preview is a conflict. So is\n\
+                  one that would be put on a live lease or taken off one, such as a lock. Conflicts are left\n\
+                  alone, and the exit code is 1.",
     example: "undo /config/",
     ..command("undo", "<prefix> [flags]", "Reverts a deletion, or all changes of a prefix")
 };

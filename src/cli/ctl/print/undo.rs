@@ -113,7 +113,11 @@ fn left(left: &[(Bytes, Reason)]) -> [List<'_>; 3] {
         List { name, verb: "Leave", remark, keys }
     };
     [
-        list("conflicts", " in conflict, changed since (see --force)", Reason::Conflict),
+        list(
+            "conflicts",
+            " in conflict, changed since or on a live lease (see --force)",
+            Reason::Conflict,
+        ),
         list("expired", " whose lease has ended (see --restore-expired)", Reason::Expired),
         list("too_large", " too large for one request", Reason::TooLarge),
     ]
