@@ -151,7 +151,7 @@ impl Client {
         let mut dialer = Dialer::new(options)?;
         dialer.availability = Some(Arc::clone(availability));
         let mut client = Self::with_dialer(dialer, options);
-        client.transport.repeats_writes = false;
+        client.transport.is_proxy = true;
         Ok(client)
     }
 
@@ -168,7 +168,7 @@ impl Client {
             login: Arc::new(Login::new(user, options.token.clone())),
             require_leader: options.require_leader,
             persistent: options.persistent,
-            repeats_writes: true,
+            is_proxy: false,
         };
         Self { transport, max_response_bytes: options.max_answer_bytes }
     }

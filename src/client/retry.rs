@@ -17,6 +17,7 @@ use tower::{Service, ServiceExt};
 use super::connection::SharedChannel;
 use super::login::Login;
 use crate::transport::random;
+use crate::types::certificate::GATEWAY_MARK;
 use crate::types::method::{Changes, Method, Repeat};
 
 /// How long a call is retried; a leader election takes less.
@@ -48,9 +49,9 @@ pub struct Transport {
     pub(super) require_leader: bool,
     /// Whether failed calls are retried.
     pub(super) persistent: bool,
-    /// Whether retries include the writes that etcd's client repeats blindly, such as lease grants
-    /// and revocations.
-    pub(super) repeats_writes: bool,
+    /// Whether the calls are a proxy's. They disown its certificate, and retries leave out the
+    /// writes that etcd's client repeats blindly, such as lease grants and revocations.
+    pub(super) is_proxy: bool,
 }
 
 type CallResult = Result<Response<Body>, Error>;
@@ -127,6 +128,9 @@ impl Transport {
         let headers = request.headers_mut();
         if self.require_leader {
             headers.insert("hasleader", HeaderValue::from_static("true"));
+        }
+        if self.is_proxy {
+            headers.insert(GATEWAY_MARK, HeaderValue::from_static("*/*"));
         }
         if let Some(token) = token {
             headers.insert("token", token);
@@ -205,7 +209,7 @@ impl Service<Request<Body>> for Transport {
                     transport.once(request, token).await
                 }
                 Repeat::Stream => transport.open(request).await,
-                Repeat::Always if !transport.repeats_writes && is_write(request.uri().path()) => {
+                Repeat::Always if transport.is_proxy && is_write(request.uri().path()) => {
                     transport.call_with_retries(request, Repeat::IfRefused).await
                 }
                 call => transport.call_with_retries(request, call).await,

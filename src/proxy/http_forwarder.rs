@@ -18,6 +18,7 @@ use super::upstream::Upstream;
 use crate::api::http::respond;
 use crate::transport::Connection;
 use crate::transport::http_client::{self, ResponseBody};
+use crate::types::certificate::GATEWAY_MARK;
 
 /// Lists the proxy's endpoints, as in etcd's v2 proxy.
 const ENDPOINTS_PATH: &str = "/v2/config/local/proxy";
@@ -81,7 +82,8 @@ impl HttpForwarder {
     }
 }
 
-/// Rewrites a request for forwarding. The client's `Host` is kept, because members check it.
+/// Rewrites a request for forwarding. The client's `Host` is kept, because members check it. The
+/// mark keeps them from taking the proxy's certificate for the client's.
 fn for_member(request: Request<Body>, by_http2: bool) -> Result<Request<Body>, String> {
     let (mut head, body) = request.into_parts();
     let named = head.uri.authority().map(|authority| authority.as_str().to_owned());
@@ -89,6 +91,7 @@ fn for_member(request: Request<Body>, by_http2: bool) -> Result<Request<Body>, S
     let host = host.or(named).unwrap_or_else(|| "localhost".to_owned());
     let path = head.uri.path_and_query().map_or("/", PathAndQuery::as_str);
     remove_hop_by_hop(&mut head.headers);
+    head.headers.insert(GATEWAY_MARK, HeaderValue::from_static("*/*"));
     let uri = if by_http2 {
         head.headers.remove(HOST);
         format!("https://{host}{path}")

@@ -12,6 +12,10 @@ use x509_parser::x509::X509Name;
 use super::clock::rfc3339;
 use super::hosts::{SERVER_URI, name_matches};
 
+/// The header by which a gateway or proxy says that its certificate is not that of the caller. The
+/// Go etcd obeys it too.
+pub(crate) const GATEWAY_MARK: &str = "grpcgateway-accept";
+
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CertificateInfo {
     /// The subject's common name; empty if there is none, and the last of several, as in Go.

@@ -22,7 +22,7 @@ use crate::state::auth::Caller;
 use crate::state::{ApplyError, Demand};
 use crate::tokens::TokenOwner;
 use crate::transport::{ClientIdentity, Identity};
-use crate::types::certificate::CertificateInfo;
+use crate::types::certificate::{CertificateInfo, GATEWAY_MARK};
 use crate::types::hosts::site;
 
 /// The token and the certificate that a call presents.
@@ -30,7 +30,7 @@ use crate::types::hosts::site;
 pub(super) struct CallCredentials {
     token: Option<HeaderValue>,
     connection: Option<Identity>,
-    /// A gateway presents its own certificate, which does not identify the user.
+    /// A gateway or proxy presents its own certificate, which does not identify the user.
     is_from_gateway: bool,
     pub(super) record: Option<Arc<CallRecord>>,
 }
@@ -38,7 +38,7 @@ pub(super) struct CallCredentials {
 impl CallCredentials {
     pub(super) fn of(headers: &HeaderMap, identity: Option<&Identity>) -> Self {
         let token = super::token(headers);
-        let is_from_gateway = headers.contains_key("grpcgateway-accept");
+        let is_from_gateway = headers.contains_key(GATEWAY_MARK);
         Self { token, connection: identity.cloned(), is_from_gateway, record: None }
     }
 

@@ -4,13 +4,16 @@ use axum::http::header::{HOST, ORIGIN};
 use axum::http::request::Parts;
 
 use crate::transport::Identity;
+use crate::types::certificate::GATEWAY_MARK;
 
 /// True if the certificate names a user, as over gRPC. A browser presents its certificate for any
-/// page, so a cross-origin request needs a token whatever `--cors` allows.
+/// page, so a cross-origin request needs a token whatever `--cors` allows. So does one that a proxy
+/// has forwarded.
 pub(super) fn is_by_certificate(request: &Parts) -> bool {
     let identity = request.extensions.get::<Identity>();
     let certificate = identity.and_then(|identity| identity.certificate.as_deref());
     certificate.is_some_and(|certificate| !certificate.user().is_empty())
+        && !request.headers.contains_key(GATEWAY_MARK)
         && !is_cross_origin(request)
 }
 

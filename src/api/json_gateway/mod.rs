@@ -40,6 +40,7 @@ use super::grpc::{AuditedCall, CallBody, Deadline, Grpc, Via, parse_timeout};
 use super::http::{Recorded, respond};
 use crate::transport::{Departure, Memory};
 use crate::types;
+use crate::types::certificate::GATEWAY_MARK;
 
 /// The factor by which a JSON request may exceed the gRPC message limit, for field names and
 /// base64.
@@ -124,7 +125,7 @@ impl Gateway {
         if !login::is_by_certificate(&head) {
             // grpc-gateway's marker header, which makes the gRPC layer ignore the client
             // certificate.
-            call.headers_mut().insert("grpcgateway-accept", HeaderValue::from_static("*/*"));
+            call.headers_mut().insert(GATEWAY_MARK, HeaderValue::from_static("*/*"));
         }
         call.extensions_mut().extend(head.extensions.clone());
         let mut audit = None;

@@ -274,8 +274,8 @@ async fn cluster(values: &Values) -> Result<Options, String> {
     })
 }
 
-/// Rejects a client certificate with a common name: the cluster may treat it as a user, whose
-/// permissions all clients of the proxy would get.
+/// Rejects a client certificate with a common name, as etcd's proxy does. This is not what protects
+/// the cluster: the proxy's calls tell the members to take no user from its certificate.
 fn require_no_common_name(path: &str) -> Result<(), String> {
     let text = std::fs::read_to_string(path)
         .map_err(|error| format!("cannot read --cert {path}: {error}"))?;

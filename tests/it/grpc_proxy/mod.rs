@@ -4,6 +4,7 @@ mod calls;
 mod connections;
 mod failover;
 mod flags_and_http;
+mod identity;
 mod keys;
 mod leasing;
 mod slow_clients;

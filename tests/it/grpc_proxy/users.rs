@@ -18,7 +18,7 @@ use crate::support::server::{Kind, Server};
 use crate::support::session::{WatchSession, opening, put};
 use crate::support::wait::{comes_true, within};
 
-async fn user(name: &str, endpoint: &str) -> Client {
+pub(super) async fn user(name: &str, endpoint: &str) -> Client {
     let user = Some((name.to_owned(), "p".to_owned()));
     let options = Options { endpoints: vec![endpoint.to_owned()], user, ..Options::default() };
     within("a login", Client::connect(&options)).await.unwrap()
@@ -26,14 +26,22 @@ async fn user(name: &str, endpoint: &str) -> Client {
 
 /// Users `root`, `reader` who may read `k`, and `stranger` who may do nothing.
 async fn enable(endpoint: &str) {
-    let client = client(endpoint).await;
+    enable_with(&client(endpoint).await, &[]).await;
+}
+
+/// Like [`enable`], with more users who have the role `root`.
+pub(super) async fn enable_with(client: &Client, administrators: &[&str]) {
     let mut auth = client.auth();
-    for name in ["root", "reader", "stranger"] {
+    for name in [&["root", "reader", "stranger"][..], administrators].concat() {
         let (name, password) = (name.to_owned(), "p".to_owned());
         let request = AuthUserAddRequest { name: name.clone(), password, ..Default::default() };
         auth.user_add(request).await.unwrap();
         auth.role_add(AuthRoleAddRequest { name: name.clone() }).await.unwrap();
         let (user, role) = (name.clone(), name);
+        auth.user_grant_role(AuthUserGrantRoleRequest { user, role }).await.unwrap();
+    }
+    for name in administrators {
+        let (user, role) = ((*name).to_owned(), "root".to_owned());
         auth.user_grant_role(AuthUserGrantRoleRequest { user, role }).await.unwrap();
     }
     let perm = Permission { perm_type: Type::Read.into(), key: "k".into(), ..Default::default() };
@@ -42,11 +50,11 @@ async fn enable(endpoint: &str) {
     auth.auth_enable(AuthEnableRequest {}).await.unwrap();
 }
 
-fn read() -> RangeRequest {
+pub(super) fn read() -> RangeRequest {
     RangeRequest { key: "k".into(), serializable: true, ..RangeRequest::default() }
 }
 
-async fn watch(client: &Client) -> (WatchSession, String) {
+pub(super) async fn watch(client: &Client) -> (WatchSession, String) {
     let mut watch = WatchSession::over(client);
     let request = WatchCreateRequest { key: "k".into(), ..WatchCreateRequest::default() };
     watch.send(opening(request)).await;
