@@ -4,6 +4,8 @@
 use std::io::{self, BufRead, Read};
 use std::time::Duration;
 
+use serde::de::IgnoredAny;
+
 use super::json;
 use crate::types::clock::rfc3339;
 use crate::types::hash::{Sha256, sha256};
@@ -38,7 +40,7 @@ impl Link {
 #[derive(Clone, Copy)]
 pub(super) struct Tail {
     pub(super) last: Link,
-    /// The bytes after the last intact line, which a crash has left.
+    /// The bytes after the last intact line. The verifier judges whether a crash has left them.
     pub(super) torn_bytes: u64,
 }
 
@@ -110,6 +112,28 @@ pub(super) fn check(line: &[u8]) -> Option<(Link, Digest)> {
     let seq = rest.strip_suffix(PREV)?.strip_prefix(SEQ)?.split(|byte| *byte == b',').next()?;
     let seq = std::str::from_utf8(seq).ok()?.parse().ok().filter(|seq| *seq > 0)?;
     (digest(hashed) == *hash).then_some((Link { seq, hash: *hash }, *prev))
+}
+
+/// Whether an interrupted write can have left `line`, which does not match its hash: it is the
+/// beginning of a line that follows `last` or begins a chain. From a zero byte on nothing is judged,
+/// because a power cut leaves zeros in place of lost blocks.
+pub(super) fn is_incomplete(line: &[u8], last: Option<Link>) -> bool {
+    let text = line.split(|byte| matches!(byte, 0 | b'\n')).next().unwrap_or_default();
+    if text.is_empty() {
+        return line.starts_with(&[0]);
+    }
+    let agrees = |start: &[u8]| text.iter().zip(start).all(|(one, other)| one == other);
+    let follows =
+        |link: Link| agrees(&[SEQ, format!("{},", link.seq.saturating_add(1)).as_bytes()].concat());
+    if !last.map_or(agrees(SEQ), |last| follows(last) || follows(Link::ORIGIN)) {
+        return false;
+    }
+    if let Some(at) = text.windows(HASH.len()).position(|part| part == HASH) {
+        return [HASH, &digest(&text[..at]), b"\"}"].concat().starts_with(&text[at..]);
+    }
+    // The parser takes a sign without digits for an error rather than for an early end.
+    let text = text.strip_suffix(b"-").unwrap_or(text);
+    serde_json::from_slice::<IgnoredAny>(text).is_err_and(|error| error.is_eof())
 }
 
 /// Reads the next line into `line`, and returns its length and whether a newline ends it. Of an

@@ -71,16 +71,17 @@ impl LogEvent {
     }
 }
 
-/// Lines that do not match their hashes. Only the next start can vouch for them as a torn write.
+/// Incomplete lines that a newline ends. Only the next start can vouch for them as a torn write.
+/// There are several if starts were interrupted too.
 struct Damage {
     position: String,
     bytes: u64,
+    /// Whether zeros stand for an unknown number of lines.
+    has_zeros: bool,
 }
 
-impl Damage {
-    fn error(&self) -> String {
-        format!("{} was changed: it does not match its hash", self.position)
-    }
+fn changed(position: &str) -> String {
+    format!("{position} was changed: it does not match its hash")
 }
 
 /// Reads the files of one log in order. An error names the first line that is wrong.
@@ -103,15 +104,35 @@ impl Verifier {
             let position = || format!("line {number} of {name}");
             let (length, is_ended) = chain::read_line(input, &mut line)
                 .map_err(|error| format!("cannot read {}: {error}", position()))?;
-            match (chain::check(&line), &mut self.damage) {
+            match chain::check(&line) {
                 _ if length == 0 => break,
-                (Some((link, prev)), _) => {
-                    self.follow(link, &prev, &LogEvent::of(&line), &position)?
-                }
-                (None, Some(damage)) => damage.bytes += length,
-                (None, None) if !is_ended => self.report.torn_writes += 1,
-                (None, None) => self.damage = Some(Damage { position: position(), bytes: length }),
+                Some((link, prev)) => self.follow(link, &prev, &LogEvent::of(&line), &position)?,
+                None => self.note_torn(&line, length, is_ended, position())?,
             }
+        }
+        Ok(())
+    }
+
+    /// Accounts for a line that does not match its hash, and fails unless it is incomplete.
+    fn note_torn(
+        &mut self,
+        line: &[u8],
+        length: u64,
+        is_ended: bool,
+        position: String,
+    ) -> Result<(), String> {
+        let is_first = self.damage.is_none();
+        let mut damage =
+            self.damage.take().unwrap_or(Damage { position, bytes: 0, has_zeros: false });
+        if !chain::is_incomplete(line, self.last.filter(|_| !damage.has_zeros)) {
+            return Err(changed(&damage.position));
+        }
+        if is_first && !is_ended {
+            self.report.torn_writes += 1;
+        } else {
+            damage.bytes += length;
+            damage.has_zeros |= line.contains(&0);
+            self.damage = Some(damage);
         }
         Ok(())
     }
@@ -126,7 +147,7 @@ impl Verifier {
         let (report, is_start) = (&mut self.report, event.method == START);
         if let Some(damage) = self.damage.take() {
             if !is_start || event.torn_bytes != damage.bytes {
-                return Err(damage.error());
+                return Err(changed(&damage.position));
             }
             report.torn_writes += 1;
         }
@@ -157,7 +178,7 @@ impl Verifier {
 
     pub fn finish(self) -> Result<Report, String> {
         if let Some(damage) = &self.damage {
-            return Err(damage.error());
+            return Err(changed(&damage.position));
         }
         let last = self.last.ok_or("there is no line of an audit log")?;
         if let Some(anchor) = self.anchor {

@@ -4,6 +4,7 @@ mod outputs;
 mod production;
 mod requests;
 mod settings;
+mod torn;
 
 use std::fs;
 use std::path::Path;
