@@ -89,7 +89,9 @@ pub(super) fn url(at: SocketAddr) -> String {
 /// Rewrites `issuer.json` with the issuer's actual port, which was not known when `init` ran.
 pub(super) fn point_at(certs: &CertDir, issuer: &IssuerProcess) {
     let known = certs.read("issuer.json").replace("https://127.0.0.1:2382", &issuer.url);
-    std::fs::write(certs.path("issuer.json"), known).unwrap();
+    // A member that is starting must not find the file empty.
+    std::fs::write(certs.path("issuer.new"), known).unwrap();
+    std::fs::rename(certs.path("issuer.new"), certs.path("issuer.json")).unwrap();
 }
 
 pub(super) fn options(endpoints: Vec<String>, root: &Path, client: &Path) -> Options {
