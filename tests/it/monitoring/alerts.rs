@@ -2,6 +2,7 @@
 //! alerts fire.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 use std::process::Command;
 
 use etcd::certs::Purpose;
@@ -23,6 +24,17 @@ fn metrics(text: &str) -> BTreeSet<&str> {
     let words = text.split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '_');
     let named = words.filter(|word| PREFIXES.iter().any(|prefix| word.starts_with(prefix)));
     named.map(|word| word.strip_suffix("_bucket").unwrap_or(word)).collect()
+}
+
+/// A member whose peer certificate has an issuer, which is down.
+fn member_with_an_issuer(dir: &Path) -> Server {
+    let mut init = Command::new(Kind::Ours.program("etcd"));
+    init.env_clear().args(["cert", "init", "--pki-dir"]).arg(dir);
+    init.arg(format!("--issuer=https://{}", address::reserve()));
+    assert!(init.output().unwrap().status.success());
+    let flags = [("cert", "peer.crt"), ("key", "peer.key")]
+        .map(|(flag, file)| format!("--peer-{flag}-file={}", dir.join(file).display()));
+    Server::start_with(&Kind::Ours, "http", &[&flags[0], &flags[1]])
 }
 
 #[test]
@@ -59,8 +71,11 @@ fn every_metric_of_alerts_and_dashboard_is_exported() {
     let shown = metrics(DASHBOARD);
     assert!(shown.len() > 15, "{shown:?}");
     wanted.extend(shown);
+    let certificates = tempfile::tempdir().unwrap();
+    let issued = member_with_an_issuer(certificates.path());
     eventually("every metric", || {
-        let pages = [&plain, &of_agent].map(|at| http::request(at, "GET", "/metrics").body);
+        let pages = [plain.as_str(), &of_agent, issued.address()]
+            .map(|at| http::request(at, "GET", "/metrics").body);
         let page = pages.concat();
         let typed = page.lines().filter_map(|line| line.strip_prefix("# TYPE "));
         let exported: BTreeSet<&str> = typed.filter_map(|line| line.split(' ').next()).collect();
