@@ -441,7 +441,10 @@ fn bash_completes_the_flags_and_subcommands_of_the_daemon() {
     fs::write(&script, generate("bash").stdout).unwrap();
     let stem = home.path().join("etcd.b").display().to_string();
     for (words, expected) in [
-        (&[""][..], &["cert", "completion", "config", "discovery", "gateway", "grpc-proxy"][..]),
+        (
+            &[""][..],
+            &["cert", "completion", "config", "discovery", "gateway", "grpc-proxy", "rejoin"][..],
+        ),
         (&["--data-d"], &["--data-dir"]),
         (&["--name", "ce"], &[]),
         (&["--config-file", &stem], &[script.to_str().unwrap()]),
