@@ -448,7 +448,7 @@ fn bash_completes_the_flags_and_subcommands_of_the_daemon() {
         (&["--data-d"], &["--data-dir"]),
         (&["--name", "ce"], &[]),
         (&["--config-file", &stem], &[script.to_str().unwrap()]),
-        (&["cert", "re"], &["renew", "revoke"]),
+        (&["cert", "re"], &["recover", "renew", "revoke"]),
         (&["cert", "issue", "client", "app", "--t"], &["--ttl"]),
         (&["cert", "issue", "--pki"], &["--pki-dir"]),
         (&["cert", "issue", "--data-d"], &[]),
