@@ -203,7 +203,12 @@ fn unpack(store: &Path) -> TempDir {
 }
 
 fn open_all(stores: &Path) {
-    let packed: Vec<_> = listed(stores).iter().flat_map(|version| listed(version)).collect();
+    let mut packed: Vec<_> = listed(stores).iter().flat_map(|version| listed(version)).collect();
+    // The tests of the archive and of the audit log open their own samples.
+    packed.retain(|path| {
+        let name = path.file_name().unwrap().to_str().unwrap();
+        !name.starts_with("archive") && !name.starts_with("audit")
+    });
     assert!(!packed.is_empty(), "{} is empty", stores.display());
     for store in packed {
         let unpacked = unpack(&store);
