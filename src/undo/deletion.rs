@@ -1,8 +1,10 @@
 //! Finds the newest deletion in the cluster's history, with watches.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::time::Duration;
 
+use bytes::Bytes;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
 use tokio_stream::wrappers::ReceiverStream;
@@ -16,7 +18,8 @@ use crate::proto::etcdserverpb::watch_request::RequestUnion;
 use crate::proto::etcdserverpb::{
     StatusRequest, WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse,
 };
-use crate::proto::mvccpb::Event;
+use crate::proto::mvccpb::event::EventType;
+use crate::proto::mvccpb::{Event, KeyValue};
 
 /// A watch only reads forward, so the search starts this many revisions back, and multiplies that
 /// distance by [`GROWTH`] after each miss.
@@ -31,27 +34,61 @@ const TIME_PER_REVISION: Duration = Duration::from_millis(1);
 const ALL_WATCHERS: i64 = -1;
 const WHAT: &str = "read the history";
 
-/// The keys that the newest revision with a deletion changed, as they were before it.
-pub(super) async fn before_newest(undo: &Undo) -> Result<Earlier, UndoError> {
+/// The newest revision with a deletion, and the cluster's newest revision.
+pub(super) async fn newest(undo: &Undo) -> Result<(Revision, i64), UndoError> {
     check_version(undo).await?;
     let newest = undo.header().await?.revision;
-    let revision = find(undo, newest).await?;
-    let events = undo.retry(async || events_of(undo, revision).await).await;
-    let (mut keys, mut touched) = (BTreeMap::new(), BTreeSet::new());
-    for event in events.map_err(failed(WHAT))?.ok_or(UndoError::Overtaken)? {
+    let revision = read(undo, find(undo, newest).await?, newest).await?;
+    Ok((revision.ok_or(UndoError::Overtaken)?, newest))
+}
+
+/// What one revision changed in the range.
+pub(super) struct Revision {
+    pub(super) number: i64,
+    pub(super) has_deletion: bool,
+    pub(super) keys: BTreeMap<Bytes, Step>,
+}
+
+/// A key before and after a revision; `None` if it did not exist.
+pub(super) struct Step {
+    pub(super) before: Option<KeyValue>,
+    pub(super) after: Option<KeyValue>,
+}
+
+impl Revision {
+    /// The keys that it changed, as they were before it.
+    pub(super) fn into_earlier(self, newest: i64) -> Earlier {
+        let (origin, only) = (Origin::Deletion, Some(self.keys.keys().cloned().collect()));
+        let keys = self.keys.into_iter().filter_map(|(key, step)| Some((key, step.before?)));
+        let (revision, keys) = (self.number - 1, keys.collect());
+        Earlier { origin, revision, point: None, keys, only, newest, verify: None }
+    }
+}
+
+/// Reads a revision that changed the range. `None` if it or the one before is compacted.
+pub(super) async fn read(
+    undo: &Undo,
+    number: i64,
+    newest: i64,
+) -> Result<Option<Revision>, UndoError> {
+    let events = undo.retry(async || events_of(undo, number, newest).await).await;
+    let Some(events) = events.map_err(failed(WHAT))? else { return Ok(None) };
+    let mut revision = Revision { number, has_deletion: false, keys: BTreeMap::new() };
+    for event in events {
+        let is_deletion = event.r#type() == EventType::Delete;
         let Some(pair) = event.kv else { continue };
         // A transaction may change a key twice; each event has the state before the revision.
-        if !touched.insert(pair.key.clone()) {
-            continue;
-        }
-        match event.prev_kv {
-            Some(previous) => drop(keys.insert(pair.key, previous)),
-            None if pair.create_revision == revision => {}
-            None => return Err(UndoError::Overtaken),
-        }
+        let step = match revision.keys.entry(pair.key.clone()) {
+            Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(_) if event.prev_kv.is_none() && pair.create_revision != number => {
+                return Ok(None);
+            }
+            Entry::Vacant(new) => new.insert(Step { before: event.prev_kv, after: None }),
+        };
+        step.after = (!is_deletion).then_some(pair);
+        revision.has_deletion |= is_deletion;
     }
-    let (origin, only) = (Origin::Deletion, Some(touched));
-    Ok(Earlier { origin, revision: revision - 1, point: None, keys, only, newest, verify: None })
+    Ok(Some(revision))
 }
 
 async fn check_version(undo: &Undo) -> Result<(), UndoError> {
@@ -126,10 +163,10 @@ async fn search(undo: &Undo, start: i64, end: i64) -> Result<Found, Status> {
 
 /// The events of a revision that changed the range, with the previous values. `None` if it is
 /// compacted.
-async fn events_of(undo: &Undo, revision: i64) -> Result<Option<Vec<Event>>, Status> {
+async fn events_of(undo: &Undo, revision: i64, newest: i64) -> Result<Option<Vec<Event>>, Status> {
     let create =
         WatchCreateRequest { start_revision: revision, prev_kv: true, ..Default::default() };
-    let (mut watch, mut events) = (Watch::open(undo, create, 0).await?, Vec::new());
+    let (mut watch, mut events) = (Watch::open(undo, create, newest - revision).await?, Vec::new());
     loop {
         let response = watch.next().await?;
         if response.compact_revision > 0 {

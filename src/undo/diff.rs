@@ -18,7 +18,8 @@ pub(super) async fn plan(undo: &Undo, mut earlier: Earlier) -> Result<Plan, Undo
     let candidates = differences(undo, &mut earlier).await?;
     let ended = undo.ended_leases(candidates.iter().map(|one| one.change.lease())).await?;
     let Earlier { origin, revision, point, .. } = earlier;
-    let mut plan = Plan { origin, revision, point, changes: Vec::new(), left: Vec::new() };
+    let (changes, left) = (Vec::new(), Vec::new());
+    let mut plan = Plan { origin, revision, point, undone_by: None, changes, left };
     for Candidate { mut change, lacks_only_lease, current_lease } in candidates {
         change.is_expired = ended.contains(&change.lease());
         if change.is_expired && lacks_only_lease {
@@ -59,8 +60,7 @@ async fn differences(undo: &Undo, earlier: &mut Earlier) -> Result<Vec<Candidate
         return Err(UndoError::OtherHistory { timeline, why });
     }
     found.extend(keys.into_iter().map(|(key, before)| {
-        let wanted = Some((before.value, before.lease));
-        let change = Change { key, wanted, seen: 0, is_conflict: false, is_expired: false };
+        let change = Change::new(key, Some(before), None);
         Candidate { change, lacks_only_lease: false, current_lease: 0 }
     }));
     found.sort_by(|one, other| one.change.key.cmp(&other.change.key));
@@ -82,6 +82,10 @@ fn difference(
     current: &KeyValue,
 ) -> Option<Candidate> {
     let is_conflict = match earlier.origin {
+        // The key that the revision created is gone, and this is another one.
+        Origin::Deletion if before.is_none() && current.create_revision > earlier.revision + 1 => {
+            return None;
+        }
         Origin::Deletion => current.mod_revision > earlier.revision + 1,
         Origin::History | Origin::Archive => {
             before.as_ref().is_some_and(|before| before.create_revision != current.create_revision)
@@ -89,14 +93,9 @@ fn difference(
     };
     let lacks_only_lease =
         current.lease == 0 && before.as_ref().is_some_and(|before| before.value == current.value);
-    let change = Change {
-        // Copy the bytes, so that the plan does not keep the whole page in memory.
-        key: current.key.to_vec().into(),
-        wanted: before.map(|before| (before.value, before.lease)),
-        seen: current.mod_revision,
-        is_conflict,
-        is_expired: false,
-    };
+    // Copy the bytes, so that the plan does not keep the whole page in memory.
+    let key = current.key.to_vec().into();
+    let change = Change { is_conflict, ..Change::new(key, before, Some(current)) };
     let current_lease = current.lease;
     (!change.is_met_by(Some(current))).then_some(Candidate {
         change,

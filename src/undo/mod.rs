@@ -7,6 +7,7 @@ mod calls;
 mod deletion;
 mod diff;
 mod earlier;
+mod repetition;
 mod write;
 
 use std::time::Duration;
@@ -42,6 +43,11 @@ pub enum UndoError {
         version.escape_debug()
     )]
     TooOld { version: String },
+    #[error(
+        "revision {revision}, the newest deletion, ends a long run of revisions that revert each other, so it may be an \
+         undo itself: give --to-revision"
+    )]
+    Alternating { revision: i64 },
     #[error("the cluster has compacted revision {revision}: give --archive to read it from there")]
     Compacted { revision: i64 },
     #[error("the cluster compacted its history while it was read: run the command again")]
@@ -84,6 +90,10 @@ pub struct Change {
     wanted: Option<(Bytes, i64)>,
     /// The key's mod revision when the plan was made; 0 if it did not exist.
     seen: i64,
+    /// The bytes that the write adds to a quota; negative if it frees some.
+    growth: i64,
+    /// Whether it is written before all others.
+    is_first: bool,
     /// Whether the write would overwrite something that is not part of what is undone, or put the key
     /// on a live lease or take it off one.
     pub is_conflict: bool,
@@ -92,6 +102,19 @@ pub struct Change {
 }
 
 impl Change {
+    fn new(key: Bytes, before: Option<KeyValue>, current: Option<&KeyValue>) -> Self {
+        let size = |pair: Option<&KeyValue>| pair.map_or(0, |pair| key.len() + pair.value.len());
+        Self {
+            growth: size(before.as_ref()) as i64 - size(current) as i64,
+            wanted: before.map(|before| (before.value, before.lease)),
+            seen: current.map_or(0, |pair| pair.mod_revision),
+            key,
+            is_first: false,
+            is_conflict: false,
+            is_expired: false,
+        }
+    }
+
     pub fn action(&self) -> Action {
         match (&self.wanted, self.seen) {
             (None, _) => Action::Delete,
@@ -136,6 +159,8 @@ pub struct Plan {
     pub revision: i64,
     /// That revision in the archive, if the archive was used.
     pub point: Option<Point>,
+    /// A later revision whose deletions were taken for an earlier run of this undo.
+    pub undone_by: Option<i64>,
     /// The changes to make. They are sorted by key, as is `left`.
     pub changes: Vec<Change>,
     pub left: Vec<(Bytes, Reason)>,
@@ -151,15 +176,25 @@ pub struct Applied {
 }
 
 /// Plans the changes that revert the keys to `target`. Without a target, plans to revert the newest
-/// deletion among them.
+/// deletion among them that is not itself an undo.
 pub async fn plan(
     undo: &Undo,
     target: Option<Target>,
     archive: Option<&Source>,
 ) -> Result<Plan, UndoError> {
-    let earlier = match target {
-        Some(target) => earlier::at(undo, target, archive).await?,
-        None => deletion::before_newest(undo).await?,
-    };
-    diff::plan(undo, earlier).await
+    if let Some(target) = target {
+        return diff::plan(undo, earlier::at(undo, target, archive).await?).await;
+    }
+    let (last, newest) = deletion::newest(undo).await?;
+    let mistake = repetition::undone_by(undo, &last, newest).await?;
+    let undone_by = mistake.as_ref().map(|_| last.number);
+    let mut plan = diff::plan(undo, mistake.unwrap_or(last).into_earlier(newest)).await?;
+    // After an interruption, a key that is back shows that the deletions were those of an undo.
+    if plan.changes.iter().any(|change| change.action() == Action::Delete) {
+        let recreated = plan.changes.iter_mut().filter(|one| one.action() == Action::Recreate);
+        if let Some(smallest) = recreated.min_by_key(|change| change.growth) {
+            smallest.is_first = true;
+        }
+    }
+    Ok(Plan { undone_by, ..plan })
 }

@@ -19,12 +19,15 @@ const WHAT: &str = "write the keys";
 
 /// Writes the changes. Even after an error, `applied` covers every transaction but the last, whose
 /// outcome may be unknown.
+///
+/// Changes that free space go first, so no quota is exceeded on the way to a result that fits it.
 pub async fn apply(
     undo: &Undo,
-    changes: Vec<Change>,
+    mut changes: Vec<Change>,
     applied: &mut Applied,
     mut progress: impl FnMut(usize),
 ) -> Result<(), UndoError> {
+    changes.sort_by_key(|change| (!change.is_first, change.growth));
     let queue = changes.into();
     let mut writer = Writer { undo, queue, max_ops: MAX_OPS, max_bytes: MAX_BYTES, applied };
     while !writer.queue.is_empty() {
@@ -75,6 +78,11 @@ impl Writer<'_> {
             self.max_bytes = batch.iter().map(size).sum::<usize>() / 2;
         } else if is_too_large {
             self.applied.left.extend(batch.into_iter().map(|one| (one.key, Reason::TooLarge)));
+            return Ok(Vec::new());
+        } else if says("prefix quota exceeded") && batch.iter().any(|change| change.is_first) {
+            // There is no room for that key yet, so it takes its turn by size.
+            self.queue.extend(batch.into_iter().map(|one| Change { is_first: false, ..one }));
+            self.queue.make_contiguous().sort_by_key(|change| change.growth);
             return Ok(Vec::new());
         } else if says("lease not found") {
             return self.without_ended_leases(batch).await?.ok_or_else(|| failed(WHAT)(status));

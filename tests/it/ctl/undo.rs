@@ -1,6 +1,7 @@
 //! `etcdctl undo`.
 
 mod relay;
+mod repeated;
 
 use std::collections::BTreeMap;
 use std::process::Command;
@@ -240,6 +241,7 @@ fn undo_works_on_real_etcd() {
         undo_to_a_revision(&tool);
         undo_after_compactions(&tool);
         undo_on_live_leases(&tool);
+        repeated::undo_twice(&tool);
         undo_within_limits(&kind);
     }
 }
@@ -264,6 +266,21 @@ async fn undo_needs_only_the_prefix_in_the_production_profile() {
     assert!(tool.ok("undo /p/ --yes --force").ends_with("Changed 1 key.\n"));
     assert_eq!(tool.state(), before);
     tool.refused("undo /q/ --yes", 1, "permission denied");
+
+    // A lock is taken after a mistake that fills the quota; the user is held to that quota.
+    let user = tool.flags.pop().unwrap();
+    tool.ok(&format!("put /p/a {}", "v".repeat(600)));
+    tool.ok("limit set prefix /p/ --quota=1000");
+    tool.flags.push(user);
+    let target = tool.revision();
+    tool.txn(&["del /p/a".to_owned(), format!("put /p/z {}", "v".repeat(600))]);
+    let mut holder = Process::start(tool.command().args(["lock", "/p/lock", "--ttl=600"]));
+    holder.wait_line("the lock", |line| line.starts_with("/p/lock/").then_some(()));
+    assert!(tool.ok("undo /p/ --yes").ends_with("Changed 2 keys.\n"));
+    let undone = tool.revision();
+    assert!(tool.ok("undo /p/ --yes").ends_with("Nothing to change.\n"));
+    tool.refused(&format!("undo /p/ --yes --to-revision={target}"), 1, "left 1 key alone");
+    assert_eq!(tool.revision(), undone);
 }
 
 #[test]

@@ -122,7 +122,7 @@ async fn apply(undo: &Undo, plan: Plan, style: Style) -> Result<(), Failure> {
     let report = move |done| progress.update(|| format!("changed {done} of {all} keys"));
     if let Err(error) = undo::apply(undo, plan.changes, &mut applied, report).await {
         let text = format!(
-            "{error}; at least {} of {} changed: run the command again for the rest",
+            "{error}; at least {} of {} changed: once that is resolved, run the command again for the rest",
             applied.changed,
             keys(all)
         );
@@ -136,9 +136,15 @@ async fn apply(undo: &Undo, plan: Plan, style: Style) -> Result<(), Failure> {
         (0, large) => {
             format!("left {} alone: raise the server's --max-request-bytes", keys(large))
         }
-        (conflicts, _) => {
+        (conflicts, 0) => {
             format!("left {} alone because of conflicts; --force overwrites them", keys(conflicts))
         }
+        (conflicts, large) => format!(
+            "left {} alone because of conflicts, which --force overwrites, and {} beyond the server's \
+             --max-request-bytes",
+            keys(conflicts),
+            keys(large)
+        ),
     };
     Err(Failure::new(Exit::Error, text))
 }

@@ -36,13 +36,20 @@ impl Style {
             let source = if matches!(plan.origin, Origin::Archive) { "archive" } else { "cluster" };
             object.insert("source".into(), source.into());
             object.insert("revision".into(), plan.revision.into());
+            if let Some(revision) = plan.undone_by {
+                object.insert("undone_by".into(), revision.into());
+            }
             if let Some(point) = &plan.point {
                 object.insert("timeline".into(), point.timeline.to_string().into());
                 object.insert("time".into(), moment::display(point.time).into());
             }
             return format!("{}\n", json!({ "plan": object }));
         };
-        let end = if plan.changes.is_empty() { "Nothing to change.\n" } else { "" };
+        let end = match (plan.changes.is_empty(), plan.left.is_empty()) {
+            (true, true) => "Nothing to change.\n",
+            (true, false) => "Nothing else to change.\n",
+            (false, _) => "",
+        };
         format!("{}\n{}{end}", title(prefix, plan), text(lists, is_cut))
     }
 
@@ -80,7 +87,14 @@ fn title(prefix: &[u8], plan: &Plan) -> String {
     let time = plan.point.as_ref().map(|point| format!(" ({})", moment::display(point.time)));
     let source = match (plan.origin, &plan.point) {
         (Origin::Deletion, _) => {
-            return format!("Undo of revision {}, the newest deletion for {scope}", revision + 1);
+            let title =
+                format!("Undo of revision {}, the newest deletion for {scope}", revision + 1);
+            let Some(later) = plan.undone_by else { return title };
+            return format!(
+                "{title}\nThe deletions of revision {later} only revert it, and count as an earlier undo. If they \
+                 are the mistake, give --to-revision={}.",
+                later - 1
+            );
         }
         (Origin::Archive, Some(point)) => format!("timeline {} of the archive", point.timeline),
         _ => "the cluster's history".to_owned(),
