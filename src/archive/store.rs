@@ -119,7 +119,7 @@ impl Store {
                 return Ok(None);
             }
             match self.client(name).await?.get(&Path::parse(name)?).await {
-                Err(object_store::Error::NotFound { .. }) => Ok(None),
+                Err(error) if s3::is_missing_object(&error) => Ok(None),
                 found => Ok(Some(found?.bytes().await?)),
             }
         })
@@ -156,8 +156,8 @@ impl Store {
         for name in names {
             self.request("delete", name, async {
                 match results.next().await {
-                    Some(Ok(_) | Err(object_store::Error::NotFound { .. })) | None => Ok(()),
-                    Some(Err(error)) => Err(error.into()),
+                    Some(Err(error)) if !s3::is_missing_object(&error) => Err(error.into()),
+                    _ => Ok(()),
                 }
             })
             .await?;
@@ -214,7 +214,7 @@ impl Store {
             Err(_) => format!("no response within {} s", TIMEOUT.as_secs()),
         };
         if let Backend::Bucket(bucket) = &self.backend {
-            why.push_str(bucket.hint(&why));
+            why = bucket.explain(&why);
         }
         let object = format!("{}/{name}", self.location.trim_end_matches('/'));
         Err(ArchiveError::Store { what, object, why })

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use object_store::aws::AmazonS3Builder;
+use object_store::aws::{AmazonS3Builder, Checksum};
 use object_store::path::Path;
 use object_store::prefix::PrefixStore;
 use object_store::{BackoffConfig, Certificate, ClientOptions, ObjectStore, RetryConfig};
@@ -17,15 +17,16 @@ const READ_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The variables that name the server, by precedence.
 const ENDPOINTS: [&str; 3] = ["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT"];
-/// Without any of these, object_store requests credentials from the machine's metadata service.
-const CREDENTIALS: [&str; 6] = [
-    "AWS_ACCESS_KEY_ID",
-    "AWS_SECRET_ACCESS_KEY",
-    "AWS_WEB_IDENTITY_TOKEN_FILE",
-    "AWS_CONTAINER_CREDENTIALS_RELATIVE_URI",
-    "AWS_CONTAINER_CREDENTIALS_FULL_URI",
-    "AWS_SKIP_SIGNATURE",
+/// The sources of credentials, each with the variables that it needs, in object_store's order. It
+/// passes over an incomplete one, and in the end asks the machine's metadata service.
+const CREDENTIALS: [&[&str]; 4] = [
+    &["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"],
+    &["AWS_WEB_IDENTITY_TOKEN_FILE", "AWS_ROLE_ARN"],
+    &["AWS_CONTAINER_CREDENTIALS_RELATIVE_URI"],
+    &["AWS_CONTAINER_CREDENTIALS_FULL_URI", "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE"],
 ];
+const CHECKSUMS: &str = "AWS_REQUEST_CHECKSUM_CALCULATION";
+const NO_BUCKET: &str = "<Code>NoSuchBucket</Code>";
 const SET_CREDENTIALS: &str = "set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY";
 
 type Variables<'a> = BTreeMap<&'a str, &'a str>;
@@ -33,6 +34,7 @@ type Variables<'a> = BTreeMap<&'a str, &'a str>;
 #[derive(Clone)]
 pub(super) struct Bucket {
     pub(super) client: Arc<dyn ObjectStore>,
+    name: String,
     credentials_hint: &'static str,
 }
 
@@ -54,17 +56,32 @@ impl Bucket {
             why if why.contains("No CA certificates") => format!("{why}: set AWS_CA_BUNDLE"),
             why => why,
         })?;
-        Ok(Self { client: Arc::new(PrefixStore::new(client, prefix)), credentials_hint })
+        let client = Arc::new(PrefixStore::new(client, prefix));
+        Ok(Self { client, name: bucket.to_owned(), credentials_hint })
     }
 
-    /// Advice to append to the error of a request; may be empty.
-    pub(super) fn hint(&self, error: &str) -> &'static str {
-        if error.contains("UnknownIssuer") {
-            "; set AWS_CA_BUNDLE to the file with the server's CA"
+    /// The error of a request, with advice.
+    pub(super) fn explain(&self, error: &str) -> String {
+        if error.contains(NO_BUCKET) {
+            let name = &self.name;
+            format!(
+                "the bucket {name:?} does not exist: create it, or check its name and AWS_ENDPOINT_URL"
+            )
+        } else if error.contains("UnknownIssuer") {
+            format!("{error}; set AWS_CA_BUNDLE to the file with the server's CA")
+        } else if error.to_ascii_lowercase().contains("x-amz-checksum") {
+            format!(
+                "{error}; Object Lock needs checksums, and {CHECKSUMS}=when_required turns them off"
+            )
         } else {
-            self.credentials_hint
+            format!("{error}{}", self.credentials_hint)
         }
     }
+}
+
+/// Whether an object is missing, and not its whole bucket, which has the same HTTP status.
+pub(super) fn is_missing_object(error: &object_store::Error) -> bool {
+    matches!(error, object_store::Error::NotFound { .. }) && !describe(error).contains(NO_BUCKET)
 }
 
 fn is_name(text: &str) -> bool {
@@ -73,9 +90,22 @@ fn is_name(text: &str) -> bool {
 
 /// Returns the hint for failed requests.
 fn check_credentials(variables: &Variables<'_>) -> Result<&'static str, String> {
-    let is_true = |name| variables.get(name).is_some_and(|text| text.eq_ignore_ascii_case("true"));
-    if CREDENTIALS.iter().any(|name| variables.contains_key(name)) {
+    let has = |name: &&str| variables.contains_key(name);
+    let is_true = |name| {
+        let text = variables.get(name).map(|text| text.to_ascii_lowercase());
+        matches!(text.as_deref(), Some("true" | "1" | "on" | "yes" | "y"))
+    };
+    let source =
+        CREDENTIALS.iter().find_map(|names| Some((names, names.iter().copied().find(has)?)));
+    if is_true("AWS_SKIP_SIGNATURE") {
         Ok("")
+    } else if let Some((names, given)) = source {
+        let missing = names.iter().find(|name| !has(name));
+        missing.map_or(Ok(""), |name| {
+            Err(format!("{given} is set without {name}: set both, or neither"))
+        })
+    } else if has(&"AWS_SESSION_TOKEN") {
+        Err(format!("AWS_SESSION_TOKEN is set without its keys: {SET_CREDENTIALS}"))
     } else if variables.contains_key("AWS_PROFILE") {
         Err(format!("AWS_PROFILE and the files in ~/.aws are not read: {SET_CREDENTIALS}"))
     } else if is_true("AWS_EC2_METADATA_DISABLED") {
@@ -94,6 +124,14 @@ fn configure(variables: &Variables<'_>) -> Result<AmazonS3Builder, String> {
         .with_retry(RetryConfig { backoff, max_retries: 6, retry_timeout: READ_TIMEOUT * 3 / 2 })
         // Not every compatible server has DeleteObjects.
         .with_disable_bulk_delete(endpoint.is_some());
+    // A bucket with Object Lock refuses an object or a part without a checksum.
+    match variables.get(CHECKSUMS).map(|text| text.to_ascii_lowercase()).as_deref() {
+        None | Some("when_supported") => {
+            builder = builder.with_checksum_algorithm(Checksum::SHA256)
+        }
+        Some("when_required") => {}
+        Some(_) => return Err(format!("{CHECKSUMS} must be when_supported or when_required")),
+    }
     for (name, value) in variables {
         let Ok(key) = name.to_ascii_lowercase().parse() else { continue };
         // object_store panics on values that are invalid in a header or a URL.

@@ -255,7 +255,7 @@ fn a_bad_location_or_variable_is_named() {
         ("s3://bucket", "AWS_ENDPOINT_URL_S3=http://127.0.0.1:99999", "AWS_ENDPOINT_URL_S3 must"),
         ("s3://bucket", "AWS_REGION=eu west", "AWS_REGION has a character"),
         ("s3://bucket", "AWS_ACCESS_KEY_ID=a\nb", "AWS_ACCESS_KEY_ID has a character"),
-        ("s3://bucket", "AWS_SECRET_ACCESS_KEY=", "SecretAccessKey"),
+        ("s3://bucket", "AWS_SECRET_ACCESS_KEY=", "without AWS_SECRET_ACCESS_KEY"),
         ("s3://bucket", "AWS_CA_BUNDLE=/dev/null", "no PEM certificate"),
         ("s3://bucket", no_keys, "there are no credentials"),
         ("s3://bucket", &format!("{no_keys}|AWS_PROFILE=a"), "AWS_PROFILE"),

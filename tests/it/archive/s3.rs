@@ -1,5 +1,7 @@
 //! Archives in a real S3 server, and faults on the way to it.
 
+use std::io::ErrorKind;
+use std::net::TcpListener;
 use std::time::Duration;
 
 use etcd::proto::etcdserverpb::PutRequest;
@@ -7,11 +9,12 @@ use fastrand::Rng;
 
 use super::agents::assert_unbroken;
 use super::harness::relay::Fault;
-use super::harness::s3::{S3, SECRET_KEY};
+use super::harness::s3::{S3, SECRET_KEY, served_at};
 use super::harness::state::{History, compact};
 use super::harness::{assert_mentions, endpoints, single, write};
 use super::restore::{assert_restores_all, change_everything};
 use crate::support::cluster::requests::try_put;
+use crate::support::cluster::{Cluster, Plan};
 use crate::support::session::put;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -33,6 +36,7 @@ async fn an_encrypted_archive_in_a_bucket_restores_everything() {
 #[ignore = "needs rclone"]
 async fn a_snapshot_of_several_parts_comes_back_from_a_bucket() {
     let (cluster, s3) = (single().await, S3::start().await);
+    s3.relay.set(Fault::ObjectLock);
     let (client, archive, mut random) = (cluster.client(0), s3.archive("etcd"), Rng::with_seed(1));
     for number in 0..6 {
         let mut value = vec![0; 1 << 20];
@@ -127,4 +131,78 @@ async fn errors_of_a_bucket_are_never_taken_for_damage_or_an_empty_archive() {
 async fn old_snapshots_are_pruned_from_a_bucket() {
     let s3 = S3::start().await;
     super::retention::prunes_by_count(&s3.archive("etcd")).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs rclone"]
+async fn a_bucket_with_object_lock_takes_the_archive_of_a_production_cluster() {
+    // A long election timeout: the test's own writes are not retried.
+    let (cluster, s3) =
+        (Cluster::start(Plan::production().paced(100, 5_000)).await, S3::start().await);
+    s3.relay.set(Fault::ObjectLock);
+    let mut without = s3.archive("etcd");
+    without.set("AWS_REQUEST_CHECKSUM_CALCULATION", "WHEN_REQUIRED");
+    let flags = endpoints(&cluster);
+    let words: Vec<&str> = ["run"].into_iter().chain(flags.iter().map(String::as_str)).collect();
+    assert_mentions(&without.fails(&words), &["400", "Object Lock needs checksums"]);
+
+    let archive = s3.archive("etcd");
+    let mut agent = archive.agent(&flags, &[]);
+    let last = write(&cluster.client(0), "locked", 3).await;
+    agent.wait_revision(last);
+    agent.stop();
+    archive.succeeds(&["verify"]);
+    assert_eq!(archive.spans().last().unwrap().1, last);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs rclone"]
+async fn a_missing_bucket_is_named() {
+    let (cluster, s3) = (single().await, S3::start().await);
+    let mut archive = s3.archive("etcd");
+    archive.location = "s3://other/etcd".to_owned();
+    for refusal in [
+        archive.fails(&["run", &endpoints(&cluster)[0]]),
+        archive.fails(&["list"]),
+        archive.fails(&["verify"]),
+        archive.fails(&["prune"]),
+        archive.refuses_restore(&[]),
+    ] {
+        assert_mentions(&refusal, &["the bucket \"other\" does not exist"]);
+    }
+}
+
+#[test]
+fn incomplete_credentials_are_refused_before_any_request() {
+    let mock = TcpListener::bind("127.0.0.1:0").unwrap();
+    mock.set_nonblocking(true).unwrap();
+    let address = mock.local_addr().unwrap();
+    let url = format!("http://{address}");
+    let halves = [
+        ("AWS_ACCESS_KEY_ID", "a", "without AWS_SECRET_ACCESS_KEY"),
+        ("AWS_SECRET_ACCESS_KEY", SECRET_KEY, "without AWS_ACCESS_KEY_ID"),
+        ("AWS_SESSION_TOKEN", SECRET_KEY, "without its keys"),
+        ("AWS_WEB_IDENTITY_TOKEN_FILE", "token", "without AWS_ROLE_ARN"),
+        ("AWS_ROLE_ARN", "role", "without AWS_WEB_IDENTITY_TOKEN_FILE"),
+        (
+            "AWS_CONTAINER_CREDENTIALS_FULL_URI",
+            &url,
+            "without AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE",
+        ),
+        (
+            "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE",
+            "token",
+            "without AWS_CONTAINER_CREDENTIALS_FULL_URI",
+        ),
+    ];
+    let cases = halves.into_iter().flat_map(|half| [(half, "true"), (half, "")]);
+    let signed = (("AWS_SKIP_SIGNATURE", "false", "there are no credentials"), "TRUE");
+    for ((name, value, expected), is_disabled) in cases.chain([signed]) {
+        let mut archive = served_at(address, "etcd");
+        archive.set(name, value);
+        archive.set("AWS_EC2_METADATA_DISABLED", is_disabled);
+        let refusal = archive.fails(&["list"]);
+        assert!(refusal.contains(expected) && !refusal.contains(SECRET_KEY), "{name}: {refusal}");
+        assert_eq!(mock.accept().unwrap_err().kind(), ErrorKind::WouldBlock, "{name}");
+    }
 }

@@ -148,7 +148,7 @@ fn script(page: &str) -> Option<String> {
             "sh host" | "sh db1" | "sh db2" | "sh db3" | "sh packages" | "ini packages"
             | "sh ci" => continue,
             // These blocks are not shell commands.
-            "yaml" | "toml" | "rust" => continue,
+            "json" | "yaml" | "toml" | "rust" => continue,
             other => panic!("who runs `{other}`?"),
         }
         assert_eq!(blocking_command(&text), None, "the block would not end");

@@ -24,6 +24,8 @@ pub(in crate::archive) enum Fault {
     Error(u16, &'static str),
     /// The server carries out each request, but its response is lost.
     LostResponse,
+    /// Writes without a checksum are refused, as by a bucket with Object Lock.
+    ObjectLock,
 }
 
 pub(in crate::archive) struct Relay {
@@ -124,8 +126,29 @@ async fn serve(
             server.read_u8().await?;
             hit();
         }
+        Fault::ObjectLock => demand_checksum(client, server).await?,
     }
     Ok(())
+}
+
+/// Serves one request. The parts of an upload may have checksums only if its start announced them.
+async fn demand_checksum(mut client: TcpStream, server: SocketAddr) -> io::Result<()> {
+    let request = read_request(&mut client).await?;
+    let end = request.windows(4).position(|bytes| bytes == b"\r\n\r\n").unwrap();
+    let head = String::from_utf8_lossy(&request[..end]).to_lowercase();
+    if head.starts_with("put ") && !head.contains("\nx-amz-checksum-sha256: ")
+        || head.contains("?uploads") && !head.contains("\nx-amz-checksum-algorithm: sha256")
+    {
+        let body = "<Error><Code>InvalidRequest</Code><Message>Content-MD5 OR x-amz-checksum- HTTP \
+                    header is required for Put Object requests with Object Lock parameters</Message></Error>";
+        let head = "HTTP/1.1 400 Error\r\nConnection: close\r\nContent-Length";
+        return client.write_all(format!("{head}: {}\r\n\r\n{body}", body.len()).as_bytes()).await;
+    }
+    let mut server = TcpStream::connect(server).await?;
+    server
+        .write_all(&[&request[..end], b"\r\nConnection: close", &request[end..]].concat())
+        .await?;
+    tokio::io::copy(&mut server, &mut client).await.map(drop)
 }
 
 /// Reads one HTTP/1.1 request. S3 clients always state the length of a body.

@@ -39,17 +39,25 @@ impl S3 {
         Self { relay: Relay::start(address).await, _server: server, home }
     }
 
-    /// An archive below a prefix of the bucket. With an endpoint and credentials named, the S3
-    /// library contacts no other host.
+    /// An archive below a prefix of the bucket.
     pub(in crate::archive) fn archive(&self, prefix: &str) -> Archive {
-        let mut archive = Archive::new();
-        archive.location = format!("s3://bucket/{prefix}");
+        let mut archive = served_at(self.relay.address, prefix);
         archive.root = self.home.path().join("served/bucket").join(prefix);
-        archive.set("AWS_ENDPOINT_URL", &format!("http://{}", self.relay.address));
-        archive.set("AWS_ALLOW_HTTP", "true");
-        archive.set("AWS_REGION", "us-east-1");
         archive.set("AWS_ACCESS_KEY_ID", ACCESS_KEY);
         archive.set("AWS_SECRET_ACCESS_KEY", SECRET_KEY);
         archive
     }
+}
+
+/// An archive without credentials. The services that give some out are at the same address, so the
+/// S3 library contacts no other host.
+pub(in crate::archive) fn served_at(address: SocketAddr, prefix: &str) -> Archive {
+    let mut archive = Archive::new();
+    archive.location = format!("s3://bucket/{prefix}");
+    for name in ["AWS_ENDPOINT_URL", "AWS_METADATA_ENDPOINT", "AWS_ENDPOINT_URL_STS"] {
+        archive.set(name, &format!("http://{address}"));
+    }
+    archive.set("AWS_ALLOW_HTTP", "true");
+    archive.set("AWS_REGION", "us-east-1");
+    archive
 }
