@@ -10,14 +10,14 @@ use crate::args::{
     Dialect, Flag, HELP, Kind, Parsed, Spec, SyntaxErrorKind, Token, Tokenizer, Values, flags,
 };
 use crate::cli::command::failure::{Exit, Failure};
-use crate::cli::command::{Command, Environment};
+use crate::cli::command::{Command, Environment, variables};
 use crate::cli::daemon::ETCD;
 use crate::config;
 use crate::types::clock::unix_time;
 use crate::types::{duration, go_formats};
 
 flags! { pub(super) COMMON;
-    PKI_DIR: String = "pki-dir", "Directory of certificates and keys; /etc/etcd/pki if not given.",
+    PKI_DIR: String = "pki-dir", "Directory of certificates and keys; ETCD_PKI_DIR or /etc/etcd/pki if not given.",
         placeholder("DIR");
     OUTPUT: String = "output", "Output format.", placeholder("text|json");
 }
@@ -67,6 +67,9 @@ pub(super) fn perform_as(
     parsed: &mut Parsed,
     env: &Environment,
 ) -> Result<(), Failure> {
+    if let Some(dir) = env.get("ETCD_PKI_DIR") {
+        parsed.values.set_default(&PKI_DIR, dir.clone());
+    }
     let args = Args::from(std::mem::take(parsed));
     let output = match Output::of(args.get(&OUTPUT)) {
         Ok(output) => output,
@@ -77,6 +80,19 @@ pub(super) fn perform_as(
         Ok(report) => report.finish(output),
         Err(error) => error.finish(program, output),
     })
+}
+
+/// Warns of the variables that are named like a flag of the command, and not read. It cannot refuse
+/// them: `ETCD_*` variables belong to the server, whose units run these commands.
+pub(super) fn warn_of_variables(command: &Command, values: &Values, env: &Environment) {
+    // `--data-dir` defaults to the server's setting.
+    let is_read = |flag: &Spec| [PKI_DIR.name, "data-dir"].contains(&flag.name);
+    for flag in command.flags.iter().chain(command.inherited).filter(|flag| !is_read(flag)) {
+        let (name, long) = (variables::name("etcd", flag.name), flag.name);
+        if !values.is_given(flag) && env.get(&name).is_some_and(|text| !text.is_empty()) {
+            eprintln!("warning: {name} has no effect on `etcd {}`; give --{long}", command.path);
+        }
+    }
 }
 
 /// Prints a subcommand's output; fails with its exit code unless that is 0.
@@ -166,6 +182,16 @@ impl Args {
 
     pub(super) fn is_given(&self, flag: &Spec) -> bool {
         self.values.is_given(flag)
+    }
+
+    /// Refuses flags that have no effect in this form of the command; `when` says which that is.
+    pub(super) fn refuse(&self, flags: &[Spec], when: &str) -> Result<(), CommandError> {
+        let is_set = |flag: &&Spec| {
+            self.values.given(flag).is_some_and(|text| !text.is_empty() && text != flag.default)
+        };
+        flags.iter().find(is_set).map_or(Ok(()), |flag| {
+            Err(CommandError::Usage(format!("--{} has no effect {when}; leave it out", flag.name)))
+        })
     }
 
     pub(super) fn on(&self, flag: &Flag<bool>) -> bool {

@@ -13,7 +13,7 @@ mod systemctl;
 use std::ffi::OsString;
 use std::process::ExitCode;
 
-use command::{help, parse, print};
+use command::{help, parse, print, warn_of_variables};
 use report::{CommandError, Output, USAGE_EXIT_CODE};
 
 use super::command::Command;
@@ -63,7 +63,9 @@ fn execute(
 ) -> Result<(), Failure> {
     match (parse(command, args), command.run) {
         (Ok(mut parsed), Some(run)) if !parsed.values.get(&HELP) => {
-            run(command, &mut parsed, &env.into_iter().collect())
+            let env = env.into_iter().collect();
+            warn_of_variables(command, &parsed.values, &env);
+            run(command, &mut parsed, &env)
         }
         (Ok(_), _) => print(&Exit { code: 0, stdout: help(command), stderr: String::new() }),
         (Err(message), _) => {

@@ -5,6 +5,7 @@ pub(in crate::cli) mod dispatch;
 pub(in crate::cli) mod failure;
 pub(in crate::cli) mod find;
 pub(in crate::cli) mod help;
+pub(in crate::cli) mod ignored_flags;
 pub(in crate::cli) mod output;
 pub(in crate::cli) mod variables;
 

@@ -5,7 +5,7 @@ use super::{Command, Environment};
 use crate::args::{Spec, Values};
 
 /// The commands and groups that etcd's tools do not have.
-const OWN: [&str; 15] = [
+const OWN: [&str; 16] = [
     "etcdctl archive",
     "etcdctl du",
     "etcdctl endpoint encryption",
@@ -13,6 +13,7 @@ const OWN: [&str; 15] = [
     "etcdctl freeze",
     "etcdctl limit",
     "etcdctl ls",
+    "etcdctl man",
     "etcdctl member replace",
     "etcdctl top",
     "etcdctl undo",
@@ -39,8 +40,19 @@ const COMMAND_LINE_ONLY: [&str; 9] = [
 
 /// Whether etcd's tool lacks the command. Those that it has ignore the variables of their flags.
 pub(in crate::cli) fn is_own(command: &Command) -> bool {
+    is_among(command, &OWN)
+}
+
+/// Whether the flag gives a key. etcd has none of these, so every command obeys their variables:
+/// one that was ignored would leave data in plaintext.
+pub(in crate::cli) fn is_key(flag: &Spec) -> bool {
+    ["encrypt-to", "encryption-key", "encryption-old-keys", "identity"].contains(&flag.name)
+}
+
+/// Whether one of `lines` names the command or a group above it.
+pub(super) fn is_among(command: &Command, lines: &[&str]) -> bool {
     let line = format!("{} {} ", command.tool.name, command.path);
-    OWN.iter().any(|own| line.starts_with(&format!("{own} ")))
+    lines.iter().any(|known| line.starts_with(&format!("{known} ")))
 }
 
 pub(in crate::cli) fn name(tool: &str, flag: &str) -> String {

@@ -19,7 +19,7 @@ use super::command::dispatch::{finish, resolve};
 use super::command::failure::{Exit, Failure};
 use super::command::find::{Found, find};
 use super::command::output::show_help;
-use super::command::{Environment, Tool};
+use super::command::{Environment, Tool, ignored_flags};
 use crate::args::{Dialect, Token, Tokenizer};
 use crate::cli::ctl::global_flags::EMULATED_VERSION;
 use crate::types::version::Level;
@@ -90,8 +90,10 @@ fn run_v3(api: &str, arguments: &[OsString], environment: &Environment) -> Resul
     })?;
     let Some((command, run, mut parsed)) = resolved else { return Ok(()) };
     parsed.values.set_default(&EMULATED_VERSION, level.minor().to_owned());
+    let typed = parsed.values.clone();
     let rest =
         session::settings::apply_command_variables(command, &mut parsed.values, environment)?;
+    ignored_flags::check(command, &typed, environment)?;
     run(command, &mut parsed, &rest)
 }
 

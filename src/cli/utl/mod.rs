@@ -12,7 +12,7 @@ use std::process::ExitCode;
 
 use super::command::dispatch::{finish, resolve};
 use super::command::failure::Failure;
-use super::command::{Environment, Tool, help, variables};
+use super::command::{Environment, Tool, help, ignored_flags, variables};
 use crate::args::Spec;
 use crate::types::version::Level;
 pub(in crate::cli) use commands::snapshot::{restore, restore_flags, snapshot_status};
@@ -43,10 +43,12 @@ fn execute(arguments: &[OsString], environment: &Environment) -> Result<(), Fail
     let Some((command, run, mut parsed)) = resolve(&ETCDUTL, Level::V3_5, arguments)? else {
         return Ok(());
     };
-    if variables::is_own(command) {
-        let has_variable = |flag: &Spec| flag.name != global_flags::EMULATED_VERSION.name;
-        variables::apply(command, has_variable, &mut parsed.values, environment)?;
-    }
+    let (typed, is_own) = (parsed.values.clone(), variables::is_own(command));
+    let has_variable = |flag: &Spec| {
+        variables::is_key(flag) || is_own && flag.name != global_flags::EMULATED_VERSION.name
+    };
+    variables::apply(command, has_variable, &mut parsed.values, environment)?;
+    ignored_flags::check(command, &typed, environment)?;
     global_flags::apply(&mut parsed.values, environment)?;
     run(command, &mut parsed, environment)
 }

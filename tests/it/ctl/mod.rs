@@ -5,6 +5,7 @@ mod cluster;
 mod connect;
 mod emulated_version;
 mod ends;
+mod ignored_flags;
 mod login;
 mod outage;
 mod srv_discovery;

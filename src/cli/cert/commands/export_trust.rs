@@ -25,6 +25,9 @@ pub(in crate::cli::cert) fn run(args: &Args, _context: &Context) -> Result<Repor
     if let Some(word) = args.rest.first() {
         return Err(CommandError::Usage(format!("{word:?} is one word too many")));
     }
+    if args.get(&OUT).is_none() {
+        args.refuse(&[*FORCE], "without --out")?;
+    }
     let root = context::layout(args)?.root();
     let info = context::certificates(&root)?;
     let info =

@@ -23,7 +23,7 @@ use crate::cli::daemon::ETCD;
 
 pub(in crate::cli) static GROUP: Command = Command {
     description: "\
-One directory (--pki-dir, /etc/etcd/pki if not given) holds everything:
+One directory (--pki-dir, else ETCD_PKI_DIR, else /etc/etcd/pki) holds everything:
 
   ca.crt                  the root: what clients trust
   client-ca.crt           signs servers and clients: what client ports trust

@@ -59,6 +59,11 @@ pub(in crate::cli::cert) fn run(args: &Args, context: &Context) -> Result<Report
             "say what to do: start, status, finish or abort".to_owned(),
         ));
     };
+    match verb.as_str() {
+        "status" => args.refuse(&[*CA_TTL, *FORCE], "on `status`")?,
+        "finish" | "abort" => args.refuse(&[*CA_TTL], "after `start`")?,
+        _ => {}
+    }
     let rotation = Rotation::of(args, context)?;
     match verb.as_str() {
         "start" => rotation.start(args),

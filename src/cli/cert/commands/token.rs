@@ -58,8 +58,10 @@ impl From<TlsError> for CommandError {
 pub(in crate::cli::cert) fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
     match args.rest.iter().map(String::as_str).collect::<Vec<_>>().as_slice() {
         ["create"] => create(args, context),
-        ["list"] => list(args, context),
-        ["revoke", id] => revoke(args, context, id),
+        ["list"] => args.refuse(FLAGS, "on `list`").and_then(|()| list(args, context)),
+        ["revoke", id] => {
+            args.refuse(FLAGS, "on `revoke`").and_then(|()| revoke(args, context, id))
+        }
         _ => {
             let hint = "say what to do: etcd cert token create|list|revoke ID";
             Err(CommandError::Usage(hint.to_owned()))
@@ -78,6 +80,9 @@ fn create(args: &Args, context: &Context) -> Result<Report, CommandError> {
     check_name(&name)?;
     let life = args.ttl(&TTL)?.unwrap_or(DEFAULT_TTL);
     let uses = uses(args, role)?;
+    if role == Role::Client {
+        args.refuse(&[*SAN], "with --role client")?;
+    }
     let can_issue = args.on(&CAN_ISSUE);
     if can_issue && role != Role::Member {
         return Err(CommandError::Usage("--can-issue is for --role member".to_owned()));

@@ -40,7 +40,10 @@ cert verify --pair /etc/etcd/pki/server.crt /etc/etcd/pki/server.key",
 
 pub(in crate::cli::cert) fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
     match (args.on(&PAIR), args.rest.as_slice()) {
-        (true, [certificate, key]) => pair(Path::new(certificate), Path::new(key), args, context),
+        (true, [certificate, key]) => {
+            args.refuse(&[*CERT, *KEY, *SERVER_NAME, *TIMEOUT], "with --pair")?;
+            pair(Path::new(certificate), Path::new(key), args, context)
+        }
         (false, [url]) => server(url, args, context),
         _ => {
             let hint = "say what: etcd cert verify URL, or etcd cert verify --pair CERT KEY";

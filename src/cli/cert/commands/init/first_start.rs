@@ -10,7 +10,8 @@ use crate::config::{ClusterState, Tls};
 
 pub(in crate::cli::cert) fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
     let mut flags: Vec<_> = args.rest.iter().map(Into::into).collect();
-    flags.extend(args.get(&PKI_DIR).map(|dir| format!("--pki-dir={dir}").into()));
+    let dir = args.get(&PKI_DIR).filter(|_| args.is_given(&PKI_DIR));
+    flags.extend(dir.map(|dir| format!("--pki-dir={dir}").into()));
     let loaded = config::load(&flags, context.env.iter().cloned()).map_err(CommandError::Ended)?;
     let mut report = Report::default();
     report.set("changed", false.into());

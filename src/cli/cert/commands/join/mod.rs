@@ -72,6 +72,8 @@ fn join_as_client(token: &Token, args: &Args, context: &Context) -> Result<Repor
             "--now starts a member, and the token is for a client".to_owned(),
         ));
     }
+    let unused = [*ADDRESS, *CLIENT_URL, *CONFIG_OUT, *DATA_DIR, *PEER_URL, *SAN, *TIMEOUT];
+    args.refuse(&unused, "with the token of a client")?;
     let home = context::home_layout(args, context);
     let layout = home.clone().map_or_else(|| context::layout(args), Ok)?;
     let wanted = [(Purpose::Client, Vec::new())];

@@ -9,9 +9,9 @@ use rustix::process::umask;
 
 use crate::args::{Parsed, Values, flags};
 use crate::backup::BackupError;
-use crate::cli::command::Command;
 use crate::cli::command::failure::{Exit, Failure};
 use crate::cli::command::output::show;
+use crate::cli::command::{Arguments, Command};
 use crate::cli::ctl::commands::command;
 use crate::cli::ctl::print::progress::Progress;
 use crate::cli::ctl::session::{Environment, Session, block_on};
@@ -38,6 +38,7 @@ flags! { FLAGS + [ADVERTISE, INITIAL_CLUSTER, TOKEN, NAME, NEW_WAL_DIR, KEY];
 
 pub(in crate::cli::ctl) static COMMAND: Command = Command {
     flags: FLAGS,
+    arguments: Arguments::None,
     run: Some(|_, parsed, environment| block_on(follow(parsed, environment))),
     description: "Fills a new data directory from a cluster of the Go etcd, or of this one, that goes on working:\n\
                   with the same history, revisions, leases, users, roles and keys of API version 2. It prints\n\
@@ -79,6 +80,11 @@ async fn follow(parsed: &mut Parsed, environment: &Environment) -> Result<(), Fa
 
 fn v2_options(values: &Values, session: &Session) -> Result<V2Options, Failure> {
     if values.get(&DROP_V2) {
+        let unused = [V2_ENDPOINTS.spec, V2_HIDDEN.spec, V2_USER.spec];
+        if let Some(flag) = unused.iter().find(|flag| values.is_given(flag)) {
+            let text = format!("--{} has no effect with --drop-v2: give one of them", flag.name);
+            return Err(Failure::bad_args(text));
+        }
         return Ok(V2Options::default());
     }
     let named = values.get(&V2_ENDPOINTS);

@@ -116,8 +116,8 @@ pub(in crate::cli::ctl) fn emulated_version(
     })
 }
 
-/// Sets the flags that are not global from their variables: all of a command of our own, and those
-/// among [`archive::settings`] of any other. Returns the remaining variables.
+/// Sets the flags that are not global from their variables: all of a command of our own, and the
+/// keys and [`archive::settings`] of any other. Returns the remaining variables.
 pub(in crate::cli::ctl) fn apply_command_variables(
     command: &Command,
     values: &mut Values,
@@ -126,7 +126,9 @@ pub(in crate::cli::ctl) fn apply_command_variables(
     let has_variable = |flag: &Spec| {
         let is_same = |other: &Spec| other.name == flag.name;
         !GLOBAL.iter().any(is_same)
-            && (variables::is_own(command) || archive::settings().any(is_same))
+            && (variables::is_own(command)
+                || variables::is_key(flag)
+                || archive::settings().any(is_same))
     };
     variables::apply(command, has_variable, values, environment)
 }
@@ -146,7 +148,10 @@ fn variables(environment: &Environment) -> Vec<Entry> {
             continue;
         }
         let Some(flag) = GLOBAL.iter().find(|flag| variable(flag.name) == *name) else {
-            let variable = format!("{name}={text}");
+            // Unlike etcd, it hides what may be a secret, such as the password in `ETCDCTL_V2_USER`.
+            let is_secret =
+                ["KEY", "PASS", "SECRET", "TOKEN", "USER"].iter().any(|part| name.contains(part));
+            let variable = format!("{name}={}", if is_secret { "***" } else { text });
             let message = ("msg", "unrecognized environment variable");
             log("warn", &[message, ("environment-variable", &variable)]);
             continue;
