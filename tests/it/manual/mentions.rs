@@ -9,7 +9,7 @@ use crate::manual::{SOURCE, pages, sources};
 use crate::support::server::Kind;
 
 /// The inline code spans of a page.
-fn spans(page: &str) -> Vec<String> {
+pub(super) fn spans(page: &str) -> Vec<String> {
     let mut is_fenced = false;
     let outside = page.lines().filter(|line| {
         let fence = line.starts_with("```");

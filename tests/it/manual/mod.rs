@@ -2,6 +2,7 @@
 //! it quotes exist in the source.
 
 mod mentions;
+mod test_commands;
 mod tutorial;
 
 use std::fmt::Write as _;
@@ -240,17 +241,4 @@ fn every_message_explained_is_one_that_is_printed() {
     assert!(messages.len() > 15, "{messages:?}");
     let unknown: Vec<_> = messages.into_iter().filter(|message| !text.contains(message)).collect();
     assert!(unknown.is_empty(), "{unknown:?}");
-}
-
-#[test]
-fn every_guarantee_names_a_test_that_exists() {
-    let page = fs::read_to_string(Path::new(SOURCE).join("docs/guarantees.md")).unwrap();
-    let mut tests = String::new();
-    sources(&Path::new(SOURCE).join("tests/it"), &mut tests);
-    let rows = page.lines().filter_map(|line| line.strip_suffix(" |")?.rsplit_once(" | "));
-    let cells: Vec<&str> = rows.map(|(_, cell)| cell).filter(|cell| *cell != "test").collect();
-    assert!(cells.len() > 20, "{cells:?}");
-    for name in cells.iter().flat_map(|cell| cell.split(", ")) {
-        assert!(tests.contains(&format!("fn {}()", name.trim_matches('`'))), "no test {name}");
-    }
 }
