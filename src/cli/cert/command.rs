@@ -184,14 +184,14 @@ impl Args {
         self.values.is_given(flag)
     }
 
-    /// Refuses flags that have no effect in this form of the command; `when` says which that is.
-    pub(super) fn refuse(&self, flags: &[Spec], when: &str) -> Result<(), CommandError> {
+    /// Warns of flags that have no effect in this form of the command; `when` says which that is.
+    pub(super) fn warn_of(&self, flags: &[Spec], when: &str) {
         let is_set = |flag: &&Spec| {
             self.values.given(flag).is_some_and(|text| !text.is_empty() && text != flag.default)
         };
-        flags.iter().find(is_set).map_or(Ok(()), |flag| {
-            Err(CommandError::Usage(format!("--{} has no effect {when}; leave it out", flag.name)))
-        })
+        for flag in flags.iter().filter(is_set) {
+            eprintln!("warning: --{} has no effect {when}", flag.name);
+        }
     }
 
     pub(super) fn on(&self, flag: &Flag<bool>) -> bool {

@@ -1,11 +1,11 @@
-//! Refuses, or warns of, the flags that a command of our own accepts but would not obey.
+//! Warns of the flags that a command of our own accepts but does not obey. They are not refused,
+//! because aliases and scripts give the same flags to every command.
 
-use super::failure::Failure;
 use super::variables::{is_among, is_own, name};
 use super::{Command, Environment};
 use crate::args::{Spec, Values};
 
-/// The global flags that few commands of our own obey, and those commands. The others refuse them.
+/// The global flags that few commands of our own obey, and those commands.
 const OBEYED_BY: [(&str, &[&str]); 3] = [
     ("hex", &["etcdctl du", "etcdctl ls", "etcdctl member replace"]),
     ("timeout", &["etcdutl du", "etcdutl import", "etcdutl wal"]),
@@ -45,38 +45,23 @@ const NEEDS: [(&str, &[&str], &[&str]); 2] = [
 ];
 
 /// `typed` has the flags of the command line alone. A variable is there for other commands too, so
-/// it never causes a refusal here.
-pub(in crate::cli) fn check(
-    command: &Command,
-    typed: &Values,
-    environment: &Environment,
-) -> Result<(), Failure> {
+/// only that of a global flag gets a warning.
+pub(in crate::cli) fn warn(command: &Command, typed: &Values, environment: &Environment) {
     if !is_own(command) {
-        return Ok(());
+        return;
     }
     let given = Given { command, typed, environment };
     let line = format!("`{} {}`", command.tool.name, command.path);
     for flag in command.all_flags().into_iter().filter(|flag| given.is_set(flag)) {
         let (long, is_typed) = (flag.name, typed.is_given(&flag));
-        match given.ignored(long) {
-            Some(when) if is_typed => {
-                let text = format!("--{long} has no effect on {line}{when}: leave it out");
-                return Err(Failure::bad_args(text));
-            }
-            Some(when) if is_global(command, long) => {
-                eprintln!(
-                    "warning: {} has no effect on {line}{when}",
-                    name(command.tool.name, long)
-                );
-            }
-            // Aliases and scripts give the flags of the connection to every command.
-            None if is_typed && is_unused_connection_flag(command, long) => {
-                eprintln!("warning: --{long} has no effect on {line}");
-            }
-            _ => {}
+        let unused = (is_typed && is_unused_connection_flag(command, long)).then(String::new);
+        let Some(when) = given.ignored(long).or(unused) else { continue };
+        if is_typed {
+            eprintln!("warning: --{long} has no effect on {line}{when}");
+        } else if is_global(command, long) {
+            eprintln!("warning: {} has no effect on {line}{when}", name(command.tool.name, long));
         }
     }
-    Ok(())
 }
 
 fn is_global(command: &Command, flag: &str) -> bool {

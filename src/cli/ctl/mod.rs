@@ -93,7 +93,7 @@ fn run_v3(api: &str, arguments: &[OsString], environment: &Environment) -> Resul
     let typed = parsed.values.clone();
     let rest =
         session::settings::apply_command_variables(command, &mut parsed.values, environment)?;
-    ignored_flags::check(command, &typed, environment)?;
+    ignored_flags::warn(command, &typed, environment);
     run(command, &mut parsed, &rest)
 }
 

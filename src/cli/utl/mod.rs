@@ -48,7 +48,7 @@ fn execute(arguments: &[OsString], environment: &Environment) -> Result<(), Fail
         variables::is_key(flag) || is_own && flag.name != global_flags::EMULATED_VERSION.name
     };
     variables::apply(command, has_variable, &mut parsed.values, environment)?;
-    ignored_flags::check(command, &typed, environment)?;
+    ignored_flags::warn(command, &typed, environment);
     global_flags::apply(&mut parsed.values, environment)?;
     run(command, &mut parsed, environment)
 }

@@ -4,12 +4,12 @@ use super::variables::{complete, offline, own_commands};
 use super::{Ended, etcdctl, run};
 use crate::support::server::{Kind, Server};
 
-fn is_refused(ended: &Ended, flag: &str) -> bool {
-    matches!(ended.code, Some(2 | 128)) && ended.err.contains(&format!("{flag} has no effect"))
+fn is_reported(ended: &Ended, flag: &str) -> bool {
+    ended.err.contains(&format!("{flag} has no effect"))
 }
 
 #[test]
-fn every_command_of_our_own_obeys_or_refuses_the_flags_of_the_output() {
+fn every_command_of_our_own_obeys_or_reports_the_flags_of_the_output() {
     let server = Server::start(&Kind::Ours);
     for tool in ["etcdctl", "etcdutl"] {
         for path in own_commands(tool, "") {
@@ -29,18 +29,18 @@ fn every_command_of_our_own_obeys_or_refuses_the_flags_of_the_output() {
                 line += &format!(" --endpoints={}", server.address());
                 // This also shows that the program counts the command as its own.
                 let ended = offline(tool, &format!("{line} --hex -w json"), None);
-                assert!(is_refused(&ended, "--hex"), "{line}: {ended:?}");
+                assert!(is_reported(&ended, "--hex"), "{line}: {ended:?}");
             }
             let ended = offline(tool, &format!("{line} -w none"), None);
             let is_read =
                 ["output format", "not \"none\""].iter().any(|text| ended.err.contains(text));
-            assert!(is_read || is_refused(&ended, "--write-out"), "{line}: {ended:?}");
+            assert!(is_read || is_reported(&ended, "--write-out"), "{line}: {ended:?}");
         }
     }
 }
 
 #[test]
-fn a_flag_without_effect_in_this_form_of_a_command_is_refused() {
+fn a_flag_without_effect_in_this_form_of_a_command_is_reported() {
     let server = Server::start(&Kind::Ours);
     for (tool, line, flag) in [
         ("etcdctl", "undo k", "--hex"),
@@ -62,7 +62,7 @@ fn a_flag_without_effect_in_this_form_of_a_command_is_refused() {
             _ => String::new(),
         };
         let ended = offline(tool, &format!("{line} {flag} {target}"), None);
-        assert!(is_refused(&ended, flag.split('=').next().unwrap()), "{line}: {ended:?}");
+        assert!(is_reported(&ended, flag.split('=').next().unwrap()), "{line}: {ended:?}");
     }
 }
 

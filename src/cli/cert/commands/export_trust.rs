@@ -26,7 +26,7 @@ pub(in crate::cli::cert) fn run(args: &Args, _context: &Context) -> Result<Repor
         return Err(CommandError::Usage(format!("{word:?} is one word too many")));
     }
     if args.get(&OUT).is_none() {
-        args.refuse(&[*FORCE], "without --out")?;
+        args.warn_of(&[*FORCE], "without --out");
     }
     let root = context::layout(args)?.root();
     let info = context::certificates(&root)?;

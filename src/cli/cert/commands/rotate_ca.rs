@@ -60,8 +60,8 @@ pub(in crate::cli::cert) fn run(args: &Args, context: &Context) -> Result<Report
         ));
     };
     match verb.as_str() {
-        "status" => args.refuse(&[*CA_TTL, *FORCE], "on `status`")?,
-        "finish" | "abort" => args.refuse(&[*CA_TTL], "after `start`")?,
+        "status" => args.warn_of(&[*CA_TTL, *FORCE], "on `status`"),
+        "finish" | "abort" => args.warn_of(&[*CA_TTL], "after `start`"),
         _ => {}
     }
     let rotation = Rotation::of(args, context)?;

@@ -69,7 +69,7 @@ impl Row {
 pub(in crate::cli::cert) fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
     let endpoints = args.list(&ENDPOINTS);
     if endpoints.is_empty() {
-        args.refuse(&[*TIMEOUT], "without --endpoints")?;
+        args.warn_of(&[*TIMEOUT], "without --endpoints");
     } else if !args.rest.is_empty() {
         return Err(CommandError::Usage("give files or --endpoints, not both".to_owned()));
     }

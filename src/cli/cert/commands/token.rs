@@ -58,9 +58,13 @@ impl From<TlsError> for CommandError {
 pub(in crate::cli::cert) fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
     match args.rest.iter().map(String::as_str).collect::<Vec<_>>().as_slice() {
         ["create"] => create(args, context),
-        ["list"] => args.refuse(FLAGS, "on `list`").and_then(|()| list(args, context)),
+        ["list"] => {
+            args.warn_of(FLAGS, "on `list`");
+            list(args, context)
+        }
         ["revoke", id] => {
-            args.refuse(FLAGS, "on `revoke`").and_then(|()| revoke(args, context, id))
+            args.warn_of(FLAGS, "on `revoke`");
+            revoke(args, context, id)
         }
         _ => {
             let hint = "say what to do: etcd cert token create|list|revoke ID";
@@ -81,7 +85,7 @@ fn create(args: &Args, context: &Context) -> Result<Report, CommandError> {
     let life = args.ttl(&TTL)?.unwrap_or(DEFAULT_TTL);
     let uses = uses(args, role)?;
     if role == Role::Client {
-        args.refuse(&[*SAN], "with --role client")?;
+        args.warn_of(&[*SAN], "with --role client");
     }
     let can_issue = args.on(&CAN_ISSUE);
     if can_issue && role != Role::Member {

@@ -41,7 +41,7 @@ cert verify --pair /etc/etcd/pki/server.crt /etc/etcd/pki/server.key",
 pub(in crate::cli::cert) fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
     match (args.on(&PAIR), args.rest.as_slice()) {
         (true, [certificate, key]) => {
-            args.refuse(&[*CERT, *KEY, *SERVER_NAME, *TIMEOUT], "with --pair")?;
+            args.warn_of(&[*CERT, *KEY, *SERVER_NAME, *TIMEOUT], "with --pair");
             pair(Path::new(certificate), Path::new(key), args, context)
         }
         (false, [url]) => server(url, args, context),

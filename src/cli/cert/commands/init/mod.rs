@@ -81,7 +81,7 @@ const START_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 pub(in crate::cli::cert) fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
     if args.on(&IF_NEEDED) {
         let unused = [*ADDRESS, *CA_TTL, *CONFIG_OUT, *NOW, *SET, *TTL];
-        args.refuse(&unused, "with --if-needed")?;
+        args.warn_of(&unused, "with --if-needed");
         return first_start::run(args, context);
     }
     let set = Set::of(args)?;

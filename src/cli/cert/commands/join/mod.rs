@@ -73,7 +73,7 @@ fn join_as_client(token: &Token, args: &Args, context: &Context) -> Result<Repor
         ));
     }
     let unused = [*ADDRESS, *CLIENT_URL, *CONFIG_OUT, *DATA_DIR, *PEER_URL, *SAN, *TIMEOUT];
-    args.refuse(&unused, "with the token of a client")?;
+    args.warn_of(&unused, "with the token of a client");
     let home = context::home_layout(args, context);
     let layout = home.clone().map_or_else(|| context::layout(args), Ok)?;
     let wanted = [(Purpose::Client, Vec::new())];
