@@ -58,6 +58,8 @@ pub struct Backend {
     /// Generates lease IDs.
     pub ids: RequestIds,
     pub settings: config::Member,
+    /// The master key that the data directory is under; `None` for plaintext.
+    pub master_key_id: Option<String>,
     /// Creates tracing spans; present only with `--enable-distributed-tracing`.
     pub tracer: Option<Tracer>,
     /// Present only with `--audit-log-output`.

@@ -2,6 +2,7 @@
 //! directories. Migration and the archive build on it.
 
 pub mod appender;
+pub mod at_rest;
 pub mod cluster;
 pub mod contents;
 pub mod download;

@@ -95,6 +95,7 @@ pub(super) async fn start(
         credentials: bound.credentials(),
         access: &access,
         audit: audit.clone(),
+        master_key_id: data_dir.master_key_id().map(str::to_owned),
     };
     let backend = Arc::new(backend(config, identity, &parts, health_receiver)?);
     // Start the certificate tasks before waiting for a quorum, because the cluster's CAs may have
@@ -381,6 +382,7 @@ struct Shared<'a> {
     credentials: Vec<Credentials>,
     access: &'a Authenticators,
     audit: Option<AuditLog>,
+    master_key_id: Option<String>,
 }
 
 fn backend(
@@ -414,6 +416,7 @@ fn backend(
         certificates_name_users: config.client_tls.client_cert_auth,
         ids: RequestIds::new(identity.member, started),
         settings: config.member.clone(),
+        master_key_id: parts.master_key_id.clone(),
         tracer: start_tracer(config, parts)?,
         audit: parts.audit.clone(),
         health,

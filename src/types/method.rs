@@ -257,6 +257,7 @@ methods! {
     LimitSet:             "load.Load"                 "LimitSet"              Unary        Root    Logged Other  Voter   IfRefused Flat    Other   Cluster;
     LimitDelete:          "load.Load"                 "LimitDelete"           Unary        Root    Logged Other  Voter   IfRefused Flat    Other   Cluster;
     LimitList:            "load.Load"                 "LimitList"             Unary        Root    Silent Other  Voter   Always    Flat    Nothing Cluster;
+    MemberEncryption:     "members.Members"           "Encryption"            Unary        Open    Silent Other  Learner Always    Flat    Nothing Neither;
 }
 
 impl Method {

@@ -31,7 +31,7 @@ pub(super) struct CallCredentials {
     token: Option<HeaderValue>,
     connection: Option<Identity>,
     /// A gateway or proxy presents its own certificate, which does not identify the user.
-    is_from_gateway: bool,
+    pub(super) is_from_gateway: bool,
     pub(super) record: Option<Arc<CallRecord>>,
 }
 

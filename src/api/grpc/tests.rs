@@ -179,6 +179,7 @@ fn backend(running: &Running, health: watch::Receiver<Health>) -> Backend {
         certificates_name_users: false,
         ids: RequestIds::new(MemberId(1), 1),
         settings: crate::config::Member::default(),
+        master_key_id: None,
         tracer: None,
         audit: None,
         health,

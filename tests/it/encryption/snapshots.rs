@@ -37,6 +37,26 @@ fn an_encrypted_snapshot_holds_what_a_plain_one_does() {
 }
 
 #[test]
+fn a_plain_snapshot_of_an_encrypted_member_gets_a_warning() {
+    let home = Home::new();
+    let to = format!("--encrypt-to={}", recipient(&home, "identity"));
+    let encrypted = home.start("--encryption-key=a.key");
+    let plain = home.start("--data-dir=plain");
+    for (member, flag, warns) in
+        [(&encrypted, "", true), (&encrypted, to.as_str(), false), (&plain, "", false)]
+    {
+        let save = format!("etcdctl --endpoints={} snapshot save s.db {flag}", member.address);
+        let output = home.command(&save).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+        assert!(output.stdout.starts_with(b"Snapshot saved at s.db\n"), "{output:?}");
+        let log = String::from_utf8(output.stderr).unwrap();
+        for setting in ["--encrypt-to", "BACKUP_ENCRYPT_TO"] {
+            assert_eq!(log.contains(setting), warns, "{log}");
+        }
+    }
+}
+
+#[test]
 fn a_wrong_identity_is_no_damage_and_damage_restores_nothing() {
     let home = Home::new();
     let (to, _) = (recipient(&home, "right"), recipient(&home, "wrong"));

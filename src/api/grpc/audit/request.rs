@@ -32,7 +32,7 @@ pub(in crate::api) const fn kind(method: Method) -> Option<Kind> {
         M::HealthCheck | M::HealthWatch => return None,
         M::Range | M::RangeStream | M::Watch | M::Leader | M::Observe => Kind::Read,
         M::LeaseKeepAlive | M::LeaseTimeToLive | M::LeaseLeases => Kind::Read,
-        M::MemberList | M::Status | M::Hash | M::HashKv => Kind::Read,
+        M::MemberList | M::MemberEncryption | M::Status | M::Hash | M::HashKv => Kind::Read,
         M::AuthStatus | M::UserGet | M::UserList | M::RoleGet | M::RoleList => Kind::Read,
         M::Usage | M::List | M::Activity | M::LimitList => Kind::Read,
         M::Put | M::DeleteRange | M::Txn | M::LeaseGrant | M::LeaseRevoke => Kind::Write,

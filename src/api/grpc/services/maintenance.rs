@@ -16,6 +16,7 @@ use crate::proto::etcdserverpb::{
     MoveLeaderResponse, StatusRequest, StatusResponse,
 };
 use crate::proto::internal::request::Op;
+use crate::proto::members::{EncryptionRequest, EncryptionResponse};
 use crate::state::quota::reported_size;
 use crate::state::{Demand, Reader, Response};
 use crate::storage::disk_space::FreeSpace;
@@ -51,6 +52,19 @@ pub(crate) async fn status(
         storage_version: level.cluster().to_owned(),
         db_size_quota: i64::try_from(backend.reader.quota()).unwrap_or(i64::MAX),
         downgrade_info: Some(DowngradeInfo { enabled, target_version }),
+    })
+}
+
+pub(crate) async fn encryption(
+    shared: Arc<Shared>,
+    credentials: CallCredentials,
+    _: EncryptionRequest,
+) -> Result<EncryptionResponse, Status> {
+    let backend = &shared.backend;
+    Ok(EncryptionResponse {
+        header: header::at(backend, backend.reader.revision()),
+        master_key_id: backend.master_key_id.clone().unwrap_or_default(),
+        is_proxied: credentials.is_from_gateway,
     })
 }
 

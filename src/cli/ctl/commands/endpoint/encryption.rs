@@ -1,15 +1,19 @@
 //! `endpoint encryption`: the master key that each member's data is under.
 
 use serde_json::json;
+use tonic::{Code, Response};
 
 use crate::args::Parsed;
 use crate::cli::command::Command;
-use crate::cli::command::failure::{Exit, Failure};
+use crate::cli::command::failure::{Exit, Failure, describe};
 use crate::cli::command::output::show;
 use crate::cli::ctl::commands::command;
 use crate::cli::ctl::commands::endpoint::target_endpoints;
 use crate::cli::ctl::print::{Format, table};
 use crate::cli::ctl::session::{Environment, Session, block_on};
+use crate::client::Client;
+use crate::proto::members::EncryptionRequest;
+use crate::types::ids::MemberId;
 
 /// The start of the member's line in `/metrics`, up to the key's ID.
 const METRIC: &str = "etcd_rs_encryption_at_rest{master_key_id=\"";
@@ -59,9 +63,32 @@ async fn encryption(parsed: &mut Parsed, environment: &Environment) -> Result<()
 async fn master_key_id(session: &Session, endpoint: &str) -> Result<Option<String>, String> {
     let message = |failure: Failure| failure.message.unwrap_or_default();
     let client = session.at(endpoint).map_err(message)?;
-    let page = session.within(client.page("/metrics")).await.map_err(message)?;
-    let page = page.map_err(|why| format!("GET /metrics: {why}"))?;
+    let response = session.within(client.members().encryption(EncryptionRequest {})).await;
+    let response = response.map_err(|late| client.last_dial_error().unwrap_or(message(late)))?;
+    let id = match response.map(Response::into_inner) {
+        Ok(response) => {
+            if response.is_proxied {
+                let member = MemberId(response.header.unwrap_or_default().member_id);
+                eprintln!(
+                    "{endpoint} is a proxy, so only member {member} was asked: give the members' \
+                     own addresses as --endpoints to see all of them"
+                );
+            }
+            response.master_key_id
+        }
+        Err(status) if status.code() == Code::Unimplemented => {
+            session.within(from_metrics(&client)).await.map_err(message)??
+        }
+        Err(status) => return Err(describe(&status)),
+    };
+    Ok((!id.is_empty()).then_some(id))
+}
+
+/// Earlier releases name their master key only among their metrics.
+async fn from_metrics(client: &Client) -> Result<String, String> {
+    let page = client.page("/metrics").await.map_err(|why| {
+        format!("it is a Go etcd or an earlier release, and GET /metrics failed: {why}")
+    })?;
     let id = page.lines().find_map(|line| Some(line.strip_prefix(METRIC)?.rsplit_once("\"}")?.0));
-    let id = id.ok_or("it has no encryption at rest: a Go etcd, an earlier release or a proxy")?;
-    Ok((!id.is_empty()).then(|| id.to_owned()))
+    Ok(id.ok_or("it has no encryption at rest: a Go etcd or an earlier release")?.to_owned())
 }

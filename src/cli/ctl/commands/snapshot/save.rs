@@ -12,6 +12,7 @@ use tonic::Status;
 
 use crate::api::errors::as_go_prints;
 use crate::args::Parsed;
+use crate::backup::at_rest::is_encrypted_at_rest;
 use crate::backup::download::{DownloadError, download};
 use crate::backup::encryption::Recipients;
 use crate::cli::command::Command;
@@ -29,6 +30,10 @@ use crate::proto::etcdserverpb::SnapshotRequest;
 use crate::tasks::Signals;
 use crate::types::go_formats::io_error;
 use crate::types::version::Level;
+
+const PLAINTEXT: &str = "the member encrypts its data at rest, but this snapshot is in plaintext: \
+                         give --encrypt-to, or for etcd-backup.timer set BACKUP_ENCRYPT_TO in \
+                         /etc/etcd/backup.conf";
 
 pub(in crate::cli::ctl) static COMMAND: Command = Command {
     flags: &[ENCRYPT_TO.spec],
@@ -68,6 +73,9 @@ async fn snapshot_save(parsed: &mut Parsed, environment: &Environment) -> Result
             return Err(interrupted(text));
         }
     };
+    if recipients.is_empty() && is_encrypted_at_rest(&session.client).await {
+        log("warn", &[("msg", PLAINTEXT), ("path", &path.display().to_string())]);
+    }
     show(format!("Snapshot saved at {}\n", path.display()).as_bytes())?;
     if session.output.level == Level::V3_7 && !version.is_empty() {
         show(format!("Server version {version}\n").as_bytes())?;
