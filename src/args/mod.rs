@@ -6,6 +6,7 @@
 
 mod flag;
 pub(crate) mod help;
+pub(crate) mod secret;
 pub(crate) mod suggest;
 mod tokenizer;
 mod values;

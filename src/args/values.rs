@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::ffi::OsString;
 
 use super::flag::{Flag, Kind, Spec, Value};
+use super::secret;
 use super::tokenizer::{Dialect, Token, Tokenizer};
 use crate::types::go_formats;
 
@@ -64,6 +65,7 @@ impl Values {
 
     /// Validates and stores a value, appending if the flag is a list. The error is pflag's message.
     pub(crate) fn set(&mut self, flag: &Spec, value: &str) -> Result<(), String> {
+        secret::check(flag.name, value)?;
         let checked = flag.check(value).map_err(|reason| {
             let short = flag.short.map(|letter| format!("-{letter}, ")).unwrap_or_default();
             let (value, name) = (go_formats::quote(value.as_bytes()), flag.name);

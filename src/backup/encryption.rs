@@ -10,6 +10,7 @@ use age::stream::{StreamReader, StreamWriter};
 use age::{Decryptor, Encryptor, IdentityFile};
 use zeroize::Zeroizing;
 
+use crate::args::secret;
 use crate::types::signatures::FIPS;
 
 const MAGIC: &[u8] = b"age-encryption.org/";
@@ -65,7 +66,8 @@ fn recipient(text: &str) -> Result<Arc<Recipient>, String> {
     if FIPS {
         return Err(NOT_IN_FIPS.to_owned());
     }
-    if text.to_ascii_uppercase().contains("AGE-SECRET-KEY-") {
+    if text.to_ascii_uppercase().contains("AGE-SECRET-KEY-") || secret::is_key(Path::new(""), text)
+    {
         return Err("that is a private key: give its public key, which begins with age1".to_owned());
     }
     let key = if text.starts_with(POST_QUANTUM_PREFIX) {

@@ -14,6 +14,7 @@ use super::stack::{Entry, Layer, Stack};
 use super::{
     derive, discovery_service, env, file, flags, help, invisible, member_file, overrides, pki,
 };
+use crate::args::secret;
 
 /// A valid configuration, and the messages to log about it.
 #[derive(Clone, Debug)]
@@ -214,6 +215,11 @@ fn validate(
     mut diagnostics: Diagnostics,
     directory: Option<&Path>,
 ) -> Result<Loaded, Diagnostics> {
+    // Any later message could repeat such a value.
+    let secrets = misplaced_secrets(entries, directory.unwrap_or(Path::new("")));
+    if !secrets.is_empty() {
+        return Err(Diagnostics { errors: secrets, warnings: Vec::new() });
+    }
     stack.merge(entries.iter().cloned());
     let mut notes = overridden(&stack);
     notes.extend(directory.and_then(|directory| member_file::keep_data_dir(&mut stack, directory)));
@@ -235,6 +241,14 @@ fn validate(
         })
     });
     Ok(Loaded { config, provenance: provenance.collect(), warnings: diagnostics.warnings, notes })
+}
+
+fn misplaced_secrets(entries: &[Entry], directory: &Path) -> Vec<String> {
+    let error = |entry: &Entry| {
+        let why = secret::check_in(directory, entry.key, &settings::display(entry)).err()?;
+        Some(format!("{}: {why}", entry.origin))
+    };
+    entries.iter().filter_map(error).collect()
 }
 
 /// A note for each setting that is set in several layers.

@@ -8,6 +8,7 @@ use super::context::Context;
 use super::report::{CommandError, Output, Report};
 use crate::args::{
     Dialect, Flag, HELP, Kind, Parsed, Spec, SyntaxErrorKind, Token, Tokenizer, Values, flags,
+    secret,
 };
 use crate::cli::command::failure::{Exit, Failure};
 use crate::cli::command::{Command, Environment, variables};
@@ -113,8 +114,9 @@ pub(super) fn parse(command: &Command, words: &[OsString]) -> Result<Parsed, Str
     let mut tokens = Tokenizer::new(Dialect::Go, words);
     while let Some(token) = tokens.next_token(flags.as_slice()) {
         match token {
-            // Only boolean flags can fail validation: the others are strings or lists.
             Ok(Token::Flag { flag, value, .. }) => {
+                secret::check(flag.name, &value)?;
+                // Only boolean flags can fail validation: the others are strings or lists.
                 parsed.values.set(&flag, &value).map_err(|_| {
                     format!("--{} is a switch; it is true or false, not {value:?}", flag.name)
                 })?

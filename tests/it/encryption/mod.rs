@@ -4,5 +4,6 @@
 mod fixture;
 mod keys;
 mod kms;
+mod secrets;
 mod snapshots;
 mod tools;

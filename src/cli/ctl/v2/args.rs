@@ -3,7 +3,9 @@
 
 use std::ffi::OsString;
 
-use crate::args::{Dialect, Flag, HELP, Parsed, Spec, SyntaxErrorKind, Token, Tokenizer, Values};
+use crate::args::{
+    Dialect, Flag, HELP, Parsed, Spec, SyntaxErrorKind, Token, Tokenizer, Values, secret,
+};
 use crate::cli::command::Command;
 
 pub(super) const VERSION: Flag<bool> = Flag::new("version", "print the version").short('v');
@@ -67,6 +69,7 @@ impl<'a> Line<'a> {
     }
 
     fn set(&mut self, flag: &Spec, name: &str, value: &str) -> Result<(), String> {
+        secret::check(flag.name, value)?;
         let invalid = |_| format!("invalid value {value:?} for flag -{name}: parse error");
         self.values.put(flag, flag.check(value).map_err(invalid)?);
         Ok(())

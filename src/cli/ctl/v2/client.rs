@@ -160,7 +160,7 @@ impl Client {
         values: &mut Values,
         environment: &Environment,
     ) -> Result<Self, Failure> {
-        settings::read_variables(values, environment);
+        settings::read_variables(values, environment)?;
         let discovered = discover(
             values.text(&DISCOVERY_SRV),
             values.text(&DISCOVERY_SRV_NAME),

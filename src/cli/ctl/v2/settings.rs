@@ -8,7 +8,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use rustls::ClientConfig;
 
-use crate::args::{Kind, Values, flags};
+use crate::args::{Kind, Values, flags, secret};
 use crate::cli::command::Environment;
 use crate::cli::command::failure::Failure;
 use crate::cli::ctl::session::credentials;
@@ -44,7 +44,10 @@ flags! { pub(super) GLOBAL;
 
 /// Fills unset flags from their variables, such as `--ca-file` from `ETCDCTL_CA_FILE`. Some flags
 /// have no variable in etcd.
-pub(super) fn read_variables(values: &mut Values, environment: &Environment) {
+pub(super) fn read_variables(
+    values: &mut Values,
+    environment: &Environment,
+) -> Result<(), Failure> {
     let has_none = [DEBUG.name, NO_SYNC.name, OUTPUT.name, TIMEOUT.name, TOTAL_TIMEOUT.name];
     for flag in GLOBAL.iter().filter(|flag| !has_none.contains(&flag.name)) {
         let name = format!("ETCDCTL_{}", flag.name.to_uppercase().replace('-', "_"));
@@ -55,9 +58,12 @@ pub(super) fn read_variables(values: &mut Values, environment: &Environment) {
             // As in etcd, any non-empty value turns a boolean flag on.
             values.put(flag, "true".to_owned());
         } else if values.text(flag).is_empty() {
+            secret::check(flag.name, value)
+                .map_err(|why| Failure::bad_args(format!("{name}: {why}")))?;
             values.put(flag, value.clone());
         }
     }
+    Ok(())
 }
 
 /// The endpoints from `--endpoints`, `--endpoint` or `--peers`, in that order. Those without a

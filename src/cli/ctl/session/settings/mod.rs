@@ -12,7 +12,7 @@ use std::path::Path;
 
 pub(in crate::cli::ctl) use local_certificates::renew_own;
 
-use crate::args::{Spec, Values};
+use crate::args::{Spec, Values, secret};
 use crate::cli::command::failure::Failure;
 use crate::cli::command::{Command, Environment, variables};
 use crate::cli::ctl::commands::archive;
@@ -35,6 +35,9 @@ const CONNECTION: [&str; 8] = [
     INSECURE_TRANSPORT.spec.name,
     KEY.spec.name,
 ];
+
+/// The value of an unknown variable is not shown if its name has one of these words.
+const SECRET_WORDS: [&str; 7] = ["CERT", "IDENTITY", "KEY", "PASS", "SECRET", "TOKEN", "USER"];
 
 /// The merged settings. Values are validated text, in the canonical form of [`Spec::check`].
 pub(in crate::cli::ctl) struct Settings(Stack);
@@ -65,6 +68,9 @@ impl Settings {
             let Some(text) = effective.get(flag.name).and_then(|value| value.as_str()) else {
                 continue;
             };
+            secret::check(flag.name, text).map_err(|why| {
+                Failure::bad_args(format!("{}: {why}", stack.describe(flag.name)))
+            })?;
             match stack.origin(flag.name).map(|origin| origin.layer) {
                 Some(Layer::Flag | Layer::Environment) => values.put(flag, text.to_owned()),
                 _ => values.set_default(flag, text.to_owned()),
@@ -148,9 +154,7 @@ fn variables(environment: &Environment) -> Vec<Entry> {
             continue;
         }
         let Some(flag) = GLOBAL.iter().find(|flag| variable(flag.name) == *name) else {
-            // Unlike etcd, it hides what may be a secret, such as the password in `ETCDCTL_V2_USER`.
-            let is_secret =
-                ["KEY", "PASS", "SECRET", "TOKEN", "USER"].iter().any(|part| name.contains(part));
+            let is_secret = SECRET_WORDS.iter().any(|word| name.contains(word));
             let variable = format!("{name}={}", if is_secret { "***" } else { text });
             let message = ("msg", "unrecognized environment variable");
             log("warn", &[message, ("environment-variable", &variable)]);
