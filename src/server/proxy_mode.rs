@@ -107,6 +107,9 @@ async fn start(
         let message = "a proxy writes no audit log: set --audit-log-output on the members instead";
         return Err(ServerError::Failed(message.to_owned()));
     }
+    if config.encryption.key.is_some() {
+        tracing::warn!("--encryption-key changes nothing: a proxy stores no keys or values");
+    }
     let dir = ProxyDir::open(&config.member.data_dir, config.member.wal_dir.as_deref())?;
     let (listening, tls) = listeners::bind_for_proxy(config, inherited).await?;
     let credentials = listeners::credentials_of_proxy(config)?;

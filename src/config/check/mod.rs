@@ -9,6 +9,7 @@ use super::settings::auth::{self, Auth};
 use super::settings::cluster::Cluster;
 use super::settings::compaction::CorruptionChecks;
 use super::settings::discovery::{DiscoveryFlags, ProxyMode};
+use super::settings::encryption::{Encryption, KeySource};
 use super::settings::features::Features;
 use super::settings::logging::{Log, Tracing};
 use super::settings::member::Member;
@@ -44,6 +45,7 @@ pub(super) fn check(stack: &Stack, config: &Config, found: &mut Diagnostics) {
     unused_initial_cluster(config, found);
     logs(stack, config, found);
     audit(config, found);
+    encryption(config, found);
     listeners::check(stack, config, found);
     discovery(stack, found);
     timers(config, found);
@@ -153,6 +155,19 @@ fn logs(stack: &Stack, config: &Config, found: &mut Diagnostics) {
         for key in log_outputs::rotation(Log::ROTATION.get(stack)).1 {
             found.warn(format!("log-rotation-config-json: unknown key {key} is ignored"));
         }
+    }
+}
+
+fn encryption(config: &Config, found: &mut Diagnostics) {
+    let Encryption { key, old_keys, kms_timeout } = &config.encryption;
+    let has_service = key.iter().chain(old_keys).any(|key| matches!(key, KeySource::Kms(_)));
+    if !has_service && *kms_timeout != Encryption::default().kms_timeout {
+        found.warn("--encryption-kms-timeout changes nothing: no key is of the form kms:SOCKET");
+    }
+    if key.is_none() && !old_keys.is_empty() {
+        found.warn(
+            "--encryption-old-keys is set without --encryption-key, so the data will be in plaintext",
+        );
     }
 }
 

@@ -31,7 +31,8 @@ pub enum KeySource {
     File(PathBuf),
     /// The name of a key file in systemd's `$CREDENTIALS_DIRECTORY`.
     Credential(String),
-    /// The Unix socket of a key service that speaks Kubernetes' KMS v2 protocol.
+    /// The Unix socket of a key service that speaks Kubernetes' KMS v2 protocol; `@NAME` is an
+    /// abstract one.
     Kms(PathBuf),
 }
 
@@ -55,8 +56,9 @@ impl KeySource {
             ),
             Some(("credential", name)) => Ok(Self::Credential(name.to_owned())),
             Some(("kms", endpoint)) => {
-                // Kubernetes' configuration names the socket as a URL.
+                // Kubernetes' configuration names the socket as a URL, an abstract one as `/@NAME`.
                 let path = endpoint.strip_prefix("unix://").unwrap_or(endpoint);
+                let path = path.strip_prefix('/').filter(|it| it.starts_with('@')).unwrap_or(path);
                 if path.is_empty() || path.contains("://") {
                     return invalid("expected kms:PATH, with the path of the plugin's Unix socket");
                 }
@@ -93,6 +95,7 @@ mod tests {
             ("credential:etcd-key", KeySource::Credential("etcd-key".into())),
             ("kms:/run/kms.sock", KeySource::Kms("/run/kms.sock".into())),
             ("kms:unix:///run/kms.sock", KeySource::Kms("/run/kms.sock".into())),
+            ("kms:unix:///@kms", KeySource::Kms("@kms".into())),
         ] {
             assert_eq!(KeySource::parse_current(text), Ok(Some(source)), "{text}");
         }

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use prost::Message;
+use tokio::time::{sleep, timeout};
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Status};
 use zeroize::Zeroizing;
@@ -26,6 +27,9 @@ const MAX_KEY_ID_BYTES: usize = 1024;
 const MAX_RESPONSE_BYTES: usize = 40 << 10;
 /// Characters of the service's own words that an error repeats.
 const MAX_QUOTED: usize = 300;
+const RETRY_PAUSE: Duration = Duration::from_millis(250);
+
+type Plugin = KeyManagementServiceClient<Channel>;
 
 /// A KMS v2 plugin.
 pub struct KeyService {
@@ -34,15 +38,15 @@ pub struct KeyService {
 }
 
 impl KeyService {
-    /// `timeout` bounds each call.
+    /// `timeout` bounds each call with its retries.
     pub fn new(socket: &Path, timeout: Duration) -> Self {
         Self { socket: socket.to_owned(), timeout }
     }
 
     /// The ID of the service's current key. Fails unless the service reports that it is healthy.
     pub async fn status(&self) -> Result<String, KeyError> {
-        let call = async { self.connect().await?.status(StatusRequest {}).await };
-        let status = self.within_timeout("Status", call).await?;
+        let call = |mut plugin: Plugin| async move { plugin.status(StatusRequest {}).await };
+        let status = self.call("Status", call).await?;
         if !matches!(status.version.as_str(), "v2" | "v2beta1") {
             let version = quoted(&status.version);
             return Err(self.error(&format!("speaks version {version}: use a plugin for KMS v2")));
@@ -56,47 +60,78 @@ impl KeyService {
 
     async fn encrypt(&self, data_key: &[u8]) -> Result<EncryptResponse, KeyError> {
         let plaintext = Bytes::from_owner(Zeroizing::new(data_key.to_vec()));
-        let request = EncryptRequest { plaintext, uid: uid() };
-        self.within_timeout("Encrypt", async { self.connect().await?.encrypt(request).await }).await
+        let request = &EncryptRequest { plaintext, uid: uid() };
+        let call = |mut plugin: Plugin| async move { plugin.encrypt(request.clone()).await };
+        self.call("Encrypt", call).await
     }
 
     async fn decrypt(&self, stored: EncryptResponse) -> Result<Zeroizing<Vec<u8>>, KeyError> {
         let EncryptResponse { ciphertext, key_id, annotations } = stored;
-        let request = DecryptRequest { ciphertext, uid: uid(), key_id, annotations };
-        let call = async { self.connect().await?.decrypt(request).await };
-        Ok(Zeroizing::new(self.within_timeout("Decrypt", call).await?.plaintext.into()))
+        let request = &DecryptRequest { ciphertext, uid: uid(), key_id, annotations };
+        let call = |mut plugin: Plugin| async move { plugin.decrypt(request.clone()).await };
+        Ok(Zeroizing::new(self.call("Decrypt", call).await?.plaintext.into()))
     }
 
-    async fn connect(&self) -> Result<KeyManagementServiceClient<Channel>, Status> {
+    async fn connect(&self) -> Result<Plugin, Status> {
         let unavailable = |error: tonic::transport::Error| {
             let first: &dyn Error = &error;
             let cause = std::iter::successors(Some(first), |&error| error.source()).last();
             Status::unavailable(cause.unwrap_or(first).to_string())
         };
-        let endpoint = Endpoint::from_shared(format!("unix://{}", self.socket.display()));
+        let path = self.socket.display().to_string();
+        // The address of an abstract socket begins with a zero byte.
+        let address = path.strip_prefix('@').map_or(path.clone(), |name| format!("\0{name}"));
+        let endpoint = Endpoint::from_shared(format!("unix://{address}"));
         let channel = endpoint.map_err(unavailable)?.connect().await.map_err(unavailable)?;
         Ok(KeyManagementServiceClient::new(channel).max_decoding_message_size(MAX_RESPONSE_BYTES))
     }
 
-    async fn within_timeout<T>(
-        &self,
-        method: &str,
-        call: impl Future<Output = Result<tonic::Response<T>, Status>>,
-    ) -> Result<T, KeyError> {
-        let Ok(response) = tokio::time::timeout(self.timeout, call).await else {
-            let timeout = self.timeout;
-            let text = format!("did not respond to {method} in {timeout:?}: see the plugin's log");
-            return Err(self.error(&text));
-        };
-        response.map(tonic::Response::into_inner).map_err(|status| {
-            let why = quoted(status.message());
-            self.error(&match status.code() {
-                Code::Unavailable => {
-                    format!("is unavailable ({why}): start the plugin, and let this user open its socket")
+    /// Makes a call, and repeats it while the service is unavailable. A service that was never
+    /// reached is not waited for: it may be gone for good.
+    async fn call<T, F>(&self, method: &str, send: impl Fn(Plugin) -> F) -> Result<T, KeyError>
+    where
+        F: Future<Output = Result<tonic::Response<T>, Status>>,
+    {
+        let mut unavailable = None;
+        let attempts = async {
+            loop {
+                let status = match self.connect().await {
+                    Ok(plugin) => match send(plugin).await {
+                        Err(status) if status.code() == Code::Unavailable => status,
+                        result => return result,
+                    },
+                    Err(status) if unavailable.is_some() => status,
+                    Err(status) => return Err(status),
+                };
+                if unavailable.is_none() {
+                    let error = self.failure(method, &status);
+                    tracing::warn!(%error, method, "trying the key service again");
                 }
-                Code::Unimplemented => format!("has no method {method}: use a plugin for KMS v2"),
-                _ => format!("refused {method} ({why}): check that it has the key and may use it"),
-            })
+                unavailable = Some(status);
+                sleep(RETRY_PAUSE).await;
+            }
+        };
+        let result = timeout(self.timeout, attempts).await;
+        match (result, unavailable) {
+            (Ok(Ok(response)), _) => Ok(response.into_inner()),
+            (Ok(Err(status)), _) | (Err(_), Some(status)) => Err(self.failure(method, &status)),
+            (Err(_), None) => Err(self.error(&format!(
+                "did not respond to {method} in {:?}: see the plugin's log",
+                self.timeout
+            ))),
+        }
+    }
+
+    fn failure(&self, method: &str, status: &Status) -> KeyError {
+        let why = quoted(status.message());
+        self.error(&match status.code() {
+            Code::Unavailable => {
+                format!(
+                    "is unavailable ({why}): start the plugin, and let this user open its socket"
+                )
+            }
+            Code::Unimplemented => format!("has no method {method}: use a plugin for KMS v2"),
+            _ => format!("refused {method} ({why}): check that it has the key and may use it"),
         })
     }
 

@@ -59,6 +59,18 @@ fn a_misspelt_setting_starts_no_member_in_plaintext() {
 }
 
 #[test]
+fn a_setting_that_encrypts_nothing_gets_a_warning() {
+    let home = Home::new();
+    for (flag, warning) in [
+        ("--encryption-old-keys=a.key", "so the data will be in plaintext"),
+        ("--encryption-kms-timeout=1m", "--encryption-kms-timeout changes nothing"),
+    ] {
+        let output = home.command(&format!("etcd config show {flag}")).output().unwrap();
+        assert!(String::from_utf8_lossy(&output.stderr).contains(warning), "{output:?}");
+    }
+}
+
+#[test]
 fn a_credential_is_the_same_key_as_its_file() {
     let home = Home::new();
     let mut command = home.daemon("");

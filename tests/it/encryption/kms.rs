@@ -26,6 +26,18 @@ struct State {
     /// What was encrypted, and under which key ID. An annotation carries the index.
     vault: Vec<(String, Bytes)>,
     may_decrypt: bool,
+    /// The methods whose next call fails with `Unavailable`.
+    outages: Vec<&'static str>,
+}
+
+impl State {
+    fn check_is_available(&mut self, method: &str) -> Result<(), Status> {
+        let Some(position) = self.outages.iter().position(|it| *it == method) else {
+            return Ok(());
+        };
+        self.outages.remove(position);
+        Err(Status::unavailable("the vault is restarting"))
+    }
 }
 
 type Fault = fn(&mut State);
@@ -36,7 +48,9 @@ struct Plugin(Arc<Mutex<State>>);
 #[tonic::async_trait]
 impl KeyManagementService for Plugin {
     async fn status(&self, _: Request<StatusRequest>) -> Result<Response<StatusResponse>, Status> {
-        Ok(Response::new(self.0.lock().unwrap().status.clone()))
+        let mut state = self.0.lock().unwrap();
+        state.check_is_available("Status")?;
+        Ok(Response::new(state.status.clone()))
     }
 
     async fn encrypt(
@@ -44,6 +58,7 @@ impl KeyManagementService for Plugin {
         request: Request<EncryptRequest>,
     ) -> Result<Response<EncryptResponse>, Status> {
         let mut state = self.0.lock().unwrap();
+        state.check_is_available("Encrypt")?;
         let (key_id, index) = (state.status.key_id.clone(), state.vault.len() as u8);
         state.vault.push((key_id.clone(), request.into_inner().plaintext));
         let annotations = [(ANNOTATION.to_owned(), vec![index].into())].into();
@@ -54,7 +69,8 @@ impl KeyManagementService for Plugin {
         &self,
         request: Request<DecryptRequest>,
     ) -> Result<Response<DecryptResponse>, Status> {
-        let (state, request) = (self.0.lock().unwrap(), request.into_inner());
+        let (mut state, request) = (self.0.lock().unwrap(), request.into_inner());
+        state.check_is_available("Decrypt")?;
         let is_valid =
             state.may_decrypt && request.ciphertext == "opaque" && !request.uid.is_empty();
         match state.vault.get(usize::from(request.annotations[ANNOTATION][0])) {
@@ -70,7 +86,8 @@ impl Plugin {
     fn new() -> Self {
         let status =
             StatusResponse { version: "v2".into(), healthz: "ok".into(), key_id: "one".into() };
-        Self(Arc::new(Mutex::new(State { status, vault: Vec::new(), may_decrypt: true })))
+        let state = State { status, vault: Vec::new(), may_decrypt: true, outages: Vec::new() };
+        Self(Arc::new(Mutex::new(state)))
     }
 
     /// Serves until the runtime is dropped.
@@ -118,6 +135,39 @@ fn a_member_waits_for_its_key_service_and_follows_its_rotation() {
     home.start("--encryption-key=a.key --encryption-old-keys=kms:other.sock").assert_is_filled();
     // The service of an old key may be gone.
     home.start("--encryption-key=a.key --encryption-old-keys=kms:kms.sock").assert_is_filled();
+}
+
+#[test]
+fn a_key_service_on_an_abstract_socket_is_called_again_while_it_is_unavailable() {
+    let (home, plugin) = (Home::new(), Plugin::new());
+    let name = home.path("kms").display().to_string();
+    let _serving = plugin.serve(Path::new(&format!("\0{name}")));
+    let key = format!("--encryption-key=kms:unix:///@{name}");
+    plugin.change(|state| state.outages = vec!["Status", "Encrypt", "Decrypt"]);
+    drop(home.start(&key).fill());
+    plugin.change(|state| state.outages.push("Decrypt"));
+    home.start(&key).assert_is_filled();
+    plugin.change(|state| assert!(state.outages.is_empty()));
+
+    plugin.change(|state| state.outages = vec!["Decrypt"; 1000]);
+    let error = home.refusal(&format!("{key} --encryption-kms-timeout=2s"));
+    assert!(error.contains("the key service at @"), "{error}");
+}
+
+#[test]
+fn a_change_to_a_key_file_and_back_gives_a_new_data_key() {
+    let (home, plugin) = (Home::new(), Plugin::new());
+    let _serving = plugin.serve(&home.path("kms.sock"));
+    drop(home.start(KEY).fill());
+    drop(home.start("--encryption-key=a.key --encryption-old-keys=kms:kms.sock"));
+    drop(home.start(&format!("{KEY} --encryption-old-keys=a.key")));
+    plugin.change(|state| {
+        let [first, second] = &mut state.vault[..] else { panic!("not two data keys") };
+        assert_ne!(first.1, second.1);
+        first.0 = "retired".into();
+    });
+    home.start(KEY).assert_is_filled();
+    assert!(!home.exposes("data"));
 }
 
 #[test]
