@@ -2,11 +2,11 @@
 
 use super::error::ServerError;
 use super::service_status::{Phase, StatusReporter};
-use crate::storage::datadir::{DataDir, KeyChangeError};
+use crate::storage::datadir::{DataDir, KeyChangeError, set_aside_under_other_keys};
 use crate::telemetry::metrics::Registry;
 
 /// Rewrites the store if encryption was turned on or off, or has another master key. The member
-/// serves only afterwards, so the metric holds for all of its files.
+/// serves only afterwards, so the metric holds for all files of the store.
 pub(super) fn apply(
     data_dir: &mut DataDir,
     reporter: &StatusReporter,
@@ -25,8 +25,16 @@ pub(super) fn apply(
             "rewrote the store; no file is left as it was before the change of encryption"
         );
     }
-    let help = "Whether or not all data of this member is encrypted under the named master key. 1 is yes, 0 is plaintext.";
+    let help = "Whether or not the store of this member is wholly encrypted under the named master key. 1 is yes, 0 is plaintext.";
     let id = data_dir.master_key_id();
+    // A directory that cannot be listed is no reason not to serve.
+    let others = id.and_then(|id| set_aside_under_other_keys(data_dir.root(), id).ok());
+    for store in others.unwrap_or_default() {
+        tracing::warn!(
+            dir = %store.display(),
+            "a store that was set aside is in plaintext or under another key: remove it once it is not needed"
+        );
+    }
     registry
         .gauge_vec("etcd_rs_encryption_at_rest", help, &["master_key_id"])
         .with_label_values(&[id.unwrap_or_default()])

@@ -39,7 +39,7 @@ pub(super) use layout::{Layout, resolve};
 pub(crate) use layout::{is_same, is_within};
 use log_owner::{STORE, STORE_UNFINISHED};
 pub use read_only::{StoppedMember, StoreFiles};
-pub use set_aside::{has_used_log, set_aside, stored_identity};
+pub use set_aside::{has_used_log, set_aside, set_aside_under_other_keys, stored_identity};
 
 pub(super) const LOCK: &str = "lock";
 pub(super) const FORMAT: &str = "format";

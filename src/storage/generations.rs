@@ -18,8 +18,11 @@ use super::datadir::{create_private, list};
 use super::disk_space;
 use super::error::StorageError;
 use super::format;
+use crate::files;
 
 pub(super) const CURRENT: &str = "CURRENT";
+/// Exists while a database beside the current one may be under another key, or in plaintext.
+const CHANGING_KEY: &str = "changing-key";
 const CHECKPOINT: &str = "checkpoint";
 /// Marks a data directory that a tool has made and no server has opened. It is named like a stale
 /// checkpoint so that a start of an earlier release removes it too.
@@ -55,11 +58,14 @@ impl Generations {
         must_exist: bool,
     ) -> Result<Self, StorageError> {
         let valid = valid(&states.join(CURRENT), must_exist)?;
-        for entry in list(states)? {
-            let number = entry.file_name().and_then(|name| name.to_str()?.parse::<u64>().ok());
-            if number.is_some_and(|number| number != valid) {
-                fs::remove_dir_all(&entry).map_err(StorageError::io("remove", &entry))?;
-            }
+        for other in others(states, valid)? {
+            fs::remove_dir_all(&other).map_err(StorageError::io("remove", &other))?;
+        }
+        let marker = states.join(CHANGING_KEY);
+        if marker.exists() {
+            // The removal of the other databases must be durable first.
+            format::sync_dir(states)?;
+            fs::remove_file(&marker).map_err(StorageError::io("remove", &marker))?;
         }
         let kept = checkpoint(valid);
         for entry in list(indexes)? {
@@ -99,6 +105,13 @@ impl Generations {
         let fresh = Fresh { folder: Arc::new(folder) };
         create_private(&fresh.path())?;
         Ok(fresh)
+    }
+
+    /// Like [`Self::begin`], for a database under another key; see [`has_copy_under_other_key`].
+    pub(super) fn begin_key_change(&self) -> Result<Fresh, StorageError> {
+        let marker = self.inner.states.join(CHANGING_KEY);
+        files::create_private(&marker, b"").map_err(StorageError::io("create", &marker))?;
+        self.begin()
     }
 
     fn folder(&self, number: u64) -> PathBuf {
@@ -182,6 +195,19 @@ impl Drop for Folder {
 
 fn checkpoint(number: u64) -> String {
     format!("{CHECKPOINT}-{number}")
+}
+
+/// The state directories in `states` other than that with the number `valid`.
+fn others(states: &Path, valid: u64) -> Result<Vec<PathBuf>, StorageError> {
+    let number = |entry: &Path| entry.file_name()?.to_str()?.parse::<u64>().ok();
+    let mut entries = list(states)?;
+    entries.retain(|entry| number(entry).is_some_and(|number| number != valid));
+    Ok(entries)
+}
+
+/// Whether a change of key has begun a second database in `states`, which the header may not name.
+pub(super) fn has_copy_under_other_key(states: &Path) -> Result<bool, StorageError> {
+    Ok(states.join(CHANGING_KEY).exists() && !others(states, valid_number(states)?)?.is_empty())
 }
 
 /// The directory of the current state database in `states`, found without changing anything.

@@ -2,13 +2,13 @@
 //!
 //! | step | after a crash |
 //! |---|---|
-//! | 1. the state is copied into a new database | the copy is removed |
+//! | 1. the file `changing-key` is made, and the state is copied into a new database | both are removed |
 //! | 2. the header names both keys | the same, and the header is set back |
 //! | 3. the copy becomes current | the next start goes on from here |
-//! | 4. the old database and its index checkpoints are removed, and each WAL segment is replaced | the same |
+//! | 4. the old database, its index checkpoints and `changing-key` are removed, and each WAL segment is replaced | the same |
 //! | 5. the header names the new key alone | |
 //!
-//! So a header with one key says that no file is under another.
+//! So without `changing-key`, a header with one key says that no file is under another.
 
 use std::ops::Bound;
 use std::path::Path;
@@ -65,7 +65,7 @@ impl DataDir {
 
     /// Steps 1 to 3.
     fn switch_state(&mut self, next: Key) -> Result<(), StorageError> {
-        let fresh = self.generations.begin()?;
+        let fresh = self.generations.begin_key_change()?;
         let old = Options { cipher: self.cipher(), ..Options::default() };
         let copied = copy(&Engine::open(&self.state(), &old)?, &fresh.path(), cipher(&next));
         copied.map_err(|error| match error {

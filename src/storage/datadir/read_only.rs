@@ -10,7 +10,7 @@ use super::layout::Layout;
 use super::{LOCK, Lock, MEMBER, StorageError, headers, lock_file, log_owner, no_member};
 use crate::storage::encryption::{Cipher, Keyring, MasterKeys};
 use crate::storage::format;
-use crate::storage::generations::{CURRENT, valid_state};
+use crate::storage::generations::{CURRENT, has_copy_under_other_key, valid_state};
 use crate::storage::wal::segments;
 
 /// The files of a member that may be running.
@@ -22,6 +22,7 @@ pub struct StoreFiles {
     pub identity: Vec<u8>,
     layout: Layout,
     keyring: Keyring,
+    has_copy_under_other_key: bool,
 }
 
 impl StoreFiles {
@@ -29,21 +30,23 @@ impl StoreFiles {
     /// belongs to another store.
     pub fn read(root: &Path, wal_dir: Option<&Path>) -> Result<Self, StorageError> {
         let layout = Layout::new(root, wal_dir);
+        // Before the header, which a running member changes while the copy exists.
+        let has_copy_under_other_key = has_copy_under_other_key(&layout.states())?;
         let header = headers::find(&layout)?.ok_or_else(|| no_member(&layout))?;
         log_owner::check(&layout, header.store)?;
         let identity = header.identity().unwrap_or_default().to_vec();
         let (state, wal) = (valid_state(&layout.states())?, layout.wal.clone());
-        Ok(Self { state, wal, identity, layout, keyring: header.keyring })
+        Ok(Self { state, wal, identity, layout, keyring: header.keyring, has_copy_under_other_key })
     }
 
-    /// The ID of the master key that the store is under, or is changing to; `None` for plaintext.
+    /// The ID of the master key that the header names as the current one; `None` for plaintext.
     pub fn master_key_id(&self) -> Option<&str> {
         self.keyring.key.as_ref().map(|key| key.wrapped.master_id.as_str())
     }
 
-    /// Whether a change of key is unfinished, so that some files may be as they were before it.
+    /// Whether a change of key is unfinished, so that files may be under either key.
     pub fn is_changing_key(&self) -> bool {
-        self.keyring.previous.is_some()
+        self.keyring.previous.is_some() || self.has_copy_under_other_key
     }
 
     pub(super) fn key(&self, masters: &MasterKeys) -> Result<Key, StorageError> {

@@ -7,7 +7,10 @@ use std::path::{Path, PathBuf};
 
 use super::layout::{Layout, is_within};
 use super::log_owner::STORE;
-use super::{FORMAT, LOCK, MEMBER, SET_ASIDE, StorageError, create_private, headers, lock_file};
+use super::{
+    FORMAT, LOCK, MEMBER, SET_ASIDE, StorageError, StoreFiles, create_private, headers, list,
+    lock_file,
+};
 use crate::storage::{format, wal};
 use crate::types::clock::unix_time;
 
@@ -46,6 +49,21 @@ pub fn set_aside(root: &Path, wal_dir: Option<&Path>) -> Result<Option<PathBuf>,
     let log = move_into(&layout.wal, log, target(&layout.wal, number))?;
     let store = move_into(root, vec![root.join(FORMAT), root.join(MEMBER)], target(root, number))?;
     Ok(store.or(log))
+}
+
+/// The stores set aside in `root` that are not known to be wholly under this master key. No change
+/// of key rewrites them.
+pub fn set_aside_under_other_keys(
+    root: &Path,
+    master_key_id: &str,
+) -> Result<Vec<PathBuf>, StorageError> {
+    let is_under = |files: StoreFiles| {
+        files.master_key_id() == Some(master_key_id) && !files.is_changing_key()
+    };
+    let mut stores = list(&root.join(SET_ASIDE))?;
+    stores.retain(|store| !StoreFiles::read(store, None).is_ok_and(is_under));
+    stores.sort();
+    Ok(stores)
 }
 
 /// Moves those of `paths` that exist from `dir` into `target`, which gets the owner of `dir`.

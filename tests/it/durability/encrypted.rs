@@ -5,6 +5,7 @@ use std::fs;
 use std::io::Read;
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
+use std::process::Command;
 
 use etcd::proto::etcdserverpb::auth_client::AuthClient;
 use etcd::proto::etcdserverpb::{
@@ -15,12 +16,16 @@ use fastrand::Rng;
 
 use super::damage::stop;
 use super::power::{Disk, walk};
+use super::shim;
 use super::subject::{Start, Subject};
 use super::trace::Record;
 use crate::support::cluster::requests::{prefix, rpc};
 use crate::support::hardened::{KEY, OLD_KEYS, files_with, key_file};
 use crate::support::http;
+use crate::support::process::Process;
+use crate::support::server::Kind;
 use crate::support::session::{Session, put};
+use crate::support::wait::eventually;
 
 // No four bytes of a marker occur twice, so compression leaves it whole once in every block.
 const NAME: &str = "nQ7xW2pLk9Zr4VbT";
@@ -224,6 +229,51 @@ async fn a_change_without_room_leaves_the_store_as_it_was() {
     assert_is_under(&subject, None);
     let (_process, url) = start(&subject, None, None).serving("a start as before");
     assert_eq!(check(&url).await, hash);
+}
+
+/// Whether `etcdutl encryption status` finds all data under the key, and what it prints.
+fn status(subject: &Subject, key: u8) -> (bool, String) {
+    let mut command = Command::new(Kind::Ours.program("etcdutl"));
+    command.env_clear().current_dir(subject.home());
+    command.args(["encryption", "status", "--data-dir=data", "--encryption-key"]);
+    let output = command.arg(key_file(subject.home(), key)).output().unwrap();
+    (output.status.success(), String::from_utf8(output.stdout).unwrap())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_status_knows_of_the_plaintext_that_an_interrupted_change_leaves() {
+    let (subject, hash) = filled(Some(1)).await;
+    // The start stands still when its copy in plaintext is written, and before the header names it.
+    subject.set_rules("sync state/2/keyspaces/1/tables/ slow 600000");
+    let (root, rules, key) = (subject.data(), subject.rules(), key_file(subject.home(), 1));
+    let environment = [
+        ("LD_PRELOAD", shim::library().to_str().unwrap()),
+        ("SHIM_ROOT", root.to_str().unwrap()),
+        ("SHIM_RULES", rules.to_str().unwrap()),
+        ("ETCD_HARDEN_PROCESS", "false"),
+        (KEY, ""),
+        (OLD_KEYS, &key),
+    ];
+    let mut process = Process::start(&mut subject.command(&[], &environment));
+    let table = root.join("member/state/2/keyspaces/1/tables");
+    let has_plaintext = || table.exists() && !files_with(&[VALUE], &table).is_empty();
+    eventually("plaintext on disk", || has_plaintext().then_some(()));
+    let while_running = status(&subject, 1);
+    process.kill();
+    for (is_ok, text) in [while_running, status(&subject, 1)] {
+        assert!(!is_ok && text.starts_with("a change of key is unfinished"), "{text}");
+    }
+
+    subject.clear_rules();
+    let (process, url) = start(&subject, Some(1), None).serving("a start with the key");
+    assert_eq!(check(&url).await, hash);
+    let metrics = http::request(url.trim_start_matches("http://"), "GET", "/metrics").body;
+    let metric = metrics.lines().find(|line| line.starts_with("etcd_rs_encryption_at_rest"));
+    assert!(metric.unwrap().ends_with("} 1"));
+    stop(process, false);
+    assert_is_under(&subject, Some(1));
+    let (is_ok, text) = status(&subject, 1);
+    assert!(is_ok && text.starts_with("all data is under master key"), "{text}");
 }
 
 /// The trace offsets after each rename outside the state database, up to the last of a header.

@@ -4,7 +4,8 @@ use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
 
 use super::fixture::Home;
-use crate::support::cluster::{Cluster, Plan, requests};
+use crate::grpc_proxy::Proxy;
+use crate::support::cluster::{Cluster, Plan, address, requests};
 use crate::support::process::Process;
 use crate::support::session::put;
 use crate::support::wait::comes_true;
@@ -28,6 +29,46 @@ fn keygen_makes_a_private_file_and_never_replaces_one() {
     home.ok("etcdutl encryption status --data-dir=data --encryption-key=c.key");
     let other = home.error("etcdutl encryption status --data-dir=data --encryption-key=a.key");
     assert!(other.contains(&id), "{other}");
+}
+
+#[test]
+fn the_status_names_what_it_finds_beside_the_store() {
+    let home = Home::new();
+    drop(home.start("").fill());
+    let kept = etcd::storage::datadir::set_aside(&home.path("data"), None).unwrap().unwrap();
+    let kept = kept.strip_prefix(home.path("")).unwrap().to_str().unwrap();
+    let member = home.start("--encryption-key=a.key");
+    assert!(
+        member.process.output().concat().contains("a store that was set aside is in plaintext")
+    );
+    let status = "etcdutl encryption status --data-dir=data --encryption-key=a.key";
+    let output = home.command(status).output().unwrap();
+    assert!(!output.status.success(), "{output:?}");
+    assert!(output.stdout.ends_with(format!("are not: {kept}\n").as_bytes()), "{output:?}");
+
+    fs::rename(home.path(kept), home.path("data/backups")).unwrap();
+    let output = home.command(status).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    let skipped = "not checked, as it is no part of the store: \"data/backups\"\n";
+    assert_eq!(String::from_utf8(output.stderr).unwrap(), skipped);
+}
+
+#[test]
+fn an_endpoint_names_its_key_without_serving_metrics_and_a_proxy_names_its_member() {
+    let (home, grpc) = (Home::new(), address::reserve().to_string());
+    let urls = format!(
+        "--listen-client-urls=http://{grpc} --listen-client-http-urls=http://{}",
+        address::reserve()
+    );
+    let _member = home.start(&format!("--encryption-key=a.key {urls}"));
+    let (id, proxy) = (home.key_id("data").unwrap(), Proxy::start(&grpc, &[]));
+    for endpoint in [&grpc, &proxy.address] {
+        let line = format!("etcdctl --endpoints={endpoint} endpoint encryption");
+        let output = home.command(&line).output().unwrap();
+        let [out, err] = [output.stdout, output.stderr].map(|it| String::from_utf8(it).unwrap());
+        assert_eq!(out, format!("{endpoint}, encrypted, {id}\n"), "{err}");
+        assert_eq!(err.contains("is a proxy, so only member"), *endpoint != grpc, "{err}");
+    }
 }
 
 #[test]

@@ -47,6 +47,19 @@ fn every_command_on_a_data_directory_needs_its_key() {
 }
 
 #[test]
+fn a_key_in_a_variable_is_obeyed_by_the_commands_that_etcd_has_too() {
+    let home = Home::new();
+    home.start("").fill().etcdctl("snapshot save s.db");
+    for tool in ["etcdutl", "etcdctl"] {
+        let mut restore = home.command(&format!("{tool} snapshot restore s.db --data-dir={tool}"));
+        let variable = format!("{}_ENCRYPTION_KEY", tool.to_uppercase());
+        let output = restore.env(variable, "a.key").output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+        assert!(!home.exposes(tool), "{tool}");
+    }
+}
+
+#[test]
 fn a_running_member_is_copied_under_its_key() {
     let home = Home::new();
     let _member = home.start(A).fill();

@@ -1,7 +1,7 @@
 //! `encryption keygen` and `encryption status`.
 
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use serde_json::json;
 
@@ -12,9 +12,12 @@ use crate::cli::command::output::show;
 use crate::cli::command::{Arguments, Command};
 use crate::cli::utl::data_dir::{DATA_DIR, WAL_DIR, directory, failed};
 use crate::cli::utl::encryption::{KEY, master_keys};
-use crate::storage::datadir::StoreFiles;
+use crate::storage::datadir::{OWN, StoreFiles, is_within, list, set_aside_under_other_keys};
 use crate::storage::key_sources::create_key_file;
 use crate::types::go_formats::io_error;
+
+const UNFINISHED: &str = "a change of key is unfinished, so files may be under either key or in \
+                          plaintext: the next start with the old and new keys ends it";
 
 pub(super) static GROUP: Command = Command {
     arguments: Arguments::Subcommand,
@@ -59,8 +62,8 @@ pub(super) static STATUS: Command = Command {
     arguments: Arguments::None,
     run: Some(|_, parsed, _| status(parsed)),
     description: "Prints the ID of the master key that a data directory is under, or that it is in\n\
-                  plaintext. The member may be running. With --encryption-key it exits with 1 unless\n\
-                  all data is under that key.",
+                  plaintext. It reads the headers, not the data, and the member may be running. With\n\
+                  --encryption-key it exits with 1 unless all data is under that key.",
     example: "encryption status --data-dir /var/lib/etcd",
     ..command("encryption status", "[flags]", "Prints the master key of a data directory")
 };
@@ -70,11 +73,24 @@ fn status(parsed: &Parsed) -> Result<(), Failure> {
     let keys = master_keys(&parsed.values)?;
     let files = StoreFiles::read(&data_dir, wal_dir.as_deref()).map_err(|error| failed(&error))?;
     let (id, is_changing) = (files.master_key_id(), files.is_changing_key());
+    let others = id.map(|id| set_aside_under_other_keys(&data_dir, id)).transpose();
+    let others = others.map_err(|error| failed(&error))?.unwrap_or_default();
+    let others: Vec<_> = others.iter().map(|store| store.to_string_lossy()).collect();
     let text = match (parsed.values.text(&WRITE_OUT), id) {
-        ("json", _) => json!({ "master_key_id": id, "is_changing_key": is_changing }).to_string(),
-        ("simple", _) if is_changing => {
-            "a change of key is unfinished: the next start with the old and new keys ends it".into()
+        ("json", _) => {
+            let status = json!({
+                "master_key_id": id,
+                "is_changing_key": is_changing,
+                "set_aside_under_other_keys": others,
+            });
+            status.to_string()
         }
+        ("simple", _) if is_changing => UNFINISHED.into(),
+        ("simple", Some(id)) if !others.is_empty() => format!(
+            "the store is under master key {}, but those that were set aside are not: {}",
+            id.escape_debug(),
+            others.join(", ")
+        ),
         ("simple", Some(id)) => format!("all data is under master key {}", id.escape_debug()),
         ("simple", None) => "all data is in plaintext".into(),
         (other, _) => {
@@ -83,9 +99,22 @@ fn status(parsed: &Parsed) -> Result<(), Failure> {
         }
     };
     show(format!("{text}\n").as_bytes())?;
+    for path in foreign_files(&data_dir, &files.wal)? {
+        eprintln!("not checked, as it is no part of the store: {path:?}");
+    }
     let Some(key) = &keys.current else { return Ok(()) };
-    if is_changing || files.cipher(&keys).map_err(|error| failed(&error))?.is_none() {
+    let is_mixed = is_changing || !others.is_empty();
+    if is_mixed || files.cipher(&keys).map_err(|error| failed(&error))?.is_none() {
         return Err(Failure::new(Exit::Error, format!("not all data is under master key {key}")));
     }
     Ok(())
+}
+
+/// What others have put into a data directory, such as backups.
+fn foreign_files(data_dir: &Path, wal: &Path) -> Result<Vec<PathBuf>, Failure> {
+    let mut paths = list(data_dir).map_err(|error| failed(&error))?;
+    paths.retain(|path| {
+        !OWN.iter().any(|own| path.ends_with(own)) && !is_within(wal, path) && !is_within(path, wal)
+    });
+    Ok(paths)
 }

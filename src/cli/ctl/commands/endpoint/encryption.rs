@@ -20,8 +20,9 @@ const METRIC: &str = "etcd_rs_encryption_at_rest{master_key_id=\"";
 
 pub(in crate::cli::ctl) static COMMAND: Command = Command {
     run: Some(|_, parsed, environment| block_on(encryption(parsed, environment))),
-    description: "Prints for each endpoint whether its data directory is encrypted, and the ID of the master\n\
-                  key. A member rewrites its data before it serves, so none is left under an earlier key.",
+    description: "Prints for each endpoint whether its store is encrypted, and the ID of the master key.\n\
+                  A member rewrites its store before it serves, so none of it is under an earlier key.\n\
+                  Backups and stores that were set aside are not checked.",
     example: "endpoint encryption --cluster -w table",
     ..command("endpoint encryption", "[flags]", "Prints the master key of each endpoint's data")
 };
