@@ -55,6 +55,10 @@ pub struct Backend {
     /// Whether the common name of a client certificate is a user name, as with
     /// `--client-cert-auth`.
     pub certificates_name_users: bool,
+    /// Whether clients that use TLS must present a certificate.
+    pub verifies_certificates: bool,
+    /// Whether `--auto-compaction-retention` is set.
+    pub compacts_automatically: bool,
     /// Generates lease IDs.
     pub ids: RequestIds,
     pub settings: config::Member,

@@ -177,6 +177,8 @@ fn backend(running: &Running, health: watch::Receiver<Health>) -> Backend {
         provider: Provider::Simple(running.reader.tokens()),
         passwords: Passwords::new(4),
         certificates_name_users: false,
+        verifies_certificates: false,
+        compacts_automatically: false,
         ids: RequestIds::new(MemberId(1), 1),
         settings: crate::config::Member::default(),
         master_key_id: None,

@@ -213,6 +213,48 @@ async fn retrying_put(client: &mut RetryingClient, key: &str, value: &str) -> Re
     client.call(|client| async move { client.kv().put(request.clone()).await }).await.map(drop)
 }
 
+/// The standard output and the standard error of `etcdctl`, which must succeed.
+fn etcdctl(server: &Server, line: &str) -> [String; 2] {
+    let mut command = Command::new(Kind::Ours.program("etcdctl"));
+    command.env_clear().args(["--dial-timeout=1m", "--command-timeout=1m", "--endpoints"]);
+    let output = command.arg(server.url()).args(line.split(' ')).output().unwrap();
+    assert!(output.status.success(), "{line}: {output:?}");
+    [output.stdout, output.stderr].map(|bytes| String::from_utf8(bytes).unwrap())
+}
+
+#[test]
+fn history_that_a_quota_does_not_bound_gets_a_warning_and_is_listed() {
+    let set = "limit set prefix /a/ --quota 200kB";
+    let compacting = Server::start_with(&Kind::Ours, "http", &["--auto-compaction-retention=1h"]);
+    assert_eq!(etcdctl(&compacting, set)[1], "");
+    let server = Server::start(&Kind::Ours);
+    let [out, warning] = etcdctl(&server, set);
+    assert_eq!(out, "Limit set for prefix /a/: quota 200 kB\n");
+    assert!(warning.contains("NOSPACE") && warning.contains("--auto-compaction-retention"));
+    for key in ["/a/k", "/a/k", "/a/k", "/a/k", "/b/k", "/b/k"] {
+        etcdctl(&server, &format!("put {key} {}", "v".repeat(100_000)));
+    }
+    let listed = || etcdctl(&server, "limit list")[0].clone();
+    assert_eq!(listed(), "prefix /a/: quota 200 kB, used 100 kB (50%), history 300 kB\n");
+    etcdctl(&server, "compact 7 --physical");
+    assert!(listed().ends_with("history 0 B\n"), "{}", listed());
+}
+
+#[test]
+fn a_rate_that_applies_to_nobody_gets_a_warning() {
+    let server = Server::start_with(&Kind::Ours, "http", &["--bcrypt-cost=4"]);
+    let warning = |subject: &str| {
+        etcdctl(&server, &format!("--user=root:p limit set {subject} --requests=9"))[1].clone()
+    };
+    assert!(warning("user alice").contains("until `etcdctl auth enable`"));
+    assert!(warning("certificate alice").contains("demands no client certificates"));
+    for line in ["user add root:p", "user add alice:p", "auth enable"] {
+        etcdctl(&server, line);
+    }
+    assert!(warning("user alcie").contains("there is no such user"));
+    assert_eq!(warning("user alice"), "");
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_production_cluster_holds_its_application_but_not_root_to_a_quota() {
     let mut cluster = Cluster::start(Plan::production()).await;
@@ -240,6 +282,8 @@ async fn a_production_cluster_holds_its_application_but_not_root_to_a_quota() {
     for member in 0..3 {
         assert_eq!(listed(&cluster.client(member)).await, [(quota("/a/", 10), 17)]);
     }
+    let list = cluster.etcdctl(away, &["limit", "list"]);
+    assert!(list.contains(", history ") && !list.contains("unknown"), "{list}");
     cluster.same_everywhere().await;
     assert_no_alarm(&root).await;
 }

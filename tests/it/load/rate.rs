@@ -396,12 +396,12 @@ fn limits_are_set_listed_and_deleted() {
     printed(run("limit set prefix /a/ --quota 100"));
     printed(run("limit set certificate a\u{1b}[2J --bytes 10MB"));
     let list = printed(run("limit list"));
-    assert!(list.contains("prefix /a/: quota 100 B, used 10 B (10%)\n"), "{list}");
+    assert!(list.contains("prefix /a/: quota 100 B, used 10 B (10%), history 0 B\n"), "{list}");
     let table = printed(run("limit list -w table"));
     assert!(table.contains("REQUESTS/S") && table.contains(" 10 MB |"), "{table}");
     assert!(!(list + &table).contains('\u{1b}'));
     let list: Value = serde_json::from_str(&printed(run("limit list -w json"))).unwrap();
-    let quota = json!({"prefix": "L2Ev", "quota_bytes": 100, "used_bytes": 10, "log_only": false});
+    let quota = json!({"prefix": "L2Ev", "quota_bytes": 100, "used_bytes": 10, "history_bytes": 0, "log_only": false});
     assert!(list["limits"].as_array().unwrap().contains(&quota), "{list}");
     assert_eq!(printed(run("limit delete user alice")), "Limit deleted for user alice\n");
 

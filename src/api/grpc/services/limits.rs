@@ -8,8 +8,9 @@ use super::kv::wait_until_current;
 use crate::api::grpc::Shared;
 use crate::api::grpc::identity::CallCredentials;
 use crate::api::grpc::propose::{decide, mismatch};
-use crate::api::{errors, header};
+use crate::api::{Backend, errors, header};
 use crate::proto::internal::request::Op;
+use crate::proto::load::subject::Kind;
 use crate::proto::load::{
     LimitDeleteRequest, LimitDeleteResponse, LimitListRequest, LimitListResponse, LimitSetRequest,
     LimitSetResponse,
@@ -23,13 +24,38 @@ pub(crate) async fn set(
     request: LimitSetRequest,
 ) -> Result<LimitSetResponse, Status> {
     let (backend, limit) = (&shared.backend, request.limit.unwrap_or_default());
-    limits::check(&limit).map_err(errors::of_limit)?;
+    let subject = limits::check(&limit).map_err(errors::of_limit)?.clone();
     wait_until_current(backend, false).await?;
     if let Some(member) = backend.reader.members().first_below(LIMITS_LEVEL) {
         return Err(errors::limits_unsupported(member));
     }
     let (revision, _) = decide(&shared, &credentials, Op::LimitSet(limit)).await?;
-    Ok(LimitSetResponse { header: header::at(backend, revision) })
+    let warnings = warning(backend, &subject).map(str::to_owned).into_iter().collect();
+    Ok(LimitSetResponse { header: header::at(backend, revision), warnings })
+}
+
+/// Why a limit on `subject` does not protect the cluster, as far as this member knows.
+fn warning(backend: &Backend, subject: &Kind) -> Option<&'static str> {
+    let auth = backend.reader.auth();
+    match subject {
+        Kind::Prefix(_) if !backend.compacts_automatically => Some(
+            "a quota does not count old revisions, and this member keeps all of them: a client that \
+             overwrites keys within its quota can fill the store and raise NOSPACE for everyone. Set \
+             --auto-compaction-retention on every member, unless a client such as kube-apiserver \
+             compacts regularly",
+        ),
+        Kind::User(_) if !auth.is_enabled() => {
+            Some("the limit of a user has no effect until `etcdctl auth enable`")
+        }
+        Kind::User(name) if auth.user(name).is_none() => {
+            Some("there is no such user, so the limit has no effect yet; see `etcdctl user list`")
+        }
+        Kind::Certificate(_) if !backend.verifies_certificates => Some(
+            "this member demands no client certificates, so the limit has no effect here: set \
+             --client-cert-auth and --trusted-ca-file",
+        ),
+        Kind::Prefix(_) | Kind::User(_) | Kind::Certificate(_) => None,
+    }
 }
 
 pub(crate) async fn delete(

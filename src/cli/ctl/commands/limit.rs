@@ -7,15 +7,18 @@ use tonic::{Response, Status};
 
 use crate::args::{Flag, Parsed, Values, flags};
 use crate::cli::command::Command;
-use crate::cli::command::failure::{Exit, Failure};
+use crate::cli::command::failure::{Exit, Failure, describe};
 use crate::cli::command::output::show;
 use crate::cli::ctl::commands::command;
 use crate::cli::ctl::commands::du::if_served;
 use crate::cli::ctl::commands::kv::key_range::bytes;
-use crate::cli::ctl::print::limits::{Style, title};
+use crate::cli::ctl::print::limits::{History, Style, title};
 use crate::cli::ctl::session::{Environment, Session, block_on};
 use crate::proto::load::subject::Kind;
-use crate::proto::load::{Limit, LimitDeleteRequest, LimitListRequest, LimitSetRequest, Subject};
+use crate::proto::load::{
+    Limit, LimitDeleteRequest, LimitListRequest, LimitListResponse, LimitSetRequest, Subject,
+    UsageRequest,
+};
 use crate::types::byte_size::parse_byte_size;
 use crate::types::go_formats::escape;
 
@@ -41,7 +44,8 @@ pub(in crate::cli::ctl) static SET: Command = Command {
     description: "A user or a certificate name gets --requests and --bytes, which each member allows it a second.\n\
                   Beyond them the client is slowed, then refused. `etcdctl top` shows the names of clients.\n\
                   Lease renewals, health checks and the user root always get through.\n\n\
-                  A prefix gets --quota, and refuses writes beyond it. `etcdctl du` shows the sizes of prefixes.\n\n\
+                  A prefix gets --quota, and refuses writes beyond it. `etcdctl du` shows the sizes of prefixes.\n\
+                  Old revisions do not count against a quota: only compaction bounds them.\n\n\
                   The new limit replaces all of the old one.",
     example: "limit set certificate kube-apiserver --requests 500 --bytes 20MB\n\
               limit set user alice --requests 100 --log-only\n\
@@ -59,6 +63,9 @@ async fn set(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failu
     let style = Style::of(session.output)?;
     let request = LimitSetRequest { limit: Some(limit.clone()) };
     let response = call(&session, session.client.load().limit_set(request)).await?;
+    for warning in &response.warnings {
+        eprintln!("warning: {}", warning.replace(char::is_control, " "));
+    }
     show(style.set(response.header.as_ref(), &limit).as_bytes())
 }
 
@@ -84,6 +91,8 @@ async fn delete(parsed: &mut Parsed, environment: &Environment) -> Result<(), Fa
 
 pub(in crate::cli::ctl) static LIST: Command = Command {
     run: Some(|_, parsed, environment| block_on(list(parsed, environment))),
+    description: "The history of a prefix is the size of its old revisions. It takes space in the store until\n\
+                  a compaction, but does not count against the quota.",
     example: "limit list -w table",
     ..command("limit list", "[flags]", "Lists all limits, and how much of each quota is used")
 };
@@ -95,7 +104,38 @@ async fn list(parsed: &mut Parsed, environment: &Environment) -> Result<(), Fail
     let session = Session::open(&mut parsed.values, environment).await?;
     let style = Style::of(session.output)?;
     let response = call(&session, session.client.load().limit_list(LimitListRequest {})).await?;
-    show(style.list(&response).as_bytes())
+    let history = history(&session, &response).await;
+    show(style.list(&response, &history).as_bytes())
+}
+
+/// Measures the prefixes that have a quota. A failure only ends the measuring: a client's own rate
+/// limit must not keep it from listing the limits.
+async fn history(session: &Session, response: &LimitListResponse) -> History {
+    let mut history = History::new();
+    for limit in response.limits.iter().filter_map(|status| status.limit.as_ref()) {
+        let Some(Subject { kind: Some(Kind::Prefix(prefix)) }) = &limit.subject else { continue };
+        let request = UsageRequest {
+            prefix: prefix.clone(),
+            limit: 1,
+            serializable: true,
+            ..Default::default()
+        };
+        let usage = match session.within(session.client.load().usage(request)).await {
+            Ok(usage) => usage.map_err(|status| describe(&status)),
+            Err(late) => Err(late.message.unwrap_or_default()),
+        };
+        match usage {
+            Ok(usage) => {
+                let space = usage.into_inner().root.and_then(|root| root.space);
+                history.insert(prefix.clone(), space.unwrap_or_default().history_bytes);
+            }
+            Err(why) => {
+                eprintln!("warning: the history of some prefixes is unknown: {why}");
+                break;
+            }
+        }
+    }
+    history
 }
 
 async fn call<T>(

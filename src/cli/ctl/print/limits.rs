@@ -1,5 +1,9 @@
 //! Output of the `limit` commands.
 
+use std::collections::HashMap;
+
+use bytes::Bytes;
+
 use super::json::{Object, array, text};
 use super::{Format, Output, json, table};
 use crate::cli::command::failure::Failure;
@@ -10,7 +14,24 @@ use crate::types::byte_size::{byte_size, exact_byte_size};
 use crate::types::go_formats::escape;
 use crate::types::version::Level;
 
-const COLUMNS: [&str; 7] = ["kind", "name", "requests/s", "bytes/s", "quota", "used", "mode"];
+const COLUMNS: [&str; 8] =
+    ["kind", "name", "requests/s", "bytes/s", "quota", "used", "mode", "history"];
+
+/// The bytes of old revisions below each prefix that was measured.
+pub(in crate::cli::ctl) type History = HashMap<Bytes, u64>;
+
+/// The space of a prefix with a quota.
+#[derive(Clone, Copy)]
+struct Used {
+    live_bytes: u64,
+    history_bytes: Option<u64>,
+}
+
+impl Used {
+    fn history(self) -> String {
+        self.history_bytes.map_or_else(|| "unknown".to_owned(), byte_size)
+    }
+}
 
 #[derive(Clone, Copy)]
 pub(in crate::cli::ctl) enum Style {
@@ -51,10 +72,18 @@ impl Style {
         }
     }
 
-    pub(in crate::cli::ctl) fn list(self, response: &LimitListResponse) -> String {
+    pub(in crate::cli::ctl) fn list(
+        self,
+        response: &LimitListResponse,
+        history: &History,
+    ) -> String {
         let limits = response.limits.iter().filter_map(|status| {
             let limit = status.limit.as_ref()?;
-            Some((limit, (limit.quota_bytes > 0).then_some(status.used_bytes)))
+            let Some(Subject { kind: Some(Kind::Prefix(prefix)) }) = &limit.subject else {
+                return Some((limit, None));
+            };
+            let history_bytes = history.get(prefix).copied();
+            Some((limit, Some(Used { live_bytes: status.used_bytes, history_bytes })))
         });
         match self {
             Self::Simple => limits.map(|(limit, used)| line(limit, used)).collect(),
@@ -64,8 +93,12 @@ impl Style {
             }
             Self::Json => {
                 let limits = array(limits.map(|(limit, used)| {
-                    let bytes = used.unwrap_or_default();
-                    object(limit).unless_empty("used_bytes", bytes, used.is_none()).end()
+                    let live = used.map(|used| used.live_bytes);
+                    let old = used.and_then(|used| used.history_bytes);
+                    object(limit)
+                        .unless_empty("used_bytes", live.unwrap_or_default(), live.is_none())
+                        .unless_empty("history_bytes", old.unwrap_or_default(), old.is_none())
+                        .end()
                 }));
                 with_header(response.header.as_ref()).always("limits", limits).end() + "\n"
             }
@@ -102,19 +135,20 @@ fn usage(limit: &Limit, used: u64) -> String {
     format!("{} ({percent}%)", byte_size(used))
 }
 
-fn line(limit: &Limit, used: Option<u64>) -> String {
+fn line(limit: &Limit, used: Option<Used>) -> String {
     let parts = [
         requests(limit).map(|requests| format!("{requests} requests/s")),
         size(limit.bytes_per_second).map(|bytes| format!("{bytes}/s")),
         size(limit.quota_bytes).map(|quota| format!("quota {quota}")),
-        used.map(|used| format!("used {}", usage(limit, used))),
+        used.map(|used| format!("used {}", usage(limit, used.live_bytes))),
+        used.map(|used| format!("history {}", used.history())),
         limit.log_only.then(|| "log only".to_owned()),
     ];
     let parts: Vec<String> = parts.into_iter().flatten().collect();
     format!("{}: {}\n", title(limit.subject.as_ref()), parts.join(", "))
 }
 
-fn row(limit: &Limit, used: Option<u64>) -> Vec<String> {
+fn row(limit: &Limit, used: Option<Used>) -> Vec<String> {
     let (kind, name) = kind_and_name(limit.subject.as_ref());
     vec![
         kind.to_owned(),
@@ -122,8 +156,9 @@ fn row(limit: &Limit, used: Option<u64>) -> Vec<String> {
         requests(limit).unwrap_or_default(),
         size(limit.bytes_per_second).unwrap_or_default(),
         size(limit.quota_bytes).unwrap_or_default(),
-        used.map(|used| usage(limit, used)).unwrap_or_default(),
+        used.map(|used| usage(limit, used.live_bytes)).unwrap_or_default(),
         if limit.log_only { "log only" } else { "enforced" }.to_owned(),
+        used.map(Used::history).unwrap_or_default(),
     ]
 }
 
