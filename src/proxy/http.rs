@@ -85,16 +85,18 @@ fn page(text: String) -> Response {
     respond::with(StatusCode::OK, [(CONTENT_TYPE, kind)], text)
 }
 
-/// Reports healthy if the cluster responds to a range request.
+/// Reports healthy if a member serves a linearizable read, which takes a quorum.
 async fn health(State(state): State<HttpState>, method: Method) -> Response {
     if method != Method::GET {
         return respond::method_not_allowed();
     }
-    let request = RangeRequest { key: "a".into(), ..RangeRequest::default() };
+    // No rate limit applies to a read of this key.
+    let request =
+        RangeRequest { key: "health".into(), count_only: true, ..RangeRequest::default() };
     let mut kv = state.upstream.client().once().kv();
     let error = match timeout(HEALTH_TIMEOUT, kv.range(request)).await {
         Ok(Ok(_)) => None,
-        // An authentication error proves that the cluster responds.
+        // A member checks permissions only after a quorum has confirmed its read index.
         Ok(Err(status)) if is_refusal(status.code()) => None,
         Ok(Err(status)) => Some(status.message().to_owned()),
         Err(_) => Some("context deadline exceeded".to_owned()),

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::{HeaderMap, Response};
+use http::{HeaderMap, HeaderValue, Response};
 use prost::Message;
 use tokio::time::timeout;
 use tonic::{Code, Status};
@@ -29,6 +29,9 @@ use crate::types::range::KeyRange;
 
 /// How long to wait for the cluster before falling back to a stale cached response.
 const STALE_FALLBACK_TIMEOUT: Duration = Duration::from_secs(1);
+/// The `grpc-timeout` of such a read. A member's rate limit delays it by at most half of this, so
+/// the delay does not pass for a member that hangs.
+const STALE_FALLBACK_HEADER: HeaderValue = HeaderValue::from_static("1500m");
 
 /// Fast path: the fresh cached response to a range request. Hands the request back on a miss, or if
 /// leasing, call logging, `hasleader` or a lack of memory rules the fast path out.
@@ -78,27 +81,19 @@ pub(super) async fn range(call: Call, message: Bytes) -> Result<Response<Body>, 
             Lookup::Miss(fetch) => fetch,
         };
         let inside = call.shared.namespace.prefix_request(Method::Range, cache_key.1.clone())?;
-        // No retries: with a stale response at hand, the client need not wait for a member to come
-        // back.
-        let client = call.shared.upstream.client().once();
-        let metadata = forwarded_metadata(call.headers.clone());
-        let fetched = async {
-            let received =
-                call.shared.acknowledged.call(&client, Method::Range, metadata, &inside).await?;
-            response::read_unary(received, call.shared.max_response_bytes).await
-        };
         let stale = call.shared.cache.last(&cache_key);
-        let limit = if stale.is_some() { STALE_FALLBACK_TIMEOUT } else { Duration::MAX };
-        let received = timeout(limit, fetched).await;
-        match received.unwrap_or_else(|_| Err(errors::deadline_exceeded())) {
+        let metadata = forwarded_metadata(call.headers.clone());
+        match fetch_once(&call.shared, metadata, &inside, stale.is_some()).await {
             Ok(received) => {
                 let received = translate(&call.shared, received)?;
                 fetch.complete(&received);
                 drop(stale);
                 return reply(call, received, cache_key.1).await;
             }
-            Err(status) if is_unreachable(&status) => {
-                if let Some(stale) = stale {
+            Err(status) if is_transient(&status) => {
+                // A stale response must not take a client past its limit or the audit log.
+                let is_refused = errors::is_rate_limited(&status) || errors::is_unrecorded(&status);
+                if let Some(stale) = stale.filter(|_| !is_refused) {
                     fetch.serve_stale(&stale);
                     return reply(call, stale, cache_key.1).await;
                 }
@@ -114,6 +109,26 @@ pub(super) async fn range(call: Call, message: Bytes) -> Result<Response<Body>, 
     }
 }
 
+/// Reads a range for the cache, without retries: with a stale response at hand, the client need not
+/// wait for a member to come back.
+async fn fetch_once(
+    shared: &Shared,
+    mut metadata: HeaderMap,
+    request: &Bytes,
+    has_stale: bool,
+) -> Result<Bytes, Status> {
+    if has_stale {
+        metadata.insert("grpc-timeout", STALE_FALLBACK_HEADER);
+    }
+    let client = shared.upstream.client().once();
+    let fetched = async {
+        let received = shared.acknowledged.call(&client, Method::Range, metadata, request).await?;
+        response::read_unary(received, shared.max_response_bytes).await
+    };
+    let limit = if has_stale { STALE_FALLBACK_TIMEOUT } else { Duration::MAX };
+    timeout(limit, fetched).await.unwrap_or_else(|_| Err(errors::deadline_exceeded()))
+}
+
 /// Sends a response that is at hand. If the client's account has no room for it, the request is
 /// forwarded instead, and waits for room there.
 async fn reply(mut call: Call, response: Bytes, request: Bytes) -> Result<Response<Body>, Status> {
@@ -124,8 +139,8 @@ async fn reply(mut call: Call, response: Bytes, request: Bytes) -> Result<Respon
     Box::pin(call.pass(request)).await
 }
 
-/// Whether the error means that no member responded.
-fn is_unreachable(status: &Status) -> bool {
+/// Whether no member has responded in time, or one cannot serve the request now.
+fn is_transient(status: &Status) -> bool {
     matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded)
 }
 

@@ -1,7 +1,7 @@
 //! The gRPC proxy, which takes load off the members of a cluster.
 //!
 //! Calls are forwarded unchanged (`services`) with the client's own auth token, so only the cluster
-//! checks permissions. Serializable ranges are served from a cache, and watchers of the same range
+//! checks permissions. Serializable ranges are served from a cache, and a user's watchers of a range
 //! are coalesced into one upstream watcher. `namespace` rewrites keys, and `members` replaces the
 //! member list by the list of proxies.
 

@@ -69,11 +69,9 @@ impl Upstream {
     /// A client for probing one endpoint, whose connection does not mark the endpoint as in use.
     pub(super) fn probe_client(&self, endpoint: &str) -> Result<Client, ClientError> {
         let options = self.options.lock().clone();
-        Client::lazy(&Options {
-            endpoints: vec![endpoint.to_owned()],
-            persistent: false,
-            ..options
-        })
+        let options =
+            Options { endpoints: vec![endpoint.to_owned()], persistent: false, ..options };
+        Client::for_proxy(&options, &Arc::default())
     }
 
     /// The endpoints as configured or last synced.

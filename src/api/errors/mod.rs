@@ -292,6 +292,16 @@ pub fn rate_limited(kind: &str, name: &str) -> Status {
     refused(Refusal::RateLimit, status)
 }
 
+/// Whether a member has responded with [`rate_limited`].
+pub fn is_rate_limited(status: &Status) -> bool {
+    status.message().starts_with("etcdserver: rate limit exceeded")
+}
+
+/// Whether a member has responded with [`unrecorded`].
+pub fn is_unrecorded(status: &Status) -> bool {
+    status.message().starts_with("etcdserver: the audit log cannot be written")
+}
+
 pub fn too_many_alarms(limit: usize) -> Status {
     let status = Status::resource_exhausted(format!(
         "etcdserver: too many alarms are raised, {limit} are allowed"

@@ -2,6 +2,10 @@
 //!
 //! As in etcd, a token takes precedence over the client certificate, and both are ignored while
 //! auth is disabled.
+//!
+//! [`CertificateInfo::user`] is the name of a certificate, and [`CallCredentials::caller`] the user
+//! of a call. Permissions, limits and the audit log take both from there, and a proxy asks for the
+//! user with [`USER_HEADER`].
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -11,9 +15,9 @@ use http::header::HeaderValue;
 use tokio::time::timeout;
 use tonic::Status;
 
-use super::Shared;
 use super::record::CallRecord;
 use super::spans::CallTrace;
+use super::{Reply, Shared};
 use crate::api::backend::Backend;
 use crate::api::errors;
 use crate::consensus::{ReadError, epoch_of};
@@ -23,7 +27,12 @@ use crate::state::{ApplyError, Demand};
 use crate::tokens::TokenOwner;
 use crate::transport::{ClientIdentity, Identity};
 use crate::types::certificate::{CertificateInfo, GATEWAY_MARK};
+use crate::types::hex::hex;
 use crate::types::hosts::site;
+
+/// A call with this metadata gets it back with the name of its user in hexadecimal digits, unless it
+/// has no user.
+pub(crate) const USER_HEADER: &str = "x-etcd-rs-user";
 
 /// The token and the certificate that a call presents.
 #[derive(Clone, Default)]
@@ -99,6 +108,18 @@ impl CallCredentials {
     /// The user for the audit log, also if the call ended before any permission check.
     pub(super) fn user(&self, backend: &Backend) -> Option<Arc<str>> {
         self.identified().cloned().or_else(|| self.caller(backend).ok()?.name().cloned())
+    }
+
+    /// Adds [`USER_HEADER`] to the response.
+    pub(super) fn name_user_in(self, reply: Reply, backend: Arc<Backend>) -> Reply {
+        Box::pin(async move {
+            let mut response = reply.await;
+            let name = self.user(&backend).and_then(|name| hex(name.as_bytes()).parse().ok());
+            if let Some(name) = name {
+                response.headers_mut().insert(USER_HEADER, name);
+            }
+            response
+        })
     }
 
     /// The client's address, for per-address limits; `None` on a Unix socket.

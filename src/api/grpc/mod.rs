@@ -42,6 +42,7 @@ pub(crate) use framing::body::{refuse, respond, trailers};
 pub(crate) use framing::encoding::Encoding;
 pub(crate) use framing::frame::Frames;
 use identity::CallCredentials;
+pub(crate) use identity::USER_HEADER;
 use metadata::CallOptions;
 pub(crate) use metadata::{needs_leader, token};
 use meter::Meter;
@@ -161,6 +162,7 @@ impl Grpc {
         let auditor = auditor.filter(|_| method.kind() != Kind::BidiStream);
         let limit = self.shared.backend.max_message_bytes();
         let frames = body.into_frames(limit, account.clone()).with_encoding(encoding);
+        let to_name = head.headers.contains_key(USER_HEADER).then(|| credentials.clone());
         let context = CallContext {
             shared: Arc::clone(&self.shared),
             meter,
@@ -171,7 +173,11 @@ impl Grpc {
             limited: None,
             audit: auditor.map(|auditor| Box::new(auditor.into_call())),
         };
-        route(method, Call { frames, context })
+        let reply = route(method, Call { frames, context });
+        match to_name {
+            Some(credentials) => credentials.name_user_in(reply, Arc::clone(backend)),
+            None => reply,
+        }
     }
 
     /// Starts the audit log's entry of a request that may be refused before [`Self::call`].

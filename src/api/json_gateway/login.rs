@@ -11,8 +11,7 @@ use crate::types::certificate::GATEWAY_MARK;
 /// has forwarded.
 pub(super) fn is_by_certificate(request: &Parts) -> bool {
     let identity = request.extensions.get::<Identity>();
-    let certificate = identity.and_then(|identity| identity.certificate.as_deref());
-    certificate.is_some_and(|certificate| !certificate.user().is_empty())
+    identity.is_some_and(|identity| !identity.certificate_name().is_empty())
         && !request.headers.contains_key(GATEWAY_MARK)
         && !is_cross_origin(request)
 }

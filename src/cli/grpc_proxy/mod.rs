@@ -1,6 +1,7 @@
 //! `etcd grpc-proxy start`: reads the flags, and runs the proxy until a signal ends it.
 
 mod flags;
+mod unused;
 
 use std::ffi::OsString;
 use std::num::NonZeroU32;
@@ -9,7 +10,7 @@ use std::time::Duration;
 
 pub(super) use self::flags::FLAGS;
 use super::srv_endpoints::discover;
-use crate::args::{Flag, HELP, Values, parse};
+use crate::args::{Flag, HELP, Parsed, Values, parse};
 use crate::certs::CertificateInfo;
 use crate::client::Options;
 use crate::config::{Exit, Tls, TlsLimits, TlsVersion, supported_suite};
@@ -64,12 +65,12 @@ pub fn run(words: &[OsString]) -> Result<Signal, Exit> {
         return Err(help_exit(GROUP_HELP.to_owned()));
     }
     let words: Vec<OsString> = before.chain(after).cloned().collect();
-    let values = parse(&words, FLAGS).and_then(|parsed| check(parsed.values));
-    let values = values.map_err(|error| usage_error(&error, &flags::usage()))?;
-    if values.get(&HELP) {
+    let parsed = parse(&words, FLAGS).and_then(|parsed| check(&parsed.values).map(|()| parsed));
+    let parsed = parsed.map_err(|error| usage_error(&error, &flags::usage()))?;
+    if parsed.values.get(&HELP) {
         return Err(help_exit(flags::help()));
     }
-    start_with(&values).map_err(failed)
+    start_with(&parsed).map_err(failed)
 }
 
 fn usage_error(error: &str, usage: &str) -> Exit {
@@ -82,33 +83,38 @@ fn failed(error: String) -> Exit {
 }
 
 /// Rejects a `--max-concurrent-streams` that does not fit in 32 bits, with pflag's message.
-fn check(values: Values) -> Result<Values, String> {
+fn check(values: &Values) -> Result<(), String> {
     let flag = &flags::MAX_CONCURRENT_STREAMS;
     let (name, text) = (flag.name, values.text(flag));
     match text.parse::<u32>() {
-        Ok(_) => Ok(values),
+        Ok(_) => Ok(()),
         Err(_) => Err(format!(
             "invalid argument \"{text}\" for \"--{name}\" flag: strconv.ParseUint: parsing \"{text}\": value out of range"
         )),
     }
 }
 
-fn start_with(values: &Values) -> Result<Signal, String> {
-    let level = if values.get(&flags::DEBUG) { "debug" } else { "info" }.to_owned();
+fn start_with(parsed: &Parsed) -> Result<Signal, String> {
+    let level = if parsed.values.get(&flags::DEBUG) { "debug" } else { "info" }.to_owned();
     let log = logging::init(&logging::Options { level, ..logging::Options::default() });
     let log = log.map_err(|error| error.to_string())?;
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
     let runtime = runtime.map_err(|error| format!("cannot start the runtime: {error}"))?;
-    let ended = runtime.block_on(serve(values, &log));
+    let ended = runtime.block_on(serve(parsed, &log));
     log.flush();
     ended
 }
 
-async fn serve(values: &Values, log: &LogHandle) -> Result<Signal, String> {
+async fn serve(parsed: &Parsed, log: &LogHandle) -> Result<Signal, String> {
+    let values = &parsed.values;
     open_file_limit::raise_limit();
     let mut signals =
         Signals::listen().map_err(|error| format!("cannot listen for signals: {error}"))?;
     let settings = settings(values).await?;
+    let is_set = |name: &str| std::env::var_os(name).is_some_and(|value| !value.is_empty());
+    for warning in unused::warnings(parsed, &settings, is_set) {
+        tracing::warn!("{warning}");
+    }
     let listening = listening(values, settings.tls.is_some()).await?;
     let address = listening.clients.first().map(|bound| bound.url().authority.clone());
     let supervisor = Supervisor::with_stall_monitor().map_err(|error| error.to_string())?;
@@ -282,7 +288,7 @@ fn require_no_common_name(path: &str) -> Result<(), String> {
     let found = CertificateInfo::from_pem(path, &text).map_err(|error| error.to_string())?;
     match found.first() {
         Some(leaf) if !leaf.common_name.is_empty() => Err(format!(
-            "cert has non empty Common Name ({}): {path} would give all clients the rights of that user; use one without",
+            "cert has non empty Common Name ({}): like etcd's proxy, this one refuses {path}; use a certificate without one",
             leaf.common_name
         )),
         _ => Ok(()),

@@ -14,6 +14,7 @@ use tonic::{Code, Status};
 use super::catch_up::watch_from;
 use super::entry::Entry;
 use super::group::{Next, Notifier, Subscriber, WatchEnd, WatchSpec};
+use super::permission_check::Permitted;
 use super::send_buffer::SendBuffer;
 use super::watcher::{EventSource, Watcher};
 use crate::api::errors;
@@ -93,9 +94,9 @@ struct ClientStream {
 }
 
 enum PendingRequest {
-    Create(Box<WatchCreateRequest>, Result<ResponseHeader, Status>),
+    Create(Box<WatchCreateRequest>, Result<Permitted, Status>),
     Cancel(i64),
-    Progress(Result<ResponseHeader, Status>),
+    Progress(Result<Permitted, Status>),
 }
 
 impl ClientStream {
@@ -145,10 +146,10 @@ impl ClientStream {
     fn create(
         &mut self,
         request: &WatchCreateRequest,
-        permission: Result<ResponseHeader, Status>,
+        permission: Result<Permitted, Status>,
     ) -> Result<(), Status> {
-        let present = match permission {
-            Ok(header) => header,
+        let Permitted { header: present, user } = match permission {
+            Ok(permitted) => permitted,
             Err(status) if is_about_the_caller(&status) => {
                 self.refuse(errors::as_go_prints(&status));
                 return Ok(());
@@ -179,7 +180,7 @@ impl ClientStream {
         let max_bytes = self.shared.max_request_bytes + OVERHEAD_BYTES;
         let watcher = Watcher {
             id,
-            spec: WatchSpec::of(request, &self.caller),
+            spec: WatchSpec::of(request, &self.caller, user),
             next: if wants_now { present.revision + 1 } else { request.start_revision },
             progress_notify: request.progress_notify,
             fragment_bytes: request.fragment.then_some(max_bytes),
@@ -271,7 +272,7 @@ impl ClientStream {
                 PendingRequest::Create(request, permission) => self.create(&request, permission)?,
                 PendingRequest::Cancel(id) => self.cancel(id),
                 PendingRequest::Progress(permission) => {
-                    self.progress = Some(permission?);
+                    self.progress = Some(permission?.header);
                     self.request_progress();
                 }
             }

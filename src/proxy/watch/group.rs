@@ -1,4 +1,4 @@
-//! A group is all watchers of the same range: one upstream watch, and a short log of its responses.
+//! A group is one user's watchers of a range: one upstream watch, and a short log of its responses.
 //! Each watcher reads the log at its own pace. One that falls behind the start of the log catches
 //! up with an upstream watch of its own, then rejoins.
 
@@ -9,6 +9,7 @@ use std::task::Waker;
 
 use bytes::Bytes;
 use futures::task::AtomicWaker;
+use http::HeaderValue;
 use parking_lot::Mutex;
 use tonic::Status;
 
@@ -38,10 +39,24 @@ pub(super) struct WatchSpec {
     left_out: [bool; 2],
     /// Whether the watch ends when there is no leader.
     needs_leader: bool,
+    owner: Owner,
+}
+
+/// Whom the cluster records in its audit log for a watch, and whose rate limit paces its events.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+enum Owner {
+    User(HeaderValue),
+    /// The cluster has named no user, so only clients with the same auth token are known to be one.
+    Token(Option<HeaderValue>),
 }
 
 impl WatchSpec {
-    pub(super) fn of(request: &WatchCreateRequest, caller: &Caller) -> Self {
+    /// `user` is the cluster's name for `caller`.
+    pub(super) fn of(
+        request: &WatchCreateRequest,
+        caller: &Caller,
+        user: Option<HeaderValue>,
+    ) -> Self {
         let out = [FilterType::Noput, FilterType::Nodelete]
             .map(|it| request.filters.contains(&it.into()));
         Self {
@@ -50,6 +65,7 @@ impl WatchSpec {
             prev_kv: request.prev_kv,
             left_out: out,
             needs_leader: caller.needs_leader,
+            owner: user.map_or_else(|| Owner::Token(caller.token.clone()), Owner::User),
         }
     }
 
@@ -291,7 +307,7 @@ mod tests {
 
     #[test]
     fn a_large_response_is_kept_for_its_watcher_until_too_much_follows() {
-        let spec = WatchSpec::of(&WatchCreateRequest::default(), &Caller::default());
+        let spec = WatchSpec::of(&WatchCreateRequest::default(), &Caller::default(), None);
         let group = Group::new(1, spec, 2, Arc::default());
         let subscriber = Arc::new(Subscriber::new(Caller::default(), 0, Arc::default()));
         assert_eq!(group.subscribe(&subscriber, 2), Some(0));

@@ -1,12 +1,12 @@
-//! Watch coalescing: any number of client watchers of one range cost the cluster one watcher.
+//! Watch coalescing: any number of one user's watchers of a range cost the cluster one watcher.
 //!
 //! A [client's stream](client_stream) has the cluster check each create request
 //! ([`permission_check`]), which also yields the current revision. The watcher then subscribes to
-//! the [group](group) for its range. A group has one watch on an [upstream stream](upstream_stream)
-//! that it shares with other groups, and a short log of encoded responses. Every watcher reads the
-//! log at the pace of its client. One that starts in the past, or falls behind the start of the
-//! log, waits for a [slot](slots), [catches up](catch_up) with a watch of its own, and rejoins the
-//! group.
+//! the [group](group) for its user and range. A group has one watch on an
+//! [upstream stream](upstream_stream) that it shares with other groups, and a short log of encoded
+//! responses. Every watcher reads the log at the pace of its client. One that starts in the past,
+//! or falls behind the start of the log, waits for a [slot](slots), [catches up](catch_up) with a
+//! watch of its own, and rejoins the group.
 
 mod catch_up;
 mod client_stream;
@@ -48,6 +48,6 @@ pub(super) fn changes(
     // catch-up watches.
     let own = Slots::new(1);
     let (received, guard) =
-        watch_from(upstream, &own, &caller, &WatchSpec::of(&request, &caller), next);
+        watch_from(upstream, &own, &caller, &WatchSpec::of(&request, &caller, None), next);
     (received.boxed(), guard)
 }

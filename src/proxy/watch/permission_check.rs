@@ -1,17 +1,22 @@
-//! Has the cluster check whether a client may read a range, which also yields the current revision.
+//! Has the cluster check whether a client may read a range, which also yields the current revision
+//! and the client's user.
 
 use std::collections::HashMap;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared, WeakShared};
+use http::HeaderValue;
 use parking_lot::Mutex;
 use prost::Message;
 use tokio::sync::{Semaphore, oneshot};
+use tokio::time::sleep;
 use tonic::Status;
 
 use crate::api::errors;
+use crate::api::grpc::USER_HEADER;
 use crate::proto::etcdserverpb::request_op::Request;
 use crate::proto::etcdserverpb::{
     RangeRequest, RequestOp, ResponseHeader, TxnRequest, TxnResponse,
@@ -24,29 +29,52 @@ use crate::tasks::{Stage, Supervisor};
 use crate::types::method::Method;
 use crate::types::range::UNBOUNDED;
 
-/// Maximum permission checks in flight. Identical ones that wait for a permit share one request.
+/// Maximum permission checks in flight for one auth token, so that a user whom the cluster slows
+/// delays no other. Identical checks that wait for a permit share one request.
 const MAX_CONCURRENT: usize = 16;
+/// Pause before a check that a rate limit has refused is sent again.
+const LIMITED_PAUSE: Duration = Duration::from_millis(100);
 /// Size limit of the response to a permission check, which contains no keys.
 const MAX_RESPONSE_BYTES: usize = 64 << 10;
 
 type CheckKey = (Caller, Bytes, Bytes);
-/// A pending permission check. Resolves to the header of a response requested after the check was
-/// created, or to the cluster's error.
-pub(super) type PermissionCheck = Shared<BoxFuture<'static, Result<ResponseHeader, Status>>>;
-type Waiting = WeakShared<BoxFuture<'static, Result<ResponseHeader, Status>>>;
+/// A pending permission check.
+pub(super) type PermissionCheck = Shared<BoxFuture<'static, Result<Permitted, Status>>>;
+type Waiting = WeakShared<BoxFuture<'static, Result<Permitted, Status>>>;
+
+#[derive(Clone)]
+pub(super) struct Permitted {
+    /// The header of a response that was requested after the check was created.
+    pub(super) header: ResponseHeader,
+    /// The client's user; `None` without authentication, and from a Go etcd or an earlier release.
+    pub(super) user: Option<HeaderValue>,
+}
 
 pub(super) struct PermissionChecker {
     upstream: Arc<Upstream>,
     supervisor: Supervisor,
-    permits: Arc<Semaphore>,
+    permits: Mutex<HashMap<Option<HeaderValue>, Weak<Semaphore>>>,
     /// The permission checks that were not sent to the cluster yet.
     waiting: Mutex<HashMap<CheckKey, Waiting>>,
 }
 
 impl PermissionChecker {
     pub(super) fn new(upstream: Arc<Upstream>, supervisor: Supervisor) -> Arc<Self> {
+        let (permits, waiting) = (Mutex::default(), Mutex::default());
+        Arc::new(Self { upstream, supervisor, permits, waiting })
+    }
+
+    fn permits_of(&self, caller: &Caller) -> Arc<Semaphore> {
+        let mut all = self.permits.lock();
+        if let Some(permits) = all.get(&caller.token).and_then(Weak::upgrade) {
+            return permits;
+        }
+        if all.len() == all.capacity() {
+            all.retain(|_, permits| permits.strong_count() > 0);
+        }
         let permits = Arc::new(Semaphore::new(MAX_CONCURRENT));
-        Arc::new(Self { upstream, supervisor, permits, waiting: Mutex::default() })
+        all.insert(caller.token.clone(), Arc::downgrade(&permits));
+        permits
     }
 
     pub(super) fn check(
@@ -61,11 +89,18 @@ impl PermissionChecker {
             return check;
         }
         let (checker, own_key) = (Arc::clone(self), check_key.clone());
+        let permits = self.permits_of(caller);
         let check = async move {
             // Acquiring a permit cannot fail, since the semaphore is never closed.
-            let _permit = checker.permits.acquire().await;
+            let _permit = permits.acquire().await;
             checker.waiting.lock().remove(&own_key);
-            checker.send(&own_key).await
+            // As at a member, a rate limit slows a watch and never refuses it.
+            loop {
+                match checker.send(&own_key).await {
+                    Err(status) if errors::is_rate_limited(&status) => sleep(LIMITED_PAUSE).await,
+                    checked => return checked,
+                }
+            }
         };
         // A task runs the check, because a client's stream is not polled while the client does not
         // read. It would keep its permits from all other clients.
@@ -90,18 +125,21 @@ impl PermissionChecker {
 
     /// Sends a transaction without comparisons whose failure branch reads the range. The cluster
     /// checks permissions for both branches, but reads nothing.
-    async fn send(&self, (caller, key, range_end): &CheckKey) -> Result<ResponseHeader, Status> {
+    async fn send(&self, (caller, key, range_end): &CheckKey) -> Result<Permitted, Status> {
         let key = if key.is_empty() { Bytes::from_static(UNBOUNDED) } else { key.clone() };
         let (range_end, serializable) = (range_end.clone(), true);
         let range = RangeRequest { key, range_end, serializable, ..RangeRequest::default() };
         let never = RequestOp { request: Some(Request::RequestRange(range)) };
         let txn = TxnRequest { failure: vec![never], ..TxnRequest::default() };
-        let client = self.upstream.client();
-        let received =
-            send_message(&client, Method::Txn, caller.metadata(), &txn.encode_to_vec()).await?;
+        let (client, mut metadata) = (self.upstream.client(), caller.metadata());
+        metadata.insert(USER_HEADER, HeaderValue::from_static("true"));
+        let received = send_message(&client, Method::Txn, metadata, &txn.encode_to_vec()).await?;
+        // A copy, because the received value would pin a read buffer of the connection.
+        let user = received.headers().get(USER_HEADER);
+        let user = user.and_then(|user| HeaderValue::from_bytes(user.as_bytes()).ok());
         let received = response::read_unary(received, MAX_RESPONSE_BYTES).await?;
         let received = TxnResponse::decode(message_of(&received))
             .map_err(|error| errors::undecodable(&error))?;
-        Ok(received.header.unwrap_or_default())
+        Ok(Permitted { header: received.header.unwrap_or_default(), user })
     }
 }

@@ -330,7 +330,7 @@ mod tests {
         let hub = Hub::new(&upstream, Namespace::default(), Supervisor::new(), &Registry::new());
         let caller = Caller::default();
         let mut stream = UpstreamStream::new(Arc::downgrade(&hub), upstream, caller.clone());
-        let spec = WatchSpec::of(&WatchCreateRequest::default(), &caller);
+        let spec = WatchSpec::of(&WatchCreateRequest::default(), &caller, None);
         let group = Arc::new(Group::new(7, spec, 5, Arc::default()));
         // A progress request precedes the watch's creation, and its response follows the creation.
         stream.progress.requests = 1;

@@ -138,6 +138,20 @@ fn a_certificate_with_a_name_is_not_shown_to_the_cluster() {
     assert!(proxy.output().join("\n").contains("cert has non empty Common Name (client)"));
 }
 
+#[test]
+fn what_has_no_effect_gets_a_warning() {
+    let flags = ["--listen-addr=127.0.0.1:0", "--endpoints=http://127.0.0.1:0", "--cacert=ca.crt"];
+    let (mut command, _home) = command(&flags);
+    command.args(["--enable-pprof", "false"]).env("ETCD_TRUSTED_CA_FILE", "ca.crt");
+    let mut proxy = Process::start(&mut command);
+    proxy.wait_line("the proxy to serve", |line| line.contains("started gRPC proxy").then_some(()));
+    let log = proxy.output().join("\n");
+    for unused in ["--cacert changes", "ETCD_TRUSTED_CA_FILE changes", "not flags change"] {
+        assert!(log.contains(&format!("{unused} nothing")), "{log}");
+    }
+    assert_eq!(log.matches(" nothing").count(), 3, "{log}");
+}
+
 /// Reduces output to its flag names with their types and its error lines, without the descriptions.
 fn flags_and_errors(text: &str) -> String {
     // This flag was added in etcd 3.6.

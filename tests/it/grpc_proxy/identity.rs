@@ -18,7 +18,7 @@ use crate::support::reference;
 use crate::support::server::{Kind, Server};
 
 const URI: &str = "spiffe://example.test/proxy";
-const NO_LOGIN: &str = "user name is empty";
+pub(super) const NO_LOGIN: &str = "user name is empty";
 
 /// Certificates without a common name: `uri` has [`URI`], and `nameless` no name at all.
 fn pki() -> Pki {

@@ -7,6 +7,8 @@ mod flags_and_http;
 mod identity;
 mod keys;
 mod leasing;
+mod production;
+mod sharing;
 mod slow_clients;
 mod users;
 mod watches;

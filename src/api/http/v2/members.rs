@@ -86,6 +86,7 @@ async fn change(
         change = described,
         error = changed.as_ref().err().map_or("", |refusal| &refusal.1),
         "common-name" = certificate.map_or("", |certificate| &certificate.common_name),
+        uris = certificate.map(|certificate| certificate.uris.join(",")).unwrap_or_default(),
         "remote-addr" = caller.map_or("", |caller| &caller.remote),
         "administrative call"
     );

@@ -81,6 +81,13 @@ impl Cluster {
         flags
     }
 
+    /// The TLS flags of a gRPC proxy, with a certificate that has no common name.
+    pub(crate) fn proxy_flags(&self) -> Vec<String> {
+        let certificates = self.certificates.as_ref().unwrap();
+        certificates.run(&["issue", "client", "proxy", "--no-common-name"]);
+        super::tls_flags(certificates.client("proxy"))
+    }
+
     /// Adds root and [`APPLICATION`] and enables authentication. [`Cluster::start`] does so in the production profile.
     pub(crate) async fn enable_auth(&self) {
         let client = self.client(self.leader().await);
