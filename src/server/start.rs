@@ -95,9 +95,8 @@ pub(super) async fn start(
         credentials: bound.credentials(),
         access: &access,
         audit: audit.clone(),
-        master_key_id: data_dir.master_key_id().map(str::to_owned),
     };
-    let backend = Arc::new(backend(config, identity, &parts, health_receiver)?);
+    let backend = Arc::new(backend(config, identity, &data_dir, &parts, health_receiver)?);
     // Start the certificate tasks before waiting for a quorum, because the cluster's CAs may have
     // changed while this member was down.
     let credentials = certificates::start(&bound, config, &node, &reporter, &registry, supervisor);
@@ -382,12 +381,12 @@ struct Shared<'a> {
     credentials: Vec<Credentials>,
     access: &'a Authenticators,
     audit: Option<AuditLog>,
-    master_key_id: Option<String>,
 }
 
 fn backend(
     config: &Config,
     identity: Identity,
+    data_dir: &DataDir,
     parts: &Shared<'_>,
     health: watch::Receiver<Health>,
 ) -> Result<Backend, ServerError> {
@@ -419,7 +418,7 @@ fn backend(
         compacts_automatically: config.compaction.retention.is_on(),
         ids: RequestIds::new(identity.member, started),
         settings: config.member.clone(),
-        master_key_id: parts.master_key_id.clone(),
+        master_key_id: data_dir.master_key_id().map(str::to_owned),
         tracer: start_tracer(config, parts)?,
         audit: parts.audit.clone(),
         health,
