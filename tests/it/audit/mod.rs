@@ -2,6 +2,7 @@
 
 mod outputs;
 mod production;
+mod released;
 mod requests;
 mod settings;
 mod torn;
@@ -61,6 +62,23 @@ fn verify(log: &Path) -> Value {
     let output = run("etcdutl", &["audit", "verify", log.to_str().unwrap(), "-w", "json"]);
     assert!(output.status.success(), "{output:?}");
     serde_json::from_slice(&output.stdout).unwrap()
+}
+
+/// The exit code of `etcdutl audit verify`, and all that it prints.
+fn verdict(log: &Path, more: &[&str]) -> (i32, String) {
+    let output = run("etcdutl", &[&["audit", "verify", log.to_str().unwrap()], more].concat());
+    let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+    (output.status.code().unwrap(), text)
+}
+
+/// The flag that demands the last line of a report.
+fn anchor(report: &Value) -> String {
+    format!("--anchor={}", report["last_hash"].as_str().unwrap())
+}
+
+fn start_and_stop(log: &Path) {
+    let flag = format!("--audit-log-output={}", log.display());
+    stop(&mut Server::start_with(&Kind::Ours, "http", &[&flag]));
 }
 
 fn stop(server: &mut Server) {
