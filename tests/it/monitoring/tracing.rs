@@ -16,7 +16,7 @@ use opentelemetry_proto::tonic::collector::trace::v1::trace_service_server::{
     TraceService, TraceServiceServer,
 };
 use opentelemetry_proto::tonic::collector::trace::v1::{
-    ExportTraceServiceRequest, ExportTraceServiceResponse,
+    ExportTracePartialSuccess, ExportTraceServiceRequest, ExportTraceServiceResponse,
 };
 use opentelemetry_proto::tonic::common::v1::KeyValue;
 use opentelemetry_proto::tonic::common::v1::any_value::Value;
@@ -63,13 +63,23 @@ impl TraceService for Received {
         &self,
         request: Request<ExportTraceServiceRequest>,
     ) -> Result<Response<ExportTraceServiceResponse>, Status> {
+        let mut rejected_spans = 0;
         for batch in request.into_inner().resource_spans {
             let resource = batch.resource.unwrap().attributes;
             let spans = batch.scope_spans.into_iter().flat_map(|scope| scope.spans);
+            let (rejected, spans): (Vec<_>, Vec<_>) = spans.partition(is_rejected);
+            rejected_spans += rejected.len() as i64;
+            let spans = spans.into_iter();
             self.0.lock().unwrap().extend(spans.map(|span| (span, resource.clone())));
         }
-        Ok(Response::new(ExportTraceServiceResponse::default()))
+        let error_message = if rejected_spans > 0 { "unwanted key" } else { "" }.to_owned();
+        let partial_success = Some(ExportTracePartialSuccess { rejected_spans, error_message });
+        Ok(Response::new(ExportTraceServiceResponse { partial_success }))
     }
+}
+
+fn is_rejected(span: &Span) -> bool {
+    span.name == "put" && attribute(&span.attributes, "key") == "rejected"
 }
 
 impl Received {
@@ -286,6 +296,20 @@ async fn an_absent_collector_is_logged() {
         .process
         .wait_line("the warning", |line| line.contains("cannot export spans").then_some(()));
     assert!(value(&server, r#"etcd_rs_tracing_spans_total{result="dropped"}"#) > 0.0);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn spans_that_the_collector_rejects_are_counted_and_logged() {
+    let (_, address, _receiver) = Received::serve();
+    let mut server = server(&Kind::Ours, &address, 0);
+    client(&server).kv().put(sampled(put("rejected", "v"))).await.unwrap();
+    let counts = || {
+        let series = |result| format!("etcd_rs_tracing_spans_total{{result=\"{result}\"}}");
+        ["exported", "dropped"].map(|result| value(&server, &series(result)))
+    };
+    let both = async || Some(counts()).filter(|counts| counts[0] + counts[1] == 2.0);
+    assert_eq!(comes_true("both spans", both).await, [1.0, 1.0]);
+    server.process.wait_line("the reason", |line| line.contains("unwanted key").then_some(()));
 }
 
 /// otel-tui is a build of the OpenTelemetry Collector that lists the traces it has received.

@@ -5,6 +5,8 @@
 //! `BatchSpanProcessor` is not used: it exports outside tokio's runtime, reports losses only to its
 //! own log, and blocks for seconds when it is dropped.
 
+mod partial_success;
+
 use std::io;
 use std::time::Duration;
 
@@ -19,10 +21,13 @@ use opentelemetry_sdk::trace::{
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 use tonic::transport::Endpoint;
+use tracing::Dispatch;
+use tracing::instrument::WithSubscriber;
 
 use crate::config;
 use crate::tasks::{Stage, Stop, Supervisor};
 use crate::telemetry::metrics::{IntCounter, Registry};
+use partial_success::Listener;
 
 /// The instrumentation scope of etcd's spans.
 const SCOPE: &str = "go.etcd.io/etcd";
@@ -147,7 +152,8 @@ struct Export {
 impl Export {
     /// Exports batches until the member stops and the queue is empty.
     async fn run(&mut self, stop: &Stop) {
-        let mut was_failing = false;
+        let (mut was_failing, mut was_partial, listener) = (false, false, Listener::default());
+        let log = Dispatch::new(listener.clone());
         loop {
             let mut batch = Vec::new();
             tokio::select! {
@@ -156,13 +162,22 @@ impl Export {
                 () = stop.stopped() => return,
             }
             let count = batch.len();
-            let error = match timeout(EXPORT_TIMEOUT, self.exporter.export(batch)).await {
+            let export = self.exporter.export(batch).with_subscriber(log.clone());
+            let error = match timeout(EXPORT_TIMEOUT, export).await {
                 Ok(result) => result.err().map(|error| error.to_string()),
                 Err(elapsed) => Some(elapsed.to_string()),
             };
-            let counter = if error.is_some() { &self.dropped } else { &self.exported };
-            counter.inc_by(count as u64);
+            let (partial, all) = (listener.take(), count as u64);
+            let rejected = partial.as_ref().map_or(0, |it| it.rejected_spans.min(all));
+            let lost = if error.is_some() { all } else { rejected };
+            self.dropped.inc_by(lost);
+            self.exported.inc_by(all - lost);
             let address = self.address.as_str();
+            if let Some(partial) = partial.as_ref().filter(|_| !was_partial) {
+                let reason = partial.message.as_str();
+                tracing::warn!(address, rejected, reason, "the collector objects to spans");
+            }
+            was_partial = partial.is_some();
             match (&error, was_failing) {
                 (Some(error), false) => tracing::warn!(
                     address,
