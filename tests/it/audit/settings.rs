@@ -76,6 +76,30 @@ fn a_prefix_selects_previous_values_and_discovery_and_an_invalid_txn_has_one_lin
 }
 
 #[test]
+fn a_policy_does_what_was_meant_or_names_the_rule_that_cannot() {
+    let dir = tempfile::tempdir().unwrap();
+    let policy = dir.path().join("policy.yml");
+    let rules = "rules:\n- {record: FALSE, prefixes: [\"/secrets/tmp/*\"]}\n\
+                 - {record: True, users: [\"*\"], prefixes: [\"/secrets/*\"]}\n\
+                 - {record: false, users: [prometheus]}";
+    fs::write(&policy, rules).unwrap();
+    let mut server = start(&[&format!("--audit-log-policy-file={}", policy.display())]);
+    let log = server.home().join(LOG);
+    let is_warning = |line: &str| line.contains("has no effect") && line.contains("\"line\":4");
+    server.process.wait_line("the warning", |line| is_warning(line).then_some(()));
+    for key in ["/other", "/secrets/tmp/a", "/secrets/a"] {
+        assert_eq!(put(&server, key).status, 200);
+    }
+    line(&log, &json!({"keys": keys("put", "/secrets/a")}));
+    assert_eq!(matching(&log, &json!({"method": "Put"})).len(), 1);
+    let rules = "rules:\n- {record: false, prefixes: [/a]}\n- {record: true, prefixes: [/a/b]}";
+    fs::write(&policy, rules).unwrap();
+    server.process.signal("HUP");
+    let kept = line(&log, &json!({"method": "Reload", "result": "Refused"}));
+    assert!(kept["error"].as_str().unwrap().contains("line 3: this rule"), "{kept}");
+}
+
+#[test]
 fn a_server_does_not_start_without_the_audit_log_that_it_was_given() {
     for (flags, said) in [
         (&["--audit-log-mode=refuse"][..], "need --audit-log-output"),

@@ -1,13 +1,15 @@
 //! The audit policy: rules by kind, user and prefix, of which the first that matches decides.
 
+mod effect;
+
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
 use bytes::Bytes;
 
-use super::AuditError;
-use super::entry::{Entry, Kind};
+use crate::audit::AuditError;
+use crate::audit::entry::{Entry, Kind};
 use crate::config::yaml::{self, Content, Node, YamlError};
 use crate::types::hash::sha256;
 use crate::types::hex::hex;
@@ -19,11 +21,14 @@ pub(super) struct Policy {
     rules: Vec<Rule>,
     /// The SHA-256 of the policy file; `None` without one.
     digest: Option<String>,
+    /// The rules that have no effect, where that loses no line.
+    pub(super) warnings: Vec<YamlError>,
 }
 
 /// An empty list stands for no condition.
 #[derive(Default)]
 struct Rule {
+    line: usize,
     record: bool,
     kinds: Vec<Kind>,
     users: Vec<String>,
@@ -37,11 +42,18 @@ impl Policy {
             return Ok(Self {
                 rules: vec![Rule { record: true, ..Rule::default() }],
                 digest: None,
+                warnings: Vec::new(),
             });
         };
         let failed = |reason| AuditError::Policy { path: path.to_path_buf(), reason };
         let text = read(path).map_err(|error| failed(error.to_string()))?;
-        Self::parse(&text).map_err(|error| failed(format!("line {}: {}", error.line, error.text)))
+        let policy = Self::parse(&text)
+            .map_err(|error| failed(format!("line {}: {}", error.line, error.text)))?;
+        for YamlError { line, text: reason } in &policy.warnings {
+            let file = path.display();
+            tracing::warn!(%file, line, reason, "a rule of the audit policy has no effect");
+        }
+        Ok(policy)
     }
 
     pub(super) fn parse(text: &str) -> Result<Self, YamlError> {
@@ -58,8 +70,9 @@ impl Policy {
         if rules.is_empty() {
             return Err(error(root.line, "expected the one key `rules`, with a list of rules"));
         }
-        let rules = rules.iter().map(Rule::parse).collect::<Result<_, _>>()?;
-        Ok(Self { rules, digest: Some(hex(&sha256(text.as_bytes()))) })
+        let rules = rules.iter().map(Rule::parse).collect::<Result<Vec<_>, _>>()?;
+        let warnings = effect::check(&rules)?;
+        Ok(Self { rules, digest: Some(hex(&sha256(text.as_bytes()))), warnings })
     }
 
     pub(super) fn describe(&self, entry: &mut Entry) {
@@ -104,7 +117,7 @@ impl Rule {
             Content::Map(entries) if entries.iter().any(|(key, ..)| key == "record") => entries,
             _ => return Err(error(node.line, "a rule needs `record: true` or `record: false`")),
         };
-        let mut rule = Self::default();
+        let mut rule = Self { line: node.line, ..Self::default() };
         for (index, (key, line, value)) in entries.iter().enumerate() {
             if entries[..index].iter().any(|(earlier, ..)| earlier == key) {
                 return Err(error(*line, &format!("{key:?} is given twice")));
@@ -116,7 +129,7 @@ impl Rule {
             };
             match key.as_str() {
                 "record" => {
-                    let record = scalar(value).and_then(|text| text.parse().ok());
+                    let record = scalar(value).and_then(boolean);
                     rule.record =
                         record.ok_or_else(|| error(*line, "record must be true or false"))?;
                 }
@@ -124,11 +137,10 @@ impl Rule {
                     let kinds = list()?.into_iter().map(|name| kind(name, *line));
                     rule.kinds = kinds.collect::<Result<_, _>>()?;
                 }
-                "users" => rule.users = list()?.into_iter().map(str::to_owned).collect(),
+                "users" => rule.users = users(&list()?, *line)?,
                 "prefixes" => {
-                    let range =
-                        |text: &str| KeyRange::prefix(Bytes::copy_from_slice(text.as_bytes()));
-                    rule.prefixes = list()?.into_iter().map(range).collect();
+                    let prefixes = list()?.into_iter().map(|text| prefix(text, *line));
+                    rule.prefixes = prefixes.collect::<Result<_, _>>()?;
                 }
                 _ => {
                     let text = format!("unknown key {key:?}; use record, kinds, users or prefixes");
@@ -169,6 +181,36 @@ fn covers(prefix: &KeyRange, range: &KeyRange) -> bool {
 fn kind(name: &str, line: usize) -> Result<Kind, YamlError> {
     let found = Kind::ALL.into_iter().find(|kind| kind.name() == name);
     found.ok_or_else(|| error(line, &format!("unknown kind {name:?}; use read, write or admin")))
+}
+
+/// `*` stands for everybody.
+fn users(names: &[&str], line: usize) -> Result<Vec<String>, YamlError> {
+    if let Some(name) = names.iter().find(|name| **name != "*" && name.contains('*')) {
+        let text = format!("the user {name:?} is a pattern; list the names, or \"*\" for all");
+        return Err(error(line, &text));
+    }
+    let is_all = names.contains(&"*");
+    Ok(names.iter().filter(|_| !is_all).map(|name| (*name).to_owned()).collect())
+}
+
+/// A final `*` says what a prefix means anyway.
+fn prefix(text: &str, line: usize) -> Result<KeyRange, YamlError> {
+    let start = text.trim_end_matches('*');
+    if start.contains('*') {
+        return Err(error(
+            line,
+            &format!("the prefix {text:?} is a pattern; end it at its first *"),
+        ));
+    }
+    Ok(KeyRange::prefix(Bytes::copy_from_slice(start.as_bytes())))
+}
+
+fn boolean(text: &str) -> Option<bool> {
+    match text.to_ascii_lowercase().as_str() {
+        "true" | "yes" | "on" => Some(true),
+        "false" | "no" | "off" => Some(false),
+        _ => None,
+    }
 }
 
 fn scalar(node: &Node) -> Option<&str> {
