@@ -6,6 +6,7 @@ use bytes::Bytes;
 
 use super::json;
 use crate::transport::Identity;
+use crate::types::go_formats::hex_id;
 use crate::types::range::KeyRange;
 
 /// The result of a request that succeeded.
@@ -18,8 +19,9 @@ pub(super) const STOP: &str = "Stop";
 pub(super) const DROPPED: &str = "Dropped";
 
 /// A line takes no further key once its keys fill this much. With the limits of `json`, that keeps
-/// it below [`super::chain::MAX_LINE_BYTES`].
-const KEY_LIST_BYTES: usize = 24 << 10;
+/// it below [`super::chain::MAX_LINE_BYTES`], and with printable keys below the 8 KiB at which
+/// rsyslog cuts a message.
+const KEY_LIST_BYTES: usize = 4 << 10;
 
 /// The kinds of request that a policy distinguishes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -83,9 +85,15 @@ pub struct Key {
     pub range: KeyRange,
     /// In a transaction, the branches that lead to the operation, such as `success.failure`.
     pub branch: Option<Arc<str>>,
+    /// The lease that a put in a transaction attaches; 0 for none.
+    pub lease: i64,
 }
 
 impl Key {
+    pub fn new(access: Access, range: KeyRange) -> Self {
+        Self { access, range, branch: None, lease: 0 }
+    }
+
     fn write(&self, out: &mut Vec<u8>) {
         out.push(b'{');
         json::text(out, "op", self.access.name());
@@ -97,6 +105,9 @@ impl Key {
         }
         if let Some(branch) = &self.branch {
             json::text(out, "branch", branch);
+        }
+        if self.lease != 0 {
+            json::text(out, "lease", &hex_id(self.lease));
         }
         out.push(b'}');
     }
@@ -133,7 +144,18 @@ impl Entry {
     }
 
     pub fn key(&mut self, access: Access, key: Bytes, range_end: Bytes) {
-        self.keys.push(Key { access, range: KeyRange::new(key, range_end), branch: None });
+        self.keys.push(Key::new(access, KeyRange::new(key, range_end)));
+    }
+
+    /// Names a lease as etcdctl prints it.
+    pub fn lease(&mut self, id: i64) {
+        self.text("lease", &hex_id(id));
+    }
+
+    /// Lists the keys that were deleted with a lease.
+    pub fn deleted_with_lease(&mut self, keys: &[Bytes]) {
+        keys.iter().for_each(|key| self.key(Access::Delete, key.clone(), Bytes::new()));
+        self.number("deleted", keys.len() as i64);
     }
 
     /// Lets every rule of the policy with prefixes see this entry.
@@ -205,6 +227,9 @@ impl Entry {
             // RFC 5280 allows 20 bytes.
             out.extend(certificate.serial.iter().take(64).flat_map(|byte| json::hex_digits(*byte)));
             out.push(b'"');
+        }
+        if !caller.certificate_name().is_empty() {
+            json::text(out, "certificate", caller.certificate_name());
         }
         json::text(out, "address", &caller.remote);
     }

@@ -12,7 +12,9 @@ use crate::telemetry::metrics::IntCounter;
 
 /// How long a request waits for its line. Shorter than the usual client timeout, so that the client
 /// receives the reason.
-const STORE_TIMEOUT: Duration = Duration::from_secs(3);
+pub(super) const STORE_TIMEOUT: Duration = Duration::from_secs(3);
+/// The same for a health check, which makes several requests within that timeout.
+const HEALTH_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// In the refusing mode, a request's line was not stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -26,6 +28,8 @@ pub enum Unrecorded {
 /// The entry of a request in progress. Dropped without a result, it is recorded as cancelled.
 pub struct Pending {
     pub entry: Entry,
+    /// Whether this is a read that is answered even if its line cannot be stored.
+    pub is_health_check: bool,
     log: AuditLog,
     stage: Stage,
 }
@@ -43,24 +47,29 @@ enum Stage {
 #[must_use]
 pub struct Receipt {
     stored: oneshot::Receiver<()>,
-    error: Unrecorded,
+    /// `None` for a health check.
+    error: Option<Unrecorded>,
     refused: IntCounter,
 }
 
 impl Receipt {
     pub async fn stored(self) -> Result<(), Unrecorded> {
+        let Some(error) = self.error else {
+            let _answered_anyway = timeout(HEALTH_CHECK_TIMEOUT, self.stored).await;
+            return Ok(());
+        };
         let stored = timeout(STORE_TIMEOUT, self.stored).await;
         if stored.is_ok_and(|stored| stored.is_ok()) {
             return Ok(());
         }
         self.refused.inc();
-        Err(self.error)
+        Err(error)
     }
 }
 
 impl Pending {
     pub fn new(log: AuditLog, entry: Entry) -> Self {
-        Self { entry, log, stage: Stage::Arrived }
+        Self { entry, is_health_check: false, log, stage: Stage::Arrived }
     }
 
     pub fn refuses(&self) -> bool {
@@ -74,7 +83,7 @@ impl Pending {
     /// Call before the request is executed. In the refusing mode it fails while the output does,
     /// and it announces a request that changes something in a line of its own and waits for that.
     pub async fn begin(&mut self) -> Result<(), Unrecorded> {
-        if !self.refuses() || !self.log.selects(&self.entry) {
+        if !self.refuses() || self.is_health_check || !self.log.selects(&self.entry) {
             return Ok(());
         }
         let inner = &self.log.inner;
@@ -128,6 +137,7 @@ impl Pending {
         let (waiter, stored) = oneshot::channel();
         let inner = &self.log.inner;
         inner.queue.push(&self.entry.render(result), priority, Some(waiter));
+        let error = (!self.is_health_check).then_some(error);
         Receipt { stored, error, refused: inner.refused.clone() }
     }
 }

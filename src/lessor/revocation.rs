@@ -14,7 +14,7 @@ use super::Inner;
 use crate::audit::{Entry, Kind, OK};
 use crate::proto::etcdserverpb::LeaseRevokeRequest;
 use crate::proto::internal::request::Op;
-use crate::state::{ApplyError, Outcome};
+use crate::state::{ApplyError, Outcome, Response};
 use crate::types::ids::LeaseId;
 
 /// Maximum revocations that are proposed at once; as many as a log entry holds.
@@ -163,10 +163,11 @@ impl Inner {
         let Some(log) = &self.audit else { return };
         let mut entry = Entry::new(Kind::Write, "server", "LeaseExpire", None);
         entry.may_touch_any_key();
-        entry.text("lease", &id.to_string());
+        entry.lease(id.0);
         match outcome {
-            Some(Outcome { result: Ok(_), revision, .. }) => {
+            Some(Outcome { result: Ok(Response::LeaseRevoke(keys)), revision, .. }) => {
                 entry.number("revision", *revision);
+                entry.deleted_with_lease(keys);
                 log.record(&entry, OK);
             }
             Some(_) => {}

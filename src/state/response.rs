@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use bytes::Bytes;
+
 use crate::proto::etcdserverpb::{
     AlarmResponse, DeleteRangeResponse, LeaseGrantResponse, PutResponse, TxnResponse,
 };
@@ -14,7 +16,8 @@ pub enum Response {
     Txn(TxnResponse),
     Compact,
     LeaseGrant(LeaseGrantResponse),
-    LeaseRevoke,
+    /// The keys that were deleted with the lease.
+    LeaseRevoke(Vec<Bytes>),
     LeaseCheckpoint,
     Alarm(AlarmResponse),
     LimitDelete {

@@ -4,6 +4,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
+use bytes::Bytes;
 use http::request::Parts;
 use tonic::Code;
 
@@ -24,6 +25,8 @@ pub(super) struct CallRecord {
     /// The user who made the call, once identified.
     pub(super) user: OnceLock<Arc<str>>,
     pub(super) trace: Option<CallTrace>,
+    /// The keys that the revocation of a lease has deleted, for the audit log.
+    pub(super) revoked_keys: OnceLock<Vec<Bytes>>,
     /// Whom the traffic counts for; `None` if it is not counted.
     client: Option<CallCredentials>,
     /// Whether a limit has held up a unary call, which is counted when it ends.
@@ -49,8 +52,17 @@ impl CallRecord {
         (trace.is_some() || is_logged || is_audited || is_counted).then(|| {
             let caller = is_logged.then(|| head.extensions.get().cloned()).flatten();
             let client = is_counted.then(|| credentials.clone());
-            let (user, is_limited, has_counted_request) = Default::default();
-            Arc::new(Self { method, caller, user, trace, client, is_limited, has_counted_request })
+            let (user, revoked_keys, is_limited, has_counted_request) = Default::default();
+            Arc::new(Self {
+                method,
+                caller,
+                user,
+                trace,
+                revoked_keys,
+                client,
+                is_limited,
+                has_counted_request,
+            })
         })
     }
 

@@ -1,3 +1,5 @@
+use bytes::Bytes;
+
 use super::Apply;
 use crate::proto::etcdserverpb::{
     LeaseCheckpointRequest, LeaseGrantRequest, LeaseGrantResponse, LeaseRevokeRequest,
@@ -31,17 +33,20 @@ impl Apply<'_> {
         Ok(LeaseGrantResponse { id: id.0, ttl, ..LeaseGrantResponse::default() })
     }
 
-    /// Removes a lease and, in one revision, its keys in ascending order.
-    pub(super) fn lease_revoke(&mut self, request: LeaseRevokeRequest) -> Result<(), Failure> {
+    /// Removes a lease and, in one revision, its keys in ascending order. Returns those.
+    pub(super) fn lease_revoke(
+        &mut self,
+        request: LeaseRevokeRequest,
+    ) -> Result<Vec<Bytes>, Failure> {
         let id = LeaseId(request.id);
         if !self.tables.leases.contains(id) {
             return Err(ApplyError::LeaseNotFound.into());
         }
         let keys = self.tables.leases.remove(id, self.changes);
         self.tables.op_totals.add(OpCounts { deletes: keys.len() as u64, ..OpCounts::default() });
-        self.tables.writer.delete_keys(keys);
+        self.tables.writer.delete_keys(keys.clone());
         self.tables.lease_events.push(LeaseEvent::Revoked { id });
-        Ok(())
+        Ok(keys)
     }
 
     /// Stores the remaining TTLs of leases. Skips leases that were revoked since the proposal.

@@ -149,7 +149,7 @@ impl Apply<'_> {
                 Ok(Response::Done)
             }
             Op::LeaseGrant(grant) => self.lease_grant(*grant).map(Response::LeaseGrant),
-            Op::LeaseRevoke(revoke) => self.lease_revoke(*revoke).map(|()| Response::LeaseRevoke),
+            Op::LeaseRevoke(revoke) => self.lease_revoke(*revoke).map(Response::LeaseRevoke),
             Op::LeaseCheckpoint(checkpoint) => {
                 self.lease_checkpoint(checkpoint);
                 Ok(Response::LeaseCheckpoint)

@@ -126,7 +126,7 @@ impl Metrics {
                 self.leases.granted.inc();
                 self.leases.ttl.observe(grant.ttl as f64);
             }
-            Ok(Response::LeaseRevoke) => self.leases.revoked.inc(),
+            Ok(Response::LeaseRevoke(_)) => self.leases.revoked.inc(),
             _ => {}
         }
     }

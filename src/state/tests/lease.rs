@@ -71,7 +71,8 @@ fn revoking_deletes_the_keys_in_order_in_one_revision() {
         store.try_put(leased(key, 1)).unwrap();
     }
     store.put("d", "");
-    assert_eq!(store.revoke(1), (6, Ok(Response::LeaseRevoke)));
+    let deleted = ["a", "b", "c"].map(Into::into).to_vec();
+    assert_eq!(store.revoke(1), (6, Ok(Response::LeaseRevoke(deleted))));
     assert_eq!(keys(&store.contents()), "d");
     let events = store.reader.events().since(6).unwrap();
     assert_eq!(events.len(), 1);

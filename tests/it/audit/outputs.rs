@@ -6,7 +6,7 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 
-use super::{LOG, get, keys, line, matching, put, start, stop, verify};
+use super::{LOG, etcdctl, get, keys, line, matching, put, start, stop, verify};
 use crate::durability::shim;
 use crate::support::http;
 use crate::support::server::{Kind, Server};
@@ -77,6 +77,26 @@ fn in_the_refusing_mode_nothing_happens_that_is_not_recorded() {
     let refused = json!({"keys": keys("put", "refused"), "result": "Unavailable"});
     assert_eq!(matching(&log, &refused).len(), 2);
     assert_eq!(verify(&log)["dropped_lines"], 0);
+}
+
+#[test]
+fn endpoint_health_passes_on_a_full_audit_disk_but_reads_no_value() {
+    let dir = tempfile::tempdir().unwrap();
+    let (log, rules) = (dir.path().join(LOG), dir.path().join(RULES));
+    let server = start_on_bad_disk(dir.path(), "refuse");
+    line(&log, &json!({"method": "Start"}));
+    fs::write(&rules, "write audit.log 28\n").unwrap();
+    let health = etcdctl(&server, "endpoint health");
+    assert!(health.status.success(), "{health:?}");
+    assert!(etcdctl(&server, "member list").status.success());
+    assert_eq!(get(&server, "other").status, 503);
+    let range = json!({"key": "aGVhbHRo", "range_end": "AA=="});
+    assert_eq!(super::post(&server, "/v3/kv/range", &range).status, 503);
+    fs::remove_file(&rules).unwrap();
+    line(&log, &json!({"keys": keys("get", "health"), "result": "OK"}));
+    put_at_last(&server, "health");
+    fs::write(&rules, "write audit.log 28\n").unwrap();
+    assert_eq!(get(&server, "health").status, 503);
 }
 
 #[test]

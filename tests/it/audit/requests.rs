@@ -8,12 +8,15 @@ use bytes::Bytes;
 use etcd::proto::etcdserverpb::{PutRequest, RangeRequest};
 use etcd::proto::v3lockpb::LockRequest;
 use etcd::proto::v3lockpb::lock_client::LockClient;
+use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, SanType};
 use serde_json::json;
 
-use super::{LOG, etcdctl, keys, line, lines, matching, post, put, start, stop, verify};
+use super::{LOG, TO_FILE, etcdctl, keys, line, lines, matching, post, put, start, stop, verify};
 use crate::support::http;
+use crate::support::pki::Pki;
+use crate::support::server::{Kind, Server};
 use crate::support::session::{self, Session};
-use crate::support::wait::comes_true;
+use crate::support::wait::{comes_true, eventually};
 use crate::support::websocket::Socket;
 
 const SECRET: &str = "hunter2hunter2h";
@@ -129,21 +132,62 @@ fn json_websockets_and_version_2_are_recorded_once_each() {
 }
 
 #[test]
-fn leases_are_recorded_from_grant_to_revocation_or_expiry() {
+fn leases_are_recorded_with_their_keys_from_grant_to_revocation_or_expiry() {
     let server = start(&["--heartbeat-interval=50", "--election-timeout=500"]);
     let log = server.home().join(LOG);
+    let leased = |key: &str| json!({"request_put": {"key": STANDARD.encode(key), "lease": 26}});
     for (path, body) in [
-        ("grant", json!({"ID": 26, "TTL": 600})),
-        ("keepalive", json!({"ID": 26})),
-        ("revoke", json!({"ID": 26})),
-        ("grant", json!({"ID": 27, "TTL": 1})),
+        ("lease/grant", json!({"ID": 26, "TTL": 600})),
+        ("lease/keepalive", json!({"ID": 26})),
+        ("kv/txn", json!({"success": [leased("a"), leased("moved")]})),
+        ("kv/put", json!({"key": STANDARD.encode("moved")})),
     ] {
-        assert_eq!(post(&server, &format!("/v3/lease/{path}"), &body).status, 200);
+        assert_eq!(post(&server, &format!("/v3/{path}"), &body).status, 200);
     }
-    for method in ["LeaseGrant", "LeaseKeepAlive", "LeaseRevoke"] {
-        line(&log, &json!({"method": method, "lease": "1a", "result": "OK"}));
+    let listed = String::from_utf8(etcdctl(&server, "lease list").stdout).unwrap();
+    let lease = listed.lines().last().unwrap();
+    assert_eq!(lease, "000000000000001a");
+    assert!(etcdctl(&server, &format!("lease revoke {lease}")).status.success());
+    for method in ["LeaseGrant", "LeaseKeepAlive"] {
+        line(&log, &json!({"method": method, "lease": lease, "result": "OK"}));
     }
-    line(&log, &json!({"method": "LeaseExpire", "lease": "1b", "result": "OK", "revision": 1}));
+    assert_eq!(line(&log, &json!({"method": "Txn"}))["keys"][0]["lease"], lease);
+    let revoked = line(&log, &json!({"method": "LeaseRevoke", "lease": lease, "revision": 4}));
+    assert_eq!((&revoked["keys"], &revoked["deleted"]), (&keys("delete", "a"), &json!(1)));
+
+    // On a busy machine a lease may expire before its key is put.
+    let id = eventually("a key with a short lease", || {
+        let granted = post(&server, "/v3/lease/grant", &json!({"TTL": 1})).body;
+        let id = serde_json::from_str::<serde_json::Value>(&granted).unwrap()["ID"].take();
+        let status = post(&server, "/v3/kv/put", &json!({"key": "Yg==", "lease": id})).status;
+        (status == 200).then(|| id.as_str().unwrap().parse::<i64>().unwrap())
+    });
+    let expired = line(&log, &json!({"method": "LeaseExpire", "keys": keys("delete", "b")}));
+    assert_eq!(
+        (&expired["lease"], &expired["revision"]),
+        (&json!(format!("{id:016x}")), &json!(6))
+    );
+}
+
+#[test]
+fn a_certificate_without_a_common_name_is_named_by_its_uri() {
+    const URI: &str = "spiffe://example.test/app";
+    let (pki, mut params) = (Pki::new(), CertificateParams::default());
+    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    let ca = CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap();
+    let trusted = fs::read_to_string(pki.file("ca.crt")).unwrap() + &ca.pem();
+    fs::write(pki.file("ca.crt"), trusted).unwrap();
+    let (key, mut params) = (KeyPair::generate().unwrap(), CertificateParams::default());
+    params.distinguished_name.remove(DnType::CommonName);
+    params.subject_alt_names.push(SanType::URI(URI.try_into().unwrap()));
+    fs::write(pki.file("uri.crt"), params.signed_by(&key, &ca).unwrap().pem()).unwrap();
+    fs::write(pki.file("uri.key"), key.serialize_pem()).unwrap();
+    let flags = pki.server_flags();
+    let flags: Vec<_> = flags.iter().map(String::as_str).chain([TO_FILE]).collect();
+    let server = Server::start_with(&Kind::Ours, "https", &flags);
+    let output = etcdctl(&server, &format!("{} put k v", pki.client_flags("uri").join(" ")));
+    assert!(output.status.success(), "{output:?}");
+    line(&server.home().join(LOG), &json!({"method": "Put", "certificate": URI}));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -176,7 +220,7 @@ async fn cancelled_and_undecoded_calls_and_large_responses_have_lines() {
         granted = locks.lock(lock(2)) => panic!("{granted:?}"),
         () = queued => {}
     }
-    line(&log, &json!({"method": "Lock", "lease": "2", "result": "Canceled"}));
+    line(&log, &json!({"method": "Lock", "lease": "0000000000000002", "result": "Canceled"}));
 }
 
 #[test]

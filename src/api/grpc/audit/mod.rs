@@ -13,11 +13,12 @@ use tonic::{Code, Status};
 use super::framing::body::Encoded;
 use super::identity::CallCredentials;
 use crate::api::{Backend, errors};
-use crate::audit::{AuditLog, Entry, Kind, OK, Pending, Receipt};
+use crate::audit::{AuditLog, Entry, Key, Kind, OK, Pending, Receipt};
 use crate::proto::etcdserverpb::ResponseHeader;
 use crate::transport::Identity;
 use crate::types::ids::LeaseId;
 use crate::types::method::{self, Method};
+use crate::types::range::KeyRange;
 
 /// The extension by which the JSON gateway names the API that a call came through.
 #[derive(Clone, Copy)]
@@ -42,6 +43,16 @@ pub(super) fn is_wanted(backend: &Backend, method: Method) -> bool {
     matches!(method, Method::Txn | Method::Alarm)
         || method.kind() == method::Kind::BidiStream
         || log.may_record(kind)
+}
+
+/// Whether `etcdctl endpoint health` makes such a request: it lists members and alarms, and reads
+/// the key `health`.
+fn is_health_check(method: Method, entry: &Entry) -> bool {
+    match (method, &entry.keys[..]) {
+        (Method::Range, [Key { range: KeyRange::Single(key), .. }]) => key == "health",
+        (Method::Alarm | Method::MemberList, _) => entry.kind == Kind::Read,
+        _ => false,
+    }
 }
 
 impl Auditor {
@@ -80,7 +91,7 @@ impl Auditor {
         let mut receipts = Vec::new();
         for id in ids {
             let Some(mut call) = self.stream_request() else { break };
-            call.entry().text("lease", &id.to_string());
+            call.entry().lease(id.0);
             call.begin().await?;
             receipts.extend(call.end(None));
         }
@@ -92,7 +103,7 @@ impl Auditor {
 
     pub(super) fn denied_renewal(&self, id: LeaseId, status: &Status) {
         if let Some(mut call) = self.stream_request() {
-            call.entry().text("lease", &id.to_string());
+            call.entry().lease(id.0);
             call.refuse(status);
         }
     }
@@ -127,6 +138,7 @@ impl AuditedCall {
             // The handler reports a request that cannot be decoded.
             let _ =
                 request::describe(&mut self.pending.entry, method, message.clone(), max_txn_ops);
+            self.pending.is_health_check = is_health_check(method, &self.pending.entry);
         }
     }
 
@@ -151,7 +163,11 @@ impl AuditedCall {
     /// Records the result of a unary call.
     pub(super) fn respond(&mut self, result: &Result<Encoded, Status>) -> Option<Receipt> {
         if let Ok(encoded) = result {
-            encoded.with_head(|head| self.describe_response(head));
+            let header_bytes = encoded.with_head(|head| self.describe_response(head));
+            if self.method == Some(Method::Range) && header_bytes != Some(encoded.len()) {
+                // The key exists, and its value must not be read unrecorded.
+                self.pending.is_health_check = false;
+            }
         }
         self.end(result.as_ref().err())
     }
@@ -192,12 +208,14 @@ impl AuditedCall {
         }
     }
 
-    /// Reads the header, which is the first field of every response, and the number after it.
-    fn describe_response(&mut self, framed: &[u8]) -> Option<()> {
+    /// Reads the header, which is the first field of every response, and the number after it. Returns
+    /// where the header ends.
+    fn describe_response(&mut self, framed: &[u8]) -> Option<usize> {
         const HEADER: &[u8] = &[1 << 3 | 2];
         const NUMBER: &[u8] = &[2 << 3];
         let mut rest = framed.get(5..)?.strip_prefix(HEADER)?;
         let header = ResponseHeader::decode_length_delimited(&mut rest).ok()?;
+        let header_bytes = framed.len() - rest.len();
         let number = rest.strip_prefix(NUMBER).and_then(|mut rest| decode_varint(&mut rest).ok());
         let number = number.unwrap_or_default().cast_signed();
         let entry = &mut self.pending.entry;
@@ -207,10 +225,13 @@ impl AuditedCall {
         match self.method? {
             Method::Txn => entry.flag("succeeded", number != 0),
             Method::DeleteRange => entry.number("deleted", number),
-            Method::LeaseGrant => entry.text("lease", &LeaseId(number).to_string()),
+            Method::LeaseGrant => entry.lease(number),
+            Method::LeaseRevoke => {
+                entry.deleted_with_lease(self.credentials.record.as_ref()?.revoked_keys.get()?);
+            }
             _ => {}
         }
-        Some(())
+        Some(header_bytes)
     }
 }
 

@@ -15,7 +15,7 @@ use crate::proto::etcdserverpb::{self as pb, TxnRequest};
 use crate::proto::load::{self, subject};
 use crate::proto::members::ReplaceRequest;
 use crate::proto::{v3electionpb as election, v3lockpb as lock};
-use crate::types::ids::{LeaseId, MemberId};
+use crate::types::ids::MemberId;
 use crate::types::method::Method;
 use crate::types::range::KeyRange;
 
@@ -64,13 +64,13 @@ pub(super) fn describe(
         Method::Put => {
             let request = pb::PutRequest::decode(message)?;
             let range = KeyRange::Single(request.key);
-            operation(entry, Key { access: Access::Put, range, branch: None }, request.prev_kv);
+            operation(entry, Key::new(Access::Put, range), request.prev_kv);
             lease(entry, request.lease);
         }
         Method::DeleteRange => {
             let request = pb::DeleteRangeRequest::decode(message)?;
             let range = KeyRange::new(request.key, request.range_end);
-            operation(entry, Key { access: Access::Delete, range, branch: None }, request.prev_kv);
+            operation(entry, Key::new(Access::Delete, range), request.prev_kv);
         }
         Method::Txn => {
             let is_large = message.len() > SMALL_TXN_BYTES;
@@ -96,14 +96,14 @@ pub(super) fn describe(
 
 /// An operation that returns the previous values also reads its keys.
 fn operation(entry: &mut Entry, key: Key, prev_kv: bool) {
-    let read = prev_kv.then(|| Key { access: Access::Get, ..key.clone() });
+    let read = prev_kv.then(|| Key { access: Access::Get, lease: 0, ..key.clone() });
     entry.keys.push(key);
     entry.keys.extend(read);
 }
 
 fn lease(entry: &mut Entry, id: i64) {
     if id != 0 {
-        entry.text("lease", &LeaseId(id).to_string());
+        entry.lease(id);
     }
 }
 
@@ -111,7 +111,7 @@ fn lease(entry: &mut Entry, id: i64) {
 fn txn(entry: &mut Entry, request: TxnRequest, branch: Option<&Arc<str>>) {
     for compare in request.compare {
         let range = KeyRange::new(compare.key, compare.range_end);
-        entry.keys.push(Key { access: Access::Compare, range, branch: branch.cloned() });
+        entry.keys.push(Key { branch: branch.cloned(), ..Key::new(Access::Compare, range) });
     }
     for (name, ops) in [("success", request.success), ("failure", request.failure)] {
         if ops.is_empty() {
@@ -123,6 +123,7 @@ fn txn(entry: &mut Entry, request: TxnRequest, branch: Option<&Arc<str>>) {
             Some(outer) => format!("{outer}.{name}").into(),
         };
         for request in ops.into_iter().filter_map(|op| op.request) {
+            let lease = if let Request::RequestPut(put) = &request { put.lease } else { 0 };
             let (access, key, end, prev_kv) = match request {
                 Request::RequestRange(get) => (Access::Get, get.key, get.range_end, false),
                 Request::RequestPut(put) => (Access::Put, put.key, Bytes::new(), put.prev_kv),
@@ -134,8 +135,8 @@ fn txn(entry: &mut Entry, request: TxnRequest, branch: Option<&Arc<str>>) {
                     continue;
                 }
             };
-            let range = KeyRange::new(key, end);
-            operation(entry, Key { access, range, branch: Some(Arc::clone(&branch)) }, prev_kv);
+            let (range, branch) = (KeyRange::new(key, end), Some(Arc::clone(&branch)));
+            operation(entry, Key { access, range, branch, lease }, prev_kv);
         }
     }
 }
@@ -171,7 +172,7 @@ fn load_service(entry: &mut Entry, method: Method, message: Bytes) -> Result<(),
 }
 
 fn prefix(entry: &mut Entry, access: Access, prefix: Bytes) {
-    entry.keys.push(Key { access, range: KeyRange::prefix(prefix), branch: None });
+    entry.keys.push(Key::new(access, KeyRange::prefix(prefix)));
 }
 
 fn limited(entry: &mut Entry, subject: Option<load::Subject>) {
@@ -208,7 +209,7 @@ fn concurrency(entry: &mut Entry, method: Method, message: Bytes) -> Result<(), 
         Method::Observe => (Access::Watch, below(election::LeaderRequest::decode(message)?.name)),
         _ => return cluster(entry, method, message),
     };
-    entry.keys.push(Key { access, range, branch: None });
+    entry.keys.push(Key::new(access, range));
     Ok(())
 }
 

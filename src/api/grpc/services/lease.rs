@@ -49,7 +49,10 @@ pub(crate) async fn revoke(
     credentials: CallCredentials,
     request: LeaseRevokeRequest,
 ) -> Result<LeaseRevokeResponse, Status> {
-    let (revision, _) = decide(&shared, &credentials, Op::LeaseRevoke(request)).await?;
+    let (revision, response) = decide(&shared, &credentials, Op::LeaseRevoke(request)).await?;
+    if let (Some(record), Response::LeaseRevoke(keys)) = (&credentials.record, response) {
+        let _ = record.revoked_keys.set(keys);
+    }
     Ok(LeaseRevokeResponse { header: header::at(&shared.backend, revision) })
 }
 

@@ -37,7 +37,7 @@ pub(in crate::api::http) async fn describe_request(entry: &mut Entry, request: &
         _ if is_on("wait") => Access::Watch,
         _ => Access::Get,
     };
-    entry.keys.push(Key { access, range: KeyRange::Single(path.key()), branch: None });
+    entry.keys.push(Key::new(access, KeyRange::Single(path.key())));
     // The node may be a directory.
     let (start, end) = path.below();
     entry.scope = Some(KeyRange::Between(start, end));
