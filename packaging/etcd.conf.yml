@@ -314,8 +314,8 @@ PeerTLSInfo:
 # Log rotation: maxsize in MB, maxage in days, maxbackups in files.
 #log-rotation-config-json: '{"maxsize": 100, "maxage": 0, "maxbackups": 0, "localtime": false, "compress": false}'
 
-# Write an audit log, one JSON line for each request: the path of a file, systemd/journal, or
-# syslog. The last two may be followed by :SOCKET.
+# Write an audit log, one JSON line for each request: the path of a file, stdout, systemd/journal,
+# syslog or syslog-rfc5424. The last three may be followed by :SOCKET.
 #audit-log-output: ""
 
 # While the audit log cannot be written: drop lines and count them, or refuse requests.

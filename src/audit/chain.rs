@@ -13,7 +13,7 @@ use crate::types::hash::{Sha256, sha256};
 /// No line is longer, so each fits into a datagram.
 pub(super) const MAX_LINE_BYTES: usize = 64 << 10;
 
-const SEQ: &[u8] = b"{\"seq\":";
+pub(super) const SEQ: &[u8] = b"{\"seq\":";
 const PREV: &[u8] = b",\"prev\":\"";
 const HASH: &[u8] = b",\"hash\":\"";
 
@@ -112,6 +112,14 @@ pub(super) fn check(line: &[u8]) -> Option<(Link, Digest)> {
     let seq = rest.strip_suffix(PREV)?.strip_prefix(SEQ)?.split(|byte| *byte == b',').next()?;
     let seq = std::str::from_utf8(seq).ok()?.parse().ok().filter(|seq| *seq > 0)?;
     (digest(hashed) == *hash).then_some((Link { seq, hash: *hash }, *prev))
+}
+
+/// The first text with this name in a line, still escaped; empty if there is none. For the fields
+/// up to `method`, whose names no earlier text can contain with quotes.
+pub(super) fn text_of<'a>(line: &'a [u8], name: &str) -> &'a str {
+    let fields = std::str::from_utf8(line).unwrap_or_default().split(",\"");
+    let mut texts = fields.filter_map(|field| field.strip_prefix(name)?.strip_prefix("\":\""));
+    texts.next().unwrap_or_default().trim_end_matches('"')
 }
 
 /// Whether an interrupted write can have left `line`, which does not match its hash: it is the

@@ -7,10 +7,10 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use super::chain::{self, MAX_LINE_BYTES, Tail};
-use super::verify::open_log;
+use super::rotated::{open_log, siblings};
 use super::writer::Output;
 use crate::files;
-use crate::telemetry::logging::{Rotating, Rotation, backups_of};
+use crate::telemetry::logging::{Rotating, Rotation};
 
 /// How much of a file's end is searched first for its last intact line.
 const TAIL_BYTES: u64 = 4 * MAX_LINE_BYTES as u64;
@@ -36,7 +36,7 @@ pub(super) fn open(path: &Path, rotation: &str) -> io::Result<(Box<dyn Output>, 
     let rotation = Rotation::parse(rotation).map_err(io::Error::other)?;
     let file = Rotating::open(path, &rotation)?;
     lock(file.file())?;
-    let (tail, is_torn) = tail(path)?;
+    let End { tail, is_torn, .. } = end_of(path)?;
     let path = path.to_path_buf();
     let log = LogFile { path, file, is_torn, reopen: false, is_new: true, rotation_failed: None };
     Ok((Box::new(log), tail))
@@ -52,37 +52,73 @@ fn lock(file: &File) -> io::Result<()> {
     }
 }
 
-/// The end of the chain, and whether the file lacks its last newline.
-fn tail(path: &Path) -> io::Result<(Tail, bool)> {
+/// How a file ends.
+struct End {
+    tail: Tail,
+    /// Whether it lacks its last newline.
+    is_torn: bool,
+    /// The lines after the last intact one.
+    bad_lines: u64,
+}
+
+impl End {
+    const EMPTY: Self = Self { tail: Tail::EMPTY, is_torn: false, bad_lines: 0 };
+}
+
+fn end_of(path: &Path) -> io::Result<End> {
     let mut file = File::open(path)?;
     let length = file.metadata()?.len();
-    let mut found = (Tail::EMPTY, false);
+    let mut found = End::EMPTY;
     for start in [length.saturating_sub(TAIL_BYTES), 0] {
         file.seek(SeekFrom::Start(start))?;
         found = scan(&mut BufReader::new(&file))?;
-        if found.0.last.seq > 0 {
+        if found.tail.last.seq > 0 {
             return Ok(found);
         }
     }
-    // A crash right after a rotation leaves the end of the chain in the newest backup.
-    if let Some(backup) = backups_of(path).pop() {
-        found.0.last = scan(&mut open_log(&backup)?)?.0.last;
+    // After a rotation, the end of the chain is in the newest rotated file.
+    match newest_rotated(path) {
+        Ok(None) => {}
+        Ok(Some(End { tail, is_torn, bad_lines })) => {
+            found.tail.last = tail.last;
+            // A single incomplete line at the end of a file needs no start to vouch for it.
+            if bad_lines > u64::from(is_torn) {
+                found.tail.torn_bytes += tail.torn_bytes - u64::from(is_torn);
+            }
+        }
+        Err(error) => tracing::warn!(%error, "the audit log begins a new chain"),
     }
     Ok(found)
 }
 
-fn scan(input: &mut dyn BufRead) -> io::Result<(Tail, bool)> {
-    let (mut tail, mut is_torn, mut line) = (Tail::EMPTY, false, Vec::new());
+/// Fails if a file that cannot be read may be the newest, as to continue an older one would fork
+/// the chain.
+fn newest_rotated(log: &Path) -> io::Result<Option<End>> {
+    let rotated = siblings(log)?.rotated;
+    let Some(newest) = rotated.last() else { return Ok(None) };
+    let failed = |path: &Path, error| io::Error::other(format!("cannot read {path:?}: {error}"));
+    let modified = |path: &Path| path.metadata().and_then(|found| found.modified()).ok();
+    for path in rotated.iter().filter(|path| modified(path) >= modified(newest)) {
+        open_log(path).map_err(|error| failed(path, error))?;
+    }
+    let end = open_log(newest).and_then(|mut input| scan(&mut input));
+    end.map(Some).map_err(|error| failed(newest, error))
+}
+
+fn scan(input: &mut dyn BufRead) -> io::Result<End> {
+    let (mut end, mut line) = (End::EMPTY, Vec::new());
     loop {
         let (length, is_ended) = chain::read_line(input, &mut line)?;
         if length == 0 {
-            return Ok((tail, is_torn));
+            return Ok(end);
         }
-        is_torn = !is_ended;
-        match chain::check(&line) {
-            Some((last, _)) => tail = Tail { last, torn_bytes: 0 },
+        end.is_torn = !is_ended;
+        if let Some((last, _)) = chain::check(&line) {
+            (end.tail, end.bad_lines) = (Tail { last, torn_bytes: 0 }, 0);
+        } else {
             // The missing newline counts, as it is added before the next line.
-            None => tail.torn_bytes += length + u64::from(is_torn),
+            end.tail.torn_bytes += length + u64::from(end.is_torn);
+            end.bad_lines += 1;
         }
     }
 }

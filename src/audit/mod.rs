@@ -11,7 +11,10 @@ mod json;
 mod pending;
 mod policy;
 mod queue;
+mod rotated;
 mod socket;
+mod stdout;
+mod syslog;
 #[cfg(test)]
 mod tests;
 mod verify;
@@ -25,7 +28,8 @@ use arc_swap::ArcSwap;
 
 pub use entry::{Access, Entry, Key, Kind, OK};
 pub use pending::{Pending, Receipt, Unrecorded};
-pub use verify::{Report, Verifier, files_of, open_log};
+pub use rotated::{Siblings, in_order, open_log, siblings};
+pub use verify::{Report, Verifier};
 
 use crate::config::{Audit, AuditMode, AuditOutput};
 use crate::tasks::{Stage, Supervisor};
@@ -76,6 +80,9 @@ impl AuditLog {
         let mut writer = open(output, settings, member, &queue, registry)?;
         let mut first = Entry::of_log(entry::START);
         first.text("mode", settings.mode.as_str());
+        if let Some(name) = output.stream_name() {
+            first.text("output", name);
+        }
         policy.describe(&mut first);
         writer.begin(first);
         let write = move |_| writer.run();
@@ -120,6 +127,9 @@ impl AuditLog {
         if let Some(certificate) = event.certificate {
             entry.text("subject", &certificate.subject);
             entry.text("serial", &hex(&certificate.serial));
+            if !certificate.user().is_empty() {
+                entry.text("certificate", certificate.user());
+            }
         }
         event.fields.iter().for_each(|(name, value)| entry.text(name, value));
         self.record(&entry, if event.is_refusal { "Refused" } else { OK });
@@ -157,6 +167,8 @@ fn open(
         AuditOutput::File(path) => file::open(path, &settings.rotation_config_json),
         AuditOutput::Journal(path) => socket::open(path, socket::Protocol::Journal),
         AuditOutput::Syslog(path) => socket::open(path, socket::Protocol::Syslog),
+        AuditOutput::Rfc5424(path) => socket::open(path, socket::Protocol::Rfc5424),
+        AuditOutput::Stdout => stdout::open(),
     };
     let failed = |source| AuditError::Open { output: output.path().to_path_buf(), source };
     let (output, tail) = opened.map_err(failed)?;

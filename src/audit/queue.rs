@@ -1,12 +1,13 @@
 //! The bounded queue between requests and the thread that writes the audit log.
 
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex};
 use tokio::sync::oneshot;
 
-use crate::telemetry::metrics::{IntCounter, Registry};
+use super::pending::STORE_TIMEOUT;
+use crate::telemetry::metrics::{IntCounter, IntGauge, Registry};
 use crate::types::clock::unix_time;
 
 /// Max bytes of queued lines: a second at the highest rate of requests.
@@ -31,7 +32,7 @@ pub(super) struct Batch {
     pub(super) entries: Vec<(Duration, usize)>,
     /// Notified once the entries are stored; dropped if that fails.
     pub(super) waiters: Vec<oneshot::Sender<()>>,
-    /// The entries that were dropped after the queue had filled.
+    /// The lines that were dropped after the queue had filled.
     pub(super) dropped: u64,
     pub(super) reopen: bool,
 }
@@ -41,6 +42,8 @@ struct State {
     batch: Batch,
     is_failing: bool,
     is_closed: bool,
+    /// When the writer took the batch that it is still writing.
+    busy_since: Option<Instant>,
 }
 
 impl State {
@@ -54,6 +57,7 @@ pub(super) struct Queue {
     changed: Condvar,
     requests: AtomicI64,
     dropped: IntCounter,
+    failing: IntGauge,
 }
 
 impl Queue {
@@ -62,8 +66,12 @@ impl Queue {
             "etcd_rs_audit_dropped_lines_total",
             "The total number of audit log lines dropped because the output failed or lagged.",
         );
+        let failing = registry.gauge(
+            "etcd_rs_audit_output_failing",
+            "Whether the audit log cannot be written. 1 is failing, 0 is not.",
+        );
         let requests = AtomicI64::new(1);
-        Self { state: Mutex::default(), changed: Condvar::new(), requests, dropped }
+        Self { state: Mutex::default(), changed: Condvar::new(), requests, dropped, failing }
     }
 
     /// A number that links the two lines of a request.
@@ -84,10 +92,15 @@ impl Queue {
     ) {
         let now = unix_time();
         let mut state = self.state.lock();
+        // A write that hangs reports no error.
+        if state.busy_since.is_some_and(|since| since.elapsed() >= STORE_TIMEOUT) {
+            self.failing.set(1);
+        }
         let is_full = state.batch.text.len() >= MAX_BYTES && priority == Priority::Droppable;
         if is_full || state.is_closed {
-            state.batch.dropped += 1;
-            return self.dropped.inc();
+            let lines = text.split_inclusive(|byte| *byte == b'\n').count() as u64;
+            state.batch.dropped += lines;
+            return self.dropped.inc_by(lines);
         }
         let waiter = waiter.filter(|_| !state.is_failing);
         let batch = &mut state.batch;
@@ -119,6 +132,8 @@ impl Queue {
         batch.entries.clear();
         (batch.dropped, batch.reopen) = (0, false);
         let mut state = self.state.lock();
+        state.busy_since = None;
+        self.failing.set(0);
         let is_idle = |state: &mut State| state.batch.entries.is_empty() && !state.is_urgent();
         match timeout {
             Some(timeout) => _ = self.changed.wait_while_for(&mut state, is_idle, timeout),
@@ -126,6 +141,7 @@ impl Queue {
         }
         self.changed.wait_while_for(&mut state, |state| !state.is_urgent(), LINGER);
         std::mem::swap(&mut state.batch, batch);
+        state.busy_since = Some(Instant::now());
         state.is_closed
     }
 
@@ -133,6 +149,7 @@ impl Queue {
     pub(super) fn fail(&self) {
         let mut state = self.state.lock();
         state.is_failing = true;
+        self.failing.set(1);
         state.batch.waiters.clear();
     }
 

@@ -6,13 +6,11 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use super::chain::Tail;
+use super::syslog::{self, FACILITY, IDENTIFIER, SEVERITY};
 use super::writer::Output;
 use crate::telemetry::logging::journal_message;
+use crate::types::clock::unix_time;
 
-const IDENTIFIER: &str = "etcd-audit";
-/// The syslog facility `authpriv`, and the severity `info`.
-const FACILITY: u8 = 10;
-const SEVERITY: u8 = 6;
 /// A receiver that takes nothing for so long counts as failing.
 const SEND_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -20,6 +18,7 @@ const SEND_TIMEOUT: Duration = Duration::from_secs(1);
 pub(super) enum Protocol {
     Journal,
     Syslog,
+    Rfc5424,
 }
 
 struct Socket {
@@ -51,10 +50,8 @@ impl Protocol {
                     "PRIORITY={SEVERITY}\nSYSLOG_FACILITY={FACILITY}\nSYSLOG_IDENTIFIER={IDENTIFIER}\n"
                 ),
             ),
-            Self::Syslog => {
-                let head = format!("<{}>{IDENTIFIER}: ", FACILITY * 8 + SEVERITY);
-                [head.as_bytes(), line].concat()
-            }
+            Self::Syslog => [syslog::local_header(unix_time()).as_bytes(), line].concat(),
+            Self::Rfc5424 => [syslog::rfc5424_header(unix_time()).as_bytes(), line].concat(),
         }
     }
 }

@@ -38,13 +38,17 @@ fn lines(entries: &[Entry]) -> Vec<String> {
 }
 
 fn verify(text: &str, anchor: Option<&str>) -> Result<Report, String> {
-    let mut verifier = Verifier::new(anchor.map(str::to_owned));
+    let mut verifier = Verifier::new(anchor.into_iter().map(str::to_owned).collect());
     verifier.read("log", &mut text.as_bytes())?;
     verifier.finish()
 }
 
+fn files_of(log: &Path) -> Vec<PathBuf> {
+    [siblings(log).unwrap().rotated, vec![log.to_path_buf()]].concat()
+}
+
 fn verify_files(log: &Path) -> Result<Report, String> {
-    let mut verifier = Verifier::new(None);
+    let mut verifier = Verifier::new(Vec::new());
     for file in files_of(log) {
         verifier.read("log", &mut open_log(&file).unwrap())?;
     }
@@ -102,8 +106,12 @@ fn keys_of_any_bytes_stay_data() {
 #[test]
 fn lines_are_bounded_and_no_key_is_left_out() {
     let long = "\u{1}".repeat(10_000);
-    let certificate =
-        CertificateInfo { subject: long.clone(), serial: vec![1; 999], ..Default::default() };
+    let certificate = CertificateInfo {
+        subject: long.clone(),
+        common_name: long.clone(),
+        serial: vec![1; 999],
+        ..Default::default()
+    };
     let caller = Identity { certificate: Some(certificate.into()), remote: "@".into(), tls: true };
     let mut entry = Entry::new(Kind::Write, "grpc", "Txn", Some(caller));
     entry.user = Some(long.as_str().into());
@@ -279,8 +287,43 @@ fn an_error_in_a_policy_has_its_line() {
         ("rules:\n- record: false\n  users: []", 3, "not empty"),
         ("rules:\n- record: false\n  user: [a]", 3, "unknown key"),
         ("rules:\n- record: false\n  record: true", 3, "twice"),
+        ("rules:\n- record: true\n  prefixes: [/a/*/b]", 3, "is a pattern"),
+        ("rules:\n- record: true\n  users: [app-*]", 3, "is a pattern"),
+        ("rules:\n- {record: false, users: [a]}", 2, "no rule records"),
+        ("rules:\n- record: false\n- record: true", 3, "in line 2 decides"),
+        ("rules:\n- {record: no, prefixes: [a]}\n- {record: yes, prefixes: [b, ab]}", 3, "never"),
+        ("rules:\n- {record: no, users: [a]}\n- {record: yes, users: [b, a]}", 3, "never"),
     ] {
         let error = Policy::parse(text).err().unwrap();
         assert!(error.line == line && error.text.contains(part), "{text}: {error:?}");
     }
+}
+
+#[test]
+fn a_rule_without_effect_is_a_warning_if_no_line_is_lost() {
+    for (rules, warned) in [
+        ("{record: true}, {record: false, users: [a]}", true),
+        ("{record: true, kinds: [write]}, {record: false, users: [a]}", true),
+        ("{record: true, prefixes: [a]}, {record: true, prefixes: [ab]}", true),
+        ("{record: true, prefixes: [ab]}, {record: true, prefixes: [a]}", false),
+        ("{record: false, users: [a], kinds: [read]}, {record: true, users: [a]}", false),
+        ("{record: true, kinds: [write]}, {record: false}", false),
+    ] {
+        let policy = Policy::parse(&format!("rules: [{rules}]")).unwrap();
+        assert_eq!(policy.warnings.len(), usize::from(warned), "{rules}");
+    }
+}
+
+#[test]
+fn rotated_files_are_ordered_by_their_hashes_if_the_clock_was_wrong() {
+    let dir = tempfile::tempdir().unwrap();
+    let (log, mut chain) = (dir.path().join("audit.log"), Chain::new(Link::ORIGIN, "m1"));
+    for (name, second) in [("audit.log.3", 9), ("audit.log.2", 1), ("audit.log.1", 5)] {
+        let mut line = Vec::new();
+        chain.append(Duration::from_secs(second), &put(b"a").render(OK), &mut line);
+        fs::write(dir.path().join(name), line).unwrap();
+    }
+    run(&log, "{}", |_| {});
+    let report = verify_files(&log).unwrap();
+    assert_eq!((report.first_seq, report.last_seq, report.new_chains), (1, 5, 0));
 }

@@ -1,38 +1,12 @@
 //! Checks the hash chain of an audit log, in constant memory.
 
-use std::fs::File;
-use std::io::{self, BufRead, BufReader};
-use std::path::{Path, PathBuf};
+use std::io::BufRead;
 
-use flate2::read::MultiGzDecoder;
 use serde::{Deserialize, Serialize};
 
 use super::chain::{self, Digest, Link};
 use super::entry::{DROPPED, LOG_API, START, STOP};
-use crate::telemetry::logging::backups_of;
-
-/// The rotated files of a log, oldest first, and then the log itself.
-pub fn files_of(log: &Path) -> Vec<PathBuf> {
-    let mut files = backups_of(log);
-    files.push(log.to_path_buf());
-    files
-}
-
-/// Opens a file of a log, which may be compressed, or have been compressed since it was listed.
-pub fn open_log(path: &Path) -> io::Result<Box<dyn BufRead>> {
-    let mut packed = path.as_os_str().to_owned();
-    packed.push(".gz");
-    let (file, is_packed) = match File::open(path) {
-        Ok(file) => (file, path.extension().is_some_and(|extension| extension == "gz")),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => (File::open(packed)?, true),
-        Err(error) => return Err(error),
-    };
-    Ok(if is_packed {
-        Box::new(BufReader::new(MultiGzDecoder::new(file)))
-    } else {
-        Box::new(BufReader::new(file))
-    })
-}
+use super::syslog;
 
 /// What an intact log contains.
 #[derive(Debug, Default, Serialize)]
@@ -41,6 +15,8 @@ pub struct Report {
     pub first_seq: u64,
     pub last_seq: u64,
     pub last_hash: String,
+    pub first_time: String,
+    pub last_time: String,
     /// How often a start began a new chain after the first line.
     pub new_chains: u64,
     /// How many starts follow no `Stop` line.
@@ -50,6 +26,15 @@ pub struct Report {
     /// The sum of the `Dropped` lines.
     pub dropped_lines: u64,
     pub ends_with_stop: bool,
+    /// The lines from the beginning of a chain up to its anchor.
+    pub anchored_lines: u64,
+    /// The lines of other programs in files of syslog.
+    pub foreign_lines: u64,
+    /// The files that were read, in order, and how many of them have no line of the audit log.
+    pub files: Vec<String>,
+    pub empty_files: u64,
+    /// The files that are named after the log, but not as by a rotation.
+    pub unread_files: Vec<String>,
 }
 
 /// The fields of the lines about the log itself.
@@ -59,14 +44,13 @@ struct LogEvent {
     method: String,
     lines: u64,
     torn_bytes: u64,
+    /// Named by a start if its output cannot continue a chain.
+    output: String,
 }
 
 impl LogEvent {
     fn of(line: &[u8]) -> Self {
-        // Quotes in texts are escaped, so only the field itself can match.
-        let is_own = std::str::from_utf8(line).is_ok_and(|line| {
-            line.split_once(",\"api\":\"").is_some_and(|(_, api)| api.starts_with(LOG_API))
-        });
+        let is_own = chain::text_of(line, "api") == LOG_API;
         is_own.then(|| serde_json::from_slice(line).ok()).flatten().unwrap_or_default()
     }
 }
@@ -85,31 +69,58 @@ fn changed(position: &str) -> String {
 }
 
 /// Reads the files of one log in order. An error names the first line that is wrong.
+#[derive(Default)]
 pub struct Verifier {
     last: Option<Link>,
+    /// The member that wrote the last line.
+    member: String,
     damage: Option<Damage>,
-    /// A hash that some line must have, until it is found.
-    anchor: Option<String>,
+    /// Whether a file has ended within a line since the last intact one.
+    was_torn: bool,
+    /// Hashes that some lines must have, until they are found.
+    anchors: Vec<String>,
+    /// The lines of this chain since its beginning or its last anchor.
+    unanchored_lines: u64,
+    /// Whether this chain began after lines that no anchor proves, although its output can continue one.
+    is_unexplained: bool,
     report: Report,
 }
 
 impl Verifier {
-    pub fn new(anchor: Option<String>) -> Self {
-        Self { last: None, damage: None, anchor, report: Report::default() }
+    pub fn new(anchors: Vec<String>) -> Self {
+        Self { anchors, ..Self::default() }
     }
 
+    /// Reads a file of the log, or one of syslog, which its first line tells.
     pub fn read(&mut self, name: &str, input: &mut dyn BufRead) -> Result<(), String> {
-        let mut line = Vec::new();
+        let (mut whole, mut is_syslog, lines_before) = (Vec::new(), false, self.report.lines);
         for number in 1_u64.. {
             let position = || format!("line {number} of {name}");
-            let (length, is_ended) = chain::read_line(input, &mut line)
+            let (length, is_ended) = chain::read_line(input, &mut whole)
                 .map_err(|error| format!("cannot read {}: {error}", position()))?;
-            match chain::check(&line) {
-                _ if length == 0 => break,
-                Some((link, prev)) => self.follow(link, &prev, &LogEvent::of(&line), &position)?,
-                None => self.note_torn(&line, length, is_ended, position())?,
+            if length == 0 {
+                break;
+            }
+            is_syslog |= number == 1 && syslog::has_header(&whole);
+            if is_syslog && whole.starts_with(chain::SEQ) {
+                return Err(changed(&format!("line 1 of {name}")));
+            }
+            let line = if is_syslog { syslog::message(&whole) } else { Some(&whole[..]) };
+            let Some(line) = line else {
+                self.report.foreign_lines += 1;
+                continue;
+            };
+            match chain::check(line) {
+                Some((link, prev)) => self.follow(link, &prev, line, &position)?,
+                None if is_syslog && is_ended => {
+                    let hint = "a syslog daemon cuts messages above its size limit";
+                    return Err(format!("{}; {hint}", changed(&position())));
+                }
+                None => self.note_torn(line, length, is_ended, position())?,
             }
         }
+        self.report.files.push(name.to_owned());
+        self.report.empty_files += u64::from(self.report.lines == lines_before);
         Ok(())
     }
 
@@ -129,6 +140,7 @@ impl Verifier {
         }
         if is_first && !is_ended {
             self.report.torn_writes += 1;
+            self.was_torn = true;
         } else {
             damage.bytes += length;
             damage.has_zeros |= line.contains(&0);
@@ -137,25 +149,58 @@ impl Verifier {
         Ok(())
     }
 
+    /// Checks that the line vouches for exactly the incomplete lines before it.
+    fn settle_damage(
+        &mut self,
+        event: &LogEvent,
+        position: &dyn Fn() -> String,
+    ) -> Result<(), String> {
+        let was_torn = std::mem::take(&mut self.was_torn);
+        match self.damage.take() {
+            Some(damage) if event.method != START || event.torn_bytes != damage.bytes => {
+                return Err(changed(&damage.position));
+            }
+            Some(_) => self.report.torn_writes += 1,
+            None if event.torn_bytes > 0 && self.last.is_some() && !was_torn => {
+                return Err(format!(
+                    "{} bytes that matched no hash were removed before {}",
+                    event.torn_bytes,
+                    position()
+                ));
+            }
+            None => {}
+        }
+        Ok(())
+    }
+
     fn follow(
         &mut self,
         link: Link,
         prev: &Digest,
-        event: &LogEvent,
+        line: &[u8],
         position: &dyn Fn() -> String,
     ) -> Result<(), String> {
+        let (event, member) = (LogEvent::of(line), chain::text_of(line, "member"));
+        self.settle_damage(&event, position)?;
         let (report, is_start) = (&mut self.report, event.method == START);
-        if let Some(damage) = self.damage.take() {
-            if !is_start || event.torn_bytes != damage.bytes {
-                return Err(changed(&damage.position));
-            }
-            report.torn_writes += 1;
-        }
         let before = Link { seq: link.seq - 1, hash: *prev };
+        chain::text_of(line, "time").clone_into(&mut report.last_time);
         match self.last {
-            None => report.first_seq = link.seq,
+            None => (report.first_seq, report.first_time) = (link.seq, report.last_time.clone()),
             Some(last) if last == before => {}
-            Some(_) if is_start && before == Link::ORIGIN => report.new_chains += 1,
+            Some(_) if is_start && before == Link::ORIGIN => {
+                report.new_chains += 1;
+                self.is_unexplained = event.output.is_empty() && self.unanchored_lines > 0;
+                self.unanchored_lines = 0;
+            }
+            Some(_) if member != self.member => {
+                return Err(format!(
+                    "{} is of the member {member:?}, and does not follow the line of {:?} before it: \
+                     check the lines of each member alone",
+                    position(),
+                    self.member
+                ));
+            }
             Some(last) => return Err(broken(last.seq, link.seq, &position())),
         }
         report.crashes += u64::from(is_start && self.last.is_some() && !report.ends_with_stop);
@@ -164,15 +209,24 @@ impl Verifier {
         }
         report.ends_with_stop = event.method == STOP;
         report.lines += 1;
-        let is_anchor = self.anchor.take_if(|anchor| anchor.as_bytes() == link.hash).is_some();
-        if is_anchor && report.new_chains > 0 {
+        member.clone_into(&mut self.member);
+        self.last = Some(link);
+        self.match_anchors(link, position)
+    }
+
+    fn match_anchors(&mut self, link: Link, position: &dyn Fn() -> String) -> Result<(), String> {
+        self.unanchored_lines += 1;
+        if self.anchors.extract_if(.., |anchor| anchor.as_bytes() == link.hash).count() == 0 {
+            return Ok(());
+        }
+        if self.is_unexplained {
             return Err(format!(
                 "the anchor is {}, but proves nothing about the lines before its chain began at seq 1: \
-                 check each chain alone, with an anchor of its own",
+                 give the last hash of the chain before as an anchor too, or check each chain alone",
                 position()
             ));
         }
-        self.last = Some(link);
+        self.report.anchored_lines += std::mem::take(&mut self.unanchored_lines);
         Ok(())
     }
 
@@ -181,11 +235,12 @@ impl Verifier {
             return Err(changed(&damage.position));
         }
         let last = self.last.ok_or("there is no line of an audit log")?;
-        if let Some(anchor) = self.anchor {
+        if let Some(anchor) = self.anchors.first() {
             let (first, last) = (self.report.first_seq, last.seq);
+            let older = if first > 1 { "is in an older file than these, " } else { "" };
             return Err(format!(
-                "no line from seq {first} to {last} has the hash {anchor}: that line was removed, or \
-                 the chain was rewritten"
+                "no line from seq {first} to {last} has the hash {anchor}: that line {older}was removed, \
+                 or the chain was rewritten"
             ));
         }
         Ok(Report { last_seq: last.seq, last_hash: last.hash_text(), ..self.report })

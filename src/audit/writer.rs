@@ -8,7 +8,7 @@ use super::chain::{Chain, Tail};
 use super::entry::{DROPPED, Entry, OK, STOP};
 use super::queue::{Batch, Priority, Queue};
 use crate::config::AuditMode;
-use crate::telemetry::metrics::{IntCounter, IntGauge, Registry};
+use crate::telemetry::metrics::{IntCounter, Registry};
 use crate::types::clock::unix_time;
 
 /// How long lines that no request waits for may stay unsynced.
@@ -45,7 +45,6 @@ pub(super) struct Writer {
     written_seq: u64,
     unsynced_since: Option<Instant>,
     written: IntCounter,
-    failing: IntGauge,
 }
 
 impl Writer {
@@ -70,10 +69,6 @@ impl Writer {
             written: registry.counter(
                 "etcd_rs_audit_lines_total",
                 "The total number of lines written to the audit log.",
-            ),
-            failing: registry.gauge(
-                "etcd_rs_audit_output_failing",
-                "Whether the audit log cannot be written. 1 is failing, 0 is not.",
             ),
         }
     }
@@ -165,7 +160,6 @@ impl Writer {
     /// succeeds later says nothing about their lines.
     fn retry(&mut self, mut step: impl FnMut(&mut Self) -> io::Result<()>) -> Result<(), GaveUp> {
         let Err(error) = step(self) else { return Ok(()) };
-        self.failing.set(1);
         self.queue.fail();
         self.batch.waiters.clear();
         tracing::error!(%error, mode = self.mode.as_str(), "cannot write the audit log; retrying");
@@ -181,7 +175,6 @@ impl Writer {
             }
         }
         self.queue.recover();
-        self.failing.set(0);
         tracing::info!("the audit log is written again");
         Ok(())
     }

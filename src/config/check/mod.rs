@@ -4,7 +4,7 @@ mod listeners;
 
 use serde::Deserialize;
 
-use super::settings::audit::Audit;
+use super::settings::audit::{Audit, AuditOutput};
 use super::settings::auth::{self, Auth};
 use super::settings::cluster::Cluster;
 use super::settings::compaction::CorruptionChecks;
@@ -177,6 +177,10 @@ fn audit(config: &Config, found: &mut Diagnostics) {
         found.error(
             "the audit log settings need --audit-log-output; without it nothing is recorded",
         );
+    }
+    let is_stdout = |output: &String| matches!(output.as_str(), "stdout" | "/dev/stdout");
+    if audit.output == Some(AuditOutput::Stdout) && config.log.outputs.iter().any(is_stdout) {
+        found.error("stdout is among --log-outputs; leave it to the audit log, and log to stderr");
     }
     let Some(file) = audit.file() else {
         if audit.output.is_some()

@@ -8,6 +8,10 @@ use crate::config::value::Text;
 
 const JOURNAL: &str = "/run/systemd/journal/socket";
 const SYSLOG: &str = "/dev/log";
+/// Words that are meant as something else than the name of a file, alone or before a colon.
+const NO_FILES: &str = "stdout stderr default console /dev/stderr journal journald systemd \
+                        systemd/journal systemd/journald systemd-journal systemd-journald syslog \
+                        syslog-rfc5424 rsyslog tcp udp unix none null off on false true";
 
 /// Where the audit log goes.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -18,6 +22,10 @@ pub enum AuditOutput {
     Journal(PathBuf),
     /// A syslog daemon, by its datagram socket.
     Syslog(PathBuf),
+    /// The same, with the header of RFC 5424.
+    Rfc5424(PathBuf),
+    /// Standard output.
+    Stdout,
 }
 
 impl AuditOutput {
@@ -29,26 +37,51 @@ impl AuditOutput {
         let is_socket = |path: &str| !path.is_empty() && !path.starts_with("//");
         let unsupported = || {
             format!(
-                "--audit-log-output {text:?} is not supported; write the path of a file, \
-                 systemd/journal, syslog, or one of these two with :SOCKET"
+                "--audit-log-output {text:?} is not supported; write one of stdout, systemd/journal, \
+                 syslog, syslog-rfc5424, the last three with an optional :SOCKET, or the path of a \
+                 file, such as ./audit.log"
             )
         };
+        if text.contains(',') {
+            return Err(format!(
+                "--audit-log-output {text:?} is a list, but the audit log has one output; for a \
+                 comma in a path, write file:///PATH with %2C"
+            ));
+        }
+        let word = text.split(':').next().unwrap_or_default().trim();
+        let is_no_file = NO_FILES.split(' ').any(|other| word.eq_ignore_ascii_case(other));
         Ok(Some(match (text, text.split_once(':')) {
             ("", _) => return Ok(None),
+            ("stdout" | "-" | "/dev/stdout", _) => Self::Stdout,
             ("systemd/journal", _) => Self::Journal(JOURNAL.into()),
             ("syslog", _) => Self::Syslog(SYSLOG.into()),
+            ("syslog-rfc5424", _) => Self::Rfc5424(SYSLOG.into()),
             (_, Some(("systemd/journal", path))) if is_socket(path) => Self::Journal(path.into()),
             (_, Some(("syslog", path))) if is_socket(path) => Self::Syslog(path.into()),
-            ("default" | "stdout" | "stderr" | "-" | "journal", _)
-            | (_, Some(("systemd/journal" | "syslog", _))) => return Err(unsupported()),
+            (_, Some(("syslog-rfc5424", path))) if is_socket(path) => Self::Rfc5424(path.into()),
+            _ if is_no_file || text.starts_with("~/") => return Err(unsupported()),
             _ => Self::File(log_outputs::output(text).map_err(|_| unsupported())?.into()),
         }))
     }
 
     /// The path of the file or socket.
     pub fn path(&self) -> &Path {
-        let (Self::File(path) | Self::Journal(path) | Self::Syslog(path)) = self;
-        path
+        match self {
+            Self::File(path) | Self::Journal(path) | Self::Syslog(path) | Self::Rfc5424(path) => {
+                path
+            }
+            Self::Stdout => Path::new("/dev/stdout"),
+        }
+    }
+
+    /// The name of an output that cannot be read back; `None` for a file.
+    pub(crate) const fn stream_name(&self) -> Option<&'static str> {
+        match self {
+            Self::File(_) => None,
+            Self::Journal(_) => Some("systemd/journal"),
+            Self::Syslog(_) | Self::Rfc5424(_) => Some("syslog"),
+            Self::Stdout => Some("stdout"),
+        }
     }
 }
 
@@ -84,8 +117,8 @@ impl AuditMode {
 settings! {
     /// The output, mode and policy of the audit log.
     pub struct Audit in Logging {
-        /// Write an audit log, one JSON line for each request: the path of a file, systemd/journal,
-        /// or syslog. The last two may be followed by :SOCKET.
+        /// Write an audit log, one JSON line for each request: the path of a file, stdout,
+        /// systemd/journal, syslog or syslog-rfc5424. The last three may be followed by :SOCKET.
         pub output: Option<AuditOutput> = Text("audit-log-output", "") as OUTPUT
             => |text| AuditOutput::parse(&text);
         /// While the audit log cannot be written: drop lines and count them, or refuse requests.

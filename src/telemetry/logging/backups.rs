@@ -49,12 +49,6 @@ impl CleanupThread {
     }
 }
 
-/// The backups of a log file, oldest first. Of one that is being compressed, the plain file.
-pub(crate) fn backups_of(log: &Path) -> Vec<PathBuf> {
-    let found = Backups::of(log, Rotation::default()).found();
-    found.into_values().filter_map(|files| files.into_iter().min()).collect()
-}
-
 impl Backups {
     pub(super) fn of(log: &Path, rotation: Rotation) -> Self {
         Self { log: log.to_path_buf(), rotation }

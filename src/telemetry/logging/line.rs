@@ -175,7 +175,7 @@ pub(super) fn utc(now: Duration) -> OffsetDateTime {
 }
 
 /// Converts Unix time to the local time zone, or to UTC if that is unknown.
-pub(super) fn local(now: Duration) -> OffsetDateTime {
+pub(crate) fn local(now: Duration) -> OffsetDateTime {
     let utc = utc(now);
     utc.to_offset(UtcOffset::local_offset_at(utc).unwrap_or(UtcOffset::UTC))
 }

@@ -25,7 +25,7 @@ use std::{io, path::PathBuf};
 
 pub use severity::Severity;
 
-pub(crate) use backups::backups_of;
+pub(crate) use line::local;
 use output::Output;
 pub(crate) use output::journal_message;
 use queue::Queue;

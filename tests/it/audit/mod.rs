@@ -4,7 +4,9 @@ mod outputs;
 mod production;
 mod released;
 mod requests;
+mod rotation;
 mod settings;
+mod streams;
 mod torn;
 
 use std::fs;

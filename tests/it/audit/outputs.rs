@@ -10,7 +10,7 @@ use super::{LOG, etcdctl, get, keys, line, matching, put, start, stop, verify};
 use crate::durability::shim;
 use crate::support::http;
 use crate::support::server::{Kind, Server};
-use crate::support::wait::{LIMIT, eventually};
+use crate::support::wait::eventually;
 use crate::support::websocket::Socket;
 
 const FAILING: &str = "etcd_rs_audit_output_failing";
@@ -134,36 +134,6 @@ fn a_receiver_that_lags_or_restarts_refuses_requests_until_it_is_back() {
     eventually("a response", || (get(&server, "a").status == 200).then_some(()));
     restarted.shutdown(std::net::Shutdown::Read).unwrap();
     reading.join().unwrap();
-}
-
-#[test]
-fn syslog_and_the_journal_get_lines_that_verify() {
-    for (kind, end) in [("syslog", ""), ("systemd/journal", "SYSLOG_IDENTIFIER=etcd-audit\n")] {
-        let dir = tempfile::tempdir().unwrap();
-        let (path, log) = (dir.path().join("socket"), dir.path().join("received"));
-        let socket = UnixDatagram::bind(&path).unwrap();
-        socket.set_read_timeout(Some(LIMIT)).unwrap();
-        let output = format!("--audit-log-output={kind}:{}", path.display());
-        let mut server = Server::start_with(&Kind::Ours, "http", &[&output]);
-        assert_eq!(put(&server, "a\nb").status, 200);
-        stop(&mut server);
-        let mut text = String::new();
-        for _ in 0..3 {
-            let mut buffer = [0; 2048];
-            let length = socket.recv(&mut buffer).unwrap();
-            let datagram = &buffer[..length];
-            assert!(datagram.ends_with(end.as_bytes()));
-            let message = datagram.strip_prefix(b"<86>etcd-audit: ").unwrap_or_else(|| {
-                let (size, rest) =
-                    datagram.strip_prefix(b"MESSAGE\n").unwrap().split_first_chunk().unwrap();
-                &rest[..u64::from_le_bytes(*size) as usize]
-            });
-            text.extend([std::str::from_utf8(message).unwrap(), "\n"]);
-        }
-        fs::write(&log, text).unwrap();
-        assert_eq!(verify(&log)["ends_with_stop"], true);
-        assert_eq!(matching(&log, &json!({"keys": keys("put", "a\nb")})).len(), 1);
-    }
 }
 
 #[test]

@@ -39,3 +39,12 @@ fn logs_of_released_versions_verify_whole_and_are_continued() {
         assert_eq!(verdict(&log, &[&anchor(&written)]).0, 0);
     }
 }
+
+#[test]
+fn files_of_rsyslog_from_released_versions_verify_whole() {
+    for (release, ..) in LOGS {
+        let report = verify(&unpack(release).path().join("audit/syslog"));
+        let counts = ["lines", "new_chains", "foreign_lines"].map(|it| &report[it]);
+        assert_eq!(json!(counts), json!([6, 1, 2]), "{release}");
+    }
+}

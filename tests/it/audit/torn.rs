@@ -1,12 +1,10 @@
 //! What `etcdutl audit verify` takes for an incomplete write.
 
 use std::fs;
-use std::path::Path;
 
 use serde_json::json;
 
-use super::{LOG, keys, line, put, run, start, stop, verify};
-use crate::support::server::{Kind, Server};
+use super::{LOG, keys, line, put, run, start, start_and_stop, verdict, verify};
 
 /// Kills a server after two puts. Returns the lines before those of the puts, and those two.
 fn lines_of_a_killed_server() -> [String; 3] {
@@ -21,11 +19,6 @@ fn lines_of_a_killed_server() -> [String; 3] {
     let lines: Vec<&str> = text.split_inclusive('\n').collect();
     let [before @ .., first, second] = &lines[..] else { panic!("{text}") };
     [before.concat(), (*first).to_owned(), (*second).to_owned()]
-}
-
-fn start_and_stop(log: &Path) {
-    let flag = format!("--audit-log-output={}", log.display());
-    stop(&mut Server::start_with(&Kind::Ours, "http", &[&flag]));
 }
 
 #[test]
@@ -77,5 +70,31 @@ fn a_write_that_ends_at_any_byte_is_torn() {
         fs::write(&log, format!("{before}{end}")).unwrap();
         start_and_stop(&log);
         assert_eq!(verify(&log)["torn_writes"], 1, "{end}");
+    }
+}
+
+#[test]
+fn an_edited_line_cannot_be_removed_after_the_restart() {
+    let [before, first, second] = lines_of_a_killed_server();
+    let (dir, edited) = (tempfile::tempdir().unwrap(), second.replace("second", "others"));
+    let log = dir.path().join("audit.log");
+    fs::write(&log, format!("{before}{first}{edited}")).unwrap();
+    start_and_stop(&log);
+    fs::write(&log, fs::read_to_string(&log).unwrap().replace(&edited, "")).unwrap();
+    let (code, text) = verdict(&log, &[]);
+    assert!(code == 1 && text.contains("matched no hash were removed before line 3"), "{text}");
+}
+
+#[test]
+fn a_torn_write_may_be_rotated_before_the_restart() {
+    let [before, first, _] = lines_of_a_killed_server();
+    let part = &first[..50];
+    for end in [part.to_owned(), format!("{part}\n"), format!("{part}\n{part}")] {
+        let dir = tempfile::tempdir().unwrap();
+        let log = dir.path().join("audit.log");
+        fs::write(dir.path().join("audit.log.1"), format!("{before}{end}")).unwrap();
+        start_and_stop(&log);
+        let report = verify(&log);
+        assert_eq!((&report["torn_writes"], &report["new_chains"]), (&json!(1), &json!(0)));
     }
 }

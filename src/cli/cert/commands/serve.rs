@@ -27,7 +27,7 @@ flags! { FLAGS + [ENDPOINTS];
         "More SANs for the issuer's own certificate.", placeholder("NAME,…");
     TTL: String = "ttl", "Validity of the certificates it signs for tokens.", placeholder("90d");
     AUDIT_OUTPUT: String = "audit-log-output",
-        "Write an audit log: a file, systemd/journal or syslog.", placeholder("FILE");
+        "Write an audit log: a file, stdout, systemd/journal or syslog.", placeholder("FILE");
     AUDIT_MODE: String = "audit-log-mode",
         "While it cannot be written: drop (the default) or refuse.", placeholder("MODE");
 }

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use super::{WRITE_OUT, command};
 use crate::args::{Parsed, flags};
-use crate::audit::{Report, Verifier, files_of, open_log};
+use crate::audit::{Report, Siblings, Verifier, in_order, open_log, siblings};
 use crate::cli::command::failure::{Exit, Failure};
 use crate::cli::command::output::show;
 use crate::cli::command::{Arguments, Command};
@@ -14,7 +14,8 @@ use crate::types::hash::Sha256;
 use crate::types::hex::{hex, unhex};
 
 flags! { FLAGS;
-    ANCHOR: String = "anchor", "hash of a line, noted earlier, that the log must still contain";
+    ANCHOR: Vec<String> = "anchor",
+        "hash of a line, noted earlier, that the log must still contain; one for each chain";
 }
 
 pub(super) static GROUP: Command = Command {
@@ -28,7 +29,7 @@ pub(super) static VERIFY: Command = Command {
     run: Some(|_, parsed, _| verify(parsed)),
     description: "Checks the hash chain of an audit log. Names the first line that was changed or\n\
                   removed, and then exits with 1. A single file is read after its rotated files;\n\
-                  several are read in the order given, and - is standard input.\n\
+                  several are read in the order of their lines, and - is standard input.\n\
                   Only --anchor can show that the end was cut off or the chain rewritten.",
     example: "audit verify /var/log/etcd/audit.log",
     ..command(
@@ -44,66 +45,88 @@ fn verify(parsed: &Parsed) -> Result<(), Failure> {
         return Err(Failure::bad_args(format!("audit prints simple or json, not {format:?}")));
     }
     let mut files: Vec<PathBuf> = parsed.arguments.iter().map(PathBuf::from).collect();
-    let mut newest = None;
+    let (mut newest, mut unread) = (None, Vec::new());
+    let failed = |text: String| Failure::new(Exit::Error, text);
+    let mut verifier = Verifier::new(anchors(parsed)?);
     match &files[..] {
         [] => return Err(Failure::bad_args("audit verify needs the file of an audit log")),
-        [log] if log.as_os_str() != "-" => (files, newest) = with_rotated(log),
+        [log] if log.is_file() => {
+            let (found, opened) = with_siblings(log).map_err(failed)?;
+            (files, newest, unread) = ([found.rotated, files].concat(), Some(opened), found.others);
+        }
+        // A pipe cannot be read twice.
+        several if several.iter().all(|file| file.is_file()) => files = in_order(files),
         _ => {}
     }
-    let failed = |text: String| Failure::new(Exit::Error, text);
-    let mut verifier = Verifier::new(anchor(parsed)?);
     for (index, file) in files.iter().enumerate() {
         let read = if file.as_os_str() == "-" {
             verifier.read("standard input", &mut io::stdin().lock())
         } else {
             let opened = newest.take_if(|_| index + 1 == files.len());
-            let input = opened
-                .map_or_else(|| open_log(file), Ok)
-                .map_err(|error| format!("cannot open {file:?}: {error}"));
-            input.and_then(|mut input| verifier.read(&format!("{file:?}"), &mut input))
+            let input = opened.map_or_else(|| open(file), Ok);
+            input.and_then(|mut input| verifier.read(&file.to_string_lossy(), &mut input))
         };
         read.map_err(failed)?;
     }
-    let report = verifier.finish().map_err(failed)?;
+    let unread_files = unread.iter().map(|file| file.to_string_lossy().into_owned()).collect();
+    let report = Report { unread_files, ..verifier.finish().map_err(failed)? };
     let text =
         if format == "json" { format!("{}\n", serde_json::json!(report)) } else { text(&report) };
     show(text.as_bytes())
 }
 
+fn open(file: &Path) -> Result<Box<dyn BufRead>, String> {
+    open_log(file).map_err(|error| format!("cannot open {file:?}: {error}"))
+}
+
 /// Lists the files of a log and opens the newest at once, so that a rotation during the check does
 /// not look like removed lines.
-fn with_rotated(log: &Path) -> (Vec<PathBuf>, Option<Box<dyn BufRead>>) {
+fn with_siblings(log: &Path) -> Result<(Siblings, Box<dyn BufRead>), String> {
+    let list = || {
+        siblings(log).map_err(|error| format!("cannot list the rotated files of {log:?}: {error}"))
+    };
     loop {
-        let (files, newest) = (files_of(log), open_log(log).ok());
-        if files == files_of(log) {
-            return (files, newest);
+        let (found, newest) = (list()?, open(log)?);
+        if found == list()? {
+            return Ok((found, newest));
         }
     }
 }
 
-fn anchor(parsed: &Parsed) -> Result<Option<String>, Failure> {
-    let Some(text) = parsed.values.given(&ANCHOR) else { return Ok(None) };
-    match unhex(text).filter(|hash| hash.len() == Sha256::BYTES) {
-        Some(hash) => Ok(Some(hex(&hash))),
+/// An empty anchor is an error: a script may have failed to read it.
+fn anchors(parsed: &Parsed) -> Result<Vec<String>, Failure> {
+    let parse = |text: &str| match unhex(text).filter(|hash| hash.len() == Sha256::BYTES) {
+        Some(hash) => Ok(hex(&hash)),
         None => Err(Failure::bad_args(format!("--anchor {text:?} is not a hash of 64 hex digits"))),
-    }
+    };
+    parsed.values.given(&ANCHOR).into_iter().flat_map(|list| list.split(',')).map(parse).collect()
 }
 
 fn text(report: &Report) -> String {
-    let Report { lines, first_seq, last_seq, last_hash, .. } = report;
-    let mut text = format!(
-        "the chain is intact: {lines} lines, seq {first_seq} to {last_seq}\nlast hash: {last_hash}\n"
-    );
+    let Report { lines, first_seq, last_seq, last_hash, first_time, last_time, .. } = report;
+    let mut text = match report.new_chains + 1 {
+        1 => format!("the chain is intact: {lines} lines, seq {first_seq} to {last_seq}\n"),
+        chains => format!("each of {chains} chains is intact: {lines} lines\n"),
+    };
+    let _ = writeln!(text, "last hash: {last_hash}\nwritten from {first_time} to {last_time}");
     for (count, note) in [
+        (report.files.len() as u64, "files read"),
+        (report.empty_files, "files without a line of the audit log"),
+        (report.foreign_lines, "lines of other programs, not checked"),
         (first_seq - 1, "earlier lines that are not in these files"),
         (report.new_chains, "starts with a new chain, before which lines could be missing"),
         (report.crashes, "starts without a Stop line before them"),
         (report.torn_writes, "incomplete writes"),
         (report.dropped_lines, "lines that the server dropped"),
+        (report.anchored_lines, "lines that an anchor proves"),
+        (lines - report.anchored_lines, "lines that no anchor proves, which could be rewritten"),
     ] {
         if count > 0 {
             let _ = writeln!(text, "{note}: {count}");
         }
+    }
+    for file in &report.unread_files {
+        let _ = writeln!(text, "not read, as no rotation gives such a name: {file}");
     }
     if !report.ends_with_stop {
         text.push_str(
