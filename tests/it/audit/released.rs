@@ -10,8 +10,10 @@ use super::{LOG, anchor, start_and_stop, verdict, verify};
 
 /// A directory of `tests/released`, and the number of lines and the last hash of its log. Each log
 /// has compressed and plain rotated files, a stop and a kill.
-const LOGS: &[(&str, u64, &str)] =
-    &[("e857114", 168, "939279d5b9e6f9c458b93a1d0657ce87f4bc3755738ca51ce65894f2ea5d2b7c")];
+const LOGS: &[(&str, u64, &str)] = &[
+    ("e857114", 168, "939279d5b9e6f9c458b93a1d0657ce87f4bc3755738ca51ce65894f2ea5d2b7c"),
+    ("audit-lease-keys", 777, "06c0e6cd172ca777deda440d46098076d95b3495e90f40431ed2535ecafc77f4"),
+];
 
 fn unpack(release: &str) -> TempDir {
     let packed = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/released").join(release);
