@@ -144,6 +144,8 @@ impl Call {
             Method::Watch => return Ok(watch::watch(self)),
             Method::LeaseKeepAlive if self.shared.is_readonly => return Err(readonly::refusal()),
             Method::LeaseKeepAlive => return Box::pin(stream::bidirectional(self)).await,
+            // Its index is of use only with other reads at the same member.
+            Method::Progress => return Err(errors::unknown_method("load.Load", "Progress")),
             _ => {}
         }
         let message = match early {

@@ -254,6 +254,7 @@ methods! {
     Usage:                "load.Load"                 "Usage"                 Unary        User    Silent Data   Learner Always    Flat    Nothing Both;
     List:                 "load.Load"                 "List"                  Unary        User    Silent Data   Learner Always    Flat    Nothing Both;
     Activity:             "load.Load"                 "Activity"              ServerStream Root    Silent Other  Learner Always    Flat    Nothing Cluster;
+    Progress:             "load.Load"                 "Progress"              BidiStream   Root    Silent Other  Voter   Stream    Flat    Nothing Cluster;
     LimitSet:             "load.Load"                 "LimitSet"              Unary        Root    Logged Other  Voter   IfRefused Flat    Other   Cluster;
     LimitDelete:          "load.Load"                 "LimitDelete"           Unary        Root    Logged Other  Voter   IfRefused Flat    Other   Cluster;
     LimitList:            "load.Load"                 "LimitList"             Unary        Root    Silent Other  Voter   Always    Flat    Nothing Cluster;

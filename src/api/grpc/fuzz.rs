@@ -128,6 +128,7 @@ fn decode(method: Method, message: Bytes) {
         Method::Usage => plain::<load::UsageRequest>(message),
         Method::List => plain::<load::ListRequest>(message),
         Method::Activity => plain::<load::ActivityRequest>(message),
+        Method::Progress => plain::<load::ProgressRequest>(message),
         Method::LimitSet => plain::<load::LimitSetRequest>(message),
         Method::LimitDelete => plain::<load::LimitDeleteRequest>(message),
         Method::LimitList => plain::<load::LimitListRequest>(message),

@@ -314,6 +314,7 @@ fn route(method: Method, call: Call) -> Reply {
         Method::Usage => call.unary(usage::usage),
         Method::List => call.unary(usage::list),
         Method::Activity => call.server_stream(services::activity::activity),
+        Method::Progress => services::progress::progress(call),
         Method::LimitSet => call.unary(limits::set),
         Method::LimitDelete => call.unary(limits::delete),
         Method::LimitList => call.unary(limits::list),

@@ -34,7 +34,7 @@ pub(in crate::api) const fn kind(method: Method) -> Option<Kind> {
         M::LeaseKeepAlive | M::LeaseTimeToLive | M::LeaseLeases => Kind::Read,
         M::MemberList | M::MemberEncryption | M::Status | M::Hash | M::HashKv => Kind::Read,
         M::AuthStatus | M::UserGet | M::UserList | M::RoleGet | M::RoleList => Kind::Read,
-        M::Usage | M::List | M::Activity | M::LimitList => Kind::Read,
+        M::Usage | M::List | M::Activity | M::Progress | M::LimitList => Kind::Read,
         M::Put | M::DeleteRange | M::Txn | M::LeaseGrant | M::LeaseRevoke => Kind::Write,
         M::Lock | M::Unlock | M::Campaign | M::Proclaim | M::Resign => Kind::Write,
         M::Compact | M::Alarm | M::Defragment | M::Snapshot | M::Downgrade => Kind::Admin,

@@ -11,6 +11,7 @@ pub(super) mod kv;
 pub(super) mod lease;
 pub(super) mod limits;
 pub(super) mod maintenance;
+pub(super) mod progress;
 pub(super) mod read_only_txn;
 pub(super) mod snapshot;
 pub(super) mod usage;

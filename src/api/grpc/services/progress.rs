@@ -1,0 +1,63 @@
+//! `Load.Progress`: tells a backup agent how far the cluster is, without an audit line for each
+//! question.
+
+use std::future::poll_fn;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures::stream;
+use tonic::Status;
+
+use super::kv::wait_until_current;
+use crate::api::grpc::audit::{AuditedCall, Auditor};
+use crate::api::grpc::call::{Call, Reply};
+use crate::api::grpc::framing::frame::Frames;
+use crate::api::grpc::identity::LongLivedCaller;
+use crate::api::grpc::{CallBody, Shared};
+use crate::api::header;
+use crate::proto::load::ProgressResponse;
+use crate::state::Demand;
+use crate::types::method::Method;
+
+pub(crate) fn progress(call: Call) -> Reply {
+    let Call { frames, context } = call;
+    let requests = Requests {
+        shared: Arc::clone(&context.shared),
+        caller: LongLivedCaller::new(context.credentials.clone()),
+        opening: context.meter.auditor.as_deref().and_then(Auditor::stream_request),
+        frames,
+    };
+    let responses = stream::unfold(requests, |mut requests| async move {
+        let message = poll_fn(|context| requests.frames.poll_next(context)).await?;
+        Some((requests.respond(message).await, requests))
+    });
+    Box::pin(std::future::ready(context.stream(Box::pin(responses))))
+}
+
+struct Requests {
+    shared: Arc<Shared>,
+    caller: LongLivedCaller,
+    /// The stream's entry in the audit log, until the first request is admitted.
+    opening: Option<AuditedCall>,
+    frames: Frames<CallBody>,
+}
+
+impl Requests {
+    async fn respond(
+        &mut self,
+        message: Result<Bytes, Status>,
+    ) -> Result<ProgressResponse, Status> {
+        self.shared.metrics.received(Method::Progress, message?.len());
+        let backend = &self.shared.backend;
+        let admitted = self.caller.admit(backend, Demand::Administer).await.map(drop);
+        if let Some(mut call) = self.opening.take() {
+            call.open(admitted.as_ref().err()).await?;
+        }
+        admitted?;
+        wait_until_current(backend, false).await?;
+        // The index is read first, so that the revision includes every entry up to it.
+        let applied_index = backend.reader.applied_index();
+        let header = header::at(backend, backend.reader.revision());
+        Ok(ProgressResponse { header, applied_index })
+    }
+}
