@@ -215,13 +215,13 @@ groups:
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }}: the changes of the last {{ $value }} s are not in the archive"
+          summary: "{{ $labels.instance }}: the changes of the last {{ $value }} s cannot be restored from the archive"
       - alert: EtcdArchiveStalled
         expr: time() - max by (job) (etcd_rs_archive_last_success_timestamp_seconds{job="etcd-archive"}) > 900
         for: 3m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.job }} has archived nothing for 15 minutes; the agents' logs say why"
+          summary: "{{ $labels.job }} cannot restore the last 15 minutes; the agents' logs say why"
       # Four times the default of --snapshot-interval. The first snapshot of a large store takes a while.
       - alert: EtcdArchiveSnapshotOld
         expr: time() - max by (job) (etcd_rs_archive_last_snapshot_timestamp_seconds{job="etcd-archive"}) > 86400
@@ -230,10 +230,10 @@ groups:
         annotations:
           summary: "{{ $labels.job }} has archived no snapshot for a day; restores get slower and the archive grows"
       - alert: EtcdArchivePruneFails
-        expr: increase(etcd_rs_archive_failures_total{job="etcd-archive", operation="prune"}[1h]) > 0
+        expr: increase(etcd_rs_archive_failures_total{job="etcd-archive", operation=~"prune|merge"}[1h]) > 0
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} cannot delete old objects of the archive; its log says why"
+          summary: "{{ $labels.instance }} cannot delete or merge old objects of the archive; its log says why"
       - alert: EtcdArchiveNewTimeline
         expr: increase(etcd_rs_archive_timelines_started_total{job="etcd-archive"}[1h]) > 0
         labels: {severity: warning}

@@ -1,13 +1,16 @@
-//! What an archive holds, as the names of its objects show it.
+//! What an archive holds, as the names of its snapshots and segments show it.
 
 use futures::{StreamExt, TryStreamExt, stream};
 
 use super::ArchiveError;
-use super::names::{Folder, Heartbeat, SegmentName, SnapshotName, Time, TimelineId};
+use super::folder::Listing;
+use super::names::{End, Folder, Heartbeat, SegmentName, SnapshotName, Time, TimelineId};
 use super::store::Store;
 
 /// Number of folders that are listed concurrently.
 const CONCURRENT_LISTINGS: usize = 16;
+/// Number of folders before a snapshot in which [`recent`] looks for the run that continues it.
+const MAX_EARLIER_FOLDERS: usize = 16;
 
 /// The name of an object, and its size in the store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,8 +33,12 @@ pub struct Timeline {
     pub snapshots: Vec<Listed<SnapshotName>>,
     /// Ordered by run, then by sequence number.
     pub segments: Vec<Listed<SegmentName>>,
-    /// How far the heartbeat says that this timeline was written.
+    /// How far the heartbeat, or else `end`, says that this timeline was written.
     pub written: Option<Position>,
+    /// `written` is from an agent that had not stopped. In a copy of the archive it may then be
+    /// ahead of the segments.
+    pub is_live: bool,
+    pub end: Option<End>,
 }
 
 #[derive(Clone, Debug)]
@@ -39,8 +46,8 @@ pub struct Catalog {
     /// Oldest first.
     pub timelines: Vec<Timeline>,
     pub heartbeat: Option<Heartbeat>,
-    /// Why the heartbeat is unreadable. Restores work without it.
-    pub heartbeat_damage: Option<String>,
+    /// The objects that the listing could not read. Restores may work without them.
+    pub damage: Vec<String>,
 }
 
 impl Catalog {
@@ -49,45 +56,92 @@ impl Catalog {
         store.check().await?;
         // Read the heartbeat first, so that the listing includes every object that the heartbeat
         // covers.
-        let (heartbeat, heartbeat_damage) = heartbeat(store).await?;
+        let mut damage = Vec::new();
+        let heartbeat = unless_damaged(store.heartbeat().await, &mut damage)?;
         let active = heartbeat.as_ref().and_then(written);
+        let is_running = heartbeat.as_ref().is_some_and(|heartbeat| !heartbeat.released);
         let mut ids = timelines(store).await?;
         ids.extend(active.map(|(id, _)| id));
         ids.sort();
         ids.dedup();
         let mut timelines = Vec::new();
         for id in ids {
-            let written = active.filter(|(active, _)| *active == id).map(|(_, written)| written);
+            let end: Option<End> = unless_damaged(store.get_json(&id.end()).await, &mut damage)?;
+            let reported = active.filter(|(active, _)| *active == id).map(|(_, written)| written);
+            let ended = end.as_ref().map(|end| Position { revision: end.revision, time: end.time });
             let snapshots = snapshots(store, id).await?;
-            let segments = all_segments(store, id).await?;
-            if !snapshots.is_empty() || !segments.is_empty() || written.is_some() {
-                timelines.push(Timeline { id, snapshots, segments, written });
+            let segments = segments(store, id, &folders(store, id).await?, &mut damage).await?;
+            if !snapshots.is_empty() || !segments.is_empty() || reported.is_some() {
+                let (written, is_live) = (reported.max(ended), is_running && reported.is_some());
+                timelines.push(Timeline { id, snapshots, segments, written, is_live, end });
             }
         }
-        Ok(Self { timelines, heartbeat, heartbeat_damage })
+        Ok(Self { timelines, heartbeat, damage })
+    }
+
+    /// The timeline that was written last.
+    pub fn current(&self) -> Option<&Timeline> {
+        // If two agents began timelines at the same time, the one that continues need not have the
+        // later name.
+        self.timelines.iter().max_by_key(|timeline| (timeline.end.is_none(), timeline.last_write()))
+    }
+
+    /// Whether the cluster went on with another history than this timeline's.
+    pub fn is_abandoned(&self, timeline: &Timeline) -> bool {
+        if let Some(end) = &timeline.end {
+            return end.abandoned;
+        }
+        // Agents of format 1 recorded no ends.
+        let last = timeline.segments.iter().map(|segment| segment.name.last).max();
+        self.timelines.iter().any(|later| {
+            let first = later.snapshots.first().map(|snapshot| snapshot.name.revision);
+            let went_back = first.is_some() && first < last;
+            Some(later.id.began) > timeline.last_write()
+                && later.id > timeline.id
+                && (went_back || later.id.cluster != timeline.id.cluster)
+        })
     }
 }
 
 impl Timeline {
-    /// The total size of the timeline's objects.
+    /// The total size of the timeline's snapshots and segments.
     pub fn bytes(&self) -> u64 {
         let snapshots = self.snapshots.iter().map(|snapshot| snapshot.bytes);
         snapshots.chain(self.segments.iter().map(|segment| segment.bytes)).sum()
     }
-}
 
-/// The heartbeat, or why it is unreadable.
-pub(super) async fn heartbeat(
-    store: &Store,
-) -> Result<(Option<Heartbeat>, Option<String>), ArchiveError> {
-    match store.heartbeat().await {
-        Err(error @ ArchiveError::Damaged { .. }) => Ok((None, Some(error.to_string()))),
-        heartbeat => Ok((heartbeat?, None)),
+    pub fn is_encrypted(&self) -> bool {
+        self.snapshots.iter().all(|snapshot| snapshot.name.is_encrypted)
+            && self.segments.iter().all(|segment| segment.name.is_encrypted)
+    }
+
+    fn last_write(&self) -> Option<Time> {
+        let times = self.segments.iter().map(|segment| segment.name.time);
+        times.chain(self.written.map(|written| written.time)).max()
     }
 }
 
+/// Treats a damaged object as a missing one, and notes it in `damage`.
+pub(super) fn unless_damaged<T>(
+    read: Result<Option<T>, ArchiveError>,
+    damage: &mut Vec<String>,
+) -> Result<Option<T>, ArchiveError> {
+    match read {
+        Err(error @ ArchiveError::Damaged { .. }) => {
+            damage.push(error.to_string());
+            Ok(None)
+        }
+        read => read,
+    }
+}
+
+/// The timeline that the heartbeat names.
+pub(super) async fn active(store: &Store) -> Result<Option<(TimelineId, Position)>, ArchiveError> {
+    Ok(unless_damaged(store.heartbeat().await, &mut Vec::new())?.as_ref().and_then(written))
+}
+
 /// The timeline of a heartbeat, and how far it was written.
-pub(super) fn written(heartbeat: &Heartbeat) -> Option<(TimelineId, Position)> {
+fn written(heartbeat: &Heartbeat) -> Option<(TimelineId, Position)> {
     let position = Position { revision: heartbeat.revision, time: heartbeat.time };
     Some((TimelineId::parse(&heartbeat.timeline)?, position))
 }
@@ -102,7 +156,10 @@ pub(super) async fn snapshots(
     store: &Store,
     timeline: TimelineId,
 ) -> Result<Vec<Listed<SnapshotName>>, ArchiveError> {
-    let mut snapshots = list(store, &timeline.snapshots(), SnapshotName::parse).await?;
+    let objects = store.objects(&timeline.snapshots()).await?.into_iter();
+    let mut snapshots: Vec<_> = objects
+        .filter_map(|(name, bytes)| Some(Listed { name: SnapshotName::parse(&name)?, bytes }))
+        .collect();
     snapshots.sort_by_key(|snapshot| (snapshot.name.time, snapshot.name.revision));
     Ok(snapshots)
 }
@@ -116,46 +173,40 @@ pub(super) async fn folders(
     Ok(names.iter().filter_map(|name| Folder::parse(name)).collect())
 }
 
-/// The segments in a folder, by sequence number.
-pub(super) async fn segments(
+/// A timeline's newest snapshot, and the segments around and after it.
+pub(super) async fn recent(
     store: &Store,
-    timeline: TimelineId,
-    folder: Folder,
-) -> Result<Vec<Listed<SegmentName>>, ArchiveError> {
-    let path = folder.path(timeline);
-    let parse = |name: &str| SegmentName::parse(folder, name);
-    let mut segments = list(store, &path, parse).await?;
-    let Some(last) = segments.last().map(|segment| segment.name.sequence) else {
-        return Ok(segments);
-    };
-    // A listing is not atomic: it may show a new object and miss the one written just before.
-    if !segments
-        .is_sorted_by(|one, next| one.name.sequence.checked_add(1) == Some(next.name.sequence))
-    {
-        segments = list(store, &path, parse).await?;
-        segments.retain(|segment| segment.name.sequence <= last);
+    id: TimelineId,
+    written: Option<Position>,
+) -> Result<Timeline, ArchiveError> {
+    let snapshots: Vec<_> = snapshots(store, id).await?.pop().into_iter().collect();
+    let mut folders = folders(store, id).await?;
+    let time = snapshots.first().map_or(Time(i64::MAX), |it| it.name.time);
+    let mut needed = folders.split_off(folders.partition_point(|folder| folder.began < time));
+    // Runs may overlap, so any of the last ones may be the one that continues the snapshot.
+    for folder in folders.iter().rev().take(MAX_EARLIER_FOLDERS).filter(|_| !snapshots.is_empty()) {
+        let is_of_run = |other: &&Folder| other.run == folder.run && other.began < time;
+        needed.extend((needed.iter().filter(is_of_run).count() < 2).then_some(*folder));
     }
-    Ok(segments)
+    let segments = segments(store, id, &needed, &mut Vec::new()).await?;
+    Ok(Timeline { id, snapshots, segments, written, is_live: false, end: None })
 }
 
-async fn all_segments(
+/// The segments in `folders`, ordered by run, then by sequence number.
+async fn segments(
     store: &Store,
     timeline: TimelineId,
+    folders: &[Folder],
+    damage: &mut Vec<String>,
 ) -> Result<Vec<Listed<SegmentName>>, ArchiveError> {
-    let listings = stream::iter(folders(store, timeline).await?)
-        .map(|folder| segments(store, timeline, folder))
+    let mut listings = stream::iter(folders.to_vec())
+        .map(|folder| Listing::read(store, timeline, folder))
         .buffered(CONCURRENT_LISTINGS);
-    let mut all: Vec<Listed<SegmentName>> = listings.try_concat().await?;
+    let mut all = Vec::new();
+    while let Some(listing) = listings.try_next().await? {
+        all.extend(listing.segments());
+        damage.extend(listing.damage);
+    }
     all.sort_unstable_by_key(|segment| (segment.name.folder.run, segment.name.sequence));
     Ok(all)
-}
-
-/// The objects in a folder whose names `parse` accepts.
-async fn list<N>(
-    store: &Store,
-    folder: &str,
-    parse: impl Fn(&str) -> Option<N>,
-) -> Result<Vec<Listed<N>>, ArchiveError> {
-    let objects = store.objects(folder).await?.into_iter();
-    Ok(objects.filter_map(|(name, bytes)| Some(Listed { name: parse(&name)?, bytes })).collect())
 }

@@ -18,6 +18,8 @@ pub(super) struct Chain<'a> {
     pub(super) end: Position,
     /// The gap that keeps the chain from reaching the end of the timeline, if there is one.
     pub(super) gap: Option<Gap>,
+    /// No segment follows the chain, so only the heartbeat can show a gap.
+    pub(super) is_last: bool,
 }
 
 /// Missing segments.
@@ -148,7 +150,8 @@ impl<'a> Chain<'a> {
         if let (None, Some(written)) = (next, timeline.written) {
             end.time = end.time.max(written.time);
         }
-        Self { timeline, base, stretches, end, gap: next.map(|to| Gap { from: end, to }) }
+        let gap = next.map(|to| Gap { from: end, to });
+        Self { timeline, base, stretches, end, gap, is_last: unreached.is_none() }
     }
 
     pub(super) fn segments(&self) -> impl Iterator<Item = &'a Listed<SegmentName>> {

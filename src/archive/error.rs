@@ -2,7 +2,10 @@
 
 use std::io;
 
+use tonic::Code;
+
 use crate::backup::BackupError;
+use crate::backup::download::DownloadError;
 use crate::backup::encryption::DecryptError;
 
 #[derive(Debug, thiserror::Error)]
@@ -18,8 +21,8 @@ pub enum ArchiveError {
     )]
     NotAnArchive { location: String },
     #[error(
-        "the archive {location} has the format {found:?}, and this release knows only \"etcd archive 1\": \
-         use the release that wrote it, or a newer one"
+        "the archive {location} has the format {found:?}, and this release knows only \"etcd archive 1\" \
+         and \"etcd archive 2\": use the release that wrote it, or a newer one"
     )]
     Version { location: String, found: String },
     /// A request to the directory or bucket failed.
@@ -33,9 +36,19 @@ pub enum ArchiveError {
     #[error("cannot {what}: {source}")]
     Io { what: &'static str, source: io::Error },
     #[error(
-        "the cluster refuses the agent, which needs the role root (see --user and --cert): {0}"
+        "the cluster refuses the agent, which needs the role root (see --user, --cert and --cacert): {0}"
     )]
     Refused(String),
+    /// The agent's keys or its cluster are not those in the archive's settings.
+    #[error("{0}")]
+    Mismatch(String),
+    #[error(
+        "the agent {agent:?} keeps this archive for another cluster ({why}), so this cluster is not \
+         backed up: give each cluster an archive of its own"
+    )]
+    OtherCluster { agent: String, why: String },
+    #[error("the agent gives up: {0}")]
+    GaveUp(String),
     #[error("the cluster is older than etcd 3.5, and does not report when users change")]
     TooOld,
     #[error(
@@ -47,6 +60,42 @@ pub enum ArchiveError {
     Unrestorable(String),
     #[error("interrupted")]
     Interrupted,
+}
+
+impl ArchiveError {
+    /// Whether an operator must act. An outage of the cluster or the store may end by itself.
+    pub(super) fn is_refusal(&self) -> bool {
+        matches!(
+            self,
+            Self::Io { .. }
+                | Self::Refused(_)
+                | Self::Mismatch(_)
+                | Self::OtherCluster { .. }
+                | Self::TooOld
+                | Self::Version { .. }
+        )
+    }
+
+    /// Words an error of the agent's requests to the cluster by what the operator must do.
+    pub(super) fn of_agent(self) -> Self {
+        let Self::Backup(error) = self else { return self };
+        match error {
+            // The maintenance calls refuse with the code `Unknown`, and a text that begins like this.
+            BackupError::Rpc { status, .. }
+                if matches!(
+                    status.code(),
+                    Code::PermissionDenied | Code::Unauthenticated | Code::InvalidArgument
+                ) || status.message().starts_with("auth: ") =>
+            {
+                Self::Refused(status.message().to_owned())
+            }
+            BackupError::TooOld => Self::TooOld,
+            BackupError::Download(DownloadError::Write(source)) => {
+                Self::Io { what: "hold a snapshot in --scratch-dir", source }
+            }
+            error => Self::Backup(error),
+        }
+    }
 }
 
 impl From<DecryptError> for ArchiveError {

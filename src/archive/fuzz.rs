@@ -4,7 +4,8 @@ use bytes::Bytes;
 use prost::Message;
 
 use super::decode::decode;
-use super::names::{Folder, SegmentName, SnapshotName, Time, TimelineId};
+use super::folder::parse_index;
+use super::names::{Folder, MergedName, SegmentName, SnapshotName, Time, TimelineId};
 use crate::proto::archive::record::Kind;
 use crate::proto::archive::{Record, Revision, Segment};
 use crate::proto::mvccpb::{Event, KeyValue};
@@ -28,7 +29,8 @@ pub(crate) fn segment(bytes: &[u8]) {
     let _ = decode(TIMELINE, &NAME, Bytes::copy_from_slice(bytes));
     let text = String::from_utf8_lossy(bytes);
     let _ = (TimelineId::parse(&text), Folder::parse(&text), SnapshotName::parse(&text));
-    let _ = SegmentName::parse(NAME.folder, &text);
+    let _ = (SegmentName::parse(NAME.folder, &text), MergedName::parse(&text));
+    let _ = parse_index(NAME.folder, &text, 0);
 }
 
 /// The segment [`NAME`] with a record for each of `revisions`.
@@ -36,7 +38,7 @@ fn encode(revisions: &[i64]) -> Vec<u8> {
     let records = revisions.iter().map(|&mod_revision| {
         let kv = KeyValue { key: "a".into(), mod_revision, ..KeyValue::default() };
         let events = vec![Event { kv: Some(kv), ..Event::default() }];
-        Record { time: 1, late: false, kind: Some(Kind::Revision(Revision { events })) }
+        Record { time: 1, kind: Some(Kind::Revision(Revision { events })), ..Record::default() }
     });
     let SegmentName { folder: Folder { run, .. }, sequence, after, last, .. } = NAME;
     let (timeline, records) = (TIMELINE.to_string(), records.collect());

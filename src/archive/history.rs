@@ -52,7 +52,7 @@ pub struct Point {
     pub revision: i64,
     /// The target's time, or one at which the cluster was at the target's revision.
     pub time: Time,
-    /// Why the revision may not be the one that the cluster had at the target's time.
+    /// Why the revision may not be the one that the target means.
     pub warning: Option<String>,
 }
 
@@ -108,7 +108,12 @@ pub(super) fn find<'a>(
     let timeline = catalog.select(job.source.timeline.as_deref(), target)?;
     let chain = timeline.chains_to(target).next().ok_or_else(|| timeline.refusal(target))?;
     let (revision, time, warning) = match target {
-        Target::Newest => (chain.end.revision, chain.end.time, None),
+        Target::Newest => {
+            let warning = chain.gap.map(|gap| {
+                format!("{gap}, as in a copy that was made while the agent was writing")
+            });
+            (chain.end.revision, chain.end.time, warning)
+        }
         Target::Revision(revision) => (revision, time_of(job, &chain, revision)?, None),
         Target::Time(time) => {
             let (revision, warning) = revision_at(job, &chain, time)?;

@@ -14,6 +14,7 @@ use tokio::task::JoinSet;
 use super::ArchiveError;
 use super::catalog::{Catalog, Listed};
 use super::decode::decode;
+use super::folder;
 use super::history::{Point, Source};
 use super::names::{SegmentName, SnapshotName, TimelineId};
 use super::seal::unseal;
@@ -25,7 +26,8 @@ use crate::proto::archive::Record;
 use crate::storage::scratch::ScratchFile;
 
 /// Limits for the segments that are downloaded ahead.
-const MAX_PREFETCHED: usize = 64;
+const BATCH_BYTES: u64 = 4 << 20;
+const MAX_PREFETCHED_BATCHES: usize = 4;
 const MAX_PREFETCHED_BYTES: u64 = 32 << 20;
 /// Interval for checking the stop flag while waiting for the store.
 const STOP_POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -77,6 +79,10 @@ impl Job {
 
     pub(super) fn report(&self, step: Step) {
         (self.report)(step);
+    }
+
+    pub(super) fn stop_flag(&self) -> &AtomicBool {
+        &self.stop
     }
 
     pub(super) fn check_stop(&self) -> Result<(), ArchiveError> {
@@ -138,20 +144,24 @@ impl Job {
             waiting: segments.into_iter().collect(),
             requested: VecDeque::new(),
             requested_bytes: 0,
+            received: VecDeque::new(),
             downloads: JoinSet::new(),
         }
     }
 }
 
-type Download = oneshot::Receiver<Result<Option<Bytes>, ArchiveError>>;
+type Download = oneshot::Receiver<Result<Vec<Option<Bytes>>, ArchiveError>>;
 
 /// Yields segments with their records. Dropping it cancels the downloads.
 pub(super) struct Segments<'a> {
     job: &'a Job,
     timeline: TimelineId,
     waiting: VecDeque<Listed<SegmentName>>,
-    requested: VecDeque<(Listed<SegmentName>, Download)>,
+    /// Batches of segments of one folder each.
+    requested: VecDeque<(Vec<Listed<SegmentName>>, Download)>,
     requested_bytes: u64,
+    /// The rest of the batch that is being read.
+    received: VecDeque<(SegmentName, Option<Bytes>)>,
     /// Downloads run as tasks, so that a request does not time out while the reader is busy.
     downloads: JoinSet<()>,
 }
@@ -159,26 +169,34 @@ pub(super) struct Segments<'a> {
 impl Segments<'_> {
     fn prefetch(&mut self) {
         while self.downloads.try_join_next().is_some() {}
-        while self.requested.len() < MAX_PREFETCHED
+        while self.requested.len() < MAX_PREFETCHED_BATCHES
             && self.requested_bytes < MAX_PREFETCHED_BYTES
-            && let Some(segment) = self.waiting.pop_front()
+            && let Some(first) = self.waiting.front().map(|first| first.name.folder)
         {
-            let (store, object) = (self.job.source.store.clone(), segment.name.path(self.timeline));
+            let mut bytes = 0;
+            let fits = |segment: &&Listed<SegmentName>| {
+                let fits = segment.name.folder == first && bytes < BATCH_BYTES;
+                bytes += if fits { segment.bytes } else { 0 };
+                fits
+            };
+            let count = self.waiting.iter().take_while(fits).count();
+            let batch: Vec<_> = self.waiting.drain(..count).collect();
+            let names: Vec<_> = batch.iter().map(|segment| segment.name).collect();
+            let (store, timeline) = (self.job.source.store.clone(), self.timeline);
             let (done, download) = oneshot::channel();
-            // Sending fails only if the segment is no longer wanted.
-            let task = async move { drop(done.send(store.get(&object).await)) };
+            // Sending fails only if the batch is no longer wanted.
+            let task =
+                async move { drop(done.send(folder::fetch(&store, timeline, &names).await)) };
             self.downloads.spawn_on(task, &self.job.runtime);
-            self.requested_bytes += segment.bytes;
-            self.requested.push_back((segment, download));
+            self.requested_bytes += bytes;
+            self.requested.push_back((batch, download));
         }
     }
 
-    fn read(&self, name: &SegmentName, download: Download) -> Result<Vec<Record>, ArchiveError> {
+    fn read(&self, name: &SegmentName, sealed: Option<Bytes>) -> Result<Vec<Record>, ArchiveError> {
         self.job.check_stop()?;
         let object = name.path(self.timeline);
         let damaged = |why| ArchiveError::Damaged { object: object.clone(), why };
-        let sealed =
-            self.job.wait(async { download.await.unwrap_or(Err(ArchiveError::Interrupted)) })?;
         let sealed = sealed.ok_or_else(|| damaged("it was deleted just now".to_owned()))?;
         let bytes = unseal(&object, &sealed, &self.job.source.identities)?;
         decode(self.timeline, name, bytes.into()).map_err(damaged)
@@ -189,9 +207,18 @@ impl Iterator for Segments<'_> {
     type Item = (SegmentName, Result<Vec<Record>, ArchiveError>);
 
     fn next(&mut self) -> Option<Self::Item> {
-        self.prefetch();
-        let (segment, download) = self.requested.pop_front()?;
-        self.requested_bytes -= segment.bytes;
-        Some((segment.name, self.read(&segment.name, download)))
+        if self.received.is_empty() {
+            self.prefetch();
+            let (batch, download) = self.requested.pop_front()?;
+            self.requested_bytes -= batch.iter().map(|segment| segment.bytes).sum::<u64>();
+            let mut names = batch.into_iter().map(|segment| segment.name);
+            match self.job.wait(async { download.await.unwrap_or(Err(ArchiveError::Interrupted)) })
+            {
+                Ok(sealed) => self.received.extend(names.zip(sealed)),
+                Err(error) => return Some((names.next()?, Err(error))),
+            }
+        }
+        let (name, sealed) = self.received.pop_front()?;
+        Some((name, self.read(&name, sealed)))
     }
 }

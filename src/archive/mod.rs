@@ -6,18 +6,24 @@ pub mod catalog;
 mod chain;
 mod decode;
 mod error;
+pub mod export;
+mod folder;
 #[cfg(any(test, fuzzing))]
 pub(crate) mod fuzz;
 pub mod history;
 pub mod job;
+pub mod key_history;
+mod merge;
 pub mod moment;
 pub mod names;
 mod replay;
+pub mod request;
 pub mod restore;
 pub mod retention;
 mod scratch;
 mod seal;
 mod select;
+pub mod settings;
 pub mod store;
 #[cfg(test)]
 mod tests;

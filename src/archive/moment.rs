@@ -23,6 +23,17 @@ pub fn display(time: Time) -> String {
     display_in(time, &local_zone().unwrap_or(TimeZone::UTC))
 }
 
+/// Formats a length of time by its two largest units, as `90d`, `1d12h` or `5m3s`.
+pub fn display_length(length: Duration) -> String {
+    let (mut rest, mut text) = (length.as_secs(), String::new());
+    let units = [(86_400, 'd'), (3600, 'h'), (60, 'm'), (1, 's')];
+    for (seconds, unit) in units.into_iter().filter(|(unit, _)| *unit <= length.as_secs()).take(2) {
+        text.extend((rest >= seconds).then(|| format!("{}{unit}", rest / seconds)));
+        rest %= seconds;
+    }
+    if text.is_empty() { "0s".to_owned() } else { text }
+}
+
 /// A length of time, rounded to milliseconds.
 fn millis(length: Duration) -> Option<i64> {
     (length + Duration::from_micros(500)).as_millis().try_into().ok()

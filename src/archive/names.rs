@@ -13,6 +13,12 @@ use time::{OffsetDateTime, PrimitiveDateTime};
 pub const FORMAT: &str = "format";
 /// The object that holds the [`Heartbeat`].
 pub const HEARTBEAT: &str = "active.json";
+/// The object that holds the archive's [settings](super::settings).
+pub const SETTINGS: &str = "settings.json";
+/// The object that asks the active agent for a snapshot.
+pub const REQUEST: &str = "snapshot-request";
+/// The start of the name of an object that holds many segments.
+pub const MERGED: &str = "merged-";
 
 /// Marks the name of a segment that [is late](SegmentName::is_late).
 const LATE: &str = "-late";
@@ -78,6 +84,11 @@ impl TimelineId {
     /// The folder of its [`Folder`]s.
     pub fn changes(self) -> String {
         format!("{self}/changes")
+    }
+
+    /// The object that holds its [`End`].
+    pub fn end(self) -> String {
+        format!("{self}/end.json")
     }
 }
 
@@ -174,13 +185,51 @@ impl SegmentName {
     }
 
     pub fn path(&self, timeline: TimelineId) -> String {
+        format!("{}/{self}", self.folder.path(timeline))
+    }
+}
+
+/// The last part of its path.
+impl fmt::Display for SegmentName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { sequence, after, last, time, term, digest, last_digest, .. } = self;
-        let (folder, suffix) = (self.folder.path(timeline), suffix(self.is_encrypted));
-        let late = if self.is_late { LATE } else { "" };
-        format!(
-            "{folder}/{sequence:010}-{after}-{last}-{time}-{term}-{digest:08x}-{last_digest:08x}{late}{suffix}"
+        let (late, suffix) = (if self.is_late { LATE } else { "" }, suffix(self.is_encrypted));
+        write!(
+            f,
+            "{sequence:010}-{after}-{last}-{time}-{term}-{digest:08x}-{last_digest:08x}{late}{suffix}"
         )
     }
+}
+
+/// An object that holds segments of its folder: an index, and then the segments as they were.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct MergedName {
+    /// The sequence number of its last segment.
+    pub last: u64,
+    pub index_bytes: u64,
+}
+
+impl MergedName {
+    /// Parses the last part of a path.
+    pub fn parse(text: &str) -> Option<Self> {
+        let [last, index_bytes] = fields(text.strip_prefix(MERGED)?)?;
+        Some(Self { last: last.parse().ok()?, index_bytes: index_bytes.parse().ok()? })
+    }
+
+    pub fn path(self, timeline: TimelineId, folder: Folder) -> String {
+        format!("{}/{MERGED}{:010}-{}", folder.path(timeline), self.last, self.index_bytes)
+    }
+}
+
+/// What an agent writes when a timeline cannot go on.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct End {
+    /// The timeline has every change up to this revision and time.
+    pub revision: i64,
+    pub time: Time,
+    /// The cluster went on with another history, which may lack this timeline's data.
+    pub abandoned: bool,
+    pub reason: String,
 }
 
 /// What the active agent writes every few seconds.
@@ -191,6 +240,8 @@ pub struct Heartbeat {
     pub agent: String,
     /// The random number of the agent's process.
     pub process: u64,
+    /// The agent's process ID; zero from an agent of format 1.
+    pub pid: u32,
     /// Increases with each heartbeat, so that other agents can see that this one is alive without
     /// comparing clocks.
     pub count: u64,
@@ -203,6 +254,25 @@ pub struct Heartbeat {
     pub revision: i64,
     /// Every change up to this time is in the store.
     pub time: Time,
+    /// The newest revision that the cluster has reported; zero from an agent of format 1.
+    pub seen: i64,
+    /// The newest time that can be restored.
+    pub restorable: Time,
+    /// Why new changes cannot be restored; empty if they can.
+    pub obstacle: String,
+    /// Why the last attempt to take a snapshot failed; empty if it did not.
+    pub snapshot_failure: String,
+}
+
+impl Heartbeat {
+    /// Whether an agent of format 1 wrote it, which leaves out the fields from `seen` on.
+    pub fn is_of_format_1(&self) -> bool {
+        self.seen == 0
+    }
+
+    pub fn restorable_until(&self) -> Time {
+        if self.is_of_format_1() { self.time } else { self.restorable }
+    }
 }
 
 fn suffix(is_encrypted: bool) -> &'static str {

@@ -3,6 +3,7 @@
 //! state machine.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
+use std::time::Duration;
 use std::vec;
 
 use bytes::Bytes;
@@ -29,6 +30,8 @@ use crate::types::revision::Revision;
 const UNKNOWN_TTL: i64 = 60;
 /// Number of recorded hashes that are kept for comparison; each costs a scan of the state.
 const KEPT_HASHES: usize = 3;
+/// A polled record of format 1 counts as later than a revision if it is this much younger.
+const POLL_DELAY: Duration = Duration::from_secs(1);
 /// Records between two progress reports.
 const REPORT_INTERVAL: u64 = 4096;
 
@@ -73,6 +76,8 @@ pub(super) struct Replay<'a> {
     /// The last revision replayed before the current segment, which may repeat revisions up to this
     /// one.
     known: i64,
+    /// When the agent saw the current revision.
+    seen: Time,
     count: u64,
     is_done: bool,
     replayed: Replayed,
@@ -99,8 +104,6 @@ pub(super) struct Replayed {
     pub(super) changes: u64,
     /// The time of the newest record that was applied.
     pub(super) time: Time,
-    /// Whether the archive has a revision after the limit.
-    pub(super) has_later_revision: bool,
 }
 
 impl<'a> Replay<'a> {
@@ -128,6 +131,7 @@ impl<'a> Replay<'a> {
             events: Vec::new().into_iter(),
             at,
             known: base.revision,
+            seen: base.time,
             count: 0,
             is_done: false,
             replayed: Replayed { metadata, leases, ttls, time: base.time, ..Replayed::default() },
@@ -201,17 +205,19 @@ impl<'a> Replay<'a> {
 
     fn apply(&mut self, record: Record) {
         let time = Time(record.time);
-        let applies = !self.is_done && time >= self.base.time && !self.limit.is_beyond(time);
+        self.is_done |= self.is_after_target(&record);
+        let follows_base = self.at.main > self.base.revision || time >= self.base.time;
+        let applies = !self.is_done && follows_base && !self.limit.is_beyond(time);
         match record.kind {
             Some(Kind::Revision(revision)) => {
                 let main = number(&revision);
                 if main > self.limit.revision {
-                    (self.is_done, self.replayed.has_later_revision) = (true, true);
+                    self.is_done = true;
                 } else if main > self.known {
                     if main > self.at.main {
                         self.at = Revision::new(main, 0);
                     }
-                    self.events = revision.events.into_iter();
+                    (self.events, self.seen) = (revision.events.into_iter(), time);
                     self.replayed.time = self.replayed.time.max(time);
                 }
                 return;
@@ -231,6 +237,18 @@ impl<'a> Replay<'a> {
             _ => return,
         }
         self.replayed.time = self.replayed.time.max(time);
+    }
+
+    /// Whether a polled change is known to be later than the revision that is the target.
+    fn is_after_target(&self, record: &Record) -> bool {
+        match (self.limit.target, &record.kind) {
+            (_, Some(Kind::Revision(_))) | (Target::Newest | Target::Time(_), _) => false,
+            (Target::Revision(target), _) if self.at.main < target => false,
+            (Target::Revision(_), _) if record.later_than == 0 => {
+                Time(record.time).since(self.seen) > POLL_DELAY
+            }
+            (Target::Revision(target), _) => record.later_than >= target,
+        }
     }
 
     fn add_hash(&mut self, hash: Hash) {

@@ -20,10 +20,11 @@ use crate::proto::etcdserverpb::AlarmType;
 use crate::state::{self, LoadedRecords, Machine, Maintenance, Reader, StateError, StateMetadata};
 use crate::storage::StorageError;
 use crate::storage::engine::{self, Engine};
+use crate::storage::key_sources::ephemeral;
 use crate::storage::new_data_dir::NewDataDir;
 use crate::telemetry::metrics::Registry;
 use crate::types::identity::Identity;
-use crate::types::ids::ClusterId;
+use crate::types::ids::{ClusterId, MemberId};
 
 /// The member that a restore makes.
 pub struct NewMember {
@@ -45,7 +46,8 @@ pub struct Restored {
     pub base: i64,
     pub changes: u64,
     pub identity: Identity,
-    /// A target that gives the same state again, also after the archive has grown.
+    /// A target that gives the same state again. Unless it is [`Target::Newest`], it does so also
+    /// after the archive has grown.
     pub exact: Target,
 }
 
@@ -62,52 +64,85 @@ pub async fn restore(
 
 fn run(job: &Job, target: Target, member: NewMember) -> Result<Restored, ArchiveError> {
     let NewMember { dir, identity, members, bump, uses_scratch_dir } = member;
+    let filled = fill(job, target, (&dir, uses_scratch_dir), members, bump)?;
+    let Filled { point, revision, base, changes, exact, origin, term, digest } = filled;
+    origin.begin_log(&dir, term, identity.member).map_err(BackupError::from)?;
+    let identity = Identity { cluster: ClusterId(identity.cluster.0 ^ digest), ..identity };
+    dir.finish(identity.to_text().as_bytes())?;
+    Ok(Restored { point, revision, base, changes, identity, exact })
+}
+
+/// A state database with the state of a target. The first fields are those of [`Restored`].
+pub(super) struct Filled {
+    pub(super) point: Point,
+    revision: i64,
+    base: i64,
+    changes: u64,
+    exact: Target,
+    origin: RestorePoint,
+    /// The Raft term of the snapshot.
+    term: u64,
+    digest: u64,
+}
+
+/// Writes the state of a target into the state database of `dir`, and closes it.
+pub(super) fn fill(
+    job: &Job,
+    target: Target,
+    (dir, uses_scratch_dir): (&NewDataDir, bool),
+    members: Vec<Member>,
+    bump: i64,
+) -> Result<Filled, ArchiveError> {
     let catalog = job.catalog()?;
-    let (timeline, point) = find(job, &catalog, target)?;
+    let (timeline, mut point) = find(job, &catalog, target)?;
     job.report(Step::Found(point.clone()));
-    let others = (target == Target::Newest && job.source.timeline.is_none())
-        .then_some(catalog.timelines.len())
-        .filter(|count| *count > 1)
-        .map(|count| {
-            format!("this is the newest of {count} timelines: see `etcdctl archive list`")
-        });
-    let warnings = [point.warning.clone(), catalog.heartbeat_damage.clone(), others];
-    warnings.into_iter().flatten().for_each(|warning| job.report(Step::Warning(warning)));
+    let count = catalog.timelines.len();
+    let others = (job.source.timeline.is_none() && count > 1)
+        .then(|| format!("this is one of {count} timelines: see `etcdctl archive list`"));
+    let warnings = point.warning.iter().chain(&catalog.damage).chain(&others);
+    warnings.for_each(|warning| job.report(Step::Warning(warning.clone())));
 
     let scratch =
         || if uses_scratch_dir { scratch_file(&job.source.scratch) } else { Ok(dir.scratch()?) };
     let (chain, contents) = download_base(job, timeline, (target, point.revision), scratch)?;
     let (term, index) = contents.applied()?;
     let origin = RestorePoint::after(index, members);
-    let engine = snapshot::open(&dir)?;
+    let engine = snapshot::open(dir)?;
     let limit = Limit::new(target, point.revision);
     let (loaded, replayed) = load(job, &engine, (&chain, &contents), &origin, (limit, bump))?;
     drop(contents);
     let (compacted, v2_trimmed) = replayed.compactions();
     let metadata = StateMetadata { compacted, v2_trimmed, bump, ..replayed.metadata() };
-    let built = loaded.finish(&engine, &metadata, |lease| replayed.ttl(lease))?;
+    let revision = loaded.finish(&engine, &metadata, |lease| replayed.ttl(lease))?.revision;
     drop(engine);
     if replayed.changes > 0 && (compacted > metadata.swept || bump > 0) {
-        delete_compacted(job, &dir)?;
+        delete_compacted(job, dir)?;
     }
     job.check_stop()?;
-    origin.begin_log(&dir, term, identity.member).map_err(BackupError::from)?;
-    let cluster = ClusterId(identity.cluster.0 ^ digest(&chain, built.revision, &metadata));
-    let identity = Identity { cluster, ..identity };
-    dir.finish(identity.to_text().as_bytes())?;
+    // The last poll that belongs to a revision may be a moment younger than the revision.
+    point.time = point.time.max(replayed.time);
     let exact = match target {
-        Target::Time(_) => target,
-        // Leases and users may still change before the next revision, but not before this time.
-        _ if !replayed.has_later_revision
-            && replayed.time < chain.end.time
-            && chain.gap.is_none() =>
-        {
-            Target::Time(replayed.time)
-        }
-        _ => Target::Revision(point.revision),
+        Target::Newest if replayed.time <= chain.end.time => Target::Time(replayed.time),
+        _ => target,
     };
     let (base, changes) = (chain.base.revision, replayed.changes);
-    Ok(Restored { point, revision: built.revision, base, changes, identity, exact })
+    let digest = digest(&chain, revision, &metadata);
+    Ok(Filled { point, revision, base, changes, exact, origin, term, digest })
+}
+
+/// A data directory in the scratch directory, under a key that only this process has. It is never
+/// finished, so it is deleted when dropped.
+pub(super) fn temporary_member(job: &Job) -> Result<(NewDataDir, Member), ArchiveError> {
+    // This names the flag if the scratch directory is unusable.
+    scratch_file(&job.source.scratch)?;
+    let name = format!("etcd-archive-{:016x}", fastrand::u64(..));
+    let keys = ephemeral().map_err(|error| ArchiveError::Io {
+        what: "make a key for temporary files",
+        source: std::io::Error::other(error.to_string()),
+    })?;
+    let member =
+        Member { id: MemberId(1), name: String::new(), peer_urls: Vec::new(), is_learner: false };
+    Ok((NewDataDir::begin_with(&job.source.scratch.join(name), None, &keys)?, member))
 }
 
 /// Writes the MVCC records of a chain up to a limit into an empty engine.
@@ -137,12 +172,16 @@ pub(super) fn open_machine(engine: Engine) -> Result<(Machine, Reader), StateErr
     Machine::open(engine, &options, &Registry::new())
 }
 
+pub(super) fn reopen(dir: &NewDataDir) -> Result<(Machine, Reader), ArchiveError> {
+    let options = engine::Options { cipher: dir.cipher(), ..engine::Options::default() };
+    Ok(open_machine(Engine::open(&dir.state(), &options)?)?)
+}
+
 /// Deletes the replayed records that the cluster had compacted. Hours of them may exceed the quota,
 /// so that a member that started with them would refuse writes.
 fn delete_compacted(job: &Job, dir: &NewDataDir) -> Result<(), ArchiveError> {
     job.report(Step::Compacts);
-    let options = engine::Options { cipher: dir.cipher(), ..engine::Options::default() };
-    let (mut machine, reader) = open_machine(Engine::open(&dir.state(), &options)?)?;
+    let (mut machine, reader) = reopen(dir)?;
     loop {
         job.check_stop()?;
         match machine.maintain()? {

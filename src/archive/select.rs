@@ -38,14 +38,16 @@ impl Catalog {
         let named = self.named(prefix)?;
         let mut found = named.clone();
         found.retain(|timeline| timeline.extent().is_some_and(|extent| extent.has(target)));
-        // If two agents began timelines at the same time, the one that continues need not have the
-        // later name. So choose by the time of the last write.
-        let newest = named.iter().max_by_key(|timeline| {
-            let times = timeline.segments.iter().map(|segment| segment.name.time);
-            times.chain(timeline.written.map(|written| written.time)).max()
-        });
+        let newest = if prefix.is_some() { named.first().copied() } else { self.current() };
         match (target, newest, found.as_slice()) {
-            (Target::Newest, Some(&timeline), _) | (_, _, &[timeline]) => Ok(timeline),
+            (Target::Newest, Some(newest), _) if self.has_rival(newest, &named) => {
+                Err(refusal(format!(
+                    "the cluster has left an earlier history, as after a restore or a loss of its data, so the \
+                     newest revision may not be the wanted one: choose with --timeline:{}",
+                    describe(&named)
+                )))
+            }
+            (Target::Newest, Some(timeline), _) | (_, _, &[timeline]) => Ok(timeline),
             (_, _, []) => Err(outside(&named, target)),
             _ => Err(refusal(format!(
                 "{} is in several timelines, whose histories may differ: choose one with --timeline:{}",
@@ -54,14 +56,28 @@ impl Catalog {
             ))),
         }
     }
+
+    /// Whether one of `others` can be restored, and may have data that `timeline` lacks.
+    fn has_rival(&self, timeline: &Timeline, others: &[&Timeline]) -> bool {
+        others.iter().any(|other| {
+            other.id != timeline.id && !other.snapshots.is_empty() && self.is_abandoned(other)
+        })
+    }
 }
 
 impl Timeline {
-    /// The chains that reach the target, that of the newest snapshot first.
+    /// The chains that reach the target, the best first: that of the newest snapshot. A snapshot of
+    /// a wanted revision comes last, since it may have leases and users from long after it.
     pub(super) fn chains_to(&self, target: Target) -> impl Iterator<Item = Chain<'_>> {
-        let newest = self.extent().map_or(0, |extent| extent.to.revision);
-        self.chains().rev().filter(move |chain| match target {
-            Target::Newest => chain.gap.is_none() && chain.end.revision >= newest,
+        let snapshots = self.snapshots.iter().map(|it| it.name.revision);
+        let newest = snapshots.chain(self.segments.iter().map(|it| it.name.last)).max();
+        let is_at_target = move |chain: &Chain<'_>| target == Target::Revision(chain.base.revision);
+        let before = self.chains().rev().filter(move |chain| !is_at_target(chain));
+        before.chain(self.chains().filter(is_at_target)).filter(move |chain| match target {
+            Target::Newest => {
+                (chain.gap.is_none() || (chain.is_last && self.is_live))
+                    && Some(chain.end.revision) >= newest
+            }
             _ => chain.span().has(target),
         })
     }

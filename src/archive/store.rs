@@ -15,13 +15,15 @@ use bytes::Bytes;
 use futures::StreamExt;
 use object_store::path::Path;
 use object_store::{ListResult, ObjectStore, ObjectStoreExt};
+use serde::de::DeserializeOwned;
 
 use super::ArchiveError;
 use super::names::{FORMAT, HEARTBEAT, Heartbeat};
 use directory::Directory;
 
-/// The contents of the object [`FORMAT`].
-const VERSION: &str = "etcd archive 1\n";
+/// The contents of the object [`FORMAT`], and those from before settings and merged objects.
+const VERSION: &str = "etcd archive 2\n";
+const FIRST_VERSION: &str = "etcd archive 1\n";
 /// The timeout of a request including its retries. It also covers a file system that hangs.
 const TIMEOUT: Duration = Duration::from_secs(150);
 /// The maximum length of an error message, since a proxy may respond with a whole web page.
@@ -73,6 +75,12 @@ impl Store {
         Ok(Self { location: location.into(), backend: backend.map_err(invalid)? })
     }
 
+    /// Whether this process is root's, and would leave files in another user's directory that this
+    /// user cannot read.
+    pub(super) fn locks_out_owner(&self) -> bool {
+        matches!(&self.backend, Backend::Directory(directory) if directory.locks_out_owner())
+    }
+
     pub fn location(&self) -> &str {
         &self.location
     }
@@ -83,16 +91,29 @@ impl Store {
             self.request("create", "", directory.create()).await?;
         }
         match self.check().await {
-            Err(ArchiveError::NotAnArchive { .. }) => self.put(FORMAT, VERSION.into()).await,
+            Err(ArchiveError::NotAnArchive { .. }) => {
+                self.put_as_owner(FORMAT, VERSION.into()).await
+            }
             checked => checked,
         }
     }
 
-    /// Checks that the location is an archive in the format of this release.
+    /// Raises the format of an archive to this release's, which keeps out the programs that would
+    /// ignore its settings and merged objects.
+    pub(super) async fn upgrade(&self) -> Result<(), ArchiveError> {
+        match self.get(FORMAT).await? {
+            Some(found) if found == FIRST_VERSION => {
+                self.put_as_owner(FORMAT, VERSION.into()).await
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Checks that the location is an archive in a format that this release knows.
     pub async fn check(&self) -> Result<(), ArchiveError> {
         let location = self.location().to_owned();
         match self.get(FORMAT).await? {
-            Some(found) if found == VERSION => Ok(()),
+            Some(found) if found == VERSION || found == FIRST_VERSION => Ok(()),
             Some(found) => {
                 let found = String::from_utf8_lossy(&found).trim().chars().take(40).collect();
                 Err(ArchiveError::Version { location, found })
@@ -104,8 +125,23 @@ impl Store {
     /// Writes an object atomically and durably.
     pub async fn put(&self, name: &str, bytes: Bytes) -> Result<(), ArchiveError> {
         self.request("write", name, async {
-            self.client(name).await?.put(&Path::parse(name)?, bytes.into()).await?;
+            let client = self.client(name).await?;
+            self.check_room(name, bytes.len()).await?;
+            client.put(&Path::parse(name)?, bytes.into()).await?;
             Ok(())
+        })
+        .await
+    }
+
+    /// As [`Self::put`], for an object at the top of the archive. If root writes it into a
+    /// directory, it belongs to the directory's owner, so that the agent can read it.
+    pub(super) async fn put_as_owner(&self, name: &str, bytes: Bytes) -> Result<(), ArchiveError> {
+        let Backend::Directory(directory) = &self.backend else {
+            return self.put(name, bytes).await;
+        };
+        self.request("write", name, async {
+            self.client(name).await?;
+            directory.put_as_owner(name, bytes).await
         })
         .await
     }
@@ -178,11 +214,26 @@ impl Store {
 
     /// The last heartbeat of the active agent; `None` if there never was one.
     pub async fn heartbeat(&self) -> Result<Option<Heartbeat>, ArchiveError> {
-        let Some(json) = self.get(HEARTBEAT).await? else { return Ok(None) };
+        self.get_json(HEARTBEAT).await
+    }
+
+    pub(super) async fn get_json<T: DeserializeOwned>(
+        &self,
+        name: &str,
+    ) -> Result<Option<T>, ArchiveError> {
+        let Some(json) = self.get(name).await? else { return Ok(None) };
         serde_json::from_slice(&json).map(Some).map_err(|error| ArchiveError::Damaged {
-            object: HEARTBEAT.to_owned(),
+            object: name.to_owned(),
             why: describe(&error),
         })
+    }
+
+    /// Fails if `bytes` more of the object `name` would use up a disk's reserve.
+    async fn check_room(&self, name: &str, bytes: usize) -> Result<(), Cause> {
+        match &self.backend {
+            Backend::Directory(directory) => directory.check_room(name, bytes as u64).await,
+            Backend::Bucket(_) => Ok(()),
+        }
     }
 
     async fn list(&self, folder: &str) -> Result<ListResult, ArchiveError> {
@@ -215,6 +266,8 @@ impl Store {
         };
         if let Backend::Bucket(bucket) = &self.backend {
             why = bucket.explain(&why);
+        } else if why.contains("Permission denied") {
+            why += "; the archive must belong to the user of its agent, and `chown -R` mends what root has written";
         }
         let object = format!("{}/{name}", self.location.trim_end_matches('/'));
         Err(ArchiveError::Store { what, object, why })

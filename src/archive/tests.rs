@@ -65,7 +65,14 @@ impl History {
         let ticks = self.writes.len();
         let written = Position { revision: self.revision_after(ticks), time: self.time(ticks) };
         let id = TimelineId { began: Time(self.began), cluster: 1, nonce: 0 };
-        Timeline { id, snapshots: snapshots.collect(), segments, written: Some(written) }
+        Timeline {
+            id,
+            snapshots: snapshots.collect(),
+            segments,
+            written: Some(written),
+            is_live: false,
+            end: None,
+        }
     }
 }
 
@@ -98,7 +105,7 @@ fn lose(timeline: &mut Timeline, lost: &[Index]) {
 }
 
 fn catalog(timelines: Vec<Timeline>) -> Catalog {
-    Catalog { timelines, heartbeat: None, heartbeat_damage: None }
+    Catalog { timelines, heartbeat: None, damage: Vec::new() }
 }
 
 proptest! {
@@ -212,11 +219,12 @@ async fn check_retention(mut before: [Timeline; 2], retention: Retention, now: T
     let store = write(&dir, &before);
     let cutoff = Time(now.0 - retention.age.as_millis() as i64);
     let mut left = before.clone();
-    for deletion in retention::plan(&store, retention, now).await.unwrap() {
-        let (Deletion::Snapshot(id, _) | Deletion::Folder(id, _)) = deletion;
+    for deletion in retention::plan(&store, (retention, None), now).await.unwrap() {
+        let (Deletion::Snapshot(id, _) | Deletion::Folder(id, _) | Deletion::End(id)) = deletion;
         let index = usize::from(id == before[1].id);
         match deletion {
             Deletion::Snapshot(_, snapshot) => left[index].snapshots.retain(|it| *it != snapshot),
+            Deletion::End(_) => {}
             // The objects of a folder are deleted in any order.
             Deletion::Folder(_, folder) => {
                 for sequence in [1, 2, 0] {
@@ -237,8 +245,8 @@ async fn check_retention(mut before: [Timeline; 2], retention: Retention, now: T
     let expired = kept.iter().skip(retention.count).filter(|time| **time <= cutoff);
     assert!(expired.count() <= 2, "more than one old snapshot for each timeline stays");
 
-    let dry = retention::prune(&store, retention, now, true).await.unwrap();
-    assert_eq!(retention::prune(&store, retention, now, false).await.unwrap(), dry);
+    let dry = retention::prune(&store, (retention, None), now, true).await.unwrap();
+    assert_eq!(retention::prune(&store, (retention, None), now, false).await.unwrap(), dry);
     let found = Catalog::read(&store).await.unwrap().timelines;
     let names = |all: &[Timeline]| -> Vec<_> {
         let all = all.iter().filter(|it| it.bytes() > 0);
@@ -249,7 +257,7 @@ async fn check_retention(mut before: [Timeline; 2], retention: Retention, now: T
         dry.bytes,
         before.iter().zip(&left).map(|(a, b)| a.bytes() - b.bytes()).sum::<u64>()
     );
-    assert_eq!(retention::plan(&store, retention, now).await.unwrap(), []);
+    assert_eq!(retention::plan(&store, (retention, None), now).await.unwrap(), []);
 }
 
 proptest! {
@@ -278,7 +286,7 @@ async fn retention_deletes_an_old_timeline_and_the_folders_before_the_kept_snaps
     let dir = tempfile::tempdir().unwrap();
     let store = write(&dir, &[steady(0, &[0]), steady(200, &[0, 9])]);
     let retention = Retention { age: Duration::ZERO, count: 1 };
-    let pruned = retention::prune(&store, retention, Time(500), false).await.unwrap();
+    let pruned = retention::prune(&store, (retention, None), Time(500), false).await.unwrap();
     assert_eq!((pruned.snapshots, pruned.segments), (2, 12 + 6));
 }
 
@@ -319,6 +327,33 @@ fn the_newest_is_refused_if_the_last_segment_or_the_only_snapshot_is_missing() {
     let catalog = catalog(vec![steady(0, &[0]), steady(200, &[])]);
     let newest = catalog.select(None, Target::Newest).unwrap();
     assert!(newest.refusal(Target::Newest).to_string().contains("has no snapshot"));
+}
+
+#[test]
+fn a_running_agents_heartbeat_may_be_ahead_of_the_segments_but_a_hole_stays_a_gap() {
+    let mut timeline = Timeline { is_live: true, ..steady(0, &[0]) };
+    timeline.segments.pop();
+    assert_eq!(timeline.chains_to(Target::Newest).next().unwrap().end.revision, 12);
+    timeline.segments.remove(5);
+    assert!(timeline.chains_to(Target::Newest).next().is_none());
+}
+
+#[test]
+fn the_newest_needs_a_name_if_a_timeline_of_format_1_went_further_than_the_next_began() {
+    let error =
+        catalog(vec![steady(0, &[0]), steady(200, &[0])]).select(None, Target::Newest).err();
+    assert!(error.unwrap().to_string().contains("choose with --timeline"));
+    let continued = catalog(vec![steady(0, &[0]), steady(200, &[11])]);
+    assert_eq!(continued.select(None, Target::Newest).unwrap().id.began, Time(200));
+}
+
+#[test]
+fn a_revision_is_restored_from_a_snapshot_before_it_if_there_is_one() {
+    let timeline = steady(0, &[0, 3, 6]);
+    let bases = |revision| -> Vec<i64> {
+        timeline.chains_to(Target::Revision(revision)).map(|chain| chain.base.revision).collect()
+    };
+    assert_eq!((bases(8), bases(9)), (vec![5, 2, 8], vec![8, 5, 2]));
 }
 
 #[test]

@@ -7,25 +7,24 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use super::ArchiveError;
-use super::catalog::{self, Timeline};
+use super::catalog::{self, Position, Timeline};
 use super::chain::Chain;
+use super::folder;
 use super::history::{Source, Target};
 use super::job::{Job, Step};
-use super::names::SegmentName;
+use super::names::{SegmentName, Time};
 use super::replay::{Limit, Replayed};
-use super::restore::{load, open_machine};
+use super::restore::{load, open_machine, temporary_member};
 use super::scratch::scratch_file;
+use super::settings::Settings;
 use crate::backup::appender::Appender;
 use crate::backup::{BackupError, restore as snapshot};
-use crate::consensus::{Member, RestorePoint};
+use crate::consensus::RestorePoint;
 use crate::proto::archive::Hash;
 use crate::proto::etcdserverpb::CompactionRequest;
 use crate::proto::internal::TrimV2;
 use crate::proto::internal::request::Op;
 use crate::state::Reader;
-use crate::storage::key_sources::ephemeral;
-use crate::storage::new_data_dir::NewDataDir;
-use crate::types::ids::MemberId;
 
 /// The result of one check.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -47,24 +46,35 @@ pub struct Verified {
     /// Recorded hashes that were found equal.
     pub hashes: usize,
     pub failures: usize,
+    /// The newest revision and time that the current timeline, or the named one, can restore.
+    pub end: Option<Position>,
 }
 
 /// Reports a [`Verdict`] for each snapshot, and one for each gap or other damaged object. An error
-/// means that the verification could not be completed.
+/// means that the verification could not be completed. Snapshots from before `since` are skipped with
+/// their changes, except for the newest.
 pub async fn verify(
     source: &Source,
+    since: Time,
     stop: Arc<AtomicBool>,
     report: impl Fn(Step) + Send + Sync + 'static,
 ) -> Result<Verified, ArchiveError> {
-    Job::run(source, stop, report, |job| {
+    Job::run(source, stop, report, move |job| {
         let catalog = job.catalog()?;
         let timelines = catalog.named(job.source.timeline.as_deref())?;
         let mut verifier = Verifier { job, read: HashSet::new(), verified: Verified::default() };
-        catalog.heartbeat_damage.iter().for_each(|damage| verifier.fail(damage));
+        let mut damage = catalog.damage.clone();
+        catalog::unless_damaged(job.wait(Settings::stored(&job.source.store)), &mut damage)?;
+        damage.iter().for_each(|damage| verifier.fail(damage));
+        let newest = if let [named] = timelines[..] { Some(named) } else { catalog.current() };
+        verifier.verified.end = newest.and_then(|newest| Some(newest.spans().last()?.to));
         for timeline in &timelines {
-            let is_newest = timelines.last().is_some_and(|newest| newest.id == timeline.id);
-            if !timeline.snapshots.is_empty() {
-                verifier.timeline(timeline)?;
+            let is_newest = newest.is_some_and(|newest| newest.id == timeline.id);
+            if let Some(last) = timeline.snapshots.last() {
+                verifier.timeline(
+                    timeline,
+                    if is_newest { since.min(last.name.time) } else { since },
+                )?;
             } else if is_newest {
                 verifier.fail(&timeline.refusal(Target::Newest));
             } else {
@@ -90,11 +100,12 @@ impl Verifier<'_> {
         self.job.report(Step::Verified(Verdict { is_ok: false, text: why.to_string() }));
     }
 
-    fn timeline(&mut self, timeline: &Timeline) -> Result<(), ArchiveError> {
+    fn timeline(&mut self, timeline: &Timeline, since: Time) -> Result<(), ArchiveError> {
         self.read.clear();
         let revision = |index: usize| timeline.snapshots.get(index).map(|it| it.name.revision);
         let mut gaps = Vec::new();
-        for (index, chain) in timeline.chains().enumerate() {
+        for (index, chain) in timeline.chains().enumerate().filter(|(_, it)| it.base.time >= since)
+        {
             // Replay up to the first hash after the next snapshot, since that hash covers all
             // changes before it.
             let last = revision(index + 2).unwrap_or(i64::MAX);
@@ -108,14 +119,16 @@ impl Verifier<'_> {
             }
         }
         let is_read = |name: &SegmentName| self.read.contains(&(name.folder.run, name.sequence));
-        let unread = timeline.segments.iter().filter(|it| !is_read(&it.name)).copied();
+        let recent = timeline.segments.iter().filter(|it| it.name.time >= since);
+        let unread = recent.filter(|it| !is_read(&it.name)).copied();
         let job = self.job;
         for (name, records) in job.segments(timeline.id, unread) {
             match records {
                 Err(error @ ArchiveError::Damaged { .. }) => {
                     // Pruning may have deleted the segment since the listing. If a snapshot needed
                     // it, that snapshot's restore has already failed.
-                    if job.wait(job.source.store.get(&name.path(timeline.id)))?.is_some() {
+                    let found = job.wait(folder::fetch(&job.source.store, timeline.id, &[name]))?;
+                    if found.iter().any(Option::is_some) {
                         self.fail(&error);
                     }
                 }
@@ -168,22 +181,10 @@ impl Verifier<'_> {
         limit: Limit,
     ) -> Result<(i64, Vec<i64>), ArchiveError> {
         let job = self.job;
-        let name = format!("etcd-archive-verify-{:016x}", fastrand::u64(..));
+        let (dir, member) = temporary_member(job)?;
         let file = scratch_file(&job.source.scratch)?;
-        let keys = ephemeral().map_err(|error| ArchiveError::Io {
-            what: "make a key for temporary files",
-            source: std::io::Error::other(error.to_string()),
-        })?;
-        // The directory is never finished, so it is deleted when dropped.
-        let dir = NewDataDir::begin_with(&job.source.scratch.join(name), None, &keys)?;
         let contents = job.snapshot(chain.timeline.id, chain.base, file)?;
         let engine = snapshot::open(&dir)?;
-        let member = Member {
-            id: MemberId(1),
-            name: String::new(),
-            peer_urls: Vec::new(),
-            is_learner: false,
-        };
         let mut last = RestorePoint::after(contents.applied()?.1, vec![member]);
         let (loaded, replayed) = load(job, &engine, (chain, &contents), &last, (limit, 0))?;
         drop(contents);

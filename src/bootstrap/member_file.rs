@@ -27,7 +27,8 @@ pub enum MemberFileError {
     #[error(
         "the data directory {} holds no usable store, and {} records this machine as the only member \
          of a cluster, so nobody else has its data: mount the disk if it is missing, or restore a \
-         backup with `etcdutl snapshot restore`; to begin empty on purpose, delete {}",
+         backup with `etcdutl snapshot restore` or `etcdctl archive restore`; to begin empty on purpose, \
+         delete {}",
         data_dir.display(), path.display(), path.display()
     )]
     OnlyMember { path: PathBuf, data_dir: PathBuf },

@@ -106,6 +106,8 @@ archives() {
   eventually archive_is_restorable
   etcdctl put archived yes >/dev/null
   eventually restores_archived_key
+  etcdctl archive configure --archive /var/lib/etcd-archive --keep-for 30d >/dev/null
+  etcdctl archive snapshot --archive /var/lib/etcd-archive >/dev/null
   systemctl stop etcd-archive
   [ "$(systemctl show --value --property Result etcd-archive)" = success ]
   [ "$(find /var/lib/etcd-archive -printf '%y %m %u\n' | sort -u | xargs)" = 'd 700 etcd f 600 etcd' ]

@@ -10,6 +10,7 @@ use super::continuity::{Divergence, Overlap};
 use super::feed::Feed;
 use super::metadata::Metadata;
 use super::monitor::Operation;
+use super::probe::Probe;
 use super::revisions::Assembler;
 use super::timeline::Timeline;
 use super::{REQUEST_TIMEOUT, within};
@@ -79,12 +80,12 @@ impl Changes<'_> {
                 End::Diverged(divergence) => return divergence,
                 End::Failed(error) => {
                     self.failures += 1;
-                    monitor.failed(Operation::Cluster, &error);
+                    monitor.failed(Operation::Cluster, error);
                 }
                 End::Stalled => {
                     let mut limit = self.timeline.agent.stall_timeout.lock();
                     let why = format!("the watch sent nothing for {:?}", *limit);
-                    monitor.failed(Operation::Cluster, &why);
+                    monitor.failed(Operation::Cluster, ArchiveError::Unrestorable(why));
                     *limit = (*limit * 2).min(MAX_STALL);
                 }
                 End::SpoolFull => {
@@ -153,7 +154,7 @@ impl Changes<'_> {
         };
         Err(tokio::select! {
             end = receiving => end,
-            Err(end) = probe(timeline, cluster, &newest) => end,
+            Err(end) = probe(metadata, cluster, &newest) => end,
             never = metadata.poll(cluster) => never,
         })
     }
@@ -201,18 +202,23 @@ struct Watcher<'a> {
 /// Periodically confirms that the timeline is complete: once the watch has delivered the revision
 /// of a linearizable read, no change from before that read is missing.
 async fn probe(
-    timeline: &Timeline<'_>,
+    metadata: &Metadata<'_>,
     cluster: &Cluster,
     newest: &Cell<i64>,
 ) -> Result<Infallible, End> {
+    let (timeline, mut probe) = (metadata.timeline, Probe::new(cluster.clone()));
     loop {
+        timeline.check_clock()?;
         let (sent, revision) = (timeline.now(), timeline.revision());
-        let header = within(cluster.header()).await?;
+        let probed = probe.next().await?;
+        let header = probed.header;
         timeline.check(&header, revision)?;
+        timeline.agent.heard(&header);
+        metadata.probed.send_replace(probed);
         newest.set(header.revision);
         timeline.reached(header.revision).await;
         timeline.confirm(sent);
-        timeline.agent.saw(&header);
+        timeline.agent.note_alive(&header);
         timeline.agent.monitor.succeeded(Operation::Cluster);
         sleep(PROBE_INTERVAL).await;
     }

@@ -8,7 +8,9 @@ use std::collections::VecDeque;
 
 use super::revisions::{Revision, Salt};
 use crate::archive::ArchiveError;
-use crate::archive::names::{Folder, SegmentName, TimelineId};
+use crate::archive::catalog::{self, Position};
+use crate::archive::folder::Listing;
+use crate::archive::names::{SegmentName, Time, TimelineId};
 use crate::archive::store::Store;
 use crate::proto::etcdserverpb::ResponseHeader;
 
@@ -40,6 +42,18 @@ pub(super) enum Divergence {
     Recipients,
     #[error("it has no change by which to recognise the cluster's history")]
     Unproven,
+    #[error("its times are {0} s ahead of this machine's clock")]
+    Clock(u64),
+}
+
+impl Divergence {
+    /// Whether the cluster is known to have another history than the timeline.
+    pub(super) fn is_other_history(self) -> bool {
+        matches!(
+            self,
+            Self::OtherCluster(_) | Self::Term { .. } | Self::Behind(_) | Self::Differs(_)
+        )
+    }
 }
 
 /// The digests of a segment that has revisions.
@@ -61,35 +75,50 @@ pub(super) struct Tail {
     marks: VecDeque<Mark>,
     /// False for a timeline that was written for other recipients.
     has_our_salt: bool,
+    /// The newest time in the timeline's objects and in the heartbeat.
+    pub(super) time: Time,
+    /// How far the heartbeat says that the timeline was written.
+    pub(super) written: Option<Position>,
 }
 
 impl Tail {
     pub(super) fn new(timeline: TimelineId, revision: i64, term: u64) -> Self {
-        Self { timeline, revision, term, marks: VecDeque::new(), has_our_salt: true }
+        Self {
+            timeline,
+            revision,
+            term,
+            marks: VecDeque::new(),
+            has_our_salt: true,
+            time: Time(0),
+            written: None,
+        }
     }
 
-    /// Reads the end of the archive's newest timeline from the names of its objects.
+    /// Reads the end of the archive's newest timeline from the names of its objects; `None` if there
+    /// is none, or if it has ended.
     pub(super) async fn load(store: &Store, salt: &Salt) -> Result<Option<Self>, ArchiveError> {
-        let named = match store.heartbeat().await {
-            Err(ArchiveError::Damaged { .. }) => None,
-            read => read?.and_then(|heartbeat| TimelineId::parse(&heartbeat.timeline)),
-        };
-        let all = store.folders("").await?;
-        let newest = all.iter().filter_map(|name| TimelineId::parse(name)).max();
-        let Some(timeline) = named.or(newest) else { return Ok(None) };
-        let folders = store.folders(&timeline.changes()).await?;
+        let active = catalog::active(store).await?;
+        let newest = catalog::timelines(store).await?.pop();
+        let Some(timeline) = active.map(|(id, _)| id).or(newest) else { return Ok(None) };
+        if store.get(&timeline.end()).await?.is_some() {
+            return Ok(None);
+        }
         let (mut names, mut tail) = (Vec::new(), None);
-        let newest_first = folders.iter().rev().filter_map(|name| Folder::parse(name));
+        let newest_first = catalog::folders(store, timeline).await?.into_iter().rev();
         for (listed, folder) in newest_first.take(MAX_FOLDERS).enumerate() {
-            let objects = store.objects(&folder.path(timeline)).await?;
-            names.extend(objects.iter().filter_map(|(name, _)| SegmentName::parse(folder, name)));
+            let segments = Listing::read(store, timeline, folder).await?.segments();
+            names.extend(segments.iter().map(|segment| segment.name));
             tail = Self::of(timeline, &names, salt);
             // Two runs may overlap, and the one that began later need not end later.
             if listed > 0 && tail.as_ref().is_some_and(|tail| tail.is_enough(0)) {
                 break;
             }
         }
-        Ok(tail)
+        let written = active.map(|(_, written)| written);
+        let snapshot = catalog::snapshots(store, timeline).await?.pop().map(|it| it.name.time);
+        let times = names.iter().map(|name| name.time).chain(written.map(|it| it.time));
+        let time = times.chain(snapshot).max().unwrap_or_default();
+        Ok(tail.map(|tail| Self { time, written, ..tail }))
     }
 
     fn of(timeline: TimelineId, names: &[SegmentName], salt: &Salt) -> Option<Self> {
@@ -211,7 +240,7 @@ impl Overlap {
 mod tests {
     use super::super::revisions::tests::{revisions, salt};
     use super::*;
-    use crate::archive::names::Time;
+    use crate::archive::names::Folder;
 
     const TIMELINE: TimelineId = TimelineId { began: Time(1), cluster: 7, nonce: 0 };
     const ARCHIVED: [(i64, &str); 4] = [(2, "a"), (3, "b"), (4, "c"), (5, "d")];

@@ -2,21 +2,23 @@
 //! is never written to. Two agents that are active for a moment do no harm: they write the same
 //! history under different names.
 
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use tokio::time::sleep;
 
+use super::Agent;
 use super::monitor::Operation;
+use super::standby::Standby;
 use super::uploads::Uploads;
-use super::{Agent, within};
 use crate::archive::ArchiveError;
 use crate::archive::names::{HEARTBEAT, Heartbeat};
-use crate::backup::cluster::Cluster;
+use crate::proto::etcdserverpb::ResponseHeader;
 use crate::tasks::Stop;
 
 /// The number of heartbeats that the active agent writes per takeover timeout.
-const HEARTBEATS: u32 = 4;
+pub(super) const HEARTBEATS: u32 = 4;
 const MAX_STANDBY_INTERVAL: Duration = Duration::from_secs(1);
 /// The pause between writing a claim and reading it back, in which a concurrent claim can overwrite
 /// it.
@@ -50,8 +52,11 @@ impl<'a> Election<'a> {
     ) -> Result<(), ArchiveError> {
         let last = &mut self.last;
         (last.process, last.count, last.released) = (self.process, last.count + 1, released);
+        last.pid = std::process::id();
         last.agent.clone_from(&self.agent.settings.name);
         last.cluster = self.agent.last_seen().1;
+        last.seen = self.agent.revision.load(Ordering::Relaxed);
+        self.agent.monitor.describe(last);
         if let Some(stored) = uploads.and_then(|uploads| *uploads.stored.borrow()) {
             let timeline = stored.timeline.to_string();
             if timeline != last.timeline || stored.revision >= last.revision {
@@ -66,29 +71,33 @@ impl<'a> Election<'a> {
     /// Stands by until no other agent is active, and this one can reach the cluster.
     pub(super) async fn win(&mut self) {
         let (monitor, limit) = (&self.agent.monitor, self.agent.settings.takeover_timeout);
-        let (mut unchanged_since, mut cluster, mut announced) = (Instant::now(), None, 0);
+        let (mut unchanged_since, mut standby) = (Instant::now(), Standby::new(self.agent));
         loop {
-            let id = self.cluster_id(&mut cluster).await;
+            let header = standby.header().await;
             match self.read().await {
                 Err(error) => {
-                    monitor.failed(Operation::Store, &error);
+                    monitor.failed(Operation::Store, error);
                     // The active agent cannot reach the object store either, so restart its
                     // takeover timeout.
                     unchanged_since = Instant::now();
                 }
                 Ok(read) => {
-                    let is_free = read.as_ref().is_none_or(|other| !self.is_rival(other));
+                    let is_free = read.as_ref().is_none_or(|other| {
+                        !self.is_rival(other) || self.is_dead_predecessor(other)
+                    });
                     if let Some(read) = read.filter(|read| *read != self.last) {
                         (self.last, unchanged_since) = (read, Instant::now());
                     }
-                    if id.is_some() && (is_free || unchanged_since.elapsed() >= limit) {
-                        match self.claim().await {
-                            Ok(true) => return,
-                            Ok(false) => {}
-                            Err(error) => monitor.failed(Operation::Store, &error),
+                    match header {
+                        Some(header) if is_free || unchanged_since.elapsed() >= limit => {
+                            match self.claim(&header).await {
+                                Ok(true) => return,
+                                Ok(false) => {}
+                                Err(error) => monitor.failed(Operation::Store, error),
+                            }
                         }
-                    } else if !is_free {
-                        self.stand_by(id, &mut announced);
+                        Some(header) => standby.follow(&header, &self.last).await,
+                        None => {}
                     }
                 }
             }
@@ -96,46 +105,25 @@ impl<'a> Election<'a> {
         }
     }
 
+    /// Whether the first heartbeat that this agent reads is from an earlier process on this machine,
+    /// as after a crash. If that is wrong, the other agent makes way.
+    fn is_dead_predecessor(&self, heartbeat: &Heartbeat) -> bool {
+        let Heartbeat { agent, pid, .. } = heartbeat;
+        let program = |pid: u32| std::fs::read(format!("/proc/{pid}/comm")).ok();
+        let own = std::process::id();
+        self.last == Heartbeat::default()
+            && *agent == self.agent.settings.name
+            && *pid != 0
+            && (*pid == own || program(*pid) != program(own))
+    }
+
     fn is_rival(&self, heartbeat: &Heartbeat) -> bool {
         heartbeat.process != self.process && !heartbeat.released
     }
 
-    fn stand_by(&self, cluster: Option<u64>, announced: &mut u64) {
-        let (monitor, active) = (&self.agent.monitor, &self.last);
-        if let Some(ours) = cluster.filter(|ours| *ours != active.cluster) {
-            let why = format!(
-                "the agent {:?} keeps this archive for cluster {:x}, so cluster {ours:x} is not backed up while it runs: \
-                 give each cluster an archive of its own",
-                active.agent, active.cluster
-            );
-            return monitor.failed(Operation::Cluster, &why);
-        }
-        monitor.stored(active.revision, active.time);
-        if std::mem::replace(announced, active.process) != active.process {
-            monitor.info(&format!("stands by: the agent {:?} is active", active.agent));
-        }
-    }
-
-    /// The cluster's ID, if it can be reached; keeps the connection in `cluster`.
-    async fn cluster_id(&self, cluster: &mut Option<Cluster>) -> Option<u64> {
-        let reached = match cluster.take() {
-            Some(old) => within(old.header()).await.map(|header| (old, header)),
-            None => self.agent.connect().await,
-        };
-        match reached {
-            Ok((reached, header)) => {
-                self.agent.saw(&header);
-                *cluster = Some(reached);
-                Some(header.cluster_id)
-            }
-            Err(error) => {
-                self.agent.monitor.failed(Operation::Cluster, &error);
-                None
-            }
-        }
-    }
-
-    async fn claim(&mut self) -> Result<bool, ArchiveError> {
+    async fn claim(&mut self, header: &ResponseHeader) -> Result<bool, ArchiveError> {
+        self.agent.admitted().await?.check_cluster(header)?;
+        self.agent.monitor.reset();
         self.write(None, false).await?;
         sleep(CLAIM_PAUSE).await;
         Ok(self.read().await?.is_some_and(|read| read.process == self.process))
@@ -165,7 +153,7 @@ impl<'a> Election<'a> {
                 Err(error) => Err(error),
             };
             if let Err(error) = result {
-                self.agent.monitor.failed(Operation::Store, &error);
+                self.agent.monitor.failed(Operation::Store, error);
             }
         }
     }

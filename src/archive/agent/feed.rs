@@ -40,7 +40,7 @@ pub(super) fn revision_of(event: &Event) -> i64 {
     event.kv.as_ref().map_or(0, |kv| kv.mod_revision)
 }
 
-async fn receive(watch: &mut Watch) -> Result<WatchResponse, BackupError> {
+pub(super) async fn receive(watch: &mut Watch) -> Result<WatchResponse, BackupError> {
     let response = watch.1.message().await.map_err(failed)?;
     match response.ok_or_else(|| failed(Status::unavailable("the watch ended")))? {
         response if response.compact_revision > 0 => {

@@ -10,6 +10,7 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use super::monitor::Operation;
+use super::probe::Probed;
 use super::timeline::Timeline;
 use super::{limited, within};
 use crate::archive::ArchiveError;
@@ -24,6 +25,12 @@ use crate::proto::internal::AllLimits;
 use crate::proto::mvccpb::Event;
 use crate::types::range::V2_PREFIX;
 
+/// The numbers of the polls.
+const LEASES: usize = 0;
+const AUTH: usize = 1;
+const COMPACTION: usize = 2;
+const HASH: usize = 3;
+
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// A poll is followed by a pause of this many times its duration, so that many leases or a large
 /// snapshot cost the cluster little.
@@ -35,6 +42,8 @@ const HASH_PAUSE_FACTOR: u32 = 500;
 const QUICK_HASH: Duration = Duration::from_millis(500);
 const REFRESH_INTERVAL: Duration = Duration::from_millis(10);
 const MAX_POLL_PAUSE: Duration = Duration::from_secs(60);
+/// The longest time between two polls of a cluster that applies nothing.
+const MAX_IDLE: Duration = Duration::from_secs(600);
 /// The timeout for reading the TTLs of new leases, which delays the revisions that use them.
 const GRANT_TIMEOUT: Duration = Duration::from_millis(400);
 /// The timeout of requests whose duration grows with the cluster's data.
@@ -56,6 +65,9 @@ struct Known {
     /// The last round in which the leases, the users and the compacted revision were each recorded
     /// in full.
     rounds: [u64; 3],
+    /// For each poll, a revision that the cluster had reached when it last ran. What it finds next
+    /// has changed after that revision.
+    polled_at: [i64; 4],
     /// The newest round that requires a hash without waiting for the hash interval.
     hash_round: u64,
     last_hash: Option<(Instant, i64)>,
@@ -63,7 +75,8 @@ struct Known {
 }
 
 pub(super) struct Metadata<'a> {
-    timeline: &'a Timeline<'a>,
+    pub(super) timeline: &'a Timeline<'a>,
+    pub(super) probed: watch::Sender<Probed>,
     known: Mutex<Known>,
     /// The current round. Incrementing it makes each poll record its full state again.
     round: watch::Sender<u64>,
@@ -81,9 +94,11 @@ pub(super) fn auth_of(contents: &Contents) -> Result<Auth, BackupError> {
 
 impl<'a> Metadata<'a> {
     pub(super) fn new(timeline: &'a Timeline<'a>) -> Self {
-        let known = Mutex::new(Known { compacted: -1, ..Known::default() });
+        let known =
+            Mutex::new(Known { compacted: -1, polled_at: [timeline.start; 4], ..Known::default() });
+        let probed = watch::Sender::default();
         let (round, hashed) = (watch::Sender::new(1), watch::Sender::new(0));
-        Self { timeline, known, round, hashed, downloading: tokio::sync::Mutex::new(()) }
+        Self { timeline, probed, known, round, hashed, downloading: tokio::sync::Mutex::new(()) }
     }
 
     /// Notes the users and the v2 trim of a new snapshot, and starts a new round, because the
@@ -138,30 +153,57 @@ impl<'a> Metadata<'a> {
             known.leases.entry(id).or_insert((0, poll));
         }
         known.leases.extend(granted.iter().map(|lease| (lease.id, (lease.ttl, poll))));
-        self.timeline.add(Kind::Leases(Leases { granted, ..Leases::default() }));
+        let leases = Leases { granted, ..Leases::default() };
+        self.timeline.add(Kind::Leases(leases), self.timeline.revision());
     }
 
     /// Polls through one connection, as long as its watch lasts.
     pub(super) async fn poll(&self, cluster: &Cluster) -> ! {
+        // What an earlier connection has probed may be of another member.
+        self.probed.send_replace(Probed::default());
         tokio::select! {
-            never = self.repeat(async || self.poll_leases(cluster).await) => never,
-            never = self.repeat(async || self.poll_auth(cluster).await) => never,
-            never = self.repeat(async || self.poll_compaction(cluster).await) => never,
-            never = self.repeat(async || self.poll_hash(cluster).await) => never,
+            never = self.repeat(LEASES, async || self.poll_leases(cluster).await) => never,
+            never = self.repeat(AUTH, async || self.poll_auth(cluster).await) => never,
+            never = self.repeat(COMPACTION, async || self.poll_compaction(cluster).await) => never,
+            never = self.repeat(HASH, async || self.poll_hash(cluster).await) => never,
         }
     }
 
     /// Repeats a poll, which returns how long it kept the cluster busy.
-    async fn repeat(&self, poll: impl AsyncFn() -> Result<Duration, ArchiveError>) -> ! {
-        let mut round = self.round.subscribe();
+    async fn repeat(
+        &self,
+        number: usize,
+        poll: impl AsyncFn() -> Result<Duration, ArchiveError>,
+    ) -> ! {
+        let (mut round, mut probed) = (self.round.subscribe(), self.probed.subscribe());
+        let monitor = &self.timeline.agent.monitor;
+        let operation = if number == HASH { Operation::Hash } else { Operation::Poll(number) };
         loop {
-            let began = Instant::now();
-            let took = poll().await.unwrap_or_else(|error| {
-                self.timeline.agent.monitor.failed(Operation::Cluster, &error);
-                began.elapsed()
-            });
-            let pause = (took * POLL_PAUSE_FACTOR).clamp(POLL_INTERVAL, MAX_POLL_PAUSE);
-            let _ = timeout(pause, round.changed()).await;
+            let (began, Probed { header, mut applied }) = (Instant::now(), *probed.borrow());
+            let revision = self.timeline.revision().max(header.revision);
+            let took = match poll().await {
+                Ok(took) => {
+                    self.known.lock().polled_at[number] = revision;
+                    monitor.succeeded(operation);
+                    took
+                }
+                Err(error) => {
+                    monitor.failed(operation, error);
+                    applied = None;
+                    began.elapsed()
+                }
+            };
+            let pause = async {
+                sleep((took * POLL_PAUSE_FACTOR).clamp(POLL_INTERVAL, MAX_POLL_PAUSE)).await;
+                // Nothing changes without a Raft entry. The hash poll asks only when it is due.
+                if applied.is_some() && number != HASH {
+                    drop(timeout(MAX_IDLE, probed.wait_for(|now| now.applied != applied)).await);
+                }
+            };
+            tokio::select! {
+                () = pause => {}
+                _ = round.changed() => {}
+            }
         }
     }
 
@@ -185,7 +227,7 @@ impl<'a> Metadata<'a> {
         self.timeline.reached(revision).await;
 
         let mut known = self.known.lock();
-        let mut leases = Leases { complete: known.rounds[0] < round, ..Leases::default() };
+        let mut leases = Leases { complete: known.rounds[LEASES] < round, ..Leases::default() };
         known.leases.retain(|id, (_, found_in)| {
             // A lease that the watch reported during this poll may be newer than the list.
             let stays = *found_in == poll || ids.binary_search(id).is_ok();
@@ -199,9 +241,9 @@ impl<'a> Metadata<'a> {
         } else {
             found.iter().map(|lease| Lease { id: lease.id.0, ttl: lease.ttl }).collect()
         };
-        known.rounds[0] = round;
+        known.rounds[LEASES] = round;
         if leases != Leases::default() {
-            self.timeline.add(Kind::Leases(leases));
+            self.timeline.add(Kind::Leases(leases), known.polled_at[LEASES]);
             self.timeline.flush_soon();
         }
         Ok(took)
@@ -227,7 +269,7 @@ impl<'a> Metadata<'a> {
         }
         let limits = within(cluster.limits()).await?;
         let is_changed = is_changed || self.known.lock().limits != limits;
-        if !is_changed && self.known.lock().rounds[1] >= round {
+        if !is_changed && self.known.lock().rounds[AUTH] >= round {
             return Ok(took);
         }
         // Record the current users only after the watch has delivered all earlier revisions.
@@ -235,10 +277,11 @@ impl<'a> Metadata<'a> {
         let mut known = self.known.lock();
         known.auth = found.or(known.auth.take());
         if let Some((_, auth)) = &known.auth {
-            self.timeline.add(Kind::Auth(Auth { limits: limits.clone(), ..auth.clone() }));
+            let auth = Auth { limits: limits.clone(), ..auth.clone() };
+            self.timeline.add(Kind::Auth(auth), known.polled_at[AUTH]);
             self.timeline.flush_soon();
         }
-        (known.limits, known.rounds[1]) = (limits, round);
+        (known.limits, known.rounds[AUTH]) = (limits, round);
         Ok(took)
     }
 
@@ -268,10 +311,10 @@ impl<'a> Metadata<'a> {
         let compacted = within(cluster.compacted_since(before)).await?;
         self.timeline.reached(compacted).await;
         let mut known = self.known.lock();
-        if compacted > before || (compacted > 0 && known.rounds[2] < round) {
-            self.timeline.add(Kind::Compacted(compacted));
+        if compacted > before || (compacted > 0 && known.rounds[COMPACTION] < round) {
+            self.timeline.add(Kind::Compacted(compacted), known.polled_at[COMPACTION]);
         }
-        (known.compacted, known.rounds[2]) = (compacted, round);
+        (known.compacted, known.rounds[COMPACTION]) = (compacted, round);
         Ok(Duration::ZERO)
     }
 
@@ -301,7 +344,7 @@ impl<'a> Metadata<'a> {
         let revision = hash.header.map_or(0, |header| header.revision);
         self.timeline.reached(revision).await;
         let (compacted, hash) = (hash.compact_revision, hash.hash);
-        self.timeline.add(Kind::Hash(Hash { revision, compacted, hash, v2_trimmed }));
+        self.timeline.add(Kind::Hash(Hash { revision, compacted, hash, v2_trimmed }), revision);
         let mut known = self.known.lock();
         (known.last_hash, known.hash_pause) = (Some((began, revision)), took * HASH_PAUSE_FACTOR);
         self.hashed.send_replace(round);

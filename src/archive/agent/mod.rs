@@ -2,7 +2,8 @@
 //!
 //! `election` makes it the active one. `changes` then feeds a watch into the `timeline`, `metadata`
 //! adds what no watch reports, `uploads` takes the sealed segments to the store, and `snapshots`
-//! saves the whole state from time to time.
+//! saves the whole state from time to time, and `upkeep` prunes and merges. Until then `standby`
+//! checks the active agent's work.
 
 mod changes;
 mod continuity;
@@ -10,25 +11,31 @@ mod election;
 mod feed;
 mod metadata;
 mod monitor;
+mod probe;
 mod revisions;
 mod snapshots;
+mod standby;
 mod timeline;
+mod upkeep;
 mod uploads;
 
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
-use tonic::{Code, Status};
+use tonic::Status;
 
 use super::ArchiveError;
+use super::catalog::unless_damaged;
 use super::names::{Time, TimelineId};
-use super::retention::Retention;
 use super::scratch::scratch_file;
+use super::settings::{self, Keep};
 use super::store::Store;
 use crate::backup::BackupError;
+use crate::backup::at_rest::is_encrypted_at_rest;
 use crate::backup::cluster::Cluster;
 use crate::backup::encryption::Recipients;
 use crate::client::{Client, Options};
@@ -42,6 +49,7 @@ use monitor::Operation;
 use revisions::Salt;
 use snapshots::Snapshots;
 use timeline::Timeline;
+use upkeep::Merges;
 use uploads::Uploads;
 
 pub use monitor::{Event, Monitor};
@@ -64,7 +72,7 @@ pub struct Settings {
     pub flush_interval: Duration,
     pub snapshot_interval: Duration,
     pub takeover_timeout: Duration,
-    pub retention: Retention,
+    pub keep: Keep,
     pub scratch_dir: PathBuf,
     pub max_spool_bytes: u64,
 }
@@ -76,6 +84,8 @@ pub struct Agent {
     salt: Salt,
     /// When the cluster last responded to the agent, and the cluster's ID.
     seen: Mutex<(Instant, u64)>,
+    /// The newest revision that the cluster has reported.
+    revision: AtomicI64,
     /// The timeout for a watch to deliver a revision that is known to exist.
     stall_timeout: Mutex<Duration>,
 }
@@ -99,71 +109,99 @@ async fn limited<T>(
 impl Agent {
     pub fn new(settings: Settings, store: Store, monitor: Arc<Monitor>) -> Self {
         let (salt, seen) = (Salt::new(&settings.recipients), Mutex::new((Instant::now(), 0)));
-        Self { settings, store, monitor, salt, seen, stall_timeout: Mutex::new(REQUEST_TIMEOUT) }
+        let (revision, stall_timeout) = (AtomicI64::new(0), Mutex::new(REQUEST_TIMEOUT));
+        Self { settings, store, monitor, salt, seen, revision, stall_timeout }
     }
 
-    /// Runs until `stop`. Invalid settings are an error at the start; later failures are retried.
+    /// Runs until `stop`. A refusal is an error at the start, and later if it lasts; other failures
+    /// are retried.
     pub async fn run(&self, stop: &Stop) -> Result<(), ArchiveError> {
-        let mut election = Election::new(self);
-        tokio::select! {
-            checked = self.check_settings() => checked?,
+        let stored = tokio::select! {
+            stored = self.start() => stored?,
             () = stop.stopped() => return Ok(()),
-        }
-        let uploads = Uploads::new(self)?;
-        let taking_turns = async {
-            loop {
-                tokio::select! {
-                    () = election.win() => {}
-                    () = stop.stopped() => break,
-                }
-                self.monitor.active.set(1);
-                self.monitor.info(&format!("writes the archive {}", self.store.location()));
-                let ending = Stop::new();
-                let holding = async {
-                    let rival = election.hold(&uploads, stop).await;
-                    ending.stop();
-                    rival
-                };
-                let (rival, ()) = tokio::join!(holding, self.record(&uploads, &ending));
-                self.monitor.active.set(0);
-                self.monitor.has_snapshot(Time(0));
-                let Some(rival) = rival else { break };
-                self.monitor.warn(&format!("the agent {rival:?} has taken over"));
-            }
-            self.drain(&uploads).await?;
-            // If the release fails, another agent still takes over after the takeover timeout.
-            let _ = timeout(DRAIN_TIMEOUT, election.release(&uploads)).await;
-            Ok(())
         };
+        let (uploads, ending) = (Uploads::new(self)?, Stop::new());
+        let deciding = async {
+            let result = tokio::select! {
+                () = stop.stopped() => Ok(()),
+                why = self.monitor.fatal() => Err(ArchiveError::GaveUp(why)),
+            };
+            ending.stop();
+            result
+        };
+        let working = async { tokio::join!(deciding, self.take_turns(&uploads, &ending)) };
         tokio::select! {
-            ended = taking_turns => ended,
+            (decided, ended) = working => decided.and(ended),
             never = uploads.run() => never,
+            never = self.keep_up(stored) => never,
         }
     }
 
-    async fn check_settings(&self) -> Result<(), ArchiveError> {
+    /// Stands by and records in turn, until `stop`.
+    async fn take_turns(&self, uploads: &Uploads<'_>, stop: &Stop) -> Result<(), ArchiveError> {
+        let mut election = Election::new(self);
+        loop {
+            tokio::select! {
+                () = election.win() => {}
+                () = stop.stopped() => break,
+            }
+            self.monitor.active.set(1);
+            self.monitor.info(&format!("writes the archive {}", self.store.location()));
+            let ending = Stop::new();
+            let holding = async {
+                let rival = election.hold(uploads, stop).await;
+                ending.stop();
+                rival
+            };
+            let (rival, ()) = tokio::join!(holding, self.record(uploads, &ending));
+            self.monitor.active.set(0);
+            let Some(rival) = rival else { break };
+            self.monitor.reset();
+            self.monitor.warn(&format!("the agent {rival:?} has taken over"));
+        }
+        self.drain(uploads).await?;
+        // If the release fails, another agent still takes over after the takeover timeout.
+        let _ = timeout(DRAIN_TIMEOUT, election.release(uploads)).await;
+        Ok(())
+    }
+
+    async fn start(&self) -> Result<settings::Settings, ArchiveError> {
         scratch_file(&self.settings.scratch_dir)?;
         self.store.create().await?;
+        self.admitted().await?;
+        if self.store.locks_out_owner() {
+            self.monitor.warn(
+                "the directory's owner will not be able to read what root writes: run the agent as that \
+                 user, or mend the archive with `chown -R` afterwards",
+            );
+        }
+        // The lag counts from what can be restored, not from this start.
+        if let Some(last) = unless_damaged(self.store.heartbeat().await, &mut Vec::new())? {
+            self.monitor.restorable_until(last.restorable_until());
+        }
         let reading = async || {
-            let (cluster, _) = self.connect().await?;
+            let (cluster, header) = self.connect().await?;
             within(cluster.auth_state()).await?;
-            within(cluster.check_is_root()).await
+            within(cluster.check_is_root()).await?;
+            Ok((cluster, header))
         };
-        let is_final = |code| {
-            matches!(code, Code::PermissionDenied | Code::Unauthenticated | Code::InvalidArgument)
-        };
-        loop {
-            match reading().await {
-                Ok(()) => return Ok(()),
-                Err(BackupError::Rpc { status, .. }) if is_final(status.code()) => {
-                    return Err(ArchiveError::Refused(status.message().to_owned()));
-                }
-                Err(BackupError::TooOld) => return Err(ArchiveError::TooOld),
+        let (cluster, header) = loop {
+            match reading().await.map_err(|error: BackupError| ArchiveError::from(error).of_agent())
+            {
+                Ok(reached) => break reached,
+                Err(error) if error.is_refusal() => return Err(error),
                 // The cluster may still be starting.
-                Err(error) => self.monitor.failed(Operation::Cluster, &error),
+                Err(error) => self.monitor.failed(Operation::Cluster, error),
             }
             sleep(RETRY_PAUSE).await;
+        };
+        if self.settings.recipients.is_empty() && is_encrypted_at_rest(&cluster.client).await {
+            self.monitor.warn(
+                "the cluster is encrypted at rest, but this archive is not: set --encrypt-to, or \
+                 ETCDCTL_ENCRYPT_TO in /etc/etcd/archive.conf",
+            );
         }
+        self.store_flags(&header).await
     }
 
     async fn drain(&self, uploads: &Uploads<'_>) -> Result<(), ArchiveError> {
@@ -182,13 +220,26 @@ impl Agent {
             cluster.header().await
         };
         let header = within(connecting).await.map_err(|error| {
-            let unreached = cluster.client.last_dial_error();
-            unreached.map_or(error, |why| failed("reach a member", Status::unavailable(why)))
+            let Some(why) = cluster.client.last_dial_error() else { return error };
+            // rustls names the certificate in each error about one, its own or the server's.
+            let is_refused = why.to_lowercase().contains("certificate");
+            let status = if is_refused { Status::unauthenticated } else { Status::unavailable };
+            failed("reach a member", status(why))
         })?;
         Ok((cluster, header))
     }
 
     fn saw(&self, header: &ResponseHeader) {
+        self.heard(header);
+        self.note_alive(header);
+    }
+
+    fn heard(&self, header: &ResponseHeader) {
+        self.revision.store(header.revision, Ordering::Relaxed);
+    }
+
+    /// Lets the next heartbeat be written.
+    fn note_alive(&self, header: &ResponseHeader) {
         *self.seen.lock() = (Instant::now(), header.cluster_id);
     }
 
@@ -218,15 +269,17 @@ impl Agent {
                 // one only to read the users.
                 biased;
                 () = catching_up => return timeline.flush_or_mark(),
-                never = snapshots.run() => never,
+                never = snapshots.run(is_new) => never,
                 never = timeline.flush_regularly() => never,
+                never = Merges::run(&timeline) => never,
                 divergence = changes.record() => divergence,
             };
             let (id, revision) = (timeline.id, timeline.revision());
             self.monitor.warn(&format!("timeline {id} ends at revision {revision}: {divergence}"));
             self.monitor.timelines.inc();
-            self.monitor.has_snapshot(Time(0));
-            ended = Some(divergence);
+            self.monitor.reset();
+            timeline.end(divergence);
+            ended = Some((id, divergence));
         }
     }
 
@@ -234,7 +287,7 @@ impl Agent {
     async fn next_timeline(
         &self,
         uploads: &Uploads<'_>,
-        ended: Option<Divergence>,
+        ended: Option<(TimelineId, Divergence)>,
     ) -> (Tail, bool) {
         while ended.is_none() {
             uploads.drained().await;
@@ -244,27 +297,31 @@ impl Agent {
             match Tail::load(&self.store, &self.salt).await {
                 Ok(Some(tail)) => return (tail, false),
                 Ok(None) => break,
-                Err(error) => self.monitor.failed(Operation::Store, &error),
+                Err(error) => self.monitor.failed(Operation::Store, error),
             }
             sleep(RETRY_PAUSE).await;
         }
         // If past revisions could not be read, a timeline that began with them would end at once.
-        let past = if matches!(ended, Some(Divergence::Missing(_) | Divergence::Unproven)) {
+        let past = if matches!(ended, Some((_, Divergence::Missing(_) | Divergence::Unproven))) {
             0
         } else {
             FIRST_REVISIONS
         };
         loop {
-            match self.begin_timeline(past).await {
+            match self.begin_timeline(past, ended.map(|(id, _)| id.cluster)).await {
                 Ok(tail) => return (tail, true),
-                Err(error) => self.monitor.failed(Operation::Cluster, &error),
+                Err(error) => self.monitor.failed(Operation::Cluster, error),
             }
             sleep(RETRY_PAUSE).await;
         }
     }
 
-    async fn begin_timeline(&self, past: i64) -> Result<Tail, BackupError> {
+    async fn begin_timeline(&self, past: i64, known: Option<u64>) -> Result<Tail, ArchiveError> {
         let (cluster, header) = self.connect().await?;
+        // The same cluster's changes go to the spool even while the store is unreachable.
+        if known != Some(header.cluster_id) {
+            self.bind(&header).await?;
+        }
         self.saw(&header);
         let compacted = within(cluster.compacted()).await?;
         let (began, nonce) = (Time::now(), fastrand::u16(..));

@@ -57,9 +57,8 @@ impl Body {
     }
 }
 
-pub(super) fn encode(time: Time, late: bool, kind: Kind) -> Vec<u8> {
-    let records = vec![Record { time: time.0, late, kind: Some(kind) }];
-    Segment { records, ..Segment::default() }.encode_to_vec()
+pub(super) fn encode(record: Record) -> Vec<u8> {
+    Segment { records: vec![record], ..Segment::default() }.encode_to_vec()
 }
 
 /// The prefix of every digest's input. Digests appear in object names. The salt is derived from the
@@ -133,8 +132,9 @@ impl Assembler {
                 revision.hash.extend(event.encode_to_vec());
                 revision.hash = sha256(&revision.hash);
             }
-            let kind = Kind::Revision(archive::Revision { events });
-            revision.body.append(encode(revision.time, revision.late, kind), &self.scratch)?;
+            let kind = Some(Kind::Revision(archive::Revision { events }));
+            let record = Record { time: revision.time.0, late: revision.late, later_than: 0, kind };
+            revision.body.append(encode(record), &self.scratch)?;
         }
         if has_events && !response.fragment {
             complete.extend(self.partial.take());

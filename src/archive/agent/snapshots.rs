@@ -1,5 +1,5 @@
-//! Adds snapshots to the timeline while changes are being recorded, and prunes the archive after
-//! each.
+//! Adds a snapshot to the timeline when one is due or asked for, and when a gap has cut off the
+//! last one.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -9,13 +9,15 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::Status;
 
+use super::election::HEARTBEATS;
 use super::metadata::{Metadata, auth_of};
 use super::monitor::{Event, Operation};
 use super::timeline::Timeline;
-use super::within;
+use super::{Agent, uploads, within};
 use crate::archive::ArchiveError;
-use crate::archive::names::{SnapshotName, Time};
-use crate::archive::retention::prune;
+use crate::archive::catalog::{self, Position};
+use crate::archive::chain::Span;
+use crate::archive::names::{REQUEST, SnapshotName, Time};
 use crate::archive::scratch::scratch_file;
 use crate::backup::BackupError;
 use crate::backup::blocking;
@@ -28,6 +30,10 @@ use crate::types::byte_size::byte_size;
 /// This bounds what a restore replays.
 const MIN_CHANGE_BYTES: u64 = 4 << 30;
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
+/// A search for gaps is followed by a pause of this many times its duration, which is at least one
+/// takeover timeout and at most [`MAX_INSPECTION_PAUSE`] of them.
+const INSPECTION_PAUSE_FACTOR: u32 = 200;
+const MAX_INSPECTION_PAUSE: u32 = 12;
 /// The bounds of the exponential backoff after a failure.
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
 const MAX_PAUSE: Duration = Duration::from_secs(300);
@@ -42,31 +48,100 @@ pub(super) struct Snapshots<'a> {
 }
 
 impl Snapshots<'_> {
-    pub(super) async fn run(&self) -> ! {
-        let agent = self.timeline.agent;
-        let stored =
-            self.retry(async || agent.store.objects(&self.timeline.id.snapshots()).await).await;
-        let stored: Vec<_> =
-            stored.iter().filter_map(|(name, _)| SnapshotName::parse(name)).collect();
-        let (mut newest, mut size) = match stored.iter().max_by_key(|name| name.time) {
-            Some(newest) => (*newest, 0),
+    pub(super) async fn run(&self, is_new: bool) -> ! {
+        let (agent, mut found) = (self.timeline.agent, None);
+        if !is_new {
+            self.wait_until_stored().await;
+            found = self.retry(async || self.inspect().await).await;
+        }
+        let (mut newest, mut size) = match found {
+            Some(newest) => (newest, 0),
             None => self.retry(async || self.take().await).await,
         };
-        agent.monitor.has_snapshot(newest.time);
+        self.has(newest);
         self.wait_until_stored().await;
-        let first = stored.iter().fold(newest.revision, |first, name| first.min(name.revision));
-        agent.monitor.report(Event::Restorable(first));
+        agent.monitor.report(Event::Restorable(newest.revision));
         loop {
-            self.prune().await;
+            agent.prune().await;
             let limit = self.timeline.written() + MIN_CHANGE_BYTES.max(size);
-            while Time::now().since(newest.time) < agent.settings.snapshot_interval
-                && self.timeline.written() < limit
-            {
-                sleep(CHECK_INTERVAL).await;
+            tokio::select! {
+                () = self.until_due(newest, limit) => {}
+                () = self.until_requested() => {}
+                () = self.until_broken(newest) => {}
             }
             (newest, size) = self.retry(async || self.take().await).await;
-            agent.monitor.has_snapshot(newest.time);
+            self.has(newest);
         }
+    }
+
+    /// Notes a snapshot that leads to the present.
+    fn has(&self, snapshot: Position) {
+        let monitor = &self.timeline.agent.monitor;
+        monitor.has_snapshot(snapshot.time);
+        monitor.set_obstacle(None);
+    }
+
+    async fn until_due(&self, newest: Position, limit: u64) {
+        let interval = self.timeline.agent.settings.snapshot_interval;
+        while self.timeline.now().since(newest.time) < interval && self.timeline.written() < limit {
+            sleep(CHECK_INTERVAL).await;
+        }
+    }
+
+    async fn until_requested(&self) {
+        let Agent { store, settings, .. } = self.timeline.agent;
+        // A store that fails is reported by the heartbeats.
+        while !matches!(store.get(REQUEST).await, Ok(Some(_))) {
+            sleep(settings.takeover_timeout / HEARTBEATS).await;
+        }
+    }
+
+    async fn until_broken(&self, newest: Position) {
+        let Agent { monitor, settings, .. } = self.timeline.agent;
+        let (min, mut took) = (settings.takeover_timeout, Duration::ZERO);
+        loop {
+            sleep((took * INSPECTION_PAUSE_FACTOR).clamp(min, min * MAX_INSPECTION_PAUSE)).await;
+            let began = Instant::now();
+            match self.inspect().await {
+                Ok(Some(found)) if found.time >= newest.time => took = began.elapsed(),
+                Ok(Some(_)) => {
+                    let (id, revision) = (self.timeline.id, newest.revision);
+                    return monitor.warn(&format!(
+                        "timeline {id} has lost its snapshot of revision {revision}; takes a new one"
+                    ));
+                }
+                Ok(None) => return,
+                Err(error) => monitor.failed(Operation::Store, error),
+            }
+        }
+    }
+
+    /// The newest snapshot, if the store has every segment from it to the last one uploaded.
+    async fn inspect(&self) -> Result<Option<Position>, ArchiveError> {
+        let (Agent { store, monitor, .. }, id) = (self.timeline.agent, self.timeline.id);
+        let stored = *self.timeline.uploads.stored.borrow();
+        let written = stored.map(|it| Position { revision: it.revision, time: it.time });
+        let obstacle = match catalog::recent(store, id, written).await?.spans().pop() {
+            Some(Span { from, gap: None, .. }) => return Ok(Some(from)),
+            Some(Span { gap: Some(gap), .. }) => {
+                monitor.warn(&format!("gap in timeline {id}: {gap}; takes a new snapshot"));
+                Some(gap)
+            }
+            None => {
+                monitor.warn(&format!("timeline {id} has no snapshot; takes a new one"));
+                None
+            }
+        };
+        let text =
+            obstacle.map_or("the timeline has no snapshot".to_owned(), |gap| gap.to_string());
+        monitor.set_obstacle(Some(text));
+        if let Some(gap) = obstacle {
+            monitor.restorable_until(gap.from.time);
+            // A segment between the gap and the snapshot proves that none after it is missing.
+            self.timeline.caught_up().await;
+            self.timeline.flush_or_mark();
+        }
+        Ok(None)
     }
 
     async fn retry<T>(&self, work: impl AsyncFn() -> Result<T, ArchiveError>) -> T {
@@ -77,7 +152,7 @@ impl Snapshots<'_> {
                     self.timeline.agent.monitor.succeeded(Operation::Snapshot);
                     return done;
                 }
-                Err(error) => self.timeline.agent.monitor.failed(Operation::Snapshot, &error),
+                Err(error) => self.timeline.agent.monitor.failed(Operation::Snapshot, error),
             }
             sleep(pause).await;
             pause = (pause * 2).min(MAX_PAUSE);
@@ -87,15 +162,18 @@ impl Snapshots<'_> {
     /// Waits until the store has every change and record so far.
     async fn wait_until_stored(&self) {
         let (now, mut stored) = (self.timeline.now(), self.timeline.uploads.stored.subscribe());
-        let _ = stored.wait_for(|stored| stored.is_some_and(|stored| stored.time > now)).await;
+        let is_past =
+            |stored: uploads::Position| stored.timeline == self.timeline.id && stored.time > now;
+        let _ = stored.wait_for(|stored| stored.is_some_and(is_past)).await;
     }
 
     /// Returns the new snapshot and its size before compression.
-    async fn take(&self) -> Result<(SnapshotName, u64), ArchiveError> {
+    async fn take(&self) -> Result<(Position, u64), ArchiveError> {
         let (timeline, agent) = (self.timeline, self.timeline.agent);
         let turn = self.metadata.downloading.lock().await;
         // While the store or the cluster is unreachable, a snapshot would only be wasted work.
         self.wait_until_stored().await;
+        let request = agent.store.get(REQUEST).await?;
         let (cluster, _) = agent.connect().await?;
         let file = scratch_file(&agent.settings.scratch_dir)?;
         let time = self.download(&cluster, &file).await?;
@@ -129,8 +207,12 @@ impl Snapshots<'_> {
         agent
             .monitor
             .info(&format!("saved a snapshot of revision {revision}: {plain} as {stored}"));
+        // A request that came during the snapshot may be for later changes.
+        if request.is_some() && agent.store.get(REQUEST).await? == request {
+            agent.store.delete(&[REQUEST.to_owned()]).await?;
+        }
         let _ = timeout(HASH_TIMEOUT, self.metadata.hashed(round)).await;
-        Ok((name, size))
+        Ok((Position { revision, time }, size))
     }
 
     /// Returns the time at which the first chunk arrived.
@@ -153,19 +235,5 @@ impl Snapshots<'_> {
             error = stalled => return Err(error.into()),
         };
         Ok(first.unwrap_or_else(|| self.timeline.now()))
-    }
-
-    async fn prune(&self) {
-        let agent = self.timeline.agent;
-        match prune(&agent.store, agent.settings.retention, Time::now(), false).await {
-            Ok(pruned) if pruned.snapshots + pruned.segments == 0 => {}
-            Ok(pruned) => agent.monitor.info(&format!(
-                "removed {} snapshots and {} segments, {}",
-                pruned.snapshots,
-                pruned.segments,
-                byte_size(pruned.bytes)
-            )),
-            Err(error) => agent.monitor.failed(Operation::Prune, &error),
-        }
     }
 }

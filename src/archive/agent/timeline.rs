@@ -11,9 +11,9 @@ use super::Agent;
 use super::continuity::{Divergence, Overlap, Tail};
 use super::revisions::{Body, Revision, encode};
 use super::uploads::{Position, Uploads};
-use crate::archive::names::{Folder, SegmentName, Time, TimelineId};
-use crate::proto::archive::Segment;
+use crate::archive::names::{End, Folder, SegmentName, Time, TimelineId};
 use crate::proto::archive::record::Kind;
+use crate::proto::archive::{Record, Segment};
 use crate::proto::etcdserverpb::ResponseHeader;
 
 /// A segment of this size is sealed without waiting for the flush interval.
@@ -24,6 +24,8 @@ const MAX_OPEN: Duration = Duration::from_secs(30);
 const IDLE_INTERVAL: Duration = Duration::from_secs(600);
 /// A change counts as late if the agent has not been up to date for this long.
 const LATE: Duration = Duration::from_secs(2);
+/// A timeline ends if its times are further ahead of the system's clock than this.
+const MAX_AHEAD: Duration = Duration::from_secs(60);
 
 struct Open {
     /// The timeline up to the last sealed segment.
@@ -63,7 +65,8 @@ pub(super) struct Timeline<'a> {
 impl<'a> Timeline<'a> {
     pub(super) fn new(agent: &'a Agent, uploads: &'a Uploads<'a>, tail: Tail) -> Self {
         let (id, start, empty) = (tail.timeline, tail.revision, agent.salt.empty());
-        let now = Time::now();
+        // Restores order the records of a timeline by their times, so those must never fall.
+        let now = Time::now().max(Time(tail.time.0 + 1));
         let open = Open {
             tail,
             records: Vec::new(),
@@ -82,6 +85,24 @@ impl<'a> Timeline<'a> {
 
     pub(super) fn now(&self) -> Time {
         self.open.lock().now()
+    }
+
+    pub(super) fn run(&self) -> u64 {
+        self.open.lock().folder.run
+    }
+
+    pub(super) fn check_clock(&self) -> Result<(), Divergence> {
+        let ahead = self.now().since(Time::now());
+        if ahead > MAX_AHEAD { Err(Divergence::Clock(ahead.as_secs())) } else { Ok(()) }
+    }
+
+    /// Queues the object that says where and why the timeline has ended.
+    pub(super) fn end(&self, divergence: Divergence) {
+        let Progress { revision, confirmed } = *self.progress.borrow();
+        let earlier = self.open.lock().tail.written.map(|it| (it.revision, it.time));
+        let (revision, time) = earlier.unwrap_or_default().max((revision, confirmed));
+        let (abandoned, reason) = (divergence.is_other_history(), divergence.to_string());
+        self.uploads.push_end(self.id, &End { revision, time, abandoned, reason });
     }
 
     pub(super) fn revision(&self) -> i64 {
@@ -143,10 +164,11 @@ impl<'a> Timeline<'a> {
         self.progress.send_modify(|progress| progress.revision = open.last);
     }
 
-    /// Adds a record other than a revision.
-    pub(super) fn add(&self, kind: Kind) {
+    /// Adds a record other than a revision, for a change that was made after revision `later_than`.
+    pub(super) fn add(&self, kind: Kind, later_than: i64) {
         let mut open = self.open.lock();
-        let record = encode(open.now(), false, kind);
+        let record =
+            encode(Record { time: open.now().0, late: false, later_than, kind: Some(kind) });
         open.records.extend(record);
     }
 

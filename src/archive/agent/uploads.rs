@@ -11,7 +11,7 @@ use super::Agent;
 use super::monitor::Operation;
 use super::revisions::Body;
 use crate::archive::ArchiveError;
-use crate::archive::names::{SegmentName, Time, TimelineId};
+use crate::archive::names::{End, SegmentName, Time, TimelineId};
 use crate::archive::scratch::scratch_file;
 use crate::archive::seal::seal;
 use crate::backup::spool::Spool;
@@ -92,7 +92,7 @@ impl<'a> Uploads<'a> {
                         Payload::Spooled
                     }
                     Some(Err(error)) => {
-                        self.agent.monitor.failed(Operation::Store, &error);
+                        self.agent.monitor.failed(Operation::Store, error);
                         queue.is_full = true;
                         Payload::Plain(plain.into())
                     }
@@ -108,6 +108,15 @@ impl<'a> Uploads<'a> {
         queue.is_full |= queue.bytes > self.agent.settings.max_spool_bytes
             || queue.segments.len() >= MAX_SEGMENTS;
         self.agent.monitor.spooled(queue.bytes);
+        self.is_empty.send_replace(false);
+    }
+
+    /// Queues the end of a timeline, so that it is stored before anything of the next one.
+    pub(super) fn push_end(&self, timeline: TimelineId, end: &End) {
+        let payload = Payload::Sealed(serde_json::to_vec(end).unwrap_or_default().into());
+        let position = Position { timeline, revision: end.revision, time: end.time };
+        let pending = Pending { path: timeline.end(), payload, bytes: 0, position };
+        self.queue.lock().segments.push_back(pending);
         self.is_empty.send_replace(false);
     }
 
@@ -154,7 +163,7 @@ impl<'a> Uploads<'a> {
             let Some(mut next) = self.queue.lock().segments.front().cloned() else { continue };
             let is_in_memory = matches!(next.payload, Payload::Plain(_));
             while let Err(error) = self.upload(&mut next).await {
-                self.agent.monitor.failed(Operation::Store, &error);
+                self.agent.monitor.failed(Operation::Store, error);
                 tokio::time::sleep(RETRY_PAUSE).await;
             }
             self.agent.monitor.succeeded(Operation::Store);

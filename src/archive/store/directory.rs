@@ -3,21 +3,31 @@
 
 use std::fs::{self, DirBuilder, File};
 use std::io;
-use std::os::unix::fs::DirBuilderExt;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use object_store::ObjectStore;
 use object_store::local::LocalFileSystem;
-use rustix::fs::{Advice, fadvise};
+use rustix::fs::{Advice, fadvise, statvfs};
+use rustix::process::geteuid;
 use tokio::task::spawn_blocking;
 
 use super::Cause;
-use crate::archive::names::{FORMAT, HEARTBEAT, TimelineId};
+use crate::archive::names::{FORMAT, HEARTBEAT, MERGED, TimelineId};
+use crate::files::{self, Access, Replacement};
+use crate::types::byte_size::byte_size;
 
 /// A half-written file counts as abandoned once it has not changed for this long.
 pub(super) const ABANDONED_AFTER: Duration = Duration::from_secs(600);
+/// What snapshots and segments leave free of the disk, which a member may share. It is more than a
+/// member needs to accept writes.
+const RESERVED_BYTES: u64 = 1 << 30;
+const RESERVED_FILES: u64 = 10_000;
+/// On a small disk the reserve is the disk's capacity divided by this.
+const RESERVE_DIVISOR: u64 = 5;
 
 #[derive(Clone)]
 pub(super) struct Directory(Arc<Path>);
@@ -29,6 +39,10 @@ impl Directory {
             return Err("it is not a directory".to_owned());
         }
         Ok(Self(root.into()))
+    }
+
+    pub(super) fn locks_out_owner(&self) -> bool {
+        geteuid().is_root() && fs::metadata(&self.0).is_ok_and(|found| found.uid() != 0)
     }
 
     pub(super) async fn exists(&self) -> Result<bool, Cause> {
@@ -59,6 +73,50 @@ impl Directory {
             let client = LocalFileSystem::new_with_prefix(root)?;
             Ok(Arc::new(client.with_fsync(true).with_automatic_cleanup(true))
                 as Arc<dyn ObjectStore>)
+        })
+        .await
+    }
+
+    pub(super) async fn put_as_owner(&self, name: &str, bytes: Bytes) -> Result<(), Cause> {
+        let name = name.to_owned();
+        self.blocking(move |root| {
+            let found = fs::metadata(root)?;
+            let owner = geteuid().is_root().then(|| (found.uid(), found.gid()));
+            let file = Replacement {
+                path: &root.join(&name),
+                temporary: root.join(format!("{name}#{}", fastrand::u32(..))),
+                contents: &bytes,
+                access: Access::Exact { mode: 0o600, owner },
+            };
+            Ok(files::replace(&[file], drop).map_err(|error| error.source)?)
+        })
+        .await
+    }
+
+    pub(super) async fn check_room(&self, name: &str, bytes: u64) -> Result<(), Cause> {
+        if !name.contains("/changes/") && !name.contains("/snapshots/") {
+            return Ok(());
+        }
+        let frees_files = name.contains(MERGED);
+        self.blocking(move |root| {
+            // If the disk does not tell, the write shows whether there is room.
+            let Ok(disk) = statvfs(root) else { return Ok(()) };
+            let [free, all] =
+                [disk.f_bavail, disk.f_blocks].map(|n| n.saturating_mul(disk.f_frsize));
+            let reserved_bytes = RESERVED_BYTES.min(all / RESERVE_DIVISOR);
+            let reserved_files = RESERVED_FILES.min(disk.f_files / RESERVE_DIVISOR);
+            let reserve = if free.saturating_sub(bytes) < reserved_bytes {
+                byte_size(reserved_bytes)
+            } else if disk.f_favail < reserved_files && !frees_files {
+                format!("{reserved_files} inodes")
+            } else {
+                return Ok(());
+            };
+            Err(format!(
+                "the disk is full but for a reserve of {reserve}: make room, or keep less with \
+                 `etcdctl archive configure --keep-for`"
+            )
+            .into())
         })
         .await
     }

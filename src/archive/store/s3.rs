@@ -100,9 +100,16 @@ fn check_credentials(variables: &Variables<'_>) -> Result<&'static str, String> 
     if is_true("AWS_SKIP_SIGNATURE") {
         Ok("")
     } else if let Some((names, given)) = source {
-        let missing = names.iter().find(|name| !has(name));
-        missing.map_or(Ok(""), |name| {
-            Err(format!("{given} is set without {name}: set both, or neither"))
+        if let Some(name) = names.iter().find(|name| !has(name)) {
+            return Err(format!("{given} is set without {name}: set both, or neither"));
+        }
+        // object_store's error would repeat the value, which may be the token itself.
+        let is_no_file = |name: &&&str| {
+            name.ends_with("_FILE")
+                && variables.get(**name).is_some_and(|it| std::fs::metadata(it).is_err())
+        };
+        names.iter().find(is_no_file).map_or(Ok(""), |name| {
+            Err(format!("{name} names no file that can be read: give the path of the token's file"))
         })
     } else if has(&"AWS_SESSION_TOKEN") {
         Err(format!("AWS_SESSION_TOKEN is set without its keys: {SET_CREDENTIALS}"))

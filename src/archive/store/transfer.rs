@@ -1,11 +1,12 @@
-//! Uploads and downloads snapshots in parts. A blocking thread seals or unseals one part while
+//! Uploads and downloads large objects in parts. A blocking thread seals or unseals one part while
 //! another is being transferred.
 
 use std::io::{self, BufRead, Read, Write};
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use bytes::{Buf, Bytes};
+use bytes::{Buf, Bytes, BytesMut};
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt};
 use object_store::path::Path;
@@ -14,7 +15,7 @@ use tokio::runtime::Handle;
 use tokio::sync::mpsc::{self, Receiver, Sender};
 use tokio::task::{JoinError, spawn_blocking};
 
-use super::{Backend, Cause, Store, TIMEOUT};
+use super::{Backend, Cause, Store, TIMEOUT, s3};
 use crate::archive::{ArchiveError, seal};
 use crate::backup::encryption::{DecryptError, Identities, Recipients};
 use crate::storage::scratch::ScratchFile;
@@ -24,6 +25,7 @@ pub(super) const PART_BYTES: u64 = 5 << 20;
 /// S3 takes 10,000 parts; the rest is left for what sealing adds to data that does not compress.
 const MAX_PARTS: u64 = 9_900;
 const COPY_BYTES: usize = 256 << 10;
+const CONCURRENT_READS: usize = 4;
 
 type Chunks = BoxStream<'static, object_store::Result<Bytes>>;
 
@@ -37,36 +39,83 @@ impl Store {
         recipients: &Recipients,
         mut progress: impl FnMut(u64, u64) + Send,
     ) -> Result<u64, ArchiveError> {
+        let (length, done) = (file.len(), Arc::new(AtomicU64::new(0)));
+        let (sender, parts) = mpsc::channel(1);
+        let (recipients, count) = (recipients.clone(), Arc::clone(&done));
+        let sealing = async {
+            let sealed = spawn_blocking(move || {
+                let plain = io::BufReader::with_capacity(COPY_BYTES, Counted(file.reader(), count));
+                let output = Parts { sender, part: Vec::new(), size: part_bytes(length) };
+                seal::seal_into(plain, length, output, &recipients)?.send()
+            });
+            let sealed = sealed.await.map_err(lost_thread)?;
+            sealed.map_err(|source| ArchiveError::Io { what: "seal the snapshot", source })
+        };
+        self.write_parts(name, parts, sealing, || progress(done.load(Ordering::Relaxed), length))
+            .await
+    }
+
+    /// Writes the object `name` from `head` and from other objects, which must still have the given
+    /// sizes. A failure leaves no object.
+    pub(in crate::archive) async fn concatenate(
+        &self,
+        name: &str,
+        head: Vec<u8>,
+        sources: &[(String, u64)],
+    ) -> Result<(), ArchiveError> {
+        let size = part_bytes(sources.iter().map(|(_, bytes)| bytes).sum());
+        let (sender, parts) = mpsc::channel(1);
+        let reading = async move {
+            let read = futures::stream::iter(sources).map(|(source, bytes)| async move {
+                let found = self.get(source).await?.filter(|found| found.len() as u64 == *bytes);
+                let why = "it has changed during a merge".to_owned();
+                found.ok_or_else(|| ArchiveError::Damaged { object: source.clone(), why })
+            });
+            let (mut read, mut pending) = (read.buffered(CONCURRENT_READS), BytesMut::from(&*head));
+            // Sending fails only after the upload has, whose error is returned.
+            while let Some(source) = read.try_next().await? {
+                pending.extend_from_slice(&source);
+                while pending.len() > size {
+                    drop(sender.send(pending.split_to(size).freeze()).await);
+                }
+            }
+            drop(sender.send(pending.freeze()).await);
+            Ok(())
+        };
+        self.write_parts(name, parts, reading, || {}).await.map(drop)
+    }
+
+    /// Uploads the parts that `producing` sends, and completes the object if that succeeds. Returns
+    /// the object's size.
+    async fn write_parts(
+        &self,
+        name: &str,
+        mut parts: Receiver<Bytes>,
+        producing: impl Future<Output = Result<(), ArchiveError>>,
+        mut progress: impl FnMut() + Send,
+    ) -> Result<u64, ArchiveError> {
         let begin =
             async { Ok(self.client(name).await?.put_multipart(&Path::parse(name)?).await?) };
         let mut unfinished = Unfinished(None);
         let upload = unfinished.0.insert(self.request("write", name, begin).await?);
-
-        let (length, done) = (file.len(), Arc::new(AtomicU64::new(0)));
-        let (sender, mut parts) = mpsc::channel(1);
-        let (recipients, count) = (recipients.clone(), Arc::clone(&done));
-        let sealing = spawn_blocking(move || {
-            let plain = io::BufReader::with_capacity(COPY_BYTES, Counted(file.reader(), count));
-            let size =
-                usize::try_from(PART_BYTES.max(length / MAX_PARTS)).map_err(io::Error::other)?;
-            let output = Parts { sender, part: Vec::new(), size };
-            seal::seal_into(plain, length, output, &recipients)?.send()
-        });
-        let mut size = 0;
-        while let Some(part) = parts.recv().await {
-            size += part.len() as u64;
-            self.request("write", name, async {
-                upload.put_part(part.into()).await?;
-                match &self.backend {
-                    Backend::Directory(directory) => directory.sync_upload(name).await,
-                    Backend::Bucket(_) => Ok(()),
-                }
-            })
-            .await?;
-            progress(done.load(Ordering::Relaxed), length);
-        }
-        let sealed = sealing.await.map_err(lost_thread)?;
-        sealed.map_err(|source| ArchiveError::Io { what: "seal the snapshot", source })?;
+        let uploading = async {
+            let mut size = 0;
+            while let Some(part) = parts.recv().await {
+                size += part.len() as u64;
+                self.request("write", name, async {
+                    self.check_room(name, part.len()).await?;
+                    upload.put_part(part.into()).await?;
+                    match &self.backend {
+                        Backend::Directory(directory) => directory.sync_upload(name).await,
+                        Backend::Bucket(_) => Ok(()),
+                    }
+                })
+                .await?;
+                progress();
+            }
+            Ok(size)
+        };
+        let (size, ()) = tokio::try_join!(uploading, producing)?;
         self.request("write", name, async { Ok(upload.complete().await?) }).await?;
         unfinished.0 = None;
         Ok(size)
@@ -91,6 +140,25 @@ impl Store {
         // Prefer the download's error: the unsealing thread reports a failed request as a truncated
         // object.
         fetched.and(unsealed)
+    }
+
+    /// Reads parts of an object; `None` if it does not exist.
+    pub(in crate::archive) async fn get_ranges(
+        &self,
+        name: &str,
+        ranges: &[Range<u64>],
+    ) -> Result<Option<Vec<Bytes>>, ArchiveError> {
+        self.request("read", name, async {
+            match self.client(name).await?.get_ranges(&Path::parse(name)?, ranges).await {
+                Err(error) if s3::is_missing_object(&error) => Ok(None),
+                // Not every compatible server responds to a range as object_store demands.
+                Err(error) if error.to_string().contains("non-partial response") => {
+                    Ok(Some(pick(self.read_from(name, 0).await?.1, ranges).await?))
+                }
+                found => Ok(Some(found?)),
+            }
+        })
+        .await
     }
 
     /// Downloads an object, and resumes after an error for as long as each attempt receives data.
@@ -142,6 +210,25 @@ impl Store {
         });
         Ok((size, chunks.boxed()))
     }
+}
+
+/// Reads an object from its start until it has all of `ranges`.
+async fn pick(mut chunks: Chunks, ranges: &[Range<u64>]) -> Result<Vec<Bytes>, Cause> {
+    let (mut parts, mut at) = (vec![Vec::new(); ranges.len()], 0);
+    while ranges.iter().any(|range| range.end > at) {
+        let chunk = chunks.try_next().await?.ok_or("it is cut off")?;
+        let place = |offset: u64| offset.saturating_sub(at).min(chunk.len() as u64) as usize;
+        for (part, range) in parts.iter_mut().zip(ranges) {
+            part.extend_from_slice(&chunk[place(range.start)..place(range.end)]);
+        }
+        at += chunk.len() as u64;
+    }
+    Ok(parts.into_iter().map(Bytes::from).collect())
+}
+
+/// The size of the parts of an object that has about `length` bytes.
+fn part_bytes(length: u64) -> usize {
+    usize::try_from(PART_BYTES.max(length / MAX_PARTS)).unwrap_or(usize::MAX)
 }
 
 fn unseal_into(

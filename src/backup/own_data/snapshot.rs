@@ -76,24 +76,34 @@ impl MemberCopy {
         path: &Path,
         stop: &AtomicBool,
     ) -> Result<(), BackupError> {
-        // Pinning the state for export waits only for a running compaction, and none runs here.
-        let guard = self.reader.keep().now_or_never().ok_or(BackupError::Interrupted)?;
-        let is_wanted = || !stop.load(Ordering::Relaxed);
-        let mut written: io::Result<()> = Ok(());
-        let hash = Export::measure(guard, is_wanted).and_then(|export| {
-            export.write(|Blob { bytes, .. }| {
-                written = file.write_all(&bytes);
-                if written.is_ok() && is_wanted() { Ok(()) } else { Err(ExportError::Unwanted) }
-            })
-        });
-        written.map_err(StorageError::io("write", path))?;
-        let hash = hash.map_err(|error| match error {
-            ExportError::Unwanted => BackupError::Interrupted,
-            ExportError::State(error) => error.into(),
-            error => BackupError::File { path: path.to_owned(), why: error.to_string() },
-        })?;
-        Ok(file.write_all(&hash).map_err(StorageError::io("write", path))?)
+        export(&self.reader, file, path, stop)
     }
+}
+
+/// Writes a snapshot of a state that nothing changes meanwhile; `path` is used in error messages.
+pub fn export(
+    reader: &Reader,
+    file: &mut impl Write,
+    path: &Path,
+    stop: &AtomicBool,
+) -> Result<(), BackupError> {
+    // Pinning the state for export waits only for a running compaction, and none runs here.
+    let guard = reader.keep().now_or_never().ok_or(BackupError::Interrupted)?;
+    let is_wanted = || !stop.load(Ordering::Relaxed);
+    let mut written: io::Result<()> = Ok(());
+    let hash = Export::measure(guard, is_wanted).and_then(|export| {
+        export.write(|Blob { bytes, .. }| {
+            written = file.write_all(&bytes);
+            if written.is_ok() && is_wanted() { Ok(()) } else { Err(ExportError::Unwanted) }
+        })
+    });
+    written.map_err(StorageError::io("write", path))?;
+    let hash = hash.map_err(|error| match error {
+        ExportError::Unwanted => BackupError::Interrupted,
+        ExportError::State(error) => error.into(),
+        error => BackupError::File { path: path.to_owned(), why: error.to_string() },
+    })?;
+    Ok(file.write_all(&hash).map_err(StorageError::io("write", path))?)
 }
 
 /// Saves a stopped member atomically as the snapshot file `target`. Returns its revision.

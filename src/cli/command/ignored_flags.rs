@@ -12,6 +12,7 @@ const OBEYED_BY: [(&str, &[&str]); 3] = [
     (
         "write-out",
         &[
+            "etcdctl archive history",
             "etcdctl archive list",
             "etcdctl du",
             "etcdctl endpoint encryption",
@@ -29,11 +30,15 @@ const OBEYED_BY: [(&str, &[&str]); 3] = [
 ];
 
 /// The commands that connect to no cluster.
-const OFFLINE: [&str; 6] = [
+const OFFLINE: [&str; 10] = [
+    "etcdctl archive configure",
+    "etcdctl archive export",
+    "etcdctl archive history",
     "etcdctl archive keygen",
     "etcdctl archive list",
     "etcdctl archive prune",
     "etcdctl archive restore",
+    "etcdctl archive snapshot",
     "etcdctl archive verify",
     "etcdctl man",
 ];

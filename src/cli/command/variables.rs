@@ -26,11 +26,13 @@ const OWN: [&str; 16] = [
 
 /// The flags that choose what is restored, or consent to a loss. A variable outlives the command
 /// that it was meant for, so theirs are refused.
-const COMMAND_LINE_ONLY: [&str; 9] = [
+const COMMAND_LINE_ONLY: [&str; 11] = [
     "all-keys",
+    "cluster-id",
     "drop-v2",
     "drop-v2-auth",
     "force",
+    "no-encryption",
     "restore-expired",
     "timeline",
     "to-revision",

@@ -61,6 +61,17 @@ async fn an_agent_that_stops_hands_over_at_once() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_agent_does_not_wait_for_its_killed_predecessor_on_the_same_machine() {
+    let (cluster, archive) = (single().await, Archive::new());
+    let mut killed = archive.agent(&endpoints(&cluster), &[]);
+    killed.process.kill();
+    drop(killed);
+    write(&cluster.client(0), "meanwhile", 5).await;
+    archive.agent(&endpoints(&cluster), &["--takeover-timeout=10m"]).terminate();
+    assert_unbroken(&archive, &cluster, 1).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_agent_that_is_killed_at_any_point_leaves_no_gap() {
     let (cluster, archive) = (single().await, Archive::on_faulty_disk());
     let (endpoints, mut random) = (endpoints(&cluster), Rng::with_seed(49));

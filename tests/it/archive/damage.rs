@@ -20,7 +20,7 @@ async fn three_groups(archive: &Archive, flags: &[&str]) -> [History; 3] {
     histories
 }
 
-fn cut_off(object: &Path) {
+pub(super) fn cut_off(object: &Path) {
     let bytes = fs::read(object).unwrap();
     fs::write(object, &bytes[..bytes.len() - 2]).unwrap();
 }
@@ -30,7 +30,7 @@ fn empty(object: &Path) {
 }
 
 /// Flips a bit near the end, which is past the header of an encrypted object.
-fn flip_bit(object: &Path) {
+pub(super) fn flip_bit(object: &Path) {
     let mut bytes = fs::read(object).unwrap();
     let at = bytes.len() - 3;
     bytes[at] ^= 4;
@@ -148,12 +148,12 @@ async fn an_unknown_format_is_neither_read_nor_written() {
     let (cluster, archive) = (single().await, Archive::new());
     assert_mentions(&archive.fails(&["list"]), &["is not an archive"]);
     archive.agent(&endpoints(&cluster), &[]).stop();
-    assert_eq!(fs::read_to_string(archive.root.join("format")).unwrap(), "etcd archive 1\n");
-    fs::write(archive.root.join("format"), "etcd archive 2\n").unwrap();
+    assert_eq!(fs::read_to_string(archive.root.join("format")).unwrap(), "etcd archive 2\n");
+    fs::write(archive.root.join("format"), "etcd archive 3\n").unwrap();
     let objects = archive.objects("");
     let endpoints = endpoints(&cluster).remove(0);
     for words in [&["list"][..], &["verify"], &["prune"], &["restore"], &["run", &endpoints]] {
-        assert_mentions(&archive.fails(words), &["\"etcd archive 2\""]);
+        assert_mentions(&archive.fails(words), &["\"etcd archive 3\""]);
     }
     assert_eq!(archive.objects(""), objects);
 }

@@ -12,10 +12,12 @@ use super::harness::relay::Fault;
 use super::harness::s3::{S3, SECRET_KEY, served_at};
 use super::harness::state::{History, compact};
 use super::harness::{assert_mentions, endpoints, single, write};
+use super::merging::{OFTEN, assert_whole, write_singly};
 use super::restore::{assert_restores_all, change_everything};
 use crate::support::cluster::requests::try_put;
 use crate::support::cluster::{Cluster, Plan};
 use crate::support::session::put;
+use crate::support::wait::eventually;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs rclone"]
@@ -205,4 +207,21 @@ fn incomplete_credentials_are_refused_before_any_request() {
         assert!(refusal.contains(expected) && !refusal.contains(SECRET_KEY), "{name}: {refusal}");
         assert_eq!(mock.accept().unwrap_err().kind(), ErrorKind::WouldBlock, "{name}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs rclone"]
+async fn segments_in_a_bucket_are_merged() {
+    let (cluster, s3) = (single().await, S3::start().await);
+    let (client, archive) = (cluster.client(0), s3.archive("etcd"));
+    let recipient = format!("--encrypt-to={}", archive.keygen("archive.key"));
+    let mut agent = archive.agent(&endpoints(&cluster), &[&recipient, OFTEN]);
+    write_singly(&client, &mut agent, 70).await;
+    agent.stop();
+    let singles = archive.objects("/changes/");
+    let agent = archive.agent(&endpoints(&cluster), &[&recipient]);
+    eventually("a merge", || singles.iter().all(|object| !object.exists()).then_some(()));
+    archive.succeeds(&["snapshot"]);
+    agent.stop();
+    assert_whole(&archive, &client).await;
 }

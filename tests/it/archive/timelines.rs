@@ -87,8 +87,9 @@ async fn rewind(is_paused: bool, diverge: impl AsyncFnOnce(&Client)) {
 
     let new = History::of(&client).await;
     assert_eq!(archive.spans(), [(common, old.revision), (began, new.revision)]);
-    assert_eq!(archive.restored_state(&[]).await.history, new);
     let timelines = archive.timelines();
+    assert_mentions(&archive.refuses_restore(&[]), &["--timeline", &timelines[0], &timelines[1]]);
+    assert_eq!(archive.restored_state(&["--timeline", &timelines[1]]).await.history, new);
     archive.assert_restores(&old, &["--timeline", &timelines[0]]).await;
     if began <= old.revision {
         let refusal = archive.refuses_restore(&[&format!("--to-revision={}", old.revision)]);
@@ -123,16 +124,21 @@ async fn a_running_agent_notices_a_cluster_that_went_back_and_was_written_past_t
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn another_cluster_with_the_same_keys_gets_a_new_timeline() {
+async fn another_cluster_is_refused_until_the_archive_is_given_to_it() {
     let archive = Archive::new();
     let mut histories = Vec::new();
     for token in ["first", "second"] {
         let cluster = Cluster::start(Plan::of(1).token(token)).await;
         let client = cluster.client(0);
         write(&client, "same", 3 + 3 * histories.len()).await;
-        let agent = archive.agent(&endpoints(&cluster), &[]);
-        agent.stop();
         let id = cluster.status(0).await.header.unwrap().cluster_id;
+        if !histories.is_empty() {
+            let refusal = archive.launch(&endpoints(&cluster), &[]).refusal();
+            assert_mentions(&refusal, &[&format!("archive configure --cluster-id {id:x}")]);
+            assert_eq!(archive.timelines().len(), 1);
+            archive.succeeds(&["configure", "--cluster-id", &format!("{id:x}")]);
+        }
+        archive.agent(&endpoints(&cluster), &[]).stop();
         assert_mentions(archive.timelines().last().unwrap(), &[&format!("{id:016x}")]);
         histories.push(History::of(&client).await);
     }

@@ -26,14 +26,15 @@ const NEARLY_FULL: u64 = 16 << 20;
 const FILES: u64 = 4000;
 
 /// A 200 MiB tmpfs at the data directory, in a mount namespace that lasts as long as this value.
-pub(super) struct SmallDisk {
+pub(crate) struct SmallDisk {
     holder: Process,
-    data: PathBuf,
+    /// The mount point, as seen from outside the namespace.
+    pub(crate) data: PathBuf,
 }
 
 impl SmallDisk {
     /// Returns `None` if mount namespaces are not permitted here.
-    pub(super) fn mount(home: &Path) -> Option<Self> {
+    pub(crate) fn mount(home: &Path) -> Option<Self> {
         if !own_disk() {
             return None;
         }
@@ -62,14 +63,14 @@ impl SmallDisk {
     }
 
     /// A command prefix that runs a program in `home` inside this disk's mount namespace.
-    pub(super) fn enter(&self, home: &Path) -> Vec<String> {
+    pub(crate) fn enter(&self, home: &Path) -> Vec<String> {
         let (pid, home) = (self.holder.pid().to_string(), home.to_str().unwrap());
         let words = ["nsenter", "-t", &pid, "-m", "sh", "-c", "cd $0 && exec \"$@\"", home];
         words.map(str::to_owned).into()
     }
 
     /// Allocates all free space as fast as possible, and returns the ballast file.
-    pub(super) fn fill_at_once(&self) -> PathBuf {
+    pub(crate) fn fill_at_once(&self) -> PathBuf {
         let path = self.data.join("ballast");
         let file = File::create(&path).unwrap();
         let mut size = 0;

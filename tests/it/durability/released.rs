@@ -194,7 +194,7 @@ fn inspect_wal(data: &Path, key: Option<&str>) {
     assert!(lines.iter().all(|line| line["type"] != "Unknown"), "{lines:?}");
 }
 
-fn unpack(store: &Path) -> TempDir {
+pub(crate) fn unpack(store: &Path) -> TempDir {
     let unpacked = tempfile::tempdir().unwrap();
     let mut tar = Command::new("tar");
     tar.arg("-xzf").arg(store).arg("-C").arg(unpacked.path()).arg("--no-same-owner");

@@ -220,6 +220,7 @@ const KNOWN_TO_219: &[&str] = &[
     "ProtectSystem",
     "InaccessibleDirectories",
     "StartLimitInterval",
+    "StartLimitBurst",
     "Before",
     "PartOf",
     "OnCalendar",

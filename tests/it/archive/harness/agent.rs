@@ -52,6 +52,25 @@ impl Agent {
         value.unwrap_or_else(|| panic!("no {series}in {body}")).parse().unwrap()
     }
 
+    /// Waits until `/health` has this status, and returns its body.
+    pub(in crate::archive) fn wait_health(&mut self, status: u16) -> String {
+        self.wait("its listener", |agent| TcpStream::connect(&agent.metrics).is_ok());
+        eventually(&format!("the agent's health to be {status}"), || {
+            let response = http::request(&self.metrics, "GET", "/health");
+            (response.status == status).then_some(response.body)
+        })
+    }
+
+    pub(in crate::archive) fn wait_line(&mut self, part: &str) {
+        self.process.wait_line(part, |line| line.contains(part).then_some(()));
+    }
+
+    /// Waits until the agent has ended with an error, and returns that.
+    pub(in crate::archive) fn refusal(mut self) -> String {
+        assert_eq!(self.process.wait_end().code(), Some(1), "{:?}", self.process.output());
+        self.process.wait_line("an error", |line| line.strip_prefix("Error: ").map(str::to_owned))
+    }
+
     pub(in crate::archive) fn wait_metric(&mut self, name: &str, is_reached: impl Fn(f64) -> bool) {
         self.wait(name, |agent| is_reached(agent.metric(name)));
     }

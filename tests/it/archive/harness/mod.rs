@@ -17,6 +17,7 @@ use tempfile::TempDir;
 
 pub(super) use agent::Agent;
 
+use crate::durability::full::SmallDisk;
 use crate::durability::power::walk;
 use crate::durability::shim;
 use crate::support::cluster::requests::put;
@@ -34,6 +35,8 @@ pub(super) struct Archive {
     pub(super) root: PathBuf,
     /// All variables that the commands get.
     pub(super) environment: Vec<(String, String)>,
+    /// The words before `etcdctl` in each command.
+    wrapper: Vec<String>,
 }
 
 /// A server on a restored directory.
@@ -52,7 +55,7 @@ impl Archive {
         let location = root.to_str().unwrap().to_owned();
         let scratch = home.path().to_str().unwrap().to_owned();
         let environment = vec![("TZ".into(), "UTC0".into()), ("TMPDIR".into(), scratch)];
-        Self { home, location, root, environment }
+        Self { home, location, root, environment, wrapper: Vec::new() }
     }
 
     /// An archive in a directory whose disk follows [`Self::set_rules`].
@@ -62,6 +65,16 @@ impl Archive {
         archive.set("SHIM_ROOT", &archive.location.clone());
         archive.set("SHIM_RULES", archive.file("rules").to_str().unwrap());
         archive
+    }
+
+    /// An archive on a small disk of its own; `None` if none can be mounted here.
+    pub(super) fn on_small_disk() -> Option<(Self, SmallDisk)> {
+        let mut archive = Self::new();
+        let disk = SmallDisk::mount(archive.home())?;
+        archive.location = archive.file("data/archive").to_str().unwrap().to_owned();
+        (archive.root, archive.wrapper) = (disk.data.join("archive"), disk.enter(archive.home()));
+        archive.set("PATH", &std::env::var("PATH").unwrap());
+        Some((archive, disk))
     }
 
     /// Replaces the faults of the disk; `shim.c` describes the rules.
@@ -95,8 +108,14 @@ impl Archive {
 
     /// `etcdctl archive WORDS`. It inherits no variable, so no credentials and no proxy.
     pub(super) fn command(&self, words: &[&str]) -> Command {
-        let mut command = Command::new(Kind::Ours.program("etcdctl"));
-        command.env_clear().envs(self.environment.iter().cloned()).current_dir(self.home());
+        let etcdctl = Kind::Ours.program("etcdctl");
+        let mut start = self.wrapper.iter().map(Path::new).chain([etcdctl.as_path()]);
+        let mut command = Command::new(start.next().unwrap());
+        command
+            .args(start)
+            .env_clear()
+            .envs(self.environment.iter().cloned())
+            .current_dir(self.home());
         command.env("ETCDCTL_ARCHIVE", &self.location).arg("archive").args(words);
         command
     }
@@ -151,6 +170,13 @@ impl Archive {
         });
         objects.sort();
         objects
+    }
+
+    /// The complete objects that hold many segments.
+    pub(super) fn merged(&self) -> Vec<PathBuf> {
+        let paths = walk(&self.root).into_iter().map(|(path, _)| path);
+        let is_merged = |name: &str| name.starts_with("merged-") && !name.contains('#');
+        paths.filter(|path| is_merged(file_name(path))).collect()
     }
 
     pub(super) fn wait_snapshots(&self, count: usize) {
@@ -215,6 +241,10 @@ pub(super) fn endpoints(cluster: &Cluster) -> Vec<String> {
     let mut flags = cluster.client_flags();
     flags.push(format!("--endpoints={}", cluster.options().endpoints.join(",")));
     flags
+}
+
+pub(super) fn endpoint(server: &Server) -> [String; 1] {
+    [format!("--endpoints={}", server.url())]
 }
 
 /// Puts `count` values that begin with `label`, and returns the last revision.

@@ -43,7 +43,10 @@ impl Archive {
         let mut segments = std::collections::BTreeMap::new();
         // After a slow poll the agent pauses for up to a minute.
         eventually_for(3 * LIMIT, &format!("the archive to have {expected:?}"), || {
-            for object in self.objects(&format!("{}/changes/", self.timelines().last()?)) {
+            // After a clock was set back, the newest timeline does not have the last name.
+            let mut timelines = self.timelines();
+            timelines.retain(|timeline| !self.root.join(timeline).join("end.json").exists());
+            for object in self.objects(&format!("{}/changes/", timelines.last()?)) {
                 if !segments.contains_key(&object) {
                     // The S3 server may still be writing the file.
                     segments.insert(object.clone(), self.segment(&object)?);

@@ -7,12 +7,14 @@ use rustix::process::umask;
 
 use crate::archive::history::{Source, Target};
 use crate::archive::names::Time;
-use crate::archive::retention::Retention;
+use crate::archive::settings::Keep;
 use crate::archive::store::Store;
 use crate::archive::{ArchiveError, moment};
 use crate::args::{Flag, Values};
 use crate::backup::BackupError;
 use crate::cli::command::failure::{Exit, Failure};
+use crate::cli::ctl::session::settings::warn_of_unknown_variables;
+use crate::cli::ctl::session::{Environment, block_on};
 pub(in crate::cli::ctl) use crate::cli::utl::encryption::{
     ENCRYPT_TO, IDENTITY, identities, recipients,
 };
@@ -29,10 +31,23 @@ pub(in crate::cli::ctl) const TO_TIME: Flag<String> =
     Flag::new("to-time", "the time to go back to: '2026-12-26 14:05', RFC 3339 or '10m ago'");
 pub(in crate::cli::ctl) const TIMELINE: Flag<String> =
     Flag::new("timeline", "the timeline to read, or the start of its name");
-pub(in crate::cli::ctl) const KEEP_FOR: Flag<String> =
-    Flag::new("keep-for", "how long every moment stays restorable, such as 36h").default("7d");
-pub(in crate::cli::ctl) const KEEP_SNAPSHOTS: Flag<u64> =
-    Flag::new("keep-snapshots", "number of newest snapshots to keep at any age").default("2");
+pub(in crate::cli::ctl) const KEEP_FOR: Flag<String> = Flag::new(
+    "keep-for",
+    "how long every moment stays restorable, such as 36h; by default the archive's setting, at first 7d",
+);
+pub(in crate::cli::ctl) const KEEP_SNAPSHOTS: Flag<u64> = Flag::new(
+    "keep-snapshots",
+    "number of newest snapshots to keep at any age; by default the archive's setting, at first 2",
+);
+
+/// Runs a command that has no use for the settings of a connection or of the output.
+pub(super) fn offline(
+    environment: &Environment,
+    command: impl Future<Output = Result<(), Failure>>,
+) -> Result<(), Failure> {
+    warn_of_unknown_variables(environment);
+    block_on(command)
+}
 
 /// Opens `--archive`. From then on the process creates files for their owner only, since archives
 /// and data directories hold all keys.
@@ -68,12 +83,12 @@ pub(in crate::cli::ctl) fn target(values: &Values) -> Result<Target, Failure> {
     }
 }
 
-pub(in crate::cli::ctl) fn retention(values: &Values) -> Result<Retention, Failure> {
-    let age = duration::parse(values.text(&KEEP_FOR))
-        .map_err(|why| Failure::bad_args(format!("--keep-for: {why}")))?;
-    match values.get(&KEEP_SNAPSHOTS) {
-        0 => Err(Failure::bad_args("--keep-snapshots must be at least 1")),
-        count => Ok(Retention { age, count: usize::try_from(count).unwrap_or(usize::MAX) }),
+pub(in crate::cli::ctl) fn keep(values: &Values) -> Result<Keep, Failure> {
+    let age = values.given(&KEEP_FOR).map(duration::parse).transpose();
+    let age = age.map_err(|why| Failure::bad_args(format!("--keep-for: {why}")))?;
+    match values.is_given(&KEEP_SNAPSHOTS).then(|| values.get(&KEEP_SNAPSHOTS)) {
+        Some(0) => Err(Failure::bad_args("--keep-snapshots must be at least 1")),
+        count => Ok(Keep { age, count: count.map(|it| usize::try_from(it).unwrap_or(usize::MAX)) }),
     }
 }
 
@@ -122,8 +137,8 @@ mod tests {
             (target(&values("--to-revision=0")).err(), "at least 1"),
             (target(&values("--to-time=")).err(), "--to-time: \"\" is not a time"),
             (target(&values("--to-time=14:05 --to-revision=1")).err(), "not both"),
-            (retention(&values("--keep-for=7")).err(), "--keep-for: \"7\" is not"),
-            (retention(&values("--keep-snapshots=0")).err(), "at least 1"),
+            (keep(&values("--keep-for=7")).err(), "--keep-for: \"7\" is not"),
+            (keep(&values("--keep-snapshots=0")).err(), "at least 1"),
             (recipients(&values("--encrypt-to=")).err(), "--encrypt-to is empty"),
             (store(&values("")).err(), "ETCDCTL_ARCHIVE"),
         ];

@@ -6,8 +6,9 @@ use serde_json::{Value, json};
 
 use super::flags::{ARCHIVE, failed, store};
 use crate::archive::catalog::{Catalog, Position, Timeline};
-use crate::archive::moment::display;
-use crate::archive::names::Heartbeat;
+use crate::archive::moment::{display, display_length};
+use crate::archive::names::{Heartbeat, Time};
+use crate::archive::settings;
 use crate::args::{Parsed, flags};
 use crate::cli::command::failure::Failure;
 use crate::cli::command::output::show;
@@ -27,7 +28,7 @@ pub(in crate::cli::ctl) static COMMAND: Command = Command {
     arguments: Arguments::None,
     run: Some(|_, parsed, environment| block_on(list(parsed, environment))),
     description: "Prints the spans of revisions and times that can be restored, the gaps between them, and the\n\
-                  agent that wrote last. It reads only the names of objects, and needs no key;\n\
+                  agent that wrote last. It reads only names and settings, and needs no key;\n\
                   `archive verify` checks their contents.",
     example: "archive list --archive s3://backups/etcd -w table",
     ..command("archive list", "[flags]", "Lists what can be restored")
@@ -36,17 +37,25 @@ pub(in crate::cli::ctl) static COMMAND: Command = Command {
 async fn list(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failure> {
     Settings::resolve(&mut parsed.values, environment, Path::new("/"))?;
     let values = &parsed.values;
-    let render: fn(&Catalog, Level) -> String = match Format::parse(values.text(&WRITE_OUT))? {
-        Format::Simple => |catalog, _| simple(catalog),
-        Format::Table => table,
-        Format::Json => |catalog, _| format!("{}\n", json(catalog)),
+    let render: fn(&Listed, Level) -> String = match Format::parse(values.text(&WRITE_OUT))? {
+        Format::Simple => |listed, _| simple(&listed.catalog) + &summary(listed),
+        Format::Table => |listed, level| table(&listed.catalog, level) + &summary(listed),
+        Format::Json => |listed, _| format!("{}\n", json(listed)),
         Format::Fields | Format::Protobuf => {
             return Err(Failure::unsupported(values.text(&WRITE_OUT)));
         }
     };
-    let catalog = Catalog::read(&store(values)?).await.map_err(failed)?;
-    catalog.heartbeat_damage.iter().for_each(|damage| eprintln!("warning: {damage}"));
-    show(render(&catalog, level(values)).as_bytes())
+    let store = store(values)?;
+    let catalog = Catalog::read(&store).await.map_err(failed)?;
+    catalog.damage.iter().for_each(|damage| eprintln!("warning: {damage}"));
+    let settings = settings::Settings::read(&store).await;
+    let settings = settings.inspect_err(|error| eprintln!("warning: {error}")).ok();
+    show(render(&Listed { catalog, settings }, level(values)).as_bytes())
+}
+
+struct Listed {
+    catalog: Catalog,
+    settings: Option<settings::Settings>,
 }
 
 fn simple(catalog: &Catalog) -> String {
@@ -57,7 +66,10 @@ fn simple(catalog: &Catalog) -> String {
         }));
         let (id, bytes) = (timeline.id, size(timeline.bytes()));
         let (snapshots, segments) = (timeline.snapshots.len(), timeline.segments.len());
-        out += &format!("Timeline {id}: {snapshots} snapshots, {segments} segments, {bytes}\n");
+        let state = if timeline.is_encrypted() { "encrypted" } else { "not encrypted" };
+        out += &format!(
+            "Timeline {id}: {snapshots} snapshots, {segments} segments, {bytes}, {state}\n"
+        );
         for span in timeline.spans() {
             out += &format!("  restorable: {span}\n");
             out.extend(span.gap.map(|gap| format!("  gap: {gap}\n")));
@@ -65,22 +77,45 @@ fn simple(catalog: &Catalog) -> String {
         if snapshots == 0 {
             out += "  nothing is restorable without a snapshot\n";
         }
+        out.extend(timeline.end.as_ref().map(|end| format!("  ended: {:?}\n", end.reason)));
     }
     if catalog.timelines.is_empty() {
         out += "The archive is empty\n";
     }
-    out.extend(catalog.heartbeat.as_ref().map(agent));
     out
 }
 
 fn agent(heartbeat: &Heartbeat) -> String {
-    let Heartbeat { agent, released, revision, time, timeline, .. } = heartbeat;
+    let Heartbeat { agent, released, revision, time, timeline, obstacle, .. } = heartbeat;
     let state = if *released { " has stopped and" } else { "" };
-    if timeline.is_empty() {
-        return format!("Agent {agent:?}{state} has archived nothing yet\n");
+    let mut out = if timeline.is_empty() {
+        format!("Agent {agent:?}{state} has archived nothing yet\n")
+    } else {
+        let (age, time) = (display_length(Time::now().since(*time)), display(*time));
+        format!(
+            "Agent {agent:?}{state} has archived every change up to {time} ({age} ago), revision {revision}\n"
+        )
+    };
+    out.extend(
+        (!obstacle.is_empty()).then(|| format!("  the newest cannot be restored: {obstacle:?}\n")),
+    );
+    out
+}
+
+/// The lines below the timelines.
+fn summary(Listed { catalog, settings }: &Listed) -> String {
+    let mut out = String::new();
+    for timeline in
+        catalog.timelines.iter().filter(|it| it.end.as_ref().is_some_and(|end| end.abandoned))
+    {
+        out += &format!(
+            "The cluster has left the history of timeline {id}. It is kept until `etcdctl archive prune --timeline {id}`\n",
+            id = timeline.id
+        );
     }
-    let time = display(*time);
-    format!("Agent {agent:?}{state} has archived everything up to {time}, revision {revision}\n")
+    out.extend(settings.as_ref().map(|settings| format!("The archive is {settings}\n")));
+    out.extend(catalog.heartbeat.as_ref().map(agent));
+    out
 }
 
 fn table(catalog: &Catalog, level: Level) -> String {
@@ -108,23 +143,27 @@ fn table(catalog: &Catalog, level: Level) -> String {
         }
     }
     let headers = ["timeline", "state", "from revision", "to revision", "from time", "to time"];
-    let mut out = table::draw(level, &headers, &rows);
-    out.extend(catalog.heartbeat.as_ref().map(agent));
-    out
+    table::draw(level, &headers, &rows)
 }
 
-fn json(catalog: &Catalog) -> Value {
+fn json(Listed { catalog, settings }: &Listed) -> Value {
     let agent = catalog.heartbeat.as_ref().map(|heartbeat| {
-        let Heartbeat { agent, released, timeline, revision, time, .. } = heartbeat;
+        let Heartbeat { agent, released, timeline, revision, time, obstacle, .. } = heartbeat;
         let time = display(*time);
-        json!({"name": agent, "stopped": released, "timeline": timeline, "revision": revision, "time": time})
+        json!({"name": agent, "stopped": released, "timeline": timeline, "revision": revision, "time": time,
+            "obstacle": obstacle})
     });
     let timelines: Vec<Value> = catalog.timelines.iter().map(timeline_json).collect();
     let gaps = catalog.timelines.iter().filter_map(|timeline| catalog.gap_before(timeline));
     let gaps: Vec<Value> = gaps
         .map(|(from, to)| json!({"from": {"time": display(from)}, "to": {"time": display(to)}}))
         .collect();
-    json!({"timelines": timelines, "gaps": gaps, "agent": agent})
+    let settings = settings.as_ref().map(|it| {
+        let cluster = it.cluster.map(|id| format!("{id:x}"));
+        json!({"encrypted": it.encrypted, "keep_for_seconds": it.keep_for_seconds,
+            "keep_snapshots": it.keep_snapshots, "cluster": cluster})
+    });
+    json!({"timelines": timelines, "gaps": gaps, "agent": agent, "settings": settings})
 }
 
 fn timeline_json(timeline: &Timeline) -> Value {
@@ -144,5 +183,7 @@ fn timeline_json(timeline: &Timeline) -> Value {
         "snapshots": snapshots.collect::<Vec<_>>(),
         "segments": timeline.segments.len(),
         "bytes": timeline.bytes(),
+        "encrypted": timeline.is_encrypted(),
+        "ended": timeline.end.as_ref().map(|end| json!({"reason": end.reason, "abandoned": end.abandoned})),
     })
 }

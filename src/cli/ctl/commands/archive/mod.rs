@@ -1,12 +1,16 @@
 //! The `archive` commands: continuous backup, and restores from it.
 
+pub(super) mod configure;
+pub(super) mod export;
 pub(super) mod flags;
+pub(super) mod history;
 pub(super) mod keygen;
 pub(super) mod list;
 pub(super) mod prune;
 mod report;
 pub(super) mod restore;
 pub(super) mod run;
+pub(super) mod snapshot;
 pub(super) mod verify;
 
 use crate::args::Spec;

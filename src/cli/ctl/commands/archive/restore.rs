@@ -1,7 +1,7 @@
 //! `archive restore`: makes a data directory from an archive.
 
 use super::flags::{
-    ARCHIVE, IDENTITY, SCRATCH_DIR, TIMELINE, TO_REVISION, TO_TIME, failed, source, target,
+    ARCHIVE, IDENTITY, SCRATCH_DIR, TIMELINE, TO_REVISION, TO_TIME, failed, offline, source, target,
 };
 use super::report::reporter;
 use crate::archive::history::Target;
@@ -12,7 +12,6 @@ use crate::cli::command::failure::Failure;
 use crate::cli::command::output::show;
 use crate::cli::command::{Arguments, Command};
 use crate::cli::ctl::commands::command;
-use crate::cli::ctl::session::block_on;
 use crate::cli::utl::encryption::{KEY, master_keys};
 use crate::cli::utl::new_cluster::{
     ADVERTISE, BUMP_REVISION, INITIAL_CLUSTER, MARK_COMPACTED, NAME, NEW_WAL_DIR, OUTPUT_DIR,
@@ -28,7 +27,7 @@ flags! { FLAGS + [
 pub(in crate::cli::ctl) static COMMAND: Command = Command {
     flags: FLAGS,
     arguments: Arguments::None,
-    run: Some(|_, parsed, _| block_on(restore(parsed))),
+    run: Some(|_, parsed, environment| offline(environment, restore(parsed))),
     description: "Makes the data directory of a member of a new cluster, with the history up to --to-revision or\n\
                   --to-time, or else up to the newest change. For a cluster of several members, run it once for\n\
                   each with the same --initial-cluster and the flags that the first run prints.\n\n\
@@ -62,10 +61,11 @@ async fn restore(parsed: &Parsed) -> Result<(), Failure> {
     }
     if has_others {
         let flag = match exact {
-            Target::Time(time) => format!("--to-time={}", display(time)),
-            _ => format!("--to-revision={}", point.revision),
+            Target::Time(time) => format!(" --to-time={}", display(time)),
+            Target::Revision(revision) => format!(" --to-revision={revision}"),
+            Target::Newest => String::new(),
         };
-        out += &format!("Restore the other members with --timeline={} {flag}\n", point.timeline);
+        out += &format!("Restore the other members with --timeline={}{flag}\n", point.timeline);
     }
     show(out.as_bytes())
 }

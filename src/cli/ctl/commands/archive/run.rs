@@ -6,11 +6,13 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::routing::get;
+use http::StatusCode;
 use http::header::CONTENT_TYPE;
 use parking_lot::Mutex;
+use serde_json::json;
 
 use super::flags::{
-    ARCHIVE, ENCRYPT_TO, KEEP_FOR, KEEP_SNAPSHOTS, SCRATCH_DIR, failed, recipients, retention,
+    ARCHIVE, ENCRYPT_TO, KEEP_FOR, KEEP_SNAPSHOTS, SCRATCH_DIR, failed, keep, recipients,
     scratch_dir, store,
 };
 use crate::archive::agent::{Agent, Event, Monitor, Settings};
@@ -30,7 +32,7 @@ flags! { FLAGS + [ARCHIVE, ENCRYPT_TO, KEEP_FOR, KEEP_SNAPSHOTS, SCRATCH_DIR];
     AGENT_NAME: String = "agent-name", "name that other agents and `archive list` show; the host name if empty";
     FLUSH_INTERVAL: Duration = "flush-interval",
         "how long changes are gathered for one object", default("500ms");
-    LISTEN_METRICS: String = "listen-metrics", "HOST:PORT at which to serve /metrics over HTTP";
+    LISTEN_METRICS: String = "listen-metrics", "HOST:PORT at which to serve /metrics and /health over HTTP";
     MAX_SPOOL_BYTES: u64 = "max-spool-bytes",
         "bytes of changes to keep in --scratch-dir while the store fails", default("4294967296");
     SNAPSHOT_INTERVAL: Duration = "snapshot-interval", "time between snapshots", default("6h0m0s");
@@ -43,7 +45,7 @@ pub(in crate::cli::ctl) static COMMAND: Command = Command {
     run: Some(|_, parsed, environment| block_on(run(parsed, environment))),
     description: "Keeps an archive of a cluster of this etcd or of the Go etcd: a snapshot from time to time, and\n\
                   every change between them. It prints \"Restorable from revision N\" once a restore is possible, and\n\
-                  runs until it is stopped. It changes nothing in the cluster, and needs the role root.\n\n\
+                  runs until it is stopped or refused. It changes nothing in the cluster, and needs the role root.\n\n\
                   Several agents may share an archive: one is active, and another takes over when it is gone.",
     example: "archive run --archive s3://backups/etcd --encrypt-to age1...",
     ..command("archive run", "[flags]", "Backs up every change, continuously")
@@ -51,6 +53,8 @@ pub(in crate::cli::ctl) static COMMAND: Command = Command {
 
 /// Connections to the metrics page, which must leave file descriptors for the archive.
 const MAX_CONNECTIONS: usize = 64;
+/// The lag beyond the flush interval from which `/health` fails.
+const MAX_LAG: Duration = Duration::from_secs(30);
 
 async fn run(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failure> {
     if !parsed.arguments.is_empty() {
@@ -66,9 +70,9 @@ async fn run(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failu
     registry.watch_process();
     let monitor =
         Arc::new(Monitor::new(&registry, move |event| report(&mut progress.lock(), event)));
-    let supervisor = Supervisor::new();
+    let (supervisor, max_lag) = (Supervisor::new(), settings.flush_interval + MAX_LAG);
     if let Some(address) = parsed.values.non_empty(&LISTEN_METRICS) {
-        let served = serve_metrics(address, &monitor, &supervisor).await;
+        let served = serve_metrics(address, (&monitor, max_lag), &supervisor).await;
         served.map_err(|why| Failure::bad_args(format!("--listen-metrics={address}: {why}")))?;
     }
     let (agent, stop) = (Agent::new(settings, store, monitor), Stop::new());
@@ -98,7 +102,7 @@ fn settings(values: &Values, session: &Session) -> Result<Settings, Failure> {
         flush_interval: at_least(&FLUSH_INTERVAL, Duration::from_millis(10))?,
         snapshot_interval: at_least(&SNAPSHOT_INTERVAL, Duration::from_secs(1))?,
         takeover_timeout: at_least(&TAKEOVER_TIMEOUT, Duration::from_secs(1))?,
-        retention: retention(values)?,
+        keep: keep(values)?,
         scratch_dir: scratch_dir(values),
         max_spool_bytes: values.get(&MAX_SPOOL_BYTES),
     })
@@ -126,7 +130,7 @@ fn report(progress: &mut Progress, event: Event<'_>) {
 
 async fn serve_metrics(
     address: &str,
-    monitor: &Arc<Monitor>,
+    (monitor, max_lag): (&Arc<Monitor>, Duration),
     supervisor: &Supervisor,
 ) -> Result<(), String> {
     let authority = address.strip_prefix("http://").unwrap_or(address);
@@ -134,7 +138,16 @@ async fn serve_metrics(
     let bound = transport::bind_all(&[url], BindOptions::default()).await;
     let bound = bound.map_err(|error| error.to_string())?.pop().ok_or("nothing was bound")?;
     let _ = writeln!(stderr(), "serves metrics at {}/metrics", bound.url());
-    let monitor = Arc::clone(monitor);
+    let (monitor, checked) = (Arc::clone(monitor), Arc::clone(monitor));
+    let health = move || {
+        let (status, body) = match checked.check_health(max_lag) {
+            Ok(()) => (StatusCode::OK, json!({"health": "true", "reason": ""})),
+            Err(why) => {
+                (StatusCode::SERVICE_UNAVAILABLE, json!({"health": "false", "reason": why}))
+            }
+        };
+        std::future::ready((status, [(CONTENT_TYPE, "application/json")], body.to_string()))
+    };
     let page =
         move || std::future::ready(([(CONTENT_TYPE, metrics::CONTENT_TYPE)], monitor.render()));
     let serving = Serving {
@@ -147,6 +160,6 @@ async fn serve_metrics(
         supervisor: supervisor.clone(),
         stage: Stage::Serving,
     };
-    let router: Router = Router::new().route("/metrics", get(page));
+    let router: Router = Router::new().route("/metrics", get(page)).route("/health", get(health));
     transport::serve(bound, serving, router).map_err(|error| error.to_string())
 }

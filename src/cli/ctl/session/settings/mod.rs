@@ -36,8 +36,8 @@ const CONNECTION: [&str; 8] = [
     KEY.spec.name,
 ];
 
-/// The value of an unknown variable is not shown if its name has one of these words.
-const SECRET_WORDS: [&str; 7] = ["CERT", "IDENTITY", "KEY", "PASS", "SECRET", "TOKEN", "USER"];
+/// The value of an unknown variable is not shown if its name, which may be mistyped, has one of these.
+const SECRET_WORDS: [&str; 8] = ["CERT", "IDEN", "KEY", "PAS", "PWD", "SECR", "TOK", "USER"];
 
 /// The merged settings. Values are validated text, in the canonical form of [`Spec::check`].
 pub(in crate::cli::ctl) struct Settings(Stack);
@@ -143,6 +143,11 @@ fn variable(flag: &str) -> String {
     variables::name("etcdctl", flag)
 }
 
+/// For a command that resolves no [`Settings`], so that a mistyped variable is not passed over.
+pub(in crate::cli::ctl) fn warn_of_unknown_variables(environment: &Environment) {
+    variables(environment);
+}
+
 /// Settings from `ETCDCTL_*` variables. Invalid ones get a warning and are ignored, as in etcd.
 fn variables(environment: &Environment) -> Vec<Entry> {
     let mut given = Vec::new();
@@ -154,7 +159,8 @@ fn variables(environment: &Environment) -> Vec<Entry> {
             continue;
         }
         let Some(flag) = GLOBAL.iter().find(|flag| variable(flag.name) == *name) else {
-            let is_secret = SECRET_WORDS.iter().any(|word| name.contains(word));
+            let is_secret = SECRET_WORDS.iter().any(|word| name.contains(word))
+                || secret::is_key(Path::new(""), text);
             let variable = format!("{name}={}", if is_secret { "***" } else { text });
             let message = ("msg", "unrecognized environment variable");
             log("warn", &[message, ("environment-variable", &variable)]);

@@ -1,0 +1,52 @@
+//! Restores a revision or a time of an archive to a snapshot file, which the Go etcd reads too.
+
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+
+use super::ArchiveError;
+use super::history::{Point, Source, Target};
+use super::job::{Job, Step};
+use super::restore::{fill, reopen, temporary_member};
+use crate::backup::own_data::snapshot;
+use crate::files;
+use crate::storage::StorageError;
+
+/// Writes the new file `path`. Leaves nothing behind on failure.
+pub async fn export(
+    source: &Source,
+    (target, path): (Target, PathBuf),
+    stop: Arc<AtomicBool>,
+    report: impl Fn(Step) + Send + Sync + 'static,
+) -> Result<Point, ArchiveError> {
+    Job::run(source, stop, report, move |job| {
+        if path.symlink_metadata().is_ok() {
+            let text = format!("{} exists: choose another name", path.display());
+            return Err(ArchiveError::Unrestorable(text));
+        }
+        let mut part = path.clone().into_os_string();
+        part.push(".part");
+        let part = Path::new(&part);
+        let file = File::create_new(part).map_err(StorageError::io("create", part))?;
+        write(job, target, (file, part), &path).inspect_err(|_| drop(fs::remove_file(part)))
+    })
+    .await
+}
+
+fn write(
+    job: &Job,
+    target: Target,
+    (mut file, part): (File, &Path),
+    path: &Path,
+) -> Result<Point, ArchiveError> {
+    let (dir, member) = temporary_member(job)?;
+    let point = fill(job, target, (&dir, true), vec![member], 0)?.point;
+    let (_machine, reader) = reopen(&dir)?;
+    snapshot::export(&reader, &mut file, part, job.stop_flag())?;
+    file.sync_all().map_err(StorageError::io("fsync", part))?;
+    fs::rename(part, path).map_err(StorageError::io("rename to", path))?;
+    let parent = files::parent(path);
+    files::sync_dir(parent).map_err(StorageError::io("fsync", parent))?;
+    Ok(point)
+}

@@ -1,0 +1,109 @@
+//! Searches the segments of an archive for the changes of a key or a range.
+
+use std::cmp::Reverse;
+use std::ops::ControlFlow;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+
+use super::ArchiveError;
+use super::catalog::Timeline;
+use super::decode::number;
+use super::history::Source;
+use super::job::Job;
+use super::names::{Time, TimelineId};
+use crate::proto::archive::Record;
+use crate::proto::archive::record::Kind;
+use crate::proto::mvccpb::Event;
+use crate::types::range::KeyRange;
+
+pub struct Query {
+    pub range: KeyRange,
+    /// Earlier changes are not searched.
+    pub since: Time,
+}
+
+pub struct Change<'a> {
+    pub timeline: TimelineId,
+    pub revision: i64,
+    /// When the agent saw the change; with `is_late` it was made at an unknown time before.
+    pub time: Time,
+    pub is_late: bool,
+    pub event: &'a Event,
+}
+
+/// What was searched of one timeline.
+pub struct Searched {
+    pub timeline: TimelineId,
+    /// The first and the last revision, if there was any.
+    pub revisions: Option<(i64, i64)>,
+    /// What is missing or damaged between them.
+    pub skipped: Vec<String>,
+}
+
+/// Passes the changes to `found`, oldest first, until it breaks.
+pub async fn search(
+    source: &Source,
+    query: Query,
+    stop: Arc<AtomicBool>,
+    mut found: impl FnMut(Change<'_>) -> ControlFlow<()> + Send + 'static,
+) -> Result<Vec<Searched>, ArchiveError> {
+    Job::run(source, stop, drop, move |job| {
+        let catalog = job.catalog()?;
+        let timelines = catalog.named(job.source.timeline.as_deref())?.into_iter();
+        timelines.map(|timeline| search_timeline(job, timeline, &query, &mut found)).collect()
+    })
+    .await
+}
+
+fn search_timeline(
+    job: &Job,
+    timeline: &Timeline,
+    query: &Query,
+    found: &mut impl FnMut(Change<'_>) -> ControlFlow<()>,
+) -> Result<Searched, ArchiveError> {
+    let id = timeline.id;
+    let (before, mut segments): (Vec<_>, Vec<_>) =
+        timeline.segments.iter().copied().partition(|it| it.name.time < query.since);
+    segments.sort_unstable_by_key(|it| (it.name.after, Reverse(it.name.last)));
+    // Segments may be missing right after the oldest snapshot, or after those that are too old.
+    let base = timeline.snapshots.first().map(|it| it.name.revision);
+    let first = segments.first().map(|it| it.name.after);
+    let start = before.iter().map(|it| it.name.last).max().into_iter().chain(first).min();
+    let start = start.into_iter().chain(base.filter(|_| before.is_empty())).min().unwrap_or(0);
+    segments.retain(|it| it.name.after < it.name.last);
+
+    let (mut reached, mut skipped) = (start, Vec::new());
+    let missing = |after: i64, last: i64| format!("revisions {} to {last} are missing", after + 1);
+    for (name, records) in job.segments(id, segments) {
+        skipped.extend((name.after > reached).then(|| missing(reached, name.after)));
+        let records = match records {
+            Err(error @ ArchiveError::Damaged { .. }) => {
+                skipped.push(error.to_string());
+                Vec::new()
+            }
+            records => records?,
+        };
+        for Record { time, late, kind, .. } in records {
+            let Some(Kind::Revision(record)) = kind else { continue };
+            let (revision, time) = (number(&record), Time(time));
+            let is_wanted = |event: &&Event| {
+                revision > reached
+                    && time >= query.since
+                    && event.kv.as_ref().is_some_and(|kv| query.range.contains(&kv.key))
+            };
+            for event in record.events.iter().filter(is_wanted) {
+                if found(Change { timeline: id, revision, time, is_late: late, event }).is_break() {
+                    return Err(ArchiveError::Interrupted);
+                }
+            }
+        }
+        reached = reached.max(name.last);
+    }
+    let written = timeline.written.map(|it| it.revision).filter(|written| *written > reached);
+    skipped.extend(written.map(|written| missing(reached, written)));
+    Ok(Searched {
+        timeline: id,
+        revisions: (reached > start).then_some((start + 1, reached)),
+        skipped,
+    })
+}

@@ -1,0 +1,91 @@
+//! Archives written by released versions must restore whole.
+//!
+//! Each sample has the archives `plain` and `encrypted` of one member. Two runs of an agent wrote a
+//! lease, a limit, a compaction and 90 revisions; the user `bob` came seconds after revision 89.
+
+use std::fs;
+use std::path::Path;
+
+use super::harness::state::State;
+use super::harness::{Archive, assert_mentions, endpoint};
+use crate::durability::released::unpack;
+use crate::support::wait::eventually;
+
+/// Each sample, with the hash that its cluster reported for revision 90.
+const SAMPLES: [(&str, u32); 1] = [("e857114/archive.tgz", 4_048_832_735)];
+/// The public key of [`test_identity`].
+const RECIPIENT: &str =
+    "--encrypt-to=age1nm8s57pg6paaa6eyw7quyasd3qgrzvjn5ygt3l8ap8waunhe4qtqpjw2f4";
+const IDENTITY: &str = "--identity=archive.key";
+
+/// An age identity that protects nothing: 51 times the digit 1 and a 0, in Bech32 (BIP 173).
+fn test_identity() -> String {
+    const DIGITS: &[u8] = b"qpzry9x8gf2tvdw0s3jn54khce6mua7l";
+    const GENERATOR: [u32; 5] = [0x3b6a_57b2, 0x2650_8e6d, 0x1ea1_19fa, 0x3d42_33dd, 0x2a14_62b3];
+    let (prefix, mut data) = ("age-secret-key-", [vec![1; 51], vec![0]].concat());
+    let expanded =
+        prefix.bytes().map(|it| it >> 5).chain([0]).chain(prefix.bytes().map(|it| it & 31));
+    let checksum = 1 ^ expanded.chain(data.clone()).chain([0; 6]).fold(1_u32, |sum, value| {
+        let used = GENERATOR.iter().enumerate().filter(|(bit, _)| sum >> (25 + bit) & 1 == 1);
+        used.fold((sum & 0x1ff_ffff) << 5 ^ u32::from(value), |sum, (_, term)| sum ^ term)
+    });
+    data.extend((0..6).rev().map(|place| (checksum >> (5 * place) & 31) as u8));
+    let data: String = data.iter().map(|digit| char::from(DIGITS[usize::from(*digit)])).collect();
+    format!("{prefix}1{data}").to_uppercase()
+}
+
+fn open(sample: &str, name: &str) -> Archive {
+    let unpacked =
+        unpack(&Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/released").join(sample));
+    let archive = Archive::new();
+    fs::rename(unpacked.path().join(name), &archive.root).unwrap();
+    fs::write(archive.file("archive.key"), test_identity()).unwrap();
+    archive
+}
+
+async fn assert_whole(archive: &Archive, hash: u32, timeline: &str) {
+    assert_eq!(archive.spans()[0], (2, 90));
+    assert_mentions(
+        &archive.succeeds(&["verify", IDENTITY]),
+        &["hashes are equal up to revision 90"],
+    );
+    let flags = [IDENTITY, "--timeline", timeline];
+    let State { history, leases, users, .. } = archive.restored_state(&flags).await;
+    assert_eq!((history.revision, history.compacted, history.hash), (90, 20, hash));
+    assert_eq!(leases.into_values().collect::<Vec<_>>(), [864_000_000]);
+    assert_eq!(users.keys().collect::<Vec<_>>(), ["ann", "bob"]);
+    let earlier = archive.restored_state(&[&flags[..], &["--to-revision=89"]].concat()).await;
+    assert_eq!(earlier.users.keys().collect::<Vec<_>>(), ["ann"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn archives_of_released_versions_restore_whole() {
+    for (sample, hash) in SAMPLES {
+        for name in ["plain", "encrypted"] {
+            let archive = open(sample, name);
+            assert_whole(&archive, hash, &archive.timelines()[0]).await;
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_agent_upgrades_and_merges_an_encrypted_archive_of_format_1() {
+    let (sample, hash) = SAMPLES[0];
+    let archive = open(sample, "encrypted");
+    let (timeline, first) = (archive.timelines().remove(0), archive.segment_of(3));
+    let restored = archive.restore(&[IDENTITY]).await;
+    let (endpoint, format) = (endpoint(&restored.server), archive.root.join("format"));
+    assert_mentions(&archive.launch(&endpoint, &[]).refusal(), &["has no --encrypt-to"]);
+    assert_eq!(fs::read_to_string(&format).unwrap(), "etcd archive 1\n");
+
+    // The restored cluster is the archive's, whatever this machine's clock says.
+    let status =
+        restored.client.maintenance().status(etcd::proto::etcdserverpb::StatusRequest {}).await;
+    let id = status.unwrap().into_inner().header.unwrap().cluster_id;
+    archive.succeeds(&["configure", &format!("--cluster-id={id:x}")]);
+    let agent = archive.agent(&endpoint, &[RECIPIENT]);
+    eventually("a merge", || (!first.exists()).then_some(()));
+    agent.stop();
+    assert_eq!(fs::read_to_string(&format).unwrap(), "etcd archive 2\n");
+    assert_whole(&archive, hash, &timeline).await;
+}
