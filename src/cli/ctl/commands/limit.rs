@@ -63,6 +63,9 @@ async fn set(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failu
     let style = Style::of(session.output)?;
     let request = LimitSetRequest { limit: Some(limit.clone()) };
     let response = call(&session, session.client.load().limit_set(request)).await?;
+    if parsed.arguments.get(1).is_some_and(|name| name.as_encoded_bytes().ends_with(b"*")) {
+        eprintln!("warning: the * is a part of the name, not a wildcard");
+    }
     for warning in &response.warnings {
         eprintln!("warning: {}", warning.replace(char::is_control, " "));
     }
