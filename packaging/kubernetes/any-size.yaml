@@ -63,7 +63,7 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: discovery
-          image: etcd:3.7.5_0.4.0
+          image: etcd:3.7.5_0.5.0
           args: [discovery, serve]
           env:
             - {name: ETCD_DATA_DIR, value: /var/lib/etcd/discovery}
@@ -121,7 +121,7 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: etcd
-          image: etcd:3.7.5_0.4.0
+          image: etcd:3.7.5_0.5.0
           ports:
             - {name: client, containerPort: 2379}
             - {name: peer, containerPort: 2380}

@@ -69,7 +69,7 @@ spec:
                 matchLabels: {app.kubernetes.io/name: etcd}
       containers:
         - name: etcd
-          image: etcd:3.7.5_0.4.0
+          image: etcd:3.7.5_0.5.0
           ports:
             - {name: client, containerPort: 2379}
             - {name: peer, containerPort: 2380}
