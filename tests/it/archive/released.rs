@@ -6,13 +6,18 @@
 use std::fs;
 use std::path::Path;
 
+use etcd::proto::etcdserverpb::StatusRequest;
+use serde_json::json;
+
 use super::harness::state::State;
 use super::harness::{Archive, assert_mentions, endpoint};
 use crate::durability::released::unpack;
 use crate::support::wait::eventually;
 
 /// Each sample, with the hash that its cluster reported for revision 90.
-const SAMPLES: [(&str, u32); 1] = [("e857114/archive.tgz", 4_048_832_735)];
+const SAMPLES: [(&str, u32); 2] = [("e857114/archive.tgz", 4_048_832_735), (FORMAT_2, 744_394_809)];
+/// Its first run is merged. In the end the member restarted empty, under a retention of 90 days.
+const FORMAT_2: &str = "archive-2/archive.tgz";
 /// The public key of [`test_identity`].
 const RECIPIENT: &str =
     "--encrypt-to=age1nm8s57pg6paaa6eyw7quyasd3qgrzvjn5ygt3l8ap8waunhe4qtqpjw2f4";
@@ -68,6 +73,18 @@ async fn archives_of_released_versions_restore_whole() {
     }
 }
 
+#[test]
+fn an_archive_of_format_2_has_its_settings_and_the_end_of_its_timeline() {
+    let archive = open(FORMAT_2, "encrypted");
+    let list = archive.list();
+    let settings = json!({
+        "encrypted": true, "keep_for_seconds": 90 * 86_400, "keep_snapshots": 2, "cluster": "cdf818194e3a8c32",
+    });
+    assert_eq!(list["settings"], settings);
+    assert_eq!(list["timelines"][0]["ended"]["abandoned"], true);
+    assert_eq!(archive.merged().len(), 1);
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_agent_upgrades_and_merges_an_encrypted_archive_of_format_1() {
     let (sample, hash) = SAMPLES[0];
@@ -79,8 +96,7 @@ async fn an_agent_upgrades_and_merges_an_encrypted_archive_of_format_1() {
     assert_eq!(fs::read_to_string(&format).unwrap(), "etcd archive 1\n");
 
     // The restored cluster is the archive's, whatever this machine's clock says.
-    let status =
-        restored.client.maintenance().status(etcd::proto::etcdserverpb::StatusRequest {}).await;
+    let status = restored.client.maintenance().status(StatusRequest {}).await;
     let id = status.unwrap().into_inner().header.unwrap().cluster_id;
     archive.succeeds(&["configure", &format!("--cluster-id={id:x}")]);
     let agent = archive.agent(&endpoint, &[RECIPIENT]);
