@@ -54,6 +54,7 @@ fn a_flag_without_effect_in_this_form_of_a_command_is_reported() {
         ("etcd", "cert verify --pair a b", "--server-name=c"),
         ("etcd", "cert status", "--timeout=1s"),
         ("etcd", "cert rotate-ca finish", "--ca-ttl=1y"),
+        ("etcd", "cert rotate-ca status", "--timeout=1s"),
         ("etcd", "cert export-trust", "--force"),
     ] {
         let target = match tool {

@@ -60,7 +60,7 @@ pub(in crate::cli::cert) fn run(args: &Args, context: &Context) -> Result<Report
         ));
     };
     match verb.as_str() {
-        "status" => args.warn_of(&[*CA_TTL, *FORCE], "on `status`"),
+        "status" => args.warn_of(&[*CA_TTL, *FORCE, *TIMEOUT], "on `status`"),
         "finish" | "abort" => args.warn_of(&[*CA_TTL], "after `start`"),
         _ => {}
     }
