@@ -135,7 +135,10 @@ impl LogFile {
         if !is_same {
             // The old file may be left because its disk has failed.
             let _ = self.file.file().sync_data();
-            self.file.reopen()?;
+            let reopened = self.file.reopen();
+            reopened.map_err(|error| {
+                io::Error::new(error.kind(), format!("{}: {error}", self.path.display()))
+            })?;
             (self.is_new, self.is_torn) = (true, false);
         }
         lock(self.file.file())?;
