@@ -26,9 +26,11 @@ const TERM_JUMP: u64 = 1_000_000;
 pub(super) enum Divergence {
     #[error("this is another cluster, {0:x}")]
     OtherCluster(u64),
-    #[error("the cluster was restored: its Raft term went from {from} to {to}")]
+    #[error(
+        "the cluster was restored or has lost its data: its Raft term went from {from} to {to}"
+    )]
     Term { from: u64, to: u64 },
-    #[error("the cluster was restored: it is at revision {0}")]
+    #[error("the cluster was restored or has lost its data: it is at revision {0}")]
     Behind(i64),
     #[error("a compaction at revision {0} has overtaken the archive, which leaves a gap")]
     Overtaken(i64),

@@ -173,7 +173,8 @@ impl Snapshots<'_> {
         let turn = self.metadata.downloading.lock().await;
         // While the store or the cluster is unreachable, a snapshot would only be wasted work.
         self.wait_until_stored().await;
-        let request = agent.store.get(REQUEST).await?;
+        // A request that cannot be read does not hold up the snapshots that are due.
+        let request = agent.store.get(REQUEST).await.ok().flatten();
         let (cluster, _) = agent.connect().await?;
         let file = scratch_file(&agent.settings.scratch_dir)?;
         let time = self.download(&cluster, &file).await?;
