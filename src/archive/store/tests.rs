@@ -64,10 +64,10 @@ async fn objects_are_written_listed_and_deleted_with_their_empty_folders() {
 async fn another_format_is_refused_and_left_alone() {
     let (_dir, store) = archive().await;
     store.create().await.unwrap();
-    fs::write(path(&store, FORMAT), "etcd archive 2\n").unwrap();
+    fs::write(path(&store, FORMAT), "etcd archive 3\n").unwrap();
     for result in [store.create().await, store.check().await] {
         let error = result.unwrap_err().to_string();
-        assert!(error.contains("has the format \"etcd archive 2\""), "{error}");
+        assert!(error.contains("has the format \"etcd archive 3\""), "{error}");
     }
 }
 
