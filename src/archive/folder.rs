@@ -150,11 +150,11 @@ pub(super) async fn fetch(
         return Ok(found);
     }
     for merged in Listing::read(store, timeline, first.folder).await?.merged {
-        let places: HashMap<u64, _> =
+        let positions: HashMap<u64, _> =
             merged.parts.iter().map(|(name, range)| (name.sequence, range)).collect();
         let (mut missing, mut ranges) = (Vec::new(), Vec::new());
         for (name, slot) in names.iter().zip(&mut found).filter(|(_, slot)| slot.is_none()) {
-            if let Some(&range) = places.get(&name.sequence) {
+            if let Some(&range) = positions.get(&name.sequence) {
                 missing.push(slot);
                 ranges.push(range.clone());
             }

@@ -45,7 +45,7 @@ pub(super) enum Divergence {
     #[error("it has no change by which to recognise the cluster's history")]
     Unproven,
     #[error("its times are {0} s ahead of this machine's clock")]
-    Clock(u64),
+    AheadOfClock(u64),
 }
 
 impl Divergence {

@@ -2,13 +2,14 @@
 //!
 //! `election` makes it the active one. `changes` then feeds a watch into the `timeline`, `metadata`
 //! adds what no watch reports, `uploads` takes the sealed segments to the store, and `snapshots`
-//! saves the whole state from time to time, and `upkeep` prunes and merges. Until then `standby`
+//! saves the whole state from time to time, and `maintenance` prunes and merges. Until then `standby`
 //! checks the active agent's work.
 
 mod changes;
 mod continuity;
 mod election;
 mod feed;
+mod maintenance;
 mod metadata;
 mod monitor;
 mod probe;
@@ -16,7 +17,6 @@ mod revisions;
 mod snapshots;
 mod standby;
 mod timeline;
-mod upkeep;
 mod uploads;
 
 use std::path::PathBuf;
@@ -44,12 +44,12 @@ use crate::tasks::Stop;
 use changes::Changes;
 use continuity::{Divergence, Tail};
 use election::Election;
+use maintenance::Merges;
 use metadata::Metadata;
 use monitor::Operation;
 use revisions::Salt;
 use snapshots::Snapshots;
 use timeline::Timeline;
-use upkeep::Merges;
 use uploads::Uploads;
 
 pub use monitor::{Event, Monitor};

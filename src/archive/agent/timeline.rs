@@ -93,7 +93,7 @@ impl<'a> Timeline<'a> {
 
     pub(super) fn check_clock(&self) -> Result<(), Divergence> {
         let ahead = self.now().since(Time::now());
-        if ahead > MAX_AHEAD { Err(Divergence::Clock(ahead.as_secs())) } else { Ok(()) }
+        if ahead > MAX_AHEAD { Err(Divergence::AheadOfClock(ahead.as_secs())) } else { Ok(()) }
     }
 
     /// Queues the object that says where and why the timeline has ended.

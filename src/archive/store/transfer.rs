@@ -217,9 +217,9 @@ async fn pick(mut chunks: Chunks, ranges: &[Range<u64>]) -> Result<Vec<Bytes>, C
     let (mut parts, mut at) = (vec![Vec::new(); ranges.len()], 0);
     while ranges.iter().any(|range| range.end > at) {
         let chunk = chunks.try_next().await?.ok_or("it is cut off")?;
-        let place = |offset: u64| offset.saturating_sub(at).min(chunk.len() as u64) as usize;
+        let position = |offset: u64| offset.saturating_sub(at).min(chunk.len() as u64) as usize;
         for (part, range) in parts.iter_mut().zip(ranges) {
-            part.extend_from_slice(&chunk[place(range.start)..place(range.end)]);
+            part.extend_from_slice(&chunk[position(range.start)..position(range.end)]);
         }
         at += chunk.len() as u64;
     }

@@ -34,7 +34,7 @@ fn test_identity() -> String {
         let used = GENERATOR.iter().enumerate().filter(|(bit, _)| sum >> (25 + bit) & 1 == 1);
         used.fold((sum & 0x1ff_ffff) << 5 ^ u32::from(value), |sum, (_, term)| sum ^ term)
     });
-    data.extend((0..6).rev().map(|place| (checksum >> (5 * place) & 31) as u8));
+    data.extend((0..6).rev().map(|position| (checksum >> (5 * position) & 31) as u8));
     let data: String = data.iter().map(|digit| char::from(DIGITS[usize::from(*digit)])).collect();
     format!("{prefix}1{data}").to_uppercase()
 }
