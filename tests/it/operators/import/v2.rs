@@ -45,6 +45,13 @@ pub(super) fn nodes(address: &str) -> BTreeMap<String, Value> {
     found
 }
 
+/// A node without the seconds that it has left, which change between two requests.
+fn without_ttl(node: &Value) -> Value {
+    let mut fields = node.as_object().unwrap().clone();
+    assert_eq!(fields.remove("ttl").is_some(), fields.contains_key("expiration"), "{node}");
+    fields.into()
+}
+
 /// Sends random v2 writes of all kinds, many of which fail.
 pub(super) fn write_at_random(address: &str, seed: u64, count: usize) {
     let mut random = Rng::with_seed(seed);
@@ -92,7 +99,7 @@ pub(super) fn assert_goes_on(address: &str, last: i64) {
         let key = node["key"].as_str().unwrap().trim_start_matches('/');
         let swap = format!("value=swapped&prevIndex={}", node["modifiedIndex"]);
         let swapped = send(address, "PUT", key, &swap);
-        assert_eq!(swapped["prevNode"], node, "{swapped}");
+        assert_eq!(without_ttl(&swapped["prevNode"]), without_ttl(&node), "{swapped}");
         assert_eq!(swapped["node"]["createdIndex"], node["createdIndex"]);
         assert_eq!(swapped["node"]["modifiedIndex"], index(address));
         assert_eq!(send(address, "PUT", key, &swap)["errorCode"], 101);
