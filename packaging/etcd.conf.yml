@@ -20,6 +20,10 @@
 # is best.
 #wal-dir: ""
 
+# Convert a data directory of the Go etcd at start, and keep its files; if false, refuse such a
+# directory.
+#convert-data-dir: true
+
 # File outside the data directory in which the member records its cluster. With it, a machine that
 # has been a member never begins an empty store by itself.
 #member-file: ""

@@ -71,6 +71,7 @@ pub mod types;
 mod api;
 mod args;
 mod audit;
+mod backup;
 mod bootstrap;
 mod consensus;
 mod export;
@@ -78,6 +79,7 @@ mod files;
 mod issuer;
 mod lessor;
 mod maintenance;
+mod migration;
 mod open_file_limit;
 mod proxy;
 mod systemd;
@@ -87,9 +89,5 @@ mod watch;
 // Only `etcdctl` and `etcdutl` use these modules.
 #[cfg(feature = "tools")]
 mod archive;
-#[cfg(feature = "tools")]
-mod backup;
-#[cfg(feature = "tools")]
-mod migration;
 #[cfg(feature = "tools")]
 mod undo;

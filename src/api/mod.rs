@@ -7,6 +7,7 @@
 mod activity;
 pub mod backend;
 pub mod check;
+pub mod converting;
 pub mod downgrade;
 pub mod errors;
 pub mod grpc;

@@ -14,7 +14,7 @@ use super::job::{Job, Step};
 use super::replay::{Limit, Replay, Replayed};
 use super::scratch::scratch_file;
 use crate::backup::contents::Contents;
-use crate::backup::{BackupError, restore as snapshot};
+use crate::backup::{BackupError, fill as snapshot};
 use crate::consensus::{Member, RestorePoint};
 use crate::proto::etcdserverpb::AlarmType;
 use crate::state::{self, LoadedRecords, Machine, Maintenance, Reader, StateError, StateMetadata};

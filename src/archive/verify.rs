@@ -18,7 +18,7 @@ use super::restore::{load, open_machine, temporary_member};
 use super::scratch::scratch_file;
 use super::settings::Settings;
 use crate::backup::appender::Appender;
-use crate::backup::{BackupError, restore as snapshot};
+use crate::backup::{BackupError, fill as snapshot};
 use crate::consensus::RestorePoint;
 use crate::proto::archive::Hash;
 use crate::proto::etcdserverpb::CompactionRequest;

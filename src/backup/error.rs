@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use tonic::Status;
 
+#[cfg(feature = "tools")]
 use super::download::DownloadError;
 use crate::consensus::ConsensusError;
 use crate::state::{ApplyError, ReadError, StateError};
@@ -116,17 +117,23 @@ pub enum BackupError {
     UnknownMember { wanted: String, members: String },
     /// A member of a multi-member cluster was imported without `--name`.
     #[error(
-        "the directory belongs to a cluster of several members: {members}; they can go on together only from \
-         the same directory: stop all of them, copy the one with the newest entry (this one ends at entry {index} \
-         of term {term}; --from with several directories picks it) to every machine, and import it there with --name NAME", index = newest.1, term = newest.0
+        "the directory belongs to a cluster of several members: {members}; stop all of them, and on each \
+         machine take the directory of its own member, and import it there with --name NAME"
     )]
-    NameRequired {
-        members: String,
-        /// Term and index of the newest entry in the Go etcd's WAL.
-        newest: (u64, u64),
-    },
+    NameRequired { members: String },
+    /// Whether the Go etcd has accepted a request in its WAL depends on its release.
+    #[error(
+        "entry {index} of the log is not in the database yet, and {why}, so it is unknown whether it \
+         was accepted: start the Go etcd on this directory once more, with its cluster, write any \
+         key, stop it with SIGTERM, and try again"
+    )]
+    Undecided { index: u64, why: &'static str },
+    /// The daemon cannot convert the directory in place; the text has the reason and the remedy.
+    #[error("{0}")]
+    NotConvertible(String),
     #[error("cannot {what} of the cluster: {}", status.message())]
     Rpc { what: &'static str, status: Box<Status> },
+    #[cfg(feature = "tools")]
     #[error("cannot read the snapshot of the cluster: {0}")]
     Download(#[from] DownloadError),
     /// Writing or reading the spool file of watch events failed.

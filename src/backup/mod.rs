@@ -3,16 +3,25 @@
 
 pub mod appender;
 pub mod at_rest;
+#[cfg(feature = "tools")]
 pub mod cluster;
 pub mod contents;
+#[cfg(feature = "tools")]
 pub mod download;
+#[cfg(feature = "tools")]
 pub mod encryption;
 mod error;
+pub mod fill;
 pub mod known_schema;
+#[cfg(feature = "tools")]
 pub mod live_copy;
+#[cfg(feature = "tools")]
 pub mod own_data;
+#[cfg(feature = "tools")]
 pub mod restore;
+#[cfg(feature = "tools")]
 pub mod snapshot_file;
+#[cfg(feature = "tools")]
 pub mod spool;
 pub mod status;
 pub mod usage;

@@ -1,25 +1,21 @@
 //! Restores a snapshot file into the data directory of a member of a new cluster.
 
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::AtomicBool;
 
 use super::contents::Contents;
 use super::encryption::Identities;
 use super::error::BackupError;
+use super::fill::{fill, metadata, open};
 use super::own_data::snapshot::MemberCopy;
 use super::snapshot_file;
 use crate::consensus::{Member, RestorePoint};
 use crate::export::schema::TAKEOVER;
-use crate::state::{self, Built, StateMetadata};
-use crate::storage::StorageError;
+use crate::state::{Built, StateMetadata};
 use crate::storage::datadir::StoppedMember;
 use crate::storage::encryption::MasterKeys;
-use crate::storage::engine::{self, Engine};
 use crate::storage::new_data_dir::NewDataDir;
 use crate::types::identity::Identity;
-
-/// Block cache size of the state database during a restore.
-const CACHE: u64 = 1 << 20;
 
 #[derive(Clone)]
 pub struct Snapshot<'a> {
@@ -60,58 +56,8 @@ pub fn restore(
     let mut metadata = StateMetadata { bump: snapshot.bump, ..metadata(&contents, &origin)? };
     // Drop the alarm of `etcdctl freeze`, which was meant for the old cluster only.
     metadata.alarms.retain(|(member, _)| *member != TAKEOVER);
-    let built = fill(&new, &contents, &metadata, stop)?;
+    let built = fill(open(&new)?, &contents, &metadata, stop)?;
     origin.begin_log(&new, term, identity.member)?;
     new.finish(identity.to_text().as_bytes())?;
     Ok(built)
-}
-
-/// Opens the new state database with a minimal cache, since it is only written and read
-/// sequentially.
-pub fn open(new: &NewDataDir) -> Result<Engine, StorageError> {
-    Engine::open(
-        &new.state(),
-        &engine::Options { cache_bytes: CACHE, cipher: new.cipher(), ..engine::Options::default() },
-    )
-}
-
-/// Reads everything but the revision records from a snapshot.
-pub fn metadata(contents: &Contents, origin: &RestorePoint) -> Result<StateMetadata, BackupError> {
-    let (compacted, swept) = contents.compactions()?;
-    let (users, roles) = contents.users_and_roles()?;
-    let (auth_enabled, auth_revision) = contents.auth_state()?;
-    Ok(StateMetadata {
-        log_id: origin.log_id(),
-        applied: origin.position,
-        membership: origin.membership()?,
-        members: origin.members.iter().map(|member| member.id).collect(),
-        compacted,
-        swept,
-        leases: contents.leases()?,
-        alarms: contents.alarms()?,
-        users,
-        roles,
-        auth_enabled,
-        auth_revision,
-        limits: contents.limits()?,
-        ..StateMetadata::default()
-    })
-}
-
-/// Writes records and metadata to the new state database, and closes it.
-pub fn fill(
-    new: &NewDataDir,
-    contents: &Contents,
-    metadata: &StateMetadata,
-    stop: &AtomicBool,
-) -> Result<Built, BackupError> {
-    let engine = open(new)?;
-    let records = contents.records()?.map(|pair| {
-        if stop.load(Ordering::Relaxed) { Err(BackupError::Interrupted) } else { Ok(pair?) }
-    });
-    state::build(
-        &engine,
-        records,
-        &StateMetadata { v2_trimmed: contents.v2_trimmed()?, ..metadata.clone() },
-    )
 }

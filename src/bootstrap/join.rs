@@ -4,6 +4,7 @@ use futures::future::join_all;
 
 use super::lost_data;
 use super::probe::{self, Dialer, ListedCluster, ListedMember};
+use super::programs::is_go_etcd;
 use super::resolve::resolve;
 use crate::config::{Config, InitialMember};
 use crate::transport::Credentials;
@@ -53,6 +54,11 @@ pub enum JoinError {
     /// The cluster version is outside the range that this release's peer protocol supports.
     #[error("incompatible with current running cluster: it works at version {0}")]
     Version(String),
+    #[error(
+        "the member at {0} runs the Go etcd, whose peer protocol this program does not speak: join \
+         with the Go etcd, or first exchange the program on the members that have the data"
+    )]
+    GoEtcd(String),
     /// `--initial-cluster` gives another member the name of this one.
     #[error(
         "{cause}; --initial-cluster calls {url} {name:?} too, and this member is not advertised there: \
@@ -115,6 +121,9 @@ pub(super) async fn enter(
     (url, cluster): (Url, ListedCluster),
     own: MemberId,
 ) -> Result<Joined, JoinError> {
+    if is_go_etcd(&url, dialer).await {
+        return Err(JoinError::GoEtcd(url.to_string()));
+    }
     let name = &config.member.name;
     if let Some(other) = cluster.members.iter().find(|it| it.name == *name && it.id != own.0) {
         let other = MemberId(other.id);

@@ -11,6 +11,7 @@ mod member_file;
 mod peer_urls;
 mod plan;
 mod probe;
+mod programs;
 mod proxied_cluster;
 mod rejoin;
 mod resolve;
@@ -21,6 +22,7 @@ pub use member_file::keep_member_file;
 pub use peer_urls::{local_address, peer_url_mismatch};
 pub use plan::{Plan, PlanError, founders, plan};
 pub use probe::ListedMember;
+pub use programs::{Missing, PREPARED_PATH, Prepared, go_members, wait_for_majority};
 pub use proxied_cluster::{ClusterUrls, cluster_urls, initial_peer_urls};
 pub use rejoin::{
     REPAIR_PATH, Refusal, RejoinError, RepairRequest, STANDING_PATH, Standing, Step, diagnose,

@@ -234,6 +234,16 @@ pub(super) async fn get<T: DeserializeOwned>(
     Ok(call(url, path, None, dialer, limit).await?.1)
 }
 
+/// The status with which a peer port responds to a `GET`, if it does.
+pub(super) async fn status(
+    url: &Url,
+    path: &str,
+    dialer: Dialer<'_>,
+    limit: Duration,
+) -> Option<StatusCode> {
+    Some(timeout(limit, fetch(url, path, None, dialer)).await.ok()?.ok()?.status())
+}
+
 /// Posts JSON to a peer port, which responds with JSON.
 pub(super) async fn post<T: DeserializeOwned>(
     url: &Url,

@@ -6,6 +6,7 @@
 //! the WAL, and all but the smallest writes to the state.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 #[cfg(test)]
 use std::time::Duration;
 
@@ -264,6 +265,11 @@ impl Node {
         let metrics = metrics.borrow_watched();
         let others = metrics.replication.iter().flatten().filter(|(id, _)| **id != self.id.0);
         others.map(|(id, matched)| (MemberId(*id), matched.map_or(0, position))).collect()
+    }
+
+    /// Silences the warning about a missing quorum, whose advice is wrong among Go peers.
+    pub fn set_among_go(&self, is_among_go: bool) {
+        self.shared.is_among_go.store(is_among_go, Ordering::Relaxed);
     }
 
     pub fn statistics(&self) -> RaftStatistics {

@@ -5,15 +5,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::mpsc;
 
 use bytes::Bytes;
+use openraft::EntryPayload;
 
 use super::error::ConsensusError;
 use super::membership::Member;
 use super::raft::raft_core::founder;
 use super::raft::types::{
-    LogId, Membership, StoredMembership, Vote, encode_log_id, encode_membership, encode_vote,
+    LogEntry, LogId, Membership, Proposal, StoredMembership, Vote, encode_log_id,
+    encode_membership, encode_payload, encode_vote,
 };
+use crate::proto::internal::ProposalBatch;
 use crate::storage::new_data_dir::NewDataDir;
-use crate::storage::wal::{LogPos, Wal, WalOptions};
+use crate::storage::wal::{Frame, LogPos, Wal, WalOptions};
 use crate::types::clock::unix_time;
 use crate::types::ids::MemberId;
 
@@ -82,12 +85,36 @@ impl RestorePoint {
         old_term: u64,
         member: MemberId,
     ) -> Result<(), ConsensusError> {
+        self.begin_log_with(new, old_term, member, Vec::new())
+    }
+
+    /// As [`Self::begin_log`], with the entries that follow the restore point, each with its term.
+    /// They count as uncommitted, so an election decides whether they stay.
+    pub fn begin_log_with(
+        &self,
+        new: &NewDataDir,
+        old_term: u64,
+        member: MemberId,
+        tail: Vec<(u64, Option<ProposalBatch>)>,
+    ) -> Result<(), ConsensusError> {
         let options = WalOptions { cipher: new.cipher(), ..WalOptions::default() };
         let (wal, _) = Wal::open(&new.wal(), options)?;
         let (done, written) = mpsc::channel();
         let purged = LogPos { index: self.id().index, id: self.log_id() };
-        let purge_done = done.clone();
-        wal.purge_to(purged, move |result| purge_done.send(result).unwrap_or_default());
+        let report = || {
+            let done = done.clone();
+            move |result| done.send(result).unwrap_or_default()
+        };
+        wal.purge_to(purged, report());
+        let frame = |(index, (term, batch)): (u64, (u64, Option<ProposalBatch>))| {
+            let payload =
+                batch.map(Proposal::new).map_or(EntryPayload::Blank, EntryPayload::Normal);
+            let entry = LogEntry { log_id: LogId::new_term_index(term, index), payload };
+            Frame { index, id: encode_log_id(entry.log_id), payload: encode_payload(&entry) }
+        };
+        if !tail.is_empty() {
+            wal.append((self.position..).zip(tail).map(frame).collect(), report());
+        }
         let vote = encode_vote(&Vote::new(term_after(old_term.max(self.term)), member.0));
         wal.save_vote(vote, move |result| done.send(result).unwrap_or_default());
         written.iter().try_for_each(|result| result.map_err(ConsensusError::Log))

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use prost::Message;
 
-use super::go::entry::payload;
+use super::go::entry::request;
 use super::go::log::{CRC, ENTRY, Entry, GoLog, METADATA, Metadata, Record};
 use super::go::members::{Change, GoMembers, members_in};
 use super::go::snapshot::{self, Checked, Written};
@@ -20,7 +20,7 @@ pub(crate) fn log(bytes: &[u8]) {
         if let Ok(log) = GoLog::read(folder, 0) {
             for entry in log.entries.values() {
                 assert!(entry.index <= log.last.1, "{entry:?} is beyond the newest one");
-                let _ = payload(entry);
+                let _ = request(entry);
             }
             let members = GoMembers::replay(None, &log, Vec::new(), &[]).unwrap_or_default();
             let _ = V2Content::of(None, &log, &members).map(|content| content.to_string());

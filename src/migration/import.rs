@@ -1,22 +1,24 @@
-//! Converts the data directory of a stopped Go etcd member into one of ours: its database, plus the
-//! WAL entries not yet applied to it.
+//! Builds our data directory from that of a stopped Go etcd member: its database, plus the WAL
+//! entries not yet applied to it. Both `etcdutl import` and the conversion at start do so.
+//!
+//! The members of a cluster stop with different logs, whose ends may conflict. So each applies only
+//! what it knows to be committed, and keeps the rest unapplied in its log, with the Go etcd's terms
+//! and indexes. An election then finds the log that has every acknowledged write.
 
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
+use xxhash_rust::xxh3::xxh3_64;
+
 use super::carried::Carried;
-use super::go::directory::lock;
-use super::go::entry::payload;
-use super::go::log::{Entry, GoLog};
-use super::go::members::GoMembers;
-use super::go::snapshot::GoSnapshot;
 use super::go::v2::V2Content;
 use super::go::v2_writes;
+use super::replay::{Translated, may_fail, open_machine, rehearse, replay};
+use super::source::Source;
 use crate::backup::BackupError;
 use crate::backup::appender::Appender;
-use crate::backup::contents::{Contents, database};
-use crate::backup::known_schema;
-use crate::backup::restore::{fill, metadata, open};
+use crate::backup::fill::{fill, metadata, open};
 use crate::backup::status::live_keys;
 use crate::consensus::{Member, RestorePoint};
 use crate::export::schema::TAKEOVER;
@@ -24,13 +26,12 @@ use crate::proto::etcdserverpb::alarm_request::AlarmAction;
 use crate::proto::etcdserverpb::{AlarmMember, AlarmRequest, AlarmType};
 use crate::proto::internal::request::Op;
 use crate::proto::load::Limit;
-use crate::state::{self, Built, Machine, StateMetadata};
+use crate::state::{Reader, StateMetadata};
+use crate::storage::history_file::HistoryRecord;
 use crate::storage::new_data_dir::NewDataDir;
-use crate::telemetry::metrics::Registry;
+use crate::types::history::{History, HistoryId};
 use crate::types::identity::Identity;
-
-/// Number of WAL entries applied per batch.
-const BATCH_ENTRIES: usize = 256;
+use crate::types::ids::MemberId;
 
 /// The source of an import, and what to drop from it.
 #[derive(Clone, Copy, Debug)]
@@ -51,59 +52,151 @@ pub struct Old<'a> {
 pub struct Imported {
     /// The member and cluster ID of the data directory that the import created.
     pub identity: Identity,
+    /// The member that the old directory belongs to.
+    pub source: MemberId,
     pub members: Vec<Member>,
-    /// Term and index of the newest imported log entry.
+    /// Term and index of the newest applied log entry.
     pub newest: (u64, u64),
-    pub built: Built,
+    /// The number of later entries, which the members apply once they have agreed on a log.
+    pub unapplied: usize,
+    /// Whether the member works only with those that have imported the same log.
+    pub needs_same_log: bool,
+    pub revision: i64,
     pub carried: Carried,
     /// The v2 data not imported because of [`Old::drop_v2`] or [`Old::drop_v2_auth`].
     pub dropped: V2Content,
 }
 
+/// How much of the Go etcd's log is applied.
+pub(super) enum Extent {
+    /// What is known to be committed.
+    Committed,
+    /// All of it, followed by entries of our own: for `v2`, for the limits and, with `thaw`, to
+    /// clear the alarm of `etcdctl freeze`.
+    Whole { v2: V2Content, thaw: bool },
+}
+
+/// A data directory that lacks only [`NewDataDir::finish`].
+pub(super) struct Filled {
+    /// The newest applied entry.
+    pub(super) origin: RestorePoint,
+    pub(super) unapplied: usize,
+    pub(super) revision: i64,
+    pub(super) carried: Carried,
+}
+
 /// Fills a new data directory from a Go etcd's, which is only read. Leaves nothing behind on
 /// failure.
 pub fn import(old: Old<'_>, new: NewDataDir, stop: &AtomicBool) -> Result<Imported, BackupError> {
-    let path = database(old.data_dir);
-    // Holding the lock keeps the Go etcd from starting during the import.
-    let _held = lock(&path)?;
-    let contents = Contents::open(&path, false)?;
-    contents.check_is_etcds(&path)?;
-    known_schema::check(&contents)?;
-    let (term, applied) = contents.applied()?;
-    let member_dir = old.data_dir.join("member");
-    let wal = old.wal_dir.map_or_else(|| member_dir.join("wal"), Path::to_path_buf);
-    let log = GoLog::read(&wal, applied)?;
-    if log.last.1 < applied || log.marks.iter().any(|(_, index)| *index > applied) {
-        let (data_dir, last) = (old.data_dir.to_path_buf(), log.last.1);
-        return Err(BackupError::LogGap { data_dir, applied, last });
+    let source = Source::read(old.data_dir, old.wal_dir, Arc::default())?;
+    let (v2, dropped) = split_v2(old, source.v2())?;
+    let (identity, members) = (source.identity(old.member)?, source.members.present());
+    let is_cluster = members.len() > 1;
+    if old.member.is_none() && is_cluster {
+        return Err(BackupError::NameRequired { members: source.names() });
     }
-    let snapshot = GoSnapshot::newest(&member_dir.join("snap"), &log)?;
-    let (rows, removed) = (contents.members()?, contents.removed_members()?);
-    let members = GoMembers::replay(snapshot.as_ref(), &log, rows, &removed)?;
-    let (v2, dropped) = split_v2(old, V2Content::of(snapshot.as_ref(), &log, &members))?;
-    let all = members.present();
-    let identity = identity(&log, &all, old.member)?;
-    // Entry 1 adds the first member without changing the database, so it always counts as applied.
-    let mut origin =
-        RestorePoint { term: term.max(log.applied_term), position: applied.max(1), members: all };
-    let removed = members.removed();
-    let mut metadata = StateMetadata { removed, ..metadata(&contents, &origin)? };
-    // The Go etcd keeps the limits of a restored snapshot, but its log must be applied without them.
-    let limits = std::mem::take(&mut metadata.limits);
-    let mut built = fill(&new, &contents, &metadata, stop)?;
-    let later: Vec<&Entry> =
-        log.entries.range(origin.position + 1..).map(|(_, entry)| entry).collect();
-    let is_frozen = metadata.alarms.iter().any(|(member, _)| *member == TAKEOVER);
-    let carried;
-    if later.is_empty() && !v2.is_used && !is_frozen && limits.is_empty() {
-        carried = Carried::of(&metadata, live_keys(&contents)?);
-    } else {
-        (built.revision, carried) = complete(&new, &later, &v2, limits, &mut origin)?;
+    let needs_same_log =
+        is_cluster && (v2.is_used || source.is_changing_members() || source.is_frozen()?);
+    if needs_same_log {
+        new.set_history(&history_of(&source, identity, v2.is_used))?;
     }
-    origin.begin_log(&new, log.last.0, identity.member)?;
+    let is_whole = needs_same_log || !is_cluster;
+    let extent = if is_whole { Extent::Whole { v2, thaw: true } } else { Extent::Committed };
+    let Filled { origin, unapplied, revision, carried } =
+        build(&source, (&new, identity), &extent, stop)?;
     new.finish(identity.to_text().as_bytes())?;
-    let newest = (origin.term, origin.position);
-    Ok(Imported { identity, members: origin.members, newest, built, carried, dropped })
+    let (newest, source) = ((origin.term, origin.position), source.log.member);
+    Ok(Imported {
+        identity,
+        source,
+        members,
+        newest,
+        unapplied,
+        needs_same_log,
+        revision,
+        carried,
+        dropped,
+    })
+}
+
+/// Writes the state and the log of a member.
+pub(super) fn build(
+    source: &Source,
+    (new, identity): (&NewDataDir, Identity),
+    extent: &Extent,
+    stop: &AtomicBool,
+) -> Result<Filled, BackupError> {
+    let (mut origin, contents) = (source.origin(), &source.contents);
+    let (metadata, limits) = state_of(source, extent)?;
+    let later = translate(source)?;
+    let (applied, tail) = later.split_at(match extent {
+        Extent::Committed => later.partition_point(|entry| entry.index <= source.committed()),
+        Extent::Whole { .. } => later.len(),
+    });
+    if may_fail(&metadata, &later, tail) {
+        let scratch = (&*new.scratch_folder(), new.cipher());
+        rehearse((contents, &metadata), (source.origin(), &later), scratch, stop)?;
+    }
+    let mut revision = fill(open(new)?, contents, &metadata, stop)?.revision;
+    let adds_entries = match extent {
+        Extent::Committed => false,
+        Extent::Whole { v2, thaw } => {
+            v2.is_used || !limits.is_empty() || *thaw && source.is_frozen()?
+        }
+    };
+    let mut carried;
+    if applied.is_empty() && !adds_entries {
+        carried = Carried::of(&metadata, live_keys(contents)?);
+    } else {
+        let (mut machine, reader) = open_machine(open(new)?, new.checkpoint())?;
+        replay((&mut machine, &reader), applied, &mut origin)?;
+        carried = Carried::read(&reader);
+        if let Extent::Whole { v2, thaw } = extent {
+            carried.v2 = v2.counts();
+            let mut appender = Appender { machine: &mut machine, last: &mut origin };
+            append_own_entries(&mut appender, &reader, (v2, *thaw), limits)?;
+        }
+        revision = reader.revision();
+        drop(reader);
+        machine.close()?;
+    }
+    let term = source.log.last.0.max(source.log.state.term);
+    let entries = tail.iter().map(|entry| (entry.term, entry.batch())).collect();
+    origin.begin_log_with(new, term, identity.member, entries)?;
+    Ok(Filled { origin, unapplied: tail.len(), revision, carried })
+}
+
+/// The entries that the database does not reflect.
+pub(super) fn translate(source: &Source) -> Result<Vec<Translated>, BackupError> {
+    source.later().into_iter().map(Translated::of).collect()
+}
+
+/// The state that the database holds, and the limits that are set only after the replay: the Go
+/// etcd keeps those of a restored snapshot, but does not enforce them.
+pub(super) fn state_of(
+    source: &Source,
+    extent: &Extent,
+) -> Result<(StateMetadata, Vec<Limit>), BackupError> {
+    let removed = source.members.removed();
+    let mut state = StateMetadata { removed, ..metadata(&source.contents, &source.origin())? };
+    let limits = match extent {
+        Extent::Committed => Vec::new(),
+        Extent::Whole { .. } => std::mem::take(&mut state.limits),
+    };
+    Ok((state, limits))
+}
+
+/// A history that members have in common only if they have applied the same log. It names the
+/// incarnations too, so that it also conflicts with a member whose history has no ID yet.
+fn history_of(source: &Source, identity: Identity, has_v2: bool) -> HistoryRecord {
+    let hash =
+        |words: &[u64]| xxh3_64(&words.iter().flat_map(|it| it.to_be_bytes()).collect::<Vec<_>>());
+    let (term, index) = source.log.last;
+    let id = hash(&[identity.cluster.0, term, index, has_v2.into()]);
+    let mut record = HistoryRecord::new(identity, History::Named(HistoryId(id)));
+    let members = source.members.present().into_iter();
+    record.lineage.incarnations = members.map(|one| (one.id, hash(&[id, one.id.0]))).collect();
+    record
 }
 
 /// Splits the v2 store into the part to import and the part to drop.
@@ -123,69 +216,23 @@ fn split_v2(
     }
 }
 
-/// Chooses the member whose identity the imported data directory gets.
-fn identity(
-    log: &GoLog,
-    members: &[Member],
-    wanted: Option<&str>,
-) -> Result<Identity, BackupError> {
-    let is_wanted = |member: &&Member| match wanted {
-        Some(wanted) => member.name == wanted || member.id.to_string() == wanted,
-        None => member.id == log.member,
-    };
-    let names = || {
-        let names = members.iter().map(|member| format!("{} ({})", member.name, member.id));
-        names.collect::<Vec<_>>().join(", ")
-    };
-    let Some(member) = members.iter().find(is_wanted) else {
-        let wanted = wanted.map_or_else(|| log.member.to_string(), str::to_owned);
-        return Err(BackupError::UnknownMember { wanted, members: names() });
-    };
-    if wanted.is_none() && members.len() > 1 {
-        return Err(BackupError::NameRequired { members: names(), newest: log.last });
-    }
-    Ok(Identity { member: member.id, cluster: log.cluster })
-}
-
-/// Applies the WAL entries beyond the database, writes the v2 nodes and the limits, and clears the
-/// alarm of `etcdctl freeze`. Advances `origin` to the last entry; returns the revision and object
-/// counts.
-fn complete(
-    new: &NewDataDir,
-    entries: &[&Entry],
-    v2: &V2Content,
+/// Writes the v2 nodes and the limits, and with `thaw` clears the alarm of `etcdctl freeze`. That
+/// alarm had to stay during the replay, to refuse the entries logged after it.
+fn append_own_entries(
+    appender: &mut Appender<'_>,
+    reader: &Reader,
+    (v2, thaw): (&V2Content, bool),
     limits: Vec<Limit>,
-    origin: &mut RestorePoint,
-) -> Result<(i64, Carried), BackupError> {
-    let engine = open(new)?;
-    // Disable the quota: the WAL's own alarm entries reproduce which writes were refused.
-    let options = state::Options { quota: -1, ..state::Options::default() };
-    let (mut machine, reader) = Machine::open(engine, &options, &Registry::new())?;
-    for some in entries.chunks(BATCH_ENTRIES) {
-        let some = some.iter().map(|entry| {
-            (origin.term, origin.position) = (entry.term, entry.index);
-            let payload = payload(entry).map_err(|why| BackupError::Unknown {
-                what: format!("entry {} of the log cannot be read ({why})", entry.index),
-            })?;
-            Ok(state::Entry { log_id: origin.log_id(), index: entry.index, payload })
-        });
-        machine.apply(some.collect::<Result<_, BackupError>>()?)?;
-    }
-    let carried = Carried { v2: v2.counts(), ..Carried::read(&reader) };
-    // Clear the alarms that would refuse the import's writes of v2 nodes. The alarm of `etcdctl
-    // freeze` had to stay during the WAL replay, to refuse the entries logged after it.
+) -> Result<(), BackupError> {
+    let ends = |alarm: &AlarmMember| thaw && alarm.member_id == TAKEOVER;
+    // Any alarm would refuse the writes of v2 nodes.
     let mut alarms = reader.alarms().list(AlarmType::None);
-    alarms.retain(|alarm| v2.is_used || alarm.member_id == TAKEOVER);
-    let mut appender = Appender { machine: &mut machine, last: origin };
+    alarms.retain(|alarm| v2.is_used || ends(alarm));
     appender.append(alarm_ops(&alarms, AlarmAction::Deactivate))?;
-    v2_writes::write(v2, &reader, &mut appender)?;
-    alarms.retain(|alarm| alarm.member_id != TAKEOVER);
+    v2_writes::write(v2, reader, appender)?;
+    alarms.retain(|alarm| !ends(alarm));
     appender.append(alarm_ops(&alarms, AlarmAction::Activate))?;
-    appender.append(limits.into_iter().map(Op::LimitSet).collect())?;
-    let revision = reader.revision();
-    drop(reader);
-    machine.close()?;
-    Ok((revision, carried))
+    appender.append(limits.into_iter().map(Op::LimitSet).collect())
 }
 
 fn alarm_ops(alarms: &[AlarmMember], action: AlarmAction) -> Vec<Op> {

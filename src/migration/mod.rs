@@ -2,8 +2,12 @@
 //! clusters.
 
 pub mod carried;
+pub mod conversion;
 #[cfg(any(test, fuzzing))]
 pub(crate) mod fuzz;
 pub mod go;
 pub mod import;
+#[cfg(feature = "tools")]
 pub mod live;
+mod replay;
+mod source;

@@ -15,7 +15,7 @@ use rustix::thread::set_no_new_privs;
 use crate::config::Config;
 
 pub(super) use memory_lock::lock_memory;
-pub(super) use modes::open_data_dir;
+pub(super) use modes::{apply_modes, open_data_dir};
 
 /// New files are private to their owner, because they hold keys and data.
 const UMASK: u32 = 0o077;

@@ -221,6 +221,24 @@ impl Listeners {
         Ok(())
     }
 
+    /// Serves the peer and the metrics sockets until `supervisor` stops. They stay bound after that.
+    pub(super) fn serve_for_a_while(
+        &self,
+        (peer, metrics): (Router, Router),
+        supervisor: &Supervisor,
+    ) -> Result<(), ServerError> {
+        let credentials = self.peer_credentials.clone();
+        let for_peers = Serving { credentials, ..self.serving("peer", supervisor) };
+        for bound in &self.peer {
+            serve(bound.share()?, for_peers.clone(), Service::http_only(peer.clone()))?;
+        }
+        for bound in &self.metrics {
+            let serving = self.serving("metrics", supervisor);
+            serve(bound.share()?, serving, Service::http_only(metrics.clone()))?;
+        }
+        Ok(())
+    }
+
     /// Starts the metrics listeners, which must respond while the member still waits for a quorum.
     pub(super) fn serve_metrics(
         &mut self,

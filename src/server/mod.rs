@@ -3,6 +3,7 @@
 
 mod auth_tokens;
 mod certificates;
+mod conversion;
 mod embedded;
 mod encryption;
 mod error;

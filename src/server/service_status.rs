@@ -29,6 +29,10 @@ const DAY: i64 = 86_400;
 pub(super) enum Phase {
     /// The start is doing local work whose duration grows with the data, such as opening the WAL.
     Working(&'static str),
+    /// Like `Working`, with a text that tells how far the conversion of the data directory is.
+    Converting(String),
+    /// The start is waiting for members to exchange the Go etcd; the text says which.
+    AmongGo(String),
     WaitingForSpace(Space),
     /// The start is waiting for other members.
     Waiting(&'static str),
@@ -77,6 +81,10 @@ impl StatusReporter {
 
     pub(super) fn set_phase(&self, phase: Phase) {
         self.phase.send_replace(phase);
+    }
+
+    pub(super) fn phase(&self) -> Phase {
+        self.phase.borrow().clone()
     }
 
     pub(super) fn set_problem(&self, problem: Option<String>) {
@@ -136,7 +144,7 @@ async fn report_changes(
 /// out.
 fn makes_progress(phase: &Phase, cpu_time: Duration) -> bool {
     match phase {
-        Phase::Working(_) => cpu_time >= MIN_BUSY_TIME,
+        Phase::Working(_) | Phase::Converting(_) => cpu_time >= MIN_BUSY_TIME,
         Phase::Joining { node, logged } => {
             node.status().applied >= *logged || cpu_time >= MIN_BUSY_TIME
         }
@@ -156,6 +164,8 @@ fn status_line(phase: &Phase, problem: Option<&str>) -> String {
 fn describe(phase: &Phase) -> String {
     match phase {
         Phase::Working(what) => format!("starting: {what}"),
+        Phase::Converting(what) => format!("starting: {what}"),
+        Phase::AmongGo(what) => format!("waiting: {what}"),
         Phase::WaitingForSpace(space) => {
             format!("waiting for space on the disk: {} MiB are free", space.free() >> 20)
         }

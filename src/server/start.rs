@@ -11,7 +11,9 @@ use super::listeners::Listeners;
 use super::open_stores::{check_for_go_etcd_data, open_state, open_wal, wait_for_space};
 use super::own_membership::{record_membership, warn_if_moved};
 use super::service_status::{Phase, Serving, StatusReporter};
-use super::{certificates, encryption, hardening, listeners, master_keys, start_log, watchdog};
+use super::{
+    certificates, conversion, encryption, hardening, listeners, master_keys, start_log, watchdog,
+};
 use crate::api::{Backend, Health, RateLimits, Tracer, peer};
 use crate::audit::AuditLog;
 use crate::bootstrap::{Identity, Plan, PlanError, local_address, plan, rejoin_at_start};
@@ -66,6 +68,7 @@ pub(super) async fn start(
     let Opened { mut data_dir, mut bound, plan, space, wal, recovered, access, audit } = opened;
     let (identity, served_before) = (plan.identity(), !plan.is_new());
     let (machine, reader) = open_state(config, &data_dir, &space, &access, supervisor, &registry)?;
+    let initial_peers = plan.peers().to_vec();
     let logged = recovered.last.as_ref().map_or(0, |last| last.index + 1);
     // The identity is recorded after the WAL and state exist and before the first vote; see "First
     // start" in docs/architecture.md.
@@ -102,7 +105,12 @@ pub(super) async fn start(
     let credentials = certificates::start(&bound, config, &node, &reporter, &registry, supervisor);
     serve_before_quorum(&mut bound, config, served_before, &backend, supervisor).await?;
     start_log::urls(identity, config);
-    publish_self(config, &node, &reader, supervisor).await?;
+    let (dialing, cluster) = ((config, bound.peer_credentials()), (&node, &*initial_peers));
+    tokio::select! {
+        published = publish_self(config, &node, &reader, supervisor) => published?,
+        never = conversion::report_go_peers(dialing, cluster, &reporter) => match never {},
+    }
+    node.set_among_go(false);
     // Replaying the log has revived simple tokens from before the restart; invalidate them.
     access.simple.end_all();
     confirm(&mut data_dir)?;
@@ -162,17 +170,23 @@ async fn open(
     supervisor: &Supervisor,
 ) -> Result<Opened, ServerError> {
     let access = Authenticators::open(config, registry)?;
+    let go_data_dir = conversion::find(config)?;
     check_for_go_etcd_data(config)?;
     let keys = master_keys::load(config, reporter).await?;
-    // A repair may set the store aside, so the data directory is then opened after it.
-    let rejoins = config.cluster.auto_rejoin && !config.cluster.force_new;
-    let data_dir = (!rejoins).then(|| hardening::open_data_dir(config, &keys)).transpose()?;
+    // A repair or a conversion replaces the store, so the data directory is then opened after it.
+    let converts = go_data_dir.is_some();
+    let rejoins = config.cluster.auto_rejoin && !config.cluster.force_new && !converts;
+    let data_dir =
+        (!rejoins && !converts).then(|| hardening::open_data_dir(config, &keys)).transpose()?;
     // Bind before the WAL is written, so that a port in use does not leave a half-bootstrapped
     // member.
     let bound = listeners::bind(config, registry, inherited).await?;
     let audit = AuditLog::start(&config.audit, &config.member.name, registry, supervisor)?;
     if let Some(log) = audit.clone() {
         bound.counters().events.observe(move |event| log.record_certificate_event(event));
+    }
+    if let Some(dir) = go_data_dir {
+        conversion::run((config, &keys), dir, &bound, reporter).await?;
     }
     let peer_credentials = bound.peer_credentials();
     reporter.set_phase(Phase::Waiting("looking for the other members"));

@@ -1,6 +1,7 @@
 //! The data directory: locking, layout and first start. `docs/format.md` lists its files.
 
 mod first_start;
+mod go_data_dir;
 mod headers;
 mod key_change;
 mod keys;
@@ -32,6 +33,7 @@ use super::wal;
 pub use super::wal::segments;
 use crate::failpoint::{self, Point};
 pub(super) use first_start::discard as discard_first_start;
+pub use go_data_dir::{GoDataDir, Kept, check_is_exchangeable};
 pub(super) use headers::find as find_member;
 pub use key_change::KeyChangeError;
 use keys::{Key, Keys};

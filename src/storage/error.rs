@@ -23,6 +23,14 @@ pub enum StorageError {
         found: PathBuf,
     },
     #[error(
+        "{} is on another file system than the data directory, so its files cannot be exchanged: make a new directory with `etcdutl import`", folder.display()
+    )]
+    OtherFileSystem { folder: PathBuf },
+    #[error(
+        "{} shows that a conversion was interrupted, with another --wal-dir: start with the one that this file names, or without if it names none", marker.display()
+    )]
+    InterruptedExchange { marker: PathBuf },
+    #[error(
         "{} has contents but no format header {}: copy the file `format` that lay beside this folder to there, or make a new member of its data with `etcdutl snapshot restore`, or move the folder away", dir.display(), header.display()
     )]
     Headless { dir: PathBuf, header: PathBuf },

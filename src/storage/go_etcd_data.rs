@@ -6,8 +6,9 @@ use std::path::{Path, PathBuf};
 use super::datadir::{Layout, MEMBER, find_member, holds_files, is_within, list};
 use super::error::StorageError;
 
-/// Advice on importing a Go etcd's data, for error messages.
-pub const KEEP_KEYS: &str = "to keep its keys, stop its server and make a directory of this etcd from it, with \
+/// Advice on moving a Go etcd's data, for error messages.
+pub const KEEP_KEYS: &str = "to keep its keys, stop its server and start this one with the same --data-dir and \
+     --wal-dir, which converts them unless --convert-data-dir=false, or make a new directory with \
      `etcdutl import --from OLD-DIRECTORY --data-dir NEW-DIRECTORY`";
 
 /// Fails if the data directory or the WAL directory holds a member of the Go etcd.
@@ -51,7 +52,7 @@ fn is_store(folder: &Path) -> bool {
 }
 
 /// The Go etcd's WAL segments in a directory, recognized by their `SEQUENCE-INDEX.wal` names.
-fn segments(folder: &Path) -> Result<Vec<PathBuf>, StorageError> {
+pub(super) fn segments(folder: &Path) -> Result<Vec<PathBuf>, StorageError> {
     let is_segment = |path: &PathBuf| {
         let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
         name.strip_suffix(".wal").is_some_and(|stem| stem.contains('-'))

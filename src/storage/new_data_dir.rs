@@ -12,7 +12,7 @@ use super::datadir::{
 use super::encryption::{Cipher, MasterKeys};
 use super::error::StorageError;
 use super::format;
-use super::history_file::HistoryFile;
+use super::history_file::{HistoryFile, HistoryRecord};
 use super::scratch::ScratchFile;
 
 /// Name of the staging directory: inside the target if that exists, otherwise a suffix of the
@@ -117,7 +117,12 @@ impl NewDataDir {
     /// Takes the history and the incarnation of the data directory `source`, of which this is a copy.
     pub fn share_history_of(&self, source: &Path) -> Result<(), StorageError> {
         let record = HistoryFile::of(source).read()?;
-        record.map_or(Ok(()), |record| HistoryFile::of(&self.staging).write(&record))
+        record.map_or(Ok(()), |record| self.set_history(&record))
+    }
+
+    /// Fixes the history and the incarnations, which the first start would otherwise choose.
+    pub fn set_history(&self, record: &HistoryRecord) -> Result<(), StorageError> {
+        HistoryFile::of(&self.staging).write(record)
     }
 
     /// What the WAL and the state database must be encrypted with.

@@ -34,6 +34,9 @@ settings! {
         /// Dedicated directory of the write-ahead log (WAL). Every write waits for it, so a disk of
         /// its own is best.
         pub wal_dir: Option<PathBuf> = Text("wal-dir", "") as WAL_DIR;
+        /// Convert a data directory of the Go etcd at start, and keep its files; if false, refuse
+        /// such a directory.
+        pub convert_data_dir: bool = Bool("convert-data-dir", "true");
         /// File outside the data directory in which the member records its cluster. With it, a
         /// machine that has been a member never begins an empty store by itself.
         pub member_file: Option<PathBuf> = Text("member-file", "") as MEMBER_FILE;

@@ -1,6 +1,7 @@
 //! The entry point for writes: admits a request, queues it for the log, and waits for its outcome.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
 
 use prost::Message;
@@ -87,6 +88,8 @@ pub(crate) struct Shared {
     pub(crate) metrics: Metrics,
     pub(crate) retention: Retention,
     pub(crate) limits: ProposeLimits,
+    /// Whether the quorum is missing because members run the Go etcd, which the server reports.
+    pub(crate) is_among_go: AtomicBool,
     budget: Budget,
 }
 
@@ -101,6 +104,7 @@ impl Shared {
             metrics,
             retention: Retention::new(),
             limits,
+            is_among_go: AtomicBool::new(false),
             budget: Budget::default(),
         }
     }

@@ -1,6 +1,7 @@
 //! Logs a repeated warning while this member has no quorum, naming the unreachable voters.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
@@ -49,7 +50,8 @@ impl QuorumWarning {
                 lost_at = Some(now);
                 continue;
             };
-            if warned_at.is_none_or(|warned| now - warned >= REPEAT_AFTER) {
+            let is_due = warned_at.is_none_or(|warned| now - warned >= REPEAT_AFTER);
+            if is_due && !self.shared.is_among_go.load(Ordering::Relaxed) {
                 warned_at = Some(now);
                 tracing::warn!(
                     "local-member-id" = %self.links.identity().member,

@@ -51,7 +51,7 @@ pub fn rank<'a>(
 }
 
 /// Takes a shared `flock` on the Go etcd's database, which fails while its server runs.
-pub(in crate::migration) fn lock(path: &Path) -> Result<File, BackupError> {
+pub fn lock(path: &Path) -> Result<File, BackupError> {
     let open = BackupError::io("open", path);
     let file = File::open(path).map_err(open)?;
     match flock_with_timeout(&file, FlockOperation::NonBlockingLockShared) {

@@ -1,7 +1,5 @@
 //! Decodes the requests in the Go etcd's WAL entries.
 
-use std::sync::Arc;
-
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
@@ -9,10 +7,11 @@ use prost::Message;
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::log::Entry;
+use crate::export::schema::TAKEOVER;
 use crate::proto::etcdserverpb as rpc;
+use crate::proto::etcdserverpb::alarm_request::AlarmAction;
+use crate::proto::internal::Request;
 use crate::proto::internal::request::Op;
-use crate::proto::internal::{ProposalBatch, Request};
-use crate::state::Payload;
 
 /// The Go etcd's default for `--bcrypt-cost`.
 const BCRYPT_COST: u32 = 10;
@@ -192,11 +191,19 @@ pub(in crate::migration) fn v2_request(entry: &Entry) -> Option<V2Request> {
     }
 }
 
-/// Converts a Go etcd WAL entry to our Raft payload. Membership changes and v2 requests become
-/// blank, because they are applied elsewhere. Fails on an unknown request or field.
-pub(in crate::migration) fn payload(entry: &Entry) -> Result<Payload, String> {
+/// Whether an entry sets (`true`) or clears the alarm of `etcdctl freeze`; `None` for any other.
+pub(in crate::migration) fn freezes(entry: &Entry) -> Option<bool> {
+    let alarm = V3Request::decode(entry.data.clone()).ok()?.alarm?;
+    let is_change = alarm.member_id == TAKEOVER && alarm.action() != AlarmAction::Get;
+    (is_change && !entry.is_change_of_members()).then(|| alarm.action() == AlarmAction::Activate)
+}
+
+/// Converts a Go etcd WAL entry to our request; `None` if it changes nothing in our state, as with
+/// membership changes and v2 requests, which are applied elsewhere. Fails on an unknown request or
+/// field.
+pub(in crate::migration) fn request(entry: &Entry) -> Result<Option<Request>, String> {
     if entry.is_change_of_members() || entry.data.is_empty() || v2_request(entry).is_some() {
-        return Ok(Payload::Blank);
+        return Ok(None);
     }
     let mut go_request =
         V3Request::decode(entry.data.clone()).map_err(|error| error.to_string())?;
@@ -212,9 +219,7 @@ pub(in crate::migration) fn payload(entry: &Entry) -> Result<Payload, String> {
     if let Some(change) = &mut go_request.user_change_password {
         hash_password(&mut change.password, &mut change.hashed_password, salt)?;
     }
-    let Some(op) = op(go_request) else { return Ok(Payload::Blank) };
-    let request = Request { op: Some(op), user, auth_revision, internal: false };
-    Ok(Payload::Batch(Arc::new(ProposalBatch { origin: 0, id: 0, requests: vec![request] })))
+    Ok(op(go_request).map(|op| Request { op: Some(op), user, auth_revision, internal: false }))
 }
 
 /// Hashes a plain-text password, as logged by etcd before 3.5. The salt derives from the entry, so

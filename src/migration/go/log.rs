@@ -53,6 +53,18 @@ struct Mark {
     term: u64,
 }
 
+/// `raftpb.HardState`.
+#[derive(Clone, Copy, PartialEq, Message)]
+pub(in crate::migration) struct HardState {
+    #[prost(uint64, tag = "1")]
+    pub(in crate::migration) term: u64,
+    #[prost(uint64, tag = "2")]
+    pub(in crate::migration) vote: u64,
+    /// All entries up to this index are committed; later ones may be too.
+    #[prost(uint64, tag = "3")]
+    pub(in crate::migration) commit: u64,
+}
+
 /// `raftpb.Entry`.
 #[derive(Clone, PartialEq, Message)]
 pub(in crate::migration) struct Entry {
@@ -86,6 +98,7 @@ pub(in crate::migration) struct GoLog {
     pub(in crate::migration) last: (u64, u64),
     /// The log index from which on the WAL has no missing entry.
     pub(in crate::migration) complete_from: u64,
+    pub(in crate::migration) state: HardState,
     /// Index of the most recently decoded entry.
     read: u64,
     /// Term and index of each snapshot record.
@@ -188,9 +201,11 @@ impl GoLog {
                 let mark = Mark::decode(data).map_err(failed)?;
                 self.marks.push((mark.term, mark.index));
                 self.last = self.last.max((mark.term, mark.index));
+                if mark.index == applied {
+                    self.applied_term = mark.term;
+                }
             }
-            // Ignore `HardState`: its commit index lags, so an import uses later entries too.
-            STATE => {}
+            STATE => self.state = HardState::decode(data).map_err(failed)?,
             _ => return Err(format!("a record has the unknown type {kind}")),
         }
         Ok(())

@@ -20,8 +20,8 @@ use crate::backup::BackupError;
 use crate::backup::blocking;
 use crate::backup::cluster::Cluster;
 use crate::backup::contents::Contents;
+use crate::backup::fill::{fill, open};
 use crate::backup::known_schema;
-use crate::backup::restore::fill;
 use crate::backup::spool::Spool;
 use crate::client::Client;
 use crate::consensus::{Member, RestorePoint};
@@ -191,7 +191,7 @@ impl<T: FnMut(Step)> Follower<'_, T> {
             let (compacted, swept) = contents.compactions()?;
             let leases = contents.leases()?;
             let metadata = StateMetadata { compacted, swept, leases, ..StateMetadata::default() };
-            fill(&new, &contents, &metadata, &stop)?;
+            fill(open(&new)?, &contents, &metadata, &stop)?;
             Replay::open(&new)
         })
         .await?;

@@ -24,11 +24,8 @@ const MAX_DEPTH: usize = 4;
 /// Maximum file names in the warning about unexpected files in the data directory.
 const MAX_NAMES: usize = 8;
 
-/// Applies the `--allow-loose-modes` policy to the data and WAL directories, then opens them.
-pub(in crate::server) fn open_data_dir(
-    config: &Config,
-    keys: &MasterKeys,
-) -> Result<DataDir, ServerError> {
+/// Applies the `--allow-loose-modes` policy to the data and WAL directories.
+pub(in crate::server) fn apply_modes(config: &Config) -> Result<(), ServerError> {
     let member = &config.member;
     let directories = [Some(&member.data_dir), member.wal_dir.as_ref()];
     for directory in directories.into_iter().flatten() {
@@ -38,6 +35,16 @@ pub(in crate::server) fn open_data_dir(
             LooseDirectories::Refuse => refuse(directory, member.wal_dir.as_deref())?,
         }
     }
+    Ok(())
+}
+
+/// Opens the data and WAL directories, after [`apply_modes`].
+pub(in crate::server) fn open_data_dir(
+    config: &Config,
+    keys: &MasterKeys,
+) -> Result<DataDir, ServerError> {
+    let member = &config.member;
+    apply_modes(config)?;
     let foreign = entries(&member.data_dir).filter(|path| !is_own(path, member.wal_dir.as_deref()));
     warn_of_foreign(&member.data_dir, foreign);
     Ok(DataDir::open_without_log(&member.data_dir, member.wal_dir.as_deref(), keys)?)

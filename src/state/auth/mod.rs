@@ -37,7 +37,7 @@ pub enum Caller {
 
 impl Caller {
     /// Who made this request, as recorded in its Raft log entry.
-    pub(super) fn of(request: &Request) -> Self {
+    pub(crate) fn of(request: &Request) -> Self {
         if request.internal {
             return Self::Member;
         }

@@ -35,11 +35,7 @@ pub fn set_aside(root: &Path, wal_dir: Option<&Path>) -> Result<Option<PathBuf>,
         Err(error) if error.kind() == io::ErrorKind::NotFound => None,
         file => Some(lock_file(file.map_err(StorageError::io("open", &lock))?, &lock)?),
     };
-    let target = |dir: &Path, number: u64| dir.join(SET_ASIDE).join(number.to_string());
-    let mut number = unix_time().as_secs();
-    while target(root, number).exists() || target(&layout.wal, number).exists() {
-        number += 1;
-    }
+    let number = unused_number(&layout);
     let mut log = Vec::new();
     if !is_within(&layout.wal, &layout.member) {
         log = wal::segments(&layout.wal)?;
@@ -49,6 +45,19 @@ pub fn set_aside(root: &Path, wal_dir: Option<&Path>) -> Result<Option<PathBuf>,
     let log = move_into(&layout.wal, log, target(&layout.wal, number))?;
     let store = move_into(root, vec![root.join(FORMAT), root.join(MEMBER)], target(root, number))?;
     Ok(store.or(log))
+}
+
+pub(super) fn target(dir: &Path, number: u64) -> PathBuf {
+    dir.join(SET_ASIDE).join(number.to_string())
+}
+
+/// The Unix time, or the next number under which nothing is set aside yet.
+pub(super) fn unused_number(layout: &Layout) -> u64 {
+    let mut number = unix_time().as_secs();
+    while target(&layout.root, number).exists() || target(&layout.wal, number).exists() {
+        number += 1;
+    }
+    number
 }
 
 /// The stores set aside in `root` that are not known to be wholly under this master key. No change

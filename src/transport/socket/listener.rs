@@ -228,6 +228,21 @@ async fn bind_unix(path: &Path) -> Result<UnixListener, BindError> {
 }
 
 impl Bound {
+    /// A second handle of the socket, which stays open until both are dropped.
+    pub fn share(&self) -> Result<Self, BindError> {
+        let socket = match &self.socket {
+            Socket::Tcp(listener) => (listener.as_fd().try_clone_to_owned())
+                .and_then(|copy| TcpListener::from_std(copy.into()))
+                .map(Socket::Tcp),
+            Socket::Unix { listener, .. } => (listener.as_fd().try_clone_to_owned())
+                .and_then(|copy| UnixListener::from_std(copy.into()))
+                .map(|listener| Socket::Unix { listener, _file: None }),
+        };
+        let network = if self.url.scheme.is_unix() { "unix" } else { "tcp" };
+        let failed = |source| BindError::Bind { network, address: self.url.address(), source };
+        Ok(Self { url: self.url.clone(), socket: socket.map_err(failed)?, ..*self })
+    }
+
     /// The listen URL, with the actual port in place of port 0.
     pub fn url(&self) -> &Url {
         &self.url

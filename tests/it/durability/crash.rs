@@ -178,9 +178,10 @@ impl Deck {
     }
 }
 
-/// The fail points that a single member can reach; it never installs a snapshot.
+/// The fail points that a single member can reach; it never installs a snapshot, and has no
+/// files of the Go etcd.
 fn fail_points() -> impl Iterator<Item = Point> {
-    Point::ALL.iter().copied().filter(|point| !point.needs_others())
+    Point::ALL.iter().copied().filter(|point| !point.needs_others() && *point != Point::Exchange)
 }
 
 /// Whether the fail point is reached only when the WAL needs a segment and none is prepared.

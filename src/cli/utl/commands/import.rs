@@ -1,5 +1,6 @@
 //! `etcdutl import`: converts a data directory of the Go etcd.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use crate::args::{Flag, Parsed, flags};
@@ -10,8 +11,9 @@ use crate::cli::utl::data_dir::path;
 use crate::cli::utl::encryption::{KEY, master_keys};
 use crate::cli::utl::offline::{backup_failure, interrupt_flag, print_carried, with_private_umask};
 use crate::migration::go::directory::rank;
-use crate::migration::import::{self, Old};
+use crate::migration::import::{self, Imported, Old};
 use crate::storage::new_data_dir::NewDataDir;
+use crate::types::ids::MemberId;
 
 flags! { FLAGS + [KEY];
     DATA_DIR: String = "data-dir", "new data directory (required)";
@@ -34,15 +36,16 @@ pub(in crate::cli::utl) static COMMAND: Command = Command {
     description: "Makes a new data directory from that of a stopped member of the Go etcd, 3.3 to 3.7:\n\
                   with the same history, leases, users, keys of API version 2, member ID and cluster ID.\n\
                   The old one stays as it is.\n\n\
-                  The members of a cluster go on together only from the same directory: stop all of them, copy that of\n\
-                  one to every machine, and import it there with --name. Given the directories of several members,\n\
-                  it takes the most advanced.",
+                  The daemon does the same by itself when it starts on such a directory.\n\n\
+                  For a cluster, stop all members, and import the directory of each on its machine, with --name.\n\
+                  Given the directories of several members, it takes the most advanced; those of a majority have\n\
+                  every acknowledged write.",
     example: "import --from /var/lib/etcd --data-dir /var/lib/etcd-new",
     ..command("import", "[flags]", "Imports a data directory of the Go etcd")
 };
 
 fn import(parsed: &Parsed) -> Result<(), Failure> {
-    let (from, from_wal) = source(parsed)?;
+    let (from, from_wal, mut read) = source(parsed)?;
     let (data_dir, wal) = (path(parsed, &DATA_DIR).unwrap_or_default(), path(parsed, &WAL_DIR));
     let name = parsed.values.non_empty(&NAME);
     let stop = interrupt_flag()?;
@@ -55,14 +58,14 @@ fn import(parsed: &Parsed) -> Result<(), Failure> {
     if !imported.dropped.is_empty() {
         eprintln!("left behind: {}", imported.dropped);
     }
-    let (identity, built) = (imported.identity, imported.built);
+    let identity = imported.identity;
     let members = imported.members.iter().map(|member| {
         let kind = if member.is_learner { ", learner" } else { "" };
         format!("{}={} ({}{kind})", member.name, member.peer_urls.join(","), member.id)
     });
     eprintln!(
         "imported revision {} up to entry {} of term {}: member {} of cluster {}; members: {}",
-        built.revision,
+        imported.revision,
         imported.newest.1,
         imported.newest.0,
         identity.member,
@@ -70,19 +73,49 @@ fn import(parsed: &Parsed) -> Result<(), Failure> {
         members.collect::<Vec<_>>().join(" ")
     );
     print_carried(&imported.carried);
+    read.insert(imported.source);
+    print_conditions(&imported, &read);
     Ok(())
 }
 
+/// Says what the result still depends on, given the members whose directories were `read`.
+fn print_conditions(imported: &Imported, read: &BTreeSet<MemberId>) {
+    if imported.unapplied > 0 {
+        let count = imported.unapplied;
+        eprintln!(
+            "later entries of the log: {count}; the members apply them once they have agreed on a log"
+        );
+    }
+    let voters = imported.members.iter().filter(|member| !member.is_learner);
+    let is_majority =
+        2 * voters.clone().filter(|it| read.contains(&it.id)).count() > voters.count();
+    if imported.needs_same_log {
+        eprintln!(
+            "import the same directories for every member: with keys of API version 2, a freeze or an \
+             unfinished change of members, those that were imported from different logs refuse each other"
+        );
+    }
+    if !is_majority && (imported.needs_same_log || !read.contains(&imported.identity.member)) {
+        let instead =
+            if imported.needs_same_log { "" } else { "import each member's own directory, or " };
+        eprintln!(
+            "WARNING: member {} may have lagged behind the others, and acknowledged writes that only they \
+             have are NOT imported: {instead}give the directories of a majority with --from DIR1,DIR2",
+            imported.source
+        );
+    }
+}
+
 /// The data directory to import and its separate WAL directory, if any. Of several, the one with
-/// the most advanced log.
-fn source(parsed: &Parsed) -> Result<(PathBuf, Option<PathBuf>), Failure> {
+/// the most advanced log, and the members whose logs were compared.
+fn source(parsed: &Parsed) -> Result<(PathBuf, Option<PathBuf>, BTreeSet<MemberId>), Failure> {
     let (from, wals) = (paths(parsed, &FROM), paths(parsed, &FROM_WAL_DIR));
     if !wals.is_empty() && wals.len() != from.len() {
         return Err(Failure::bad_args("--from-wal-dir needs one directory for each of --from"));
     }
     let wal = |number: usize| wals.get(number).map(PathBuf::as_path);
     let all: Vec<_> = from.iter().enumerate().map(|(n, dir)| (dir.as_path(), wal(n))).collect();
-    let mut chosen = all.first().copied();
+    let (mut chosen, mut compared) = (all.first().copied(), BTreeSet::new());
     if all.len() > 1 {
         let ends = rank(&all).map_err(backup_failure)?;
         for (position, end) in ends.iter().enumerate() {
@@ -91,10 +124,11 @@ fn source(parsed: &Parsed) -> Result<(PathBuf, Option<PathBuf>), Failure> {
                 (end.data_dir.display(), end.member, end.index, end.term);
             eprintln!("{path} of member {member} ends at entry {index} of term {term}: {verdict}");
         }
+        compared.extend(ends.iter().map(|end| end.member));
         chosen = ends.first().map(|end| (end.data_dir, end.wal_dir));
     }
     let (data_dir, wal_dir) = chosen.ok_or_else(|| Failure::bad_args("--from is empty"))?;
-    Ok((data_dir.to_path_buf(), wal_dir.map(Path::to_path_buf)))
+    Ok((data_dir.to_path_buf(), wal_dir.map(Path::to_path_buf), compared))
 }
 
 /// Splits a list of directories. A value that is itself an existing directory may contain commas.

@@ -1,0 +1,179 @@
+//! Converts a data directory of the Go etcd in place: an import inside that directory, which then
+//! takes the place of the Go etcd's files.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+
+use super::carried::Carried;
+use super::go::v2::{V2Content, V2Counts};
+use super::import::{Extent, Filled, build, state_of, translate};
+use super::replay::{may_fail, rehearse};
+pub use super::source::Progress;
+use super::source::Source;
+use crate::backup::BackupError;
+use crate::consensus::Member;
+use crate::storage::datadir::{GoDataDir, Kept, check_is_exchangeable};
+use crate::storage::disk_space::Space;
+use crate::storage::encryption::MasterKeys;
+use crate::types::clock::unix_time;
+use crate::types::identity::Identity;
+
+/// Room for the first WAL segments and the index checkpoint.
+const FIXED_BYTES: u64 = 64 << 20;
+
+/// What a conversion would start from.
+#[derive(Clone, Debug)]
+pub struct Inspection {
+    pub identity: Identity,
+    pub members: Vec<Member>,
+    pub needed_bytes: u64,
+    pub free_bytes: u64,
+    pub auth_enabled: bool,
+    /// Whether the alarm of `etcdctl freeze` is on; a conversion keeps it.
+    pub is_frozen: bool,
+    pub v2: V2Counts,
+}
+
+/// Our store, complete, beside the files of the Go etcd. Dropping it leaves only those.
+pub struct Converted {
+    pub identity: Identity,
+    pub members: Vec<Member>,
+    /// The newest log index that is known to be committed.
+    pub committed: u64,
+    pub revision: i64,
+    pub carried: Carried,
+    pub is_frozen: bool,
+    dir: GoDataDir,
+    /// Keeps the Go etcd from starting until the files are exchanged.
+    _source: Source,
+}
+
+impl Converted {
+    /// Puts our store in the place of the Go etcd's, which can no longer start here afterwards.
+    pub fn exchange(self) -> Result<Kept, BackupError> {
+        Ok(self.dir.exchange()?)
+    }
+}
+
+/// The space that the conversion of a database with `in_use` bytes of records takes at most.
+pub fn needed_bytes(in_use: u64) -> u64 {
+    in_use + in_use / 8 + FIXED_BYTES
+}
+
+/// Fails as the conversion of a stopped member would, but changes nothing in its directories.
+pub fn inspect(data_dir: &Path, wal_dir: Option<&Path>) -> Result<Inspection, BackupError> {
+    let source = Source::read(data_dir, wal_dir, Arc::default())?;
+    let (identity, extent) = plan(&source, data_dir, false)?;
+    let ((state, _), later) = (state_of(&source, &extent)?, translate(&source)?);
+    if may_fail(&state, &later, &later) {
+        let name = format!("etcd-rehearsal-{}-{}", std::process::id(), unix_time().as_nanos());
+        let (scratch, stop) = (std::env::temp_dir().join(name), AtomicBool::new(false));
+        rehearse((&source.contents, &state), (source.origin(), &later), (&scratch, None), &stop)?;
+    }
+    Ok(Inspection {
+        identity,
+        members: source.members.present(),
+        needed_bytes: needed_bytes(record_bytes(&source)?),
+        free_bytes: space(data_dir).free(),
+        auth_enabled: state.auth_enabled,
+        is_frozen: source.is_frozen()?,
+        v2: source.v2()?.counts(),
+    })
+}
+
+/// Builds our store beside the Go etcd's. With `is_alone` the other members do not count, as with
+/// `--force-new-cluster`.
+pub fn convert(
+    dir: GoDataDir,
+    (keys, is_alone): (&MasterKeys, bool),
+    progress: Arc<Progress>,
+    stop: &AtomicBool,
+) -> Result<Converted, BackupError> {
+    let source = Source::read(dir.root(), Some(dir.wal()), progress)?;
+    let (identity, extent) = plan(&source, dir.root(), is_alone)?;
+    let new = dir.begin(keys)?;
+    let Filled { origin, revision, carried, .. } = build(&source, (&new, identity), &extent, stop)?;
+    new.finish(identity.to_text().as_bytes())?;
+    let (members, committed, is_frozen) = (origin.members, source.committed(), source.is_frozen()?);
+    Ok(Converted {
+        identity,
+        members,
+        committed,
+        revision,
+        carried,
+        is_frozen,
+        dir,
+        _source: source,
+    })
+}
+
+/// Decides how much of the log is applied, and refuses what cannot be converted safely.
+fn plan(
+    source: &Source,
+    data_dir: &Path,
+    is_alone: bool,
+) -> Result<(Identity, Extent), BackupError> {
+    let refuse = |why: String| Err(BackupError::NotConvertible(why));
+    let (identity, v2) = (source.identity(None)?, v2_of(source)?);
+    check_is_exchangeable(data_dir)?;
+    check_space(source, data_dir)?;
+    if is_alone || source.members.present().len() == 1 {
+        return Ok((identity, Extent::Whole { v2, thaw: false }));
+    }
+    if !v2.is_empty() {
+        return refuse(format!(
+            "the cluster has data of API version 2 ({}), which only a sole member converts: delete \
+             it, or stop all members and move them with `etcdutl import`",
+            v2.counts()
+        ));
+    }
+    if source.is_changing_members() {
+        return refuse(
+            "the log has a change of members that may not be committed: start the Go etcd on this \
+             directory once more, wait until it is healthy, stop it with SIGTERM, and try again"
+                .to_owned(),
+        );
+    }
+    Ok((identity, Extent::Committed))
+}
+
+/// The v2 store. The daemon has no flags that accept a loss, so it refers to those of the tool.
+fn v2_of(source: &Source) -> Result<V2Content, BackupError> {
+    let error = match source.v2() {
+        Ok(v2) if v2.auth.is_empty() => return Ok(v2),
+        Ok(v2) => BackupError::V2Auth(v2.auth.to_string()),
+        Err(error @ BackupError::V2Incomplete { .. }) => error,
+        Err(error) => return Err(error),
+    };
+    Err(BackupError::NotConvertible(format!("{error}, given to `etcdutl import`")))
+}
+
+fn check_space(source: &Source, data_dir: &Path) -> Result<(), BackupError> {
+    let space = space(data_dir);
+    if space.takes(needed_bytes(source.contents.bolt().bytes())) {
+        return Ok(());
+    }
+    // Much of the file may be free pages, which take a pass over the records to leave out.
+    let needed = needed_bytes(record_bytes(source)?);
+    if space.takes(needed) {
+        return Ok(());
+    }
+    Err(BackupError::NotConvertible(format!(
+        "the disk has {} MiB free, and the conversion needs {} MiB beside the reserve of up to 256 \
+         MiB that a member keeps free: free some space, or move to another disk with `etcdutl import`",
+        space.free() >> 20,
+        needed.div_ceil(1 << 20)
+    )))
+}
+
+fn space(data_dir: &Path) -> Space {
+    let space = Space::new(&data_dir.join("member"), data_dir);
+    space.refresh();
+    space
+}
+
+fn record_bytes(source: &Source) -> Result<u64, BackupError> {
+    let sizes = source.contents.records()?.map(|pair| pair.map(|it| it.0.len() + it.1.len()));
+    Ok(sizes.sum::<Result<usize, _>>()? as u64)
+}

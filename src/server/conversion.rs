@@ -1,0 +1,223 @@
+//! Converts a data directory of the Go etcd at start, together with the other members.
+//!
+//! A member gives up the Go etcd's files before its first vote or append, so that it never counts
+//! in the majorities of both programs. It waits with that until a majority runs this program: up to
+//! then, starting the Go etcd undoes the move.
+
+use std::convert::Infallible;
+use std::fmt::Display;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use tokio::sync::{mpsc, watch};
+use tokio::time::sleep;
+
+use super::error::ServerError;
+use super::hardening;
+use super::listeners::Listeners;
+use super::service_status::{Phase, StatusReporter};
+use crate::api::converting;
+use crate::backup::blocking;
+use crate::backup::contents::database;
+use crate::bootstrap::{Missing, Prepared, go_members, wait_for_majority};
+use crate::config::Config;
+use crate::consensus::{Member, Node};
+use crate::migration::conversion::{Converted, Progress, convert};
+use crate::migration::go::directory::lock;
+use crate::storage::datadir::{GoDataDir, Kept};
+use crate::storage::encryption::MasterKeys;
+use crate::tasks::Supervisor;
+use crate::transport::Credentials;
+use crate::types::ids::MemberId;
+
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
+/// Interval between repeated warnings about members that run the Go etcd.
+const REPEAT_AFTER: Duration = Duration::from_secs(30);
+/// How long the listeners of the conversion get to send their last responses.
+const DRAIN: Duration = Duration::from_millis(200);
+const MAX_CALLERS: usize = 64;
+
+/// The data directory, if it is the Go etcd's and is to be converted. Fails while that one runs.
+pub(super) fn find(config: &Config) -> Result<Option<GoDataDir>, ServerError> {
+    let member = &config.member;
+    let (root, wal_dir) = (&member.data_dir, member.wal_dir.as_deref());
+    GoDataDir::clean_up(root, wal_dir)?;
+    let found = member.convert_data_dir.then(|| GoDataDir::find(root, wal_dir));
+    let Some(dir) = found.transpose()?.flatten() else { return Ok(None) };
+    // A running Go etcd also has the ports, and the error of binding them would say less.
+    lock(&database(dir.root())).map_err(|error| refusal(config, error))?;
+    hardening::apply_modes(config)?;
+    Ok(Some(dir))
+}
+
+/// Builds our store, waits for a majority, and puts the store in the place of the Go etcd's.
+pub(super) async fn run(
+    (config, keys): (&Config, &MasterKeys),
+    dir: GoDataDir,
+    bound: &Listeners,
+    reporter: &StatusReporter,
+) -> Result<(), ServerError> {
+    let (prepared, own) = watch::channel(None);
+    let (posted, mut callers) = mpsc::channel(MAX_CALLERS);
+    let listeners = Interim(Supervisor::new());
+    let routers = (converting::peer_router(own, posted), converting::metrics_router());
+    bound.serve_for_a_while(routers, &listeners.0)?;
+    let converted = build(config, keys, dir, reporter).await?;
+    if !config.cluster.force_new {
+        let own = Prepared::new(converted.identity, &converted.members, converted.committed);
+        prepared.send_replace(Some(own.clone()));
+        let (dialing, cluster) = ((config, bound.peer_credentials()), (&own, &*converted.members));
+        let waited = wait_for_majority(dialing, cluster, &mut callers, report_missing(reporter));
+        waited.await.map_err(|error| refusal(config, error))?;
+    }
+    reporter.set_phase(Phase::Working("setting the files of the Go etcd aside"));
+    let is_frozen = converted.is_frozen;
+    let (kept, _) =
+        tokio::join!(blocking(move || converted.exchange()), listeners.0.shutdown(DRAIN));
+    log_result(&kept.map_err(|error| refusal(config, error))?, is_frozen);
+    Ok(())
+}
+
+/// The listeners of the conversion, which also stop if the start is given up.
+struct Interim(Supervisor);
+
+impl Drop for Interim {
+    fn drop(&mut self) {
+        let supervisor = self.0.clone();
+        if let Ok(runtime) = tokio::runtime::Handle::try_current() {
+            runtime.spawn(async move { supervisor.shutdown(DRAIN).await });
+        }
+    }
+}
+
+/// Interrupts the building thread if the start is given up.
+#[derive(Default)]
+struct Interrupt(Arc<AtomicBool>);
+
+impl Drop for Interrupt {
+    fn drop(&mut self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+}
+
+async fn build(
+    config: &Config,
+    keys: &MasterKeys,
+    dir: GoDataDir,
+    reporter: &StatusReporter,
+) -> Result<Converted, ServerError> {
+    tracing::info!("data-dir" = %dir.root().display(), "converting the data directory of the Go etcd");
+    reporter.set_phase(Phase::Working("converting the data directory of the Go etcd"));
+    let (began, interrupt, progress) = (Instant::now(), Interrupt::default(), Arc::default());
+    let (keys, is_alone) = (keys.clone(), config.cluster.force_new);
+    let (stop, counter) = (Arc::clone(&interrupt.0), Arc::clone(&progress));
+    let converted = tokio::select! {
+        built = blocking(move || convert(dir, (&keys, is_alone), counter, &stop)) => built,
+        never = report_progress(&progress, reporter) => match never {},
+    };
+    let converted = converted.map_err(|error| refusal(config, error))?;
+    tracing::info!(
+        "local-member-id" = %converted.identity.member,
+        "cluster-id" = %converted.identity.cluster,
+        revision = converted.revision,
+        carried = %converted.carried,
+        took = ?began.elapsed(),
+        "built a store from that of the Go etcd"
+    );
+    Ok(converted)
+}
+
+async fn report_progress(progress: &Progress, reporter: &StatusReporter) -> Infallible {
+    loop {
+        sleep(PROGRESS_INTERVAL).await;
+        let (read, total) = progress.bytes();
+        let (read, total) = (read >> 20, total >> 20);
+        tracing::info!("read-mib" = read, "total-mib" = total, "still converting");
+        let text = format!("converting the data directory of the Go etcd: {read} of {total} MiB");
+        reporter.set_phase(Phase::Converting(text));
+    }
+}
+
+/// Logs whom the member waits for when that changes, and again from time to time.
+fn report_missing(reporter: &StatusReporter) -> impl FnMut(Missing) {
+    let mut logged: Option<(Missing, Instant)> = None;
+    move |missing| {
+        if logged.as_ref().is_some_and(|(last, at)| *last == missing && at.elapsed() < REPEAT_AFTER)
+        {
+            return;
+        }
+        let (count, go) = (missing.count, missing.go.join(", "));
+        tracing::warn!(
+            "more-voters-needed" = count,
+            "go-members" = go,
+            "other-members" = missing.others.join("; "),
+            "waiting for a majority of the voters to run this program, since it does not speak the \
+             peer protocol of the Go etcd; exchange it on the next member, or start the Go etcd \
+             here again to go back"
+        );
+        let go = if go.is_empty() { go } else { format!("; the Go etcd runs on {go}") };
+        reporter.set_phase(Phase::AmongGo(format!(
+            "{count} more of the voters must run this program{go}"
+        )));
+        logged = Some((missing, Instant::now()));
+    }
+}
+
+fn log_result(kept: &Kept, is_frozen: bool) {
+    tracing::warn!(
+        "go-data-dir" = %kept.data_dir.display(),
+        "go-wal-dir" = kept.wal_dir.as_ref().map(|dir| dir.display().to_string()),
+        "converted the data directory; the files of the Go etcd are kept unchanged and in \
+         plaintext, and can be removed once they are not needed; to go back with all later writes, \
+         stop every member and run `etcdutl revert` on each"
+    );
+    if is_frozen {
+        tracing::warn!(
+            "`etcdctl freeze` has stopped writes; `etcdctl alarm disarm` allows them again"
+        );
+    }
+}
+
+fn refusal(config: &Config, error: impl Display) -> ServerError {
+    let dir = config.member.data_dir.display();
+    ServerError::Failed(format!(
+        "cannot convert the data directory of the Go etcd {dir}, which that program can still use: {error}"
+    ))
+}
+
+/// While a member that does not serve yet has no leader, says which of the others run the Go etcd.
+/// `peers` stands in for the member list until the log has one.
+pub(super) async fn report_go_peers(
+    (config, credentials): (&Config, Option<&Credentials>),
+    (node, peers): (&Node, &[(MemberId, Vec<String>)]),
+    reporter: &StatusReporter,
+) -> Infallible {
+    let (joining, mut logged) = (reporter.phase(), None);
+    loop {
+        sleep(config.member.election_timeout * 2).await;
+        let mut members = node.members();
+        if members.is_empty() {
+            let unnamed =
+                |(id, peer_urls)| Member { id, name: String::new(), peer_urls, is_learner: false };
+            members.extend(peers.iter().cloned().map(unnamed));
+        }
+        members.retain(|member| member.id != node.id() && node.status().leader.is_none());
+        let go = go_members(config, credentials, &members).await.join(", ");
+        if go.is_empty() {
+            node.set_among_go(false);
+            reporter.set_phase(joining.clone());
+            continue;
+        }
+        node.set_among_go(true);
+        reporter.set_phase(Phase::AmongGo(format!("no quorum; the Go etcd runs on {go}")));
+        if logged.is_none_or(|at: Instant| at.elapsed() >= REPEAT_AFTER) {
+            logged = Some(Instant::now());
+            tracing::warn!(
+                "go-members" = go,
+                "this member has no quorum, because other members run the Go etcd, whose peer \
+                 protocol it does not speak; exchange the program on those too"
+            );
+        }
+    }
+}
