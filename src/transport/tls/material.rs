@@ -222,6 +222,11 @@ impl Material {
             }
             None => builder.with_no_client_auth(),
         };
+        if pair.is_some() {
+            // Our servers resume no such session. A ticket of the Go etcd that ran at the same
+            // address makes rustls's server fail the handshake after a HelloRetryRequest.
+            config.resumption = rustls::client::Resumption::disabled();
+        }
         config.alpn_protocols = vec![b"h2".to_vec()];
         provider::require_fips(config, ClientConfig::fips)
     }
