@@ -1,6 +1,5 @@
 //! Reads the buckets of an etcd database in bbolt format: a snapshot file or a member's `snap/db`.
 
-use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -46,12 +45,8 @@ struct MemberRow {
 }
 
 impl Contents {
-    /// Opens a database file. With `check_hash` it must be a snapshot with a matching SHA-256.
-    pub fn open(path: &Path, check_hash: bool) -> Result<Self, BackupError> {
-        Self::read(File::open(path).map_err(BackupError::io("open", path))?, path, check_hash)
-    }
-
-    /// Like [`Self::open`] for an open file; `path` is used in error messages.
+    /// Opens a database; `path` is used in error messages. With `check_hash` it must be a snapshot
+    /// with a matching SHA-256.
     pub fn read(file: impl ReadAt, path: &Path, check_hash: bool) -> Result<Self, BackupError> {
         let io_error = |what| BackupError::io(what, path);
         let size = file.size().map_err(io_error("open"))?;

@@ -14,7 +14,7 @@ use super::encryption::{self, Identities};
 use super::error::BackupError;
 use crate::storage::read_at::ReadAt;
 
-/// Like [`Contents::open`], for a plain or an encrypted file.
+/// Like [`Contents::read`], for a plain or an encrypted file.
 pub fn open(
     path: &Path,
     identities: &Identities,

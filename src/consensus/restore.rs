@@ -35,7 +35,7 @@ pub fn epoch_of(index: u64) -> u64 {
 /// Clients such as Patroni refuse a term lower than one they have seen, and the old cluster may
 /// have held any number of elections since. The Unix time exceeds all those terms, even if a file
 /// is restored twice. Members need not agree on the value, because Raft adopts the highest term.
-pub(super) fn term_after(term: u64) -> u64 {
+pub fn term_after(term: u64) -> u64 {
     unix_time().as_secs().max(term.min(MAX_INHERITED) + 1)
 }
 
@@ -85,15 +85,15 @@ impl RestorePoint {
         old_term: u64,
         member: MemberId,
     ) -> Result<(), ConsensusError> {
-        self.begin_log_with(new, old_term, member, Vec::new())
+        self.begin_log_with(new, term_after(old_term.max(self.term)), member, Vec::new())
     }
 
-    /// As [`Self::begin_log`], with the entries that follow the restore point, each with its term.
-    /// They count as uncommitted, so an election decides whether they stay.
+    /// As [`Self::begin_log`], with a vote in `term`, and the entries that follow the restore point,
+    /// each with its term. They count as uncommitted, so an election decides whether they stay.
     pub fn begin_log_with(
         &self,
         new: &NewDataDir,
-        old_term: u64,
+        term: u64,
         member: MemberId,
         tail: Vec<(u64, Option<ProposalBatch>)>,
     ) -> Result<(), ConsensusError> {
@@ -115,7 +115,7 @@ impl RestorePoint {
         if !tail.is_empty() {
             wal.append((self.position..).zip(tail).map(frame).collect(), report());
         }
-        let vote = encode_vote(&Vote::new(term_after(old_term.max(self.term)), member.0));
+        let vote = encode_vote(&Vote::new(term, member.0));
         wal.save_vote(vote, move |result| done.send(result).unwrap_or_default());
         written.iter().try_for_each(|result| result.map_err(ConsensusError::Log))
     }

@@ -19,8 +19,7 @@ use super::source::Source;
 use crate::backup::BackupError;
 use crate::backup::appender::Appender;
 use crate::backup::fill::{fill, metadata, open};
-use crate::backup::status::live_keys;
-use crate::consensus::{Member, RestorePoint};
+use crate::consensus::{Member, RestorePoint, term_after};
 use crate::export::schema::TAKEOVER;
 use crate::proto::etcdserverpb::alarm_request::AlarmAction;
 use crate::proto::etcdserverpb::{AlarmMember, AlarmRequest, AlarmType};
@@ -137,30 +136,24 @@ pub(super) fn build(
         let scratch = (&*new.scratch_folder(), new.cipher());
         rehearse((contents, &metadata), (source.origin(), &later), scratch, stop)?;
     }
-    let mut revision = fill(open(new)?, contents, &metadata, stop)?.revision;
-    let adds_entries = match extent {
-        Extent::Committed => false,
-        Extent::Whole { v2, thaw } => {
-            v2.is_used || !limits.is_empty() || *thaw && source.is_frozen()?
-        }
-    };
-    let mut carried;
-    if applied.is_empty() && !adds_entries {
-        carried = Carried::of(&metadata, live_keys(contents)?);
-    } else {
-        let (mut machine, reader) = open_machine(open(new)?, new.checkpoint())?;
-        replay((&mut machine, &reader), applied, &mut origin)?;
-        carried = Carried::read(&reader);
-        if let Extent::Whole { v2, thaw } = extent {
-            carried.v2 = v2.counts();
-            let mut appender = Appender { machine: &mut machine, last: &mut origin };
-            append_own_entries(&mut appender, &reader, (v2, *thaw), limits)?;
-        }
-        revision = reader.revision();
-        drop(reader);
-        machine.close()?;
+    fill(open(new)?, contents, &metadata, stop)?;
+    // Opening the state builds its index, and closing it saves that for the first start.
+    let (mut machine, reader) = open_machine(open(new)?, new.checkpoint())?;
+    replay((&mut machine, &reader), applied, &mut origin)?;
+    let mut carried = Carried::read(&reader);
+    if let Extent::Whole { v2, thaw } = extent {
+        carried.v2 = v2.counts();
+        let mut appender = Appender { machine: &mut machine, last: &mut origin };
+        append_own_entries(&mut appender, &reader, (v2, *thaw), limits)?;
     }
-    let term = source.log.last.0.max(source.log.state.term);
+    let revision = reader.revision();
+    drop(reader);
+    machine.close()?;
+    let old_term = source.log.last.0.max(source.log.state.term).max(origin.term);
+    // A member that carries on its own log keeps to its terms. One that converts last would
+    // otherwise arrive with the highest term, and depose the leader.
+    let carries_on = matches!(extent, Extent::Committed) && identity.member == source.log.member;
+    let term = if carries_on { old_term.saturating_add(1) } else { term_after(old_term) };
     let entries = tail.iter().map(|entry| (entry.term, entry.batch())).collect();
     origin.begin_log_with(new, term, identity.member, entries)?;
     Ok(Filled { origin, unapplied: tail.len(), revision, carried })
