@@ -64,7 +64,10 @@ fn of_several_directories_the_most_advanced_is_taken() {
     let mut members = GoEtcd::cluster(&reference::patched(), 3, &[]);
     members[0].process.kill();
     eventually("a write", || try_etcdctl(&members[1].address, "put late 1").0.then_some(()));
-    members[1..].iter_mut().for_each(|member| member.process.kill());
+    // A clean stop saves the commit index, so the import applies the write and counts it.
+    members[1].process.signal("TERM");
+    members[1].process.wait_end();
+    members[2].process.kill();
     let [behind, ahead] = [0, 1].map(|number| members[number].data());
     for (first, second) in [(&behind, &ahead), (&ahead, &behind)] {
         let flags = ["--name=m0", "--from", second.to_str().unwrap()];

@@ -1,8 +1,12 @@
 //! Importing from the Go etcd must lose nothing.
 
+mod clusters;
 mod directories;
+mod exchange;
 mod follow;
 mod go_etcd;
+mod one_member;
+mod round_trip;
 mod v2;
 
 use std::path::Path;
