@@ -64,12 +64,15 @@ impl Snapshots<'_> {
         loop {
             agent.prune().await;
             let limit = self.timeline.written() + MIN_CHANGE_BYTES.max(size);
-            tokio::select! {
-                () = self.until_due(newest, limit) => {}
-                () = self.until_requested() => {}
-                () = self.until_broken(newest) => {}
-            }
-            (newest, size) = self.retry(async || self.take().await).await;
+            let usable = tokio::select! {
+                () = self.until_due(newest, limit) => Some(newest),
+                () = self.until_requested() => Some(newest),
+                older = self.until_broken(newest) => older,
+            };
+            (newest, size) = tokio::select! {
+                taken = self.retry(async || self.take().await) => taken,
+                never = self.search_for_gaps(usable) => never,
+            };
             self.has(newest);
         }
     }
@@ -96,7 +99,16 @@ impl Snapshots<'_> {
         }
     }
 
-    async fn until_broken(&self, newest: Position) {
+    /// Keeps the agent's health true to the store while a new snapshot is slow or keeps failing.
+    async fn search_for_gaps(&self, mut usable: Option<Position>) -> ! {
+        while let Some(snapshot) = usable {
+            usable = self.until_broken(snapshot).await;
+        }
+        std::future::pending().await
+    }
+
+    /// Waits until `newest` no longer leads to the present. Returns an older snapshot that does.
+    async fn until_broken(&self, newest: Position) -> Option<Position> {
         let Agent { monitor, settings, .. } = self.timeline.agent;
         let (min, mut took) = (settings.takeover_timeout, Duration::ZERO);
         loop {
@@ -104,13 +116,14 @@ impl Snapshots<'_> {
             let began = Instant::now();
             match self.inspect().await {
                 Ok(Some(found)) if found.time >= newest.time => took = began.elapsed(),
-                Ok(Some(_)) => {
+                Ok(Some(older)) => {
                     let (id, revision) = (self.timeline.id, newest.revision);
-                    return monitor.warn(&format!(
+                    monitor.warn(&format!(
                         "timeline {id} has lost its snapshot of revision {revision}; takes a new one"
                     ));
+                    return Some(older);
                 }
-                Ok(None) => return,
+                Ok(None) => return None,
                 Err(error) => monitor.failed(Operation::Store, error),
             }
         }

@@ -85,6 +85,26 @@ async fn a_deleted_segment_or_snapshot_brings_a_new_snapshot() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_gap_is_found_while_a_snapshot_keeps_failing() {
+    let (cluster, archive) = (single().await, Archive::on_faulty_disk());
+    let (client, mut agent) = (cluster.client(0), archive.agent(&endpoints(&cluster), &[]));
+    archive.set_rules("open /snapshots/ 5");
+    fs::write(archive.root.join("snapshot-request"), "1\n").unwrap();
+    agent.wait_metric("failures_total{operation=\"snapshot\"}", |failures| failures > 0.0);
+    let lost = write(&client, "lost", 1).await;
+    agent.wait_revision(lost);
+    agent.wait_revision(write(&client, "later", 2).await);
+    fs::remove_file(archive.segment_of(lost)).unwrap();
+    agent.wait_metric("restorable", |restorable| restorable == 0.0);
+    assert_mentions(&agent.wait_health(503), &[&format!("revision {lost} is missing")]);
+
+    archive.set_rules("");
+    agent.wait_health(200);
+    agent.stop();
+    assert_eq!(archive.restored_state(&[]).await.history, History::of(&client).await);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_standby_of_another_cluster_with_the_same_id_ends() {
     let archive = Archive::new();
     let servers = [(); 4].map(|()| Server::start_with(&Kind::Ours, "http", &[]));
