@@ -13,6 +13,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// A failure counts once this many heartbeats have followed the request; earlier ones may report a
 /// failure from before it.
 const HEARTBEATS: u64 = 3;
+/// The beginning of the failure that an agent reports when it cannot delete a request.
+const UNDELETED: &str = "the snapshot is saved, but the store does not delete the request";
 
 /// Waits until the agent has stored a new snapshot, and returns it. Gives up if the heartbeat stays
 /// the same for `timeout`; the next agent then takes the snapshot.
@@ -23,7 +25,8 @@ pub async fn snapshot(
     store.check().await?;
     let first = running(store).await?;
     let before = snapshots(store).await?;
-    store.put_as_owner(REQUEST, format!("{:016x}\n", fastrand::u64(..)).into()).await?;
+    let id = format!("{:016x}", fastrand::u64(..));
+    store.put_as_owner(REQUEST, format!("{id}\n").into()).await?;
     let mut last = (first.count, Instant::now());
     while store.get(REQUEST).await?.is_some() {
         let Heartbeat { agent, count, snapshot_failure, .. } = running(store).await?;
@@ -32,7 +35,11 @@ pub async fn snapshot(
         } else if last.1.elapsed() >= timeout {
             return Err(failure(&format!("the agent {agent:?} was silent for {timeout:?}")));
         }
-        if count >= first.count.saturating_add(HEARTBEATS) && !snapshot_failure.is_empty() {
+        if let Some(served) = snapshot_failure.strip_prefix(UNDELETED) {
+            if served.contains(&id) {
+                break;
+            }
+        } else if count >= first.count.saturating_add(HEARTBEATS) && !snapshot_failure.is_empty() {
             return Err(failure(&format!(
                 "the agent {agent:?} goes on trying: {snapshot_failure}"
             )));
@@ -41,6 +48,13 @@ pub async fn snapshot(
     }
     let mut after = snapshots(store).await?.into_iter();
     after.rfind(|snapshot| !before.contains(snapshot)).ok_or_else(|| failure("the request is gone"))
+}
+
+/// The failure to delete a request that was served. Through the heartbeat it ends the wait of
+/// [`snapshot`].
+pub(super) fn undeleted(request: &[u8], error: &ArchiveError) -> ArchiveError {
+    let id: String = String::from_utf8_lossy(request).trim().escape_debug().take(16).collect();
+    ArchiveError::Unrestorable(format!("{UNDELETED} {id}: {error}"))
 }
 
 async fn running(store: &Store) -> Result<Heartbeat, ArchiveError> {

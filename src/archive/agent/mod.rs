@@ -257,7 +257,8 @@ impl Agent {
             };
             let timeline = Timeline::new(self, uploads, tail);
             let metadata = Metadata::new(&timeline);
-            let snapshots = Snapshots { timeline: &timeline, metadata: &metadata };
+            let snapshots =
+                Snapshots { timeline: &timeline, metadata: &metadata, served: Mutex::default() };
             let changes = Changes { timeline: &timeline, metadata: &metadata, is_new, failures: 0 };
             let catching_up = async {
                 ending.stopped().await;

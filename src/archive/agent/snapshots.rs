@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::Status;
@@ -18,6 +19,7 @@ use crate::archive::ArchiveError;
 use crate::archive::catalog::{self, Position};
 use crate::archive::chain::Span;
 use crate::archive::names::{REQUEST, SnapshotName, Time};
+use crate::archive::request;
 use crate::archive::scratch::scratch_file;
 use crate::backup::BackupError;
 use crate::backup::blocking;
@@ -45,6 +47,8 @@ const HASH_TIMEOUT: Duration = Duration::from_secs(30);
 pub(super) struct Snapshots<'a> {
     pub(super) timeline: &'a Timeline<'a>,
     pub(super) metadata: &'a Metadata<'a>,
+    /// The request that the newest snapshot has served. The store may have failed to delete it.
+    pub(super) served: Mutex<Option<Bytes>>,
 }
 
 impl Snapshots<'_> {
@@ -92,11 +96,25 @@ impl Snapshots<'_> {
     }
 
     async fn until_requested(&self) {
-        let Agent { store, settings, .. } = self.timeline.agent;
-        // A store that fails is reported by the heartbeats.
-        while !matches!(store.get(REQUEST).await, Ok(Some(_))) {
-            sleep(settings.takeover_timeout / HEARTBEATS).await;
+        while !self.is_requested().await {
+            sleep(self.timeline.agent.settings.takeover_timeout / HEARTBEATS).await;
         }
+    }
+
+    /// Whether the store has a request that no snapshot has served. Deletes one that was served.
+    async fn is_requested(&self) -> bool {
+        let Agent { store, monitor, .. } = self.timeline.agent;
+        // A store that fails is reported by the heartbeats.
+        let Ok(found) = store.get(REQUEST).await else { return false };
+        let is_served = found == *self.served.lock();
+        if let Some(served) = found.as_ref().filter(|_| is_served)
+            && let Err(error) = store.delete(&[REQUEST.to_owned()]).await
+        {
+            monitor.failed(Operation::Snapshot, request::undeleted(served, &error));
+            return false;
+        }
+        monitor.succeeded(Operation::Snapshot);
+        found.is_some() && !is_served
     }
 
     /// Keeps the agent's health true to the store while a new snapshot is slow or keeps failing.
@@ -222,9 +240,11 @@ impl Snapshots<'_> {
             .monitor
             .info(&format!("saved a snapshot of revision {revision}: {plain} as {stored}"));
         // A request that came during the snapshot may be for later changes.
-        if request.is_some() && agent.store.get(REQUEST).await? == request {
-            agent.store.delete(&[REQUEST.to_owned()]).await?;
+        if request.is_some() && agent.store.get(REQUEST).await.is_ok_and(|now| now == request) {
+            // The wait for the next request repeats a deletion that fails, and reports it.
+            let _ = agent.store.delete(&[REQUEST.to_owned()]).await;
         }
+        *self.served.lock() = request;
         let _ = timeout(HASH_TIMEOUT, self.metadata.hashed(round)).await;
         Ok((Position { revision, time }, size))
     }

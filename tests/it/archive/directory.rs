@@ -7,9 +7,10 @@ use fastrand::Rng;
 
 use super::agents::assert_unbroken;
 use super::harness::state::{History, compact};
-use super::harness::{Archive, assert_mentions, endpoints, single, write};
+use super::harness::{Archive, assert_mentions, endpoints, single, succeeds, write};
 use crate::durability::power::{Disk, walk};
 use crate::support::cluster::requests::put;
+use crate::support::wait::eventually;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_full_failing_slow_or_unmounted_disk_costs_no_revision_while_compactions_go_on() {
@@ -108,4 +109,24 @@ async fn only_its_owner_can_read_an_archive() {
     for (path, _) in walk(&archive.root) {
         assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o077, 0, "{path:?}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_request_that_cannot_be_deleted_brings_one_snapshot() {
+    const FAILURES: &str = "failures_total{operation=\"snapshot\"}";
+    let (cluster, archive) = (single().await, Archive::on_faulty_disk());
+    let mut agent = archive.agent(&endpoints(&cluster), &[]);
+    archive.set_rules("unlink snapshot-request 5");
+    for expected in [2, 3] {
+        write(&cluster.client(0), "value", 1).await;
+        succeeds(archive.command(&["snapshot"]).env_remove("LD_PRELOAD"));
+        let before = agent.metric(FAILURES);
+        agent.wait_metric(FAILURES, |failures| failures > before + 2.0);
+        assert_eq!(archive.objects("/snapshots/").len(), expected);
+    }
+    agent.wait_line("does not delete the request");
+    archive.set_rules("");
+    let request = archive.root.join("snapshot-request");
+    eventually("the deletion", || (!request.exists()).then_some(()));
+    assert_eq!(archive.objects("/snapshots/").len(), 3);
 }
