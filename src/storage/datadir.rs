@@ -100,7 +100,10 @@ impl DataDir {
     ) -> Result<Self, StorageError> {
         let layout = Layout::new(root, wal_dir);
         let (found, locks) = lock_and_find(&layout, wal_dir)?;
-        let Some(mut header) = found else { return Self::begin(layout, locks, masters) };
+        let Some(mut header) = found else {
+            super::new_data_dir::refuse_unfinished(root)?;
+            return Self::begin(layout, locks, masters);
+        };
         restored_log::move_to_wal_dir(&layout, &header)?;
         header.store = log_owner::check(&layout, header.store)?;
         let stored = header.keyring.clone();

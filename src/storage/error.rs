@@ -53,6 +53,11 @@ pub enum StorageError {
     /// The work directory of an offline tool already exists.
     #[error("{} belongs to another run: wait for its end, or remove the folder if it was killed", path.display())]
     Unfinished { path: PathBuf },
+    /// A tool has begun to fill the data directory, and has not completed it.
+    #[error(
+        "{} has no data, because a follow, restore or import into it has failed, was stopped or still runs: let that command complete; to begin with an empty store, or to join a running cluster, remove {}", dir.display(), mark.display()
+    )]
+    Unfilled { dir: PathBuf, mark: PathBuf },
     #[error(
         "{} has format version {found}, this build reads up to version {known}: use the etcd version that wrote it", header.display()
     )]

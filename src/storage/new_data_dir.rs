@@ -1,9 +1,14 @@
 //! A data directory that an offline tool fills. It appears atomically, or not at all.
+//!
+//! The staging directory also marks the target as unfinished: while it exists, no server begins an
+//! empty store there. Only a run that completes removes a mark that it has found.
 
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::{MetadataExt, lchown};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::datadir::{
     self, DataDir, FORMAT, LOCK, Layout, MEMBER, OWN, PROXY, StoreFiles, is_same, is_within, list,
@@ -24,7 +29,7 @@ const SCRATCH: &str = "scratch.d";
 /// belongs to no member.
 const MARK: &str = "unfinished.tmp";
 
-/// A data directory that is being filled. Dropped before [`Self::finish`], it leaves nothing
+/// A data directory that is being filled. Dropped before [`Self::finish`], it leaves no data
 /// behind.
 pub struct NewDataDir {
     /// The staging directory, locked while it is filled.
@@ -40,9 +45,29 @@ pub struct NewDataDir {
     /// Whether `member/` has been moved from the staging directory into the data directory.
     is_moved: bool,
     is_finished: bool,
+    /// Whether the target had a mark before this run.
+    was_marked: bool,
+    interrupted: Arc<AtomicBool>,
 }
 
 impl NewDataDir {
+    /// Marks a target that can be filled as unfinished, whatever becomes of this process.
+    pub fn mark(target: &Path, wal: Option<&Path>) -> Result<(), StorageError> {
+        if !is_vacant(target, wal) {
+            return Ok(());
+        }
+        datadir::create_private(&target.join(STAGING))?;
+        format::sync_dir(target)?;
+        sync_parent(target)
+    }
+
+    /// Leaves the target marked as unfinished if this is dropped after `interrupted` was set.
+    #[must_use]
+    pub fn marked_if(mut self, interrupted: &Arc<AtomicBool>) -> Self {
+        self.interrupted = Arc::clone(interrupted);
+        self
+    }
+
     /// As [`Self::begin_with`], for a store in plaintext.
     pub fn begin(target: &Path, wal: Option<&Path>) -> Result<Self, StorageError> {
         Self::begin_with(target, wal, &MasterKeys::default())
@@ -64,15 +89,9 @@ impl NewDataDir {
         let wal = wal.filter(|_| inner_wal.is_none());
         let wal_inside = wal.filter(|wal| is_within(wal, target));
         let in_place = target.exists() || wal_inside.is_some();
-        let beside = || {
-            let mut name = target.file_name().unwrap_or_default().to_owned();
-            name.push(STAGING);
-            target.with_file_name(name)
-        };
-        let staging = if in_place { target.join(STAGING) } else { beside() };
-        if staging.exists() {
-            clear_killed_run(&staging, target, wal)?;
-        }
+        let staging = if in_place { target.join(STAGING) } else { beside(target) };
+        let marks = marks(target);
+        marks.iter().try_for_each(|mark| clear_killed_run(mark, target, wal))?;
         check_is_vacant(target, wal)?;
         let missing = |path: &&Path| !path.as_os_str().is_empty() && !path.exists();
         let above = wal_inside.unwrap_or(target).ancestors().skip(1).take_while(missing);
@@ -93,9 +112,14 @@ impl NewDataDir {
             made,
             is_moved: false,
             is_finished: false,
+            was_marked: !marks.is_empty(),
+            interrupted: Arc::default(),
         };
         let inner_wal = inner_wal.map(|path| new.staging.join(MEMBER).join(path));
         new.dir = Some(DataDir::open_with(&new.staging, wal.or(inner_wal.as_deref()), masters)?);
+        for mark in marks.iter().filter(|mark| **mark != new.staging) {
+            fs::remove_dir(mark).map_err(StorageError::io("remove", mark))?;
+        }
         if let Some(wal) = wal {
             let mark = wal.join(MARK);
             File::create(&mark).map_err(StorageError::io("create", &mark))?;
@@ -187,8 +211,7 @@ impl NewDataDir {
         } else {
             rename(&self.staging, &self.target)?;
             self.is_finished = true;
-            let above = self.target.parent().filter(|above| !above.as_os_str().is_empty());
-            format::sync_dir(above.unwrap_or(Path::new(".")))?;
+            sync_parent(&self.target)?;
         }
         match &self.wal {
             Some((wal, _)) => {
@@ -207,7 +230,10 @@ impl Drop for NewDataDir {
         }
         self.dir = None;
         // Cleanup is best effort: the error that caused this drop is already being reported.
-        let _ = fs::remove_dir_all(&self.staging);
+        let _ = clear(&self.staging);
+        if !self.was_marked && !self.interrupted.load(Ordering::Relaxed) {
+            let _ = fs::remove_dir(&self.staging);
+        }
         if self.is_moved {
             let _ = fs::remove_dir_all(self.target.join(MEMBER));
             let _ = fs::remove_file(self.target.join(FORMAT));
@@ -228,19 +254,44 @@ impl Drop for NewDataDir {
     }
 }
 
-/// Refuses a target or WAL directory that is not empty. etcd's own files beside `member/`, and the
-/// path to the WAL directory, are allowed.
-fn check_is_vacant(target: &Path, wal: Option<&Path>) -> Result<(), StorageError> {
+/// The staging directory of a target that does not exist.
+fn beside(target: &Path) -> PathBuf {
+    let mut name = target.file_name().unwrap_or_default().to_owned();
+    name.push(STAGING);
+    target.with_file_name(name)
+}
+
+/// The staging directories of `target` that exist.
+fn marks(target: &Path) -> Vec<PathBuf> {
+    let mut marks = vec![target.join(STAGING), beside(target)];
+    marks.dedup();
+    marks.retain(|mark| mark.is_dir());
+    marks
+}
+
+/// Refuses a data directory without a member if a tool has begun to fill it.
+pub(super) fn refuse_unfinished(dir: &Path) -> Result<(), StorageError> {
+    marks(dir).pop().map_or(Ok(()), |mark| Err(StorageError::Unfilled { dir: dir.into(), mark }))
+}
+
+/// Whether a target is empty. etcd's own files beside `member/`, and the path to the WAL directory,
+/// are allowed.
+fn is_vacant(target: &Path, wal: Option<&Path>) -> bool {
     let is_harmless = |path: &PathBuf| {
         if path.ends_with(FORMAT) {
             return format::read(path).is_ok();
         }
-        let is_own = OWN.iter().any(|name| path.ends_with(name));
+        let is_own = OWN.iter().chain(&[STAGING]).any(|name| path.ends_with(name));
         let leads_to_wal = wal.is_some_and(|wal| is_within(wal, path));
         let holds_data = path.ends_with(MEMBER) || path.ends_with(PROXY);
         !holds_data && (is_own || leads_to_wal || datadir::is_ignored(path))
     };
-    if !list(target).is_ok_and(|paths| paths.iter().all(is_harmless)) {
+    list(target).is_ok_and(|paths| paths.iter().all(is_harmless))
+}
+
+/// Refuses a target or WAL directory that is not empty.
+fn check_is_vacant(target: &Path, wal: Option<&Path>) -> Result<(), StorageError> {
+    if !is_vacant(target, wal) {
         return Err(StorageError::NotEmpty { flag: "data-dir", dir: target.to_path_buf() });
     }
     match wal {
@@ -251,8 +302,8 @@ fn check_is_vacant(target: &Path, wal: Option<&Path>) -> Result<(), StorageError
     }
 }
 
-/// Removes the remains of a killed run. Fails if the staging directory is still locked by a live
-/// one.
+/// Removes the remains of a killed run, except for its mark on a target without a member. Fails if
+/// the staging directory is still locked by a live run.
 fn clear_killed_run(staging: &Path, target: &Path, wal: Option<&Path>) -> Result<(), StorageError> {
     let _idle = datadir::claim(staging, "data-dir")?;
     let (header, moved) = (staging.join(FORMAT), target.join(MEMBER));
@@ -273,7 +324,23 @@ fn clear_killed_run(staging: &Path, target: &Path, wal: Option<&Path>) -> Result
     }
     // Remove the format file first, so that a half-removed staging directory never looks complete.
     let _absent = fs::remove_file(&header);
-    fs::remove_dir_all(staging).map_err(StorageError::io("remove", staging))
+    clear(staging)?;
+    if moved.exists() {
+        fs::remove_dir(staging).map_err(StorageError::io("remove", staging))?;
+    }
+    Ok(())
+}
+
+fn clear(staging: &Path) -> Result<(), StorageError> {
+    list(staging)?.iter().try_for_each(|path| {
+        let removed = if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) };
+        removed.map_err(StorageError::io("remove", path))
+    })
+}
+
+fn sync_parent(path: &Path) -> Result<(), StorageError> {
+    let above = path.parent().filter(|above| !above.as_os_str().is_empty());
+    format::sync_dir(above.unwrap_or(Path::new(".")))
 }
 
 fn rename(from: &Path, to: &Path) -> Result<(), StorageError> {

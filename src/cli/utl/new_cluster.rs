@@ -1,6 +1,8 @@
 //! The flags that describe the new cluster for which a data directory is created.
 
 use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use super::data_dir::path;
 use crate::args::{Flag, Parsed, Values};
@@ -51,11 +53,15 @@ pub(in crate::cli) fn bump(values: &Values) -> Result<i64, Failure> {
 pub(in crate::cli) fn begin_output_dir(
     parsed: &Parsed,
     keys: &MasterKeys,
+    stop: &Arc<AtomicBool>,
 ) -> Result<(PathBuf, NewDataDir), Failure> {
     let default = || format!("{}.etcd", parsed.values.text(&NAME)).into();
     let data_dir = path(parsed, &OUTPUT_DIR).unwrap_or_else(default);
     let new = NewDataDir::begin_with(&data_dir, path(parsed, &NEW_WAL_DIR).as_deref(), keys);
-    Ok((data_dir, new.map_err(|error| Failure::new(Exit::Error, error.to_string()))?))
+    Ok((
+        data_dir,
+        new.map_err(|error| Failure::new(Exit::Error, error.to_string()))?.marked_if(stop),
+    ))
 }
 
 /// Computes the IDs of this member and its cluster, and the initial members, from the flags.

@@ -126,25 +126,6 @@ fn each_member_of_a_new_cluster_follows_on_its_own() {
     }
 }
 
-#[test]
-fn what_cannot_be_followed_leaves_nothing() {
-    let server = start(&Kind::Ours);
-    let home = tempfile::tempdir().unwrap();
-    let cluster = ["--initial-cluster=other=http://127.0.0.1:1"];
-    let mut refused = follow(server.address(), home.path(), &cluster);
-    assert!(!refused.wait_end().success());
-    let cluster = [
-        &*format!("--initial-cluster=default={ALONE}"),
-        &*format!("--initial-advertise-peer-urls={ALONE}"),
-    ];
-    let mut stopped = follow(server.address(), home.path(), &cluster);
-    stopped.wait_line("the same history", |line| line.contains("hands over").then_some(()));
-    stopped.signal("TERM");
-    assert_eq!(stopped.wait_end().code(), Some(5), "{}", stopped.output().join("\n"));
-    let left: Vec<_> = std::fs::read_dir(home.path()).unwrap().collect();
-    assert!(left.is_empty(), "{left:?}");
-}
-
 const MEGABYTE: usize = 1 << 20;
 
 /// Clients write and watch at one address while its server is replaced. `ETCD_TAKEOVER_MEGABYTES`

@@ -6,6 +6,7 @@ mod follow;
 mod import;
 mod memory;
 mod running_clients;
+mod unfinished;
 
 use std::path::Path;
 use std::process::{Command, Output};

@@ -50,7 +50,7 @@ fn import(parsed: &Parsed) -> Result<(), Failure> {
     let name = parsed.values.non_empty(&NAME);
     let stop = interrupt_flag()?;
     let new = NewDataDir::begin_with(&data_dir, wal.as_deref(), &master_keys(&parsed.values)?);
-    let new = new.map_err(|error| Failure::new(Exit::Error, error.to_string()))?;
+    let new = new.map_err(|error| Failure::new(Exit::Error, error.to_string()))?.marked_if(&stop);
     let (drop_v2, drop_v2_auth) = (parsed.values.get(&DROP_V2), parsed.values.get(&DROP_V2_AUTH));
     let old =
         Old { data_dir: &from, wal_dir: from_wal.as_deref(), member: name, drop_v2, drop_v2_auth };

@@ -127,7 +127,7 @@ pub(in crate::cli) fn restore(parsed: &Parsed) -> Result<(), Failure> {
     let (identity, members) = runtime.block_on(new_cluster(parsed))?;
     let stop = interrupt_flag()?;
     let (keys, identities) = (&master_keys(values)?, &identities(values)?);
-    let (data_dir, new) = begin_output_dir(parsed, keys)?;
+    let (data_dir, new) = begin_output_dir(parsed, keys, &stop)?;
     eprintln!("restoring snapshot {} into {}", file.display(), data_dir.display());
     let snapshot =
         Snapshot { path: &file, check_hash: !values.get(&SKIP_HASH_CHECK), bump, identities, keys };

@@ -44,7 +44,7 @@ impl Follower {
 
     fn refusal(mut self) -> String {
         assert!(!self.process.wait_end().success());
-        assert!(!self.home.path().join("data").exists());
+        assert!(!self.home.path().join("data/member").exists());
         self.process.output().join("\n")
     }
 

@@ -44,7 +44,7 @@ async fn restore(parsed: &Parsed) -> Result<(), Failure> {
     let (identity, members) = new_cluster(parsed).await?;
     let (added, has_others) = (added(&members), members.len() > 1);
     let stop = interrupt_flag()?;
-    let (data_dir, dir) = begin_output_dir(parsed, &master_keys(values)?)?;
+    let (data_dir, dir) = begin_output_dir(parsed, &master_keys(values)?, &stop)?;
     let uses_scratch_dir = values.non_empty(&SCRATCH_DIR).is_some();
     let member = NewMember { dir, identity, members, bump, uses_scratch_dir };
     let restored = restore::restore(&source, target, member, stop, reporter()).await;

@@ -22,6 +22,7 @@ use crate::cli::utl::new_cluster::{
 use crate::cli::utl::offline::{backup_failure, interrupt_flag, print_carried};
 use crate::migration::live;
 use crate::migration::live::{Followed, Step, V2Options};
+use crate::storage::StorageError;
 use crate::storage::new_data_dir::NewDataDir;
 use crate::types::byte_size::byte_size as size;
 
@@ -53,11 +54,14 @@ pub(in crate::cli::ctl) static COMMAND: Command = Command {
 const REPORT: Duration = Duration::from_secs(10);
 
 async fn follow(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failure> {
-    let session = Session::open(&mut parsed.values, environment).await?;
     let path = |flag| parsed.values.non_empty(flag).map(PathBuf::from);
     let Some(data_dir) = path(&DATA_DIR) else {
         return Err(Failure::bad_args("follow needs --data-dir, the new data directory"));
     };
+    let wal = path(&NEW_WAL_DIR);
+    let unusable = |error: StorageError| Failure::new(Exit::Error, error.to_string());
+    NewDataDir::mark(&data_dir, wal.as_deref()).map_err(unusable)?;
+    let session = Session::open(&mut parsed.values, environment).await?;
     let founders = new_cluster(parsed).await?;
     let added = added(&founders.1);
     let v2 = v2_options(&parsed.values, &session)?;
@@ -65,8 +69,7 @@ async fn follow(parsed: &mut Parsed, environment: &Environment) -> Result<(), Fa
     // The new data directory holds all keys, so only its owner may read it, as with a server's.
     let _inherited = umask(Mode::from_raw_mode(0o077));
     let keys = master_keys(&parsed.values)?;
-    let new = NewDataDir::begin_with(&data_dir, path(&NEW_WAL_DIR).as_deref(), &keys);
-    let new = new.map_err(|error| Failure::new(Exit::Error, error.to_string()))?;
+    let new = NewDataDir::begin_with(&data_dir, wal.as_deref(), &keys).map_err(unusable)?;
     let mut report =
         Report { progress: Progress::new(), last: None, endpoints: session.endpoints() };
     let client = session.client.clone().requiring_leader();
