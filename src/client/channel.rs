@@ -182,6 +182,11 @@ impl Client {
         self.transport.log_in().await
     }
 
+    /// Whether the client can log in again when its auth token expires.
+    pub fn has_user(&self) -> bool {
+        self.transport.login.has_user()
+    }
+
     /// A client on the same connection whose calls fail on members without a leader.
     #[must_use]
     pub fn requiring_leader(mut self) -> Self {

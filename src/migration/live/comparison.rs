@@ -6,9 +6,9 @@ use tokio::time::Instant;
 
 use super::POLL_INTERVAL;
 use super::replay::Replay;
+use super::retry::Retry;
 use crate::backup::BackupError;
 use crate::backup::blocking;
-use crate::backup::cluster::Cluster;
 
 /// How long an unstable hash must stay the same before its mismatch counts. The Go etcd changes
 /// that hash with each batch of a compaction.
@@ -28,7 +28,7 @@ impl Comparison {
     /// after a pause `false` if the old cluster has no conclusive hash for that revision yet.
     pub(super) async fn attempt(
         &mut self,
-        old: &Cluster,
+        retry: &Retry<'_>,
         mut replay: Replay,
     ) -> Result<(Replay, bool), BackupError> {
         let (revision, compacted) = (replay.revision(), replay.compacted());
@@ -36,10 +36,10 @@ impl Comparison {
         (replay, is_stable) =
             blocking(move || replay.has_stable_hash().map(|is| (replay, is))).await?;
         let expected = if is_stable {
-            old.hash(revision, compacted).await?
+            retry.run(async || retry.old.hash(revision, compacted).await).await?
         } else {
             // The hash that etcd caches when it compacts at such a revision never matches.
-            old.uncached_hash(revision, compacted).await?
+            retry.run(async || retry.old.uncached_hash(revision, compacted).await).await?
         };
         let Some(expected) = expected else {
             tokio::time::sleep(POLL_INTERVAL).await;

@@ -4,6 +4,7 @@
 mod comparison;
 mod old_cluster;
 mod replay;
+mod retry;
 mod v2_api;
 mod v2_reader;
 
@@ -28,12 +29,13 @@ use crate::consensus::{Member, RestorePoint};
 use crate::proto::authpb::{Role, User};
 use crate::proto::load::Limit;
 use crate::state::StateMetadata;
+use crate::state::lease::Lease;
 use crate::storage::new_data_dir::NewDataDir;
 use crate::types::identity::Identity;
 use crate::types::ids::{ClusterId, MemberId};
 use comparison::Comparison;
-use old_cluster::ClusterStatus;
 use replay::Replay;
+use retry::Retry;
 use v2_reader::V2Reader;
 
 pub use old_cluster::freeze;
@@ -96,8 +98,18 @@ struct Users {
     limits: Vec<Limit>,
 }
 
+/// What no watch reports, as read from the frozen cluster.
+struct Remainder {
+    v2: V2Content,
+    compacted: i64,
+    leases: Vec<Lease>,
+    term: u64,
+    index: u64,
+}
+
 struct Follower<'a, T> {
     old: &'a Cluster,
+    retry: &'a Retry<'a>,
     v2: V2Reader<'a>,
     /// The old cluster's revision just before the watch started.
     begun: i64,
@@ -110,32 +122,43 @@ struct Follower<'a, T> {
 }
 
 /// Fills a new data directory for one of `members` from the cluster behind `client`, until that
-/// cluster is [frozen](freeze). Each new member runs this independently. Leaves nothing behind on
-/// failure.
+/// cluster is [frozen](freeze). Each new member runs this independently. Leaves no data behind on
+/// failure. Calls that fail for a passing reason are retried without limit, with a call of `warn`.
 pub async fn follow(
     client: Client,
     new: NewDataDir,
     (identity, members): (Identity, Vec<Member>),
     v2: &V2Options,
     stop: &Arc<AtomicBool>,
-    progress: impl FnMut(Step),
+    (progress, warn): (impl FnMut(Step), &dyn Fn(&str)),
 ) -> Result<Followed, BackupError> {
     let old = Cluster { client };
-    let begun = old.status().await?.revision;
+    let retry = &Retry::new(&old, stop, warn);
+    let begun = retry.run(async || old.status().await).await?.revision;
+    let may_serve_v2 = retry.run(async || old.may_serve_v2().await).await?;
     let without_v2 = V2Options::default();
-    let v2 = V2Reader::new(if old.may_serve_v2().await? { v2 } else { &without_v2 });
+    let v2 = V2Reader::new(if may_serve_v2 { v2 } else { &without_v2 });
     let (spool, failed) = (Spool::new(new.scratch()?), Mutex::new(None));
     let (new, stop) = (Arc::new(new), Arc::clone(stop));
-    let mut follower =
-        Follower { old: &old, v2, begun, spool: &spool, failed: &failed, new, stop, progress };
+    let mut follower = Follower {
+        old: &old,
+        retry,
+        v2,
+        begun,
+        spool: &spool,
+        failed: &failed,
+        new,
+        stop,
+        progress,
+    };
     let recording = async {
         // Only store the watch's error: the data directory's writer must finish first, to clean up.
         *failed.lock() = Some(old.record(begun, &spool).await);
         std::future::pending().await
     };
     let following = async {
-        let (replay, users, v2) = follower.follow_until_frozen().await?;
-        follower.complete(replay, users, v2, (identity.member, members)).await
+        let (replay, users, remainder) = follower.follow_until_frozen().await?;
+        follower.complete(replay, users, remainder, (identity.member, members)).await
     };
     let followed = tokio::select! {
         followed = following => followed?,
@@ -157,16 +180,8 @@ impl<T: FnMut(Step)> Follower<'_, T> {
     async fn receive(&mut self) -> Result<(Contents, Users), BackupError> {
         let state = self.old.auth_state().await?;
         let file = self.new.scratch()?;
-        let (progress, stop) = (&mut self.progress, &self.stop);
-        let interrupted = async {
-            while !stop.load(Ordering::Relaxed) {
-                tokio::time::sleep(POLL_INTERVAL).await;
-            }
-        };
-        tokio::select! {
-            received = self.old.snapshot(&file, |bytes, all| progress(Step::Receives { bytes, all })) => received?,
-            () = interrupted => return Err(BackupError::Interrupted),
-        };
+        let progress = |bytes, all| (self.progress)(Step::Receives { bytes, all });
+        self.old.snapshot(&file, progress).await?;
         // Skip the snapshot's SHA-256: the download has verified it already.
         let contents = Contents::read(file, Path::new("the snapshot"), false)?;
         known_schema::check(&contents)?;
@@ -179,12 +194,13 @@ impl<T: FnMut(Step)> Follower<'_, T> {
     /// Builds the new member's state from a snapshot of the old cluster.
     async fn build(&mut self) -> Result<(Replay, Users), BackupError> {
         // Fail early if the old cluster is too old to report its auth status.
-        self.old.auth_state().await?;
-        let v2 = self.v2.inspect().await?;
+        let retry = self.retry;
+        retry.run(async || self.old.auth_state().await).await?;
+        let v2 = retry.run(async || self.v2.inspect().await).await?;
         if v2.is_used {
             (self.progress)(Step::FoundV2(v2.counts()));
         }
-        let (contents, users) = self.receive().await?;
+        let (contents, users) = retry.run(async || self.receive().await).await?;
         (self.progress)(Step::Builds);
         let (new, stop) = (Arc::clone(&self.new), Arc::clone(&self.stop));
         let replay = blocking(move || {
@@ -205,7 +221,8 @@ impl<T: FnMut(Step)> Follower<'_, T> {
         Ok((replay, users))
     }
 
-    async fn follow_until_frozen(&mut self) -> Result<(Replay, Users, V2Content), BackupError> {
+    async fn follow_until_frozen(&mut self) -> Result<(Replay, Users, Remainder), BackupError> {
+        let retry = self.retry;
         let (mut replay, mut users) = self.build().await?;
         let (mut comparison, mut is_compared, mut polls) = (Comparison::default(), false, 0);
         loop {
@@ -221,32 +238,26 @@ impl<T: FnMut(Step)> Follower<'_, T> {
                 continue;
             }
             if !is_compared {
-                (replay, is_compared) = comparison.attempt(self.old, replay).await?;
+                (replay, is_compared) = comparison.attempt(retry, replay).await?;
                 if is_compared {
                     (self.progress)(Step::Ready { revision: replay.revision() });
                 }
                 continue;
             }
-            let status = match self.old.status().await {
-                Ok(status) => status,
-                // Retry: the old cluster may be electing a leader.
-                Err(BackupError::Rpc { .. }) => {
-                    tokio::time::sleep(POLL_INTERVAL).await;
-                    continue;
-                }
-                Err(error) => return Err(error),
-            };
+            let status = retry.run(async || self.old.status().await).await?;
             let (revision, newest) = (replay.revision(), status.revision);
             (self.progress)(Step::Follows { revision, newest });
             if status.is_frozen
                 && newest <= revision
-                && let Some(v2) = self.final_v2(status).await?
+                && let Some(remainder) = self.remainder(&mut users).await?
+                // The cluster may have accepted writes again meanwhile.
+                && retry.run(async || self.old.status().await).await? == status
             {
-                return Ok((replay, users, v2));
+                return Ok((replay, users, remainder));
             }
             polls += 1;
             if polls % POLLS_PER_USER_CHECK == 0 {
-                users = self.renew(users).await?;
+                retry.run(async || self.renew(&mut users).await).await?;
             }
             tokio::select! {
                 () = self.spool.grown() => {}
@@ -255,23 +266,30 @@ impl<T: FnMut(Step)> Follower<'_, T> {
         }
     }
 
-    /// Reads the old cluster's final v2 store; `None` if it still changes, or if the cluster
-    /// accepts v3 writes again.
-    async fn final_v2(&mut self, frozen: ClusterStatus) -> Result<Option<V2Content>, BackupError> {
-        let Some(content) = self.v2.read_if_quiet().await? else {
+    /// Reads the rest of the frozen cluster, and renews `users`; `None` if its v2 store still
+    /// changes.
+    async fn remainder(&mut self, users: &mut Users) -> Result<Option<Remainder>, BackupError> {
+        let (old, retry) = (self.old, self.retry);
+        let Some(v2) = retry.run(async || self.v2.read_if_quiet().await).await? else {
             (self.progress)(Step::WaitsForV2);
             return Ok(None);
         };
-        Ok((self.old.status().await? == frozen).then_some(content))
+        (self.progress)(Step::Completes);
+        let reading = retry.run(async || {
+            // This goes through the log, so the member that responds to the rest does not lag.
+            self.renew(users).await?;
+            tokio::try_join!(old.compacted(), old.leases(), old.term_and_index())
+        });
+        let (compacted, leases, (term, index)) = reading.await?;
+        Ok(Some(Remainder { v2, compacted, leases, term, index }))
     }
 
     /// Reads the old cluster's users and roles again if they have changed.
-    async fn renew(&mut self, users: Users) -> Result<Users, BackupError> {
-        if self.old.auth_state().await? == users.state {
-            return Ok(users);
+    async fn renew(&mut self, users: &mut Users) -> Result<(), BackupError> {
+        if self.old.auth_state().await? != users.state {
+            (_, *users) = self.receive().await?;
         }
-        let (_, users) = self.receive().await?;
-        Ok(users)
+        Ok(())
     }
 
     /// Ends the live migration: adds what no watch reports (users, leases, compaction, v2 nodes),
@@ -280,15 +298,11 @@ impl<T: FnMut(Step)> Follower<'_, T> {
         &mut self,
         mut replay: Replay,
         users: Users,
-        v2: V2Content,
+        Remainder { v2, compacted, leases, term, index }: Remainder,
         (member, members): (MemberId, Vec<Member>),
     ) -> Result<Followed, BackupError> {
-        (self.progress)(Step::Completes);
-        let Users { users, roles, enabled, revision: auth_revision, limits, .. } =
-            self.renew(users).await?;
-        let (compacted, leases) = tokio::try_join!(self.old.compacted(), self.old.leases())?;
+        let Users { users, roles, enabled, revision: auth_revision, limits, .. } = users;
         let revision = replay.revision();
-        let (term, index) = self.old.term_and_index().await?;
         let origin = RestorePoint::after(index, members);
         let mut metadata = StateMetadata {
             log_id: origin.log_id(),

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use tonic::{Code, Status};
 
+use super::retry::is_transient;
 use crate::backup::BackupError;
 use crate::backup::cluster::{Cluster, into_body};
 use crate::backup::spool::Spool;
@@ -118,6 +119,7 @@ impl Cluster {
             if let Err(error) = self.record_stream(&mut read, spool).await {
                 return error;
             }
+            self.client.move_on();
             tokio::time::sleep(PAUSE).await;
         }
     }
@@ -134,6 +136,9 @@ impl Cluster {
             }
             if response.canceled {
                 let status = Box::new(Status::cancelled(response.cancel_reason));
+                if is_transient(&status, &self.client) {
+                    break;
+                }
                 return Err(BackupError::Rpc { what: "watch the keys", status });
             }
             let last = response.events.last().and_then(|event| event.kv.as_ref());

@@ -9,6 +9,7 @@ use http::StatusCode;
 use http::header::AUTHORIZATION;
 use serde_json::Value;
 use tokio::time::timeout;
+use tonic::Status;
 
 use crate::backup::BackupError;
 use crate::client::Client;
@@ -40,7 +41,7 @@ impl<'a> V2Api<'a> {
         for client in members {
             let api = Self { client, credentials: None };
             let is_served = timeout(PROBE_TIMEOUT, api.is_served()).await;
-            match is_served.unwrap_or_else(|_| Err(failed("/version", "timeout"))) {
+            match is_served.unwrap_or_else(|_| Err(unavailable("/version", "timeout"))) {
                 Ok(true) => return Ok(Some(api)),
                 Ok(false) => result = Ok(None),
                 Err(error) if result.is_err() => result = Err(error),
@@ -75,7 +76,7 @@ impl<'a> V2Api<'a> {
         body_timeout: Duration,
     ) -> Result<Reply, BackupError> {
         let reply = timeout(REQUEST_TIMEOUT, self.send(target, body_timeout)).await;
-        reply.map_err(|_| failed(target, "timeout"))?.map_err(|why| failed(target, &why))
+        reply.map_err(|_| unavailable(target, "timeout"))?.map_err(|why| unavailable(target, &why))
     }
 
     async fn send(&self, target: &str, body_timeout: Duration) -> Result<Reply, String> {
@@ -106,6 +107,10 @@ impl Reply {
         match self.body {
             Some(body) if self.status.is_success() && body.is_object() => Ok(body),
             _ if self.status == StatusCode::UNAUTHORIZED => Err(BackupError::V2Unauthorized),
+            None => Err(unavailable(target, "timeout")),
+            _ if self.status.is_server_error() => {
+                Err(unavailable(target, &format!("status {}", self.status)))
+            }
             _ => Err(failed(target, &format!("unexpected response with status {}", self.status))),
         }
     }
@@ -113,6 +118,12 @@ impl Reply {
 
 pub(super) fn failed(target: &str, why: &str) -> BackupError {
     BackupError::V2Request { target: target.to_owned(), why: why.to_owned() }
+}
+
+/// A failure that may pass, and is retried like that of an RPC.
+pub(super) fn unavailable(target: &str, why: &str) -> BackupError {
+    let status = Box::new(Status::unavailable(format!("GET {target}: {why}")));
+    BackupError::Rpc { what: "read API version 2", status }
 }
 
 /// Percent-encodes a node's path for a URL.

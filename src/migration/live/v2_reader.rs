@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde::Deserialize;
 
-use super::v2_api::{V2Api, escape, failed};
+use super::v2_api::{V2Api, escape, failed, unavailable};
 use crate::backup::BackupError;
 use crate::client::Client;
 use crate::migration::go::v2::{V2Auth, V2Content, V2Node, parse_expiry};
@@ -102,8 +102,17 @@ impl<'a> V2Reader<'a> {
         if self.options.members.is_empty() {
             return Ok(None);
         }
-        let Some(mut api) = V2Api::find(&self.options.members).await? else {
-            let gone = failed("/v2/keys", "no member serves it any more");
+        let found = V2Api::find(&self.options.members).await.map_err(|error| match error {
+            // An endpoint that has never responded is more likely wrong than down.
+            BackupError::Rpc { status, .. } if !self.was_served => {
+                let text = status.message().trim_start_matches("GET ");
+                let (target, why) = text.split_once(": ").unwrap_or(("/version", text));
+                failed(target, why)
+            }
+            error => error,
+        });
+        let Some(mut api) = found? else {
+            let gone = unavailable("/v2/keys", "no member serves it any more");
             return if self.was_served { Err(gone) } else { Ok(None) };
         };
         self.was_served = true;

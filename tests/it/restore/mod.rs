@@ -3,6 +3,7 @@
 
 mod files;
 mod follow;
+mod handover;
 mod import;
 mod memory;
 mod running_clients;

@@ -1,0 +1,138 @@
+//! Repeats calls to the old cluster that fail for a passing reason, such as an election.
+
+use std::cell::Cell;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use tonic::{Code, Status};
+
+use super::POLL_INTERVAL;
+use crate::backup::BackupError;
+use crate::backup::cluster::Cluster;
+use crate::backup::download::DownloadError;
+use crate::client::Client;
+
+/// Minimum interval between two warnings.
+const WARNING_INTERVAL: Duration = Duration::from_secs(10);
+/// The word in the errors that a member itself makes.
+const OF_SERVER: &str = "etcdserver";
+/// A member's errors that pass, whatever their code. A cancelled watch reports only the text.
+const PASSING: [&str; 5] =
+    ["no leader", "too many requests", "auth store is old", "request canceled", "timed out"];
+/// A member's errors that a new login ends.
+const TOKEN_ERRORS: [&str; 2] = ["invalid auth token", "user name is empty"];
+
+pub(super) struct Retry<'a> {
+    pub(super) old: &'a Cluster,
+    stop: &'a AtomicBool,
+    pub(super) warn: &'a dyn Fn(&str),
+    /// Until a member has responded, a broken connection more likely means a wrong flag.
+    has_responded: Cell<bool>,
+    warned: Cell<Option<Instant>>,
+}
+
+impl<'a> Retry<'a> {
+    pub(super) fn new(old: &'a Cluster, stop: &'a AtomicBool, warn: &'a dyn Fn(&str)) -> Self {
+        Self { old, stop, warn, has_responded: Cell::new(false), warned: Cell::new(None) }
+    }
+
+    /// Runs `calls` until they succeed, fail for a lasting reason, or the migration is interrupted.
+    pub(super) async fn run<T>(
+        &self,
+        mut calls: impl AsyncFnMut() -> Result<T, BackupError>,
+    ) -> Result<T, BackupError> {
+        loop {
+            let result = tokio::select! {
+                result = calls() => result,
+                () = self.interrupted() => return Err(BackupError::Interrupted),
+            };
+            match result {
+                Ok(done) => {
+                    self.has_responded.set(true);
+                    return Ok(done);
+                }
+                Err(error) if self.passes(&error) => self.report(&error.to_string()),
+                Err(error) => return Err(error),
+            }
+            self.old.client.move_on();
+            tokio::time::sleep(POLL_INTERVAL).await;
+            if self.stop.load(Ordering::Relaxed) {
+                return Err(BackupError::Interrupted);
+            }
+        }
+    }
+
+    /// Waits for an interruption, and meanwhile reports that a call waits for a connection.
+    async fn interrupted(&self) {
+        loop {
+            tokio::time::sleep(POLL_INTERVAL).await;
+            if self.stop.load(Ordering::Relaxed) {
+                return;
+            }
+            if let Some(why) = self.old.client.last_dial_error() {
+                self.report(&format!("cannot reach the cluster: {why}"));
+            }
+        }
+    }
+
+    fn passes(&self, error: &BackupError) -> bool {
+        let (BackupError::Rpc { status, .. } | BackupError::Download(DownloadError::Call(status))) =
+            error
+        else {
+            return false;
+        };
+        (self.has_responded.get() || status.message().contains(OF_SERVER))
+            && is_transient(status, &self.old.client)
+    }
+
+    fn report(&self, why: &str) {
+        if self.warned.get().is_none_or(|at| at.elapsed() >= WARNING_INTERVAL) {
+            self.warned.set(Some(Instant::now()));
+            (self.warn)(&format!("{why}; tries again"));
+        }
+    }
+}
+
+/// Whether the same call of `client` may succeed later, or on another member.
+pub(super) fn is_transient(status: &Status, client: &Client) -> bool {
+    let has = |text: &str| status.message().contains(text);
+    if TOKEN_ERRORS.into_iter().any(has) {
+        return client.has_user();
+    }
+    if has("not supported for learner") {
+        return client.endpoints().len() > 1;
+    }
+    match status.code() {
+        Code::Unavailable | Code::DeadlineExceeded => true,
+        // These are the codes of a connection that breaks during a call.
+        Code::Cancelled | Code::Unknown | Code::Internal if !has(OF_SERVER) => true,
+        _ => PASSING.into_iter().any(has),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::client::Options;
+
+    #[tokio::test]
+    async fn only_failures_that_pass_are_retried() {
+        let user = Some(("root".to_owned(), "pw".to_owned()));
+        let with_user = Client::lazy(&Options { user, ..Options::default() }).unwrap();
+        let anonymous = Client::lazy(&Options::default()).unwrap();
+        let expired = "rpc error: code = Unauthenticated desc = etcdserver: invalid auth token";
+        for (status, client, expected) in [
+            (Status::unavailable("etcdserver: leader changed"), &anonymous, true),
+            (Status::unknown("context deadline exceeded"), &anonymous, true),
+            (Status::internal("h2 protocol error"), &anonymous, true),
+            (Status::resource_exhausted("etcdserver: too many requests"), &anonymous, true),
+            (Status::cancelled(expired), &with_user, true),
+            (Status::cancelled(expired), &anonymous, false),
+            (Status::cancelled("etcdserver: permission denied"), &with_user, false),
+            (Status::invalid_argument("etcdserver: authentication failed"), &with_user, false),
+            (Status::unavailable("etcdserver: rpc not supported for learner"), &anonymous, false),
+        ] {
+            assert_eq!(is_transient(&status, client), expected, "{status}");
+        }
+    }
+}
