@@ -5,6 +5,7 @@ mod comparison;
 mod old_cluster;
 mod replay;
 mod retry;
+mod roll_call;
 mod v2_api;
 mod v2_reader;
 
@@ -36,9 +37,11 @@ use crate::types::ids::{ClusterId, MemberId};
 use comparison::Comparison;
 use replay::Replay;
 use retry::Retry;
+use roll_call::{Announcement, is_announcement};
 use v2_reader::V2Reader;
 
 pub use old_cluster::freeze;
+pub use roll_call::{ANNOUNCEMENT_TTL, Followers, RollCall};
 pub use v2_reader::V2Options;
 
 /// Interval for polling the old cluster's status.
@@ -110,6 +113,7 @@ struct Remainder {
 struct Follower<'a, T> {
     old: &'a Cluster,
     retry: &'a Retry<'a>,
+    announcement: &'a Announcement,
     v2: V2Reader<'a>,
     /// The old cluster's revision just before the watch started.
     begun: i64,
@@ -136,6 +140,7 @@ pub async fn follow(
     let retry = &Retry::new(&old, stop, warn);
     let begun = retry.run(async || old.status().await).await?.revision;
     let may_serve_v2 = retry.run(async || old.may_serve_v2().await).await?;
+    let announcement = &Announcement::new(identity, &members);
     let without_v2 = V2Options::default();
     let v2 = V2Reader::new(if may_serve_v2 { v2 } else { &without_v2 });
     let (spool, failed) = (Spool::new(new.scratch()?), Mutex::new(None));
@@ -143,6 +148,7 @@ pub async fn follow(
     let mut follower = Follower {
         old: &old,
         retry,
+        announcement,
         v2,
         begun,
         spool: &spool,
@@ -157,12 +163,14 @@ pub async fn follow(
         std::future::pending().await
     };
     let following = async {
+        announcement.publish(retry).await?;
         let (replay, users, remainder) = follower.follow_until_frozen().await?;
         follower.complete(replay, users, remainder, (identity.member, members)).await
     };
     let followed = tokio::select! {
         followed = following => followed?,
         never = recording => never,
+        never = announcement.keep_alive(&old.client) => never,
     };
     // Mix the old cluster's final revision and v2 index into the cluster ID, so that members
     // migrated at different points, which have different histories, refuse each other.
@@ -240,6 +248,7 @@ impl<T: FnMut(Step)> Follower<'_, T> {
             if !is_compared {
                 (replay, is_compared) = comparison.attempt(retry, replay).await?;
                 if is_compared {
+                    self.announcement.set_ready();
                     (self.progress)(Step::Ready { revision: replay.revision() });
                 }
                 continue;
@@ -280,7 +289,8 @@ impl<T: FnMut(Step)> Follower<'_, T> {
             self.renew(users).await?;
             tokio::try_join!(old.compacted(), old.leases(), old.term_and_index())
         });
-        let (compacted, leases, (term, index)) = reading.await?;
+        let (compacted, mut leases, (term, index)) = reading.await?;
+        leases.retain(|lease| !is_announcement(lease));
         Ok(Some(Remainder { v2, compacted, leases, term, index }))
     }
 

@@ -141,6 +141,14 @@ async fn any_history_of_real_etcd_is_served_here_and_there_again() {
     }
 }
 
+/// The facts without the leases by which followers announce themselves, whose IDs begin with `foll`.
+async fn followed_facts(source: &Server) -> Vec<String> {
+    let id = |fact: &str| fact.strip_prefix("lease ")?.split(' ').next()?.parse::<i64>().ok();
+    let mut facts = facts(source).await;
+    facts.retain(|fact| !id(fact).is_some_and(|id| id.to_be_bytes().starts_with(b"foll")));
+    facts
+}
+
 /// Starts `etcdctl follow` from `source` into `home/data`.
 fn follow(source: &Server, home: &Path) -> Process {
     let mut command = Command::new(Kind::Ours.program("etcdctl"));
@@ -184,12 +192,12 @@ async fn a_server_that_is_written_to_is_taken_over_to_the_last_write() {
         let ended = tokio::task::block_in_place(|| follower.wait_end());
         assert!(ended.success(), "{}", follower.output().join("\n"));
         let ours = tokio::task::block_in_place(|| Server::start_on(&Kind::Ours, home, &[]));
-        assert_eq!(facts(&ours).await, facts(&source).await, "seed {seed}");
+        assert_eq!(facts(&ours).await, followed_facts(&source).await, "seed {seed}");
         for server in [&source, &ours] {
             run_etcdctl(server, "alarm disarm");
             run_etcdctl(server, "put a b");
         }
-        assert_eq!(facts(&ours).await, facts(&source).await, "seed {seed}");
+        assert_eq!(facts(&ours).await, followed_facts(&source).await, "seed {seed}");
     }
 }
 
@@ -244,7 +252,7 @@ async fn a_server_without_keys_is_followed_in_the_middle_of_a_compaction() {
             run_etcdctl(&source, "freeze");
             assert!(follower.wait_end().success(), "{}", follower.output().join("\n"));
             let ours = Server::start_on(&Kind::Ours, home, &[]);
-            assert_eq!(facts(&ours).await, facts(&source).await, "{kind:?} {pause}");
+            assert_eq!(facts(&ours).await, followed_facts(&source).await, "{kind:?} {pause}");
         }
     }
 }

@@ -73,6 +73,11 @@ fn users_that_change_while_a_server_is_followed_are_taken_over() {
         assert!(follower.wait_end().success(), "{}", follower.output().join("\n"));
         let mut ours = Server::start_on(&Kind::Ours, home, &[]);
         etcdctl(source.address(), "alarm disarm");
+        let leases = query(&real, source.address(), "lease list");
+        let ids = leases["leases"].as_array().unwrap().iter().map(|it| it["id"].as_i64().unwrap());
+        for id in ids.filter(|id| id.to_be_bytes().starts_with(b"foll")) {
+            etcdctl(source.address(), &format!("lease revoke {id:x}"));
+        }
         compare(&real, source.address(), ours.address());
         for login in ["later:word", "root:pw"] {
             let words = ["get", "k2", "--endpoints", ours.address(), "--user", login];

@@ -4,8 +4,10 @@ use std::process::Command;
 
 use tempfile::TempDir;
 
-use super::{ALONE, Cluster, Kind, Plan, Server};
+use super::{ALONE, Cluster, Kind, Plan, Server, err, query, start};
 use crate::support::process::Process;
+use crate::support::reference;
+use crate::support::wait::eventually;
 
 struct Follower {
     process: Process,
@@ -65,9 +67,74 @@ async fn follow_outlasts_a_cluster_without_a_leader() {
     };
     writer.call(write).await.unwrap();
     late.wait_line("Ready at ");
-    cluster.etcdctl(0, &["freeze"]);
+    assert_freezes(&old, "followers that are ready: 1 of 1");
     for follower in [running, late] {
         let ours = Server::start_on(&Kind::Ours, follower.completed(), &[]);
         assert!(ours.metric("etcd_debugging_mvcc_keys_total") > 0.0);
     }
+}
+
+/// Whether `etcdctl freeze` has succeeded, and its standard error.
+fn freeze(old: &[String], flags: &[&str]) -> (bool, String) {
+    let mut command = Command::new(Kind::Ours.program("etcdctl"));
+    let ended = command.env_clear().arg("freeze").args(old).args(flags).output().unwrap();
+    (ended.status.success(), err(&ended))
+}
+
+fn assert_freezes(old: &[String], expected: &str) {
+    let printed = eventually("the freeze", || {
+        let (is_frozen, printed) = freeze(old, &["--command-timeout=20s"]);
+        is_frozen.then_some(printed)
+    });
+    assert!(printed.contains(expected) || printed.contains("already"), "{printed}");
+}
+
+/// Repeats a freeze until its short wait has sufficed for the followers that are ready.
+fn assert_refuses(old: &[String], expected: &str) {
+    eventually(expected, || {
+        let (is_frozen, printed) = freeze(old, &["--command-timeout=1500ms"]);
+        assert!(!is_frozen, "{printed}");
+        (printed.contains(expected) && printed.contains("the writes go on")).then_some(())
+    });
+}
+
+#[test]
+fn freeze_refuses_until_the_follower_of_each_new_member_is_ready() {
+    let members =
+        [("c", "http://127.0.0.1:1"), ("a", "http://127.0.0.1:2"), ("b", "http://127.0.0.1:3")];
+    let real = reference::available().into_iter().map(Kind::Reference);
+    for kind in real.chain([Kind::Ours]) {
+        let source = start(&kind);
+        let old = [format!("--endpoints={}", source.url())];
+        let ready = |name| {
+            let mut follower = Follower::start(&old, name, &members);
+            follower.wait_line("Ready at ");
+            follower
+        };
+        let (first, mut killed) = (ready("a"), ready("c"));
+        killed.process.kill();
+        assert_refuses(&old, "ready: 1 of 3; not ready: number 2, 3 of");
+        assert_eq!(query(&Kind::Ours, source.address(), "put k v")["header"]["revision"], 2);
+        let followers = [first, ready("b"), ready("c")];
+        assert_freezes(&old, "followers that are ready: 3 of 3");
+        for mut follower in followers {
+            follower.wait_line("Took over revision 2 with 0 leases");
+            follower.completed();
+        }
+        assert_freezes(&old, "refuses writes already");
+    }
+}
+
+#[test]
+fn freeze_needs_no_follower_and_can_be_forced() {
+    let source = start(&Kind::Ours);
+    let old = [format!("--endpoints={}", source.url())];
+    assert_freezes(&old, "no follower is known");
+    query(&Kind::Ours, source.address(), "alarm disarm");
+    let mut follower = Follower::start(&old, "default", &[("default", ALONE)]);
+    follower.wait_line("Ready at ");
+    follower.process.kill();
+    assert_refuses(&old, "ready: 0 of 1");
+    let (is_frozen, printed) = freeze(&old, &["--force", "--command-timeout=20s"]);
+    assert!(is_frozen && printed.contains("were not checked"), "{printed}");
 }
