@@ -76,6 +76,7 @@ pub(crate) enum Figure {
     ClientFailures,
     FloodAlone,
     FloodBeside,
+    Gap,
 }
 
 /// The figures of one run of one server.
@@ -152,6 +153,7 @@ impl Figure {
             Self::Reconnects => "reconnects to running members",
             Self::Refusals => "refusals and closed connections in the metrics",
             Self::ClientFailures => "failed connections, registrations and watches",
+            Self::Gap => "longest gap between acknowledgements, ms",
             Self::FloodAlone => "flood alone, operations/s",
             Self::FloodBeside => "flood beside the client, operations/s",
         }

@@ -36,7 +36,7 @@ use crate::report::{machine, table};
 use crate::results::{Results, Run};
 use crate::server::{Layout, Server};
 use crate::workloads::plan::workloads;
-use crate::workloads::{Baseline, Sink, Workload};
+use crate::workloads::{Baseline, Set, Sink, Workload};
 
 /// The floor server must use the same allocator as ours, and mimalloc makes the client cheaper too.
 #[global_allocator]
@@ -164,7 +164,8 @@ impl Bench<'_> {
         }
     }
 
-    /// Runs a workload on a fresh server. Every proxy and `etcdctl` talks to a server of `first`.
+    /// Runs a workload on a fresh server. Every proxy and `etcdctl` talks to a server of `first`,
+    /// and ours moves in from one.
     async fn round(
         &self,
         workload: &Workload,
@@ -173,7 +174,8 @@ impl Bench<'_> {
         sink: &mut Sink<'_>,
     ) -> Result<(), Error> {
         let identity = &self.identity;
-        let is_aside = workload.measures_etcdctl() || workload.measures_proxy;
+        let moves_in = workload.set == Set::Moving && program.name == Program::OURS;
+        let is_aside = workload.measures_etcdctl() || workload.measures_proxy || moves_in;
         let host = if is_aside { first } else { program };
         let mut server = Server::start(host, identity, workload.layout)?;
         if workload.measures_proxy {

@@ -66,6 +66,22 @@ impl Starting {
         Ok(self.member)
     }
 
+    /// Waits until the member logs a line that contains `text`.
+    pub(crate) fn logged(self, text: &'static str) -> Result<Self, Error> {
+        let (Self { member, mut log }, (sender, receiver)) = (self, mpsc::channel());
+        std::thread::spawn(move || {
+            let (mut lines, mut last) = ((&mut log).lines().map_while(Result::ok), String::new());
+            let is_found = lines.any(|line| {
+                last = line;
+                last.contains(text)
+            });
+            let _timed_out = sender.send(if is_found { Ok(log) } else { Err(last) });
+        });
+        let log = receiver.recv_timeout(START_TIMEOUT).unwrap_or_else(|end| Err(end.to_string()));
+        let log = log.map_err(|last| format!("a member did not log {text:?}:\n{last}"))?;
+        Ok(Self { member, log })
+    }
+
     /// The member at once, whether it serves at `address` yet or not.
     pub(crate) fn at(mut self, address: &str) -> Member {
         let lines = self.log.lines().map_while(Result::ok);

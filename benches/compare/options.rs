@@ -22,11 +22,13 @@ usage: cargo bench --bench compare -- [OPTIONS]
                      record: the largest, within 2 GB of resident memory; archive, audit, activity,
                      encryption: ours with and without each; restore: an archive's snapshot and
                      restore; fairness: a modest client beside a flood; fleet: a service registry
-                     through a rolling restart; other. Default: all but record
+                     through a rolling restart; moving: ours is started on the directories of the
+                     first reference; other. Default: all but record
   --only TEXT        only workloads with TEXT in `^NAME, N in flight`; may be given several times
   --keys N,N         sizes of the big loads (1000000,5000000)
   --clients N,N      sizes of the registry (3000,10000)
-  --megabytes N      what each load of large values writes, and the archive's snapshot holds (1000)
+  --megabytes N      what each load of large values writes, and what the archive's snapshot and a
+                     moved member hold (1000); a moved cluster holds at most 100
   --items N          events to catch up on, keys to list, leases to end; a third of the keys to
                      delete (100000)
   --large-keys N     keys of 2 KiB in the set large (4000000)

@@ -217,9 +217,23 @@ impl Server {
 
     /// Restarts a stopped member on its data directory and waits until it serves.
     pub(crate) fn revive(&mut self, member: usize) -> Result<(), Error> {
-        let slot = self.members.get_mut(member).ok_or("no such member")?;
-        *slot = slot.again(&self.program)?.serving()?;
+        self.admit(member, self.begin_again(member)?)
+    }
+
+    /// Starts a stopped member on its data directory, and does not wait for it.
+    pub(crate) fn begin_again(&self, member: usize) -> Result<Starting, Error> {
+        self.members.get(member).ok_or("no such member")?.again(&self.program)
+    }
+
+    /// Waits until a member that was started again serves.
+    pub(crate) fn admit(&mut self, member: usize, starting: Starting) -> Result<(), Error> {
+        *self.member(member)? = starting.serving()?;
         Ok(())
+    }
+
+    /// Sets the program of all later starts.
+    pub(crate) fn use_program(&mut self, program: &Program) {
+        self.program = program.clone();
     }
 
     /// Restarts the members that have ended by themselves.

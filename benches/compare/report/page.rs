@@ -161,6 +161,15 @@ const fn registry(size: &'static str) -> [Line; 7] {
     ]
 }
 
+const MOVING: &[Table] = &[(
+    "the reference restarts, ours converts",
+    &[
+        ("three members", Figure::Gap, "three members in turn: pause of writes, ms"),
+        ("one member", Figure::Duration, "one member: time, s"),
+        ("one member", Figure::Peak, "one member: peak memory, MB"),
+    ],
+)];
+
 const OTHER: &[Table] = &[
     (
         "operations/s",
@@ -199,6 +208,7 @@ pub(crate) fn heading(set: Set) -> &'static str {
         Set::Fairness => "Beside a flood",
         Set::Activity => "Watched by etcdctl top",
         Set::Fleet => "A service registry through a rolling restart",
+        Set::Moving => "Moving in",
         Set::Other => "Other loads",
     }
 }
@@ -216,6 +226,7 @@ pub(crate) fn tables(set: Set, rows: &[&Row]) -> String {
         Set::Fairness => (String::new(), FAIRNESS),
         Set::Activity => (String::new(), ACTIVITY),
         Set::Fleet => (String::new(), FLEET),
+        Set::Moving => (String::new(), MOVING),
         Set::Other => (String::new(), OTHER),
     };
     tables.iter().filter_map(|table| by_program(rows, table)).fold(steps, |all, one| all + &one)

@@ -17,6 +17,7 @@ pub(crate) mod idle;
 pub(crate) mod kubernetes;
 pub(crate) mod large;
 pub(crate) mod leases;
+pub(crate) mod moving_in;
 pub(crate) mod plan;
 pub(crate) mod requests;
 pub(crate) mod scaling;
@@ -64,11 +65,12 @@ pub(crate) enum Set {
     Activity,
     Fairness,
     Fleet,
+    Moving,
     Other,
 }
 
 impl Set {
-    pub(crate) const ALL: [Self; 12] = [
+    pub(crate) const ALL: [Self; 13] = [
         Self::Small,
         Self::Heavy,
         Self::Large,
@@ -80,6 +82,7 @@ impl Set {
         Self::Activity,
         Self::Fairness,
         Self::Fleet,
+        Self::Moving,
         Self::Other,
     ];
 
@@ -96,6 +99,7 @@ impl Set {
             Self::Activity => "activity",
             Self::Fairness => "fairness",
             Self::Fleet => "fleet",
+            Self::Moving => "moving",
             Self::Other => "other",
         }
     }
@@ -141,6 +145,8 @@ enum Kind {
     Fairness(Flood),
     /// A registry of so many clients.
     Fleet(u64),
+    /// A move of members that hold so many megabytes.
+    Move(usize),
 }
 
 impl Kind {
@@ -248,6 +254,7 @@ impl Workload {
                 fairness::run(flood, clients.0, server, identity, scale).await?.into()
             }
             Kind::Fleet(count) => fleet::run(count, server, identity, options).await?.into(),
+            Kind::Move(size) => moving_in::run(size, program, server, identity, options).await?,
             Kind::ByConnections => {
                 return scaling::by_connections(server, identity, scale).await.map(all);
             }

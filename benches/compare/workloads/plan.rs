@@ -15,6 +15,8 @@ use crate::workloads::{Baseline, ECHO, Kind, Set, Workload};
 const THREE: &str = "three members: ";
 /// Megabytes of resident memory that a member may take in [`Set::Record`].
 const MEMORY_CAP: f64 = 2_000.0;
+/// What a cluster holds that is moved in while a client writes.
+const MOVED_MEGABYTES: usize = 100;
 
 /// All workloads, each with its requests in flight and its number of connections.
 pub(crate) fn workloads(options: &Options) -> Vec<Workload> {
@@ -65,6 +67,7 @@ pub(crate) fn workloads(options: &Options) -> Vec<Workload> {
     plan.extend(features(options));
     plan.extend(floods());
     plan.extend(fleets(options));
+    plan.extend(moves(options));
     plan
 }
 
@@ -146,6 +149,24 @@ fn fleets(options: &Options) -> Vec<Workload> {
         )
     };
     options.scale.clients.iter().map(fleet).collect()
+}
+
+/// Moving in from the first reference, beside a restart of each reference.
+fn moves(options: &Options) -> Vec<Workload> {
+    if options.references.is_empty() {
+        return Vec::new();
+    }
+    let moving = |members: &str, layout, megabytes: usize| Workload {
+        set: Set::Moving,
+        layout,
+        once: layout == Layout::One,
+        ..Workload::new(&format!("move of {members}, {megabytes} MB"), 0, 0, Kind::Move(megabytes))
+    };
+    let megabytes = options.scale.megabytes;
+    vec![
+        moving("three members", Layout::Three, megabytes.min(MOVED_MEGABYTES)),
+        moving("one member", Layout::One, megabytes),
+    ]
 }
 
 /// The stores of gigabytes.
