@@ -267,6 +267,11 @@ impl Node {
         others.map(|(id, matched)| (MemberId(*id), matched.map_or(0, position))).collect()
     }
 
+    /// Campaigns at once, with a pre-vote, which cannot depose a leader.
+    pub async fn campaign(&self) -> Result<(), ConsensusError> {
+        self.core.trigger().elect(true).await.map_err(core_error)
+    }
+
     /// Silences the warning about a missing quorum, whose advice is wrong among Go peers.
     pub fn set_among_go(&self, is_among_go: bool) {
         self.shared.is_among_go.store(is_among_go, Ordering::Relaxed);

@@ -186,9 +186,23 @@ fn refusal(config: &Config, error: impl Display) -> ServerError {
     ))
 }
 
-/// While a member that does not serve yet has no leader, says which of the others run the Go etcd.
-/// `peers` stands in for the member list until the log has one.
-pub(super) async fn report_go_peers(
+/// Runs `start`, and while that lacks a leader, says which of the other members run the Go etcd.
+/// `cluster` has the peers that stand in for the member list until the log has one.
+pub(super) async fn naming_go_peers<T>(
+    start: impl Future<Output = T>,
+    dialing: (&Config, Option<&Credentials>),
+    cluster: (&Node, &[(MemberId, Vec<String>)]),
+    reporter: &StatusReporter,
+) -> T {
+    let result = tokio::select! {
+        result = start => result,
+        never = report_go_peers(dialing, cluster, reporter) => match never {},
+    };
+    cluster.0.set_among_go(false);
+    result
+}
+
+async fn report_go_peers(
     (config, credentials): (&Config, Option<&Credentials>),
     (node, peers): (&Node, &[(MemberId, Vec<String>)]),
     reporter: &StatusReporter,

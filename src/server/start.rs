@@ -65,10 +65,10 @@ pub(super) async fn start(
     let registry = registry(config);
     let reporter = StatusReporter::start(Arc::clone(notifier), supervisor);
     let opened = open(config, &registry, &reporter, inherited, supervisor).await?;
-    let Opened { mut data_dir, mut bound, plan, space, wal, recovered, access, audit } = opened;
+    let arrival = Arrival { converted: opened.converted, peers: opened.plan.peers().to_vec() };
+    let Opened { mut data_dir, mut bound, plan, space, wal, recovered, access, audit, .. } = opened;
     let (identity, served_before) = (plan.identity(), !plan.is_new());
     let (machine, reader) = open_state(config, &data_dir, &space, &access, supervisor, &registry)?;
-    let initial_peers = plan.peers().to_vec();
     let logged = recovered.last.as_ref().map_or(0, |last| last.index + 1);
     // The identity is recorded after the WAL and state exist and before the first vote; see "First
     // start" in docs/architecture.md.
@@ -104,13 +104,7 @@ pub(super) async fn start(
     // changed while this member was down.
     let credentials = certificates::start(&bound, config, &node, &reporter, &registry, supervisor);
     serve_before_quorum(&mut bound, config, served_before, &backend, supervisor).await?;
-    start_log::urls(identity, config);
-    let (dialing, cluster) = ((config, bound.peer_credentials()), (&node, &*initial_peers));
-    tokio::select! {
-        published = publish_self(config, &node, &reader, supervisor) => published?,
-        never = conversion::report_go_peers(dialing, cluster, &reporter) => match never {},
-    }
-    node.set_among_go(false);
+    enter_cluster(config, &backend, (arrival, &bound), &reporter, supervisor).await?;
     // Replaying the log has revived simple tokens from before the restart; invalidate them.
     access.simple.end_all();
     confirm(&mut data_dir)?;
@@ -132,6 +126,32 @@ pub(super) async fn start(
         election_timeout: config.member.election_timeout,
         reporter,
     })
+}
+
+/// How a member comes to its cluster.
+struct Arrival {
+    converted: bool,
+    /// The members that a joining one has learnt of before its log has any.
+    peers: Vec<(MemberId, Vec<String>)>,
+}
+
+/// Waits until there is a leader, and the cluster has accepted this member.
+async fn enter_cluster(
+    config: &Config,
+    backend: &Backend,
+    (arrival, bound): (Arrival, &Listeners),
+    reporter: &StatusReporter,
+    supervisor: &Supervisor,
+) -> Result<(), ServerError> {
+    let node = &backend.node;
+    start_log::urls(Identity { member: backend.member, cluster: backend.cluster }, config);
+    // Writes pause until the converted members have a leader, so they do not wait for a timeout.
+    if arrival.converted && node.members().len() > 1 {
+        node.campaign().await?;
+    }
+    let publishing = publish_self(config, node, &backend.reader, supervisor);
+    let dialing = (config, bound.peer_credentials());
+    conversion::naming_go_peers(publishing, dialing, (node, &arrival.peers), reporter).await
 }
 
 /// Stores the member and cluster IDs of a new member.
@@ -160,6 +180,8 @@ struct Opened {
     recovered: Recovered,
     access: Authenticators,
     audit: Option<AuditLog>,
+    /// Whether the data directory was the Go etcd's.
+    converted: bool,
 }
 
 async fn open(
@@ -213,7 +235,7 @@ async fn open(
     let plan = plan.with_log(recovered.is_empty(), config, peer_credentials).await?;
     start_log::member_ids(plan.identity(), !plan.is_new(), registry);
     reporter.set_phase(Phase::Working("opening the state"));
-    Ok(Opened { data_dir, bound, plan, space, wal, recovered, access, audit })
+    Ok(Opened { data_dir, bound, plan, space, wal, recovered, access, audit, converted: converts })
 }
 
 /// Starts the peer and metrics listeners, which must work before there is a leader.
