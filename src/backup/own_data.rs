@@ -51,14 +51,14 @@ pub fn copy(
 }
 
 /// Copies a directory's contents recursively.
-fn copy_folder(from: &Path, to: &Path) -> Result<(), StorageError> {
+pub(crate) fn copy_folder(from: &Path, to: &Path) -> Result<(), StorageError> {
     let entries = fs::read_dir(from).map_err(StorageError::io("list", from))?;
     let paths: io::Result<Vec<_>> = entries.map(|entry| Ok(entry?.path())).collect();
     copy_into(&paths.map_err(StorageError::io("list", from))?, to)
 }
 
 /// Copies the segments of a log, and nothing else that is in its directory.
-fn copy_log(from: &Path, to: &Path) -> Result<(), StorageError> {
+pub(crate) fn copy_log(from: &Path, to: &Path) -> Result<(), StorageError> {
     copy_into(&segments(from)?, to)
 }
 

@@ -35,8 +35,8 @@ pub use node::Node;
 pub use peers::{PeerChannel, PeerIdentity, PeerService, PeerStatistics};
 pub use propose::proposer::Proposer;
 pub use read::linearizable_reads::LinearReader;
-pub use replay::{decode_frame, replay};
-pub use restore::{RestorePoint, epoch_of, term_after};
+pub use replay::{Unapplied, decode_frame, replay};
+pub use restore::{RestorePoint, epoch_of, epoch_start, term_after};
 pub use settings::{Bootstrap, Parts, Settings};
 pub use status::{Leadership, Reach};
 

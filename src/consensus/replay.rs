@@ -5,7 +5,9 @@ use std::io;
 use super::applying::apply::{applied_state, state_entry};
 use super::error::ConsensusError;
 use super::raft::log_store::LogStore;
-use super::raft::types::{decode_entry, decode_log_id, encode_log_id};
+use super::raft::types::{
+    LogId, decode_entry, decode_log_id, decode_vote, encode_log_id, position,
+};
 use super::recovery::check_log_covers;
 use crate::state::{Entry, Machine};
 use crate::storage::wal::{Frame, Recovered, Wal};
@@ -21,25 +23,66 @@ pub fn replay(
     recovered: &Recovered,
     machine: &mut Machine,
 ) -> Result<(), ConsensusError> {
-    let log = LogStore::new(wal.clone(), recovered, MemberId(0)).map_err(ConsensusError::Log)?;
-    let state = applied_state(machine).map_err(ConsensusError::Log)?;
-    check_log_covers(&log, &state, machine.received().as_deref())?;
-    let mut next = state.applied.map_or(0, |applied| applied.index + 1);
-    if let Some(applied) = state.applied
-        && let Some(frame) = wal.read(applied.index..next)?.first()
-        && frame.id != encode_log_id(applied)
-    {
-        // The member had installed a snapshot, but not yet purged the log that the snapshot
-        // supersedes.
-        return Ok(());
-    }
+    let mut log = Unapplied::open(wal, recovered, machine)?;
     loop {
-        let frames = wal.read_some(next..u64::MAX, BATCH_BYTES)?;
-        let Some(last) = frames.last() else { return Ok(()) };
-        next = last.index + 1;
-        let entries = frames.into_iter().map(decode_frame);
-        let entries = entries.collect::<io::Result<_>>().map_err(ConsensusError::Log)?;
+        let entries = log.read()?;
+        if entries.is_empty() {
+            return Ok(());
+        }
         machine.apply(entries).map_err(|error| ConsensusError::Core(error.to_string()))?;
+    }
+}
+
+/// The entries of a stopped member's log that are beyond its state.
+pub struct Unapplied {
+    /// The 1-based index up to which they are known to be committed. Later ones may be, too.
+    pub committed: u64,
+    /// The newest term that the member has voted in, and for whom.
+    pub vote: (u64, MemberId),
+    wal: Wal,
+    /// The WAL index of the next entry; `None` if the log does not continue the state.
+    next: Option<u64>,
+}
+
+impl Unapplied {
+    /// Fails if the log does not fit the state.
+    pub fn open(
+        wal: &Wal,
+        recovered: &Recovered,
+        machine: &Machine,
+    ) -> Result<Self, ConsensusError> {
+        let log =
+            LogStore::new(wal.clone(), recovered, MemberId(0)).map_err(ConsensusError::Log)?;
+        let state = applied_state(machine).map_err(ConsensusError::Log)?;
+        check_log_covers(&log, &state, machine.received().as_deref())?;
+        let holds = |id: LogId| {
+            let frames = wal.read(id.index..id.index + 1)?;
+            Ok::<_, ConsensusError>(frames.first().map(|frame| frame.id == encode_log_id(id)))
+        };
+        let next = match state.applied {
+            // The member had installed a snapshot, but not yet purged the log that the snapshot
+            // supersedes.
+            Some(applied) if holds(applied)? == Some(false) => None,
+            applied => Some(applied.map_or(0, position)),
+        };
+        let committed = recovered.committed.as_deref().map(decode_log_id).transpose();
+        let committed = match committed.map_err(ConsensusError::Log)? {
+            Some(id) if Some(id) > state.applied && holds(id)? == Some(true) => position(id),
+            _ => 0,
+        };
+        let vote = recovered.vote.as_deref().map(decode_vote).transpose();
+        let vote = vote.map_err(ConsensusError::Log)?.map(|vote| vote.leader_id);
+        let vote = vote.map_or((0, MemberId(0)), |id| (id.term, MemberId(id.voted_for)));
+        Ok(Self { committed, vote, wal: wal.clone(), next })
+    }
+
+    /// Reads the next entries; none at the end of the log.
+    pub fn read(&mut self) -> Result<Vec<Entry>, ConsensusError> {
+        let Some(next) = self.next else { return Ok(Vec::new()) };
+        let frames = self.wal.read_some(next..u64::MAX, BATCH_BYTES)?;
+        self.next = frames.last().map(|last| last.index + 1);
+        let entries = frames.into_iter().map(decode_frame);
+        entries.collect::<io::Result<_>>().map_err(ConsensusError::Log)
     }
 }
 

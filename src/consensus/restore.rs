@@ -30,6 +30,11 @@ pub fn epoch_of(index: u64) -> u64 {
     index / EPOCH_ENTRIES
 }
 
+/// The first Raft index of the epoch that `index` is in.
+pub fn epoch_start(index: u64) -> u64 {
+    epoch_of(index) * EPOCH_ENTRIES
+}
+
 /// The first term of a cluster that is restored or forced anew from data saved at `term`.
 ///
 /// Clients such as Patroni refuse a term lower than one they have seen, and the old cluster may

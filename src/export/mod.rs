@@ -6,7 +6,7 @@ use std::io;
 
 use bytes::{Bytes, BytesMut};
 
-use self::schema::Sink;
+use self::schema::{Purpose, Sink};
 use crate::state::{CompactionGuard, Contents, StateError};
 use crate::storage::bbolt::page::PAGE_BYTES;
 use crate::storage::bbolt::write::{Writer, max_pages};
@@ -50,6 +50,7 @@ pub struct Export {
     contents: Contents,
     pages: u64,
     has_keys: bool,
+    purpose: Purpose,
 }
 
 impl Export {
@@ -58,13 +59,31 @@ impl Export {
         guard: CompactionGuard,
         is_wanted: impl Fn() -> bool,
     ) -> Result<Self, ExportError> {
+        Self::measure_for(Purpose::Snapshot, guard, is_wanted)
+    }
+
+    /// As [`Self::measure`], for the database of a member of the Go etcd that has applied its log
+    /// up to `index`.
+    pub fn of_go_member(
+        guard: CompactionGuard,
+        index: u64,
+        is_wanted: impl Fn() -> bool,
+    ) -> Result<Self, ExportError> {
+        Self::measure_for(Purpose::GoMember { index }, guard, is_wanted)
+    }
+
+    fn measure_for(
+        purpose: Purpose,
+        guard: CompactionGuard,
+        is_wanted: impl Fn() -> bool,
+    ) -> Result<Self, ExportError> {
         let contents = guard.contents()?;
         let out: Sink<'_> = &mut |_| if is_wanted() { Ok(()) } else { Err(ExportError::Unwanted) };
         let mut file = Writer::begin(0, out)?;
-        schema::write(&contents, &mut file)?;
+        schema::write(&contents, purpose, &mut file)?;
         history(&guard, contents.revision, &mut file)?;
         let pages = file.finish()?;
-        Ok(Self { guard, contents, pages, has_keys: true })
+        Ok(Self { guard, contents, pages, has_keys: true, purpose })
     }
 
     /// A snapshot [without keys](WITHOUT_KEYS). Blocks on disk I/O.
@@ -72,9 +91,9 @@ impl Export {
         let contents = guard.contents()?;
         let out: Sink<'_> = &mut |_| Ok(());
         let mut file = Writer::begin(0, out)?;
-        schema::write(&contents, &mut file)?;
+        schema::write(&contents, Purpose::Snapshot, &mut file)?;
         let pages = file.finish()?;
-        Ok(Self { guard, contents, pages, has_keys: false })
+        Ok(Self { guard, contents, pages, has_keys: false, purpose: Purpose::Snapshot })
     }
 
     /// Chooses the snapshot file's length from the state's counters, without reading any record.
@@ -83,10 +102,10 @@ impl Export {
         let contents = guard.contents()?;
         let out: Sink<'_> = &mut |_| Ok(());
         let mut file = Writer::begin(0, out)?;
-        schema::write(&contents, &mut file)?;
+        schema::write(&contents, Purpose::Snapshot, &mut file)?;
         let records = max_pages(contents.max_records()?, contents.record_bytes, TOMBSTONE_BYTES);
         let pages = file.finish()? + records + SPARE_PAGES;
-        Ok(Self { guard, contents, pages, has_keys: true })
+        Ok(Self { guard, contents, pages, has_keys: true, purpose: Purpose::Snapshot })
     }
 
     /// Size in bytes of the snapshot's bbolt database, without the trailing SHA-256.
@@ -100,11 +119,11 @@ impl Export {
         out: impl FnMut(Blob) -> Result<(), ExportError>,
     ) -> Result<Vec<u8>, ExportError> {
         let remaining = self.bytes();
-        let Self { guard, contents, pages, has_keys } = self;
+        let Self { guard, contents, pages, has_keys, purpose } = self;
         let mut blobs = Blobs { out, remaining, sum: Sha256::new(), next: BytesMut::new() };
         let out: Sink<'_> = &mut |bytes| blobs.add(bytes);
         let mut file = Writer::begin(pages, out)?;
-        schema::write(&contents, &mut file)?;
+        schema::write(&contents, purpose, &mut file)?;
         let revision = contents.revision;
         // Release the fjall snapshot early: it pins memory, and streaming the records can take
         // long.

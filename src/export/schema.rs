@@ -31,6 +31,18 @@ pub const V2_TRIMMED: &str = "v2TrimmedRev";
 /// Another such key: the limits, if there are any.
 pub const LIMITS: &str = "limits";
 
+/// What the database is written for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Purpose {
+    Snapshot,
+    /// A member of the Go etcd that has applied its log up to `index`. Its peers may stand at other
+    /// entries, so it gets nothing that their logs could not bring up to date: no limits, and no
+    /// cluster version, which their leader sets. It stays frozen.
+    GoMember {
+        index: u64,
+    },
+}
+
 /// A row of the bucket `members`.
 #[derive(Serialize)]
 struct MemberRow<'a> {
@@ -60,9 +72,14 @@ struct ConfState {
 pub(super) type Sink<'a> = &'a mut dyn FnMut(&[u8]) -> Result<(), ExportError>;
 
 /// Writes every bbolt bucket of a snapshot file except [`KEY`].
-pub(super) fn write(contents: &Contents, file: &mut Writer<Sink<'_>>) -> Result<(), ExportError> {
+pub(super) fn write(
+    contents: &Contents,
+    purpose: Purpose,
+    file: &mut Writer<Sink<'_>>,
+) -> Result<(), ExportError> {
     let membership = contents.membership.clone().map(Configuration::read).transpose();
     let configuration = membership.map_err(ExportError::Consensus)?.unwrap_or_default();
+    let is_snapshot = purpose == Purpose::Snapshot;
     file.bucket("lease", contents.leases())?;
     let auth = &contents.auth;
     let users = auth.users().filter_map(|name| Some((name, auth.user(name)?.encode_to_vec())));
@@ -74,7 +91,7 @@ pub(super) fn write(contents: &Contents, file: &mut Writer<Sink<'_>>) -> Result<
     file.bucket("auth", [row("authEnabled", enabled), row("authRevision", revision)])?;
     // Omit the freeze alarm, so that a cluster restored from a frozen one accepts writes.
     let alarms = contents.alarms.list(AlarmType::None);
-    let alarms = alarms.iter().filter(|alarm| alarm.member_id != TAKEOVER);
+    let alarms = alarms.iter().filter(|alarm| !is_snapshot || alarm.member_id != TAKEOVER);
     let alarms: BTreeSet<_> = alarms.map(Message::encode_to_vec).collect();
     file.bucket("alarm", alarms.into_iter().map(|alarm| row(alarm, Vec::new())))?;
     file.bucket(
@@ -83,11 +100,11 @@ pub(super) fn write(contents: &Contents, file: &mut Writer<Sink<'_>>) -> Result<
     )?;
     let removed: BTreeSet<_> = contents.members.removed().map(hex).collect();
     file.bucket("members_removed", removed.into_iter().map(|id| row(id, b"removed".to_vec())))?;
-    let version = contents.members.cluster_version();
+    let version = contents.members.cluster_version().filter(|_| is_snapshot);
     file.bucket("cluster", version.map(|version| row("clusterVersion", version.into())))?;
     file.bucket(
         "meta",
-        meta(contents, &configuration)?.into_iter().map(|(key, value)| row(key, value)),
+        meta(contents, purpose, &configuration)?.into_iter().map(|(key, value)| row(key, value)),
     )
 }
 
@@ -121,6 +138,7 @@ fn members(
 /// The rows of the bucket `meta`: applied entry, Raft configuration, compactions and limits.
 fn meta(
     contents: &Contents,
+    purpose: Purpose,
     configuration: &Configuration,
 ) -> Result<BTreeMap<&'static str, Vec<u8>>, ExportError> {
     let ids = |ids: &[MemberId]| ids.iter().map(|id| id.0).collect();
@@ -139,11 +157,15 @@ fn meta(
     let marks = marks.into_iter().filter(|(_, at)| *at >= 0);
     let marks = marks.map(|(key, at)| (key, Revision::new(at, 0).to_bytes().to_vec()));
     let trimmed = (contents.v2_trimmed > 0).then(|| contents.v2_trimmed.to_be_bytes().to_vec());
-    let limits = AllLimits { limits: contents.limits.iter().cloned().collect() };
+    let (index, limits) = match purpose {
+        Purpose::Snapshot => (contents.applied, contents.limits.iter().cloned().collect()),
+        Purpose::GoMember { index } => (index, Vec::new()),
+    };
+    let limits = AllLimits { limits };
     let limits = (!limits.limits.is_empty()).then(|| (LIMITS, limits.encode_to_vec()));
     Ok(iter::once(("confState", json(&state)?))
         .chain(
-            [("consistent_index", contents.applied), ("term", term)]
+            [("consistent_index", index), ("term", term)]
                 .map(|(key, number)| (key, number.to_be_bytes().to_vec())),
         )
         .chain(marks)

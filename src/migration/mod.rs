@@ -10,4 +10,6 @@ pub mod import;
 #[cfg(feature = "tools")]
 pub mod live;
 mod replay;
+#[cfg(feature = "tools")]
+pub mod revert;
 mod source;

@@ -9,6 +9,7 @@ mod layout;
 mod log_owner;
 mod read_only;
 mod restored_log;
+mod reversion;
 mod set_aside;
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
@@ -41,6 +42,7 @@ pub(super) use layout::{Layout, resolve};
 pub(crate) use layout::{is_same, is_within};
 use log_owner::{STORE, STORE_UNFINISHED};
 pub use read_only::{StoppedMember, StoreFiles};
+pub use reversion::{Reversion, Reverted, Staging};
 pub use set_aside::{has_used_log, set_aside, set_aside_under_other_keys, stored_identity};
 
 pub(super) const LOCK: &str = "lock";

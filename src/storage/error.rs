@@ -78,6 +78,10 @@ pub enum StorageError {
         "{} has no room for the second copy of the state that a change of encryption needs, and is as it was: free some space, or start with the previous encryption settings", dir.display()
     )]
     NoSpaceForKeyChange { dir: PathBuf },
+    #[error(
+        "{} shows that `etcdutl revert` has not ended: run it again, with the same --data-dir and --wal-dir", segment.display()
+    )]
+    Reverting { segment: PathBuf },
     /// A file fails its checksum or cannot be parsed.
     #[error("{} is damaged ({why}): restore it from a backup, or replace this member", path.display())]
     Damaged { path: PathBuf, why: String },

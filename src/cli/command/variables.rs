@@ -5,7 +5,7 @@ use super::{Command, Environment};
 use crate::args::{Spec, Values};
 
 /// The commands and groups that etcd's tools do not have.
-const OWN: [&str; 16] = [
+const OWN: [&str; 17] = [
     "etcdctl archive",
     "etcdctl du",
     "etcdctl endpoint encryption",
@@ -21,6 +21,7 @@ const OWN: [&str; 16] = [
     "etcdutl du",
     "etcdutl encryption",
     "etcdutl import",
+    "etcdutl revert",
     "etcdutl wal",
 ];
 

@@ -18,6 +18,7 @@ pub(super) const STORE_UNFINISHED: &str = "STORE.tmp";
 /// Refuses a WAL that belongs to another store. Returns the store's random ID from the format
 /// header or the WAL; earlier releases wrote it to neither.
 pub(super) fn check(layout: &Layout, store: Option<u64>) -> Result<Option<u64>, StorageError> {
+    super::reversion::refuse_pending(layout)?;
     let default_wal = layout.default_wal();
     let has_second = !is_same(&layout.wal, &default_wal) && !segments(&default_wal)?.is_empty();
     if segments(&layout.wal)?.is_empty() {

@@ -4,6 +4,7 @@ mod audit;
 mod du;
 mod encryption;
 mod import;
+mod revert;
 pub(super) mod snapshot;
 pub(super) mod stopped_member;
 mod wal;
@@ -37,6 +38,7 @@ pub(super) static COMMANDS: &[&Command] = &[
     &HELP,
     &import::COMMAND,
     &stopped_member::MIGRATE,
+    &revert::COMMAND,
     &snapshot::GROUP,
     &snapshot::RESTORE,
     &snapshot::SAVE,

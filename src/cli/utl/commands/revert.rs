@@ -1,0 +1,51 @@
+//! `etcdutl revert`: gives a data directory back to the Go etcd.
+
+use crate::args::Parsed;
+use crate::cli::command::failure::{Exit, Failure};
+use crate::cli::command::{Arguments, Command};
+use crate::cli::utl::commands::command;
+use crate::cli::utl::data_dir::{DATA_DIR, WAL_DIR, directory};
+use crate::cli::utl::encryption::{KEY, OLD_KEYS, master_keys};
+use crate::cli::utl::offline::{backup_failure, interrupt_flag, with_private_umask};
+use crate::migration::revert::{self, RevertError};
+use crate::storage::StorageError;
+
+pub(in crate::cli::utl) static COMMAND: Command = Command {
+    flags: &[DATA_DIR.spec, WAL_DIR.spec, KEY.spec, OLD_KEYS.spec],
+    required: &[DATA_DIR.spec],
+    arguments: Arguments::None,
+    run: Some(|_, parsed, _| with_private_umask(run, parsed)),
+    description: "Turns the data directory of a stopped member into one of the Go etcd, 3.5 to 3.7, which starts on it\n\
+                  with the same flags: with the same history, leases, users, members and IDs. Its files are plaintext.\n\
+                  The store of this program is kept in the folder set-aside.\n\n\
+                  Stop all members of a cluster, run this on each, and start them in any order.\n\
+                  After an interruption, run it again.",
+    example: "revert --data-dir /var/lib/etcd",
+    ..command("revert", "[flags]", "Gives a data directory back to the Go etcd")
+};
+
+fn run(parsed: &Parsed) -> Result<(), Failure> {
+    let ((data_dir, wal_dir), keys) = (directory(parsed), master_keys(&parsed.values)?);
+    let stop = interrupt_flag()?;
+    let reverted = revert::revert(&data_dir, wal_dir.as_deref(), &keys, &stop);
+    let reverted = reverted.map_err(|error| match error {
+        RevertError::Backup(error) => backup_failure(error),
+        RevertError::Storage(StorageError::Locked { .. }) => {
+            let text = format!("{} is in use: stop its member first", data_dir.display());
+            Failure::new(Exit::Error, text)
+        }
+        error => Failure::new(Exit::Error, error.to_string()),
+    })?;
+    let Some(reverted) = reverted else {
+        eprintln!("{} already is a data directory of the Go etcd", data_dir.display());
+        return Ok(());
+    };
+    let log = reverted.log.map(|log| format!(", and its log in {}", log.display()));
+    eprintln!("{}", reverted.report);
+    eprintln!(
+        "the store of this program is kept in {}{}: delete it once the Go etcd serves",
+        reverted.store.display(),
+        log.unwrap_or_default()
+    );
+    Ok(())
+}

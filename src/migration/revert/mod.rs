@@ -1,0 +1,170 @@
+//! Turns the data directory of a stopped member into one of the Go etcd, in place.
+//!
+//! Each member is reverted by itself, and their logs differ. So the Go etcd's database stands at an
+//! entry that is known to be committed, and all later entries go into its WAL uncommitted, with their
+//! terms. Its election then chooses a log that has every acknowledged write.
+
+mod entries;
+mod error;
+mod go_files;
+mod store_copy;
+
+use std::fs::File;
+use std::io::{BufWriter, Write};
+use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use futures::FutureExt;
+
+pub use self::error::RevertError;
+use self::go_files::{GoWal, Position};
+use self::store_copy::{StoreCopy, require_space};
+use crate::backup::BackupError;
+use crate::consensus::Configuration;
+use crate::export::schema::TAKEOVER;
+use crate::export::{Blob, Export, ExportError};
+use crate::proto::etcdserverpb::AlarmType;
+use crate::state::Reader;
+use crate::storage::datadir::{Reversion, Reverted, Staging, StoreFiles, segments};
+use crate::storage::encryption::MasterKeys;
+use crate::types::byte_size::byte_size;
+use crate::types::identity::Identity;
+use crate::types::range::{KeyRange, V2_PREFIX};
+
+/// Reverts a data directory, or completes an interrupted call. Returns `None` if the directory
+/// already was the Go etcd's.
+pub fn revert(
+    root: &Path,
+    wal_dir: Option<&Path>,
+    keys: &MasterKeys,
+    stop: &AtomicBool,
+) -> Result<Option<Reverted>, RevertError> {
+    let reversion = Reversion::lock(root, wal_dir)?;
+    if !reversion.is_committed()? {
+        let store = StoreFiles::read(root, wal_dir)?;
+        if segments(&store.wal)?.is_empty() {
+            return Err(RevertError::NoLog { wal: store.wal });
+        }
+        let staging = reversion.stage()?;
+        let report = write(&store, keys, &staging, stop)?;
+        check_stop(stop)?;
+        staging.commit(&report.join("\n"))?;
+    }
+    Ok(reversion.finish()?)
+}
+
+/// Writes all files of the Go etcd. Returns the lines of the report.
+fn write(
+    store: &StoreFiles,
+    keys: &MasterKeys,
+    staging: &Staging<'_>,
+    stop: &AtomicBool,
+) -> Result<Vec<String>, RevertError> {
+    let identity = Identity::from_text(&store.identity)?;
+    let mut copy = StoreCopy::open(store, keys, &staging.scratch())?;
+    copy.apply_committed(identity.member, stop)?;
+    let (configuration, base) = (copy.configuration()?, copy.position()?);
+    check_members(identity, &configuration, &copy.reader)?;
+    let bytes = write_database(&copy.reader, base, &staging.snap(), stop)?;
+    go_files::write_snapshot(&staging.snap(), base, &configuration, &copy.reader.members())?;
+    let revision = copy.reader.revision();
+
+    let mut wal = GoWal::create(&staging.segment(), identity, base, &configuration)?;
+    let mut uncommitted = 0;
+    while let Some(entry) = copy.next_entry()? {
+        check_stop(stop)?;
+        let requests = entries::apply(&mut copy, entry)?;
+        uncommitted += requests.len();
+        wal.append(requests, copy.position()?)?;
+    }
+    wal.finish(copy.vote)?;
+
+    let (Identity { member, cluster }, Position { term, index }) = (identity, base);
+    let mut report = vec![format!(
+        "reverted member {member} of cluster {cluster}: revision {revision} at entry {index} of \
+         term {term}, in a database of {}",
+        byte_size(bytes)
+    )];
+    report.extend((uncommitted > 0).then(|| {
+        format!("requests in its log that the next leader commits or drops: {uncommitted}")
+    }));
+    report.extend(
+        store
+            .master_key_id()
+            .map(|_| "the store was encrypted; the files of the Go etcd are plaintext".to_owned()),
+    );
+    report.extend(warnings(&copy.reader, &configuration));
+    Ok(report)
+}
+
+fn check_stop(stop: &AtomicBool) -> Result<(), RevertError> {
+    if stop.load(Ordering::Relaxed) { Err(BackupError::Interrupted.into()) } else { Ok(()) }
+}
+
+fn check_members(
+    Identity { member, .. }: Identity,
+    configuration: &Configuration,
+    reader: &Reader,
+) -> Result<(), RevertError> {
+    if !configuration.outgoing.is_empty() {
+        return Err(RevertError::Unsettled("a change of members"));
+    }
+    if !configuration.members.iter().any(|listed| listed.id == member) {
+        return Err(RevertError::NotListed(member));
+    }
+    // Until then its newest term may be one of the Go etcd. A member that was never converted would
+    // compare its own indexes of that term with the larger ones written here.
+    if configuration.members.len() > 1 && reader.members().iter().next().is_none() {
+        return Err(RevertError::NeverServed);
+    }
+    Ok(())
+}
+
+/// Writes the Go etcd's `db` into `folder`, and returns its size.
+fn write_database(
+    reader: &Reader,
+    base: Position,
+    folder: &Path,
+    stop: &AtomicBool,
+) -> Result<u64, RevertError> {
+    let is_wanted = || !stop.load(Ordering::Relaxed);
+    // Pinning the state waits only for a running compaction, and none runs here.
+    let guard = reader.keep().now_or_never().ok_or(BackupError::Interrupted)?;
+    let export = Export::of_go_member(guard, base.index, is_wanted)?;
+    let (bytes, path) = (export.bytes(), folder.join("db"));
+    require_space(folder, bytes)?;
+    let failed = BackupError::io("write", &path);
+    let mut file = BufWriter::with_capacity(1 << 20, File::create(&path).map_err(failed)?);
+    let mut written = Ok(());
+    let exported = export.write(|Blob { bytes, .. }| {
+        written = file.write_all(&bytes);
+        if written.is_ok() && is_wanted() { Ok(()) } else { Err(ExportError::Unwanted) }
+    });
+    written.and_then(|()| file.flush()).map_err(failed)?;
+    exported?;
+    Ok(bytes)
+}
+
+/// What the Go etcd will treat differently, or needs from the operator.
+fn warnings(reader: &Reader, configuration: &Configuration) -> Vec<String> {
+    let nodes = reader.count(&KeyRange::prefix(V2_PREFIX.into()));
+    let limits = reader.limits().iter().count();
+    let learners = configuration.members.len().saturating_sub(configuration.voters.len());
+    let is_frozen = reader.alarms().is_raised(TAKEOVER, AlarmType::Corrupt);
+    let warnings = [
+        (nodes > 0).then(|| {
+            format!(
+                "keys and directories of API version 2 do not go back ({nodes}): the Go etcd has \
+                 them as keys of version 3 below /_etcd/v2/"
+            )
+        }),
+        (limits > 0).then(|| format!("limits do not go back ({limits}): the Go etcd has none")),
+        (learners > 1).then(|| {
+            format!("etcd 3.6 and later need --max-learners={learners} to start on this directory")
+        }),
+        is_frozen.then(|| {
+            "the cluster is frozen: it takes writes after `etcdctl alarm disarm`".to_owned()
+        }),
+    ];
+    warnings.into_iter().flatten().collect()
+}
