@@ -1,5 +1,5 @@
 //! The daemon, and the commands that share its name: `etcd config …`, `etcd cert …`, `etcd rejoin`,
-//! `etcd gateway …`, `etcd grpc-proxy …`, `etcd completion …`.
+//! `etcd preflight`, `etcd gateway …`, `etcd grpc-proxy …`, `etcd completion …`.
 
 mod allocator;
 mod tls_environment;
@@ -19,6 +19,9 @@ fn main() -> ExitCode {
     match arguments.split_first() {
         Some((first, rest)) if first == "config" => {
             return print_exit(&cli::config::run(rest, environment()));
+        }
+        Some((first, rest)) if first == "preflight" => {
+            return print_exit(&cli::preflight::run(rest, environment()));
         }
         Some((first, rest)) if first == "cert" => return cli::cert::run(rest, environment()),
         Some((first, rest)) if first == "rejoin" => return cli::cert::rejoin(rest, environment()),

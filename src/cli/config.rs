@@ -38,7 +38,7 @@ fn end(code: i32, stdout: String, stderr: String) -> Exit {
     Exit { code, stdout, stderr }
 }
 
-fn service(current: &Launch) -> Option<Service> {
+pub(super) fn service(current: &Launch) -> Option<Service> {
     Service::find(current.variable("SYSTEMD_UNIT_PATH"))
 }
 
@@ -115,7 +115,7 @@ fn check(path: &str, current: &Launch) -> Exit {
 }
 
 /// Reads the master keys that are files. A credential exists only inside its service.
-fn key_file_error(mut settings: Encryption) -> Option<String> {
+pub(super) fn key_file_error(mut settings: Encryption) -> Option<String> {
     let is_file = |source: &KeySource| matches!(source, KeySource::File(_));
     settings.key = settings.key.filter(is_file);
     settings.old_keys.retain(is_file);
@@ -124,7 +124,7 @@ fn key_file_error(mut settings: Encryption) -> Option<String> {
 
 /// Loads the TLS files as the listeners would, which checks keys, validity periods and cipher
 /// suites.
-fn certificates(config: &Config, errors: &mut Vec<String>, warnings: &mut Vec<String>) {
+pub(super) fn certificates(config: &Config, errors: &mut Vec<String>, warnings: &mut Vec<String>) {
     let member = &config.member;
     let client = [&member.listen_client_urls[..], &member.listen_client_http_urls].concat();
     let sides = [

@@ -10,7 +10,7 @@ use super::cert::commands as cert;
 use super::command::completion::{Shell, script};
 use super::command::dispatch::{finish, resolve};
 use super::command::{Arguments, Command, Environment, Tool, help};
-use super::{grpc_proxy, tcp_gateway};
+use super::{grpc_proxy, preflight, tcp_gateway};
 use crate::types::version::Level;
 
 pub(in crate::cli) static ETCD: Tool = Tool {
@@ -75,6 +75,11 @@ static COMMANDS: &[&Command] = &[
     &Command { flags: tcp_gateway::FLAGS, ..command("gateway start", "Starts the TCP proxy") },
     &command("grpc-proxy", "Runs the gRPC proxy"),
     &Command { flags: grpc_proxy::FLAGS, ..command("grpc-proxy start", "Starts the gRPC proxy") },
+    &Command {
+        flags: preflight::FLAGS,
+        takes_server_flags: true,
+        ..command("preflight", "Checks whether this program can take the place of a Go etcd")
+    },
     &cert::rejoin::COMMAND,
 ];
 

@@ -7,6 +7,7 @@ pub mod config;
 pub mod ctl;
 pub mod daemon;
 pub mod grpc_proxy;
+pub mod preflight;
 mod srv_endpoints;
 pub mod tcp_gateway;
 #[cfg(feature = "tools")]

@@ -43,6 +43,9 @@ Usage:
   etcd config check FILE
     Check a configuration file and list all its errors.
 
+  etcd preflight [flags]
+    Check, without changing anything, whether this program can take the place of a Go etcd.
+
   etcd cert COMMAND
     Issue, check, renew and revoke certificates; `etcd cert --help` lists the commands.
 
@@ -80,6 +83,19 @@ impl Exit {
 
     pub(super) fn refused(sentence: &str) -> Self {
         Self { code: 1, stdout: String::new(), stderr: format!("{sentence}\n") }
+    }
+
+    /// The reasons for a refused start, without the log format around them.
+    pub(crate) fn reasons(&self) -> Vec<String> {
+        let logged = self.stderr.lines().filter_map(|line| {
+            Some(serde_json::from_str::<Value>(line).ok()?["error"].as_str()?.to_owned())
+        });
+        let mut reasons: Vec<String> = logged.collect();
+        reasons.dedup();
+        if reasons.is_empty() {
+            reasons.extend(self.stderr.lines().next().map(str::to_owned));
+        }
+        reasons
     }
 
     /// One log line for each error. etcd panics on an unknown log level, hence its exit code.

@@ -68,14 +68,15 @@ impl Service {
         launch.directory = directory.map_or("/", |one| one.value.trim_start_matches('-')).into();
         let Some(command) = list("ExecStart").pop() else { return Ok((launch, None)) };
         let mut words = words(&command.value).into_iter();
-        if !words.next().is_some_and(|program| Path::new(&program).ends_with("etcd")) {
+        let program = words.next().unwrap_or_default();
+        let args = words.flat_map(|word| expand(&word, &launch)).collect();
+        let Some(args) = server_arguments(&program, args) else {
             let warning = format!(
                 "{}: ExecStart runs another program; flags that it gives to etcd are not shown",
                 command.source
             );
             return Ok((launch, Some(warning)));
-        }
-        let args: Vec<String> = words.flat_map(|word| expand(&word, &launch)).collect();
+        };
         launch.args = args.into_iter().map(Into::into).collect();
         Ok((launch, None))
     }
@@ -94,6 +95,24 @@ impl Service {
             .filter(|path| path.extension().is_some_and(|end| end == "conf"))
             .collect()
     }
+}
+
+/// The arguments that `program` gives to etcd, if it is etcd or a shell that only runs etcd, as in
+/// the unit of CentOS.
+fn server_arguments(program: &str, args: Vec<String>) -> Option<Vec<String>> {
+    let is = |program: &str, name: &str| Path::new(program).ends_with(name);
+    if is(program, "etcd") {
+        return Some(args);
+    }
+    let [option, script] = args.as_slice() else { return None };
+    if option != "-c" || !(is(program, "sh") || is(program, "bash")) {
+        return None;
+    }
+    let is_prefix = |word: &String| word == "exec" || word.starts_with("GOMAXPROCS=");
+    let mut words = words(script).into_iter().skip_while(is_prefix);
+    let (program, args) = (words.next()?, words.collect::<Vec<_>>());
+    let is_literal = |word: &String| !word.contains(['$', '`', ';', '|', '&', '<', '>']);
+    (is(&program, "etcd") && args.iter().all(is_literal)).then_some(args)
 }
 
 fn read(path: &Path, is_optional: bool) -> Result<String, String> {

@@ -114,48 +114,62 @@ fn plan(
     data_dir: &Path,
     is_alone: bool,
 ) -> Result<(Identity, Extent), BackupError> {
-    let refuse = |why: String| Err(BackupError::NotConvertible(why));
     let (identity, v2) = (source.identity(None)?, v2_of(source)?);
     check_is_exchangeable(data_dir)?;
     check_space(source, data_dir)?;
-    if is_alone || source.members.present().len() == 1 {
+    let members = if is_alone { 1 } else { source.members.present().len() };
+    check_v2(&v2, members)?;
+    if members == 1 {
         return Ok((identity, Extent::Whole { v2, thaw: false }));
     }
-    if !v2.is_empty() {
-        return refuse(format!(
-            "the cluster has data of API version 2 ({}), which only a sole member converts: delete \
-             it, or stop all members and move them with `etcdutl import`",
-            v2.counts()
-        ));
-    }
     if source.is_changing_members() {
-        return refuse(
+        return Err(BackupError::NotConvertible(
             "the log has a change of members that may not be committed: start the Go etcd on this \
              directory once more, wait until it is healthy, stop it with SIGTERM, and try again"
                 .to_owned(),
-        );
+        ));
     }
     Ok((identity, Extent::Committed))
 }
 
-/// The v2 store. The daemon has no flags that accept a loss, so it refers to those of the tool.
 fn v2_of(source: &Source) -> Result<V2Content, BackupError> {
-    let error = match source.v2() {
-        Ok(v2) if v2.auth.is_empty() => return Ok(v2),
-        Ok(v2) => BackupError::V2Auth(v2.auth.to_string()),
-        Err(error @ BackupError::V2Incomplete { .. }) => error,
-        Err(error) => return Err(error),
-    };
-    Err(BackupError::NotConvertible(format!("{error}, given to `etcdutl import`")))
+    source.v2().map_err(|error| match error {
+        BackupError::V2Incomplete { .. } => refer_to_import(&error),
+        error => error,
+    })
+}
+
+/// Refuses the v2 data that a member of a cluster of that size cannot bring along.
+pub fn check_v2(v2: &V2Content, members: usize) -> Result<(), BackupError> {
+    if !v2.auth.is_empty() {
+        return Err(refer_to_import(&BackupError::V2Auth(v2.auth.to_string())));
+    }
+    if members > 1 && !v2.is_empty() {
+        return Err(BackupError::NotConvertible(format!(
+            "the cluster has data of API version 2 ({}), which only a sole member converts: delete \
+             it, or stop all members and move them with `etcdutl import`",
+            v2.counts()
+        )));
+    }
+    Ok(())
+}
+
+/// The daemon has no flags that accept a loss, so it refers to those of the tool.
+fn refer_to_import(error: &BackupError) -> BackupError {
+    BackupError::NotConvertible(format!("{error}, given to `etcdutl import`"))
 }
 
 fn check_space(source: &Source, data_dir: &Path) -> Result<(), BackupError> {
-    let space = space(data_dir);
-    if space.takes(needed_bytes(source.contents.bolt().bytes())) {
+    if space(data_dir).takes(needed_bytes(source.contents.bolt().bytes())) {
         return Ok(());
     }
     // Much of the file may be free pages, which take a pass over the records to leave out.
-    let needed = needed_bytes(record_bytes(source)?);
+    check_room(data_dir, needed_bytes(record_bytes(source)?))
+}
+
+/// Refuses unless the disk has room for `needed` bytes.
+pub fn check_room(data_dir: &Path, needed: u64) -> Result<(), BackupError> {
+    let space = space(data_dir);
     if space.takes(needed) {
         return Ok(());
     }
@@ -167,7 +181,7 @@ fn check_space(source: &Source, data_dir: &Path) -> Result<(), BackupError> {
     )))
 }
 
-fn space(data_dir: &Path) -> Space {
+pub fn space(data_dir: &Path) -> Space {
     let space = Space::new(&data_dir.join("member"), data_dir);
     space.refresh();
     space

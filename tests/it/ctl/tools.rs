@@ -443,7 +443,16 @@ fn bash_completes_the_flags_and_subcommands_of_the_daemon() {
     for (words, expected) in [
         (
             &[""][..],
-            &["cert", "completion", "config", "discovery", "gateway", "grpc-proxy", "rejoin"][..],
+            &[
+                "cert",
+                "completion",
+                "config",
+                "discovery",
+                "gateway",
+                "grpc-proxy",
+                "preflight",
+                "rejoin",
+            ][..],
         ),
         (&["--data-d"], &["--data-dir"]),
         (&["--name", "ce"], &[]),
@@ -455,6 +464,7 @@ fn bash_completes_the_flags_and_subcommands_of_the_daemon() {
         (&["cert", "init", "--data-d"], &["--data-dir"]),
         (&["cert", "init", "--pki"], &["--pki-dir"]),
         (&["config", "show", "--data-d"], &["--data-dir"]),
+        (&["preflight", "--pi"], &["--pid"]),
         (&["gateway", "start", "--retry"], &["--retry-delay"]),
         (&["grpc-proxy", "start", "--names"], &["--namespace"]),
     ] {

@@ -6,6 +6,7 @@ mod exchange;
 mod follow;
 mod go_etcd;
 mod one_member;
+mod preflight;
 mod revert;
 mod round_trip;
 mod v2;

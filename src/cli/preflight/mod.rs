@@ -1,0 +1,87 @@
+//! `etcd preflight`: what a start in the place of a Go etcd would refuse or do differently. It
+//! changes nothing.
+
+mod data;
+mod report;
+mod running;
+mod settings;
+mod source;
+
+use std::ffi::OsString;
+
+use self::report::Report;
+use self::running::Access;
+use self::source::Source;
+use crate::args::flags;
+use crate::config::{Exit, Launch};
+
+flags! { pub(super) FLAGS;
+    PID: String = "pid", "take the settings of this running process";
+}
+
+const USAGE: &str = "\
+Usage:
+
+  etcd preflight [flags of the server]
+  etcd preflight --pid PID
+
+Says what a start in the place of a Go etcd would refuse, what would behave differently, and how much
+space and time the conversion takes. Changes nothing. Run it as root on each machine.
+
+The settings are the given flags and ETCD_* variables, or those of the process PID. Without any, they
+are those of etcd.service or, if there is none or it runs a script, of the one process named etcd.
+
+A running member is reached with ETCDCTL_CERT, ETCDCTL_KEY, ETCDCTL_CACERT, ETCDCTL_USER and
+ETCDCTL_PASSWORD, if they are set.
+
+The exit code is 0 if nothing that was checked would be refused, 2 for a usage error, and otherwise 1.
+";
+
+/// Runs the command. `args` are the arguments after `etcd preflight`.
+pub fn run(args: &[OsString], env: impl IntoIterator<Item = (String, String)>) -> Exit {
+    let failure = |code, stderr| Exit { code, stdout: String::new(), stderr };
+    if args.iter().any(|word| ["-h", "-help", "--help"].iter().any(|help| word == help)) {
+        return Exit { code: 0, stdout: USAGE.into(), stderr: String::new() };
+    }
+    let current = Launch::new(args, env);
+    let source = match process_id(args) {
+        Ok(Some(process)) => Source::of_process(process),
+        Ok(None) => Source::find(&current),
+        Err(reason) => return failure(2, format!("{reason}\n{USAGE}")),
+    };
+    match source.and_then(|source| check(&source, &Access::of(&current))) {
+        Ok(report) => report.into_exit(),
+        Err(reason) => failure(1, format!("nothing was checked: {reason}\n")),
+    }
+}
+
+/// The value of `--pid`, which stands alone.
+fn process_id(args: &[OsString]) -> Result<Option<u32>, String> {
+    let flag = format!("--{}", PID.name);
+    let words: Vec<_> = args.iter().map(|word| word.to_string_lossy()).collect();
+    let words: Vec<&str> = words.iter().flat_map(|word| word.splitn(2, '=')).collect();
+    match words.as_slice() {
+        [first, value] if *first == flag => value
+            .parse()
+            .map(Some)
+            .map_err(|_| format!("{flag} takes the number of one process, not {value:?}")),
+        words if words.contains(&flag.as_str()) => {
+            Err(format!("{flag} takes the number of one process, and no other flag beside it"))
+        }
+        _ => Ok(None),
+    }
+}
+
+fn check(source: &Source, access: &Access) -> Result<Report, String> {
+    source.enter()?;
+    let mut report = Report::default();
+    report.fact("Settings", &source.description);
+    match settings::check(&source.launch, &mut report) {
+        Some(config) => {
+            source.check_same_directory(&config.member.data_dir)?;
+            data::check(&config, access, &mut report);
+        }
+        None => report.unchecked("certificates and data, which need valid settings"),
+    }
+    Ok(report)
+}

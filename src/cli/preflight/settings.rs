@@ -1,0 +1,82 @@
+//! Loads the settings, and the keys and certificates that they name, as a start would.
+
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+
+use super::report::Report;
+use crate::cli::config::{certificates, key_file_error};
+use crate::config::{Config, Launch, Loaded, LooseDirectories, Token};
+use crate::telemetry::metrics::Registry;
+use crate::tokens::JwtKeys;
+use crate::transport::Material;
+
+/// Returns the configuration, unless it is invalid.
+pub(super) fn check(launch: &Launch, report: &mut Report) -> Option<Config> {
+    let loaded = match launch.load() {
+        Ok(loaded) => loaded,
+        Err(exit) if exit.code == 0 => {
+            report.refused("these flags start no server");
+            return None;
+        }
+        Err(exit) => {
+            exit.reasons().iter().for_each(|reason| report.refused(reason));
+            return None;
+        }
+    };
+    if let Some(file) = launch.file() {
+        overrides(&file, &loaded, report);
+    }
+    let Loaded { config, mut warnings, .. } = loaded;
+    let mut errors = Vec::new();
+    certificates(&config, &mut errors, &mut warnings);
+    // A member also dials with these files, so it loads them even if it listens without TLS.
+    let peer = &config.peer_tls;
+    if !config.member.listen_peer_urls.iter().any(|url| url.scheme.is_tls())
+        && (peer.cert_file.is_some() || peer.trusted_ca_file.is_some())
+    {
+        errors
+            .extend(Material::load(peer, &config.tls).err().map(|error| format!("peer: {error}")));
+    }
+    errors.extend(key_file_error(config.encryption.clone()));
+    if let Token::Jwt(options) = &config.auth.token {
+        let keys = JwtKeys::open(options.clone(), config.tls.loose_keys, &Registry::new());
+        errors.extend(keys.err().map(|error| error.to_string()));
+    }
+    errors.extend(loose_directories(&config));
+    errors.iter().for_each(|error| report.refused(error));
+    warnings.iter().for_each(|warning| report.differs(warning));
+    Some(config)
+}
+
+/// Names the variables and flags that the Go etcd ignored because it had a file.
+fn overrides(file: &str, loaded: &Loaded, report: &mut Report) {
+    let origins = loaded.provenance.iter().filter(|setting| setting.name != "config-file");
+    let origins: Vec<&str> = origins
+        .map(|setting| setting.origin.as_str())
+        .filter(|origin| origin.starts_with("environment") || origin.starts_with("flag"))
+        .collect();
+    if !origins.is_empty() {
+        report.differs(format!(
+            "the Go etcd ignores these beside {file}, and here they override it: {}; remove them, as \
+             the packages do when they replace a Go etcd",
+            origins.join(", ")
+        ));
+    }
+}
+
+fn loose_directories(config: &Config) -> Vec<String> {
+    if config.hardening.loose_directories != LooseDirectories::Refuse {
+        return Vec::new();
+    }
+    let directories = std::iter::once(&config.member.data_dir).chain(&config.member.wal_dir);
+    let refusals = directories.filter_map(|directory| {
+        let mode = fs::metadata(directory).ok()?.mode() & 0o777;
+        let directory = directory.display();
+        (mode & 0o077 != 0).then(|| {
+            format!(
+                "{directory} has mode {mode:04o}, and --allow-loose-modes is false: run `chmod 700 {directory}`"
+            )
+        })
+    });
+    refusals.collect()
+}

@@ -1,0 +1,266 @@
+//! `etcd preflight` on members of the Go etcd, running and stopped.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use etcd::certs::Purpose;
+use tempfile::TempDir;
+
+use super::go_etcd::{GoEtcd, releases};
+use super::{assert_says, run};
+use crate::support::cluster::address::{host, reserve};
+use crate::support::http::send_form;
+use crate::support::pki::{Pki, valid};
+use crate::support::process::Process;
+use crate::support::reference;
+use crate::support::server::Kind;
+use crate::support::wait::eventually;
+
+const PASSED: &str = "Nothing that was checked would be refused.";
+const COMPACTION: &str = "as authentication is enabled, only the role root may compact";
+
+struct Outcome {
+    code: Option<i32>,
+    said: String,
+}
+
+impl Outcome {
+    /// The lines under a heading of the report.
+    fn section(&self, heading: &str) -> &str {
+        let mut sections = self.said.split("\n\n");
+        sections.find_map(|section| section.strip_prefix(heading)).unwrap_or_default()
+    }
+
+    #[track_caller]
+    fn passes(&self, parts: &[&str]) {
+        assert_eq!((self.code, self.section("Refused:")), (Some(0), ""), "{}", self.said);
+        parts.iter().chain(&[PASSED]).for_each(|part| assert_says(&self.said, part));
+    }
+
+    #[track_caller]
+    fn refuses(&self, reason: &str) {
+        assert!(self.code == Some(1) && !self.said.contains(PASSED), "{}", self.said);
+        assert!(self.section("Refused:").contains(reason), "no {reason:?} in: {}", self.said);
+    }
+}
+
+/// Every call has flags, `--pid` or a unit, so that none finds the server of another test.
+fn preflight<S: AsRef<str>>(words: &[S], variables: &[(&str, &str)]) -> Outcome {
+    let mut command = Command::new(Kind::Ours.program("etcd"));
+    command.env_clear().envs(variables.iter().copied());
+    let output = command.arg("preflight").args(words.iter().map(S::as_ref)).output().unwrap();
+    let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    Outcome { code: output.status.code(), said }
+}
+
+fn of_process(process: &Process, variables: &[(&str, &str)]) -> Outcome {
+    preflight(&["--pid", &process.pid().to_string()], variables)
+}
+
+fn of_directory(data: &Path, flags: &[&str]) -> Outcome {
+    preflight(&[&[&*format!("--data-dir={}", data.display())], flags].concat(), &[])
+}
+
+/// The size, mode and time of change of everything in a directory.
+fn listing(directory: &Path) -> BTreeMap<PathBuf, String> {
+    let found = fs::metadata(directory).unwrap();
+    let facts = format!("{} {:?} {:?}", found.len(), found.permissions(), found.modified());
+    let entries = fs::read_dir(directory).into_iter().flatten();
+    let below = entries.flat_map(|entry| listing(&entry.unwrap().path()));
+    below.chain([(directory.to_owned(), facts)]).collect()
+}
+
+#[test]
+#[ignore = "needs real etcd"]
+fn a_member_of_each_release_passes_running_and_stopped_and_stays_as_it_is() {
+    for release in releases() {
+        let mut old = GoEtcd::start(&release, &["--max-wals=7"]);
+        old.ctl("put a b");
+        let id = old.ctl("member list").split(',').next().unwrap().to_owned();
+        let running = of_process(&old.process, &[]);
+        let data = old.data().display().to_string();
+        running.passes(&[&data, &id, "runs etcd 3.", "members: 1", "Space:", "an estimate"]);
+        assert_says(running.section("Different:"), "max-wals (flag --max-wals) changes nothing");
+        assert_says(running.section("Different:"), "member/snap/db");
+        assert_says(running.section("Not checked:"), "the database");
+        assert!(!running.said.contains("authentication"), "{}", running.said);
+
+        old.process.kill();
+        let before = listing(&old.data());
+        let stopped = of_directory(&old.data(), &[]);
+        stopped.passes(&[&id, "is stopped; members: 1", "Space:", "an estimate"]);
+        assert!(!stopped.section("Not checked:").contains("the database"), "{}", stopped.said);
+        assert_eq!(listing(&old.data()), before);
+    }
+}
+
+#[test]
+#[ignore = "needs real etcd"]
+fn settings_keys_and_data_that_a_start_would_refuse_are_named() {
+    let mut old = GoEtcd::start(&reference::folder(), &[]);
+    old.process.kill();
+    let (data, pki) = (old.data(), Pki::new());
+    let invalid = of_directory(&data, &["--cipher-suites=TLS_RSA_WITH_AES_128_CBC_SHA"]);
+    invalid.refuses("- none of the cipher suites");
+    assert_says(invalid.section("Not checked:"), "certificates and data");
+    of_directory(&data, &["--no-such-flag"]).refuses("no-such-flag");
+    of_directory(&data, &["--convert-data-dir=false"]).refuses("--convert-data-dir is false");
+    of_directory(&data.join("other"), &[]).refuses("holds no data of the Go etcd");
+    let jwt = "--auth-token=jwt,priv-key=/nowhere/jwt.key,sign-method=RS256";
+    of_directory(&data, &[jwt]).refuses("/nowhere/jwt.key");
+    of_directory(&data, &["--peer-trusted-ca-file=/nowhere/ca"]).refuses("/nowhere/ca");
+
+    let tls = pki.server_flags();
+    let urls = ["--listen-client-urls=https://127.0.0.1:1", "--advertise-client-urls=https://a:1"];
+    let mut flags: Vec<&str> = tls.iter().map(String::as_str).chain(urls).collect();
+    fs::set_permissions(pki.file("server.key"), fs::Permissions::from_mode(0o644)).unwrap();
+    fs::set_permissions(&data, fs::Permissions::from_mode(0o755)).unwrap();
+    of_directory(&data, &flags).passes(&["server.key has mode 0644"]);
+    flags.push("--allow-loose-modes=false");
+    let strict = of_directory(&data, &flags);
+    strict.refuses("chmod 600");
+    strict.refuses("chmod 700");
+
+    fs::write(data.join("member/snap/db"), vec![7; 1 << 16]).unwrap();
+    of_directory(&data, &[]).refuses("member/snap/db");
+}
+
+#[test]
+#[ignore = "needs real etcd"]
+fn the_settings_come_from_the_units_of_debian_and_centos() {
+    let mut old = GoEtcd::start(&reference::folder(), &[]);
+    old.process.kill();
+    let (units, data) = (TempDir::new().unwrap(), old.data());
+    let (home, file) = (data.parent().unwrap().display(), units.path().join("etcd.yml"));
+    let of_unit = |lines: &str| {
+        let unit = format!("[Service]\nWorkingDirectory={home}\n{lines}\n");
+        fs::write(units.path().join("etcd.service"), unit).unwrap();
+        preflight::<&str>(&[], &[("SYSTEMD_UNIT_PATH", units.path().to_str().unwrap())])
+    };
+    let debian = "Environment=ETCD_DATA_DIR=data ARGS=\nExecStart=/usr/bin/etcd $ARGS";
+    of_unit(debian).passes(&["etcd.service", data.to_str().unwrap()]);
+    let centos =
+        r#"ExecStart=/bin/bash -c "GOMAXPROCS=$(nproc) /usr/bin/etcd --data-dir=\"${DIR}\"""#;
+    of_unit(&format!("Environment=DIR=data\n{centos}")).passes(&[data.to_str().unwrap()]);
+
+    fs::write(&file, "data-dir: data\n").unwrap();
+    let config = format!("Environment=ETCD_DATA_DIR=other ETCD_CONFIG_FILE={}", file.display());
+    let overridden = of_unit(&format!("{debian}\n{config}"));
+    overridden.refuses("other holds no data of the Go etcd");
+    assert_says(overridden.section("Different:"), "override it: environment ETCD_DATA_DIR");
+}
+
+fn write_v2(address: &str, path: &str, form: &str) {
+    eventually("a write of API version 2", || {
+        let body = send_form(address, "PUT", path, form).body;
+        body.contains("modifiedIndex").then_some(())
+    });
+}
+
+#[test]
+#[ignore = "needs real etcd"]
+fn keys_of_api_version_2_are_refused_in_a_cluster_and_its_users_everywhere() {
+    let mut cluster = GoEtcd::cluster(&reference::folder(), 2, &["--enable-v2"]);
+    write_v2(&cluster[0].address, "/v2/keys/a", "value=b");
+    of_process(&cluster[0].process, &[]).refuses("API version 2");
+    cluster[0].process.kill();
+    of_directory(&cluster[0].data(), &[]).refuses("API version 2");
+
+    let mut sole = GoEtcd::start(&reference::folder(), &["--enable-v2"]);
+    write_v2(&sole.address, "/v2/keys/a", "value=b");
+    of_process(&sole.process, &[]).passes(&[]);
+    sole.process.kill();
+    of_directory(&sole.data(), &[]).passes(&["v2 keys 1", "served only with --enable-v2"]);
+    sole.restart();
+    let mut add = Command::new(reference::folder().join("etcdctl"));
+    let endpoint = format!("--endpoints=http://{}", sole.address);
+    add.env_clear().env("ETCDCTL_API", "2").args([&*endpoint, "--total-timeout=60s"]);
+    assert!(add.args(["user", "add", "alice:secret"]).output().unwrap().status.success());
+    of_process(&sole.process, &[]).refuses("v2 users 1");
+    sole.process.kill();
+    of_directory(&sole.data(), &[]).refuses("v2 users 1");
+}
+
+/// Three members with mutual TLS, each with its client address.
+fn secure_cluster(release: &Path, pki: &Pki, home: &Path) -> Vec<(Process, String)> {
+    let host = host().to_string();
+    pki.issue("server", Purpose::Server, &[&host], valid());
+    pki.issue("peer", Purpose::Peer, &[&host, "127.0.0.1"], valid());
+    let peers = [(); 3].map(|()| format!("https://{}", reserve()));
+    let all: Vec<_> = peers.iter().enumerate().map(|(n, url)| format!("m{n}={url}")).collect();
+    let start = |(number, peer): (usize, &String)| {
+        let url = format!("https://{}", reserve());
+        let mut command = Command::new(release.join("etcd"));
+        command.env_clear().current_dir(home).args(pki.server_flags()).args(pki.peer_flags()).args(
+            [
+                format!("--name=m{number}"),
+                format!("--listen-client-urls={url}"),
+                format!("--advertise-client-urls={url}"),
+                format!("--listen-peer-urls={peer}"),
+                format!("--initial-advertise-peer-urls={peer}"),
+                format!("--initial-cluster={}", all.join(",")),
+                "--bcrypt-cost=4".to_owned(),
+            ],
+        );
+        (Process::start(&mut command), url)
+    };
+    peers.iter().enumerate().map(start).collect()
+}
+
+#[test]
+#[ignore = "needs real etcd"]
+fn a_cluster_with_mutual_tls_and_users_gets_the_list_of_stricter_rules() {
+    for release in [reference::folder(), reference::newest()] {
+        let (pki, home) = (Pki::new(), TempDir::new().unwrap());
+        let mut members = secure_cluster(&release, &pki, home.path());
+        for line in
+            ["user add root:secret", "role add root", "user grant-role root root", "auth enable"]
+        {
+            eventually(line, || {
+                let mut command = Command::new(Kind::Ours.program("etcdctl"));
+                command.args(pki.client_flags("client")).args(["--endpoints", &members[0].1]);
+                let (is_done, said) = run(command.args(line.split(' ')).arg("--user=root:secret"));
+                (is_done || said.contains("already exists")).then_some(())
+            });
+        }
+        let unreached = of_process(&members[0].0, &[]);
+        unreached.passes(&["if authentication is enabled", "Space:"]);
+        assert_says(unreached.section("Not checked:"), "set ETCDCTL_CERT");
+
+        let files = ["client.crt", "client.key", "ca.crt"].map(|name| pki.file(name));
+        let [certificate, key, ca] = files.each_ref().map(|file| file.to_str().unwrap());
+        let access = [
+            ("ETCDCTL_CERT", certificate),
+            ("ETCDCTL_KEY", key),
+            ("ETCDCTL_CACERT", ca),
+            ("ETCDCTL_USER", "root:secret"),
+        ];
+        // During an election a login fails, which leaves these facts unchecked.
+        let reached = eventually("the facts of the cluster", || {
+            let outcome = of_process(&members[0].0, &access);
+            ["members: 3", COMPACTION].iter().all(|it| outcome.said.contains(it)).then_some(outcome)
+        });
+        reached.passes(&["need a login", "until a majority is exchanged"]);
+        assert_says(reached.section("Not checked:"), "the other members");
+
+        members[0].0.signal("TERM");
+        members[0].0.wait_end();
+        of_directory(&home.path().join("m0.etcd"), &[]).passes(&["members: 3", COMPACTION]);
+    }
+}
+
+#[test]
+fn a_process_that_cannot_be_read_and_a_wrong_command_line_do_not_pass() {
+    let gone = preflight(&["--pid=0"], &[]);
+    assert_eq!(gone.code, Some(1));
+    assert_says(&gone.said, "nothing was checked: cannot read the settings of process 0");
+    for words in [&["--pid"][..], &["--pid", "1 2"], &["--pid=0", "--name=a"]] {
+        let wrong = preflight(words, &[]);
+        assert_eq!(wrong.code, Some(2), "{}", wrong.said);
+        assert_says(&wrong.said, "--pid takes the number of one process");
+    }
+    assert_says(&preflight(&["--help"], &[]).said, "Changes nothing");
+}
