@@ -46,6 +46,8 @@ find usr/share/doc -type f -printf '%%%%doc /%%p\n' >>%{_topdir}/completions
 %{_unitdir}/etcd-backup.timer
 %{_unitdir}/etcd-discovery.service
 /usr/lib/systemd/system-generators/etcd-generator
+%dir /usr/lib/etcd
+/usr/lib/etcd/replace-go-etcd
 /usr/lib/sysusers.d/etcd.conf
 /usr/lib/firewalld/services/etcd.xml
 /usr/share/man/man1/etcd.1.gz
@@ -65,25 +67,48 @@ find usr/share/doc -type f -printf '%%%%doc /%%p\n' >>%{_topdir}/completions
 %attr(0700,etcd-issuer,etcd-issuer) %dir /var/log/etcd-issuer
 
 %pre
-# CentOS 7's Go etcd has this package's name, so any yum update comes here. This program cannot open its data or join
-# its cluster. When this scriptlet fails, rpm leaves the old package as it is.
+# CentOS 7's Go etcd has this package's name, so any yum update comes here, and this program cannot join its cluster.
+# When this scriptlet fails, rpm leaves the old package as it is.
 pid=0
 if [ -d /run/systemd/system ]; then
   pid=$(systemctl show --property MainPID etcd.service 2>/dev/null | cut -d= -f2)
 fi
 # Every Go program has a section of this name.
-if grep -qsF .gopclntab /usr/bin/etcd "/proc/$pid/exe"; then
-  cat >&2 <<'TEXT'
+is_go() { grep -qsF .gopclntab "$@"; }
+unit=/etc/systemd/system/etcd.service
+old=
+if is_go "/proc/$pid/exe" && [ "$(readlink "/proc/$pid/exe" | sed 's/ (deleted)$//')" != /usr/bin/etcd ]; then
+  cat >&2 <<TEXT
 etcd: not installed, because this machine has the Go etcd, which stays as it is.
-This package is another program: it cannot open that data or join that cluster. To move to it:
-  1. save its settings, then: systemctl stop etcd
-  2. yum remove etcd && yum install etcd
-  3. etcdutl import --from OLD-DATA-DIR --data-dir NEW-DATA-DIR, and set ETCD_DATA_DIR
-docs/backup.md, "Replace the distribution's package", has every command.
-To keep the Go etcd and update everything else: yum update --exclude=etcd
+etcd.service runs $(readlink "/proc/$pid/exe"), which this package would not replace. Exchange that program instead:
+docs/backup.md, "Move from the Go etcd", has the steps.
 TEXT
   exit 1
+elif is_go /usr/bin/etcd "/proc/$pid/exe"; then
+  if [ "${REPLACE_GO_ETCD:-}" != yes ]; then
+    cat >&2 <<'TEXT'
+etcd: not installed, because this machine has the Go etcd, which stays as it is.
+This package is another program, and a cluster runs only one of the two. To move to it, with the same settings and data:
+  REPLACE_GO_ETCD=yes yum update etcd
+First read docs/backup.md, "Replace the distribution's package".
+To keep the Go etcd and update everything else: yum update --exclude=etcd
+TEXT
+    exit 1
+  fi
+  old=$(env -i /usr/bin/etcd --version | sed -n 's/^etcd Version: //p')
+  old=${old:-unknown}
+  # The old unit goes on as the administrator's, so that no default of ours applies to its member.
+  if [ ! -e $unit ] && [ -e %{_unitdir}/etcd.service ]; then cp %{_unitdir}/etcd.service $unit || exit 1; fi
+  # rpm replaces this file if it was never edited.
+  if [ -e /etc/etcd/etcd.conf ]; then cp -a /etc/etcd/etcd.conf /etc/etcd/etcd.conf.go-etcd || exit 1; fi
 fi
+# What the next scriptlet needs: the version that is replaced, and owners and modes that rpm is about to reset. Under a
+# unit of the administrator's, these directories may be another user's.
+mkdir -p /run/etcd-package
+echo "$old" >/run/etcd-package/replaced
+if [ -e $unit ]; then
+  stat -L -c '%%a %%u:%%g %%n' /var/lib/etcd /var/log/etcd /etc/etcd/pki 2>/dev/null
+fi >/run/etcd-package/directories
 getent group etcd >/dev/null || groupadd -r etcd
 getent passwd etcd >/dev/null ||
   useradd -r -g etcd -d /var/lib/etcd -s /sbin/nologin -c "etcd key-value store" etcd
@@ -93,6 +118,15 @@ getent passwd etcd-issuer >/dev/null ||
 exit 0
 
 %post
+old=$(cat /run/etcd-package/replaced)
+while read -r mode owner directory; do
+  chown "$owner" "$directory" && chmod "$mode" "$directory"
+done </run/etcd-package/directories
+if [ -n "$old" ]; then
+  if [ -e /etc/etcd/etcd.conf.go-etcd ]; then mv /etc/etcd/etcd.conf.go-etcd /etc/etcd/etcd.conf; fi
+  /usr/lib/etcd/replace-go-etcd "$old"
+  exit
+fi
 # The system's presets decide whether the service is enabled; CentOS's leave it disabled.
 if [ $1 -eq 1 ]; then
   systemctl preset etcd.service >/dev/null 2>&1 || :
@@ -102,7 +136,7 @@ if [ -d /run/systemd/system ]; then
 fi
 for database in /var/lib/etcd/member/snap/db /var/lib/etcd/*/member/snap/db; do
   [ ! -f "$database" ] ||
-    echo "etcd: found data of the Go etcd; to serve it: etcdutl import --from ${database%%/member/*} --data-dir NEW"
+    echo "etcd: found data of the Go etcd in ${database%%/member/*}; a start with its settings converts it"
 done
 
 %preun

@@ -28,7 +28,7 @@ Type=notify
 User=etcd
 WorkingDirectory=/var/lib/etcd/
 EnvironmentFile=-/etc/etcd/etcd.conf
-ExecStart=/bin/bash -c "GOMAXPROCS=$(nproc) /usr/bin/etcd"
+ExecStart=/bin/bash -c "GOMAXPROCS=$(nproc) /usr/bin/etcd --name=\"${ETCD_NAME}\" --data-dir=\"${ETCD_DATA_DIR}\" --listen-client-urls=\"${ETCD_LISTEN_CLIENT_URLS}\""
 Restart=on-failure
 [Install]
 WantedBy=multi-user.target

@@ -15,6 +15,7 @@ check_contents() {
     "-rw-r--r-- root /usr/lib/systemd/system/etcd-discovery.service" \
     "-rw-r--r-- root /usr/lib/systemd/system/etcd-renew.timer" "-rw-r--r-- root /usr/lib/sysusers.d/etcd.conf" \
     "-rwxr-xr-x root /usr/lib/systemd/system-generators/etcd-generator" \
+    "-rwxr-xr-x root /usr/lib/etcd/replace-go-etcd" \
     "-rw-r--r-- root /etc/etcd/etcd.conf" "-rw-r--r-- root /usr/lib/firewalld/services/etcd.xml" \
     "-rw-r--r-- root /usr/share/man/man8/etcd.8.gz" "-rw-r--r-- root /usr/share/man/man1/etcd.1.gz" \
     "-rw-r--r-- root /usr/share/man/man1/etcdctl.1.gz" "-rw-r--r-- root /usr/share/man/man1/etcdutl.1.gz" \
@@ -35,7 +36,7 @@ check_contents() {
   check "the rpm's only setting is etcd.conf" test "$(awk '$3 ~ "^/etc/etcd/[^/]*\\." { print $3 }' <<<"$list")" = /etc/etcd/etcd.conf
   say "ok: the rpm's files, their modes and owners"
   list=$(dpkg-deb --contents "$deb" | awk '{ print $1, $2, substr($6, 2) }')
-  for name in /usr/bin/etcd{,ctl,utl} /usr/lib/systemd/system-generators/etcd-generator; do
+  for name in /usr/bin/etcd{,ctl,utl} /usr/lib/systemd/system-generators/etcd-generator /usr/lib/etcd/replace-go-etcd; do
     contains "$list" "-rwxr-xr-x root/root $name" || fail "the deb lacks $name"
   done
   for name in /usr/lib/systemd/system/etcd{,-archive,-discovery,-issuer,-pki}.service /usr/lib/systemd/system/etcd-{renew,backup}.{service,timer} /etc/etcd/etcd.conf \

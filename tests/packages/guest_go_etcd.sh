@@ -15,6 +15,7 @@ go_etcd_serves() { # FILE-OF-SETTINGS
   at_old_url put of-old earlier >/dev/null
   at_old_url put of-old theirs >/dev/null
   old_member=$(at_old_url member list | cut -d, -f1-5)
+  cp /usr/bin/etcd /root/go-etcd
   ok "the Go $(etcd --version | head -n 1) serves"
 }
 
@@ -31,14 +32,14 @@ changes_nothing() { # COMMAND...
   local before said
   before=$(installation)
   if said=$("$@" 2>&1); then echo "$said"; echo "this was not to succeed: $*"; return 1; fi
-  [[ $said == *"this machine has the Go etcd"*"etcdutl import"* ]] || { echo "$said"; return 1; }
+  [[ $said == *"this machine has the Go etcd"*"docs/backup.md"* ]] || { echo "$said"; return 1; }
   diff <(echo "$before") <(installation) || { echo "$said"; return 1; }
   ok "$*: refused with the steps to migrate, and nothing has changed"
 }
 still_serves() { [ "$(at_old_url get --print-value-only of-old)" = theirs ]; }
 
 serves_the_same() {
-  is ActiveState active
+  eventually is ActiveState active
   systemctl --quiet is-enabled etcd
   "/proc/$(shows MainPID)/exe" --version | grep 'etcd in Rust' >/dev/null
   still_serves
@@ -63,28 +64,66 @@ unpackaged_is_left_alone() { # COMMAND...
   systemctl daemon-reload
 }
 
+# The bare program finds the settings in the unit, and without a unit in the process.
+passes_preflight() { # DATA-DIRECTORY
+  tar -C /root --strip-components=1 --wildcards --no-wildcards-match-slash -xzf /srv/etcd/etcd-v*-linux-amd64.tar.gz '*/etcd'
+  [[ $(bash /guest/play.sh /guest/blocks/preflight) == *etcd.service*"$1"*" runs"* ]]
+  [[ $(bare env SYSTEMD_UNIT_PATH=/nowhere /root/etcd preflight) == *"process $(shows MainPID)"*"$1"*" runs"* ]]
+  ok "etcd preflight finds the member by itself, and refuses nothing"
+}
+
+v2() { bare env ETCDCTL_API=2 etcdctl --endpoints "$old_url" "$@"; }
+old_settings() {
+  cksum /etc/etcd/etcd.conf /etc/sysconfig/etcd
+  stat --format='%a %U %n' /var/lib/etcd /etc/etcd/pki
+  id etcd
+}
+
 replaces_centos_etcd() {
-  mkdir -p /etc/yum.repos.d
+  local before pid
+  mkdir -p /etc/yum.repos.d /etc/sysconfig /etc/systemd/system/etcd.service.d /etc/etcd/pki
   printf '[base]\nname=base\nbaseurl=file:///srv/theirs\ngpgcheck=0\n' >/etc/yum.repos.d/base.repo
+  # The package's own etcd.conf is not edited, so rpm would replace it.
+  printf '[Service]\nEnvironmentFile=/etc/sysconfig/etcd\n' >/etc/systemd/system/etcd.service.d/override.conf
   yum --quiet install etcd >/dev/null
-  go_etcd_serves /etc/etcd/etcd.conf
+  go_etcd_serves /etc/sysconfig/etcd
+  v2 set /flannel network >/dev/null
   cp /guest/blocks/repository /etc/yum.repos.d/etcd.repo
   changes_nothing yum update
   still_serves
   yum --quiet update --exclude=etcd
-  play /guest/blocks/stop-go-etcd
+  passes_preflight /var/lib/etcd/default.etcd
+  systemctl stop etcd
   # It would come back at the next boot, and find its program gone.
   changes_nothing yum update
+  systemctl start etcd
+  before=$(old_settings)
   play /guest/blocks/yum-replace
-  play /guest/blocks/import
   serves_the_same
-  local pid
+  [ "$(v2 get /flannel)" = network ]
+  diff <(echo "$before") <(old_settings)
+  ok "settings, owners and modes are the same, and API version 2 is still served"
   pid=$(shows MainPID)
   yum --quiet install /srv/next/etcd-*.rpm >/dev/null
   eventually restarted_after "$pid"
   still_serves
+  diff <(echo "$before") <(old_settings)
   ok "an upgrade of ours is not refused, and restarts it"
-  unpackaged_is_left_alone yum reinstall /srv/next/etcd-*.rpm
+  goes_back_to_centos
+  unpackaged_is_left_alone env REPLACE_GO_ETCD=yes yum update etcd
+}
+
+runs_go() { grep -qF .gopclntab "/proc/$(shows MainPID)/exe"; }
+goes_back_to_centos() {
+  systemctl stop etcd
+  etcdutl revert --data-dir /var/lib/etcd/default.etcd >/dev/null
+  play /guest/blocks/yum-back
+  eventually is ActiveState active
+  runs_go
+  systemctl --quiet is-enabled etcd
+  [ "$(at_old_url get --print-value-only of-new)" = ours ]
+  diff <(echo "$old_member") <(at_old_url member list | cut -d, -f1-5)
+  ok "after the manual's way back the Go etcd serves what ours has written, as the same member"
 }
 
 # Debian 11 and Ubuntu 22.04 have a package etcd that only pulls in the two others; an upgrade of it brings ours.
@@ -109,18 +148,20 @@ replaces_debian_etcd() {
   apt-mark hold etcd >/dev/null
   apt-get -qq dist-upgrade >/dev/null
   apt-mark unhold etcd >/dev/null
-  play /guest/blocks/stop-go-etcd
+  passes_preflight /var/lib/etcd/default
+  systemctl stop etcd
   changes_nothing apt-get upgrade
-  bash /guest/play.sh /guest/blocks/apt-replace >/guest/apt
+  # Without the variable, nothing of the old member is taken over.
+  sed 's/REPLACE_GO_ETCD=yes //' /guest/blocks/apt-replace >/guest/apt-only
+  bash /guest/play.sh /guest/apt-only >/guest/apt
   grep -q 'took the place of' /guest/apt
-  grep -q 'etcdutl import --from /var/lib/etcd/default ' /guest/apt
+  grep -q 'REPLACE_GO_ETCD=yes apt-get install --reinstall etcd' /guest/apt
   refuses_to_begin
-  cp /etc/etcd/etcd.conf /guest/etcd.conf
-  play /guest/blocks/import
-  serves_the_same
   unpackaged_is_left_alone apt-get install --reinstall etcd
-  cp /guest/etcd.conf /etc/etcd/etcd.conf
   brings_keys_over
+  REPLACE_GO_ETCD=yes apt-get -qq install --reinstall etcd >/dev/null
+  eventually holds foo bar
+  ok "the variable does not lead a service with data of its own back to the old data"
   outlives_purge apt-get -qq purge '~c'
   upgrades
   both_are_there
@@ -139,8 +180,6 @@ refuses_to_begin() {
 # The other way of the manual: begin empty, and copy the keys.
 brings_keys_over() {
   local mirror
-  # Whoever goes this way has not served the imported store, as this machine has.
-  rm -f /etc/etcd/pki/member.json
   echo 'ETCD_DATA_DIR="/var/lib/etcd/default.etcd"' >>/etc/etcd/etcd.conf
   systemctl reset-failed
   systemctl enable --quiet --now etcd
@@ -188,15 +227,71 @@ there_and_back() {
   is MainPID "$pid"
   both_are_there
   ok "Debian's etcd is not installed over ours"
-  apt-get -qq remove etcd >/dev/null
-  apt-get -qq install /srv/theirs/*.deb >/dev/null
+  goes_back_to_debian
   refused test -e /usr/lib/systemd/system/etcd-renew.service
-  systemctl start etcd
   [ "$(plain get --print-value-only of-old)" = theirs ]
   changes_nothing apt-get install --purge etcd
-  play /guest/blocks/stop-go-etcd
-  their_data >/var/lib/etcd/old.cksum
+  adds_second_go_member
+  first_member_waits_and_goes_back
+  cluster_is_exchanged
+}
+
+goes_back_to_debian() {
+  # The old packages lie here already.
+  sed 's|install etcd-server etcd-client|install /srv/theirs/*.deb|' /guest/blocks/apt-back >/guest/apt-back
+  play /guest/apt-back
+  eventually is ActiveState active
+  runs_go
+}
+
+# Stands for another machine of the cluster.
+second_member() { # PROGRAM
+  systemd-run --quiet --collect --unit=second "$1" --name second --data-dir /var/tmp/second \
+    --listen-client-urls http://127.0.0.1:22379 --advertise-client-urls http://127.0.0.1:22379 \
+    --listen-peer-urls http://127.0.0.1:22380 --initial-advertise-peer-urls http://127.0.0.1:22380 \
+    --initial-cluster "$HOSTNAME=http://localhost:2380,second=http://127.0.0.1:22380" --initial-cluster-state existing
+}
+has_started_second() { [[ $(at_old_url member list) == *", started, second, "* ]]; }
+adds_second_go_member() {
+  printf 'ETCD_LISTEN_CLIENT_URLS="%s"\nDAEMON_ARGS="--advertise-client-urls %s"\n' "$old_url" "$old_url" >>/etc/default/etcd
+  systemctl restart etcd
+  eventually at_old_url member add second --peer-urls http://127.0.0.1:22380
+  second_member /root/go-etcd
+  eventually has_started_second
+  old_member=$(at_old_url member list | cut -d, -f1-5)
+}
+
+# With a configuration file, beside which the Go etcd ignores all variables, and with a service that is not enabled.
+first_member_waits_and_goes_back() {
+  printf '%s\n' "name: $HOSTNAME" 'data-dir: /var/lib/etcd/default' "listen-client-urls: $old_url" \
+    "advertise-client-urls: $old_url" >/etc/etcd/old.yml
+  cp /etc/default/etcd /guest/default-etcd
+  printf 'ETCD_CONFIG_FILE=/etc/etcd/old.yml\nETCD_DATA_DIR=/var/lib/etcd/ignored\n' >>/etc/default/etcd
+  systemctl disable --quiet etcd
   play /guest/blocks/apt-replace
-  play /guest/blocks/start
-  outlives_purge apt-get -qq purge etcd-server
+  eventually tells etcd '*Active: activating (start)*Status: *second*'
+  refused test -e /var/lib/etcd/ignored
+  refused systemctl is-enabled etcd
+  ok "the commands return while the first member waits, on the data that its file names, and it is not enabled"
+  goes_back_to_debian
+  still_serves
+  ok "until a majority is exchanged, the old package is the whole way back"
+  cp /guest/default-etcd /etc/default/etcd
+  rm /etc/systemd/system/etcd.service /etc/systemd/system/etcd.service.d/zz-go-etcd.conf
+  systemctl enable --quiet etcd
+}
+
+cluster_is_exchanged() {
+  play /guest/blocks/apt-replace
+  is ActiveState activating
+  systemctl stop second
+  second_member /usr/bin/etcd
+  serves_the_same
+  apt-get -qq purge etcd-server >/dev/null
+  is_gone etcd-server
+  cmp /guest/default-etcd /etc/default/etcd
+  systemctl --quiet is-enabled etcd
+  systemctl restart etcd
+  still_serves
+  ok "purging etcd-server leaves the member its settings and its data"
 }
