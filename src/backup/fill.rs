@@ -48,9 +48,9 @@ pub fn metadata(contents: &Contents, origin: &RestorePoint) -> Result<StateMetad
     })
 }
 
-/// Writes records and metadata to an empty state database, and closes it.
+/// Writes records and metadata to an empty state database.
 pub fn fill(
-    engine: Engine,
+    engine: &Engine,
     contents: &Contents,
     metadata: &StateMetadata,
     stop: &AtomicBool,
@@ -59,7 +59,7 @@ pub fn fill(
         if stop.load(Ordering::Relaxed) { Err(BackupError::Interrupted) } else { Ok(pair?) }
     });
     state::build(
-        &engine,
+        engine,
         records,
         &StateMetadata { v2_trimmed: contents.v2_trimmed()?, ..metadata.clone() },
     )

@@ -56,7 +56,7 @@ pub fn restore(
     let mut metadata = StateMetadata { bump: snapshot.bump, ..metadata(&contents, &origin)? };
     // Drop the alarm of `etcdctl freeze`, which was meant for the old cluster only.
     metadata.alarms.retain(|(member, _)| *member != TAKEOVER);
-    let built = fill(open(&new)?, &contents, &metadata, stop)?;
+    let built = fill(&open(&new)?, &contents, &metadata, stop)?;
     origin.begin_log(&new, term, identity.member)?;
     new.finish(identity.to_text().as_bytes())?;
     Ok(built)

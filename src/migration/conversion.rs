@@ -63,7 +63,7 @@ pub fn needed_bytes(in_use: u64) -> u64 {
 
 /// Fails as the conversion of a stopped member would, but changes nothing in its directories.
 pub fn inspect(data_dir: &Path, wal_dir: Option<&Path>) -> Result<Inspection, BackupError> {
-    let source = Source::read(data_dir, wal_dir, Arc::default())?;
+    let source = Source::read(data_dir, wal_dir, &Arc::default())?;
     let (identity, extent) = plan(&source, data_dir, false)?;
     let ((state, _), later) = (state_of(&source, &extent)?, translate(&source)?);
     if may_fail(&state, &later, &later) {
@@ -87,7 +87,7 @@ pub fn inspect(data_dir: &Path, wal_dir: Option<&Path>) -> Result<Inspection, Ba
 pub fn convert(
     dir: GoDataDir,
     (keys, is_alone): (&MasterKeys, bool),
-    progress: Arc<Progress>,
+    progress: &Arc<Progress>,
     stop: &AtomicBool,
 ) -> Result<Converted, BackupError> {
     let source = Source::read(dir.root(), Some(dir.wal()), progress)?;

@@ -87,7 +87,7 @@ pub(super) struct Filled {
 /// Fills a new data directory from a Go etcd's, which is only read. Leaves nothing behind on
 /// failure.
 pub fn import(old: Old<'_>, new: NewDataDir, stop: &AtomicBool) -> Result<Imported, BackupError> {
-    let source = Source::read(old.data_dir, old.wal_dir, Arc::default())?;
+    let source = Source::read(old.data_dir, old.wal_dir, &Arc::default())?;
     let (v2, dropped) = split_v2(old, source.v2())?;
     let (identity, members) = (source.identity(old.member)?, source.members.present());
     let is_cluster = members.len() > 1;
@@ -136,7 +136,7 @@ pub(super) fn build(
         let scratch = (&*new.scratch_folder(), new.cipher());
         rehearse((contents, &metadata), (source.origin(), &later), scratch, stop)?;
     }
-    fill(open(new)?, contents, &metadata, stop)?;
+    fill(&open(new)?, contents, &metadata, stop)?;
     // Opening the state builds its index, and closing it saves that for the first start.
     let (mut machine, reader) = open_machine(open(new)?, new.checkpoint())?;
     replay((&mut machine, &reader), applied, &mut origin)?;

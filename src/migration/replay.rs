@@ -129,7 +129,7 @@ pub(super) fn rehearse(
 ) -> Result<(), BackupError> {
     DirBuilder::new().mode(0o700).create(scratch).map_err(BackupError::io("create", scratch))?;
     let mut run = || {
-        fill(open_at(scratch, cipher.clone())?, contents, metadata, stop)?;
+        fill(&open_at(scratch, cipher.clone())?, contents, metadata, stop)?;
         let (mut machine, reader) = open_machine(open_at(scratch, cipher.clone())?, None)?;
         replay((&mut machine, &reader), entries, &mut origin)
     };

@@ -62,10 +62,10 @@ impl Source {
     pub(super) fn read(
         data_dir: &Path,
         wal_dir: Option<&Path>,
-        progress: Arc<Progress>,
+        progress: &Arc<Progress>,
     ) -> Result<Self, BackupError> {
         let path = database(data_dir);
-        let contents = Contents::read(Counted(lock(&path)?, Arc::clone(&progress)), &path, false)?;
+        let contents = Contents::read(Counted(lock(&path)?, Arc::clone(progress)), &path, false)?;
         progress.total.store(contents.bolt().bytes(), Ordering::Relaxed);
         contents.check_is_etcds(&path)?;
         known_schema::check(&contents)?;

@@ -113,7 +113,7 @@ async fn build(
     let (keys, is_alone) = (keys.clone(), config.cluster.force_new);
     let (stop, counter) = (Arc::clone(&interrupt.0), Arc::clone(&progress));
     let converted = tokio::select! {
-        built = blocking(move || convert(dir, (&keys, is_alone), counter, &stop)) => built,
+        built = blocking(move || convert(dir, (&keys, is_alone), &counter, &stop)) => built,
         never = report_progress(&progress, reporter) => match never {},
     };
     let converted = converted.map_err(|error| refusal(config, error))?;

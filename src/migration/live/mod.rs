@@ -215,7 +215,7 @@ impl<T: FnMut(Step)> Follower<'_, T> {
             let (compacted, swept) = contents.compactions()?;
             let leases = contents.leases()?;
             let metadata = StateMetadata { compacted, swept, leases, ..StateMetadata::default() };
-            fill(open(&new)?, &contents, &metadata, &stop)?;
+            fill(&open(&new)?, &contents, &metadata, &stop)?;
             Replay::open(&new)
         })
         .await?;
