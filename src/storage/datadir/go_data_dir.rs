@@ -153,7 +153,8 @@ impl GoDataDir {
 
     /// Removes our store from `member/`, where a failed first start may have left one too.
     fn remove_store(&self) -> Result<(), StorageError> {
-        STORE_PARTS.iter().try_for_each(|name| remove(&self.layout.member.join(name)))
+        STORE_PARTS.iter().try_for_each(|name| remove(&self.layout.member.join(name)))?;
+        format::sync_dir(&self.layout.member)
     }
 
     fn remove_built(&self) -> Result<(), StorageError> {

@@ -20,9 +20,12 @@ pub(super) async fn go_cluster(release: &Path, plan: Plan) -> Cluster {
 }
 
 pub(super) fn launch_go(cluster: &mut Cluster, member: usize, release: &Path) {
-    // The wrapper runs real etcd instead of our daemon, which is its first argument.
+    // The wrapper runs real etcd instead of our daemon, which is its first argument. etcd 3.3 has
+    // no `--logger`.
+    let script = r#"shift; for word; do shift; [ "$word" = --logger=zap ] || set -- "$@" "$word"; done
+        exec "$0" "$@""#;
     let daemon = release.join("etcd").display().to_string();
-    launch_by(cluster, member, &["sh", "-c", "shift; exec \"$0\" \"$@\"", &daemon]);
+    launch_by(cluster, member, &["sh", "-c", script, &daemon]);
 }
 
 /// Starts our daemon through a wrapper command.
