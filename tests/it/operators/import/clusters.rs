@@ -125,12 +125,12 @@ async fn a_member_among_go_peers_names_them_and_goes_back_until_there_is_a_major
         cluster.stop(member);
         let listen = format!("--listen-metrics-urls=http://{metrics}");
         cluster.launch_with(member, &[&*listen][..usize::from(member == 0)]);
-        let line = wait_log(&mut cluster.members[member], &[WAITING, &urls[0], &urls[1]]);
-        let line: serde_json::Value = serde_json::from_str(&line).unwrap();
-        assert!(
-            urls.iter().all(|url| line["go-members"].as_str().unwrap().contains(url)),
-            "{line}"
-        );
+        let names_both = |line: &str| {
+            let fields: serde_json::Value = serde_json::from_str(line).ok()?;
+            let go = fields["go-members"].as_str().filter(|_| line.contains(WAITING))?;
+            urls.iter().all(|url| go.contains(url)).then_some(())
+        };
+        cluster.members[member].process.as_mut().unwrap().wait_line("the Go members", names_both);
     }
     assert_eq!(["/livez", "/readyz"].map(|path| request(&metrics, "GET", path).status), [200, 503]);
     client.switch_to(1);
@@ -190,18 +190,18 @@ async fn v2_keys_in_a_cluster_are_refused_at_start_and_imported_only_from_the_sa
     cluster.launch(middle);
     assert_says(&refusal(&mut cluster.members[middle]), "data of API version 2 (v2 keys 1,");
     let old = [shortest, middle, longest].map(|member| set_aside(&cluster, member));
-    for (member, from) in [(shortest, &old[1]), (middle, &old[1]), (longest, &old[2])] {
+    for (member, from) in [(shortest, &old[0]), (middle, &old[2]), (longest, &old[2])] {
         assert_says(
             &import(&cluster, member, from),
             "import the same directories for every member",
         );
         cluster.launch(member);
     }
-    cluster.wait_ready(shortest).await;
-    wait_log(&mut cluster.members[longest], &["a peer has another history"]);
-    assert!(get(&cluster.client(shortest), "two").await.is_some());
-    let stray = cluster.client(longest);
-    rpc_briefly(stray.kv().range(requests::one("one"))).await.unwrap_err();
+    cluster.wait_ready(middle).await;
+    wait_log(&mut cluster.members[shortest], &["a peer has another history"]);
+    assert!(get(&cluster.client(middle), "two").await.is_some());
+    let stray = cluster.client(shortest);
+    rpc_briefly(stray.kv().range(requests::one("all"))).await.unwrap_err();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
