@@ -230,7 +230,8 @@ async fn report_go_peers(
             tracing::warn!(
                 "go-members" = go,
                 "this member has no quorum, because other members run the Go etcd, whose peer \
-                 protocol it does not speak; exchange the program on those too"
+                 protocol it does not speak; exchange the program on those too, or go back here \
+                 with `etcdutl revert`"
             );
         }
     }

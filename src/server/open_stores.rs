@@ -9,7 +9,7 @@ use super::service_status::{Phase, StatusReporter};
 use crate::config::{ClusterState, Config};
 use crate::failpoint::scaled;
 use crate::state::{self, CompactionThrottle, Machine, Reader, SnapshotInbox};
-use crate::storage::datadir::DataDir;
+use crate::storage::datadir::{DataDir, stored_identity};
 use crate::storage::disk_space::{FreeSpace, Space};
 use crate::storage::engine::{self, Engine};
 use crate::storage::go_etcd_data;
@@ -26,6 +26,14 @@ const SPACE_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// find their keys gone.
 pub(super) fn check_for_go_etcd_data(config: &Config) -> Result<(), ServerError> {
     let member = &config.member;
+    let root = &member.data_dir;
+    if go_etcd_data::has_log(root) && matches!(stored_identity(root), Ok(Some(_))) {
+        tracing::warn!(
+            "data-dir" = %root.display(),
+            "the Go etcd has run on this directory without --wal-dir, and began an empty store in \
+             member/wal and member/snap; what clients wrote to it is not in this member's store"
+        );
+    }
     // A joining member receives all data from the cluster.
     if config.cluster.initial_cluster_state == ClusterState::Existing {
         return Ok(());

@@ -15,12 +15,14 @@ pub enum StorageError {
     #[error("{} is locked by another process: stop it, or choose another data directory", path.display())]
     Locked { path: PathBuf },
     #[error(
-        "{} holds a data directory of the Go etcd ({}), which this etcd cannot read: {}; to begin empty, name a new directory with --data-dir (ETCD_DATA_DIR), and with --wal-dir where that is set", dir.display(), found.display(), KEEP_KEYS
+        "{} holds a data directory of the Go etcd ({}){}: {}; to begin empty, name a new directory with --data-dir (ETCD_DATA_DIR), and with --wal-dir where that is set", dir.display(), found.display(), missing_log_note(empty_wal.as_deref()), KEEP_KEYS
     )]
     Foreign {
         dir: PathBuf,
         /// The file or directory which shows that the data directory belongs to a Go etcd.
         found: PathBuf,
+        /// The WAL directory, if the Go etcd's log is not there.
+        empty_wal: Option<PathBuf>,
     },
     #[error(
         "{} is on another file system than the data directory, so its files cannot be exchanged: make a new directory with `etcdutl import`", folder.display()
@@ -141,6 +143,12 @@ impl StorageError {
         let dir = dir.to_path_buf();
         move |source| Self::Engine { what, dir, source }
     }
+}
+
+fn missing_log_note(wal: Option<&Path>) -> String {
+    let note =
+        |wal: &Path| format!(", but its log is not in {}, so check --wal-dir", wal.display());
+    wal.map(note).unwrap_or_default()
 }
 
 fn foreign_log_advice(own: Option<&Path>) -> String {

@@ -20,10 +20,13 @@ pub(super) fn refuse(root: &Path, wal: &Path) -> Result<(), StorageError> {
     foreign.extend((!is_within(wal, &snap) && holds_files(&snap)?).then_some(snap));
     foreign.extend(segments(&member.join("wal"))?);
     if let Some(found) = foreign.into_iter().find(|path| path.exists()) {
-        return Err(StorageError::Foreign { dir: root.to_path_buf(), found });
+        let empty_wal = segments(wal)?.is_empty().then(|| wal.to_path_buf());
+        return Err(StorageError::Foreign { dir: root.to_path_buf(), found, empty_wal });
     }
     match segments(wal)?.into_iter().next() {
-        Some(found) => Err(StorageError::Foreign { dir: wal.to_path_buf(), found }),
+        Some(found) => {
+            Err(StorageError::Foreign { dir: wal.to_path_buf(), found, empty_wal: None })
+        }
         None => Ok(()),
     }
 }
@@ -46,9 +49,12 @@ pub fn beside(root: &Path) -> Option<PathBuf> {
 /// Whether a directory is a data directory that the Go etcd has written to. Its log may be
 /// elsewhere.
 fn is_store(folder: &Path) -> bool {
-    let member = folder.join(MEMBER);
-    member.join("snap/db").is_file()
-        || segments(&member.join("wal")).is_ok_and(|found| !found.is_empty())
+    folder.join(MEMBER).join("snap/db").is_file() || has_log(folder)
+}
+
+/// Whether `member/wal` of a data directory holds a log of the Go etcd.
+pub fn has_log(folder: &Path) -> bool {
+    segments(&folder.join(MEMBER).join("wal")).is_ok_and(|found| !found.is_empty())
 }
 
 /// The Go etcd's WAL segments in a directory, recognized by their `SEQUENCE-INDEX.wal` names.

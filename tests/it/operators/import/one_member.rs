@@ -181,6 +181,26 @@ async fn a_running_go_etcd_the_setting_and_a_small_disk_leave_the_directory_alon
     assert_eq!(go_files(&data), files);
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs real etcd"]
+async fn a_forgotten_wal_dir_is_named() {
+    let release = reference::patched();
+    let mut cluster = go_cluster(&release, sole(&["--wal-dir=log"])).await;
+    put(&cluster.client(0), "k", "1").await;
+    cluster.kill(0);
+    cluster.launch_with(0, &["--wal-dir="]);
+    assert_says(&refusal(&mut cluster.members[0]), "member/wal, so check --wal-dir");
+    cluster.restart(0).await;
+    cluster.kill(0);
+    let daemon = release.join("etcd").display().to_string();
+    launch_by(&mut cluster, 0, &["sh", "-c", "shift; exec \"$0\" \"$@\" --wal-dir=", &daemon]);
+    cluster.wait_ready(0).await;
+    cluster.kill(0);
+    cluster.restart(0).await;
+    wait_log(&mut cluster.members[0], &["the Go etcd has run on this directory without --wal-dir"]);
+    assert_eq!(get(&cluster.client(0), "k").await.as_deref(), Some("1"));
+}
+
 /// A transaction that puts a key with a lease, as Patroni's does for the leader key.
 fn put_with_lease(key: &str, lease: i64) -> TxnRequest {
     let request = Some(Request::RequestPut(PutRequest { lease, ..session::put(key, "1") }));
