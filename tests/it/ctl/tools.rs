@@ -163,6 +163,11 @@ fn check_without_a_server(check: &str, timeout: &str) -> Process {
     let first_key = ["get", "", "--prefix", "--keys-only", "--limit=1"];
     eventually("the first writes", || (!out(&run(&server, &first_key)).is_empty()).then_some(()));
     drop(server);
+    // A cleanup that is sent on a connection which only seems open fails at once, and does not wait.
+    let stale = checking.network_sockets();
+    eventually("the loss of all connections", || {
+        checking.network_sockets().is_disjoint(&stale).then_some(())
+    });
     checking
 }
 

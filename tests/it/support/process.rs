@@ -1,5 +1,6 @@
 //! A child process whose output is captured, and which is killed on drop.
 
+use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader, Read};
 use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Stdio};
@@ -119,6 +120,21 @@ impl Process {
     /// The memory of the process in bytes: `VmRSS`, or `VmHWM` for its peak.
     pub(crate) fn memory(&self, field: &str) -> usize {
         memory(&std::fs::read_to_string(format!("/proc/{}/status", self.pid())).unwrap(), field)
+    }
+
+    /// The inode numbers of the open sockets of the process, other than Unix sockets.
+    pub(crate) fn network_sockets(&self) -> BTreeSet<String> {
+        let inode = |file: std::fs::DirEntry| {
+            let target = std::fs::read_link(file.path()).ok()?;
+            Some(target.to_str()?.strip_prefix("socket:[")?.strip_suffix(']')?.to_owned())
+        };
+        let files = std::fs::read_dir(format!("/proc/{}/fd", self.pid())).unwrap().flatten();
+        let mut sockets: BTreeSet<String> = files.filter_map(inode).collect();
+        let unix = std::fs::read(format!("/proc/{}/net/unix", self.pid())).unwrap();
+        for line in String::from_utf8_lossy(&unix).lines() {
+            sockets.remove(line.split_whitespace().nth(6).unwrap_or_default());
+        }
+        sockets
     }
 
     /// Sends a signal by its name. After `STOP` it waits until the process has stopped: the kernel
