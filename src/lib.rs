@@ -14,7 +14,7 @@
 //! | 11 | `archive` continuous backup |
 //! | 10 | `server` builds and stops a node |
 //! | 9 | `proxy` the gRPC proxy; `migration` moves data from the Go etcd |
-//! | 8 | `api` the gRPC and HTTP handlers; `backup` reads and restores snapshot files, and copies data directories |
+//! | 8 | `api` the gRPC and HTTP handlers; `backup` reads and restores snapshot files, and copies data directories; `statefulset` a member as a pod |
 //! | 7 | `bootstrap` discovery and joining; `lessor` lease expiry; `maintenance` compaction, alarms and other background jobs; `issuer` certificate enrolment and renewal; `export` writes the state as a snapshot file |
 //! | 6 | `consensus` the only module that uses openraft |
 //! | 5 | `watch` events for watchers; `client` gRPC client |
@@ -82,6 +82,7 @@ mod maintenance;
 mod migration;
 mod open_file_limit;
 mod proxy;
+mod statefulset;
 mod systemd;
 mod tokens;
 mod watch;

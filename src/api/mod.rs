@@ -7,12 +7,12 @@
 mod activity;
 pub mod backend;
 pub mod check;
-pub mod converting;
 pub mod downgrade;
 pub mod errors;
 pub mod grpc;
 pub mod header;
 pub mod http;
+pub mod interim;
 pub mod json_gateway;
 mod member_state;
 pub mod metrics;

@@ -25,6 +25,6 @@ pub use probe::ListedMember;
 pub use programs::{Missing, PREPARED_PATH, Prepared, go_members, wait_for_majority};
 pub use proxied_cluster::{ClusterUrls, cluster_urls, initial_peer_urls};
 pub use rejoin::{
-    REPAIR_PATH, Refusal, RejoinError, RepairRequest, STANDING_PATH, Standing, Step, diagnose,
-    rejoin_at_start, repair, set_aside, stored_identity,
+    REPAIR_PATH, Refusal, RejoinError, RepairRequest, STANDING_PATH, Standing, Step, Volume,
+    diagnose, mend, rejoin_at_start, repair, set_aside, standings, stored_identity,
 };

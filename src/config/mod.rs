@@ -55,6 +55,7 @@ pub use settings::initial_cluster::{InitialMember, members as initial_members};
 pub use settings::logging::{Log, LogFormat, LogLevel, Tracing};
 pub use settings::member::{Member, MetricsMode};
 pub use settings::process::{Hardening, LooseDirectories};
+pub use settings::statefulset::StatefulSet;
 pub use settings::tls::{Tls, TlsLimits, TlsVersion};
 
 pub(crate) use flags::server_flags;

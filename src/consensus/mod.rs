@@ -32,7 +32,7 @@ pub use error::{ConsensusError, MoveError, ProposeError, ReadError};
 pub use members::{Change, ChangeError};
 pub use membership::{Configuration, Member, term_of};
 pub use node::Node;
-pub use peers::{PeerChannel, PeerIdentity, PeerService, PeerStatistics};
+pub use peers::{PeerChannel, PeerIdentity, PeerService, PeerState, PeerStatistics};
 pub use propose::proposer::Proposer;
 pub use read::linearizable_reads::LinearReader;
 pub use replay::{Unapplied, decode_frame, replay};

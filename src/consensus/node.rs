@@ -10,6 +10,7 @@ use std::sync::atomic::Ordering;
 #[cfg(test)]
 use std::time::Duration;
 
+use futures::future::join_all;
 use openraft::Raft;
 use openraft::async_runtime::WatchReceiver;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -23,7 +24,8 @@ use super::members::Changes;
 use super::membership::{Member, members_of};
 use super::metrics::Metrics;
 use super::peers::{
-    HistoryGuard, Host, Links, Network, PeerChannel, PeerService, RaftStatistics, Removal, random,
+    HistoryGuard, Host, Links, Network, PeerChannel, PeerService, PeerState, RaftStatistics,
+    Removal, random,
 };
 use super::propose::proposer::{ProposeLimits, Proposer, Shared};
 use super::raft::raft_core::{RaftCoreParts, core_config, core_error};
@@ -184,6 +186,17 @@ impl Node {
     /// Whether a member responds to a probe within an election timeout.
     pub async fn responds(&self, id: MemberId) -> bool {
         self.links.responds(id, self.shared.limits.election).await
+    }
+
+    /// Probes the other voters; `None` for each that does not respond within an election timeout.
+    pub async fn probe_voters(&self) -> Vec<Option<PeerState>> {
+        let others = self.members().into_iter().filter(|it| !it.is_learner && it.id != self.id);
+        join_all(others.map(|it| self.links.state_of(it.id, self.shared.limits.election))).await
+    }
+
+    /// Lets the members that probe this one know that it is about to stop.
+    pub fn announce_stop(&self) {
+        self.shared.is_stopping.store(true, Ordering::Relaxed);
     }
 
     /// The current leader, term and indexes as this member sees them. Cheap: it does not call

@@ -17,7 +17,7 @@ use super::error::ServerError;
 use super::hardening;
 use super::listeners::Listeners;
 use super::service_status::{Phase, StatusReporter};
-use crate::api::converting;
+use crate::api::interim;
 use crate::backup::blocking;
 use crate::backup::contents::database;
 use crate::bootstrap::{Missing, Prepared, go_members, wait_for_majority};
@@ -27,15 +27,12 @@ use crate::migration::conversion::{Converted, Progress, convert};
 use crate::migration::go::directory::lock;
 use crate::storage::datadir::{GoDataDir, Kept};
 use crate::storage::encryption::MasterKeys;
-use crate::tasks::Supervisor;
 use crate::transport::Credentials;
 use crate::types::ids::MemberId;
 
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval between repeated warnings about members that run the Go etcd.
 const REPEAT_AFTER: Duration = Duration::from_secs(30);
-/// How long the listeners of the conversion get to send their last responses.
-const DRAIN: Duration = Duration::from_millis(200);
 const MAX_CALLERS: usize = 64;
 
 /// The data directory, if it is the Go etcd's and is to be converted. Fails while that one runs.
@@ -60,9 +57,8 @@ pub(super) async fn run(
 ) -> Result<(), ServerError> {
     let (prepared, own) = watch::channel(None);
     let (posted, mut callers) = mpsc::channel(MAX_CALLERS);
-    let listeners = Interim(Supervisor::new());
-    let routers = (converting::peer_router(own, posted), converting::metrics_router());
-    bound.serve_for_a_while(routers, &listeners.0)?;
+    let routers = (interim::peer_router(own, posted), interim::converting());
+    let listeners = bound.serve_for_a_while(routers)?;
     let converted = build(config, keys, dir, reporter).await?;
     if !config.cluster.force_new {
         let own = Prepared::new(converted.identity, &converted.members, converted.committed);
@@ -73,22 +69,9 @@ pub(super) async fn run(
     }
     reporter.set_phase(Phase::Working("setting the files of the Go etcd aside"));
     let is_frozen = converted.is_frozen;
-    let (kept, _) =
-        tokio::join!(blocking(move || converted.exchange()), listeners.0.shutdown(DRAIN));
+    let (kept, _) = tokio::join!(blocking(move || converted.exchange()), listeners.stop());
     log_result(&kept.map_err(|error| refusal(config, error))?, is_frozen);
     Ok(())
-}
-
-/// The listeners of the conversion, which also stop if the start is given up.
-struct Interim(Supervisor);
-
-impl Drop for Interim {
-    fn drop(&mut self) {
-        let supervisor = self.0.clone();
-        if let Ok(runtime) = tokio::runtime::Handle::try_current() {
-            runtime.spawn(async move { supervisor.shutdown(DRAIN).await });
-        }
-    }
 }
 
 /// Interrupts the building thread if the start is given up.

@@ -26,6 +26,27 @@ use crate::types::url::Url;
 /// grpc-go's lower bound on the interval between server pings.
 const MIN_KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
 
+/// How long interim listeners get to send their last responses.
+const DRAIN: Duration = Duration::from_millis(200);
+
+/// The listeners that serve before the store is open. They also stop if the start is given up.
+pub(super) struct Interim(Supervisor);
+
+impl Interim {
+    pub(super) async fn stop(&self) {
+        let _overrun = self.0.shutdown(DRAIN).await;
+    }
+}
+
+impl Drop for Interim {
+    fn drop(&mut self) {
+        let supervisor = self.0.clone();
+        if let Ok(runtime) = tokio::runtime::Handle::try_current() {
+            runtime.spawn(async move { supervisor.shutdown(DRAIN).await });
+        }
+    }
+}
+
 /// The bound sockets and their TLS credentials.
 pub(super) struct Listeners {
     /// The client listeners, which serve gRPC, and also HTTP if `client_http` is empty.
@@ -221,13 +242,13 @@ impl Listeners {
         Ok(())
     }
 
-    /// Serves the peer and the metrics sockets until `supervisor` stops. They stay bound after that.
+    /// Serves the peer and the metrics sockets until the result stops. They stay bound after that.
     pub(super) fn serve_for_a_while(
         &self,
         (peer, metrics): (Router, Router),
-        supervisor: &Supervisor,
-    ) -> Result<(), ServerError> {
-        let credentials = self.peer_credentials.clone();
+    ) -> Result<Interim, ServerError> {
+        let interim = Interim(Supervisor::new());
+        let (credentials, supervisor) = (self.peer_credentials.clone(), &interim.0);
         let for_peers = Serving { credentials, ..self.serving("peer", supervisor) };
         for bound in &self.peer {
             serve(bound.share()?, for_peers.clone(), Service::http_only(peer.clone()))?;
@@ -236,7 +257,7 @@ impl Listeners {
             let serving = self.serving("metrics", supervisor);
             serve(bound.share()?, serving, Service::http_only(metrics.clone()))?;
         }
-        Ok(())
+        Ok(interim)
     }
 
     /// Starts the metrics listeners, which must respond while the member still waits for a quorum.

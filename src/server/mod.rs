@@ -1,6 +1,7 @@
 //! The server's composition root: builds a member from the lower layers, reports readiness, and
 //! shuts it down in order.
 
+mod arrival;
 mod auth_tokens;
 mod certificates;
 mod conversion;
@@ -150,6 +151,13 @@ async fn serve(
     drop(spare);
     let reloader = reload::Reloader::new(log, &running, reread);
     let ending = wait_for_end(&running, &supervisor, &mut signals, &reloader).await;
+    if let (Ending::Signal(_), Some(pod)) = (ending, &running.pod) {
+        // A second signal ends the wait.
+        tokio::select! {
+            () = pod.depart(&running.node) => {}
+            _ = wait_for_end(&running, &supervisor, &mut signals, &reloader) => {}
+        }
+    }
     stop::stop(running, &supervisor, &notifier).await;
     if ending == Ending::Removed {
         notifier.last_status("removed from the cluster; `etcd rejoin` makes it a member again");

@@ -44,9 +44,10 @@ pub(super) async fn warn_if_moved(config: &Config, node: &Node) {
     }
 }
 
-/// A sole member with a member file follows its configuration: no other member goes by the list.
+/// A sole member with a member file, or in a StatefulSet, follows its configuration: no other member
+/// goes by the list.
 fn updates_itself(config: &Config, node: &Node) -> bool {
-    config.member.member_file.is_some() && node.members().len() == 1
+    (config.member.member_file.is_some() || config.statefulset.is_on()) && node.members().len() == 1
 }
 
 /// Gives a sole member its advertised peer URLs, so that members which are added can reach it.

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use tokio::sync::{Semaphore, watch};
 
+use super::arrival::Arrival;
 use super::auth_tokens::Authenticators;
 use super::error::ServerError;
 use super::listeners::Listeners;
@@ -16,8 +17,8 @@ use super::{
 };
 use crate::api::{Backend, Health, RateLimits, Tracer, peer};
 use crate::audit::AuditLog;
-use crate::bootstrap::{Identity, Plan, PlanError, local_address, plan, rejoin_at_start};
-use crate::config::{ClusterState, Config};
+use crate::bootstrap::{Identity, Plan, PlanError, local_address, plan};
+use crate::config::Config;
 use crate::consensus::{self, Node, PeerIdentity, Settings};
 use crate::lessor::{Lessor, LessorParts};
 use crate::maintenance::{
@@ -25,6 +26,7 @@ use crate::maintenance::{
     DefragmentParts, Defragmenter, DiskParts, DiskWatch, QuotaWatch, publish,
 };
 use crate::state::Reader;
+use crate::statefulset::Pod;
 use crate::storage::datadir::DataDir;
 use crate::storage::disk_space::Space;
 use crate::storage::history_file::HistoryFile;
@@ -53,6 +55,7 @@ pub(super) struct Running {
     /// The election timeout, from which the deadlines of the shutdown are derived.
     pub(super) election_timeout: Duration,
     pub(super) reporter: StatusReporter,
+    pub(super) pod: Option<Pod>,
 }
 
 /// Starts a member and returns once it serves clients.
@@ -64,9 +67,8 @@ pub(super) async fn start(
 ) -> Result<Running, ServerError> {
     let registry = registry(config);
     let reporter = StatusReporter::start(Arc::clone(notifier), supervisor);
-    let opened = open(config, &registry, &reporter, inherited, supervisor).await?;
-    let arrival = Arrival { converted: opened.converted, peers: opened.plan.peers().to_vec() };
-    let Opened { mut data_dir, mut bound, plan, space, wal, recovered, access, audit, .. } = opened;
+    let (opened, entry) = open(config, &registry, &reporter, inherited, supervisor).await?;
+    let Opened { mut data_dir, mut bound, plan, space, wal, recovered, access, audit } = opened;
     let (identity, served_before) = (plan.identity(), !plan.is_new());
     let (machine, reader) = open_state(config, &data_dir, &space, &access, supervisor, &registry)?;
     let logged = recovered.last.as_ref().map_or(0, |last| last.index + 1);
@@ -75,7 +77,7 @@ pub(super) async fn start(
     record_identity(&mut data_dir, &plan)?;
     let node = Node::start(consensus::Parts {
         identity: peer_identity(config, &plan, bound.peer_credentials().cloned()),
-        bootstrap: plan.bootstrap(config),
+        bootstrap: plan.bootstrap(&entry.config),
         history: HistoryFile::of(data_dir.root()),
         wal: wal.clone(),
         recovered,
@@ -104,7 +106,7 @@ pub(super) async fn start(
     // changed while this member was down.
     let credentials = certificates::start(&bound, config, &node, &reporter, &registry, supervisor);
     serve_before_quorum(&mut bound, config, served_before, &backend, supervisor).await?;
-    enter_cluster(config, &backend, (arrival, &bound), &reporter, supervisor).await?;
+    enter_cluster(config, &backend, (&entry, &bound), &reporter, supervisor).await?;
     // Replaying the log has revived simple tokens from before the restart; invalidate them.
     access.simple.end_all();
     confirm(&mut data_dir)?;
@@ -125,11 +127,16 @@ pub(super) async fn start(
         member: identity.member,
         election_timeout: config.member.election_timeout,
         reporter,
+        pod: entry.pod,
     })
 }
 
 /// How a member comes to its cluster.
-struct Arrival {
+struct Entry {
+    /// The settings of the bootstrap, which a repair may have changed.
+    config: Config,
+    pod: Option<Pod>,
+    /// Whether the data directory was the Go etcd's.
     converted: bool,
     /// The members that a joining one has learnt of before its log has any.
     peers: Vec<(MemberId, Vec<String>)>,
@@ -139,19 +146,26 @@ struct Arrival {
 async fn enter_cluster(
     config: &Config,
     backend: &Backend,
-    (arrival, bound): (Arrival, &Listeners),
+    (entry, bound): (&Entry, &Listeners),
     reporter: &StatusReporter,
     supervisor: &Supervisor,
 ) -> Result<(), ServerError> {
     let node = &backend.node;
     start_log::urls(Identity { member: backend.member, cluster: backend.cluster }, config);
+    if let Some(pod) = &entry.pod {
+        pod.follow(node).await;
+    }
     // Writes pause until the converted members have a leader, so they do not wait for a timeout.
-    if arrival.converted && node.members().len() > 1 {
+    if entry.converted && node.members().len() > 1 {
         node.campaign().await?;
     }
     let publishing = publish_self(config, node, &backend.reader, supervisor);
     let dialing = (config, bound.peer_credentials());
-    conversion::naming_go_peers(publishing, dialing, (node, &arrival.peers), reporter).await
+    conversion::naming_go_peers(publishing, dialing, (node, &entry.peers), reporter).await?;
+    match &entry.pod {
+        Some(pod) => pod.check_history(node).await.map_err(ServerError::Failed),
+        None => Ok(()),
+    }
 }
 
 /// Stores the member and cluster IDs of a new member.
@@ -180,8 +194,6 @@ struct Opened {
     recovered: Recovered,
     access: Authenticators,
     audit: Option<AuditLog>,
-    /// Whether the data directory was the Go etcd's.
-    converted: bool,
 }
 
 async fn open(
@@ -190,16 +202,16 @@ async fn open(
     reporter: &StatusReporter,
     inherited: Inherited,
     supervisor: &Supervisor,
-) -> Result<Opened, ServerError> {
+) -> Result<(Opened, Entry), ServerError> {
     let access = Authenticators::open(config, registry)?;
     let go_data_dir = conversion::find(config)?;
     check_for_go_etcd_data(config)?;
     let keys = master_keys::load(config, reporter).await?;
-    // A repair or a conversion replaces the store, so the data directory is then opened after it.
-    let converts = go_data_dir.is_some();
-    let rejoins = config.cluster.auto_rejoin && !config.cluster.force_new && !converts;
-    let data_dir =
-        (!rejoins && !converts).then(|| hardening::open_data_dir(config, &keys)).transpose()?;
+    let mut pod = Pod::start(config, supervisor).await.map_err(ServerError::Failed)?;
+    let converted = go_data_dir.is_some();
+    let arrival = Arrival::of(config, go_data_dir, pod.as_mut());
+    let is_plain = matches!(arrival, Arrival::Plain);
+    let data_dir = is_plain.then(|| hardening::open_data_dir(config, &keys)).transpose()?;
     // Bind before the WAL is written, so that a port in use does not leave a half-bootstrapped
     // member.
     let bound = listeners::bind(config, registry, inherited).await?;
@@ -207,16 +219,8 @@ async fn open(
     if let Some(log) = audit.clone() {
         bound.counters().events.observe(move |event| log.record_certificate_event(event));
     }
-    if let Some(dir) = go_data_dir {
-        conversion::run((config, &keys), dir, &bound, reporter).await?;
-    }
-    let peer_credentials = bound.peer_credentials();
-    reporter.set_phase(Phase::Waiting("looking for the other members"));
-    let (mut config, report) = (config.clone(), |what| reporter.set_phase(Phase::Waiting(what)));
-    if rejoins && rejoin_at_start(&config, peer_credentials, report).await? {
-        config.cluster.initial_cluster_state = ClusterState::Existing;
-    }
-    let config = &config;
+    let adapted = arrival.run((config, &keys), &bound, reporter).await?;
+    let (config, peer_credentials) = (&adapted, bound.peer_credentials());
     let mut data_dir = data_dir.map_or_else(|| hardening::open_data_dir(config, &keys), Ok)?;
     let plan = match plan(config, data_dir.identity(), peer_credentials).await {
         Err(error @ PlanError::MemberFile(_)) => {
@@ -235,7 +239,8 @@ async fn open(
     let plan = plan.with_log(recovered.is_empty(), config, peer_credentials).await?;
     start_log::member_ids(plan.identity(), !plan.is_new(), registry);
     reporter.set_phase(Phase::Working("opening the state"));
-    Ok(Opened { data_dir, bound, plan, space, wal, recovered, access, audit, converted: converts })
+    let entry = Entry { config: adapted, pod, converted, peers: plan.peers().to_vec() };
+    Ok((Opened { data_dir, bound, plan, space, wal, recovered, access, audit }, entry))
 }
 
 /// Starts the peer and metrics listeners, which must work before there is a leader.

@@ -43,7 +43,9 @@ pub(crate) use layout::{is_same, is_within};
 use log_owner::{STORE, STORE_UNFINISHED};
 pub use read_only::{StoppedMember, StoreFiles};
 pub use reversion::{Reversion, Reverted, Staging};
-pub use set_aside::{has_used_log, set_aside, set_aside_under_other_keys, stored_identity};
+pub use set_aside::{
+    has_used_log, replace_store, set_aside, set_aside_under_other_keys, stored_identity,
+};
 
 pub(super) const LOCK: &str = "lock";
 pub(super) const FORMAT: &str = "format";

@@ -12,6 +12,7 @@ mod events;
 pub(crate) mod fuzz;
 mod handshake;
 mod handshake_timer;
+pub(crate) mod hosts;
 mod http1;
 mod http2;
 pub(crate) mod http_client;

@@ -55,6 +55,16 @@ pub(crate) fn split_while(text: &str, matches: fn(char) -> bool) -> (&str, &str)
     (start, rest.trim_start())
 }
 
+/// Parses a validity period, which is a length of time between a minute and 100 years.
+pub(crate) fn parse_ttl(text: &str) -> Result<Duration, String> {
+    const DAY: u64 = 86_400;
+    let life = parse(text)?;
+    if life < Duration::from_secs(60) || life > Duration::from_secs(100 * 365 * DAY) {
+        return Err(format!("{text:?} is not between one minute and a hundred years"));
+    }
+    Ok(life)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

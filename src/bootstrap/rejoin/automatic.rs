@@ -28,7 +28,7 @@ pub async fn rejoin_at_start(
         // A first start founds as usual, which checks again that no cluster exists.
         let may_found = config.cluster.initial_cluster_state == ClusterState::New
             && local.ids().next().is_none();
-        let error = match attempt(config, credentials).await {
+        let error = match mend(config, credentials).await {
             Ok(joins) => return Ok(joins),
             // The others may need this member for their quorum.
             Err(error) if has_data => {
@@ -55,7 +55,8 @@ pub async fn rejoin_at_start(
     }
 }
 
-async fn attempt(config: &Config, credentials: Option<&Credentials>) -> Result<bool, RejoinError> {
+/// One attempt at the repair. Returns whether the member is to join with an empty store.
+pub async fn mend(config: &Config, credentials: Option<&Credentials>) -> Result<bool, RejoinError> {
     let found = diagnose(config, credentials).await?;
     if matches!(found, Repair::Rejoin { cause: Cause::OtherHistory, .. }) {
         tracing::error!(

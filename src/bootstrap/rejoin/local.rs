@@ -25,6 +25,32 @@ pub(super) struct Store {
     pub(super) lineage: Lineage,
 }
 
+/// What the directories of a member hold.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Volume {
+    /// Nothing that a cluster has given it.
+    Empty,
+    /// A store with which it can start.
+    Store(History),
+    /// A store that is known to lack data, or a WAL without its store.
+    Incomplete,
+}
+
+impl Volume {
+    pub fn read(config: &Config) -> Result<Self, RejoinError> {
+        let local = Local::read(config)?;
+        Ok(match local.data() {
+            Some(store) if local.can_start() => Self::Store(store.lineage.history),
+            None if local.store.is_some() || !local.has_log => Self::Empty,
+            _ => Self::Incomplete,
+        })
+    }
+
+    pub fn can_start(self) -> bool {
+        matches!(self, Self::Store(_))
+    }
+}
+
 impl Local {
     pub(super) fn read(config: &Config) -> Result<Self, RejoinError> {
         let (root, wal_dir) = (&config.member.data_dir, config.member.wal_dir.as_deref());

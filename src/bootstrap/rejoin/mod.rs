@@ -21,9 +21,10 @@ use crate::transport::Credentials;
 use crate::types::identity::Identity;
 use crate::types::ids::MemberId;
 use crate::types::url::Url;
-pub use automatic::rejoin_at_start;
+pub use automatic::{mend, rejoin_at_start};
 pub use error::RejoinError;
 use local::Local;
+pub use local::Volume;
 pub use messages::{REPAIR_PATH, Refusal, RepairRequest, STANDING_PATH, Standing, Step};
 pub use repair::Repair;
 use repair::{Contact, Entry};
@@ -61,6 +62,11 @@ pub async fn diagnose(
             })
         }
     }
+}
+
+/// The standings of the other members that run, with their peer URLs.
+pub async fn standings(config: &Config, credentials: Option<&Credentials>) -> Vec<(Url, Standing)> {
+    survey(config, &Local::default(), Dialer::for_member(config, credentials)).await.views
 }
 
 /// Collects the standings of the configured and recorded members, and of those that they list.

@@ -15,7 +15,8 @@ use crate::cli::command::{Command, Environment, variables};
 use crate::cli::daemon::ETCD;
 use crate::config;
 use crate::types::clock::unix_time;
-use crate::types::{duration, go_formats};
+use crate::types::duration::parse_ttl;
+use crate::types::go_formats;
 
 flags! { pub(super) COMMON;
     PKI_DIR: String = "pki-dir", "Directory of certificates and keys; ETCD_PKI_DIR or /etc/etcd/pki if not given.",
@@ -223,16 +224,6 @@ impl Args {
         let duration = self.get(flag).map_or(Ok(default), go_formats::parse_duration);
         duration.map_err(|error| CommandError::Usage(format!("--{}: {error}", flag.name)))
     }
-}
-
-/// Parses a validity period, which is a length of time between a minute and 100 years.
-pub(super) fn parse_ttl(text: &str) -> Result<Duration, String> {
-    const DAY: u64 = 86_400;
-    let life = duration::parse(text)?;
-    if life < Duration::from_secs(60) || life > Duration::from_secs(100 * 365 * DAY) {
-        return Err(format!("{text:?} is not between one minute and a hundred years"));
-    }
-    Ok(life)
 }
 
 #[cfg(test)]

@@ -1,6 +1,7 @@
 //! Validation across settings. Every error is reported, in etcd's wording where etcd has one.
 
 mod listeners;
+mod statefulset;
 
 use serde::Deserialize;
 
@@ -48,6 +49,7 @@ pub(super) fn check(stack: &Stack, config: &Config, found: &mut Diagnostics) {
     encryption(config, found);
     listeners::check(stack, config, found);
     discovery(stack, found);
+    statefulset::check(stack, config, found);
     timers(config, found);
     advertised(stack, config, found);
     leases(stack, config, found);

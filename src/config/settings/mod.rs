@@ -17,6 +17,7 @@ pub(super) mod logging;
 pub(super) mod member;
 pub(super) mod obsolete;
 pub(super) mod process;
+pub(super) mod statefulset;
 pub(super) mod tls;
 
 use std::path::PathBuf;
@@ -38,6 +39,7 @@ use features::Features;
 use logging::{Log, Tracing};
 use member::Member;
 use process::{General, Hardening, LooseDirectories};
+use statefulset::StatefulSet;
 use tls::{ClientTls, PeerTls, Tls, TlsLimits};
 
 /// The configuration of the server.
@@ -47,6 +49,8 @@ pub struct Config {
     pub member: Member,
     /// How the cluster is bootstrapped and reconfigured.
     pub cluster: Cluster,
+    /// How a pod of a StatefulSet finds its cluster and gets its certificates.
+    pub statefulset: StatefulSet,
     /// The legacy proxy mode of `--proxy`.
     pub proxying: Proxying,
     /// TLS for client connections.
@@ -82,6 +86,7 @@ const SECTIONS: &[&[Setting]] = &[
     Cluster::SETTINGS,
     DiscoveryFlags::SETTINGS,
     Proxying::SETTINGS,
+    StatefulSet::SETTINGS,
     ClientTls::SETTINGS,
     PeerTls::SETTINGS,
     TlsLimits::SETTINGS,
@@ -121,6 +126,7 @@ impl Config {
         Self {
             member,
             cluster,
+            statefulset: StatefulSet::extract(stack, errors),
             proxying,
             client_tls: ClientTls::extract(stack, errors).into(),
             peer_tls: PeerTls::extract(stack, errors).into(),

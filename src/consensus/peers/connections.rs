@@ -201,6 +201,12 @@ impl Links {
         connected.map(|(id, _)| MemberId(*id)).collect()
     }
 
+    pub(super) fn unconnected(&self) -> Vec<u64> {
+        let links = self.inner.links.lock();
+        let others = links.iter().filter(|(_, link)| link.connector.connected_since().is_none());
+        others.map(|(id, _)| *id).collect()
+    }
+
     /// Whether there is no connection to a member and the last attempt to connect failed.
     pub(crate) fn is_unreachable(&self, id: MemberId) -> bool {
         self.inner.links.lock().get(&id.0).is_some_and(|link| link.connector.is_unreachable())

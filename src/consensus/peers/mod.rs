@@ -29,6 +29,7 @@ pub use connections::PeerChannel;
 pub(crate) use history::{HistoryGuard, random};
 pub(crate) use metrics::PeerMetrics;
 pub(crate) use network::Network;
+pub use probe::PeerState;
 pub use removal::Removal;
 pub(crate) use service::Host;
 pub use service::PeerService;

@@ -19,14 +19,27 @@ use crate::types::ids::MemberId;
 /// Interval between probes of a peer, as in etcd.
 const INTERVAL: Duration = Duration::from_secs(4);
 
+/// What a member says in response to a probe.
+#[derive(Clone, Debug)]
+pub struct PeerState {
+    pub id: MemberId,
+    /// The members to which it has no connection.
+    pub unconnected: Vec<MemberId>,
+    pub is_stopping: bool,
+}
+
 impl Links {
     /// Whether a member responds to a probe within `limit`; always true for this member.
     pub(crate) async fn responds(&self, id: MemberId, limit: Duration) -> bool {
-        if id == self.identity().member {
-            return true;
-        }
-        let Some(channel) = self.to(id.0) else { return false };
-        matches!(timeout(limit, RaftClient::new(channel).probe(ProbeQuestion {})).await, Ok(Ok(_)))
+        id == self.identity().member || self.state_of(id, limit).await.is_some()
+    }
+
+    /// Probes another member; `None` if it does not respond within `limit`.
+    pub(crate) async fn state_of(&self, id: MemberId, limit: Duration) -> Option<PeerState> {
+        let mut client = RaftClient::new(self.to(id.0)?);
+        let state = timeout(limit, client.probe(ProbeQuestion {})).await.ok()?.ok()?.into_inner();
+        let unconnected = state.unconnected.into_iter().map(MemberId).collect();
+        Some(PeerState { id, unconnected, is_stopping: state.stopping })
     }
 }
 

@@ -280,7 +280,11 @@ impl Raft for PeerService {
     ) -> Result<Response<ProbeAnswer>, Status> {
         // A member probes all peers when it starts, so they can end their backoff at once.
         self.links.reset_backoff(self.admit(&request)?);
-        Ok(Response::new(ProbeAnswer { low_on_space: self.space.room() < FreeSpace::Ample }))
+        Ok(Response::new(ProbeAnswer {
+            low_on_space: self.space.room() < FreeSpace::Ample,
+            unconnected: self.links.unconnected(),
+            stopping: self.shared.is_stopping.load(Ordering::Relaxed),
+        }))
     }
 
     async fn tunnel(

@@ -90,6 +90,8 @@ pub(crate) struct Shared {
     pub(crate) limits: ProposeLimits,
     /// Whether the quorum is missing because members run the Go etcd, which the server reports.
     pub(crate) is_among_go: AtomicBool,
+    /// Whether the member is about to stop, which it says in response to probes.
+    pub(crate) is_stopping: AtomicBool,
     budget: Budget,
 }
 
@@ -105,6 +107,7 @@ impl Shared {
             retention: Retention::new(),
             limits,
             is_among_go: AtomicBool::new(false),
+            is_stopping: AtomicBool::new(false),
             budget: Budget::default(),
         }
     }

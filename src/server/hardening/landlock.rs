@@ -83,6 +83,8 @@ fn writable(config: &Config) -> Vec<PathBuf> {
     }
     found.extend(config.audit.file().map(parent));
     found.extend(member.member_file.as_deref().map(parent));
+    // A pod takes a restored store from beside its data directory.
+    found.extend(config.statefulset.is_on().then(|| parent(&member.data_dir)));
     existing_directories(found)
 }
 

@@ -8,9 +8,10 @@ use std::path::{Path, PathBuf};
 use super::layout::{Layout, is_within};
 use super::log_owner::STORE;
 use super::{
-    FORMAT, LOCK, MEMBER, SET_ASIDE, StorageError, StoreFiles, create_private, headers, list,
+    FORMAT, LOCK, Lock, MEMBER, SET_ASIDE, StorageError, StoreFiles, create_private, headers, list,
     lock_file,
 };
+use crate::files::parent;
 use crate::storage::{format, wal};
 use crate::types::clock::unix_time;
 
@@ -29,12 +30,7 @@ pub fn has_used_log(root: &Path, wal_dir: Option<&Path>) -> Result<bool, Storage
 /// `set-aside/<n>` of its own directory. Returns the first of these that was needed. Fails while a
 /// process holds the data directory, and completes an interrupted call.
 pub fn set_aside(root: &Path, wal_dir: Option<&Path>) -> Result<Option<PathBuf>, StorageError> {
-    let (layout, lock) = (Layout::new(root, wal_dir), root.join(LOCK));
-    // The lock file is not created, because root may run this and the member could not open it.
-    let _lock = match File::open(&lock) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => None,
-        file => Some(lock_file(file.map_err(StorageError::io("open", &lock))?, &lock)?),
-    };
+    let (layout, _lock) = (Layout::new(root, wal_dir), lock_if_used(root)?);
     let number = unused_number(&layout);
     let mut log = Vec::new();
     if !is_within(&layout.wal, &layout.member) {
@@ -45,6 +41,38 @@ pub fn set_aside(root: &Path, wal_dir: Option<&Path>) -> Result<Option<PathBuf>,
     let log = move_into(&layout.wal, log, target(&layout.wal, number))?;
     let store = move_into(root, vec![root.join(FORMAT), root.join(MEMBER)], target(root, number))?;
     Ok(store.or(log))
+}
+
+/// Moves the store to the new directory `kept`, and the store of the data directory `new` in its
+/// place. Fails while a process holds either. After an interruption `kept` is missing, or `root` has
+/// no store, and another call completes it.
+pub fn replace_store(
+    root: &Path,
+    wal_dir: Option<&Path>,
+    new: &Path,
+    kept: &Path,
+) -> Result<(), StorageError> {
+    let rename = |from: &Path, to: &Path| {
+        fs::rename(from, to).map_err(StorageError::io("rename to", to))?;
+        [from, to].into_iter().try_for_each(|path| format::sync_dir(parent(path)))
+    };
+    let _lock = lock_if_used(new)?;
+    match set_aside(root, wal_dir)? {
+        Some(old) if is_within(&old, root) && !kept.exists() => rename(&old, kept)?,
+        _ => create_private(kept).and_then(|()| format::sync_dir(parent(kept)))?,
+    }
+    create_private(root)?;
+    [MEMBER, FORMAT].into_iter().try_for_each(|name| rename(&new.join(name), &root.join(name)))?;
+    fs::remove_dir_all(new).map_err(StorageError::io("remove", new))
+}
+
+/// The lock file is not created, because root may run this and the member could not open it.
+fn lock_if_used(root: &Path) -> Result<Option<Lock>, StorageError> {
+    let lock = root.join(LOCK);
+    match File::open(&lock) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        file => lock_file(file.map_err(StorageError::io("open", &lock))?, &lock).map(Some),
+    }
 }
 
 pub(super) fn target(dir: &Path, number: u64) -> PathBuf {
@@ -86,8 +114,8 @@ fn move_into(
         return Ok(None);
     }
     let owner = fs::metadata(dir).map_err(StorageError::io("inspect", dir))?;
-    let parent = dir.join(SET_ASIDE);
-    for made in [&parent, &target] {
+    let all = dir.join(SET_ASIDE);
+    for made in [&all, &target] {
         create_private(made)?;
         match lchown(made, Some(owner.uid()), Some(owner.gid())) {
             // Only root can give a directory away, and only root's would be in the member's way.
@@ -95,7 +123,7 @@ fn move_into(
             given => given.map_err(StorageError::io("change the owner of", made))?,
         }
     }
-    format::sync_dir(&parent)?;
+    format::sync_dir(&all)?;
     format::sync_dir(dir)?;
     for path in paths {
         let moved = target.join(path.file_name().unwrap_or_default());

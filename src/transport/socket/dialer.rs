@@ -2,18 +2,19 @@
 
 use std::future::ready;
 use std::io::{self, IoSlice};
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use rustls::ClientConfig;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
-use tokio::net::{TcpSocket, TcpStream, UnixStream, lookup_host};
+use tokio::net::{TcpSocket, TcpStream, ToSocketAddrs, UnixStream, lookup_host};
 
 use super::forward::{forward_ends, forward_writes};
 use super::stream::{Duplex, Prefixed};
 use crate::transport::handshake::validity_error;
+use crate::transport::hosts;
 use crate::transport::http2::frames::PREFACE;
 use crate::transport::tls::certificate_errors;
 use crate::transport::tls::credentials::Credentials;
@@ -137,7 +138,7 @@ async fn connect(
     } else {
         let to_error =
             |source| DialError::Connect { network: "tcp", address: address.clone(), source };
-        let stream = connect_tcp(&url.address(), local).await.map_err(to_error)?;
+        let stream = connect_host(url, local).await.map_err(to_error)?;
         stream.set_nodelay(true).map_err(to_error)?;
         Box::new(stream)
     };
@@ -148,8 +149,24 @@ async fn connect(
     }
 }
 
+/// Connects to a host at the addresses that [`hosts`] has for it, or else DNS.
+async fn connect_host(url: &Url, local: Option<IpAddr>) -> io::Result<TcpStream> {
+    while let Some((addresses, port)) = hosts::get(url.host()).zip(url.port()) {
+        if addresses.is_empty() {
+            return Err(io::Error::other("no pod of that name has an address"));
+        }
+        let targets: Vec<_> = addresses.iter().map(|ip| SocketAddr::new(*ip, port)).collect();
+        tokio::select! {
+            connected = connect_tcp(&targets[..], local) => return connected,
+            // A connection to an address that nobody has any more hangs.
+            () = hosts::moved(url.host(), &addresses) => {}
+        }
+    }
+    connect_tcp(url.address(), local).await
+}
+
 /// Tries the addresses of a host in turn; with `local`, only those of the same address family.
-async fn connect_tcp(address: &str, local: Option<IpAddr>) -> io::Result<TcpStream> {
+async fn connect_tcp(address: impl ToSocketAddrs, local: Option<IpAddr>) -> io::Result<TcpStream> {
     let Some(local) = local else { return TcpStream::connect(address).await };
     let mut error = io::Error::other(format!("no address is of the same family as {local}"));
     for target in lookup_host(address).await?.filter(|it| it.is_ipv4() == local.is_ipv4()) {

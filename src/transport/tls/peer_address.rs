@@ -5,6 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 
 use crate::transport::dns::Resolver;
+use crate::transport::hosts;
 use crate::types::certificate::CertificateInfo;
 
 /// Accepts a certificate from `remote` if it has no SANs, an IP SAN equals the address, a DNS SAN
@@ -20,8 +21,11 @@ pub(crate) async fn check(certificate: &CertificateInfo, remote: &str) -> Result
     if ip_addresses.iter().any(|named| named.to_canonical() == address) {
         return Ok(());
     }
+    if hosts::names_of(address).await.iter().any(|host| covers(dns_names, host)) {
+        return Ok(());
+    }
     for name in dns_names.iter().filter(|name| !name.contains('*')) {
-        if has(name, address).await {
+        if hosts::get(name).is_none() && has(name, address).await {
             return Ok(());
         }
     }

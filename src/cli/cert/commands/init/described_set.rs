@@ -3,11 +3,12 @@
 use std::time::Duration;
 
 use crate::certs::{CertError, INSECURE, Leaf, Pki, Purpose, Step, check_name};
-use crate::cli::cert::command::{Args, parse_ttl};
+use crate::cli::cert::command::Args;
 use crate::cli::cert::commands::issue;
 use crate::cli::cert::context;
 use crate::cli::cert::report::CommandError;
 use crate::config::yaml::{self, Content, Node};
+use crate::types::duration::parse_ttl;
 
 /// The contents of a `--set` file; empty without that flag.
 #[derive(Debug, Default, PartialEq, Eq)]

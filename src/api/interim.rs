@@ -1,4 +1,5 @@
-//! What a member serves while it converts a data directory of the Go etcd.
+//! What a member serves before its store is open: while it converts a data directory of the Go
+//! etcd, or waits as a pod.
 
 use axum::Router;
 use axum::body::Bytes;
@@ -10,10 +11,21 @@ use tokio::sync::{mpsc, watch};
 use super::http::respond;
 use crate::bootstrap::{PREPARED_PATH, Prepared};
 
-/// The member is alive, so that a liveness probe does not end a long conversion, and nothing more.
-pub fn metrics_router() -> Router {
+const CONVERTING: &str =
+    "this member converts its data directory, or waits for the others to do so\n";
+
+pub fn converting() -> Router {
+    only_live(CONVERTING)
+}
+
+pub fn waiting() -> Router {
+    only_live("this pod waits for its cluster; its log has the reason\n")
+}
+
+/// The member is alive, so that a liveness probe does not end a long wait, and nothing more.
+fn only_live(reason: &'static str) -> Router {
     let live = async || respond::text(StatusCode::OK, "ok\n");
-    Router::new().route("/livez", any(live)).fallback(async || unavailable())
+    Router::new().route("/livez", any(live)).fallback(async move || unavailable(reason))
 }
 
 /// Exchanges [`Prepared`] with the other members, once this one has it.
@@ -28,14 +40,13 @@ pub fn peer_router(
                 let _ = callers.try_send(caller);
                 respond::json_line(own)
             }
-            _ => unavailable(),
+            _ => unavailable(CONVERTING),
         };
         std::future::ready(response)
     };
-    metrics_router().route(PREPARED_PATH, post(exchange))
+    converting().route(PREPARED_PATH, post(exchange))
 }
 
-fn unavailable() -> Response {
-    let text = "this member converts its data directory, or waits for the others to do so\n";
-    respond::text(StatusCode::SERVICE_UNAVAILABLE, text)
+fn unavailable(reason: &'static str) -> Response {
+    respond::text(StatusCode::SERVICE_UNAVAILABLE, reason)
 }

@@ -1,0 +1,61 @@
+//! Settings of a member that is a pod of a Kubernetes StatefulSet.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use crate::config::schema::settings;
+use crate::config::value::{List, Text};
+use crate::types::duration;
+
+settings! {
+    /// How a pod of a StatefulSet finds its cluster and gets its certificates.
+    pub struct StatefulSet in Clustering {
+        /// The Kubernetes StatefulSet of which this member is the pod --name. The member then founds,
+        /// joins, rejoins and leaves its cluster by itself, and needs no --initial-cluster.
+        pub name: String = Text("statefulset", "");
+        /// Directory with the token, the CA certificate and the namespace for the Kubernetes API.
+        pub service_account_dir: PathBuf = Text(
+            "statefulset-service-account-dir",
+            "/var/run/secrets/kubernetes.io/serviceaccount"
+        );
+        /// The Secret with the CAs by which the pod issues and renews its certificates, into the files
+        /// that the TLS settings name. The first pod fills an empty one.
+        pub ca_secret: String = Text("statefulset-ca-secret", "");
+        /// Secrets in which the pods keep a client certificate, user=secret,user=secret.
+        pub client_secrets: Vec<(String, String)> = List("statefulset-client-secrets", "")
+            => |pairs| pairs.iter().map(|pair| client_secret(pair)).collect();
+        /// Host names and addresses for the server certificate, besides those of
+        /// --advertise-client-urls and localhost.
+        pub server_names: Vec<String> = List("statefulset-server-names", "");
+        /// Validity period of the certificates that the pod issues, such as 12h or 30d.
+        pub cert_ttl: Duration = Text("statefulset-cert-ttl", "90d")
+            => |text| duration::parse_ttl(&text)
+                .map_err(|error| format!("--statefulset-cert-ttl: {error}"));
+    }
+}
+
+impl StatefulSet {
+    /// Whether this member is a pod of a StatefulSet.
+    pub fn is_on(&self) -> bool {
+        !self.name.is_empty()
+    }
+
+    /// The ordinal in the name of one of its pods; `None` for any other name.
+    pub(crate) fn ordinal(&self, pod: &str) -> Option<u32> {
+        let ordinal = pod.rsplit_once('-')?.1.parse().ok()?;
+        (self.pod(ordinal) == pod).then_some(ordinal)
+    }
+
+    pub(crate) fn pod(&self, ordinal: u32) -> String {
+        format!("{}-{ordinal}", self.name)
+    }
+}
+
+fn client_secret(pair: &str) -> Result<(String, String), String> {
+    match pair.rsplit_once('=') {
+        Some((user, secret)) if !user.is_empty() && !secret.is_empty() => {
+            Ok((user.to_owned(), secret.to_owned()))
+        }
+        _ => Err(format!("--statefulset-client-secrets: {pair:?} is not of the form USER=SECRET")),
+    }
+}

@@ -1,0 +1,172 @@
+//! The few calls to the Kubernetes API that a pod makes, with its service account. Errors are texts
+//! for the operator.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use http::header::{AUTHORIZATION, CONTENT_TYPE, HOST};
+use http::{Method, Request};
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::json;
+
+use crate::config::{Config, Tls, TlsLimits};
+use crate::transport::{Material, dial, http_client};
+use crate::types::url::Url;
+
+const TIMEOUT: Duration = Duration::from_secs(3);
+
+pub(super) struct Api {
+    url: Url,
+    service_account_dir: PathBuf,
+    pub(super) namespace: String,
+}
+
+/// A ConfigMap, or a Secret with its values in base64.
+#[derive(Clone, Default, Deserialize)]
+#[serde(default)]
+pub(super) struct Object {
+    #[serde(skip)]
+    path: String,
+    metadata: Metadata,
+    pub(super) data: BTreeMap<String, String>,
+}
+
+#[derive(Clone, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct Metadata {
+    resource_version: String,
+}
+
+/// New values for keys of an [`Object`]; `None` deletes a key.
+pub(super) type Changes = BTreeMap<String, Option<String>>;
+
+/// What is read of a Scale, an EndpointSliceList and a Status.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Response {
+    spec: ScaleSpec,
+    items: Option<Vec<EndpointSlice>>,
+    message: String,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct ScaleSpec {
+    replicas: u32,
+}
+
+#[derive(Deserialize)]
+struct EndpointSlice {
+    endpoints: Option<Vec<Endpoint>>,
+}
+
+#[derive(Deserialize)]
+struct Endpoint {
+    hostname: Option<String>,
+    addresses: Vec<IpAddr>,
+}
+
+impl Api {
+    pub(super) fn open(config: &Config) -> Result<Self, String> {
+        let variable = |name: &str| std::env::var(format!("KUBERNETES_SERVICE_{name}")).ok();
+        let port = variable("PORT").and_then(|port| port.parse().ok());
+        let (host, port) = variable("HOST").zip(port).ok_or(
+            "--statefulset works only in a pod: KUBERNETES_SERVICE_HOST and KUBERNETES_SERVICE_PORT \
+             do not name the Kubernetes API",
+        )?;
+        let service_account_dir = config.statefulset.service_account_dir.clone();
+        let namespace = read(&service_account_dir, "namespace")?;
+        Ok(Self { url: Url::https(&host, port), service_account_dir, namespace })
+    }
+
+    pub(super) async fn replicas(&self, statefulset: &str) -> Result<u32, String> {
+        let namespace = &self.namespace;
+        let path = format!("/apis/apps/v1/namespaces/{namespace}/statefulsets/{statefulset}/scale");
+        Ok(self.call::<Response>(&path, None).await?.spec.replicas)
+    }
+
+    /// The addresses of the pods of a headless Service, by their host names.
+    pub(super) async fn hosts(
+        &self,
+        service: &str,
+    ) -> Result<BTreeMap<String, Vec<IpAddr>>, String> {
+        let path = format!(
+            "/apis/discovery.k8s.io/v1/namespaces/{}/endpointslices\
+             ?labelSelector=kubernetes.io%2Fservice-name%3D{service}",
+            self.namespace
+        );
+        let slices = self.call::<Response>(&path, None).await?.items.into_iter().flatten();
+        let mut hosts = BTreeMap::<_, Vec<_>>::new();
+        for endpoint in slices.filter_map(|slice| slice.endpoints).flatten() {
+            if let Some(hostname) = endpoint.hostname {
+                hosts.entry(hostname).or_default().extend(endpoint.addresses);
+            }
+        }
+        Ok(hosts)
+    }
+
+    /// Reads one of the `configmaps` or `secrets`.
+    pub(super) async fn get(&self, resource: &str, name: &str) -> Result<Object, String> {
+        let path = format!("/api/v1/namespaces/{}/{resource}/{name}", self.namespace);
+        let object = self.call(&path, None).await?;
+        Ok(Object { path, ..object })
+    }
+
+    /// Changes an object by a JSON merge patch (RFC 7396), unless it has changed since it was read.
+    pub(super) async fn patch(&self, object: &Object, changes: &Changes) -> Result<(), String> {
+        let version = &object.metadata.resource_version;
+        let patch = json!({ "metadata": { "resourceVersion": version }, "data": changes });
+        self.call::<Object>(&object.path, Some(patch.to_string())).await.map(drop)
+    }
+
+    async fn call<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        patch: Option<String>,
+    ) -> Result<T, String> {
+        let method = if patch.is_some() { Method::PATCH } else { Method::GET };
+        let exchange = self.exchange(&method, path, patch.unwrap_or_default());
+        let body = http_client::with_timeout(Some(TIMEOUT), exchange).await;
+        body.and_then(|body| serde_json::from_slice(&body).map_err(|error| error.to_string()))
+            .map_err(|error| format!("Kubernetes API: {method} {}{path}: {error}", self.url))
+    }
+
+    /// The kubelet replaces the token and the CA certificates, so each call reads them anew.
+    async fn exchange(&self, method: &Method, path: &str, body: String) -> Result<Vec<u8>, String> {
+        let trusted_ca_file = Some(self.service_account_dir.join("ca.crt"));
+        let tls = Material::load(&Tls { trusted_ca_file, ..Tls::default() }, &TlsLimits::default());
+        let tls = tls.and_then(|material| material.client_config(false));
+        let mut tls = tls.map_err(|error| error.to_string())?;
+        tls.alpn_protocols = vec![b"http/1.1".to_vec()];
+        let request = Request::builder()
+            .method(method)
+            .uri(path)
+            .header(HOST, &self.url.authority)
+            .header(AUTHORIZATION, format!("Bearer {}", read(&self.service_account_dir, "token")?))
+            .header(CONTENT_TYPE, "application/merge-patch+json")
+            .body(body)
+            .map_err(|error| error.to_string())?;
+        let connection = dial(&self.url, Some(&Arc::new(tls))).await;
+        let connection = connection.map_err(|error| error.to_string())?;
+        let (head, body) = http_client::fetch(connection, request).await?.into_parts();
+        if head.status.is_success() {
+            return Ok(body);
+        }
+        let status = serde_json::from_slice::<Response>(&body).unwrap_or_default();
+        Err(format!("{}: {}", head.status, status.message))
+    }
+}
+
+fn read(dir: &Path, name: &str) -> Result<String, String> {
+    let path = dir.join(name);
+    std::fs::read_to_string(&path).map(|text| text.trim().to_owned()).map_err(|error| {
+        format!(
+            "cannot read {}: {error}; --statefulset needs a pod with automountServiceAccountToken",
+            path.display()
+        )
+    })
+}

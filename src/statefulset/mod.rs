@@ -1,0 +1,106 @@
+//! A member as a pod of a Kubernetes StatefulSet, without an operator.
+//!
+//! All pods have the same settings, so each reads from the Kubernetes API what an operator would
+//! tell it: how many members there should be, whether the cluster has been founded, and where the
+//! other pods are. `bootstrap::rejoin` makes the changes, as for a packaged member.
+
+mod addresses;
+mod api;
+mod arrival;
+mod certificates;
+mod departure;
+mod reconcile;
+mod record;
+mod recovery;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::config::{ClusterState, Config};
+use crate::tasks::{Stage, Supervisor};
+use crate::telemetry::rate_limited_log::RateLimitedLog;
+use crate::types::url::Url;
+use api::Api;
+use arrival::Origin;
+
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
+/// The pause between requests while a pod waits for something.
+const RETRY: Duration = Duration::from_secs(1);
+const LOG_INTERVAL: Duration = Duration::from_secs(15);
+
+/// This member's pod. Clones share it.
+#[derive(Clone)]
+pub struct Pod {
+    config: Arc<Config>,
+    api: Arc<Api>,
+    ordinal: u32,
+    peer_url: Url,
+    origin: Origin,
+    supervisor: Supervisor,
+}
+
+impl Pod {
+    /// Begins to follow the addresses of the other pods, and returns once this one has its
+    /// certificates. `None` without `--statefulset`.
+    pub async fn start(config: &Config, supervisor: &Supervisor) -> Result<Option<Self>, String> {
+        let set = &config.statefulset;
+        let ordinal = set.ordinal(&config.member.name).filter(|_| set.is_on());
+        let peer_url = config.member.initial_advertise_peer_urls.first().cloned();
+        let Some((ordinal, peer_url)) = ordinal.zip(peer_url) else { return Ok(None) };
+        let api = Arc::new(Api::open(config)?);
+        let (config, supervisor) = (Arc::new(config.clone()), supervisor.clone());
+        let pod =
+            Self { config, api, ordinal, peer_url, origin: Origin::Existing(None), supervisor };
+        tokio::join!(addresses::start(&pod), certificates::start(&pod));
+        Ok(Some(pod))
+    }
+
+    fn name(&self) -> &str {
+        &self.config.member.name
+    }
+
+    /// The peer URL of the pod with this ordinal.
+    fn peer_url(&self, ordinal: u32) -> Url {
+        let pod = self.config.statefulset.pod(ordinal);
+        let authority = self.peer_url.authority.replacen(self.name(), &pod, 1);
+        Url { authority, ..self.peer_url }
+    }
+
+    /// The ordinal of the pod at a peer URL; `None` for a member outside the StatefulSet.
+    fn ordinal_at(&self, peer_url: &str) -> Option<u32> {
+        let url = Url::parse(peer_url).ok()?;
+        let ordinal = self.config.statefulset.ordinal(url.host().split('.').next()?)?;
+        (self.peer_url(ordinal) == url).then_some(ordinal)
+    }
+
+    /// The settings of a member of a cluster that exists on `replicas` pods.
+    fn config_among(&self, replicas: u32) -> Config {
+        let mut config = Config::clone(&self.config);
+        let others = (0..replicas).filter(|ordinal| *ordinal != self.ordinal);
+        let member = |ordinal| (self.config.statefulset.pod(ordinal), vec![self.peer_url(ordinal)]);
+        config.cluster.initial_members = others.chain([self.ordinal]).map(member).collect();
+        config.cluster.initial_cluster_state = ClusterState::Existing;
+        config
+    }
+
+    /// Runs a task until the member stops.
+    fn spawn(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
+        let stop = self.supervisor.stop_token(Stage::Maintenance);
+        self.supervisor.spawn(name, Stage::Maintenance, async move {
+            tokio::select! {
+                () = stop.stopped() => {}
+                () = task => {}
+            }
+        });
+    }
+}
+
+/// Whether a pod is to leave the cluster. A StatefulSet without replicas is only switched off.
+fn is_surplus(ordinal: u32, replicas: u32) -> bool {
+    replicas > 0 && ordinal >= replicas
+}
+
+/// A log for a condition that is checked again and again.
+fn quiet_log() -> RateLimitedLog {
+    RateLimitedLog::once_in(LOG_INTERVAL)
+}

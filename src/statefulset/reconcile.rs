@@ -1,0 +1,130 @@
+//! Keeps a running member in step with the StatefulSet and its record.
+
+use tokio::time::sleep;
+
+use super::arrival::Origin;
+use super::record::{self, Record, Recovery};
+use super::{POLL_INTERVAL, Pod, RETRY, is_surplus, quiet_log};
+use crate::consensus::{Change, Member, Node};
+use crate::types::history::{History, HistoryId};
+
+impl Pod {
+    /// Starts the task that follows the StatefulSet. A new history is recorded before this returns,
+    /// and so before it is served.
+    pub async fn follow(&self, node: &Node) {
+        let quiet = quiet_log();
+        while let Err(error) = self.record_new_history(node).await {
+            quiet.log(|_| tracing::warn!(error, "cannot record the history yet; trying again"));
+            sleep(RETRY).await;
+        }
+        let (pod, node) = (self.clone(), node.clone());
+        self.spawn("statefulset", async move {
+            let (advice, mut had_leader) = (quiet_log(), true);
+            loop {
+                if let Err(error) = pod.reconcile(&node).await {
+                    quiet.log(|_| tracing::warn!(error, "cannot follow the StatefulSet"));
+                }
+                sleep(POLL_INTERVAL).await;
+                let has_leader = node.status().leader.is_some();
+                if !has_leader && !had_leader && node.lineage().history != History::Blank {
+                    advice.log(|_| pod.log_lost_quorum());
+                }
+                had_leader = has_leader;
+            }
+        });
+    }
+
+    /// Waits until the member's history has its ID, and fails unless that is the recorded one. A
+    /// restored store has none before its first election.
+    pub async fn check_history(&self, node: &Node) -> Result<(), String> {
+        let Origin::Existing(Some(recorded)) = self.origin else { return Ok(()) };
+        let own = tokio::select! {
+            own = history(node, false) => own,
+            () = node.removed() => recorded,
+        };
+        if own == recorded {
+            return Ok(());
+        }
+        let name = record::name(self);
+        Err(format!(
+            "this member has the history {own}, and the ConfigMap {name} records {recorded}"
+        ))
+    }
+
+    async fn record_new_history(&self, node: &Node) -> Result<(), String> {
+        let recovery = match &self.origin {
+            Origin::Existing(_) => return Ok(()),
+            Origin::Founded => None,
+            Origin::Recovered(recovery) => Some(recovery),
+        };
+        // Until this member leads, a restart would find its old membership and need the request.
+        let history = history(node, matches!(recovery, Some(Recovery::Survivor(_)))).await;
+        let record = Record::read(self).await?;
+        let is_overtaken = match recovery {
+            Some(recovery) => record.recovery().as_ref() != Some(recovery),
+            None => record.history.is_some(),
+        };
+        if !is_overtaken {
+            return record.set_history(self, history, recovery).await;
+        }
+        if record.history != Some(history) {
+            let error = format!("the ConfigMap {} has changed meanwhile", record::name(self));
+            self.supervisor.fail("statefulset", error.clone());
+            return Err(error);
+        }
+        Ok(())
+    }
+
+    async fn reconcile(&self, node: &Node) -> Result<(), String> {
+        let (record, own) = (Record::read(self).await?, node.lineage().history);
+        let is_superseded = record.history.is_some_and(|id| own.differs_from(History::Named(id)));
+        if record.recovery().is_some() || is_superseded {
+            let name = record::name(self);
+            let error = format!("the ConfigMap {name} requests a recovery or records other data");
+            self.supervisor.fail("statefulset", error + ", so this member starts anew");
+            return Ok(());
+        }
+        if let (None, Some(own)) = (record.history, own.id()) {
+            record.set_history(self, own, None).await?;
+        }
+        if node.status().is_leader {
+            let replicas = self.api.replicas(&self.config.statefulset.name).await?;
+            for member in node.members().iter().filter(|it| self.is_surplus_member(it, replicas)) {
+                remove(node, member, replicas).await?;
+            }
+        }
+        Ok(())
+    }
+
+    fn is_surplus_member(&self, member: &Member, replicas: u32) -> bool {
+        let mut ordinals = member.peer_urls.iter().filter_map(|url| self.ordinal_at(url));
+        ordinals.any(|ordinal| is_surplus(ordinal, replicas))
+    }
+
+    fn log_lost_quorum(&self) {
+        tracing::warn!(
+            "this pod has its data, and the cluster has no quorum. Start the pods that are down. If \
+             a majority of the volumes is lost, go on with this pod's data by {}, or restore a backup",
+            record::recover_command(self, self.name())
+        );
+    }
+}
+
+/// Waits until the member's history has an ID and, if it `must_lead`, until it leads.
+async fn history(node: &Node, must_lead: bool) -> HistoryId {
+    loop {
+        match node.lineage().history.id() {
+            Some(history) if !must_lead || node.status().is_leader => return history,
+            _ => sleep(RETRY / 20).await,
+        }
+    }
+}
+
+/// Removes the member of a pod that the StatefulSet no longer has.
+pub(super) async fn remove(node: &Node, member: &Member, replicas: u32) -> Result<(), String> {
+    let (id, urls) = (member.id, member.peer_urls.join(","));
+    let removed = node.changes().change(Change::Remove(id)).await;
+    removed.map_err(|error| format!("the member at {urls} is not removed yet: {error}"))?;
+    tracing::info!("removed-member-id" = %id, urls, replicas, "removed a member to scale down");
+    Ok(())
+}
