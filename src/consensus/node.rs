@@ -213,6 +213,11 @@ impl Node {
         }
     }
 
+    /// The 1-based index of the last entry in this member's log.
+    pub fn last_index(&self) -> u64 {
+        self.core.metrics().borrow_watched().last_log_index.map_or(0, |index| index + 1)
+    }
+
     /// Whether this member is receiving or installing a snapshot from the leader.
     pub fn is_receiving_snapshot(&self) -> bool {
         self.peers.is_receiving_snapshot()

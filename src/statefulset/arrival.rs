@@ -1,11 +1,15 @@
 //! Decides how a pod starts: it founds the cluster, goes on with its store, joins, or waits.
 
+use std::fs;
+use std::path::PathBuf;
+
 use tokio::time::{Instant, sleep};
 
 use super::record::{self, Record, Recovery};
 use super::{POLL_INTERVAL, Pod, RETRY, is_surplus, quiet_log, recovery};
 use crate::bootstrap::{RejoinError, Volume, mend, set_aside, standings};
 use crate::config::Config;
+use crate::files::parent;
 use crate::transport::Credentials;
 use crate::types::history::{History, HistoryId};
 
@@ -26,9 +30,30 @@ impl Pod {
         credentials: Option<&Credentials>,
     ) -> Result<Config, RejoinError> {
         let (began, quiet) = (Instant::now(), quiet_log());
+        let mut is_held = self.hold_file().exists();
         loop {
-            match self.try_to_arrive(Volume::read(&self.config)?, credentials).await {
+            let volume = Volume::read(&self.config)?;
+            let replicas = self.api.replicas(&self.config.statefulset.name);
+            let arrival = match tokio::try_join!(replicas, Record::read(self)) {
+                Ok(read) => {
+                    is_held = true;
+                    self.try_to_arrive(read, volume, credentials).await
+                }
+                // The API may depend on this cluster.
+                Err(error)
+                    if volume.can_start() && !is_held && began.elapsed() >= POLL_INTERVAL =>
+                {
+                    tracing::warn!(
+                        error,
+                        "this pod starts with its store, without the Kubernetes API"
+                    );
+                    return Ok(self.config_among(0));
+                }
+                Err(error) => Err(error),
+            };
+            match arrival {
                 Ok((config, origin)) => {
+                    let _absent = fs::remove_file(self.hold_file());
                     self.origin = origin;
                     return Ok(config);
                 }
@@ -42,38 +67,41 @@ impl Pod {
         }
     }
 
+    /// Keeps this pod from starting with its store while it cannot read the record, which has said
+    /// that the cluster goes on with other data.
+    pub(super) fn hold(&self) {
+        if let Err(error) = fs::File::create(self.hold_file()) {
+            tracing::warn!(%error, file = %self.hold_file().display(), "failed to create a marker");
+        }
+    }
+
+    fn hold_file(&self) -> PathBuf {
+        parent(&self.config.member.data_dir).join(format!("{}.held", self.name()))
+    }
+
     /// The error says what the pod waits for.
     async fn try_to_arrive(
         &self,
+        (replicas, record): (u32, Record),
         volume: Volume,
         credentials: Option<&Credentials>,
     ) -> Result<(Config, Origin), String> {
-        let replicas = self.api.replicas(&self.config.statefulset.name);
-        let (replicas, record) = match tokio::try_join!(replicas, Record::read(self)) {
-            Ok(read) => read,
-            // The API may depend on this cluster.
-            Err(error) if volume.can_start() => {
-                tracing::warn!(error, "this pod starts with its store, without the Kubernetes API");
-                return Ok((self.config_among(0), Origin::Existing(None)));
-            }
-            Err(error) => return Err(error),
-        };
         let config = self.config_among(replicas);
         if let Some(request) = record.recovery() {
+            self.hold();
             let config = recovery::prepare(self, config, (&request, volume), credentials).await?;
             return Ok((config, Origin::Recovered(request)));
         }
         let says_empty = |ordinal| record.says_empty(&config.statefulset.pod(ordinal));
         match (record.history, volume) {
-            (Some(recorded), Volume::Store(own)) if own != History::Named(recorded) => {
+            (Some(recorded), Volume::Store(own)) if own.differs_from(History::Named(recorded)) => {
+                self.hold();
                 self.yield_to(recorded, own, &config, credentials).await?;
-                if own.id().is_some() {
-                    return Err("it has set its store aside, and will join".to_owned());
-                }
+                return Err("it has set its store aside, and will join".to_owned());
             }
             (Some(_), _) => {}
             // A store beside this pod's own word is that of a founding that was interrupted.
-            (None, _) if self.ordinal == 0 && (0..replicas.max(1)).all(says_empty) => {
+            (None, _) if self.ordinal == 0 && replicas > 0 && (0..replicas).all(says_empty) => {
                 return Ok((Config::clone(&self.config), Origin::Founded));
             }
             (None, _) => record.set_empty(self, volume == Volume::Empty).await?,
@@ -95,8 +123,7 @@ impl Pod {
         Ok((config, Origin::Existing(record.history)))
     }
 
-    /// For a store that is not known to have the recorded history: waits until a member with that
-    /// history runs, and then sets the store aside if it has another.
+    /// Sets a store of another history aside, once the recorded one has a quorum.
     async fn yield_to(
         &self,
         recorded: HistoryId,
@@ -105,22 +132,22 @@ impl Pod {
         credentials: Option<&Credentials>,
     ) -> Result<(), String> {
         let others = standings(config, credentials).await;
-        if !others.iter().any(|(_, other)| other.lineage.history == History::Named(recorded)) {
+        let mut histories =
+            others.iter().filter(|(_, it)| it.has_quorum).map(|(_, it)| &it.lineage);
+        if !histories.any(|lineage| lineage.history == History::Named(recorded)) {
             return Err(format!(
-                "its store has the history {own}, and no pod runs with the history {recorded} that \
-                 the ConfigMap {} records: start such a pod; if this one has the right data, run {}",
+                "its store has the history {own}, and no quorum runs with the history {recorded} that \
+                 the ConfigMap {} records: start its pods; if this one has the right data, run {}",
                 record::name(self),
                 record::recover_command(self, self.name())
             ));
         }
-        if own.id().is_some() {
-            let kept = set_aside(config).map_err(|error| error.to_string())?.unwrap_or_default();
-            tracing::warn!(
-                "history-id" = %own,
-                "set-aside" = %kept.display(),
-                "the cluster has gone on with other data, so this pod has set its store aside"
-            );
-        }
+        let kept = set_aside(config).map_err(|error| error.to_string())?.unwrap_or_default();
+        tracing::warn!(
+            "history-id" = %own,
+            "set-aside" = %kept.display(),
+            "the cluster has gone on with other data, so this pod has set its store aside"
+        );
         Ok(())
     }
 
@@ -149,14 +176,19 @@ impl Pod {
                 unknown.join(", ")
             );
         }
-        let remedy = match survivors.first() {
-            Some(first) => format!(
-                "the pods that run with data are {}. Go on with the data of one by {}, or restore \
+        let remedy = match &survivors[..] {
+            [only] => format!(
+                "go on with the data of {only}, the only pod that runs with any, by {}, or restore \
                  a backup",
-                survivors.join(", "),
-                record::recover_command(self, first)
+                record::recover_command(self, only)
             ),
-            None => format!(
+            [_, ..] => format!(
+                "of {}, choose the pod whose log names the highest log-index, and go on with its \
+                 data by {}, or restore a backup",
+                survivors.join(" and "),
+                record::recover_command(self, "POD")
+            ),
+            [] => format!(
                 "no pod responds with data. Go on with the data of one that has any by {}, restore \
                  a backup, or begin empty on purpose by {}",
                 record::recover_command(self, "POD"),

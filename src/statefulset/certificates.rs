@@ -7,11 +7,12 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use zeroize::Zeroizing;
 
 use super::api::{Changes, Object};
-use super::{Pod, RETRY, quiet_log};
+use super::record::Record;
+use super::{POLL_INTERVAL, Pod, RETRY, quiet_log};
 use crate::certs::{
     Ca, CertError, CertificateInfo, Key, Leaf, New, Purpose, Validity, certificates_in, read,
     write_all,
@@ -35,7 +36,8 @@ pub(super) async fn start(pod: &Pod) {
     if pod.config.statefulset.ca_secret.is_empty() {
         return;
     }
-    let (mut issuer, quiet) = (Issuer { pod: pod.clone(), cas: Texts::new() }, quiet_log());
+    let (mut issuer, quiet) =
+        (Issuer { pod: pod.clone(), cas: Texts::new(), began: Instant::now() }, quiet_log());
     // Pods that start together write the same Secrets, and all but one must try again.
     let mut failures = 0;
     let mut renew = async move || {
@@ -51,13 +53,18 @@ pub(super) async fn start(pod: &Pod) {
         sleep(RETRY).await;
         is_done = renew().await;
     }
-    let interval = MAX_INTERVAL.min(pod.config.statefulset.cert_ttl / 12);
+    let interval = interval(pod);
     pod.spawn("pod-certificates", async move {
         loop {
             sleep(if is_done { interval } else { RETRY }).await;
             is_done = renew().await;
         }
     });
+}
+
+/// The pause between two checks of the certificates.
+fn interval(pod: &Pod) -> Duration {
+    MAX_INTERVAL.min(pod.config.statefulset.cert_ttl / 12)
 }
 
 fn has_certificates(pod: &Pod) -> bool {
@@ -73,6 +80,7 @@ struct Issuer {
     pod: Pod,
     /// The CAs as they were last read, for a Secret that has been emptied.
     cas: Texts,
+    began: Instant,
 }
 
 impl Issuer {
@@ -119,6 +127,15 @@ impl Issuer {
         let secret = self.pod.api.get("secrets", &self.pod.config.statefulset.ca_secret).await?;
         let mut cas = decode(&secret);
         if cas.is_empty() {
+            // New CAs would shut out every client.
+            if self.cas.is_empty()
+                && self.began.elapsed() < interval(&self.pod) + 2 * POLL_INTERVAL
+                && Record::read(&self.pod).await?.history.is_some()
+            {
+                return Err(
+                    "the Secret of the CAs is empty; waiting for a pod that has them".into()
+                );
+            }
             cas = if self.cas.is_empty() { Self::create_cas()? } else { self.cas.clone() };
             self.pod.api.patch(&secret, &encode(&cas)).await?;
             tracing::info!(secret = self.pod.config.statefulset.ca_secret, "stored the CAs");

@@ -27,7 +27,7 @@ impl Pod {
                 sleep(POLL_INTERVAL).await;
                 let has_leader = node.status().leader.is_some();
                 if !has_leader && !had_leader && node.lineage().history != History::Blank {
-                    advice.log(|_| pod.log_lost_quorum());
+                    advice.log(|_| pod.log_lost_quorum(&node));
                 }
                 had_leader = has_leader;
             }
@@ -79,12 +79,17 @@ impl Pod {
         let (record, own) = (Record::read(self).await?, node.lineage().history);
         let is_superseded = record.history.is_some_and(|id| own.differs_from(History::Named(id)));
         if record.recovery().is_some() || is_superseded {
+            self.hold();
             let name = record::name(self);
             let error = format!("the ConfigMap {name} requests a recovery or records other data");
             self.supervisor.fail("statefulset", error + ", so this member starts anew");
             return Ok(());
         }
-        if let (None, Some(own)) = (record.history, own.id()) {
+        // Without a quorum this store may be one that the cluster has left behind.
+        if let (None, Some(own)) = (record.history, own.id())
+            && node.status().leader.is_some()
+            && node.linear().read_index().await.is_ok()
+        {
             record.set_history(self, own, None).await?;
         }
         if node.status().is_leader {
@@ -101,10 +106,12 @@ impl Pod {
         ordinals.any(|ordinal| is_surplus(ordinal, replicas))
     }
 
-    fn log_lost_quorum(&self) {
+    fn log_lost_quorum(&self, node: &Node) {
         tracing::warn!(
+            "log-index" = node.last_index(),
             "this pod has its data, and the cluster has no quorum. Start the pods that are down. If \
-             a majority of the volumes is lost, go on with this pod's data by {}, or restore a backup",
+             a majority of the volumes is lost, restore a backup, or go on with the data of the pod \
+             that has the highest log-index; for this one, run {}",
             record::recover_command(self, self.name())
         );
     }

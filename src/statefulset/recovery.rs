@@ -60,6 +60,10 @@ fn take_restored(config: &Config, id: &str) -> Result<(), String> {
         stored_identity(dir).map(|identity| identity.is_some()).map_err(|error| error.to_string())
     };
     if kept.exists() && has_store(root)? {
+        tracing::warn!(
+            restore = id,
+            "this restore has been carried out on this volume, and is not repeated; another needs a new ID"
+        );
         return Ok(());
     }
     if !has_store(&restored)? {
