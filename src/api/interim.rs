@@ -3,7 +3,7 @@
 
 use axum::Router;
 use axum::body::Bytes;
-use axum::http::StatusCode;
+use axum::http::{HeaderValue, StatusCode};
 use axum::response::Response;
 use axum::routing::{any, post};
 use tokio::sync::{mpsc, watch};
@@ -47,6 +47,10 @@ pub fn peer_router(
     converting().route(PREPARED_PATH, post(exchange))
 }
 
+/// The gRPC status UNAVAILABLE makes a member's streaming call fail at once, instead of at its first
+/// message.
 fn unavailable(reason: &'static str) -> Response {
-    respond::text(StatusCode::SERVICE_UNAVAILABLE, reason)
+    let mut response = respond::text(StatusCode::SERVICE_UNAVAILABLE, reason);
+    response.headers_mut().insert("grpc-status", HeaderValue::from_static("14"));
+    response
 }

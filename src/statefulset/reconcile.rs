@@ -26,7 +26,8 @@ impl Pod {
                 }
                 sleep(POLL_INTERVAL).await;
                 let has_leader = node.status().leader.is_some();
-                if !has_leader && !had_leader && node.lineage().history != History::Blank {
+                let votes = node.members().iter().any(|it| it.id == node.id() && !it.is_learner);
+                if !has_leader && !had_leader && votes {
                     advice.log(|_| pod.log_lost_quorum(&node));
                 }
                 had_leader = has_leader;

@@ -259,13 +259,27 @@ impl PeerClient {
         let call = client.append(requests);
         let ping_timeout = self.network.links.identity().ping_timeout;
         let replies = self.within(RPCTypes::AppendEntries, ping_timeout, call).await?.into_inner();
-        let replies = replies.map(move |reply| {
+        let replies = until_error(replies).map(move |reply| {
             let reply = reply.map_err(|status| self.failed(&status))?;
             let response = wire::to_appended(reply).map_err(|error| self.malformed(&error))?;
             self.check_appended(response, began.get().copied().unwrap_or_default())
         });
         Ok(replies.boxed())
     }
+}
+
+/// Ends a stream after its first error. If the HTTP status is not 200, as from a proxy, tonic repeats
+/// the error for ever, and openraft reads a stream to its end without yielding.
+fn until_error<T>(
+    replies: impl Stream<Item = Result<T, Status>>,
+) -> impl Stream<Item = Result<T, Status>> {
+    stream::unfold(Some(Box::pin(replies)), async |replies| {
+        let mut replies = replies?;
+        let reply = replies.next().await?;
+        let rest = reply.is_ok().then_some(replies);
+        Some((reply, rest))
+    })
+    .fuse()
 }
 
 impl RaftNetworkV2<TypeConfig> for PeerClient {
@@ -349,5 +363,17 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         let pauses =
             std::iter::successors(Some(FIRST_PAUSE), |pause| Some((*pause * 2).min(LONGEST_PAUSE)));
         Some(Backoff::new(pauses))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn responses_end_with_an_error_that_repeats() {
+        let errors = stream::repeat_with(|| Err(Status::unavailable("503")));
+        let replies = until_error(stream::iter([Ok(1)]).chain(errors));
+        assert_eq!(replies.map(Result::ok).take(5).collect::<Vec<_>>().await, [Some(1), None]);
     }
 }
