@@ -1,11 +1,11 @@
-//! Runs the Kubernetes discovery manifest, with network namespaces as pods.
+//! Runs the discovery manifest of release 0.5.0, with network namespaces as pods.
 
 use std::fmt::Write as _;
 
 use crate::support::own_network;
 use crate::support::server::Kind;
 
-const MANIFEST: &str = include_str!("../../../packaging/kubernetes/any-size.yaml");
+const MANIFEST: &str = include_str!("../../released/kubernetes/any-size.yaml");
 
 /// The YAML document of the manifest with this kind and name.
 fn part(kind: &str, name: &str) -> &'static str {

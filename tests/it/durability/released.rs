@@ -204,10 +204,11 @@ pub(crate) fn unpack(store: &Path) -> TempDir {
 
 fn open_all(stores: &Path) {
     let mut packed: Vec<_> = listed(stores).iter().flat_map(|version| listed(version)).collect();
-    // The tests of the archive and of the audit log open their own samples.
+    // The tests of the archive, of the audit log and of the manifests open their own samples.
     packed.retain(|path| {
         let name = path.file_name().unwrap().to_str().unwrap();
-        !name.starts_with("archive") && !name.starts_with("audit")
+        let is_manifest = path.parent().unwrap().ends_with("kubernetes");
+        !name.starts_with("archive") && !name.starts_with("audit") && !is_manifest
     });
     assert!(!packed.is_empty(), "{} is empty", stores.display());
     for store in packed {
