@@ -1,0 +1,64 @@
+{{/* The variables of a member. None depends on `replicas`, so that scaling restarts no pod. */}}
+{{- define "etcd.settings" -}}
+{{- $name := include "etcd.name" . }}
+{{- $scheme := include "etcd.scheme" . }}
+{{- $host := printf "$(POD).%s.$(POD_NAMESPACE).svc" $name }}
+{{- $source := .Values.tls.source -}}
+- name: POD
+  valueFrom:
+    fieldRef: {fieldPath: metadata.name}
+- name: POD_NAMESPACE
+  valueFrom:
+    fieldRef: {fieldPath: metadata.namespace}
+- {name: ETCD_NAME, value: $(POD)}
+- {name: ETCD_STATEFULSET, value: {{ $name }}}
+# A directory of its own in the volume, which belongs to a group and is open to it.
+- {name: ETCD_DATA_DIR, value: /var/lib/etcd/data}
+- {name: ETCD_LISTEN_CLIENT_URLS, value: "{{ $scheme }}://0.0.0.0:2379"}
+- {name: ETCD_ADVERTISE_CLIENT_URLS, value: "{{ $scheme }}://{{ $host }}:2379"}
+- {name: ETCD_LISTEN_PEER_URLS, value: "https://0.0.0.0:2380"}
+- {name: ETCD_INITIAL_ADVERTISE_PEER_URLS, value: "https://$(POD).{{ include "etcd.peerDomain" . }}:2380"}
+# Kubelet and Prometheus have no client certificate; this port serves health and metrics alone.
+- {name: ETCD_LISTEN_METRICS_URLS, value: "http://0.0.0.0:2381"}
+{{- if eq $source "none" }}
+- {name: ETCD_PEER_AUTO_TLS, value: "true"}
+{{- else }}
+- {name: ETCD_CERT_FILE, value: /etc/etcd/tls/server.crt}
+- {name: ETCD_KEY_FILE, value: /etc/etcd/tls/server.key}
+- {name: ETCD_CLIENT_CERT_AUTH, value: "true"}
+- {name: ETCD_TRUSTED_CA_FILE, value: /etc/etcd/tls/client-ca.crt}
+- {name: ETCD_PEER_CERT_FILE, value: /etc/etcd/tls/peer.crt}
+- {name: ETCD_PEER_KEY_FILE, value: /etc/etcd/tls/peer.key}
+- {name: ETCD_PEER_CLIENT_CERT_AUTH, value: "true"}
+- {name: ETCD_PEER_TRUSTED_CA_FILE, value: /etc/etcd/tls/peer-ca.crt}
+- {name: ETCDCTL_ENDPOINTS, value: "https://{{ ternary $host "localhost" (eq $source "secrets") }}:2379"}
+{{ include "etcd.clientFiles" . }}
+{{- end }}
+{{- if eq $source "builtin" }}
+{{- $users := list }}
+{{- range $user, $secret := include "etcd.userSecrets" . | fromYaml }}
+{{- $users = append $users (print $user "=" $secret) }}
+{{- end }}
+{{- $names := list (print "$(POD)." $name) (print $host "." .Values.clusterDomain) }}
+{{- $services := include "etcd.serviceNames" (list . "$(POD_NAMESPACE)") | splitList "," }}
+- {name: ETCD_STATEFULSET_CA_SECRET, value: {{ $name }}-pki}
+- {name: ETCD_STATEFULSET_CLIENT_SECRETS, value: {{ join "," $users | quote }}}
+- {name: ETCD_STATEFULSET_CERT_TTL, value: {{ .Values.tls.ttl }}}
+- {name: ETCD_STATEFULSET_SERVER_NAMES, value: {{ concat $names $services .Values.tls.serverNames | join "," | quote }}}
+{{- end }}
+{{- with .Values.encryption }}
+{{- if and .secret .key }}
+- {name: ETCD_ENCRYPTION_KEY, value: /etc/etcd/encryption/{{ .key }}}
+{{- end }}
+{{- with .oldKeys }}
+- {name: ETCD_ENCRYPTION_OLD_KEYS, value: "/etc/etcd/encryption/{{ join ",/etc/etcd/encryption/" . }}"}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{/* The names of the clients' Service, with commas. Takes the context and the namespace. */}}
+{{- define "etcd.serviceNames" -}}
+{{- $service := print (include "etcd.name" (first .)) "-client" }}
+{{- $long := print $service "." (last .) }}
+{{- $service }},{{ $long }},{{ $long }}.svc,{{ $long }}.svc.{{ (first .).Values.clusterDomain }}
+{{- end }}
