@@ -1,12 +1,72 @@
-# Three members with mutual TLS between them and towards clients. The certificates are in the secret
-# etcd-pki; make-pki beside this file makes them.
+# Members with mutual TLS, which issue and renew their certificates. See docs/helm.md.
+# `tests/chart/run --write` renders this file from packaging/helm/etcd.
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: etcd
+  labels: {app.kubernetes.io/name: etcd}
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: {app.kubernetes.io/name: etcd}
+---
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: etcd
+  labels: {app.kubernetes.io/name: etcd}
+---
+apiVersion: v1
+kind: Secret
+metadata:
+  name: etcd-pki
+  labels: {app.kubernetes.io/name: etcd}
+# The members fill it.
+type: Opaque
+---
+apiVersion: v1
+kind: Secret
+metadata:
+  name: etcd-client
+  labels: {app.kubernetes.io/name: etcd}
+# The members fill it.
+type: Opaque
+---
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: etcd-cluster
+  labels: {app.kubernetes.io/name: etcd}
+# The members record here that the cluster has data. The field is always declared: an update without it would erase that.
+data: {}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: etcd
+  labels: {app.kubernetes.io/name: etcd}
+rules:
+  - {apiGroups: [apps], resources: [statefulsets/scale], resourceNames: [etcd], verbs: [get]}
+  - {apiGroups: [discovery.k8s.io], resources: [endpointslices], verbs: [list]}
+  - {apiGroups: [""], resources: [configmaps], resourceNames: [etcd-cluster], verbs: [get, patch]}
+  - {apiGroups: [""], resources: [secrets], resourceNames: [etcd-pki, etcd-client], verbs: [get, patch]}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: etcd
+  labels: {app.kubernetes.io/name: etcd}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: etcd}
+subjects:
+  - {kind: ServiceAccount, name: etcd}
+---
 apiVersion: v1
 kind: Service
 metadata:
   name: etcd
   labels: {app.kubernetes.io/name: etcd}
 spec:
-  # Names for the members, also for those that are not ready: they need one another to become it.
+  # Names and addresses of the members, also of those that are not ready: they need one another to become it.
   clusterIP: None
   publishNotReadyAddresses: true
   selector: {app.kubernetes.io/name: etcd}
@@ -24,15 +84,6 @@ spec:
   ports:
     - {name: client, port: 2379}
 ---
-apiVersion: policy/v1
-kind: PodDisruptionBudget
-metadata:
-  name: etcd
-spec:
-  maxUnavailable: 1
-  selector:
-    matchLabels: {app.kubernetes.io/name: etcd}
----
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -41,35 +92,45 @@ metadata:
 spec:
   serviceName: etcd
   replicas: 3
-  # The first member is ready once a second is there.
+  # No member is ready without the others.
   podManagementPolicy: Parallel
   selector:
     matchLabels: {app.kubernetes.io/name: etcd}
   template:
     metadata:
-      labels: {app.kubernetes.io/name: etcd}
+      labels:
+        app.kubernetes.io/name: etcd
     spec:
-      terminationGracePeriodSeconds: 60
-      automountServiceAccountToken: false
-      # Each service would add some eight variables ETCD_..., which are taken for misspelt settings.
+      serviceAccountName: etcd
+      automountServiceAccountToken: true
+      # A member that is stopped serves on until the others can do without it.
+      terminationGracePeriodSeconds: 300
+      # Each Service would add some eight variables ETCD_..., which are taken for misspelt settings.
       enableServiceLinks: false
       securityContext:
+        fsGroup: 65532
+        fsGroupChangePolicy: OnRootMismatch
+        runAsGroup: 65532
         runAsNonRoot: true
         runAsUser: 65532
-        runAsGroup: 65532
-        fsGroup: 65532
-        # Otherwise every start opens all files of the volume to the group again, and waits for that.
-        fsGroupChangePolicy: OnRootMismatch
-        seccompProfile: {type: RuntimeDefault}
+        seccompProfile:
+          type: RuntimeDefault
       affinity:
         podAntiAffinity:
-          requiredDuringSchedulingIgnoredDuringExecution:
-            - topologyKey: kubernetes.io/hostname
-              labelSelector:
-                matchLabels: {app.kubernetes.io/name: etcd}
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: kubernetes.io/hostname
+                labelSelector:
+                  matchLabels: {app.kubernetes.io/name: etcd}
       containers:
         - name: etcd
-          image: etcd:3.7.5_0.5.0
+          image: etcd:3.7.5_0.6.0
+          imagePullPolicy: IfNotPresent
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
           ports:
             - {name: client, containerPort: 2379}
             - {name: peer, containerPort: 2380}
@@ -78,31 +139,41 @@ spec:
             - name: POD
               valueFrom:
                 fieldRef: {fieldPath: metadata.name}
+            - name: POD_NAMESPACE
+              valueFrom:
+                fieldRef: {fieldPath: metadata.namespace}
             - {name: ETCD_NAME, value: $(POD)}
+            - {name: ETCD_STATEFULSET, value: etcd}
             # A directory of its own in the volume, which belongs to a group and is open to it.
             - {name: ETCD_DATA_DIR, value: /var/lib/etcd/data}
             - {name: ETCD_LISTEN_CLIENT_URLS, value: "https://0.0.0.0:2379"}
-            - {name: ETCD_ADVERTISE_CLIENT_URLS, value: "https://$(POD).etcd:2379"}
+            - {name: ETCD_ADVERTISE_CLIENT_URLS, value: "https://$(POD).etcd.$(POD_NAMESPACE).svc:2379"}
             - {name: ETCD_LISTEN_PEER_URLS, value: "https://0.0.0.0:2380"}
             - {name: ETCD_INITIAL_ADVERTISE_PEER_URLS, value: "https://$(POD).etcd:2380"}
             # Kubelet and Prometheus have no client certificate; this port serves health and metrics alone.
             - {name: ETCD_LISTEN_METRICS_URLS, value: "http://0.0.0.0:2381"}
-            - name: ETCD_INITIAL_CLUSTER
-              value: etcd-0=https://etcd-0.etcd:2380,etcd-1=https://etcd-1.etcd:2380,etcd-2=https://etcd-2.etcd:2380
-            - {name: ETCD_INITIAL_CLUSTER_TOKEN, value: etcd}
-            - {name: ETCD_INITIAL_CLUSTER_STATE, value: new}
-            - {name: ETCD_CERT_FILE, value: /etc/etcd/pki/$(POD).server.crt}
-            - {name: ETCD_KEY_FILE, value: /etc/etcd/pki/$(POD).server.key}
+            - {name: ETCD_CERT_FILE, value: /etc/etcd/tls/server.crt}
+            - {name: ETCD_KEY_FILE, value: /etc/etcd/tls/server.key}
             - {name: ETCD_CLIENT_CERT_AUTH, value: "true"}
-            - {name: ETCD_TRUSTED_CA_FILE, value: /etc/etcd/pki/client-ca.crt}
-            - {name: ETCD_PEER_CERT_FILE, value: /etc/etcd/pki/$(POD).peer.crt}
-            - {name: ETCD_PEER_KEY_FILE, value: /etc/etcd/pki/$(POD).peer.key}
+            - {name: ETCD_TRUSTED_CA_FILE, value: /etc/etcd/tls/client-ca.crt}
+            - {name: ETCD_PEER_CERT_FILE, value: /etc/etcd/tls/peer.crt}
+            - {name: ETCD_PEER_KEY_FILE, value: /etc/etcd/tls/peer.key}
             - {name: ETCD_PEER_CLIENT_CERT_AUTH, value: "true"}
-            - {name: ETCD_PEER_TRUSTED_CA_FILE, value: /etc/etcd/pki/peer-ca.crt}
+            - {name: ETCD_PEER_TRUSTED_CA_FILE, value: /etc/etcd/tls/peer-ca.crt}
+            - {name: ETCDCTL_ENDPOINTS, value: "https://localhost:2379"}
+            - {name: ETCDCTL_CACERT, value: /etc/etcd/tls/ca.crt}
+            - {name: ETCDCTL_CERT, value: /etc/etcd/tls/client.crt}
+            - {name: ETCDCTL_KEY, value: /etc/etcd/tls/client.key}
+            - {name: ETCD_STATEFULSET_CA_SECRET, value: etcd-pki}
+            - {name: ETCD_STATEFULSET_CLIENT_SECRETS, value: "root=etcd-client"}
+            - {name: ETCD_STATEFULSET_CERT_TTL, value: 90d}
+            - {name: ETCD_STATEFULSET_SERVER_NAMES, value: "$(POD).etcd,$(POD).etcd.$(POD_NAMESPACE).svc.cluster.local,etcd-client,etcd-client.$(POD_NAMESPACE),etcd-client.$(POD_NAMESPACE).svc,etcd-client.$(POD_NAMESPACE).svc.cluster.local"}
+          # A member does not respond before it has its certificates, nor while it rewrites its files under another key.
           startupProbe:
             httpGet: {path: /livez, port: metrics}
-            periodSeconds: 5
-            failureThreshold: 60
+            periodSeconds: 1
+            timeoutSeconds: 5
+            failureThreshold: 3600
           livenessProbe:
             httpGet: {path: /livez, port: metrics}
             periodSeconds: 10
@@ -110,24 +181,21 @@ spec:
             failureThreshold: 6
           readinessProbe:
             httpGet: {path: /readyz, port: metrics}
-            periodSeconds: 5
+            periodSeconds: 1
             timeoutSeconds: 5
+            failureThreshold: 5
           resources:
-            requests: {cpu: 250m, memory: 256Mi}
-            limits: {memory: 2Gi}
-          securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities: {drop: [ALL]}
+            limits:
+              memory: 2Gi
+            requests:
+              cpu: 250m
+              memory: 256Mi
           volumeMounts:
             - {name: data, mountPath: /var/lib/etcd}
-            - {name: pki, mountPath: /etc/etcd/pki, readOnly: true}
+            - {name: tls, mountPath: /etc/etcd/tls}
       volumes:
-        - name: pki
-          secret:
-            secretName: etcd-pki
-            # For the group; keys that every user can read are refused.
-            defaultMode: 0440
+        - name: tls
+          emptyDir: {medium: Memory, sizeLimit: 4Mi}
   volumeClaimTemplates:
     - metadata:
         name: data

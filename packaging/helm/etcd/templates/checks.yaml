@@ -63,8 +63,14 @@
 {{- end }}
 {{- end }}
 {{- end }}
-{{- if and .Values.restore.toRevision .Values.restore.toTime }}
+
+{{- with .Values.restore }}
+{{- if and .toRevision .toTime }}
 {{- fail "set restore.toRevision or restore.toTime, not both" }}
+{{- end }}
+{{- if and (not .id) (or .toRevision .toTime .timeline) }}
+{{- fail "without restore.id, unset restore.toTime and restore.timeline and set restore.toRevision=0, or the next restore would use them" }}
+{{- end }}
 {{- end }}
 
 {{- if and .Values.monitoring.alerts (not .Values.monitoring.serviceMonitor) }}
