@@ -5,8 +5,9 @@ use super::{Command, Environment};
 use crate::args::{Spec, Values};
 
 /// The commands and groups that etcd's tools do not have.
-const OWN: [&str; 17] = [
+const OWN: [&str; 18] = [
     "etcdctl archive",
+    "etcdctl auth apply",
     "etcdctl du",
     "etcdctl endpoint encryption",
     "etcdctl follow",

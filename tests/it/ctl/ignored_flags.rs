@@ -16,6 +16,7 @@ fn every_command_of_our_own_obeys_or_reports_the_flags_of_the_output() {
             let mut line = complete(tool, &path);
             line += match (tool, path.as_str()) {
                 ("etcdutl", "du") => " file",
+                (_, "auth apply") => " file",
                 (_, "limit delete") => " user u",
                 (_, "limit set") => " user u --requests=1",
                 (_, "member replace") => " 1 --peer-urls=http://127.0.0.1:0",

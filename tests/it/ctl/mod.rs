@@ -1,6 +1,7 @@
 //! Behaviour of our `etcdctl` that scripts rely on and that the comparison with etcd's does not
 //! cover.
 
+mod auth_apply;
 mod cluster;
 mod connect;
 mod emulated_version;

@@ -98,6 +98,7 @@ pub(super) static COMMANDS: &[&Command] = &[
     &auth::ENABLE,
     &auth::DISABLE,
     &auth::STATUS,
+    &auth::apply::COMMAND,
     &user::GROUP,
     &user::ADD,
     &user::DELETE,

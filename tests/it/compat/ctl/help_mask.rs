@@ -11,11 +11,13 @@ type Entries = &'static [(&'static str, &'static str)];
 /// Our own commands and flags.
 const OURS: Entries = &[
     ("", "--emulated-version"),
+    ("auth", "apply"),
     ("check perf", "--duration"),
     ("defrag", "--encryption-key"),
     ("endpoint", "encryption"),
     ("etcdctl", "endpoint encryption"),
     ("etcdctl", "archive"),
+    ("etcdctl", "auth apply"),
     ("etcdctl", "du"),
     ("etcdctl", "follow"),
     ("etcdctl", "freeze"),

@@ -1,5 +1,9 @@
 //! `auth …`, and what the commands about users and roles share.
 
+pub(super) mod apply;
+mod file;
+mod first_root;
+
 use prost::Message;
 use tonic::Status;
 

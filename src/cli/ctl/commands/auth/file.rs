@@ -1,0 +1,132 @@
+//! Parses the file of `auth apply`: roles with their permissions, and users with their roles.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+
+use super::ROOT;
+use crate::config::yaml::{self, Content, Node, YamlError};
+use crate::proto::authpb::Permission;
+use crate::proto::authpb::permission::Type;
+use crate::types::range::{UNBOUNDED, prefix_end};
+
+/// The role that marks the users which a file has named. It has no permissions.
+pub(super) const MARK: &str = "etcd:applied";
+
+#[derive(Default)]
+pub(super) struct AuthFile {
+    pub(super) roles: BTreeMap<String, Vec<Permission>>,
+    pub(super) users: BTreeMap<String, BTreeSet<String>>,
+}
+
+type Entry = (String, usize, Node);
+
+pub(super) fn parse(text: &str) -> Result<AuthFile, YamlError> {
+    let document = yaml::parse(text)?;
+    let [roles, users] = fields(&document, ["roles", "users"])?;
+    // An empty file is more likely a mistake than the wish to delete all users.
+    let users = users.ok_or_else(|| at(1, "`users` is missing; write `users: {}` for none"))?;
+    let mut file = AuthFile::default();
+    for (name, line, node) in roles.map(entries).transpose()?.unwrap_or_default() {
+        if [ROOT, MARK].contains(&name.as_str()) {
+            return Err(at(*line, format!("the role {name} is built in; remove it from `roles`")));
+        }
+        file.roles.insert(name.clone(), permissions(node)?);
+    }
+    for (name, line, node) in entries(users)? {
+        if name == ROOT {
+            return Err(at(*line, "the user root is never changed; remove it from `users`"));
+        }
+        let role = |node: &Node| match scalar(node)? {
+            role if role == ROOT || file.roles.contains_key(role) => Ok(role.to_owned()),
+            role => Err(at(node.line, format!("unknown role {role:?}; add it to `roles`"))),
+        };
+        let roles = list(node)?.iter().map(role).collect::<Result<_, _>>()?;
+        file.users.insert(name.clone(), roles);
+    }
+    Ok(file)
+}
+
+pub(super) fn same_keys(one: &Permission, other: &Permission) -> bool {
+    one.key == other.key && one.range_end == other.range_end
+}
+
+fn permissions(node: &Node) -> Result<Vec<Permission>, YamlError> {
+    let mut all: Vec<Permission> = Vec::new();
+    for item in list(node)? {
+        let next = permission(item)?;
+        if all.iter().any(|earlier| same_keys(earlier, &next)) {
+            return Err(at(item.line, "the role names these keys twice; keep one permission"));
+        }
+        all.push(next);
+    }
+    Ok(all)
+}
+
+fn permission(node: &Node) -> Result<Permission, YamlError> {
+    let [access, key, prefix] = fields(node, ["access", "key", "prefix"])?;
+    let kind = match access.map(scalar).transpose()? {
+        Some("read") => Type::Read,
+        Some("write") => Type::Write,
+        Some("readwrite") => Type::Readwrite,
+        _ => return Err(at(node.line, "`access` must be read, write or readwrite")),
+    };
+    let open = Bytes::from_static(UNBOUNDED);
+    let (key, range_end) = match (key.map(scalar).transpose()?, prefix.map(scalar).transpose()?) {
+        (Some(key), None) if !key.is_empty() => (Bytes::from(key.to_owned()), Bytes::new()),
+        // The empty key is invalid, so the smallest key, `\0`, stands for it.
+        (None, Some("")) => (open.clone(), open),
+        (None, Some(prefix)) => {
+            (Bytes::from(prefix.to_owned()), prefix_end(prefix.as_bytes()).unwrap_or(open))
+        }
+        _ => return Err(at(node.line, "a permission needs either a `key` or a `prefix`")),
+    };
+    Ok(Permission { perm_type: kind.into(), key, range_end })
+}
+
+/// The values of a map that may have only these keys.
+fn fields<'a, const N: usize>(
+    node: &'a Node,
+    known: [&str; N],
+) -> Result<[Option<&'a Node>; N], YamlError> {
+    let entries = entries(node)?;
+    if let Some((key, line, _)) = entries.iter().find(|(key, ..)| !known.contains(&key.as_str())) {
+        return Err(at(*line, format!("unknown key {key:?}; expected {}", known.join(", "))));
+    }
+    Ok(known.map(|name| entries.iter().find(|(key, ..)| key == name).map(|(.., value)| value)))
+}
+
+fn entries(node: &Node) -> Result<&[Entry], YamlError> {
+    let Content::Map(entries) = &node.content else {
+        return Err(at(node.line, "expected a map; write {} for an empty one"));
+    };
+    let mut seen = BTreeSet::new();
+    for (key, line, _) in entries {
+        if key.is_empty() {
+            return Err(at(*line, "a name is empty"));
+        }
+        if !seen.insert(key) {
+            return Err(at(*line, format!("{key:?} is there twice; keep one")));
+        }
+    }
+    Ok(entries)
+}
+
+fn list(node: &Node) -> Result<&[Node], YamlError> {
+    match &node.content {
+        Content::List(items) => Ok(items),
+        _ => Err(at(node.line, "expected a list; write [] for an empty one")),
+    }
+}
+
+/// Null is refused: a prefix that was left out must not grant all keys.
+fn scalar(node: &Node) -> Result<&str, YamlError> {
+    match &node.content {
+        Content::Scalar { text, .. } if !node.is_null() => Ok(text),
+        _ => Err(at(node.line, "expected a string")),
+    }
+}
+
+fn at(line: usize, text: impl Into<String>) -> YamlError {
+    YamlError { line, text: text.into() }
+}

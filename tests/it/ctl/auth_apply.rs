@@ -1,0 +1,158 @@
+//! `etcdctl auth apply`.
+
+use std::fs;
+
+use etcd::certs::Purpose;
+
+use super::{Ended, etcdctl, run};
+use crate::support::cluster::{Cluster, Plan};
+use crate::support::pki::{Pki, valid};
+use crate::support::reference;
+use crate::support::server::{Kind, Server};
+use crate::support::wait::eventually;
+
+const DONE: &str = "Users and roles match the file, and authentication is enabled\n";
+const FIRST: &str = "roles:
+  shop:
+    - {prefix: app/, access: readwrite}
+    - {key: motd, access: read}
+  reader: [{prefix: '', access: read}]
+users:
+  alice: [shop, reader]
+  bob: [root]
+";
+const SECOND: &str =
+    r#"{"roles": {"shop": [{"key": "motd", "access": "write"}]}, "users": {"alice": ["shop"]}}"#;
+
+/// An endpoint and the flags with which `etcdctl` connects to it.
+struct Caller(String, Vec<String>);
+
+impl Caller {
+    fn run(&self, line: &str) -> Ended {
+        let timeouts = ["--command-timeout=1m", "--dial-timeout=1m"];
+        run(etcdctl(&self.0).args(timeouts).args(&self.1).args(line.split(' ')))
+    }
+
+    fn out(&self, line: &str) -> String {
+        let ended = self.run(line);
+        assert_eq!(ended.code, Some(0), "{line}: {ended:?}");
+        ended.out
+    }
+
+    fn may(&self, line: &str) -> bool {
+        let ended = self.run(line);
+        assert!(ended.code == Some(0) || ended.err.contains("permission denied"), "{ended:?}");
+        ended.code == Some(0)
+    }
+
+    fn apply(&self, text: &str) -> Ended {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        fs::write(&file, text).unwrap();
+        self.run(&format!("auth apply {}", file.path().display()))
+    }
+}
+
+/// A server with TLS, and root, alice and bob, who connect with their certificates.
+fn with_certificates(kind: &Kind, names_users: bool) -> (Server, Pki, [Caller; 3]) {
+    let pki = Pki::new();
+    let flags = pki.server_flags();
+    let mut flags: Vec<&str> = flags.iter().map(String::as_str).collect();
+    flags.retain(|flag| names_users || *flag != "--client-cert-auth");
+    flags.push("--bcrypt-cost=4");
+    let server = Server::start_with(kind, "https", &flags);
+    let callers = ["root", "alice", "bob"].map(|name| {
+        pki.issue(name, Purpose::Client, &[], valid());
+        Caller(server.url(), pki.client_flags(name))
+    });
+    (server, pki, callers)
+}
+
+#[test]
+fn users_and_roles_follow_the_file_and_those_made_by_hand_stay() {
+    for kind in [Kind::Ours].into_iter().chain(reference::optional().map(Kind::Reference)) {
+        let (_server, _pki, [root, alice, bob]) = with_certificates(&kind, true);
+        root.out("user add carol:secret");
+        let first = root.apply(FIRST);
+        assert!(first.code == Some(0) && first.out.ends_with(DONE), "{first:?}");
+        let lines = ["put app/a 1", "get other", "put motd 1", "put app0 1", "user list"];
+        assert_eq!(lines.map(|line| alice.may(line)), [true, true, false, false, false]);
+        assert!(bob.may("user list"));
+
+        let status = root.out("auth status");
+        assert_eq!(root.apply(FIRST).out, DONE);
+        assert_eq!(root.out("auth status"), status);
+
+        root.out("user grant-role carol reader");
+        root.out("user grant-role root etcd:applied");
+        assert!(root.apply(SECOND).out.ends_with(DONE));
+        assert_eq!(lines.map(|line| alice.may(line)), [false, false, true, false, false]);
+        assert!(!alice.may("get motd") && !bob.may("get other"));
+        assert!(alice.may("--user=carol:secret get other"));
+
+        assert_eq!(root.apply("users: {}").out, format!("User alice deleted\n{DONE}"));
+        assert_eq!(root.out("user list"), "carol\nroot\n");
+    }
+}
+
+#[test]
+fn root_is_never_locked_out() {
+    let (_server, _pki, [root, alice, _]) = with_certificates(&Kind::Ours, false);
+    let other = alice.apply(FIRST);
+    assert!(other.code == Some(1) && other.err.contains("etcdctl user add root"), "{other:?}");
+    assert_eq!(root.out("user list") + &root.out("role list"), "");
+
+    let ignored = root.apply(FIRST);
+    assert!(ignored.code == Some(1) && ignored.err.contains("--client-cert-auth"), "{ignored:?}");
+    assert!(root.out("auth status").contains("Status: false"));
+    assert_eq!(root.out("user list"), "alice\nbob\n");
+
+    root.out("user add root:secret");
+    assert_eq!(alice.apply(FIRST).out, DONE);
+    assert!(alice.out("--user=root:secret auth status").contains("Status: true"));
+}
+
+#[test]
+fn a_faulty_file_is_refused_with_its_line_before_any_change() {
+    let server = Server::start(&Kind::Ours);
+    let caller = Caller(server.url(), Vec::new());
+    caller.out("user add root --no-password");
+    let role = |permissions: &str| format!("users: {{}}\nroles:\n  a: [{permissions}]");
+    for (text, expected) in [
+        (String::new(), ":1: `users` is missing"),
+        ("users:".to_owned(), "expected a map"),
+        ("users: {}\nrole: {}".to_owned(), ":2: unknown key \"role\""),
+        ("users:\n  a: [b]".to_owned(), ":2: unknown role \"b\""),
+        ("users:\n  a: root".to_owned(), ":2: expected a list"),
+        ("users:\n  a: []\n  a: []".to_owned(), ":3: "),
+        ("users:\n  root: []".to_owned(), ":2: the user root is never changed"),
+        ("users: {}\nroles: {root: []}".to_owned(), ":2: the role root is built in"),
+        (role("{prefix: a}"), ":3: `access` must be"),
+        (role("{prefix: null, access: read}"), ":3: expected a string"),
+        (role("{key: '', access: read}"), ":3: a permission needs either"),
+        (role("{key: a, prefix: a, access: read}"), ":3: a permission needs either"),
+        (role("{key: a, access: read}, {key: a, access: write}"), ":3: the role names these keys"),
+    ] {
+        let ended = caller.apply(&text);
+        assert!(ended.code == Some(128) && ended.err.contains(expected), "{text}: {ended:?}");
+    }
+    assert_eq!(caller.out("role list"), "");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_file_is_applied_in_the_production_profile() {
+    let cluster = Cluster::start(Plan::production()).await;
+    let follower = cluster.follower().await;
+    let root = Caller(cluster.members[follower].client_url(), cluster.client_flags());
+    let application = Caller(root.0.clone(), cluster.application_flags());
+    // An election may interrupt any run.
+    let succeeded = |ended: Ended| (ended.code == Some(0)).then_some(ended.out);
+    let out = |caller: &Caller, line: &str| eventually(line, || succeeded(caller.run(line)));
+    let apply = |text: &str| eventually("the file is applied", || succeeded(root.apply(text)));
+    let before = out(&root, "user list");
+    apply(FIRST);
+    assert_eq!(apply(FIRST), DONE);
+    assert_eq!(out(&root, "user get alice"), "User: alice\nRoles: etcd:applied reader shop\n");
+    apply("users: {}");
+    assert_eq!(out(&root, "user list"), before);
+    assert_eq!(out(&application, "put k v"), "OK\n");
+}
