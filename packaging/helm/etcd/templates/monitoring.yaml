@@ -15,7 +15,9 @@ spec:
     - {port: metrics, interval: 30s}
 {{- end }}
 {{- if .Values.monitoring.alerts }}
-{{- $alerts := regexReplaceAll "job=\"etcd(-archive)?\"" (.Files.Get "alerts.yml") (printf "job=\"%s${1}\", namespace=\"%s\"" $name .Release.Namespace) | fromYaml }}
+{{- /* The metrics port is in plaintext on purpose. */}}
+{{- $text := .Files.Get "alerts.yml" | replace "plaintext_listeners{" "plaintext_listeners{listener!=\"metrics\", " }}
+{{- $alerts := regexReplaceAll "job=\"etcd(-archive)?\"" $text (printf "job=\"%s${1}\", namespace=\"%s\"" $name .Release.Namespace) | fromYaml }}
 {{- range required "the chart's alerts.yml must be packaging/alerts.yml, or a link to it" $alerts.groups }}
 {{- range .rules }}
 {{- $_ := set .labels "namespace" $.Release.Namespace }}
