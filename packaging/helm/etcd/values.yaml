@@ -98,7 +98,7 @@ archive:
     limits: {memory: 2Gi}
 
 restore:
-  # A new word here REPLACES ALL DATA of the cluster with that of the archive. Unset it when the members are ready again.
+  # A new word here REPLACES ALL DATA of the cluster with that of the archive. Unset it when the restore is done.
   id: ""
   # By default the newest change is restored.
   toRevision: 0

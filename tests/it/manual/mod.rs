@@ -148,6 +148,8 @@ fn script(page: &str) -> Option<String> {
             // tests/packages and .ci/run run these blocks.
             "sh host" | "sh db1" | "sh db2" | "sh db3" | "sh packages" | "ini packages"
             | "sh ci" => continue,
+            // These need a Kubernetes cluster; tests/kubernetes plays their tasks.
+            "sh kubernetes" => continue,
             // These blocks are not shell commands.
             "json" | "yaml" | "toml" | "rust" => continue,
             other => panic!("who runs `{other}`?"),
