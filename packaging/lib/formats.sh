@@ -21,6 +21,7 @@ make_tar() {
   put 644 "$work/THIRD-PARTY" "$folder/THIRD-PARTY"
   put 644 "$out/$bill" "$folder/etcd.cdx.json"
   cp -r "$work/completions" "$work/man" "$folder"
+  make_image_files "$folder/image"
   tar -C "$work/tar" --sort=name --owner=0 --group=0 --numeric-owner --mtime="@$SOURCE_DATE_EPOCH" \
     -cf - "$name" | gzip "-${tar_level}n" >"$out/$name.tar.gz"
 }
@@ -89,8 +90,8 @@ deb_changelog() {
 
 # Of this release, for every architecture that was built into the directory.
 make_checksums() {
-  (cd "$out" && sha256sum "etcd-$version-$release".*.rpm "etcd_$version-$release"_*.deb \
-    "etcd-v$version"-linux-*.tar.gz "$bill" >SHA256SUMS)
+  (cd "$out" && shopt -s nullglob && sha256sum "etcd-$version-$release".*.rpm "etcd_$version-$release"_*.deb \
+    "etcd-v$version"-linux-*.tar.gz "etcd-image-v$version"-*.tar "$bill" >SHA256SUMS)
   rm -f "$out/SHA256SUMS.asc"
   if [[ -n $key ]]; then
     sign "$out/SHA256SUMS"

@@ -1,28 +1,13 @@
-# The image, built from its Containerfile and run, and the manifests for Kubernetes.
+# The image, as the build made it, and the manifests for Kubernetes.
 # shellcheck shell=bash
 
 # Everything of it is in the test's own folder; no daemon, no registry, no privileges beyond chroot.
 images() { TMPDIR=$work buildah --root "$work/images" --runroot "$work/images-run" --storage-driver vfs "$@"; }
 export BUILDAH_ISOLATION=chroot
 
-# In the place of the image that the Containerfile takes its libraries from: those of a Debian, likewise.
-make_stand_in_image() {
-  local container
-  tar -C "$base" -cf "$work/libraries.tar" lib lib64 usr/lib64 usr/lib/x86_64-linux-gnu
-  container=$(images from scratch)
-  images add --quiet "$container" "$work/libraries.tar" / >/dev/null
-  images commit --quiet "$container" localhost/base >/dev/null
-  images rm "$container" >/dev/null
-}
-
 check_image() {
-  local context=$work/context container root user
-  mkdir -p "$context/data"
-  tar -C "$context" --strip-components=1 -xzf "$first"/etcd-v*-linux-amd64.tar.gz
-  make_stand_in_image
-  check "the image is built" images build --build-arg BASE=localhost/base --tag etcd \
-    --file "$source/packaging/container/Containerfile" "$context"
-  container=$(images from --pull-never localhost/etcd)
+  local container root user
+  container=$(images from --quiet "docker-archive:$first/etcd-image-v$version-amd64.tar")
   root=$(images mount "$container")
   user=$(images inspect --format '{{.OCIv1.Config.User}}' "$container")
   check "the image's user is a number" test "$user" = 65532:65532

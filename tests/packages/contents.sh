@@ -127,7 +127,7 @@ assert bill["bomFormat"] == "CycloneDX" and {"age", "rustls", "tokio", "zstd-sys
   check "the same bill is in the tar" cmp "$folder/etcd.cdx.json" "$first"/*.cdx.json
   check "the checksums are right" sh -c "cd '$first' && sha256sum --check --strict SHA256SUMS"
   check "everything has one" test "$(awk '{ print $2 }' "$first/SHA256SUMS" | xargs)" = \
-    "$(cd "$first" && echo *.rpm *.deb *.tar.gz *.cdx.json)"
+    "$(cd "$first" && echo *.rpm *.deb *.tar.gz *.tar *.cdx.json)"
 }
 
 # Programs that another machine would not run end the build.

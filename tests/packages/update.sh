@@ -49,7 +49,7 @@ make_bill_of_materials() { bill=etcd.cdx.json && touch "$out/$bill" "$work/THIRD
 make_tar() { :; }
 make_checksums() { :; }
 STEPS
-  COMPRESS=no BINARIES=${ETCD_EARLIER_DIR:-$programs} "$sources/packaging/build" "$work/previous"
+  COMPRESS=no IMAGES=no BINARIES=${ETCD_EARLIER_DIR:-$programs} "$sources/packaging/build" "$work/previous"
 }
 
 serve_through_updates() {
