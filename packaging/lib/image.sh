@@ -1,5 +1,5 @@
 # The container image and its variant for root, as archives for docker load, podman load and ctr images import.
-# shellcheck shell=bash
+# shellcheck shell=bash disable=SC2154 # build sets the variables
 
 # Everything of it is in the build's own folder: it needs no daemon and no registry.
 own_buildah() { TMPDIR=$work buildah --root "$work/images" --runroot "$work/images-run" --storage-driver vfs "$@"; }
@@ -9,6 +9,7 @@ make_image_files() { # FOLDER
   local name
   mkdir -p "$1/links" "$1/world-writable/tmp"
   for name in "${programs[@]}"; do ln -s "../../bin/$name" "$1/links/$name"; done
+  ln -s etcd "$1/links/etcd-entrypoint"
 }
 
 # The Containerfile's BASE, from this machine. Its CAs are Mozilla's, without those that an administrator has added.
@@ -31,7 +32,7 @@ make_image() { # OWNER SUFFIX
   local tag=etcd:${version/+/_}$2 archive=$out/etcd-image-v$version$2-$arch.tar
   own_buildah build --quiet --pull-never --format docker --timestamp "$SOURCE_DATE_EPOCH" --tag "$tag" \
     --build-arg BASE=localhost/base --build-arg "OWNER=$1" --file "$packaging/container/Containerfile" \
-    "$work/context" >/dev/null
+    "$work/context" >/dev/null || fail "buildah cannot build $tag; IMAGES=no leaves the images out"
   rm -f "$archive"
   # By way of standard output, because buildah would take a colon in the path for its end.
   own_buildah push --quiet "$tag" "docker-archive:/dev/stdout:docker.io/library/$tag" | cat >"$archive"

@@ -2,6 +2,7 @@
 //! `etcd preflight`, `etcd gateway …`, `etcd grpc-proxy …`, `etcd completion …`.
 
 mod allocator;
+mod entrypoint;
 mod tls_environment;
 
 use std::ffi::OsString;
@@ -12,6 +13,9 @@ use etcd::config::{self, Exit};
 use etcd::server::{self, Ending};
 
 fn main() -> ExitCode {
+    if let Some(code) = entrypoint::dispatch() {
+        return code;
+    }
     allocator::tune();
     etcd::types::version::set_commit(option_env!("ETCD_GIT_SHA"));
     let arguments: Vec<OsString> = std::env::args_os().skip(1).collect();

@@ -12,7 +12,8 @@ use super::settings::process::General;
 use super::settings::{self, Config};
 use super::stack::{Entry, Layer, Stack};
 use super::{
-    derive, discovery_service, env, file, flags, help, invisible, member_file, overrides, pki,
+    default_data_dir, derive, discovery_service, env, file, flags, help, invisible, member_file,
+    overrides, pki,
 };
 use crate::args::secret;
 
@@ -223,6 +224,11 @@ fn validate(
     stack.merge(entries.iter().cloned());
     let mut notes = overridden(&stack);
     notes.extend(directory.and_then(|directory| member_file::keep_data_dir(&mut stack, directory)));
+    match directory.map(|directory| default_data_dir::choose(&mut stack, directory)) {
+        Some(Ok(note)) => notes.extend(note),
+        Some(Err(error)) => diagnostics.errors.push(error),
+        None => {}
+    }
     notes.extend(derive::derive(&mut stack, derive::default_host));
     let config = Config::extract(&stack, &mut diagnostics.errors);
     check::check(&stack, &config, &mut diagnostics);

@@ -14,6 +14,7 @@
 //!   comma-separated text, and numbers in quotes.
 
 mod check;
+mod default_data_dir;
 mod derive;
 mod discovery_service;
 mod env;

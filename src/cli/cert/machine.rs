@@ -135,7 +135,8 @@ impl Machine {
     ) -> Result<(), CommandError> {
         let config = self.config()?;
         let has_store = self.is_set_up() && stored_identity(&config).is_some();
-        let dir = if has_store || !config.member.data_dir_follows {
+        let is_set = !config.member.data_dir_follows || config.member.default_data_dir.is_some();
+        let dir = if has_store || is_set {
             config.member.data_dir
         } else if context::dir_flag(&self.layout).is_empty() {
             Path::new("/var/lib/etcd").join(name)

@@ -6,5 +6,6 @@ mod clients;
 mod configuration;
 mod data_directory;
 mod go_data_directory;
+mod image;
 mod import;
 mod v2;

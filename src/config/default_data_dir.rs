@@ -1,0 +1,106 @@
+//! `--default-data-dir`: the container image's default, which must never hide a store.
+//!
+//! A volume may come from the Go etcd's image, which keeps `NAME.etcd` in its working directory, or
+//! from an earlier image of ours, whose `ETCD_DATA_DIR` also overrode the configuration file.
+
+use std::io::ErrorKind;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::{fs, iter};
+
+use super::settings::member::Member;
+use super::stack::{Layer, Stack};
+
+const REMEDY: &str = "name the directory to use with --data-dir or ETCD_DATA_DIR";
+
+/// Sets the data directory to the one candidate that holds data, or else to where a new store
+/// belongs. Relative paths start at `directory`. Returns a note to log.
+///
+/// # Errors
+/// If several candidates hold data, one cannot be read, or a store has another member's name.
+pub(super) fn choose(stack: &mut Stack, directory: &Path) -> Result<Option<String>, String> {
+    let (default, configured) = (Member::DEFAULT_DATA_DIR.get(stack), Member::DATA_DIR.get(stack));
+    let layer = Member::DATA_DIR.layer(stack).filter(|_| !configured.is_empty());
+    if default.is_empty() || matches!(layer, Some(Layer::Flag | Layer::Environment)) {
+        return Ok(None);
+    }
+    let absolute = |path: PathBuf| std::path::absolute(&path).unwrap_or(path);
+    let default = absolute(directory.join(default));
+    let configured = layer.map(|_| absolute(directory.join(configured)));
+    let volume = default.parent().unwrap_or(&default);
+    // The Go etcd's image works in /var/lib/etcd; its older releases and Kubernetes' build work in /.
+    let homes = [&absolute(directory.join(".")), volume, Path::new("/")];
+    let named = homes.map(|home| home.join(format!("{}.etcd", Member::NAME.get(stack))));
+
+    let mut candidates: Vec<&Path> = configured.as_deref().into_iter().chain([&*default]).collect();
+    if layer != Some(Layer::File) {
+        candidates.extend(named.iter().map(PathBuf::as_path).chain(iter::once(volume)));
+    }
+    let chosen = match (with_data(candidates)?.as_slice(), &configured) {
+        ([], Some(_)) => return Ok(None),
+        ([only], Some(configured)) if only == configured => return Ok(None),
+        ([only], _) => only.clone(),
+        ([], None) => {
+            refuse_other_names(&homes)?;
+            // An empty directory of that name is a volume that was mounted for the data.
+            named.iter().find(|path| path.is_dir()).unwrap_or(&default).clone()
+        }
+        (several, _) => return Err(format!("{} each hold data: {REMEDY}", listed(several))),
+    };
+    let chosen = chosen.display().to_string();
+    let note = configured.map_or_else(
+        || format!("'data-dir' was empty; using {chosen}"),
+        |empty| {
+            format!("using {chosen}, which holds data, instead of the empty {}", empty.display())
+        },
+    );
+    Member::DATA_DIR.derive(stack, chosen, "--default-data-dir");
+    Ok(Some(note))
+}
+
+/// The directories that hold a member's or a proxy's files, each once however it is mounted.
+fn with_data(candidates: Vec<&Path>) -> Result<Vec<PathBuf>, String> {
+    let (mut found, mut seen) = (Vec::new(), Vec::new());
+    for candidate in candidates {
+        for part in ["member", "proxy"].map(|part| candidate.join(part)) {
+            let is_filled = match fs::read_dir(&part) {
+                Ok(mut entries) => entries.next().is_some(),
+                Err(error) if error.kind() == ErrorKind::PermissionDenied => {
+                    return Err(format!(
+                        "{} may hold data, and this user cannot read it: run as its owner, which \
+                         for root is the image whose tag ends in -root, or {REMEDY}",
+                        candidate.display()
+                    ));
+                }
+                Err(error)
+                    if [ErrorKind::NotFound, ErrorKind::NotADirectory].contains(&error.kind()) =>
+                {
+                    false
+                }
+                Err(error) => return Err(format!("cannot read {}: {error}", part.display())),
+            };
+            let inode = fs::metadata(candidate).ok().map(|it| (it.dev(), it.ino()));
+            if is_filled && !seen.contains(&inode) {
+                seen.push(inode);
+                found.push(candidate.to_path_buf());
+            }
+        }
+    }
+    Ok(found)
+}
+
+/// A store under another `NAME.etcd` may be this member's, from before its name changed.
+fn refuse_other_names(homes: &[&Path]) -> Result<(), String> {
+    let entries = homes.iter().filter_map(|home| fs::read_dir(home).ok()).flatten().flatten();
+    let mut others: Vec<PathBuf> = entries.map(|entry| entry.path()).collect();
+    others.retain(|path| path.extension().is_some_and(|extension| extension == "etcd"));
+    others.sort();
+    match with_data(others.iter().map(PathBuf::as_path).collect())?.as_slice() {
+        [] => Ok(()),
+        found => Err(format!("there is data under another --name in {}: {REMEDY}", listed(found))),
+    }
+}
+
+fn listed(paths: &[PathBuf]) -> String {
+    paths.iter().map(|path| path.display().to_string()).collect::<Vec<_>>().join(" and ")
+}
