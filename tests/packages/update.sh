@@ -6,8 +6,9 @@ changelog_versions() { sed -n 's/^## \([0-9.]*\)$/\1/p' "$source/CHANGELOG.md"; 
 check_version() {
   check "the changelog begins with this version" test "$(changelog_versions | sed -n 1p)" = "${version#*+}"
   check "its versions descend" sort --check --unique --reverse --version-sort <(changelog_versions)
-  check "the manifests name the image of this version" \
-    test "$(sed -n 's/^ *image: //p' "$source"/packaging/kubernetes/*.yaml | sort -u)" = "etcd:${version/+/_}"
+  check "the manifests and the Compose file name the image of this version" \
+    test "$(sed -n 's/^ *image: //p' "$source"/packaging/{kubernetes,compose}/*.yaml | tr -d '"' | sort -u)" = \
+    "etcd:${version/+/_}"
 }
 
 # The last commit with another version. That is HEAD while a new number is not committed yet.

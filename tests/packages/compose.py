@@ -1,0 +1,151 @@
+"""compose.py FILE IMAGE: plays the services of the Compose file, each with an address and its name in /etc/hosts."""
+
+import json
+import pathlib
+import shlex
+import shutil
+import sys
+
+import yaml
+from containers import Container, Image, eventually, system
+
+services = yaml.safe_load(pathlib.Path(sys.argv[1]).read_text())["services"]
+image = Image(sys.argv[2])
+MEMBERS = ["etcd1", "etcd2", "etcd3"]
+PKI = "/etc/etcd/pki"
+PLAYED = {"command", "environment", "volumes", "depends_on", "healthcheck", "restart"}
+NOT_PLAYED = {"image", "pull_policy", "ports", "cap_drop", "security_opt"}
+lasting = [name for name, service in services.items() if "restart" in service]
+volumes, containers = {}, {}
+
+
+def make_network():
+    system("mount", "-t", "tmpfs", "none", "/run")
+    system("ip", "link", "add", "compose", "up", "type", "bridge")
+    lines = ["127.0.0.1 localhost"]
+    for number, name in enumerate(lasting, 2):
+        system("ip", "netns", "add", name)
+        system("ip", "link", "add", name, "up", "master", "compose", "type", "veth", "peer", "eth0", "netns", name)
+        system("ip", "-n", name, "address", "add", f"10.0.0.{number}/24", "dev", "eth0")
+        for device in ("lo", "eth0"):
+            system("ip", "-n", name, "link", "set", device, "up")
+        lines.append(f"10.0.0.{number} {name}")
+    image.hosts.write_text("\n".join(lines) + "\n")
+
+
+def start(name, *more):
+    service = services[name]
+    assert service.keys() <= PLAYED | NOT_PLAYED, f"{name} has keys that this test does not know"
+    mounts = {}
+    for volume, target in (entry.split(":") for entry in service["volumes"]):
+        if volume not in volumes:
+            volumes[volume] = image.volume(target)
+        mounts[target] = volumes[volume]
+    arguments, network = [*shlex.split(service["command"]), *more], name if name in lasting else None
+    containers[name] = Container(image, arguments, volumes=mounts, variables=service["environment"], network=network)
+    return containers[name]
+
+
+def up():
+    """Starts what does not run, as many at once as their dependencies allow."""
+    started = {name for name, container in containers.items() if container.process.poll() is None}
+    while due := [name for name in services if name not in started and services[name]["depends_on"].keys() <= started]:
+        for name in due:
+            for other, dependency in services[name]["depends_on"].items():
+                if dependency["condition"] == "service_completed_successfully":
+                    containers[other].wait()
+            start(name)
+        started.update(due)
+    assert started == services.keys()
+    for name in services.keys() - lasting:
+        containers[name].wait()
+
+
+def is_healthy(name):
+    kind, *command = services[name]["healthcheck"]["test"]
+    assert kind == "CMD", "the image has no shell"
+    return containers[name].run(*command) is not None
+
+
+def etcdctl(name, *words):
+    return eventually(f"etcdctl {words} in {name}", lambda: containers[name].run("etcdctl", *words))
+
+
+def voters():
+    members = json.loads(etcdctl("etcd3", "member", "list", "-w", "json"))["members"]
+    return {member["name"]: member["ID"] for member in members if "name" in member and not member.get("isLearner")}
+
+
+def all_serve_foo():
+    for name in MEMBERS:
+        eventually(f"{name} is healthy", lambda name=name: is_healthy(name))
+        assert etcdctl(name, "get", "foo") == "foo\nbar"
+
+
+def lose_data(*names):
+    for name in names:
+        containers[name].stop()
+    for name in names:
+        shutil.rmtree(volumes.pop(f"{name}-data"))
+    up()
+
+
+def starts_with_mutual_tls():
+    up()
+    etcdctl("etcd1", "put", "foo", "bar")
+    all_serve_foo()
+    get = ["--endpoints=https://localhost:2379", f"--cacert={PKI}/ca.crt", "get", "foo"]
+    etcdctl("etcd1", f"--cert={PKI}/clients/admin.crt", f"--key={PKI}/clients/admin.key", *get)
+    assert containers["etcd1"].run("etcdctl", "--command-timeout=1s", *get) is None, "served without a certificate"
+    for name in MEMBERS:
+        assert not (volumes[f"{name}-pki"] / "ca").exists(), "a member has the keys of the CAs"
+    assert containers["issuer"].run("etcd", "cert", "issue", "client", "app")
+    assert {"app.crt", "app.key"} <= {file.name for file in (volumes["ca"] / "pki/clients").iterdir()}
+
+
+def mends_a_lost_volume():
+    root, old = (volumes["etcd1-pki"] / "ca.crt").read_text(), voters()
+    lose_data("etcd1")
+    eventually("etcd1 votes under a new ID", lambda: len(new := voters()) == 3 and new["etcd1"] != old["etcd1"])
+    all_serve_foo()
+    assert (volumes["etcd1-pki"] / "ca.crt").read_text() == root, "the second `up` has replaced the CA"
+
+
+def renews_certificates():
+    """New CAs make every certificate due at once."""
+    files = [volumes[f"{name}-pki"] / file for name in MEMBERS for file in ("server.crt", "peer.crt")]
+    old = {file: file.read_text() for file in files}
+    rotate = ["etcd", "cert", "rotate-ca", "start", "--endpoints=https://etcd1:2379"]
+    eventually("the CAs are replaced", lambda: containers["issuer"].run(*rotate))
+    eventually("the members renew their certificates", lambda: all(file.read_text() != old[file] for file in files))
+    all_serve_foo()
+
+
+def founds_nothing_without_a_majority():
+    lose_data("etcd1", "etcd2")
+    for name in ("etcd1", "etcd2"):
+        eventually(f"{name} waits", lambda name=name: "cannot rejoin the cluster yet" in containers[name].output())
+        assert not list(volumes[f"{name}-data"].glob("*/member/snap")), f"{name} has begun a store"
+    assert etcdctl("etcd3", "get", "--consistency=s", "foo") == "foo\nbar"
+    # The manual's way out.
+    for name in lasting:
+        containers[name].stop()
+    start("etcd3", "--force-new-cluster")
+    eventually("etcd3 serves alone", lambda: "ready to serve client requests" in containers["etcd3"].output())
+    containers["etcd3"].stop()
+    up()
+    eventually("all three vote again", lambda: len(voters()) == 3)
+    all_serve_foo()
+
+
+make_network()
+try:
+    starts_with_mutual_tls()
+    mends_a_lost_volume()
+    renews_certificates()
+    founds_nothing_without_a_majority()
+except AssertionError:
+    for name in lasting:
+        if name in containers:
+            print(f"--- {name}\n{containers[name].output()[-3000:]}")
+    raise
