@@ -140,6 +140,8 @@ fn script(page: &str) -> Option<String> {
     let mut has_host = false;
     for (number, Block { info, text }) in blocks(page).into_iter().enumerate() {
         match info.as_str() {
+            // These need Docker; tests/packages plays the services of the Compose file.
+            "sh compose" => continue,
             "sh" if has_host => {}
             "sh" | "sh fresh" => {
                 has_host = true;
