@@ -16,6 +16,10 @@
 # Data directory, accessible to its owner only; empty means NAME.etcd in the working directory.
 #data-dir: ""
 
+# Directory for a new store if --data-dir is empty; the container image sets it. A store in its
+# parent or in NAME.etcd is used instead, and two stores are refused.
+#default-data-dir: ""
+
 # Dedicated directory of the write-ahead log (WAL). Every write waits for it, so a disk of its own
 # is best.
 #wal-dir: ""
