@@ -12,7 +12,7 @@ x-container: &container
   security_opt: ["no-new-privileges:true"]
 
 # Only these services see the keys of the CAs.
-x-authority: &authority
+x-ca: &ca
   <<: *container
   environment:
     ETCD_PKI_DIR: /var/lib/etcd/pki
@@ -70,7 +70,7 @@ services:
 
   # Renews the members' certificates, and signs the one with which etcdctl connects in each of them.
   issuer:
-    <<: *authority
+    <<: *ca
     restart: unless-stopped
     command: >-
       etcd cert serve --advertise=https://issuer:2382
@@ -79,34 +79,34 @@ services:
 
   # The rest run once at each `up`. This one keeps the CAs that it finds.
   ca:
-    <<: *authority
+    <<: *ca
     command: etcd cert init
     volumes: ["ca:/var/lib/etcd"]
     depends_on: {}
 
   # --force replaces certificates that have expired while the cluster was down, which the issuer would not renew.
   etcd1-server-cert:
-    <<: *authority
+    <<: *ca
     command: etcd cert issue server etcd1 --out=/etc/etcd/pki --issuer=https://issuer:2382 --force
     volumes: ["ca:/var/lib/etcd", "etcd1-pki:/etc/etcd/pki"]
   etcd1-peer-cert:
-    <<: *authority
+    <<: *ca
     command: etcd cert issue peer etcd1 --out=/etc/etcd/pki --issuer=https://issuer:2382 --force
     volumes: ["ca:/var/lib/etcd", "etcd1-pki:/etc/etcd/pki"]
   etcd2-server-cert:
-    <<: *authority
+    <<: *ca
     command: etcd cert issue server etcd2 --out=/etc/etcd/pki --issuer=https://issuer:2382 --force
     volumes: ["ca:/var/lib/etcd", "etcd2-pki:/etc/etcd/pki"]
   etcd2-peer-cert:
-    <<: *authority
+    <<: *ca
     command: etcd cert issue peer etcd2 --out=/etc/etcd/pki --issuer=https://issuer:2382 --force
     volumes: ["ca:/var/lib/etcd", "etcd2-pki:/etc/etcd/pki"]
   etcd3-server-cert:
-    <<: *authority
+    <<: *ca
     command: etcd cert issue server etcd3 --out=/etc/etcd/pki --issuer=https://issuer:2382 --force
     volumes: ["ca:/var/lib/etcd", "etcd3-pki:/etc/etcd/pki"]
   etcd3-peer-cert:
-    <<: *authority
+    <<: *ca
     command: etcd cert issue peer etcd3 --out=/etc/etcd/pki --issuer=https://issuer:2382 --force
     volumes: ["ca:/var/lib/etcd", "etcd3-pki:/etc/etcd/pki"]
 

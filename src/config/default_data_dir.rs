@@ -17,8 +17,13 @@ const REMEDY: &str = "name the directory to use with --data-dir or ETCD_DATA_DIR
 /// belongs. Relative paths start at `directory`. Returns a note to log.
 ///
 /// # Errors
-/// If several candidates hold data, one cannot be read, or a store has another member's name.
-pub(super) fn choose(stack: &mut Stack, directory: &Path) -> Result<Option<String>, String> {
+/// Unless the default holds data: if several candidates do, one cannot be read, or a store has
+/// another member's name.
+pub(super) fn choose(
+    stack: &mut Stack,
+    directory: &Path,
+    warnings: &mut Vec<String>,
+) -> Result<Option<String>, String> {
     let (default, configured) = (Member::DEFAULT_DATA_DIR.get(stack), Member::DATA_DIR.get(stack));
     let layer = Member::DATA_DIR.layer(stack).filter(|_| !configured.is_empty());
     if default.is_empty() || matches!(layer, Some(Layer::Flag | Layer::Environment)) {
@@ -36,6 +41,15 @@ pub(super) fn choose(stack: &mut Stack, directory: &Path) -> Result<Option<Strin
     if layer != Some(Layer::File) {
         candidates.extend(named.iter().map(PathBuf::as_path).chain(iter::once(volume)));
     }
+    // Earlier images have served this store whatever lay beside it, and an upgrade must go on.
+    if !with_data(vec![&default])?.is_empty() {
+        let found = with_data(candidates).unwrap_or_default();
+        if found.len() > 1 {
+            let (found, used) = (listed(&found), default.display());
+            warnings.push(format!("{found} each hold data, and {used} is used: {REMEDY}"));
+        }
+        candidates = vec![&default];
+    }
     let chosen = match (with_data(candidates)?.as_slice(), &configured) {
         ([], Some(_)) => return Ok(None),
         ([only], Some(configured)) if only == configured => return Ok(None),
@@ -50,9 +64,7 @@ pub(super) fn choose(stack: &mut Stack, directory: &Path) -> Result<Option<Strin
     let chosen = chosen.display().to_string();
     let note = configured.map_or_else(
         || format!("'data-dir' was empty; using {chosen}"),
-        |empty| {
-            format!("using {chosen}, which holds data, instead of the empty {}", empty.display())
-        },
+        |other| format!("using {chosen}, which holds data, instead of {}", other.display()),
     );
     Member::DATA_DIR.derive(stack, chosen, "--default-data-dir");
     Ok(Some(note))

@@ -224,7 +224,9 @@ fn validate(
     stack.merge(entries.iter().cloned());
     let mut notes = overridden(&stack);
     notes.extend(directory.and_then(|directory| member_file::keep_data_dir(&mut stack, directory)));
-    match directory.map(|directory| default_data_dir::choose(&mut stack, directory)) {
+    match directory
+        .map(|directory| default_data_dir::choose(&mut stack, directory, &mut diagnostics.warnings))
+    {
         Some(Ok(note)) => notes.extend(note),
         Some(Err(error)) => diagnostics.errors.push(error),
         None => {}

@@ -79,7 +79,8 @@ def keeps_its_own_data():
     (volume / "etcd.yml").write_text("data-dir: /var/etcd/data\n")
     serves_foo(Container(image, ["--config-file=etcd.yml"], volumes=alone.volumes))
     Container(image, ["etcdutl", "snapshot", "restore", "/tmp/foo.db"], volumes=alone.volumes).wait()
-    assert f"{VOLUME}/data and {VOLUME}/default.etcd each hold data" in Container(image, volumes=alone.volumes).wait(1)
+    shown = Container(image, ["config", "show"], volumes=alone.volumes).wait()
+    assert f"{VOLUME}/data and {VOLUME}/default.etcd each hold data" in shown
 
 
 def finds_the_data_of_the_go_etcd():

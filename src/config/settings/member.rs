@@ -31,8 +31,8 @@ settings! {
         /// Data directory, accessible to its owner only; empty means NAME.etcd in the working
         /// directory.
         pub data_dir: PathBuf = Text("data-dir", "") as DATA_DIR;
-        /// Directory for a new store if --data-dir is empty; the container image sets it. A store
-        /// in its parent or in NAME.etcd is used instead, and two stores are refused.
+        /// Directory for a new store if --data-dir is empty; the container image sets it. While it
+        /// is empty, a store in its parent or in NAME.etcd is used instead.
         pub default_data_dir: Option<PathBuf> = Text("default-data-dir", "") as DEFAULT_DATA_DIR;
         /// Dedicated directory of the write-ahead log (WAL). Every write waits for it, so a disk of
         /// its own is best.

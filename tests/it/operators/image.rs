@@ -74,7 +74,7 @@ const FILE: &[&str] = &["--config-file=../file.yml"];
 
 #[test]
 fn the_default_of_the_image_hides_no_store() {
-    let cases: [(&[&str], &[&str], &str); 12] = [
+    let cases: [(&[&str], &[&str], &str); 15] = [
         (&[], &[], "volume/data"),
         (&["volume/data"], &[], "volume/data"),
         (&["volume/data", "volume/n1.etcd/", "volume/member/"], &[], "volume/data"),
@@ -87,6 +87,9 @@ fn the_default_of_the_image_hides_no_store() {
         (&["file", "volume/n1.etcd"], FILE, "file"),
         // Earlier images overrode the file with this directory.
         (&["volume/data"], FILE, "volume/data"),
+        (&["volume/data", "file"], FILE, "volume/data"),
+        (&["volume/data", "volume/n1.etcd"], &[], "volume/data"),
+        (&["volume/data", "volume"], &[], "volume/data"),
         (&["volume/data", "volume/n1.etcd"], &["--data-dir=named"], "named"),
     ];
     for (stores, flags, expected) in cases {
@@ -96,16 +99,24 @@ fn the_default_of_the_image_hides_no_store() {
 
 #[test]
 fn the_image_does_not_guess_between_stores() {
-    let cases: [(&[&str], &[&str], &str); 4] = [
-        (&["volume/data", "volume/n1.etcd"], &[], "volume/data and volume/n1.etcd each hold data"),
-        (&["volume/data", "volume"], &[], "volume/data and volume each hold data"),
-        (&["volume/data", "file"], FILE, "file and volume/data each hold data"),
+    let cases: [(&[&str], &[&str], &str); 2] = [
+        (&["volume/n1.etcd", "volume"], &[], "volume/n1.etcd and volume each hold data"),
         (&["volume/n2.etcd"], &[], "under another --name in volume/n2.etcd"),
     ];
     for (stores, flags, expected) in cases {
         let error = chosen(stores, flags).unwrap_err();
         assert!(error.contains(expected) && error.contains("--data-dir"), "{error}");
     }
+}
+
+#[test]
+fn a_store_beside_the_one_in_use_is_named() {
+    let dir = tempfile::tempdir().unwrap();
+    for store in ["data", "default.etcd"] {
+        fs::create_dir_all(dir.path().join("volume").join(store).join("member/wal")).unwrap();
+    }
+    let (code, output) = run(in_image(dir.path()).args(["config", "show"]));
+    assert!(code == Some(0) && output.contains("default.etcd each hold data"), "{output}");
 }
 
 #[test]
