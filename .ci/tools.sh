@@ -203,6 +203,15 @@ get_kubernetes() {
   [[ -n ${KUBERNETES_DIR:-} ]] || cached "$tools/kubernetes" from_conda kubernetes-server=1.34.3 kubernetes-client=1.34.3
 }
 
+# The rest of a Kubernetes node. Debian's packages are only unpacked, since containerd's would start its service.
+get_node() {
+  have kubernetes && have helm && apt_install ip:iproute2 nsenter:util-linux iptables:iptables cc:gcc &&
+    cached "$tools/coredns" from_conda coredns=1.8.4 &&
+    cached "$tools/runtime" apt_unpack runc containerd containernetworking-plugins
+}
+
+get_helm() { cached "$tools/helm" from_conda kubernetes-helm=4.2.0; }
+
 get_patroni() {
   [[ -n ${PATRONI_DIR:-} ]] || cached "$tools/patroni" from_pypi 'patroni[etcd3,psycopg2-binary]==4.1.5'
 }
