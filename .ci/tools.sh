@@ -205,7 +205,7 @@ get_kubernetes() {
 
 # The rest of a Kubernetes node. Debian's packages are only unpacked, since containerd's would start its service.
 get_node() {
-  have kubernetes && have helm && apt_install ip:iproute2 nsenter:util-linux iptables:iptables cc:gcc &&
+  have kubernetes && have helm && apt_install ip:iproute2 nsenter:util-linux iptables:iptables cc:gcc openssl:openssl &&
     cached "$tools/coredns" from_conda coredns=1.8.4 &&
     cached "$tools/runtime" apt_unpack runc containerd containernetworking-plugins
 }

@@ -1,0 +1,188 @@
+"""A StatefulSet `etcd` in a namespace of its own on the node, with its writer."""
+
+import base64
+import json
+import pathlib
+import ssl
+import subprocess
+import tempfile
+import time
+
+from writer import ERRORS, Client, Writer
+
+SOURCE = pathlib.Path(__file__).resolve().parents[2]
+
+
+class Failed(Exception):
+    pass
+
+
+def check(condition, complaint):
+    if not condition:
+        raise Failed(complaint)
+
+
+def run(*command, text=None, folder=None):
+    words = [str(word) for word in command]
+    ended = subprocess.run(words, input=text, cwd=folder, capture_output=True, text=True, timeout=600, check=False)
+    check(ended.returncode == 0, f"{' '.join(words)}: {ended.stdout}{ended.stderr}")
+    return ended.stdout
+
+
+def eventually(what, probe, seconds=180):
+    """Repeats `probe` until it neither raises nor returns False."""
+    deadline = time.monotonic() + seconds
+    while True:
+        try:
+            result = probe()
+            check(result is not False, "it is not so")
+            return result
+        except (Failed, *ERRORS) as error:
+            check(time.monotonic() < deadline, f"waited {seconds} s until {what}: {error}")
+        time.sleep(1)
+
+
+def new_folder():
+    return pathlib.Path(tempfile.mkdtemp())
+
+
+def tls_context(ca, certificate, key):
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.load_verify_locations(ca)
+    context.load_cert_chain(certificate, key)
+    return context
+
+
+def is_ready(pod):
+    conditions = {condition["type"]: condition["status"] for condition in pod["status"].get("conditions", [])}
+    return conditions.get("Ready") == "True" and "deletionTimestamp" not in pod["metadata"]
+
+
+class Cluster:
+    def __init__(self, name):
+        self.namespace = f"{name}-{time.strftime('%H%M%S')}"
+        self.folder = new_folder()
+        self.context = self.writer = None
+        self.has_release = False
+        run("kubectl", "create", "namespace", self.namespace)
+        self.kubectl("label", "namespace", self.namespace, "pod-security.kubernetes.io/enforce=restricted")
+
+    def kubectl(self, *words, text=None):
+        return run("kubectl", "--namespace", self.namespace, *words, text=text, folder=self.folder)
+
+    def get(self, *words):
+        return json.loads(self.kubectl("get", *words, "--output=json"))
+
+    def etcdctl(self, *words, pod="etcd-0"):
+        return self.kubectl("exec", pod, "--", "etcdctl", *words)
+
+    def helm(self, *options, values=None):
+        """Installs the chart, or changes these values of the release."""
+        verb = ["upgrade", "--reuse-values"] if self.has_release else ["install"]
+        options += ("--values=-",) if values else ()
+        self.has_release = True
+        chart = SOURCE / "packaging/helm/etcd"
+        run("helm", *verb, "etcd", chart, "--namespace", self.namespace, *options, text=json.dumps(values))
+
+    def pods(self):
+        pods = self.get("pods", "--selector=app.kubernetes.io/name=etcd")["items"]
+        return {pod["metadata"]["name"]: pod for pod in pods}
+
+    def containers(self):
+        """The ID of each pod's container, which changes at every restart."""
+        statuses = {name: pod["status"].get("containerStatuses", [{}])[0] for name, pod in self.pods().items()}
+        return {
+            name: status["containerID"] for name, status in statuses.items() if "running" in status.get("state", {})
+        }
+
+    def volume(self, pod):
+        name = self.get(f"pvc/data-{pod}")["spec"]["volumeName"]
+        return pathlib.Path(self.get(f"pv/{name}")["spec"]["local"]["path"])
+
+    def lose_volumes(self, *pods):
+        self.kubectl("delete", "pvc", *[f"data-{pod}" for pod in pods], "--wait=false")
+        self.kubectl("delete", "pod", *pods, "--timeout=120s")
+
+    def record(self):
+        return self.get("configmap/etcd-cluster").get("data", {})
+
+    def secret(self, name):
+        return {key: base64.b64decode(value).decode() for key, value in self.get(f"secret/{name}")["data"].items()}
+
+    def context_of(self, secret):
+        for key, text in self.secret(secret).items():
+            (self.folder / key).write_text(text)
+        return tls_context(self.folder / "ca.crt", self.folder / "tls.crt", self.folder / "tls.key")
+
+    def connect(self, address, timeout=10, context=None):
+        return Client(address, context or self.context, f"etcd-client.{self.namespace}.svc", timeout)
+
+    def client(self, pod="etcd-0", context=None):
+        return self.connect(self.get(f"pod/{pod}")["status"]["podIP"], context=context)
+
+    def members(self, pod="etcd-0"):
+        return self.client(pod).call("cluster/member/list", linearizable=True)["members"]
+
+    def await_pods(self, replicas=3):
+        def are_current():
+            members, pods = self.get("statefulset/etcd"), self.pods()
+            check(members["status"].get("observedGeneration") == members["metadata"]["generation"], "not yet observed")
+            check(sorted(pods) == [f"etcd-{ordinal}" for ordinal in range(replicas)], f"the pods are {sorted(pods)}")
+            for name, pod in pods.items():
+                revision = pod["metadata"]["labels"]["controller-revision-hash"]
+                check(revision == members["status"]["updateRevision"], f"{name} is not updated")
+                check(is_ready(pod), f"{name} is not ready")
+
+        eventually(f"{replicas} pods are ready", are_current, 240)
+
+    def start_writer(self, context):
+        """The writer connects through the clients' Service."""
+        self.context = context
+        address = self.get("service/etcd-client")["spec"]["clusterIP"]
+        self.writer = Writer(lambda timeout: self.connect(address, timeout))
+        self.await_writes()
+        self.writer.take_pause()
+
+    def await_writes(self):
+        count = len(self.writer.acknowledged) + 10
+        eventually("writes succeed", lambda: check(len(self.writer.acknowledged) > count, self.writer.last_error))
+
+    def check_data(self, pod, serializable=False):
+        expected = set(self.writer.acknowledged)
+        missing = expected - eventually(f"{pod} serves", lambda: self.client(pod).written_keys(serializable))
+        check(not missing, f"{pod} lacks {len(missing)} acknowledged writes, from {min(missing, default='')}")
+
+    def settle(self, replicas=3):
+        """Waits until the pods are the voters and the only members. Each must then have all acknowledged writes."""
+        self.await_pods(replicas)
+        names = [f"etcd-{ordinal}" for ordinal in range(replicas)]
+
+        def are_voters(pod):
+            members = self.members(pod)
+            found = sorted(member.get("name", "") for member in members)
+            check(found == names and not any(member.get("isLearner") for member in members), f"{pod} lists {members}")
+
+        for pod in names:
+            eventually("the pods are the voters", lambda pod=pod: are_voters(pod))
+        self.await_writes()
+        for pod in names:
+            self.check_data(pod)
+
+    def describe(self):
+        print(self.kubectl("get", "pods,pvc,jobs", "--output=wide"))
+        print(self.kubectl("get", "events", "--field-selector=type=Warning")[-3000:])
+        for pod in self.get("pods")["items"]:
+            print(f"---- {pod['metadata']['name']}", flush=True)
+            subprocess.run(["kubectl", "-n", self.namespace, "logs", "--tail=20", pod["metadata"]["name"]], check=False)
+
+    def remove(self, force=False):
+        if self.writer:
+            self.writer.stopped.set()
+        if force:
+            self.kubectl("delete", "statefulsets,deployments,jobs,pods", "--all", "--force", "--grace-period=0")
+        elif self.has_release:
+            run("helm", "uninstall", "etcd", "--namespace", self.namespace)
+        else:
+            self.kubectl("delete", "statefulsets,deployments", "--all")
+        # Well within the grace period, at whose end the kubelet would kill them.
+        eventually("the pods have ended", lambda: not self.pods(), 120)
