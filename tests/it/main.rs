@@ -29,6 +29,7 @@ mod manual;
 mod monitoring;
 mod operators;
 mod restore;
+mod statefulset;
 mod support;
 mod systemd;
 mod tcp_gateway;

@@ -15,6 +15,14 @@ pub(crate) fn host() -> Ipv4Addr {
     Ipv4Addr::new(127, 64 | (high & 0x3f), middle, low)
 }
 
+/// One of 127 further hosts, for tests in which a member changes its address and keeps the ports
+/// that it got from [`reserve`].
+pub(crate) fn further_host(number: u8) -> Ipv4Addr {
+    assert!(number < 127, "there are no more hosts");
+    let [_, _, middle, low] = host().octets();
+    Ipv4Addr::new(127, 128 + number, middle, low)
+}
+
 /// A listener on a reserved address.
 pub(crate) fn listener() -> TcpListener {
     TcpListener::bind(reserve()).unwrap()

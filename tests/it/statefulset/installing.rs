@@ -1,0 +1,41 @@
+//! The first start of a StatefulSet.
+
+use etcd::config::Tls;
+
+use super::api::{APP_SECRET, RECORD, ROOT_SECRET};
+use super::kubelet::{Ports, SERVER_NAME};
+use super::set::{StatefulSet, until};
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn pods_found_one_cluster_with_mutual_tls_once_all_are_known_to_be_empty() {
+    let mut set = StatefulSet::declare(3);
+    set.create([0, 1]);
+    for key in ["empty.etcd-0", "empty.etcd-1"] {
+        until(key, async || set.api.get(RECORD, key)).await;
+    }
+    set.keep_waiting([0, 1]).await;
+    assert_eq!(set.api.get(RECORD, "history"), None);
+
+    set.create([2]);
+    set.voters(3).await;
+    set.ensure(2, &["put", "by-exec", "v"]).await;
+    set.hold(3, &["by-exec"]).await;
+    let record = set.api.data(RECORD);
+    assert!(!record.keys().any(|key| key.starts_with("empty.")), "{record:?}");
+    assert_eq!([0, 1, 2].map(|ordinal| set.kubelet.restarts(ordinal)), [0; 3]);
+
+    let Ports { client, peer, .. } = set.kubelet.ports;
+    until("the Secret of app", async || set.api.get(APP_SECRET, "tls.crt")).await;
+    let (root, app, sibling) = (set.mount(ROOT_SECRET), set.mount(APP_SECRET), set.peer_files(1));
+    let anonymous = Tls { cert_file: None, key_file: None, ..root.clone() };
+    let served = until("a client's admission", async || set.admits(0, client, &app).await).await;
+    for host in ["etcd-0.etcd.invalid", SERVER_NAME, "localhost", "127.0.0.1", "::1"] {
+        assert!(served.hosts.iter().any(|named| named == host), "{host}: {:?}", served.hosts);
+    }
+    let served = until("a peer's admission", async || set.admits(0, peer, &sibling).await).await;
+    assert_eq!(served.hosts, ["etcd-0.etcd.invalid"]);
+    for (port, tls) in [(peer, &root), (peer, &anonymous), (client, &sibling), (client, &anonymous)]
+    {
+        assert_eq!(set.admits(0, port, tls).await, None, "{tls:?}");
+    }
+}

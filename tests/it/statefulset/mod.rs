@@ -1,0 +1,14 @@
+//! The daemon as a pod of a StatefulSet, against a mock of the Kubernetes API and a stand-in for
+//! the kubelet. `tests/kubernetes` plays the main scenarios on a real node.
+
+mod api;
+mod certificates;
+mod clients;
+mod installing;
+mod kubelet;
+mod lost_volumes;
+mod restarts;
+mod restoring;
+mod scaling;
+mod set;
+mod settings;

@@ -1,0 +1,102 @@
+//! The keys `restore` and `recover-from` on a cluster whose members still have their stores.
+
+use std::path::Path;
+use std::process::Command;
+
+use super::api::RECORD;
+use super::set::{StatefulSet, until};
+use crate::support::server::Kind;
+
+/// Does what the chart's Job does, from a snapshot.
+fn run_job(set: &StatefulSet, snapshot: &Path, id: &str) {
+    let url = set.kubelet.peer_url(0);
+    let mut command = Command::new(Kind::Ours.program("etcdutl"));
+    command.env_clear().args(["snapshot", "restore", "--name=etcd-0"]).arg(snapshot);
+    command.arg("--data-dir").arg(set.kubelet.volume(0).join(format!("restore-{id}")));
+    command.arg(format!("--initial-cluster=etcd-0={url}"));
+    command.arg(format!("--initial-advertise-peer-urls={url}"));
+    let output = command.output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+}
+
+/// Waits until each pod has exited once more than `restarts` says, and then waits.
+async fn all_stop(set: &StatefulSet, restarts: usize) {
+    let have_exited = || (0..3).all(|ordinal| set.kubelet.restarts(ordinal) > restarts);
+    until("all members to exit", async || have_exited().then_some(())).await;
+    set.keep_waiting(0..3).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_restore_replaces_the_history_once_and_works_at_the_first_installation() {
+    let mut set = StatefulSet::install(3).await;
+    set.write(0, "saved").await;
+    let snapshot = set.dir.path().join("snapshot.db");
+    set.ensure(0, &["snapshot", "save", snapshot.to_str().unwrap()]).await;
+    set.write(0, "unsaved").await;
+
+    // A restore that is withdrawn before its Job has finished changes nothing.
+    set.api.patch(RECORD, &[("restore", Some("one"))]);
+    all_stop(&set, 0).await;
+    set.api.patch(RECORD, &[("restore", None)]);
+    set.voters(3).await;
+    set.hold(3, &["saved", "unsaved"]).await;
+
+    // Pod 2 misses the restore, and comes back with a store of the old history.
+    set.kill([2]);
+    set.api.patch(RECORD, &[("restore", Some("two"))]);
+    run_job(&set, &snapshot, "two");
+    until("the restore", async || set.api.get(RECORD, "restored").filter(|id| id == "two")).await;
+    set.voters(2).await;
+    set.create([2]);
+    set.voters(3).await;
+    set.hold(3, &["saved"]).await;
+    assert!(set.entries(0).contains(&"before-two".to_owned()), "{:?}", set.entries(0));
+
+    // The value is still set, and the Job runs again at the next upgrade.
+    set.write(1, "later").await;
+    set.delete(0..3).await;
+    run_job(&set, &snapshot, "two");
+    set.create(0..3);
+    set.voters(3).await;
+    set.hold(3, &["saved", "later"]).await;
+    set.kill(0..3);
+
+    let mut new = StatefulSet::declare(1);
+    new.api.patch(RECORD, &[("restore", Some("first"))]);
+    new.create([0]);
+    new.keep_waiting([0]).await;
+    run_job(&new, &snapshot, "first");
+    new.voters(1).await;
+    new.hold(1, &["saved"]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn pods_with_old_stores_serve_nothing_of_their_own_after_a_recovery() {
+    let mut set = StatefulSet::install(3).await;
+    set.write(1, "kept").await;
+    set.kill([0, 2]);
+    set.api.patch(RECORD, &[("recover-from", Some("etcd-1"))]);
+    let is_done = || set.api.get(RECORD, "recover-from").is_none();
+    until("the recovery", async || is_done().then_some(())).await;
+    set.write(1, "later").await;
+
+    // These two were a majority of the old cluster.
+    set.kill([1]);
+    set.create([0, 2]);
+    set.keep_waiting([0, 2]).await;
+    set.switch_api_off(2).await;
+    assert_eq!(tokio::join!(set.serves(0), set.serves(2)), (false, false));
+    set.api.state().is_down = false;
+
+    // One of them is the first to start after the record was lost, as at a reinstallation.
+    set.kill([0, 2]);
+    set.api.empty(RECORD);
+    set.create([2]);
+    set.polls(2, 3).await;
+    set.create([1]);
+    set.write(1, "last").await;
+    until("the history", async || set.api.get(RECORD, "history")).await;
+    set.create([0]);
+    set.voters(3).await;
+    set.hold(3, &["kept", "later", "last"]).await;
+}
