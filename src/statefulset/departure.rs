@@ -7,29 +7,37 @@ use super::reconcile::remove;
 use super::{Pod, RETRY, is_surplus, quiet_log};
 use crate::consensus::{Node, PeerState};
 
+/// After this many rounds of probes the quorum counts as lost. A busy member may miss one.
+const MAX_ROUNDS_WITHOUT_QUORUM: u32 = 3;
+
 impl Pod {
     /// Returns once the member can stop without costing the quorum, or waiting would not help. The
     /// member of a surplus pod leaves the cluster first. The kubelet's grace period is the timeout.
     pub async fn depart(&self, node: &Node) {
         node.announce_stop();
-        let quiet = quiet_log();
-        while let Err(reason) = self.try_to_depart(node).await {
+        let (quiet, mut rounds_without_quorum) = (quiet_log(), 0);
+        while let Err(reason) = self.try_to_depart(node, &mut rounds_without_quorum).await {
             quiet.log(|_| tracing::warn!(reason, "this pod serves on until it can stop safely"));
             sleep(RETRY).await;
         }
     }
 
-    async fn try_to_depart(&self, node: &Node) -> Result<(), String> {
+    async fn try_to_depart(
+        &self,
+        node: &Node,
+        rounds_without_quorum: &mut u32,
+    ) -> Result<(), String> {
         let members = node.members();
         let Some(own) = members.iter().find(|member| member.id == node.id()) else { return Ok(()) };
         let replicas = self.api.replicas(&self.config.statefulset.name);
         let (replicas, voters) = tokio::join!(replicas, node.probe_voters());
         let responding = voters.iter().flatten().count() + usize::from(!own.is_learner);
         let has_quorum = 2 * responding > voters.len() + usize::from(!own.is_learner);
+        *rounds_without_quorum = if has_quorum { 0 } else { *rounds_without_quorum + 1 };
         match replicas {
-            _ if !has_quorum => Ok(()),
+            // Also without a quorum: the pods that stay might never have one again.
             Ok(replicas) if is_surplus(self.ordinal, replicas) => remove(node, own, replicas).await,
-            _ if own.is_learner => Ok(()),
+            _ if own.is_learner || *rounds_without_quorum >= MAX_ROUNDS_WITHOUT_QUORUM => Ok(()),
             _ => is_dispensable(&voters, members.len() > voters.len() + 1).map_err(str::to_owned),
         }
     }

@@ -35,21 +35,24 @@ impl Pod {
         });
     }
 
-    /// Waits until the member's history has its ID, and fails unless that is the recorded one. A
-    /// restored store has none before its first election.
+    /// Waits until the member's history has its ID, and fails unless that is the recorded one and
+    /// the member is still part of it. A restored store has no ID before its first election.
     pub async fn check_history(&self, node: &Node) -> Result<(), String> {
-        let Origin::Existing(Some(recorded)) = self.origin else { return Ok(()) };
-        let own = tokio::select! {
-            own = history(node, false) => own,
-            () = node.removed() => recorded,
+        let check = async {
+            let Origin::Existing(Some(recorded)) = self.origin else { return Ok(()) };
+            let (own, name) = (history(node, false).await, record::name(self));
+            if own == recorded {
+                return Ok(());
+            }
+            Err(format!(
+                "this member has the history {own}, and the ConfigMap {name} records {recorded}"
+            ))
         };
-        if own == recorded {
-            return Ok(());
+        tokio::select! {
+            biased;
+            () = node.removed() => Err("this member was removed, so its pod starts anew".to_owned()),
+            checked = check => checked,
         }
-        let name = record::name(self);
-        Err(format!(
-            "this member has the history {own}, and the ConfigMap {name} records {recorded}"
-        ))
     }
 
     async fn record_new_history(&self, node: &Node) -> Result<(), String> {
