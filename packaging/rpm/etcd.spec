@@ -81,7 +81,7 @@ if is_go "/proc/$pid/exe" && [ "$(readlink "/proc/$pid/exe" | sed 's/ (deleted)$
   cat >&2 <<TEXT
 etcd: not installed, because this machine has the Go etcd, which stays as it is.
 etcd.service runs $(readlink "/proc/$pid/exe"), which this package would not replace. Exchange that program instead:
-docs/backup.md, "Move from the Go etcd", has the steps.
+docs/moving-in.md has the steps.
 TEXT
   exit 1
 elif is_go /usr/bin/etcd "/proc/$pid/exe"; then
@@ -90,7 +90,7 @@ elif is_go /usr/bin/etcd "/proc/$pid/exe"; then
 etcd: not installed, because this machine has the Go etcd, which stays as it is.
 This package is another program, and a cluster runs only one of the two. To move to it, with the same settings and data:
   REPLACE_GO_ETCD=yes yum update etcd
-First read docs/backup.md, "Replace the distribution's package".
+First read docs/moving-in.md, "Replace the distribution's package".
 To keep the Go etcd and update everything else: yum update --exclude=etcd
 TEXT
     exit 1

@@ -32,7 +32,7 @@ changes_nothing() { # COMMAND...
   local before said
   before=$(installation)
   if said=$("$@" 2>&1); then echo "$said"; echo "this was not to succeed: $*"; return 1; fi
-  [[ $said == *"this machine has the Go etcd"*"docs/backup.md"* ]] || { echo "$said"; return 1; }
+  [[ $said == *"this machine has the Go etcd"*"docs/moving-in.md"* ]] || { echo "$said"; return 1; }
   diff <(echo "$before") <(installation) || { echo "$said"; return 1; }
   ok "$*: refused with the steps to migrate, and nothing has changed"
 }

@@ -45,12 +45,12 @@ read_manual() {
   name_block apt-install installing.md packages 'apt-get install'
   name_block start installing.md packages 'systemctl enable'
   name_block use installing.md packages 'etcdctl put'
-  name_block preflight backup.md packages 'etcd preflight'
-  name_block yum-replace backup.md packages 'yes yum update'
-  name_block apt-replace backup.md packages 'yes apt-get install'
-  name_block yum-back backup.md packages 'yum downgrade'
-  name_block apt-back backup.md packages 'apt-get install etcd-server'
-  name_block mirror backup.md packages make-mirror
+  name_block preflight moving-in.md packages 'etcd preflight'
+  name_block yum-replace moving-in.md packages 'yes yum update'
+  name_block apt-replace moving-in.md packages 'yes apt-get install'
+  name_block yum-back moving-in.md packages 'yum downgrade'
+  name_block apt-back moving-in.md packages 'apt-get install etcd-server'
+  name_block mirror moving-in.md packages make-mirror
   name_block users clusters.md packages 'auth enable'
   name_block not-root clusters.md packages sudo
   name_block rejoin-by-token clusters.md packages 'rejoin TOKEN'

@@ -27,9 +27,9 @@ pub(super) fn follow(source: &str, home: &std::path::Path, more: &[&str]) -> Pro
     Process::start(&mut command)
 }
 
-/// Takes a command from docs/backup.md, and substitutes the test's addresses and paths.
+/// Takes a command from docs/moving-in.md, and substitutes the test's addresses and paths.
 pub(super) fn documented(command: &str, exchanged: &[(&str, &str)]) -> Command {
-    let page = include_str!("../../../docs/backup.md");
+    let page = include_str!("../../../docs/moving-in.md");
     let mut blocks = page.split("```").filter_map(|block| block.strip_prefix("sh packages\n"));
     let block = blocks.find(|block| block.trim_start().starts_with(command)).unwrap();
     let text = exchanged.iter().fold(block.to_owned(), |text, (from, to)| {
