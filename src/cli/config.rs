@@ -19,7 +19,7 @@ Usage:
     Without flags and ETCD_* variables, those of etcd.service if it is installed.
 
   etcd config check FILE
-    List every error of a configuration file, and every variable that undoes its TLS or leaves its data.
+    List every error of a configuration file, and every variable that weakens its TLS or selects an empty data directory.
 ";
 
 /// Runs the subcommand in `args`, the arguments after `etcd config`. The exit code is 0 for a valid

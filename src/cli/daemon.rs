@@ -69,7 +69,7 @@ static COMMANDS: &[&Command] = &[
     &command("discovery", "Runs the discovery service"),
     &Command {
         takes_server_flags: true,
-        ..command("discovery serve", "Gives out URLs by which first members find each other")
+        ..command("discovery serve", "Starts the discovery service")
     },
     &command("gateway", "Runs the TCP proxy"),
     &Command { flags: tcp_gateway::FLAGS, ..command("gateway start", "Starts the TCP proxy") },
@@ -78,7 +78,7 @@ static COMMANDS: &[&Command] = &[
     &Command {
         flags: preflight::FLAGS,
         takes_server_flags: true,
-        ..command("preflight", "Checks whether this program can take the place of a Go etcd")
+        ..command("preflight", "Checks whether this program can replace a Go etcd")
     },
     &cert::rejoin::COMMAND,
 ];

@@ -9,13 +9,13 @@ const HELP: &str = "\
 Usage:
 
   etcd discovery serve [flags]
-    Give out URLs by which the first members of a cluster find each other:
+    Run the discovery service, through which the members of a new cluster find each other:
 
-      curl http://HOST:8087/new?size=3       prints one, good for one cluster and a week
-      etcd --name NAME --discovery URL ...   on each of the three machines
+      curl http://HOST:8087/new?size=3       prints a URL for one cluster, valid for a week
+      etcd --name NAME --discovery URL ...   starts a member; run it on each of the three machines
 
-All flags, variables and the file of `etcd` hold here too, TLS among them: `etcd --help` explains them. Only these have
-other defaults:
+It accepts the flags, variables and configuration file of `etcd`, including TLS; see `etcd --help`. Only these flags
+have different defaults:
 
 ";
 

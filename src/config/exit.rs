@@ -44,7 +44,7 @@ Usage:
     Check a configuration file and list all its errors.
 
   etcd preflight [flags]
-    Check, without changing anything, whether this program can take the place of a Go etcd.
+    Check, without changing anything, whether this program can replace a Go etcd.
 
   etcd cert COMMAND
     Issue, check, renew and revoke certificates; `etcd cert --help` lists the commands.
@@ -56,7 +56,7 @@ Usage:
     Print the completion script for a shell.
 
   etcd discovery serve [flags]
-    Give out URLs by which the first members of clusters find each other.
+    Run the discovery service, through which the members of a new cluster find each other.
 
   etcd gateway start [flags]
     Run the TCP proxy that forwards connections to the members; `etcd gateway` lists the flags.

@@ -28,9 +28,9 @@ flags! { pub(in crate::cli) GLOBAL;
     INSECURE_TRANSPORT: bool = "insecure-transport",
         "allow connections without TLS", default("true");
     KEEPALIVE_TIME: Duration = "keepalive-time",
-        "keepalive: silence after which the server is pinged", default("2s");
+        "idle time after which the server is pinged", default("2s");
     KEEPALIVE_TIMEOUT: Duration = "keepalive-timeout",
-        "keepalive: timeout for the reply to a ping", default("6s");
+        "timeout for the reply to a keepalive ping", default("6s");
     KEY: String = "key", "private key of --cert";
     MAX_RECV_BYTES: i64 = "max-recv-bytes", "maximum bytes of a response; 0 is 2 GiB";
     MAX_REQUEST_BYTES: i64 = "max-request-bytes", "maximum bytes of a request; 0 is 2 MiB";

@@ -8,8 +8,8 @@ use crate::args::{HELP, flags};
 flags! { pub(in crate::cli) FLAGS + [HELP];
     ADVERTISE_CLIENT_URL: String = "advertise-client-url",
         "address of this proxy in the member list that clients get", default("127.0.0.1:23790");
-    AUTO_TLS: bool = "auto-tls", "serve TLS with a certificate that the proxy makes itself";
-    CACERT: String = "cacert", "CA bundle that the certificates of the members must lead to";
+    AUTO_TLS: bool = "auto-tls", "serve TLS with a generated, self-signed certificate";
+    CACERT: String = "cacert", "CA bundle that verifies the certificates of the members";
     CERT: String = "cert", "client certificate for the members; it must not have a common name";
     CERT_FILE: String = "cert-file", "server certificate for clients";
     CLIENT_CRL_FILE: String = "client-crl-file", "revocation list for client certificates";
@@ -17,7 +17,7 @@ flags! { pub(in crate::cli) FLAGS + [HELP];
         "directory for certificates of --auto-tls", default("default.proxy");
     DEBUG: bool = "debug", "log at debug level";
     DIAL_KEEPALIVE_TIME: Duration = "dial-keepalive-time",
-        "silence after which a member is pinged (30s while calls are under way, if not given)";
+        "idle time after which a member is pinged (30s while calls are under way, if not given)";
     DIAL_KEEPALIVE_TIMEOUT: Duration = "dial-keepalive-timeout",
         "time a member has to acknowledge a ping", default("20s");
     DISCOVERY_SRV: String = "discovery-srv", "domain whose SRV records name the endpoints";
@@ -34,7 +34,7 @@ flags! { pub(in crate::cli) FLAGS + [HELP];
     SERIALIZABLE_ORDERING: bool = "experimental-serializable-ordering",
         "never serve a serializable read with an older revision than before";
     GRPC_KEEPALIVE_INTERVAL: Duration = "grpc-keepalive-interval",
-        "silence after which a client is pinged", default("2h0m0s");
+        "idle time after which a client is pinged", default("2h0m0s");
     GRPC_KEEPALIVE_MIN_TIME: Duration = "grpc-keepalive-min-time",
         "shortest interval at which clients may ping", default("5s");
     GRPC_KEEPALIVE_TIMEOUT: Duration = "grpc-keepalive-timeout",
@@ -44,7 +44,7 @@ flags! { pub(in crate::cli) FLAGS + [HELP];
         "do not verify the certificates of the members; for tests only";
     KEY: String = "key", "private key of --cert";
     KEY_FILE: String = "key-file", "private key of --cert-file";
-    LISTEN_ADDR: String = "listen-addr", "address to serve clients at", default("127.0.0.1:23790");
+    LISTEN_ADDR: String = "listen-addr", "address to listen on for clients", default("127.0.0.1:23790");
     LISTEN_CIPHER_SUITES: Vec<String> = "listen-cipher-suites",
         "TLS 1.2 cipher suites for clients; all secure ones if empty";
     MAX_CONCURRENT_STREAMS: u64 = "max-concurrent-streams",
@@ -64,7 +64,7 @@ flags! { pub(in crate::cli) FLAGS + [HELP];
     TLS_MIN_VERSION: String = "tls-min-version",
         "lowest TLS version: TLS1.2 or TLS1.3", default("TLS1.2");
     TRUSTED_CA_FILE: String = "trusted-ca-file",
-        "CA bundle that client certificates must lead to; makes them mandatory";
+        "CA bundle that verifies client certificates, and makes them mandatory";
 }
 
 pub(super) fn help() -> String {

@@ -25,8 +25,8 @@ Usage:
   etcd preflight [flags of the server]
   etcd preflight --pid PID
 
-Says what a start in the place of a Go etcd would refuse, what would behave differently, and how much
-space and time the conversion takes. Changes nothing. Run it as root on each machine.
+Checks whether this program can replace a Go etcd. It reports what it would refuse, what would behave
+differently, and how much space and time the conversion takes. It changes nothing. Run it as root on each machine.
 
 The settings are the given flags and ETCD_* variables, or those of the process PID. Without any, they
 are those of etcd.service or, if there is none or it runs a script, of the one process named etcd.

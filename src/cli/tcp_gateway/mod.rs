@@ -32,11 +32,11 @@ flags! { pub(super) FLAGS + [HELP];
         "client addresses of the members", default("127.0.0.1:2379");
     INSECURE_DISCOVERY: bool = "insecure-discovery", "accept SRV records of servers without TLS";
     LISTEN_ADDR: String = "listen-addr",
-        "address to take connections at", default("127.0.0.1:23790");
+        "address to listen on", default("127.0.0.1:23790");
     RETRY_DELAY: Duration = "retry-delay",
         "pause before an endpoint that failed is tried again", default("1m0s");
     TRUSTED_CA_FILE: String = "trusted-ca-file",
-        "CA bundle that certificates of endpoints found by SRV records must lead to";
+        "CA bundle that verifies the endpoints found by SRV records";
 }
 
 /// Timeout of the TLS handshake that validates an endpoint found by SRV records.
@@ -66,7 +66,7 @@ pub fn run(words: &[OsString]) -> Exit {
 }
 
 pub fn help() -> String {
-    let about = "Passes connections on to the members of a cluster";
+    let about = "Forwards TCP connections to the members of a cluster";
     format!(
         "{about}\n\nUsage:\n  etcd gateway start [flags]\n\nFlags:\n{}",
         sorted_flag_table(FLAGS, "start")

@@ -121,7 +121,7 @@ settings! {
         /// systemd/journal, syslog or syslog-rfc5424. The last three may be followed by :SOCKET.
         pub output: Option<AuditOutput> = Text("audit-log-output", "") as OUTPUT
             => |text| AuditOutput::parse(&text);
-        /// While the audit log cannot be written: drop lines and count them, or refuse requests.
+        /// What to do while the audit log cannot be written: drop (and count) lines, or refuse requests.
         pub mode: AuditMode = Text("audit-log-mode", "drop") => |text| AuditMode::parse(&text);
         /// YAML file with rules that choose what the audit log records, read again at SIGHUP.
         /// Without one, everything is recorded.

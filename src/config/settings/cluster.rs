@@ -25,7 +25,7 @@ settings! {
         /// given. Ignored once the member has data.
         pub initial_cluster: String =
             Text("initial-cluster", "default=http://localhost:2380") as INITIAL_CLUSTER;
-        /// new to bootstrap a cluster, existing to join one to which this member has been added.
+        /// Use new to bootstrap a cluster, or existing to join one to which this member has been added.
         /// Ignored once the member has data.
         pub initial_cluster_state: ClusterState = Text("initial-cluster-state", "new")
             .one_of(&["new", "existing"])
@@ -41,10 +41,9 @@ settings! {
         /// Elect a new leader before the election timeout when a quorum finds its connections to
         /// the leader closed and refused. Turn it off if a proxy between the members may restart.
         pub early_election: bool = Bool("early-election", "true");
-        /// Force a new one-member cluster from this member's data; for when the quorum is lost for
-        /// good.
+        /// Force a new one-member cluster from this member's data. Use it when the quorum is lost for good.
         pub force_new: bool = Bool("force-new-cluster", "false");
-        /// At start, take this member back into its cluster if it has lost its data, was removed or
+        /// At start, rejoin the cluster if this member has lost its data, was removed or
         /// has new peer URLs; wait for the other members if need be.
         pub auto_rejoin: bool = Bool("auto-rejoin", "false");
         /// Reject membership changes that would cause quorum loss.

@@ -33,7 +33,7 @@ impl Retention {
 
 settings! {
     pub(in crate::config) struct RetentionFlags in Other {
-        /// periodic for a retention by time, revision for one by number of revisions.
+        /// How the retention is measured: periodic (by time) or revision (by number of revisions).
         mode: String = Text("auto-compaction-mode", "periodic");
         /// History that automatic compaction keeps: a duration such as 30m, a number of hours, or
         /// of revisions. 0 keeps all of it, so the data grows with every write.

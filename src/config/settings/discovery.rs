@@ -159,10 +159,10 @@ pub enum ProxyMode {
 settings! {
     /// Settings of a server that is a proxy of its cluster instead of a member.
     pub struct Proxying in Clustering {
-        /// When the discovered cluster is full: serve as its proxy, or exit.
+        /// What to do if the discovered cluster is full: proxy (serve as its proxy) or exit.
         pub falls_back: bool = Text("discovery-fallback", "proxy").one_of(&["proxy", "exit"])
             as FALLBACK => |fallback| Ok(fallback == "proxy");
-        /// Be a proxy, not a member, of the cluster that --initial-cluster or discovery names;
+        /// Run as a proxy, not a member, of the cluster that --initial-cluster or discovery names;
         /// readonly refuses writes.
         pub mode: ProxyMode = Text("proxy", "off").one_of(&["off", "readonly", "on"])
             => |mode| Ok(match mode.as_str() {

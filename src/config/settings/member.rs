@@ -34,14 +34,14 @@ settings! {
         /// Directory for a new store if --data-dir is empty; the container image sets it. While it
         /// is empty, a store in its parent or in NAME.etcd is used instead.
         pub default_data_dir: Option<PathBuf> = Text("default-data-dir", "") as DEFAULT_DATA_DIR;
-        /// Dedicated directory of the write-ahead log (WAL). Every write waits for it, so a disk of
-        /// its own is best.
+        /// Dedicated directory of the write-ahead log (WAL). Every write waits for the WAL, so
+        /// it is best kept on a disk of its own.
         pub wal_dir: Option<PathBuf> = Text("wal-dir", "") as WAL_DIR;
         /// Convert a data directory of the Go etcd at start, and keep its files; if false, refuse
         /// such a directory.
         pub convert_data_dir: bool = Bool("convert-data-dir", "true");
         /// File outside the data directory in which the member records its cluster. With it, a
-        /// machine that has been a member never begins an empty store by itself.
+        /// machine that has been a member never starts with an empty store by itself.
         pub member_file: Option<PathBuf> = Text("member-file", "") as MEMBER_FILE;
         /// URLs to listen on for clients: http, https, unix or unixs, with an IP address or
         /// localhost; 0.0.0.0 is every interface. Needs --advertise-client-urls as well.
@@ -88,7 +88,7 @@ settings! {
         /// Set SO_REUSEADDR on listeners, which allows an address in TIME_WAIT.
         pub socket_reuse_address: bool = Bool("socket-reuse-address", "false")
             .file_keys(&["socket-options.reuse-address", "SocketOpts.ReuseAddress"]);
-        /// Committed entries that trigger a snapshot of the log; 64 MiB of them do so, too.
+        /// Number of committed entries that triggers a snapshot. 64 MiB of entries also trigger one.
         pub snapshot_count: u64 = Uint("snapshot-count", "100000");
         /// Log entries kept after a snapshot for slow followers to catch up, at most 32 MiB of
         /// them.

@@ -34,7 +34,7 @@ settings! {
     /// Restrictions that limit what an attacker gains from controlling the process.
     #[derive(Copy)]
     pub struct Hardening in Security {
-        /// Give up core dumps, ptrace and new privileges and, where the kernel has Landlock,
+        /// Disable core dumps, ptrace and new privileges. Where the kernel has Landlock, also forbid
         /// running programs and writing outside the server's directories. Turn it off to debug.
         pub on: bool = Bool("harden-process", "true");
         /// Lock the process's memory in RAM, so that it is never swapped; freed memory is then not

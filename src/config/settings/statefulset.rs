@@ -18,8 +18,8 @@ settings! {
             "statefulset-service-account-dir",
             "/var/run/secrets/kubernetes.io/serviceaccount"
         );
-        /// The Secret with the CAs by which the pod issues and renews its certificates, into the files
-        /// that the TLS settings name. The first pod fills an empty one.
+        /// The Secret with the CAs with which the pod issues and renews its certificates, into the files
+        /// that the TLS settings name. If the Secret is empty, the first pod fills it.
         pub ca_secret: String = Text("statefulset-ca-secret", "");
         /// Secrets in which the pods keep a client certificate, user=secret,user=secret.
         pub client_secrets: Vec<(String, String)> = List("statefulset-client-secrets", "")

@@ -16,14 +16,14 @@ use crate::types::hex::hex;
 
 flags! { CSR_FLAGS + [SAN];
     OUT: String = "out", "Write into this directory.", placeholder("DIR");
-    FORCE_REQUEST: bool = "force", "Replace a request that is there already; never the key.";
+    FORCE_REQUEST: bool = "force", "Replace an existing request. The key is never replaced.";
 }
 
 pub(in crate::cli) static CSR: Command = Command {
     description:
         "\
-For keys that never leave the machine they are used on. The CSR is signed on the machine with the CA
-(`etcd cert sign`); only public files travel between the machines. An existing key is used again.
+Use this to keep a private key on the machine that uses it. The CSR is signed on the machine with the
+CA (`etcd cert sign`); only public files travel between the machines. An existing key is used again.
 The CSR of a server or peer has this machine's names as SANs, found as `etcd cert init` finds them.",
     example: "cert csr peer db2 --san 10.0.0.6",
     flags: CSR_FLAGS,
@@ -39,7 +39,7 @@ flags! { SIGN_FLAGS + [TTL, FORCE];
     SAN_OVERRIDE: Vec<String> = "san",
         "The host names and addresses, instead of those in the request.", placeholder("NAME,…");
     NAME: String = "name", "The common name, instead of that in the request.", placeholder("NAME");
-    OUT_FILE: String = "out", "Where the certificate goes.", placeholder("FILE");
+    OUT_FILE: String = "out", "Write the certificate to this file.", placeholder("FILE");
 }
 
 pub(in crate::cli) static SIGN: Command = Command {

@@ -17,7 +17,7 @@ flags! { FLAGS + [SAN, TTL, FORCE];
     BUNDLE: String = "bundle",
         "Also write certificate, issuer and key into one .pem file.", placeholder("pem");
     ISSUER: Vec<String> = "issuer",
-        "Where that machine renews it: `etcd cert serve`.", placeholder("URL,…");
+        "URLs of the issuer (`etcd cert serve`) at which that machine renews it.", placeholder("URL,…");
     NO_COMMON_NAME: bool = "no-common-name",
         "For a client that logs in by password: the Go etcd refuses JSON requests with a common\n    \
              name, and `etcd grpc-proxy` must have none.";
@@ -25,11 +25,11 @@ flags! { FLAGS + [SAN, TTL, FORCE];
 
 pub(in crate::cli) static COMMAND: Command = Command {
     description: "\
-A client's goes to clients/NAME.crt and .key; NAME is its common name, which is the user etcd takes
-it for. What another machine needs goes to nodes/NAME: its contents are what that machine has in
-/etc/etcd/pki, the CAs' certificates included, and none of their keys. Such a certificate is
-valid for NAME, for localhost, 127.0.0.1 and ::1, and for what --san says: a member's must name the
-addresses it reaches the others from.",
+A client certificate is written to clients/NAME.crt and .key. NAME is its common name, which etcd takes
+as the user name. Server and peer certificates are written to nodes/NAME, with the CAs' certificates
+but without their keys; copy its contents to /etc/etcd/pki on that machine. They are valid for NAME,
+localhost, 127.0.0.1, ::1 and the names in --san. A peer certificate must name the addresses from which
+the member connects to the others.",
     example: "cert issue server db2 --san db2.example.org,10.0.0.6
 cert issue peer db2 --san db2.example.org,10.0.0.6
 cert issue client backup --ttl 30d",

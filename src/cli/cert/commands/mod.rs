@@ -25,20 +25,20 @@ pub(in crate::cli) static GROUP: Command = Command {
     description: "\
 One directory (--pki-dir, else ETCD_PKI_DIR, else /etc/etcd/pki) holds everything:
 
-  ca.crt                  the root: what clients trust
-  client-ca.crt           signs servers and clients: what client ports trust
-  peer-ca.crt             signs members: what peer ports trust
+  ca.crt                  the root CA, which clients trust
+  client-ca.crt           the CA of servers and clients, which client ports trust
+  peer-ca.crt             the CA of members, which peer ports trust
   client.crl, peer.crl    revoked certificates
-  server.crt, server.key  what this machine shows to clients
-  peer.crt, peer.key      what it shows to other members
-  clients/NAME.crt, .key  what clients show
-  nodes/NAME/             the same for another machine, to be copied there
+  server.crt, server.key  the certificate that this machine presents to clients
+  peer.crt, peer.key      the certificate that it presents to other members
+  clients/NAME.crt, .key  client certificates
+  nodes/NAME/             the files for another machine, to be copied there
   ca/                     keys of the CAs; nobody else may read them
 
 The package keeps ca/ in /etc/etcd/pki-issuer instead, where only root and the issuer can read it.
 
-No command replaces a file unless it says so, each may be run again, and
-`etcd cert COMMAND --help` explains it. Exit codes: 0 success, 1 failed or needs attention,
+No command replaces a file unless its help says so, and every command may be run again.
+`etcd cert COMMAND --help` explains a command. Exit codes: 0 success, 1 failed or needs attention,
 2 expired (status), or a wrong command line.",
     ..Command::new(
         &ETCD,

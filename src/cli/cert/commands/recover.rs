@@ -15,22 +15,22 @@ flags! { FLAGS;
     TRUST: Vec<String> = "trust",
         "Files with further issuing CAs of this root, such as a client's certificate.", placeholder("FILE,…");
     ISSUER: Vec<String> = "issuer",
-        "Where this machine's server reaches the new issuer; on this machine if not given.", placeholder("URL,…");
+        "URLs at which this machine's server reaches the new issuer. Default: this machine.", placeholder("URL,…");
 }
 
 pub(in crate::cli) static COMMAND: Command = Command {
     description: "\
-For when every machine with the CA keys is lost. Makes new issuing CAs below the same root, and starts
-the packaged issuer. The old CAs stay trusted, so clients keep their certificates and ca.crt, and the
+Use this when every machine with the CA keys is lost. It makes new issuing CAs below the same root, and
+starts the packaged issuer. The old CAs stay trusted, so clients keep their certificates and ca.crt, and the
 other members find the new issuer by themselves. The root's key is only read.
 
-On a machine that is no member, --trust names a client's certificate, whose file holds its CA; go on
-with `etcd cert init`. The records of the old CAs are lost: until a certificate has been renewed, it is
+On a machine that is not a member, pass --trust a client's certificate file, which holds its CA, and
+then run `etcd cert init`. The records of the old CAs are lost: until a certificate has been renewed, it is
 revoked by its file and not by its name.",
     example: "cert recover /mnt/safe/root.key",
     flags: FLAGS,
     run: Some(|_, parsed, env| perform(run, parsed, env)),
-    ..command("cert recover", "ROOT-KEY [flags]", "Goes on from the root's key after all issuers are lost")
+    ..command("cert recover", "ROOT-KEY [flags]", "Makes new issuing CAs from the root's key after all issuers are lost")
 };
 
 fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {

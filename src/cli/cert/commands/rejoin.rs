@@ -12,10 +12,10 @@ use crate::issuer::Role;
 
 pub(in crate::cli) static COMMAND: Command = Command {
     description: "\
-Finds out what keeps this machine's member from its cluster, mends it, starts etcd.service, and waits
+Finds out why this machine's member is out of its cluster, repairs that, starts etcd.service, and waits
 until the member votes.
 
-  lost or refused data   it replaces its old self, as a learner that is promoted once it has caught up
+  lost or refused data   the member is added again, as a learner that is promoted once it has caught up
   a new address          its settings, its certificates and the member list get the address
   expired certificates   they are renewed, and the member keeps its data
   a new machine          it takes the place of the dead member that the token names

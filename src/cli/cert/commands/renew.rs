@@ -16,13 +16,13 @@ use crate::issuer::{
 };
 
 flags! { FLAGS;
-    ALL: bool = "all", "All certificates; the same as no name.";
-    SAN: Vec<String> = "san", "Names to add; renews now.", placeholder("NAME,…");
-    TTL: String = "ttl", "Another validity than the certificate has.", placeholder("90d");
+    ALL: bool = "all", "Check all certificates, as when no name is given.";
+    SAN: Vec<String> = "san", "Add these host names or addresses, and renew now.", placeholder("NAME,…");
+    TTL: String = "ttl", "Validity of the new certificate. Default: that of the old one.", placeholder("90d");
     FORCE: bool = "force", "Renew now, due or not.";
     IF_NEEDED: bool = "if-needed",
-        "Only if there is a CA or an issuer.json in --pki-dir or, if that is not given, in the server's\n    \
-             own ETCD_PKI_DIR, which is how the service's timer runs it; does nothing otherwise.";
+        "Do nothing unless --pki-dir, or else the server's own ETCD_PKI_DIR, holds a CA or an\n    \
+             issuer.json. The service's timer uses this.";
     ISSUER: Vec<String> = "issuer",
         "Use these issuers from now on, because those in issuer.json are gone.", placeholder("URL,…");
 }
@@ -31,8 +31,8 @@ pub(in crate::cli) static COMMAND: Command = Command {
     description: "\
 Keeps the names, purpose and length of validity, and makes a new key. Without a name all certificates
 of the directory are checked; a name is `server`, `peer`, that of a client, or that of a node. A
-running server rereads the new files by itself; clients usually must be reloaded. Fit for a daily timer:
-what is not due is left alone.
+running server rereads the new files by itself; clients usually must be reloaded. It suits a daily timer,
+because it skips certificates that are not due.
 Revoked certificates are renewed only with --force.
 
 On a machine without CA keys an issuer named in issuer.json renews the certificates and updates the

@@ -26,7 +26,7 @@ Puts one certificate, or all of a name, on the revocation list of their CA, or o
 client.crl (--client-crl-file) or peer.crl (--peer-crl-file). A server that uses the list rereads it
 when it changes, closes the connections of the certificate, and passes the list on to the other
 members of its cluster. The name of a member also covers the administrator's certificate that it got.
-Other issuers are asked for what they have signed, and told at once.",
+Certificates that other issuers have signed are included, and those issuers are notified at once.",
     example: "cert revoke backup
 cert revoke 59165c9df9e88ebbfc37f119df1acf27",
     run: Some(|_, parsed, env| perform(run, parsed, env)),

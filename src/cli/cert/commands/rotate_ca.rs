@@ -24,21 +24,21 @@ use crate::types::hex::hex;
 flags! { FLAGS + [ENDPOINTS];
     TIMEOUT: String = "timeout", "How long to wait for members.", placeholder("5m");
     CA_TTL: String = "ca-ttl", "Validity of the new CAs.", placeholder("10y");
-    FORCE: bool = "force", "After --timeout, continue without what is missing.";
+    FORCE: bool = "force", "After --timeout, continue even if members or certificates are not ready.";
 }
 
 pub(in crate::cli) static COMMAND: Command = Command {
     description: "\
-start makes new CAs beside the old ones and has both trusted. Once every member has reported that it
+`start` makes new CAs and has members trust them with the old. Once every member has reported that it
 trusts both, the new CAs sign, and every certificate is reissued: members do that by themselves,
-clients by `etcd cert renew` or with new copies of clients/*. finish drops the old CAs once no
-certificate in use depends on them. abort drops the new ones instead. This machine's issuer must run
-meanwhile, and for start the old root's key must be back in ca/root.key. Each command may be repeated.
-Other issuers get the new keys only with a new token, after finish.
+clients by `etcd cert renew` or with new copies of clients/*. `finish` drops the old CAs once no
+certificate in use depends on them. `abort` drops the new ones instead. This machine's issuer must run
+meanwhile, and for `start` the old root's key must be back in ca/root.key. Each command may be repeated.
+Other issuers get the new keys only with a new token, after `finish`.
 
 Clients that know only the old root are not locked out: servers also present the new CA cross-signed by
 the old root, and each root signs the next, which works for six rotations. Where that does not help,
-start refuses and names the clients that would be locked out.",
+`start` refuses and names the clients that would be locked out.",
     example: "cert rotate-ca start
 cert rotate-ca status
 cert rotate-ca finish",

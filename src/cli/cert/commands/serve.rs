@@ -20,16 +20,16 @@ use crate::types::url::Url;
 
 flags! { FLAGS + [ENDPOINTS];
     LISTEN: String = "listen",
-        "Where to listen; port 2382 of the packaged member's addresses, or of all.", placeholder("URL,…");
+        "URLs to listen on. Default: port 2382 of the packaged member's addresses, or else of all.", placeholder("URL,…");
     ADVERTISE: Vec<String> = "advertise",
-        "Where other machines reach it; members and other issuers are told.", placeholder("URL,…");
+        "URLs of this issuer to advertise to members and other issuers.", placeholder("URL,…");
     SAN: Vec<String> = "san",
         "More SANs for the issuer's own certificate.", placeholder("NAME,…");
     TTL: String = "ttl", "Validity of the certificates it signs for tokens.", placeholder("90d");
     AUDIT_OUTPUT: String = "audit-log-output",
         "Write an audit log: a file, stdout, systemd/journal or syslog.", placeholder("FILE");
     AUDIT_MODE: String = "audit-log-mode",
-        "While it cannot be written: drop (the default) or refuse.", placeholder("MODE");
+        "What to do while the audit log cannot be written: drop (the default) or refuse.", placeholder("MODE");
 }
 
 pub(in crate::cli) static COMMAND: Command = Command {

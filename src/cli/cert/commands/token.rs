@@ -18,12 +18,12 @@ use crate::types::hash::sha256;
 use crate::types::hex::hex;
 
 flags! { FLAGS;
-    ROLE: String = "role", "What the machine is to be.", placeholder("member|client");
-    NAME: String = "name", "The name in its certificates, and of the member.", placeholder("NAME");
+    ROLE: String = "role", "Whether the machine joins as a member or as a client.", placeholder("member|client");
+    NAME: String = "name", "Name of the member or client, as it appears in its certificates.", placeholder("NAME");
     TTL: String = "ttl", "How long the token is valid.", placeholder("30m");
-    USES: String = "uses", "How many clients may use it; a member's is for one.", placeholder("1");
+    USES: String = "uses", "How many clients may use the token. A member's token works once.", placeholder("1");
     ISSUER: Vec<String> = "issuer",
-        "Where the issuer is reached; the member's address or this machine's name, port 2382.", placeholder("URL,…");
+        "URLs of the issuer. Default: port 2382 of the member's address or this machine's name.", placeholder("URL,…");
     SAN: Vec<String> = "san",
         "The only names a member's certificates may carry beside NAME.", placeholder("NAME,…");
     CAN_ISSUE: bool = "can-issue",
@@ -34,8 +34,8 @@ flags! { FLAGS;
 pub(in crate::cli) static COMMAND: Command = Command {
     description: "\
 A token allows one machine (or --uses clients) to have its key certified by the issuer for NAME. The
-string holds where the issuer is, the pin of the root by which it is known, and a secret of which only
-a hash is kept here. It goes to standard output, what to do with it to standard error.",
+token holds the issuer's address, the pin of the root CA, and a secret, of which the issuer keeps only
+a hash. The token is printed on standard output, and instructions for its use on standard error.",
     example: "cert token create --role member --name db2 --can-issue
 cert token create --role client --name backup --ttl 1d
 cert token list

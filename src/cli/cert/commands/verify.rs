@@ -18,8 +18,8 @@ use crate::types::url::Url;
 flags! { FLAGS + [CACERT, TIMEOUT];
     PAIR: bool = "pair", "Check a certificate and a key instead of a server.";
     CERT: String = "cert",
-        "The certificate to show; clients/admin.crt if not given.", placeholder("FILE");
-    KEY: String = "key", "Its key.", placeholder("FILE");
+        "Client certificate to present; clients/admin.crt if not given.", placeholder("FILE");
+    KEY: String = "key", "Private key of --cert.", placeholder("FILE");
     SERVER_NAME: String = "server-name",
         "The name for SNI and verification, if not the one in the URL.", placeholder("NAME");
 }

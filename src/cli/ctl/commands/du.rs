@@ -23,7 +23,7 @@ pub(in crate::cli::ctl) static COMMAND: Command = Command {
                   deleted keys, which `etcdctl compaction` removes. Only keys that you may read are counted.\n\n\
                   Without --depth and --limit, the text is cut to the largest entries.",
     example: "du /registry/ --depth=1",
-    ..command("du", "[prefix] [flags]", "Shows what takes the space: the largest prefixes and keys")
+    ..command("du", "[prefix] [flags]", "Shows space usage by prefix, and the largest keys")
 };
 
 const NOT_SERVED: &str = "this server cannot report its space by prefix: it is a Go etcd or an earlier \

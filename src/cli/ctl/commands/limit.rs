@@ -23,10 +23,10 @@ use crate::types::byte_size::parse_byte_size;
 use crate::types::go_formats::escape;
 
 flags! { FLAGS;
-    BYTES: String = "bytes", "bytes a second, received and sent together, such as 10MB";
+    BYTES: String = "bytes", "maximum bytes per second, received and sent together, such as 10MB";
     LOG_ONLY: bool = "log-only", "only count and log what exceeds the limit";
     QUOTA: String = "quota", "max size of the keys and values below a prefix, such as 1GiB";
-    REQUESTS: u64 = "requests", "requests a second";
+    REQUESTS: u64 = "requests", "maximum requests per second";
 }
 
 pub(in crate::cli::ctl) static GROUP: Command = Command {
@@ -34,19 +34,19 @@ pub(in crate::cli::ctl) static GROUP: Command = Command {
     ..command(
         "limit",
         "<subcommand> [flags]",
-        "Caps a client's requests and bytes a second, or a prefix's space",
+        "Manages rate limits for clients and quotas for prefixes",
     )
 };
 
 pub(in crate::cli::ctl) static SET: Command = Command {
     flags: FLAGS,
     run: Some(|_, parsed, environment| block_on(set(parsed, environment))),
-    description: "A user or a certificate name gets --requests and --bytes, which each member allows it a second.\n\
-                  Beyond them the client is slowed, then refused. `etcdctl top` shows the names of clients.\n\
+    description: "For a user or a certificate name, --requests and --bytes set the rates that each member allows.\n\
+                  A faster client is slowed, then refused. `etcdctl top` shows the names of clients.\n\
                   Lease renewals, health checks and the user root always get through.\n\n\
-                  A prefix gets --quota, and refuses writes beyond it. `etcdctl du` shows the sizes of prefixes.\n\
+                  For a prefix, writes beyond --quota are refused. `etcdctl du` shows the sizes of prefixes.\n\
                   Old revisions do not count against a quota: only compaction bounds them.\n\n\
-                  The new limit replaces all of the old one.",
+                  The new limit replaces the old one entirely.",
     example: "limit set certificate kube-apiserver --requests 500 --bytes 20MB\n\
               limit set user alice --requests 100 --log-only\n\
               limit set prefix /registry/events/ --quota 1GiB",

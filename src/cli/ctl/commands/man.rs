@@ -71,9 +71,9 @@ const CTL: &str = "Reads and changes the keys of an etcd cluster, and manages th
          from a variable (--write-out is ETCDCTL_WRITE_OUT) or from a line of ~/.config/etcdctl/config.yml or \
          /etc/etcd/etcdctl.yml (write-out: json); a flag overrides a variable, a variable a file. The flags of archive run, \
          and --identity, have variables too, for every command that has the flag. A command that the Go etcdctl lacks \
-         obeys the variable of each of its flags, or refuses to run. When nothing says where \
-         the servers are and how to reach them, and the key of the client admin in /etc/etcd/pki may be read, the server \
-         of this machine is reached with it.\n";
+         obeys the variable of each of its flags, or refuses to run. If no endpoints and no connection \
+         settings are given, and the key of the client admin in /etc/etcd/pki is readable, etcdctl connects to this \
+         machine's server with that key.\n";
 
 /// The DESCRIPTION section of `etcdutl(1)`.
 const UTL: &str = "Works offline: on snapshots, on data directories of the Go etcd, and on those of this etcd while no \

@@ -91,7 +91,7 @@ pub(super) static ADD: Command = Command {
     description: "Registers a new member with the cluster and prints the settings to start it with. Start\n\
                   it soon: until then the cluster counts a member that does not respond. For the same\n\
                   reason it says \"unhealthy cluster\" unless enough members have been connected for\n\
-                  five seconds; `member replace` takes a new one for one that is dead.",
+                  five seconds; to replace a dead member, use `member replace`.",
     example: "member add node4 --peer-urls=https://10.0.0.4:2380 --learner",
     ..command("member add", "<memberName> [options] [flags]", "Adds a member to the cluster")
 };

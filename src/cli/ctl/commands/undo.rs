@@ -28,7 +28,7 @@ flags! { FLAGS + [TO_REVISION, TO_TIME, ARCHIVE, IDENTITY, TIMELINE, SCRATCH_DIR
     FORCE: bool = "force", "overwrite keys that conflict";
     RESTORE_EXPIRED: bool = "restore-expired",
         "bring back keys whose lease has ended, without a lease";
-    YES: bool = "yes", "make the changes without a question", short('y');
+    YES: bool = "yes", "do not prompt for confirmation", short('y');
 }
 
 pub(in crate::cli::ctl) static COMMAND: Command = Command {

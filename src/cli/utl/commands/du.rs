@@ -26,7 +26,7 @@ pub(super) static COMMAND: Command = Command {
     description: "Shows keys and bytes by prefix, as `etcdctl du` does for a running cluster. The file may be a\n\
                   snapshot of this etcd or of the Go etcd, or a copy of the Go etcd's member/snap/db.",
     example: "du backup.db /registry/ --depth=1",
-    ..command("du", "<filename> [prefix] [flags]", "Shows what takes the space in a snapshot file")
+    ..command("du", "<filename> [prefix] [flags]", "Shows space usage by prefix in a snapshot file")
 };
 
 fn run(parsed: &Parsed) -> Result<(), Failure> {

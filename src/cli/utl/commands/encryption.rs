@@ -32,7 +32,7 @@ pub(super) static KEYGEN: Command = Command {
     arguments: Arguments::One,
     run: Some(|_, parsed, _| keygen(parsed)),
     description: "Writes a random master key for --encryption-key to a new file that only its owner can\n\
-                  read, and prints its ID. Data under a lost key cannot be recovered.",
+                  read, and prints its ID. If the key is lost, its data cannot be recovered.",
     example: "encryption keygen /etc/etcd/encryption.key",
     ..command(
         "encryption keygen",
@@ -61,11 +61,11 @@ pub(super) static STATUS: Command = Command {
     required: &[DATA_DIR.spec],
     arguments: Arguments::None,
     run: Some(|_, parsed, _| status(parsed)),
-    description: "Prints the ID of the master key that a data directory is under, or that it is in\n\
+    description: "Prints the ID of the master key that encrypts a data directory, or says that it is\n\
                   plaintext. It reads the headers, not the data, and the member may be running. With\n\
-                  --encryption-key it exits with 1 unless all data is under that key.",
+                  --encryption-key it exits with 1 unless that key encrypts all data.",
     example: "encryption status --data-dir /var/lib/etcd",
-    ..command("encryption status", "[flags]", "Prints the master key of a data directory")
+    ..command("encryption status", "[flags]", "Prints which master key encrypts a data directory")
 };
 
 fn status(parsed: &Parsed) -> Result<(), Failure> {

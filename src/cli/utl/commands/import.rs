@@ -38,8 +38,8 @@ pub(in crate::cli::utl) static COMMAND: Command = Command {
                   The old one stays as it is.\n\n\
                   The daemon does the same by itself when it starts on such a directory.\n\n\
                   For a cluster, stop all members, and import the directory of each on its machine, with --name.\n\
-                  Given the directories of several members, it takes the most advanced; those of a majority have\n\
-                  every acknowledged write.",
+                  Given the directories of several members, it imports the most advanced. If they are those of\n\
+                  a majority, that one has every acknowledged write.",
     example: "import --from /var/lib/etcd --data-dir /var/lib/etcd-new",
     ..command("import", "[flags]", "Imports a data directory of the Go etcd")
 };

@@ -21,7 +21,7 @@ pub(in crate::cli::utl) static COMMAND: Command = Command {
                   Stop all members of a cluster, run this on each, and start them in any order.\n\
                   After an interruption, run it again.",
     example: "revert --data-dir /var/lib/etcd",
-    ..command("revert", "[flags]", "Gives a data directory back to the Go etcd")
+    ..command("revert", "[flags]", "Converts a data directory back to the format of the Go etcd")
 };
 
 fn run(parsed: &Parsed) -> Result<(), Failure> {

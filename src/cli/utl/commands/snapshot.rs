@@ -44,7 +44,7 @@ flags! { SAVE_FLAGS + [WAL_DIR, KEY, OLD_KEYS, ENCRYPT_TO];
 pub(super) static SAVE: Command = Command {
     flags: SAVE_FLAGS,
     run: Some(|_, parsed, _| with_private_umask(save, parsed)),
-    description: "Saves a snapshot of a member that does not run, with all entries of its log. The member's\n\
+    description: "Saves a snapshot of a stopped member, with all entries of its log. The member's\n\
                   files are only read; the work needs room for a copy of them beside the snapshot.\n\
                   A running member is saved with `etcdctl snapshot save`.",
     example: "snapshot save backup.db --data-dir /var/lib/etcd",
@@ -110,7 +110,8 @@ pub(super) static RESTORE: Command = Command {
     description: "Makes the data directory of a member of a new cluster from a snapshot. For a cluster of\n\
                   several members, run it once for each with the same file and the same --initial-cluster,\n\
                   and start them together.\n\n\
-                  The data directory of a stopped member may stand for the file, also as DIR/member/snap/db.\n\n\
+                  The data directory of a stopped member may be given instead of the file, also as\n\
+                  DIR/member/snap/db.\n\n\
                   Clients that remember revisions, as Kubernetes does, need --bump-revision 1000000000\n\
                   --mark-compacted if anything was written after the snapshot.",
     example: "snapshot restore backup.db --data-dir /var/lib/etcd",

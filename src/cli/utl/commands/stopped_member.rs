@@ -32,7 +32,7 @@ pub(super) static BACKUP: Command = Command {
     flags: BACKUP_FLAGS,
     required: &[BACKUP_DIR.spec, DATA_DIR.spec],
     run: Some(|_, parsed, _| with_private_umask(backup, parsed)),
-    description: "Copies the data directory of a member that does not run. The copy is that same member:\n\
+    description: "Copies the data directory of a stopped member. The copy is that same member:\n\
                   start it instead of the old one, or with --force-new-cluster if the others are lost.\n\
                   A running member is saved with `etcdctl snapshot save`.",
     example: "backup --data-dir /var/lib/etcd --backup-dir /backup/etcd",
@@ -106,8 +106,8 @@ pub(super) static DEFRAG: Command = Command {
     flags: &[DATA_DIR.spec, WAL_DIR.spec, KEY.spec, OLD_KEYS.spec],
     required: &[DATA_DIR.spec],
     run: Some(|_, parsed, _| with_private_umask(defrag, parsed)),
-    description: "Gives back the space of deleted and compacted keys in the data directory of a member\n\
-                  that does not run. For one that runs there is `etcdctl defrag`.",
+    description: "Reclaims the space of deleted and compacted keys in the data directory of a stopped\n\
+                  member. For a running member, use `etcdctl defrag`.",
     example: "defrag --data-dir /var/lib/etcd",
     ..command("defrag", "[flags]", "Defragments the storage in a data directory")
 };

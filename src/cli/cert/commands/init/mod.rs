@@ -34,34 +34,34 @@ flags! { FLAGS + [ADDRESS, NOW, SAN, TTL, FORCE];
              CA; certs-dev/set.yml is one.",
         placeholder("FILE");
     OWNER: String = "owner",
-        "Who is to read the keys: the user the server runs as. If not given, whoever owns the\n    \
-             directory.",
+        "Owner of the keys, which should be the user that the server runs as. Default: the owner\n    \
+             of the directory.",
         placeholder("USER");
     CONFIG_OUT: String = "config-out",
         "Also write the configuration the server needs to start. With --address or --now it is\n    \
              etcd.conf.yml beside the directory.", placeholder("FILE");
     IF_NEEDED: bool = "if-needed",
-        "Only if the server's own --pki-dir leads to files that are not there, which is how a\n    \
-             service makes them at its first start; does nothing otherwise.";
+        "Do nothing unless files are missing from the server's own --pki-dir. A service uses this\n    \
+             to make them at its first start.";
     ISSUER: Vec<String> = "issuer",
-        "Where this machine's server renews its certificates: `etcd cert serve`, on this machine if\n    \
-             not given.",
+        "URLs of the issuer (`etcd cert serve`) at which this machine's server renews its\n    \
+             certificates. Default: this machine.",
         placeholder("URL,…");
 }
 
 pub(in crate::cli) static COMMAND: Command = Command {
     description: "\
 Makes a root, two issuing CAs (one for servers and clients, one for members), certificates
-for this machine's server and member, and one for a first client, `admin`. Names and addresses are
-found: localhost, the host name, the full name, and the hosts of the server's URLs, which are taken
+for this machine's server and member, and one for a first client, `admin`. The certificates are
+valid for localhost, the host name, the full name, and the hosts of the server's URLs, which are taken
 from the flags, the variables and the file a server would be started with; --san adds more.
 
 --address makes this machine the first member of a cluster: it listens there, and others can join it.
 That also works on a member that has run on localhost, which keeps its data.
 
-What is there is kept, so it may be run again: it then continues where an earlier run stopped, or
-says that nothing is missing. --force makes everything anew, CAs included, after which
-nothing trusts what was issued before.",
+Existing files are kept, so the command may be run again: it completes what is missing, or says that
+nothing is. --force replaces everything, including the CAs; certificates issued before are then no
+longer trusted.",
     example: "cert init --name db1 --address 10.0.0.5 --now
 cert init --listen-client-urls https://0.0.0.0:2379 \\
   --advertise-client-urls https://10.0.0.5:2379 --san db1.example.org",

@@ -18,11 +18,11 @@ use crate::types::url::Url;
 
 flags! { pub(super) FLAGS + [ADDRESS, NOW, SAN];
     CLIENT_URL: String = "client-url",
-        "Where clients reach it; this machine's address, port 2379.", placeholder("URL,…");
+        "Client URLs of the member. Default: this machine's address, port 2379.", placeholder("URL,…");
     PEER_URL: String = "peer-url",
-        "Where members reach it; this machine's address, port 2380.", placeholder("URL,…");
+        "Peer URLs of the member. Default: this machine's address, port 2380.", placeholder("URL,…");
     CONFIG_OUT: String = "config-out",
-        "The configuration; etcd.conf.yml beside the directory.", placeholder("FILE");
+        "Configuration file to write. Default: etcd.conf.yml beside --pki-dir.", placeholder("FILE");
     DATA_DIR: String = "data-dir", "Where the member keeps its data.", placeholder("DIR");
     TIMEOUT: String = "timeout", "How long to wait for the cluster to admit the member.", placeholder("5m");
     FORCE: bool = "force",
@@ -32,7 +32,7 @@ flags! { pub(super) FLAGS + [ADDRESS, NOW, SAN];
 pub(in crate::cli) static COMMAND: Command = Command {
     description: "\
 Makes private keys, which never leave this machine, and has the issuer sign certificates for them.
-Nothing is sent before the issuer has proved to be the one in the token. A member is then added to the
+Nothing is sent until the issuer has been verified against the token. A member is then added to the
 cluster as a learner, which is promoted once it has caught up; the command waits if another member is
 just joining, and writes the configuration to start with. Other settings in that file stay. An
 interrupted join can be repeated with the same token.

@@ -21,8 +21,8 @@ pub(in crate::cli::ctl) static COMMAND: Command = Command {
     flags: FLAGS,
     arguments: Arguments::None,
     run: Some(|_, parsed, environment| offline(environment, configure(parsed))),
-    description: "An archive stores its encryption, its retention and its cluster, and every agent and command keeps to\n\
-                  them. This prints them, after it has changed those that flags name. An agent that starts with\n\
+    description: "An archive stores settings for encryption, retention and its cluster, which every agent and command\n\
+                  obeys. This command applies the given flags and prints the settings. An agent that starts with\n\
                   --keep-for or --keep-snapshots stores its own values again, and so does one with --encrypt-to\n\
                   after --no-encryption.",
     example: "archive configure --archive /backup/etcd --keep-for 90d",

@@ -30,14 +30,14 @@ pub(in crate::cli::ctl) const TO_REVISION: Flag<i64> =
 pub(in crate::cli::ctl) const TO_TIME: Flag<String> =
     Flag::new("to-time", "the time to go back to: '2026-12-26 14:05', RFC 3339 or '10m ago'");
 pub(in crate::cli::ctl) const TIMELINE: Flag<String> =
-    Flag::new("timeline", "the timeline to read, or the start of its name");
+    Flag::new("timeline", "the timeline to read, by its name or a prefix of it");
 pub(in crate::cli::ctl) const KEEP_FOR: Flag<String> = Flag::new(
     "keep-for",
-    "how long every moment stays restorable, such as 36h; by default the archive's setting, at first 7d",
+    "how long every moment stays restorable, such as 36h; defaults to the archive's setting, initially 7d",
 );
 pub(in crate::cli::ctl) const KEEP_SNAPSHOTS: Flag<u64> = Flag::new(
     "keep-snapshots",
-    "number of newest snapshots to keep at any age; by default the archive's setting, at first 2",
+    "number of newest snapshots to keep at any age; defaults to the archive's setting, initially 2",
 );
 
 /// Runs a command that has no use for the settings of a connection or of the output.

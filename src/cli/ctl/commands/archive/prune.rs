@@ -13,14 +13,14 @@ use crate::types::byte_size::byte_size as size;
 
 flags! { FLAGS + [ARCHIVE, KEEP_FOR, KEEP_SNAPSHOTS];
     DRY_RUN: bool = "dry-run", "count what would be deleted, and delete nothing";
-    TIMELINE: String = "timeline", "a timeline to delete as a whole too, or the start of its name";
+    TIMELINE: String = "timeline", "also delete this whole timeline, given by its name or a prefix of it";
 }
 
 pub(in crate::cli::ctl) static COMMAND: Command = Command {
     flags: FLAGS,
     arguments: Arguments::None,
     run: Some(|_, parsed, environment| offline(environment, prune(parsed))),
-    description: "Deletes the snapshots and changes that no kept moment needs, as `archive run` does by itself.\n\
+    description: "Deletes the snapshots and changes that the retention no longer needs, as `archive run` does by itself.\n\
                   It may run beside the agent, and be interrupted at any point. --keep-for and --keep-snapshots\n\
                   apply to this run only; `archive configure` changes the archive's settings.",
     example: "archive prune --archive /backup/etcd --keep-for 36h --dry-run",

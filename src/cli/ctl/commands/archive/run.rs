@@ -31,13 +31,13 @@ use crate::types::url::Url;
 flags! { FLAGS + [ARCHIVE, ENCRYPT_TO, KEEP_FOR, KEEP_SNAPSHOTS, SCRATCH_DIR];
     AGENT_NAME: String = "agent-name", "name that other agents and `archive list` show; the host name if empty";
     FLUSH_INTERVAL: Duration = "flush-interval",
-        "how long changes are gathered for one object", default("500ms");
+        "how long changes are batched into one object", default("500ms");
     LISTEN_METRICS: String = "listen-metrics", "HOST:PORT at which to serve /metrics and /health over HTTP";
     MAX_SPOOL_BYTES: u64 = "max-spool-bytes",
-        "bytes of changes to keep in --scratch-dir while the store fails", default("4294967296");
+        "bytes of changes to keep in --scratch-dir while the archive cannot be written", default("4294967296");
     SNAPSHOT_INTERVAL: Duration = "snapshot-interval", "time between snapshots", default("6h0m0s");
     TAKEOVER_TIMEOUT: Duration = "takeover-timeout",
-        "silence of the active agent after which another takes over", default("10s");
+        "how long the active agent may be silent before another takes over", default("10s");
 }
 
 pub(in crate::cli::ctl) static COMMAND: Command = Command {

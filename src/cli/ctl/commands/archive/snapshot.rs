@@ -13,7 +13,7 @@ use crate::cli::ctl::commands::command;
 
 flags! { FLAGS + [ARCHIVE];
     AGENT_TIMEOUT: Duration = "agent-timeout",
-        "silence of the agent after which the command gives up", default("30s");
+        "how long the agent may be silent before the command fails", default("30s");
 }
 
 pub(in crate::cli::ctl) static COMMAND: Command = Command {

@@ -22,7 +22,7 @@ pub(in crate::cli::ctl) static COMMAND: Command = Command {
     flags: FLAGS,
     run: Some(|_, parsed, environment| block_on(datascale(parsed, environment))),
     description: "Writes many keys, removes them again and reports by how much the server's memory grew:\n\
-                  10000 pairs of 1 kB with s, 100000 with m, a million with l, three with xl.\n\
+                  10000 pairs of 1 kB with s, 100000 with m, 1 million with l, 3 million with xl.\n\
                   Needs one endpoint, which must serve /metrics.",
     example: "check datascale --load=m --auto-compact --auto-defrag",
     ..command("check datascale", "[options] [flags]", "Checks the memory usage of data on a server")

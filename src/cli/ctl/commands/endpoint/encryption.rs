@@ -21,10 +21,14 @@ const METRIC: &str = "etcd_rs_encryption_at_rest{master_key_id=\"";
 pub(in crate::cli::ctl) static COMMAND: Command = Command {
     run: Some(|_, parsed, environment| block_on(encryption(parsed, environment))),
     description: "Prints for each endpoint whether its store is encrypted, and the ID of the master key.\n\
-                  A member rewrites its store before it serves, so none of it is under an earlier key.\n\
+                  A member rewrites its store before it serves, so no data in it is encrypted with an old key.\n\
                   Backups and stores that were set aside are not checked.",
     example: "endpoint encryption --cluster -w table",
-    ..command("endpoint encryption", "[flags]", "Prints the master key of each endpoint's data")
+    ..command(
+        "endpoint encryption",
+        "[flags]",
+        "Prints which master key encrypts each endpoint's data",
+    )
 };
 
 async fn encryption(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failure> {

@@ -41,8 +41,8 @@ pub(in crate::cli::ctl) static COMMAND: Command = Command {
     flags: FLAGS,
     arguments: Arguments::None,
     run: Some(|_, parsed, environment| block_on(follow(parsed, environment))),
-    description: "Fills a new data directory from a cluster of the Go etcd, or of this one, that goes on working:\n\
-                  with the same history, revisions, leases, users, roles and keys of API version 2. It prints\n\
+    description: "Fills a new data directory from a cluster of the Go etcd, or of this one, that keeps serving. It\n\
+                  copies the history, revisions, leases, users, roles and keys of API version 2. It prints\n\
                   \"Ready at revision N\" on standard output, follows every change, and ends when `etcdctl freeze`\n\
                   stops the writes: start the new member then.\n\n\
                   For a cluster of several members, run it once for each, with the same --initial-cluster.",

@@ -19,13 +19,13 @@ flags! { FLAGS;
 pub(in crate::cli::ctl) static COMMAND: Command = Command {
     flags: FLAGS,
     run: Some(|_, parsed, environment| block_on(freeze(parsed, environment))),
-    description: "Lets a cluster refuse all writes until `etcdctl alarm disarm`. Reads and watches go on, and no lease\n\
-                  runs out. Every `etcdctl follow` of this cluster completes its data directory then.\n\n\
-                  If the cluster has followers, that of each new member must respond as ready within\n\
-                  --command-timeout. Otherwise the writes go on.\n\n\
+    description: "Makes a cluster refuse all writes until `etcdctl alarm disarm`. Reads and watches continue, and no\n\
+                  lease expires. Every `etcdctl follow` of this cluster then completes its data directory.\n\n\
+                  If the cluster has followers, the follower of each new member must report that it is ready\n\
+                  within --command-timeout. Otherwise the cluster keeps accepting writes.\n\n\
                   The Go etcd still accepts writes of API version 2: stop those clients first.",
     example: "freeze --endpoints=https://10.0.0.1:2379",
-    ..command("freeze", "[flags]", "Stops the writes of a cluster that another one takes over")
+    ..command("freeze", "[flags]", "Stops writes to a cluster so that its followers can take over")
 };
 
 async fn freeze(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failure> {

@@ -39,11 +39,11 @@ const PRINTED_ROWS: usize = 10;
 const MIN_REQUESTED_ROWS: u32 = 100;
 
 flags! { FLAGS;
-    DEPTH: u64 = "depth", "levels of a key that make its prefix", default("2");
+    DEPTH: u64 = "depth", "number of levels by which keys are grouped into prefixes", default("2");
     INTERVAL: Duration = "interval", "time over which rates are measured", default("1s");
     LIMIT: u64 = "limit", "maximum rows of each list; 0 is what fits the screen, or 10 if printed";
     ONCE: bool = "once", "print one interval and exit";
-    SEPARATOR: String = "separator", "what ends a level of a key", default("/");
+    SEPARATOR: String = "separator", "text that ends a level in a key", default("/");
 }
 
 pub(in crate::cli::ctl) static COMMAND: Command = Command {
