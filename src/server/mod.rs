@@ -4,6 +4,7 @@
 mod arrival;
 mod auth_tokens;
 mod certificates;
+mod constant_metrics;
 mod conversion;
 mod embedded;
 mod encryption;

@@ -7,6 +7,7 @@ use tokio::sync::{Semaphore, watch};
 
 use super::arrival::Arrival;
 use super::auth_tokens::Authenticators;
+use super::constant_metrics::registry;
 use super::error::ServerError;
 use super::listeners::Listeners;
 use super::open_stores::{check_for_go_etcd_data, open_state, open_wal, wait_for_space};
@@ -37,7 +38,6 @@ use crate::telemetry::metrics::Registry;
 use crate::transport::{Credentials, Inherited};
 use crate::types::clock::unix_time;
 use crate::types::ids::{MemberId, RequestIds};
-use crate::types::version::{OURS, commit};
 use crate::watch::Hub;
 
 /// A member that serves clients.
@@ -295,23 +295,6 @@ fn peer_identity(config: &Config, plan: &Plan, credentials: Option<Credentials>)
         local_address,
         ..PeerIdentity::new(cluster, member, credentials, timeout)
     }
-}
-
-/// The metrics registry, with the constant metrics for version and feature gates.
-fn registry(config: &Config) -> Registry {
-    let registry = Registry::new();
-    registry.watch_process();
-    let version = config.member.emulated_version.release();
-    registry.fact("etcd_server_version", "Which version is running.", "server_version", version);
-    let help = "The version and commit of this implementation. Always 1.";
-    let build = registry.gauge_vec("etcd_rs_build_info", help, &["version", "commit"]);
-    build.with_label_values(&[OURS, commit()]).set(1);
-    let help = "Whether or not a feature is enabled. 1 is enabled, 0 is not.";
-    let enabled = registry.gauge_vec("etcd_server_feature_enabled", help, &["name", "stage"]);
-    for gate in &config.features.gates {
-        enabled.with_label_values(&[gate.name, gate.stage]).set(i64::from(gate.on));
-    }
-    registry
 }
 
 /// Publishes this member's name and client URLs through Raft, so that the member list has them

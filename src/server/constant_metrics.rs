@@ -1,0 +1,46 @@
+//! The metrics that say what a member runs, and with which settings.
+
+use crate::config::{Config, Retention};
+use crate::telemetry::metrics::Registry;
+use crate::types::go_formats;
+use crate::types::version::{OURS, commit};
+
+/// The metrics registry, with the constant metrics for version, feature gates and settings.
+pub(super) fn registry(config: &Config) -> Registry {
+    let registry = Registry::new();
+    registry.watch_process();
+    let version = config.member.emulated_version.release();
+    registry.fact("etcd_server_version", "Which version is running.", "server_version", version);
+    let help = "The version and commit of this implementation. Always 1.";
+    let build = registry.gauge_vec("etcd_rs_build_info", help, &["version", "commit"]);
+    build.with_label_values(&[OURS, commit()]).set(1);
+    let help = "Whether or not a feature is enabled. 1 is enabled, 0 is not.";
+    let enabled = registry.gauge_vec("etcd_server_feature_enabled", help, &["name", "stage"]);
+    for gate in &config.features.gates {
+        enabled.with_label_values(&[gate.name, gate.stage]).set(i64::from(gate.on));
+    }
+    let help = "The settings that should be the same on all members. Always 1.";
+    let settings = registry.gauge_vec("etcd_rs_setting_info", help, &["setting", "value"]);
+    for (name, value) in shared_settings(config) {
+        settings.with_label_values(&[name, &value]).set(1);
+    }
+    registry
+}
+
+/// The settings that `etcdctl doctor` compares between members.
+fn shared_settings(config: &Config) -> [(&'static str, String); 6] {
+    let (member, tls) = (&config.member, &config.client_tls);
+    let retention = match config.compaction.retention {
+        retention if !retention.is_on() => "0".to_owned(),
+        Retention::Periodic(time) => go_formats::duration(time),
+        Retention::Revision(count) => count.to_string(),
+    };
+    [
+        ("auto-compaction-retention", retention),
+        ("client-cert-auth", (tls.client_cert_auth || tls.trusted_ca_file.is_some()).to_string()),
+        ("election-timeout", member.election_timeout.as_millis().to_string()),
+        ("heartbeat-interval", member.heartbeat_interval.as_millis().to_string()),
+        ("max-request-bytes", member.max_request_bytes.to_string()),
+        ("max-txn-ops", member.max_txn_ops.to_string()),
+    ]
+}
