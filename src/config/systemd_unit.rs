@@ -13,7 +13,7 @@ const UNIT: &str = "etcd.service";
 const UNIT_PATH: &str = "/etc/systemd/system:/run/systemd/system:/usr/local/lib/systemd/system:\
                          /usr/lib/systemd/system:/lib/systemd/system";
 
-/// The installed `etcd.service`.
+/// An installed unit: `etcd.service`, unless another is named.
 pub(crate) struct Service {
     pub(crate) unit: PathBuf,
     directories: Vec<PathBuf>,
@@ -30,6 +30,10 @@ impl Service {
     /// Finds the unit, unless it is missing or masked. `unit_path` is systemd's
     /// `SYSTEMD_UNIT_PATH`.
     pub(crate) fn find(unit_path: Option<&str>) -> Option<Self> {
+        Self::find_unit(UNIT, unit_path)
+    }
+
+    pub(crate) fn find_unit(name: &str, unit_path: Option<&str>) -> Option<Self> {
         let path = match unit_path {
             Some(path) if !path.ends_with(':') => path.to_owned(),
             first => format!("{}{UNIT_PATH}", first.unwrap_or_default()),
@@ -37,8 +41,15 @@ impl Service {
         let directories = path.split(':').filter(|directory| !directory.is_empty());
         let directories: Vec<PathBuf> = directories.map(PathBuf::from).collect();
         let unit =
-            directories.iter().map(|directory| directory.join(UNIT)).find(|unit| unit.exists())?;
+            directories.iter().map(|directory| directory.join(name)).find(|unit| unit.exists())?;
         unit.is_file().then_some(Self { unit, directories })
+    }
+
+    /// Whether a target wants the unit `name`, as after `systemctl enable`.
+    #[cfg(feature = "tools")]
+    pub(crate) fn is_enabled(&self, name: &str) -> bool {
+        let wants = ["multi-user.target.wants", "timers.target.wants"];
+        self.directories.iter().any(|at| wants.iter().any(|of| at.join(of).join(name).exists()))
     }
 
     /// The server's arguments and environment, with a warning if `ExecStart` runs another program.
@@ -84,8 +95,9 @@ impl Service {
     /// The drop-in files sorted by name. Of two with the same name, the earlier directory wins.
     fn drop_ins(&self) -> Vec<PathBuf> {
         let mut found = BTreeMap::new();
+        let name = self.unit.file_name().unwrap_or_default().display();
         for directory in self.directories.iter().rev() {
-            let entries = std::fs::read_dir(directory.join(format!("{UNIT}.d")));
+            let entries = std::fs::read_dir(directory.join(format!("{name}.d")));
             for entry in entries.into_iter().flatten().flatten() {
                 found.insert(entry.file_name(), entry.path());
             }

@@ -14,6 +14,7 @@ const OBEYED_BY: [(&str, &[&str]); 3] = [
         &[
             "etcdctl archive history",
             "etcdctl archive list",
+            "etcdctl doctor",
             "etcdctl du",
             "etcdctl endpoint encryption",
             "etcdctl limit",

@@ -5,9 +5,10 @@ use super::{Command, Environment};
 use crate::args::{Spec, Values};
 
 /// The commands and groups that etcd's tools do not have.
-const OWN: [&str; 18] = [
+const OWN: [&str; 19] = [
     "etcdctl archive",
     "etcdctl auth apply",
+    "etcdctl doctor",
     "etcdctl du",
     "etcdctl endpoint encryption",
     "etcdctl follow",

@@ -23,6 +23,7 @@ const GROUPS: [(&str, &[&str]); 4] = [
             "alarm",
             "archive",
             "defrag",
+            "doctor",
             "downgrade",
             "endpoint",
             "limit",

@@ -55,6 +55,19 @@ pub fn run(args: &[OsString], env: impl IntoIterator<Item = (String, String)>) -
     }
 }
 
+/// Why a start would refuse the settings of `launch` or the files that they name, and the
+/// configuration if it is valid. Changes to the server's working directory.
+#[cfg(feature = "tools")]
+pub(super) fn start_refusals(launch: Launch) -> (Vec<String>, Option<crate::config::Config>) {
+    let source = Source { launch, description: String::new(), process: None };
+    if let Err(reason) = source.enter() {
+        return (vec![reason], None);
+    }
+    let mut report = Report::default();
+    let config = settings::check(&source.launch, &mut report);
+    (report.refusals, config)
+}
+
 /// The value of `--pid`, which stands alone.
 fn process_id(args: &[OsString]) -> Result<Option<u32>, String> {
     let flag = format!("--{}", PID.name);

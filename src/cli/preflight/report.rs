@@ -7,7 +7,7 @@ use crate::config::Exit;
 #[derive(Default)]
 pub(super) struct Report {
     facts: String,
-    refusals: Vec<String>,
+    pub(super) refusals: Vec<String>,
     differences: Vec<String>,
     unchecked: Vec<String>,
 }

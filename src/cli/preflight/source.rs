@@ -12,7 +12,7 @@ use crate::config::Launch;
 pub(super) struct Source {
     pub(super) launch: Launch,
     pub(super) description: String,
-    process: Option<u32>,
+    pub(super) process: Option<u32>,
 }
 
 impl Source {

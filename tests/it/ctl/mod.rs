@@ -4,6 +4,7 @@
 mod auth_apply;
 mod cluster;
 mod connect;
+mod doctor;
 mod emulated_version;
 mod ends;
 mod ignored_flags;

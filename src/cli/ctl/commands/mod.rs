@@ -6,6 +6,7 @@ pub(super) mod archive;
 mod auth;
 mod check;
 mod defrag;
+mod doctor;
 mod downgrade;
 mod du;
 mod elect;
@@ -83,6 +84,7 @@ pub(super) static COMMANDS: &[&Command] = &[
     &archive::keygen::COMMAND,
     &undo::COMMAND,
     &top::COMMAND,
+    &doctor::COMMAND,
     &du::COMMAND,
     &ls::COMMAND,
     &limit::GROUP,

@@ -26,7 +26,11 @@ pub(in crate::cli::ctl) async fn print_hints(client: &Client, status: &Status) {
     }
 }
 
-async fn of_failure(failed: &Failed, has_certificate: bool) -> (String, String) {
+/// Why an endpoint was not reached, and what to do about it.
+pub(in crate::cli::ctl) async fn of_failure(
+    failed: &Failed,
+    has_certificate: bool,
+) -> (String, String) {
     let Some(error) = &failed.error else {
         return hint(
             "no response within the dial timeout",

@@ -64,12 +64,28 @@ impl Session {
         values: &mut Values,
         environment: &Environment,
     ) -> Result<Self, Failure> {
+        let format = Self::resolve(values, environment)?;
+        settings::renew_own(values.text(&CERT), environment).await;
+        Self::unconnected(values, format).await
+    }
+
+    /// Merges all settings into `values`, and returns the output format.
+    pub(in crate::cli::ctl) fn resolve(
+        values: &mut Values,
+        environment: &Environment,
+    ) -> Result<Format, Failure> {
         let settings = Settings::resolve(values, environment, Path::new("/"))?;
         if values.get(&DEBUG) {
             settings.show(values).iter().for_each(|line| eprintln!("{line}"));
         }
-        let format = Format::parse(values.text(&WRITE_OUT))?;
-        settings::renew_own(values.text(&CERT), environment).await;
+        Format::parse(values.text(&WRITE_OUT))
+    }
+
+    /// Creates a client from resolved settings. Unlike [`Self::prepare`], it renews no certificate.
+    pub(in crate::cli::ctl) async fn unconnected(
+        values: &Values,
+        format: Format,
+    ) -> Result<Self, Failure> {
         let mut options = options(values)?;
         let discovered = discover(
             values.text(&DISCOVERY_SRV),

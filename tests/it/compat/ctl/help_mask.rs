@@ -18,6 +18,7 @@ const OURS: Entries = &[
     ("etcdctl", "endpoint encryption"),
     ("etcdctl", "archive"),
     ("etcdctl", "auth apply"),
+    ("etcdctl", "doctor"),
     ("etcdctl", "du"),
     ("etcdctl", "follow"),
     ("etcdctl", "freeze"),

@@ -7,8 +7,9 @@ use tokio::net::TcpStream;
 
 use crate::certs::CertificateInfo;
 use crate::client::Client;
-use crate::transport::{Material, probe};
+use crate::transport::probe;
 use crate::types::clock::unix_time;
+use crate::types::url::Url;
 
 /// Timeout for connecting, and for the TLS handshake; then the certificate's expiry is "unknown".
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -17,27 +18,27 @@ const DAY: i64 = 86_400;
 /// When the certificate of the client's first endpoint expires, such as "in 29 days". `None` unless
 /// the endpoint uses TLS over TCP.
 pub(in crate::cli::ctl) async fn describe(client: &Client) -> Option<String> {
-    let url = &client.endpoints().first()?.url;
-    if !url.scheme.is_tls() || url.scheme.is_unix() {
-        return None;
-    }
-    Some(
-        not_after(url.host(), &url.authority, client.material())
-            .await
-            .map_or_else(|| "unknown".to_owned(), in_words),
-    )
+    tls_url(client)?;
+    Some(served(client).await.map_or_else(|| "unknown".to_owned(), |it| in_words(it.not_after)))
 }
 
-/// The notAfter of a server's certificate as Unix time. The certificate is not verified here: the
-/// status request's connection was, and only a date is read. Our client certificate is sent if the
-/// server requires one.
-async fn not_after(host: &str, address: &str, material: Option<&Material>) -> Option<i64> {
+fn tls_url(client: &Client) -> Option<&Url> {
+    let url = &client.endpoints().first()?.url;
+    (url.scheme.is_tls() && !url.scheme.is_unix()).then_some(url)
+}
+
+/// The certificate of the client's first endpoint. It is not verified here: the status request's
+/// connection was, and only dates are read. Our client certificate is sent if the server requires
+/// one.
+pub(in crate::cli::ctl) async fn served(client: &Client) -> Option<CertificateInfo> {
+    let url = tls_url(client)?;
+    let (host, address, material) = (url.host(), url.authority.as_str(), client.material());
     let host = host.trim_start_matches('[').trim_end_matches(']');
     let name = ServerName::try_from(host.to_owned()).ok()?;
     let connecting = tokio::time::timeout(TIMEOUT, TcpStream::connect(address));
     let stream = connecting.await.ok()?.ok()?;
     let handshake = probe(stream, name, material, TIMEOUT).await.ok()?;
-    CertificateInfo::from_der(address, handshake.chain.first()?).ok().map(|facts| facts.not_after)
+    CertificateInfo::from_der(address, handshake.chain.first()?).ok()
 }
 
 fn in_words(expiry: i64) -> String {

@@ -1,6 +1,6 @@
 //! `endpoint health`, `status`, `hashkv` and `encryption`, which query each endpoint separately.
 
-mod certificate_expiry;
+pub(super) mod certificate_expiry;
 pub(super) mod encryption;
 pub(super) mod hashkv;
 pub(super) mod health;

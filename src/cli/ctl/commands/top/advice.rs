@@ -70,7 +70,7 @@ fn round(value: f64) -> u64 {
 }
 
 /// Clients choose their names, so none may become more than one word when it is pasted.
-fn shell_word(name: &str) -> String {
+pub(in crate::cli::ctl) fn shell_word(name: &str) -> String {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.:/@".contains(&byte);
     if name.bytes().all(is_plain) {
         return name.to_owned();

@@ -1,6 +1,6 @@
 //! `top`: who loads the cluster, merged from the activity that each member reports.
 
-mod advice;
+pub(super) mod advice;
 mod json;
 mod panels;
 mod probe;

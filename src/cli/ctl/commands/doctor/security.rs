@@ -1,0 +1,263 @@
+//! Findings about certificates, their renewal, refused clients and open ports.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::metrics::Sample;
+use super::report::{Finding, Report, Severity};
+use super::survey::{Probe, Seen, Survey, name_of};
+use crate::archive::moment::display_length;
+use crate::types::url::Url;
+
+const DAY: f64 = 86_400.0;
+/// A certificate of 90 days is renewed 30 days before its end, and the timer may take a day more.
+const CERTIFICATE_NOTICE: f64 = 27.0 * DAY;
+/// The same as a share of the lifetime, for short-lived certificates.
+const LIFETIME_NOTICE: f64 = 0.3;
+const CLIENT_NOTICE: f64 = 7.0 * DAY;
+const NOT_AFTER: &str = "etcd_rs_tls_certificate_not_after_timestamp_seconds";
+const PLAINTEXT: &str = "etcd_rs_network_plaintext_listeners";
+
+/// `now` is the Unix time.
+pub(super) fn check(survey: &Survey, now: f64, report: &mut Report) {
+    let seen = survey.seen();
+    if seen.is_empty() {
+        return;
+    }
+    for one in &seen {
+        certificates(one, now, report);
+    }
+    report.findings.extend(client_certificates(&seen, now));
+    issuers(&seen, report);
+    refused_clients(&seen, report);
+    plaintext(survey, &seen, report);
+    authentication(survey, &seen, report);
+}
+
+fn expiry(left: f64) -> String {
+    let length = display_length(Duration::from_secs(left.abs() as u64));
+    if left < 0.0 { format!("expired {length} ago") } else { format!("expires in {length}") }
+}
+
+fn certificates(Seen { name, probe, .. }: &Seen<'_>, now: f64, report: &mut Report) {
+    let files = probe.metrics.all(NOT_AFTER);
+    let mut files: Vec<_> =
+        files.map(|it| (it.label("file"), it.label("kind"), it.value)).collect();
+    if files.is_empty() && probe.url().is_some_and(|url| url.scheme.is_tls()) {
+        report.unchecked(format!(
+            "the peer certificate and the CAs of {name}: it does not show them"
+        ));
+        let served = probe.certificate.as_ref().map(|served| served.not_after as f64);
+        files.extend(served.map(|end| (probe.endpoint.as_str(), "certificate", end)));
+    }
+    if files.is_empty() {
+        return;
+    }
+    report.checked("certificates");
+    if probe.metrics.value("etcd_rs_tls_issuer_up").is_none() {
+        report.unchecked("whether certificates will be renewed on members that know no issuer");
+    }
+    let life = probe.certificate.as_ref().map_or(f64::MAX, |served| served.life().as_secs_f64());
+    for (file, kind, end) in files {
+        let (what, notice, text, command) = match kind {
+            "authority" => (
+                "A CA",
+                CERTIFICATE_NOTICE,
+                "Replace it. If `etcd cert` made it, begin on a machine that issues:",
+                "etcd cert rotate-ca start",
+            ),
+            "revocations" => (
+                "A revocation list",
+                0.0,
+                "Replace the file. If `etcd cert` made it, run on that machine:",
+                "etcd cert renew",
+            ),
+            _ => (
+                "A certificate",
+                CERTIFICATE_NOTICE.min(life * LIFETIME_NOTICE),
+                "Replace the file. If `etcd cert` made it, run on that machine:",
+                "etcd cert renew",
+            ),
+        };
+        let left = end - now;
+        if left < notice {
+            let severity = Severity::critical_if(kind != "revocations" && left < notice / 4.0);
+            let summary = format!("{what} of {name} is overdue for renewal.");
+            let finding = Finding::new(severity, "certificate", summary);
+            report
+                .add(finding.evidence([format!("{file} {}", expiry(left))]).remedy(text, command));
+        }
+    }
+}
+
+/// This is only a note, because a member remembers a client's certificate for a day.
+fn client_certificates(seen: &[Seen<'_>], now: f64) -> Option<Finding> {
+    let name = "etcd_rs_tls_client_certificate_first_not_after_timestamp_seconds";
+    let ends = seen.iter().filter_map(|seen| {
+        let end = seen.probe.metrics.with(name, "listener", "client")?.value;
+        (end > 0.0 && end - now < CLIENT_NOTICE)
+            .then(|| format!("one that was presented to {} {}", seen.name, expiry(end - now)))
+    });
+    let evidence: Vec<String> = ends.collect();
+    (!evidence.is_empty()).then(|| {
+        Finding::new(
+            Severity::Note,
+            "client-certificate",
+            "A client's certificate expires within a week.",
+        )
+        .evidence(evidence)
+        .remedy(
+            "Renew it, and reload the client. If `etcd cert` made it, run on the client's machine:",
+            "etcd cert renew",
+        )
+    })
+}
+
+fn issuers(seen: &[Seen<'_>], report: &mut Report) {
+    let mut down = BTreeMap::<&str, Vec<String>>::new();
+    for Seen { name, probe, .. } in seen {
+        for sample in probe.metrics.all("etcd_rs_tls_issuer_up") {
+            report.checked("issuers");
+            if sample.value < 1.0 {
+                let evidence = down.entry(sample.label("issuer")).or_default();
+                evidence.push(format!("it did not respond to the last poll of {name}"));
+            }
+        }
+    }
+    for (issuer, evidence) in down {
+        let host =
+            Url::parse(issuer).map_or_else(|_| issuer.to_owned(), |url| url.host().to_owned());
+        let summary = format!("The issuer {issuer} is down, so it renews no certificates.");
+        report.add(
+            Finding::new(Severity::Warning, "issuer-down", summary)
+                .evidence(evidence)
+                .remedy(format!("Start it on {host}; the members notice within ten seconds:"), "systemctl restart etcd-issuer")
+                .advice("If it runs, open its port. If every issuer is lost, see `etcd cert recover --help`."),
+        );
+    }
+}
+
+/// What a counter counts, if that is refusals of clients.
+fn refusal(sample: &Sample) -> Option<String> {
+    let (reason, code) = (sample.label("reason"), sample.label("grpc_code"));
+    match sample.name.as_str() {
+        "etcd_rs_client_refusals_total" => Some(format!("requests for the reason {reason}")),
+        // Load balancers test a port by connecting and closing.
+        "etcd_rs_tls_handshake_failures_total" if !["closed", "io"].contains(&reason) => Some(
+            format!("handshakes on its {} port for the reason {reason}", sample.label("listener")),
+        ),
+        "grpc_server_handled_total"
+            if sample.label("grpc_service") == "etcdserverpb.KV"
+                && ["PermissionDenied", "Unauthenticated", "ResourceExhausted"].contains(&code) =>
+        {
+            Some(format!("calls of {} with {code}", sample.label("grpc_method")))
+        }
+        _ => None,
+    }
+}
+
+fn refused_clients(seen: &[Seen<'_>], report: &mut Report) {
+    let (mut evidence, mut is_ongoing) = (Vec::new(), false);
+    for Seen { name, probe, .. } in seen.iter().filter(|seen| !seen.probe.metrics.is_empty()) {
+        report.checked("refused clients");
+        if probe.earlier.is_empty() {
+            report
+                .unchecked(format!("whether {name} refuses clients now: it gave only one sample"));
+        }
+        for sample in probe.metrics.0.iter().filter(|sample| sample.value > 0.0) {
+            let Some(what) = refusal(sample) else { continue };
+            let rises = !probe.earlier.is_empty() && sample.value > probe.earlier.value_of(sample);
+            let when = if rises { ", and more just now" } else { "" };
+            evidence
+                .push(format!("{name} has refused {what}: {} since its start{when}", sample.value));
+            is_ongoing |= rises;
+        }
+    }
+    if !evidence.is_empty() {
+        let summary =
+            if is_ongoing { "Clients are being refused." } else { "Clients have been refused." };
+        let finding = Finding::new(Severity::warning_if(is_ongoing), "clients-refused", summary);
+        report.add(finding.evidence(evidence).remedy(
+            "Mend the client, its role or the limit. For limits and handshakes, the member's log names the client:",
+            "journalctl -u etcd | grep -E 'request refused|rate limit|rejected connection'",
+        ));
+    }
+}
+
+/// The URLs of a list that other machines can use.
+fn public(urls: &[String]) -> impl Iterator<Item = Url> {
+    urls.iter().filter_map(|url| Url::parse(url).ok()).filter(|url| !url.is_local())
+}
+
+/// The kinds of plaintext listeners that other machines reach. That of metrics serves no data.
+fn open_listeners(probe: &Probe) -> impl Iterator<Item = &str> {
+    let open = probe.metrics.all(PLAINTEXT).filter(|sample| sample.value > 0.0);
+    open.map(|sample| sample.label("listener")).filter(|listener| *listener != "metrics")
+}
+
+fn plaintext(survey: &Survey, seen: &[Seen<'_>], report: &mut Report) {
+    let mut evidence = Vec::new();
+    for member in &survey.members {
+        let urls = public(&member.client_ur_ls).chain(public(&member.peer_ur_ls));
+        let urls = urls.filter(|url| !url.scheme.is_tls());
+        evidence.extend(urls.map(|url| format!("{} advertises {url}", name_of(member))));
+    }
+    for Seen { name, probe, .. } in seen {
+        evidence.extend(
+            open_listeners(probe).map(|kind| format!("{name} has a {kind} port without TLS")),
+        );
+        if !probe.is_ours() {
+            report.unchecked("ports that a Go etcd listens on and does not advertise");
+        }
+    }
+    report.checked("TLS");
+    if !evidence.is_empty() {
+        let summary = "Other machines reach ports without TLS.";
+        report
+            .add(Finding::new(Severity::Warning, "plaintext", summary).evidence(evidence).remedy(
+            "Listen only on localhost, or change those URLs to https://. This makes certificates:",
+            "etcd cert init",
+        ));
+    }
+}
+
+fn authentication(survey: &Survey, seen: &[Seen<'_>], report: &mut Report) {
+    // The revision of users and roles begins at 1, and authentication needs the user root.
+    let has_no_users = |seen: &Seen<'_>| {
+        seen.probe.metrics.value("etcd_debugging_auth_revision").is_some_and(|it| it <= 1.0)
+    };
+    let reported = seen.iter().find_map(|seen| seen.probe.is_auth_enabled);
+    let Some(is_enabled) = reported.or(seen.iter().all(has_no_users).then_some(false)) else {
+        return report.unchecked("whether authentication is enabled: `etcdctl auth status` says");
+    };
+    report.checked("authentication");
+    if is_enabled {
+        return;
+    }
+    let is_open = |seen: &&Seen<'_>| {
+        let member = survey.members.iter().find(|member| member.id == seen.id);
+        let urls: Vec<Url> = member.iter().flat_map(|it| public(&it.client_ur_ls)).collect();
+        let needs_no_certificate = seen.probe.setting("client-cert-auth") == Some("false")
+            || seen.probe.client.as_ref().is_some_and(|client| {
+                seen.probe.url().is_some_and(|url| url.scheme.is_tls())
+                    && !client.shows_certificate()
+            });
+        urls.iter().any(|url| needs_no_certificate || !url.scheme.is_tls())
+            || open_listeners(seen.probe).any(|kind| kind != "peer")
+    };
+    let open = seen.iter().filter(is_open);
+    let open: Vec<String> = open
+        .map(|it| format!("{} serves other machines without a client certificate", it.name))
+        .collect();
+    let summary = "Authentication is off, so whoever can connect may read and write every key.";
+    let finding =
+        Finding::new(Severity::warning_if(!open.is_empty()), "no-authentication", summary);
+    report.add(if open.is_empty() {
+        finding.advice("To give clients fewer rights, follow \"Enable authentication\" in the manual's page on clusters.")
+    } else {
+        finding.evidence(open).remedy(
+            "Give every client a user, and then turn it on:",
+            "etcdctl user add root && etcdctl user grant-role root root && etcdctl auth enable",
+        )
+    });
+}

@@ -1,0 +1,198 @@
+//! Findings about disks, the space quota, history and alarms. The thresholds are those of
+//! `packaging/alerts.yml`.
+
+use std::collections::BTreeSet;
+
+use super::members::{RESTART, replace};
+use super::report::{Finding, Report, Severity};
+use super::survey::{Seen, Survey, name_of};
+use crate::types::byte_size::byte_size;
+
+const QUOTA_WARNING: f64 = 0.85;
+const QUOTA_CRITICAL: f64 = 0.95;
+/// The share of the quota from which history that nobody compacts is a warning.
+const HISTORY_WARNING: f64 = 0.5;
+/// What a histogram times, its buckets, and the bucket that should hold 99 of 100 observations.
+const LATENCIES: [(&str, &str, &str); 2] = [
+    ("syncs of the log", "etcd_disk_wal_fsync_duration_seconds_bucket", "0.512"),
+    ("commits", "etcd_disk_backend_commit_duration_seconds_bucket", "0.256"),
+];
+/// Fewer slow operations than this are taken for chance.
+const MIN_SLOW_OPERATIONS: f64 = 5.0;
+
+pub(super) fn check(survey: &Survey, report: &mut Report) {
+    let seen = survey.seen();
+    for one in seen.iter().filter(|one| !one.probe.metrics.is_empty()) {
+        report.checked("disks");
+        report.findings.extend(full_disk(one).into_iter().chain(slow_disk(one)));
+        if !one.probe.is_ours() {
+            report.unchecked("free disk space: the Go etcd does not show it");
+        }
+    }
+    let usages = seen.iter().filter_map(Usage::of);
+    if let Some(usage) = usages.max_by(|one, other| one.share().total_cmp(&other.share())) {
+        report.checked("quota");
+        report.checked("history");
+        report.findings.extend(quota(&usage).into_iter().chain(history(&usage)));
+    }
+    alarms(survey, &seen, report);
+}
+
+fn full_disk(Seen { name, probe, .. }: &Seen<'_>) -> Option<Finding> {
+    let free = byte_size(probe.metrics.value("etcd_rs_disk_free_bytes")? as u64);
+    probe.metrics.is_set("etcd_rs_disk_space_low").then(|| {
+        let summary = format!("The disk of {name} is nearly full, so it refuses writes.");
+        Finding::new(Severity::Critical, "disk-full", summary)
+            .evidence([format!("{free} are free")])
+            .advice(
+                "Free space on the disk of its data directory. Writes then go on by themselves.",
+            )
+    })
+}
+
+fn slow_disk(Seen { name, probe, .. }: &Seen<'_>) -> Option<Finding> {
+    let mut evidence = Vec::new();
+    if probe.metrics.is_set("etcd_rs_disk_slow") {
+        evidence.push("a sync of the log takes longer than the election timeout".to_owned());
+    }
+    for (what, buckets, limit) in LATENCIES {
+        let count = |bound| probe.metrics.with(buckets, "le", bound).map(|bucket| bucket.value);
+        let (Some(all), Some(fast)) = (count("+Inf"), count(limit)) else { continue };
+        let slow = all - fast;
+        if slow >= MIN_SLOW_OPERATIONS && slow > all / 100.0 {
+            evidence.push(format!("{slow} of {all} {what} since its start took over {limit} s"));
+        }
+    }
+    (!evidence.is_empty()).then(|| {
+        Finding::new(Severity::Warning, "disk-slow", format!("The disk of {name} is slow."))
+            .evidence(evidence)
+            .advice("Take other load off that disk, or put --wal-dir on a faster one.")
+            .remedy("If clients cause the load, this shows which:", "etcdctl top")
+    })
+}
+
+/// How much of its quota a member uses.
+struct Usage<'a> {
+    seen: &'a Seen<'a>,
+    used: f64,
+    quota: f64,
+    revision: i64,
+    compacted: i64,
+}
+
+impl<'a> Usage<'a> {
+    fn of(seen: &'a Seen<'a>) -> Option<Self> {
+        let (probe, status) = (seen.probe, seen.probe.status.as_ref()?);
+        // The Go etcd counts the free pages of its file as well.
+        let used = if probe.is_ours() { status.db_size_in_use } else { status.db_size } as f64;
+        let quota = probe.metrics.value("etcd_server_quota_backend_bytes")?;
+        let compacted = probe.metrics.value("etcd_debugging_mvcc_compact_revision")?;
+        // A negative quota is none.
+        let quota = if quota > 0.0 { quota } else { f64::INFINITY };
+        Some(Self {
+            seen,
+            used,
+            quota,
+            revision: probe.revision()?,
+            compacted: (compacted as i64).max(0),
+        })
+    }
+
+    fn share(&self) -> f64 {
+        self.used / self.quota
+    }
+
+    fn describe(&self) -> String {
+        let (used, quota) = (byte_size(self.used as u64), byte_size(self.quota as u64));
+        format!("{} uses {used} of {quota} ({:.0}%)", self.seen.name, self.share() * 100.0)
+    }
+
+    fn with_compaction(&self, finding: Finding) -> Finding {
+        let compaction = format!("etcdctl compaction --physical {}", self.revision);
+        let mut commands = Vec::from_iter((self.revision > self.compacted).then_some(compaction));
+        commands
+            .extend((!self.seen.probe.is_ours()).then(|| "etcdctl defrag --cluster".to_owned()));
+        if commands.is_empty() {
+            return finding;
+        }
+        finding.remedy(
+            "Drop the history; older revisions can then no longer be read:",
+            commands.join(" && "),
+        )
+    }
+}
+
+fn quota(usage: &Usage<'_>) -> Option<Finding> {
+    (usage.share() > QUOTA_WARNING).then(|| {
+        let severity = Severity::critical_if(usage.share() > QUOTA_CRITICAL);
+        let summary = "The space quota is nearly used up; when it is, writes are refused.";
+        let finding = Finding::new(severity, "quota", summary).evidence([usage.describe()]);
+        let doubled = (usage.quota.max(usage.used) * 2.0) as u64;
+        let finding = usage.with_compaction(finding).remedy(
+            "If the present keys need the space, raise the quota on one member after the other:",
+            format!("echo ETCD_QUOTA_BACKEND_BYTES={doubled} >> /etc/etcd/etcd.conf && {RESTART}"),
+        );
+        if usage.seen.probe.is_ours() {
+            finding.remedy("This shows which keys take the space:", "etcdctl du")
+        } else {
+            finding
+        }
+    })
+}
+
+fn history(usage: &Usage<'_>) -> Option<Finding> {
+    let (probe, kept) = (usage.seen.probe, usage.revision - usage.compacted);
+    let retention = probe.setting("auto-compaction-retention");
+    // A client such as Kubernetes may do the compactions.
+    if retention.is_some_and(|retention| retention != "0") || usage.compacted > kept {
+        return None;
+    }
+    let keys = probe.metrics.value("etcd_debugging_mvcc_keys_total").unwrap_or_default();
+    let matters = usage.share() > HISTORY_WARNING && kept as f64 > 2.0 * keys;
+    if !matters && (usage.compacted > 0 || retention.is_none()) {
+        return None;
+    }
+    let summary = "Nothing compacts the history, so the data grows with every write.";
+    let finding = Finding::new(Severity::warning_if(matters), "history", summary)
+        .evidence([format!("revisions kept: {kept}; keys: {keys}; {}", usage.describe())]);
+    let finding = if matters { usage.with_compaction(finding) } else { finding };
+    Some(finding.remedy(
+        "To keep one day of history from now on, run this on one member after the other:",
+        format!("echo ETCD_AUTO_COMPACTION_RETENTION=24h >> /etc/etcd/etcd.conf && {RESTART}"),
+    ))
+}
+
+/// The alarms are read from the status, since listing them commits an entry.
+fn alarms(survey: &Survey, seen: &[Seen<'_>], report: &mut Report) {
+    let mut raised = BTreeSet::new();
+    for Seen { probe, id, .. } in seen {
+        let Some(status) = &probe.status else { continue };
+        report.checked("alarms");
+        let is_disk_full = probe.metrics.is_set("etcd_rs_disk_space_low");
+        for error in &status.errors {
+            let field = |name| error.split_whitespace().find_map(|word| word.strip_prefix(name));
+            let member =
+                field("memberID:").and_then(|id| id.parse::<u64>().ok()).unwrap_or_default();
+            // A member shows its full disk as an alarm, which cannot be disarmed.
+            let kind = field("alarm:")
+                .filter(|kind| !(is_disk_full && member == *id && *kind == "NOSPACE"));
+            raised.extend(kind.map(|kind| (kind, member)));
+        }
+    }
+    for (kind, id) in raised {
+        let member = survey.members.iter().find(|member| member.id == id);
+        let name = member.map_or_else(|| format!("{id:x}"), name_of);
+        let summary = "An alarm is raised, so the cluster refuses writes.";
+        let finding = Finding::new(Severity::Critical, "alarm", summary)
+            .evidence([format!("{kind}, raised for the member {name}")]);
+        let (finding, text) = match kind {
+            "CORRUPT" if member.is_some() => (replace(finding, &name, id), "Then clear the alarm:"),
+            "NOSPACE" => (
+                finding,
+                "Once there is room in the quota, and unless `etcdctl freeze` was meant, clear it:",
+            ),
+            _ => (finding, "Once the members hold the same data, clear it:"),
+        };
+        report.add(finding.remedy(text, "etcdctl alarm disarm"));
+    }
+}

@@ -1,0 +1,182 @@
+//! What is found from a member's machine: its service, its issuer and its backups.
+
+use std::fs::{self, File};
+use std::time::{Duration, SystemTime};
+
+use super::{Operator, advised, assert_has, finding};
+use crate::support::clock::ClockOffset;
+use crate::support::cluster::{Cluster, Plan, address};
+use crate::support::process::Process;
+use crate::support::server::{Kind, Server};
+use crate::support::wait::eventually;
+
+const HOUR: Duration = Duration::from_secs(3600);
+
+/// One member with the settings of the package, below the operator's directory.
+struct Machine {
+    operator: Operator,
+    server: String,
+    issuer: String,
+}
+
+impl Machine {
+    fn install() -> Self {
+        let [client, peer, issuer] = [(); 3].map(|()| format!("https://{}", address::reserve()));
+        let files =
+            ["--cacert=pki/ca.crt", "--cert=pki/clients/admin.crt", "--key=pki/clients/admin.key"];
+        let operator = Operator::new(&client, &files.map(String::from));
+        operator.succeed(&format!(
+            "etcd cert init --pki-dir pki --san {} --issuer {issuer}",
+            address::host()
+        ));
+        let home = operator.home.path().display().to_string();
+        let server = format!(
+            "etcd --pki-dir={home}/pki --member-file={home}/pki/member.json --data-dir=data \
+             --listen-client-urls={client} --advertise-client-urls={client} --listen-peer-urls={peer} \
+             --initial-advertise-peer-urls={peer} --initial-cluster=default={peer}"
+        );
+        let unit = format!(
+            "[Service]\nWorkingDirectory={home}\nEnvironmentFile=-{home}/etcd.conf\nExecStart={server}\n"
+        );
+        operator.write("etcd.service", &unit);
+        for (unit, text, setting) in [
+            ("etcd-backup", include_str!("../../../../systemd/etcd-backup.service"), "BACKUP_DIR"),
+            (
+                "etcd-archive",
+                include_str!("../../../../systemd/etcd-archive.service"),
+                "ETCDCTL_ARCHIVE",
+            ),
+        ] {
+            operator.write(&format!("{unit}.service"), text);
+            let drop_in =
+                format!("[Service]\nEnvironmentFile=\nEnvironment={setting}={home}/{unit}\n");
+            operator.write(&format!("{unit}.service.d/test.conf"), &drop_in);
+        }
+        let issuer =
+            format!("etcd cert serve --pki-dir pki --listen {issuer} --endpoints {client}");
+        Self { operator, server, issuer }
+    }
+
+    fn start(&self, line: &str) -> Process {
+        Process::start(&mut self.operator.shell(&format!("exec {line}")))
+    }
+}
+
+#[test]
+fn a_default_installation_a_stopped_issuer_and_a_stale_snapshot() {
+    let machine = Machine::install();
+    let (operator, mut issuer) = (&machine.operator, machine.start(&machine.issuer));
+    let _server = machine.start(&machine.server);
+    let report = operator.until("a healthy member with an issuer", |report| {
+        report["status"] == "ok" && report["checked"].to_string().contains("issuers")
+    });
+    for note in ["no-backup", "no-authentication", "history"] {
+        assert_eq!(finding(&report, note, "").unwrap()["severity"], "note");
+    }
+    issuer.kill();
+
+    let save = |name: &str| {
+        operator
+            .succeed(&format!("mkdir -p etcd-backup && etcdctl snapshot save etcd-backup/{name}"));
+        File::options().write(true).open(operator.path(&format!("etcd-backup/{name}"))).unwrap()
+    };
+    operator.write("timers.target.wants/etcd-backup.timer", "");
+    operator.finds("backup", "holds no backup");
+    save("etcd-1.db").set_modified(SystemTime::now() - 72 * HOUR).unwrap();
+    let damaged = save("etcd-2.db");
+    damaged.set_len(damaged.metadata().unwrap().len() - 1).unwrap();
+    let stale = operator.finds("backup", "is 3d old");
+    assert_has(&stale["evidence"], "etcd-2.db cannot be restored");
+    operator.follow_to_systemd(&stale, "systemctl", "start etcd-backup");
+    save("etcd-3.db");
+
+    let stopped = operator.finds("issuer-down", "");
+    let text = operator.run("etcdctl doctor").out;
+    assert_has(&text.lines().next().unwrap(), "machine");
+    operator.follow_to_systemd(&stopped, "systemctl", "restart etcd-issuer");
+    let _issuer = machine.start(&machine.issuer);
+    let report = operator.loses(&["issuer-down", "backup", "no-backup"]);
+    assert_has(&report["checked"], "etcd-backup (the last is");
+}
+
+#[test]
+fn a_service_that_does_not_start_is_explained_from_its_files() {
+    let machine = Machine::install();
+    let operator = &machine.operator;
+    let mut server = machine.start(&machine.server);
+    operator.loses(&["service"]);
+    eventually("the member file", || operator.path("pki/member.json").exists().then_some(()));
+    server.kill();
+    let report = operator
+        .until("a stopped service", |report| finding(report, "service", "no cause").is_some());
+    assert_has(&finding(&report, "no-response", "").unwrap(), "nothing listens there");
+    assert!(report["machines_may_fail"].is_null());
+
+    operator.write("etcd.conf", "ETCD_HEARTBEAT_INTERVAL=0\n");
+    operator.finds("service", "heartbeat-interval");
+    operator.write("etcd.conf", "");
+    for (file, words) in [("pki/server.key", "server.key"), ("data", "holds no usable store")] {
+        fs::rename(operator.path(file), operator.path("away")).unwrap();
+        operator.finds("service", words);
+        fs::rename(operator.path("away"), operator.path(file)).unwrap();
+    }
+
+    let (_, peer) = machine.server.rsplit_once("https://").unwrap();
+    let squatter = std::net::TcpListener::bind(peer).unwrap();
+    let mut failed = machine.start(&machine.server);
+    failed.wait_end();
+    drop(squatter);
+    operator.write("journal", &failed.output().join("\n"));
+    operator.write("state", "ActiveState=failed\nSubState=failed\nStatusText=\n");
+    let service = operator.finds("service", "already in use");
+    assert_has(&service, "systemd has it as failed");
+    operator.follow_to_systemd(&service, "systemctl", "restart etcd");
+    let _server = machine.start(&machine.server);
+    operator.loses(&["service", "no-response"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_machine_of_a_dead_member_shows_the_cluster_and_its_lost_data() {
+    let mut cluster = Cluster::start(Plan::of(3).steady()).await;
+    let (operator, member) = (Operator::of(&cluster, 2), &cluster.members[2]);
+    let (client, peer, data) = (member.client_url(), member.peer_url(), member.data());
+    let unit = format!(
+        "[Service]\nExecStart=etcd --name=m2 --data-dir={} --listen-client-urls={client} \
+         --advertise-client-urls={client} --initial-advertise-peer-urls={peer} --initial-cluster={}\n",
+        data.display(),
+        cluster.entries(0..3)
+    );
+    operator.write("etcd.service", &unit);
+    cluster.kill(2);
+    fs::rename(&data, data.with_extension("away")).unwrap();
+    operator.until("the cluster and the cause", |report| {
+        let service = finding(report, "service", "has no data");
+        service.is_some_and(|service| advised(&service, "rejoin") == "etcd rejoin")
+            && report["summary"].to_string().contains("2 of 3")
+    });
+    fs::rename(data.with_extension("away"), &data).unwrap();
+    cluster.restart(2).await;
+    operator.loses(&["service", "member-down"]);
+}
+
+#[test]
+fn an_archive_whose_agent_has_stopped() {
+    let (server, clock) = (Server::start(&Kind::Ours), ClockOffset::new());
+    let mut operator = Operator::new(&server.url(), &[]);
+    operator.healthy();
+    for (name, value) in clock.environment() {
+        operator.set(&name, &value);
+    }
+    operator.set("ETCDCTL_ARCHIVE", "archive");
+    operator.set("TMPDIR", &operator.path("").display().to_string());
+    let agent =
+        format!("exec {}", advised(&operator.finds("backup", "holds no backup"), "archive run"));
+    let mut running = Process::start(&mut operator.shell(&agent));
+    assert_has(&operator.loses(&["backup"])["not_checked"], "archive verify");
+    running.signal("TERM");
+    running.wait_end();
+    clock.set(HOUR);
+    operator.finds("backup", "The last backup in archive is 1h");
+    let _running = Process::start(&mut operator.shell(&agent));
+    operator.loses(&["backup"]);
+}

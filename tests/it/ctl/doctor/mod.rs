@@ -1,0 +1,169 @@
+//! `etcdctl doctor`. Each test causes conditions, waits for their findings, follows the advice, and
+//! waits for the findings to go.
+
+mod machine;
+mod members;
+mod security;
+mod storage;
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::path::PathBuf;
+use std::process::Command;
+
+use serde_json::Value;
+use tempfile::TempDir;
+
+use super::{Ended, run, run_with};
+use crate::support::cluster::Cluster;
+use crate::support::process::install;
+use crate::support::server::Kind;
+use crate::support::wait::eventually;
+
+/// Stands in for `systemctl` and `journalctl`. It records what it is to do, and leaves that to the test.
+const SYSTEMD: &str = r#"#!/bin/sh
+case $1 in
+show) cat "$HOME/state" ;;
+--unit=*) cat "$HOME/journal" ;;
+*) echo "$*" >> "$HOME/calls" ;;
+esac
+"#;
+
+/// An operator's shell, on a machine whose units are the files in its directory.
+struct Operator {
+    home: TempDir,
+    variables: Vec<(String, String)>,
+}
+
+impl Operator {
+    /// `flags` are those of the connection, as `--NAME=VALUE`.
+    fn new(endpoint: &str, flags: &[String]) -> Self {
+        let mut operator = Self { home: tempfile::tempdir().unwrap(), variables: Vec::new() };
+        let script = operator.write("script", SYSTEMD);
+        fs::set_permissions(&script, fs::Permissions::from_mode(0o755)).unwrap();
+        for name in ["systemctl", "journalctl"] {
+            install(&script, &operator.path(name));
+        }
+        let (home, etcdctl) =
+            (operator.path("").display().to_string(), Kind::Ours.program("etcdctl"));
+        operator
+            .set("PATH", &format!("{home}:{}:/usr/bin:/bin", etcdctl.parent().unwrap().display()));
+        operator.set("HOME", &home);
+        operator.set("SYSTEMD_UNIT_PATH", &home);
+        operator.set("ETCDCTL_ENDPOINTS", endpoint);
+        operator.set("ETCDCTL_COMMAND_TIMEOUT", "20s");
+        for (name, value) in flags.iter().map(|flag| flag[2..].split_once('=').unwrap()) {
+            operator.set(&format!("ETCDCTL_{}", name.to_uppercase()), value);
+        }
+        operator
+    }
+
+    fn of(cluster: &Cluster, member: usize) -> Self {
+        Self::new(&cluster.members[member].client_url(), &cluster.client_flags())
+    }
+
+    fn set(&mut self, name: &str, value: &str) {
+        self.variables.push((name.to_owned(), value.to_owned()));
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.home.path().join(name)
+    }
+
+    fn write(&self, name: &str, text: &str) -> PathBuf {
+        let path = self.path(name);
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        fs::write(&path, text).unwrap();
+        path
+    }
+
+    fn shell(&self, line: &str) -> Command {
+        let line = line.replace("/etc/etcd/etcd.conf", "\"$HOME/etcd.conf\"");
+        let mut shell = Command::new("/bin/sh");
+        shell
+            .env_clear()
+            .envs(self.variables.clone())
+            .current_dir(self.home.path())
+            .args(["-c", &line]);
+        shell
+    }
+
+    fn run(&self, line: &str) -> Ended {
+        run(&mut self.shell(line))
+    }
+
+    /// Repeats a command until it succeeds, since an election may come in between.
+    fn succeed(&self, line: &str) {
+        eventually(line, || {
+            let ended = run_with(&mut self.shell(line), "secret\nsecret\n");
+            (ended.code == Some(0)).then_some(()).or_else(|| {
+                eprintln!("{line}: {ended:?}");
+                None
+            })
+        });
+    }
+
+    /// Runs the advised command of a finding that contains `words`.
+    fn follow(&self, finding: &Value, words: &str) {
+        self.succeed(&advised(finding, words));
+    }
+
+    /// Follows advice for systemd, and checks that `call` has reached it.
+    fn follow_to_systemd(&self, finding: &Value, words: &str, call: &str) {
+        self.write("calls", "");
+        self.follow(finding, words);
+        let calls = fs::read_to_string(self.path("calls")).unwrap();
+        assert_eq!(calls.lines().last(), Some(call));
+    }
+
+    fn report(&self) -> Value {
+        let ended = self.run("etcdctl doctor -w json");
+        let report: Value =
+            serde_json::from_str(&ended.out).unwrap_or_else(|_| panic!("{ended:?}"));
+        let code =
+            ["ok", "warning", "critical", "unknown"].iter().position(|it| report["status"] == *it);
+        assert_eq!(ended.code, code.map(|code| i32::try_from(code).unwrap()), "{ended:?}");
+        eprintln!("{report}");
+        report
+    }
+
+    fn until(&self, what: &str, holds: impl Fn(&Value) -> bool) -> Value {
+        eventually(what, || Some(self.report()).filter(&holds))
+    }
+
+    /// Waits for a finding that contains `words`.
+    fn finds(&self, id: &str, words: &str) -> Value {
+        eventually(id, || finding(&self.report(), id, words))
+    }
+
+    /// Waits for a report on all members without these findings.
+    fn loses(&self, ids: &[&str]) -> Value {
+        self.until(&format!("the end of {ids:?}"), |report| {
+            let gaps = report["not_checked"].to_string();
+            let is_whole = report["members_may_fail"].is_u64()
+                && !["in time", "cannot be read"].iter().any(|gap| gaps.contains(gap));
+            is_whole && ids.iter().all(|id| finding(report, id, "").is_none())
+        })
+    }
+
+    fn healthy(&self) -> Value {
+        self.until("a healthy cluster", |report| report["status"] == "ok")
+    }
+}
+
+fn finding(report: &Value, id: &str, words: &str) -> Option<Value> {
+    let mut findings = report["findings"].as_array().unwrap().iter();
+    findings.find(|finding| finding["id"] == id && finding.to_string().contains(words)).cloned()
+}
+
+fn advised(finding: &Value, words: &str) -> String {
+    let remedies = finding["remedies"].as_array().unwrap().iter();
+    let command =
+        remedies.filter_map(|remedy| remedy["command"].as_str()).find(|it| it.contains(words));
+    command.unwrap_or_else(|| panic!("no command with {words:?} in {finding}")).to_owned()
+}
+
+fn assert_has(text: &impl ToString, words: &str) {
+    let text = text.to_string();
+    assert!(text.contains(words), "no {words:?} in {text}");
+}
