@@ -213,9 +213,10 @@ impl Node {
         }
     }
 
-    /// The 1-based index of the last entry in this member's log.
-    pub fn last_index(&self) -> u64 {
-        self.core.metrics().borrow_watched().last_log_index.map_or(0, |index| index + 1)
+    /// The term and the 1-based index of the last entry that this member has synced.
+    pub fn last_entry(&self) -> (u64, u64) {
+        let last = self.core.watch_log_progress().get().and_then(|point| point.last_log_id);
+        last.map_or((0, 0), |id| (id.leader_id.term, position(id)))
     }
 
     /// Whether this member is receiving or installing a snapshot from the leader.

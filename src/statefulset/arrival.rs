@@ -67,8 +67,8 @@ impl Pod {
         }
     }
 
-    /// Keeps this pod from starting with its store while it cannot read the record, which has said
-    /// that the cluster goes on with other data.
+    /// Keeps this pod from starting with its store while the record cannot be read or is empty,
+    /// since it has said that the cluster goes on with other data.
     pub(super) fn hold(&self) {
         if let Err(error) = fs::File::create(self.hold_file()) {
             tracing::warn!(%error, file = %self.hold_file().display(), "failed to create a marker");
@@ -100,6 +100,14 @@ impl Pod {
                 return Err("it has set its store aside, and will join".to_owned());
             }
             (Some(_), _) => {}
+            // The record was emptied, and a majority of such stores would bring their history back.
+            (None, Volume::Store(_)) if self.hold_file().exists() => {
+                return Err(format!(
+                    "the cluster may have gone on with other data than this pod's: start the other \
+                     pods; if this one has the right data, run {}",
+                    record::recover_command(self, self.name())
+                ));
+            }
             // A store beside this pod's own word is that of a founding that was interrupted.
             (None, _) if self.ordinal == 0 && replicas > 0 && (0..replicas).all(says_empty) => {
                 return Ok((Config::clone(&self.config), Origin::Founded));
@@ -183,8 +191,8 @@ impl Pod {
                 record::recover_command(self, only)
             ),
             [_, ..] => format!(
-                "of {}, choose the pod whose log names the highest log-index, and go on with its \
-                 data by {}, or restore a backup",
+                "of {}, choose the pod that logs the highest log-term, then log-index, and go on with \
+                 its data by {}, or restore a backup",
                 survivors.join(" and "),
                 record::recover_command(self, "POD")
             ),

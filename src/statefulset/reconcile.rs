@@ -111,11 +111,13 @@ impl Pod {
     }
 
     fn log_lost_quorum(&self, node: &Node) {
+        let (term, index) = node.last_entry();
         tracing::warn!(
-            "log-index" = node.last_index(),
+            "log-term" = term,
+            "log-index" = index,
             "this pod has its data, and the cluster has no quorum. Start the pods that are down. If \
              a majority of the volumes is lost, restore a backup, or go on with the data of the pod \
-             that has the highest log-index; for this one, run {}",
+             that has the highest log-term, then log-index; for this one, run {}",
             record::recover_command(self, self.name())
         );
     }

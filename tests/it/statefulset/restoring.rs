@@ -88,15 +88,14 @@ async fn pods_with_old_stores_serve_nothing_of_their_own_after_a_recovery() {
     assert_eq!(tokio::join!(set.serves(0), set.serves(2)), (false, false));
     set.api.state().is_down = false;
 
-    // One of them is the first to start after the record was lost, as at a reinstallation.
+    // They are the first to start after the record was lost, as at a reinstallation.
     set.kill([0, 2]);
     set.api.empty(RECORD);
-    set.create([2]);
-    set.polls(2, 3).await;
+    set.create([0, 2]);
+    set.keep_waiting([0, 2]).await;
     set.create([1]);
     set.write(1, "last").await;
     until("the history", async || set.api.get(RECORD, "history")).await;
-    set.create([0]);
     set.voters(3).await;
     set.hold(3, &["kept", "later", "last"]).await;
 }
