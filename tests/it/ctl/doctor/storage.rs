@@ -35,7 +35,7 @@ async fn a_full_quota_and_history_that_nobody_compacts() {
     let note = finding(&operator.healthy(), "history", "").unwrap();
     overflow_and_mend(&operator);
 
-    for key in 0..18 {
+    for key in 0..17 {
         operator.succeed(&format!("{LARGE_PUT}{key}"));
     }
     let nearly_full = operator.finds("quota", "m0 uses");
