@@ -101,9 +101,24 @@ fn host(member: &Member) -> String {
     }
 }
 
-/// A member works if it has a leader, or if it is out of our reach and one that has reaches it.
+/// Whether messages of the member `id` arrived between the samples.
+fn has_heard(probe: &Probe, id: u64) -> bool {
+    let name = "etcd_network_peer_received_bytes_total";
+    let received = probe.metrics.with(name, "From", &format!("{id:x}"));
+    received.is_some_and(|sample| sample.value > probe.earlier.value_of(sample))
+}
+
+/// A member works if it has a leader, or if it is out of our reach and another hears from it. The
+/// connection to one that hangs stays open for a while, so it counts only between followers, which
+/// send each other nothing.
 fn works(survey: &Survey, seen: &[Seen<'_>], member: &Member) -> bool {
-    let reaches = |it: &Seen<'_>| it.probe.has_leader && is_connected(&it.probe.metrics, member.id);
+    let is_leader_seen = seen.iter().any(|it| it.probe.metrics.is_set("etcd_server_is_leader"));
+    let reaches = |Seen { probe, .. }: &Seen<'_>| {
+        let leader = probe.status.as_ref().map_or(0, |status| status.leader);
+        probe.has_leader
+            && is_connected(&probe.metrics, member.id)
+            && (has_heard(probe, member.id) || (!is_leader_seen && has_heard(probe, leader)))
+    };
     survey.probe_of(member.id).map_or_else(|| seen.iter().any(reaches), |probe| probe.has_leader)
 }
 
