@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
+use super::member_file;
 use super::peer_urls::peer_url_mismatch;
 use super::probe::{self, Dialer, Survey};
 use crate::config::Config;
@@ -66,7 +67,8 @@ pub async fn diagnose(
 
 /// The standings of the other members that run, with their peer URLs.
 pub async fn standings(config: &Config, credentials: Option<&Credentials>) -> Vec<(Url, Standing)> {
-    survey(config, &Local::default(), Dialer::for_member(config, credentials)).await.views
+    let local = Local { file: member_file::read(config).unwrap_or_default(), ..Local::default() };
+    survey(config, &local, Dialer::for_member(config, credentials)).await.views
 }
 
 /// Collects the standings of the configured and recorded members, and of those that they list.

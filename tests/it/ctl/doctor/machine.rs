@@ -3,6 +3,8 @@
 use std::fs::{self, File};
 use std::time::{Duration, SystemTime};
 
+use serde_json::{Value, json};
+
 use super::{Operator, advised, assert_has, finding};
 use crate::support::clock::ClockOffset;
 use crate::support::cluster::{Cluster, Plan, address};
@@ -103,14 +105,25 @@ fn a_default_installation_a_stopped_issuer_and_a_stale_snapshot() {
 fn a_service_that_does_not_start_is_explained_from_its_files() {
     let machine = Machine::install();
     let operator = &machine.operator;
+    fs::rename(operator.path("pki"), operator.path("away")).unwrap();
+    let new = operator.finds("service", "never been started");
+    operator.follow_to_systemd(&new, "systemctl", "enable --now etcd");
+    fs::rename(operator.path("away"), operator.path("pki")).unwrap();
     let mut server = machine.start(&machine.server);
-    operator.loses(&["service"]);
+    operator.write("etcd.conf", "ETCD_QUOTA_BACKEND_BYTE=1\n");
+    operator.finds("setting-unknown", "did you mean ETCD_QUOTA_BACKEND_BYTES");
+    operator.write("etcd.conf", "");
+    operator.loses(&["service", "setting-unknown"]);
     eventually("the member file", || operator.path("pki/member.json").exists().then_some(()));
     server.kill();
     let report = operator
         .until("a stopped service", |report| finding(report, "service", "no cause").is_some());
     assert_has(&finding(&report, "no-response", "").unwrap(), "nothing listens there");
     assert!(report["machines_may_fail"].is_null());
+
+    operator.write("state", "ActiveState=activating\nSubState=start\n");
+    assert_eq!(operator.finds("service", "It is starting")["severity"], "warning");
+    operator.write("state", "");
 
     operator.write("etcd.conf", "ETCD_HEARTBEAT_INTERVAL=0\n");
     operator.finds("service", "heartbeat-interval");
@@ -140,11 +153,22 @@ async fn the_machine_of_a_dead_member_shows_the_cluster_and_its_lost_data() {
     let mut cluster = Cluster::start(Plan::of(3).steady()).await;
     let (operator, member) = (Operator::of(&cluster, 2), &cluster.members[2]);
     let (client, peer, data) = (member.client_url(), member.peer_url(), member.data());
+    // As on the first machine of a packaged cluster, only the member file knows the others.
+    let list = eventually("the member list", || {
+        serde_json::from_str::<Value>(&operator.run("etcdctl member list -w json").out).ok()
+    });
+    let hex = |id: &Value| format!("{:x}", id.as_u64().unwrap());
+    let members = list["members"].as_array().unwrap().iter();
+    let members: Vec<_> =
+        members.map(|it| json!({"id": hex(&it["ID"]), "peer-urls": it["peerURLs"]})).collect();
+    let file = json!({"data-dir": data, "cluster": hex(&list["header"]["cluster_id"]), "name": "m2",
+        "member": hex(&list["header"]["member_id"]), "history": "unnamed", "members": members});
+    let file = operator.write("member.json", &file.to_string());
     let unit = format!(
         "[Service]\nExecStart=etcd --name=m2 --data-dir={} --listen-client-urls={client} \
-         --advertise-client-urls={client} --initial-advertise-peer-urls={peer} --initial-cluster={}\n",
+         --advertise-client-urls={client} --initial-advertise-peer-urls={peer} --member-file={}\n",
         data.display(),
-        cluster.entries(0..3)
+        file.display()
     );
     operator.write("etcd.service", &unit);
     cluster.kill(2);

@@ -268,6 +268,9 @@ fn judge(source: &Source, found: &Inventory, report: &mut Report) {
     if let Some(unchecked) = &found.unchecked {
         report.unchecked(unchecked);
     }
+    if matches!(source.location, Location::Snapshots(_)) {
+        report.unchecked(format!("whether the backups in {name} are copied to another machine"));
+    }
     let summary = match &newest {
         None => format!("{name} holds no backup of this cluster that can be restored."),
         Some((age, _)) if !source.is_fresh(found) => {

@@ -38,10 +38,11 @@ fn failure(probe: &Probe) -> String {
 }
 
 fn no_response(survey: &Survey, report: &mut Report) {
-    "It is not known how many machines may fail: no member responds."
+    "It is not known how many machines may fail: no known member responds."
         .clone_into(&mut report.headline);
-    let mut finding = Finding::new(Severity::Critical, "no-response", "No member responds.")
-        .evidence(survey.probes.iter().map(failure));
+    let mut finding = Finding::new(Severity::Critical, "no-response", "No known member responds.")
+        .evidence(survey.probes.iter().map(failure))
+        .advice("Other members may still serve: run this on their machines, or name them in --endpoints.");
     for probe in survey.probes.iter().filter(|probe| !probe.hint.is_empty()) {
         finding = finding.advice(format!("For {}, {}.", probe.endpoint, probe.hint));
     }
@@ -89,7 +90,9 @@ fn no_quorum(evidence: impl Iterator<Item = String>) -> Finding {
     Finding::new(Severity::Critical, "no-quorum", "The cluster has no quorum, and takes no writes.")
         .evidence(evidence)
         .remedy("Start the members that are down, each on its machine:", RESTART)
-        .advice("If they are lost for good, start one that is left once with --force-new-cluster.")
+        .advice(
+            "If they are lost for good, start one that is left once with ETCD_FORCE_NEW_CLUSTER=true. Writes that had not reached it are lost.",
+        )
 }
 
 fn host(member: &Member) -> String {
@@ -202,9 +205,16 @@ fn down(survey: &Survey, seen: &[Seen<'_>], member: &Member, severity: Severity)
     let has_issuer =
         seen.iter().any(|it| it.probe.metrics.value("etcd_rs_tls_issuer_up").is_some());
     if has_issuer && !member.name.is_empty() {
+        let issues = |it: &Seen<'_>| {
+            let issuers = it.probe.metrics.all("etcd_rs_tls_issuer_up");
+            issuers
+                .filter_map(|it| Url::parse(it.label("issuer")).ok())
+                .any(|url| url.host() == host)
+        };
+        let flag = if seen.iter().any(issues) { " --can-issue" } else { "" };
         finding.remedy(
-            "If the machine is lost, make a token on one that issues, and run `etcd rejoin TOKEN` on a new one:",
-            format!("etcd cert token create --role member --name {}", shell_word(&name)),
+            "If the machine is lost and the others have a quorum, make a token on one that issues, and run `etcd rejoin TOKEN` on a new one:",
+            format!("etcd cert token create --role member --name {}{flag}", shell_word(&name)),
         )
     } else {
         let remove = format!("etcdctl member remove {:x}", member.id);

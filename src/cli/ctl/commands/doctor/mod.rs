@@ -104,7 +104,7 @@ async fn run(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failu
         },
     );
     let mut report = Report::default();
-    service::check(service.is_some(), start.as_ref(), &mut report);
+    service::check(service.as_ref(), start.as_ref(), &mut report);
     members::check(&survey, &mut report);
     storage::check(&survey, &mut report);
     security::check(&survey, unix_time().as_secs_f64(), &mut report);

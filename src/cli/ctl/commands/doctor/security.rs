@@ -114,24 +114,29 @@ fn client_certificates(seen: &[Seen<'_>], now: f64) -> Option<Finding> {
 }
 
 fn issuers(seen: &[Seen<'_>], report: &mut Report) {
-    let mut down = BTreeMap::<&str, Vec<String>>::new();
+    let (mut down, mut is_any_up) = (BTreeMap::<String, Vec<String>>::new(), false);
     for Seen { name, probe, .. } in seen {
         for sample in probe.metrics.all("etcd_rs_tls_issuer_up") {
-            report.checked("issuers");
+            report.checked("issuers (as of the members' last polls)");
+            is_any_up |= sample.value >= 1.0;
             if sample.value < 1.0 {
-                let evidence = down.entry(sample.label("issuer")).or_default();
-                evidence.push(format!("it did not respond to the last poll of {name}"));
+                // A member may know its own issuer by a loopback address.
+                let url = Url::parse(sample.label("issuer")).ok();
+                let url = url.as_ref().filter(|url| !url.is_local()).or(probe.url());
+                let host = url.filter(|url| !url.is_local()).map_or(name.as_str(), Url::host);
+                let evidence = format!("{name} got no response from {}", sample.label("issuer"));
+                down.entry(host.to_owned()).or_default().push(evidence);
             }
         }
     }
-    for (issuer, evidence) in down {
-        let host =
-            Url::parse(issuer).map_or_else(|_| issuer.to_owned(), |url| url.host().to_owned());
-        let summary = format!("The issuer {issuer} is down, so it renews no certificates.");
+    for (host, evidence) in down {
+        let effect = if is_any_up { "it renews no certificates" } else { "no issuer is left" };
+        let summary = format!("The issuer on {host} is down, so {effect}.");
         report.add(
             Finding::new(Severity::Warning, "issuer-down", summary)
                 .evidence(evidence)
                 .remedy(format!("Start it on {host}; the members notice within ten seconds:"), "systemctl restart etcd-issuer")
+                .advice("If that machine was replaced, it lacks the CA keys: make a token for its member with --can-issue, and run `etcd cert join TOKEN` there.")
                 .advice("If it runs, open its port. If every issuer is lost, see `etcd cert recover --help`."),
         );
     }
@@ -178,7 +183,7 @@ fn refused_clients(seen: &[Seen<'_>], report: &mut Report) {
             if is_ongoing { "Clients are being refused." } else { "Clients have been refused." };
         let finding = Finding::new(Severity::warning_if(is_ongoing), "clients-refused", summary);
         report.add(finding.evidence(evidence).remedy(
-            "Mend the client, its role or the limit. For limits and handshakes, the member's log names the client:",
+            "Unless another finding explains it, mend the client, its role or the limit. For limits and handshakes, the member's log names the client:",
             "journalctl -u etcd | grep -E 'request refused|rate limit|rejected connection'",
         ));
     }

@@ -1,5 +1,6 @@
 //! This machine's `etcd.service`: whether it is a member of the cluster, and why it does not start.
 
+use std::path::Path;
 use std::process::{Command, Stdio};
 
 use futures::join;
@@ -18,6 +19,9 @@ use crate::config::{Config, Launch, Loaded, Service};
 use crate::telemetry::metrics::Registry;
 use crate::transport::{Credentials, Metrics};
 use crate::types::url::Url;
+
+/// How the warnings about a misspelt variable and a misspelt key begin.
+const UNKNOWN_SETTING: [&str; 2] = ["unrecognized environment variable", "unknown key"];
 
 pub(super) struct LocalService {
     launch: Result<Launch, String>,
@@ -42,6 +46,8 @@ pub(super) struct Start {
 enum Membership {
     #[default]
     Sound,
+    /// The service has never run, and makes its certificates at its first start.
+    New,
     /// What `etcd rejoin` would mend.
     Mendable(String),
     /// An error that says itself what to do.
@@ -98,6 +104,7 @@ impl LocalService {
                 (refusals, Some(config)) if refusals.is_empty() => {
                     (refusals, runtime.block_on(membership(&config)))
                 }
+                (_, Some(config)) if is_new(&config) => (Vec::new(), Membership::New),
                 (refusals, _) => {
                     (refusals, Membership::Unchecked("that needs usable settings".to_owned()))
                 }
@@ -111,6 +118,13 @@ impl LocalService {
         let (refusals, membership) = files.unwrap_or_else(|| unchecked("no result in time"));
         Start { refusals, membership, state, last_error: log.as_deref().and_then(last_error) }
     }
+}
+
+fn is_new(config: &Config) -> bool {
+    let is_missing = |path: &Path| path.try_exists().is_ok_and(|exists| !exists);
+    config.pki_dir.as_ref().is_some_and(|dir| is_missing(&dir.join("ca.crt")))
+        && is_missing(&config.member.data_dir.join("member"))
+        && config.member.member_file.as_deref().is_none_or(is_missing)
 }
 
 fn peer_credentials(config: &Config) -> Result<Option<Credentials>, String> {
@@ -159,11 +173,25 @@ fn last_error(log: &str) -> Option<String> {
 }
 
 /// `start` is `None` if the service responds.
-pub(super) fn check(has_service: bool, start: Option<&Start>, report: &mut Report) {
-    if !has_service {
+pub(super) fn check(service: Option<&LocalService>, start: Option<&Start>, report: &mut Report) {
+    let Some(service) = service else {
         return report.unchecked("the service and its files: run this on a member's machine");
+    };
+    let warnings = service.loaded.iter().flat_map(|loaded| &loaded.warnings);
+    let is_unknown = |text: &&String| UNKNOWN_SETTING.iter().any(|words| text.contains(words));
+    let unknown: Vec<String> = warnings.filter(is_unknown).cloned().collect();
+    if !unknown.is_empty() {
+        let summary = "This machine's service has a setting that does not exist, and ignores it.";
+        let finding = Finding::new(Severity::Warning, "setting-unknown", summary).evidence(unknown);
+        report.add(finding.remedy("Correct or remove it, and restart the member:", RESTART));
     }
-    let Some(start) = start else { return report.checked("this machine's service") };
+    match start {
+        Some(start) => explain(start, report),
+        None => report.checked("this machine's service"),
+    }
+}
+
+fn explain(start: &Start, report: &mut Report) {
     let is_denied = |text: &&String| text.to_lowercase().contains("permission denied");
     let (denied, refusals): (Vec<_>, Vec<_>) = start.refusals.iter().partition(is_denied);
     if !denied.is_empty() {
@@ -186,6 +214,10 @@ pub(super) fn check(has_service: bool, start: Option<&Start>, report: &mut Repor
     let mut has_cause = !refusals.is_empty() || start.last_error.is_some();
     match &start.membership {
         Membership::Sound => {}
+        Membership::New => {
+            let finding = finding.evidence(["it has never been started".to_owned()]);
+            return report.add(finding.remedy("Start it:", "systemctl enable --now etcd"));
+        }
         Membership::Unchecked(why) => {
             report.unchecked(format!("this machine's data and membership: {why}"))
         }
@@ -204,6 +236,10 @@ pub(super) fn check(has_service: bool, start: Option<&Start>, report: &mut Repor
     }
     if has_cause {
         report.add(finding.remedy("Mend that, and start it:", RESTART));
+    } else if state == Some("activating") {
+        let advice = "It is starting, or waits for a quorum. Check again in a moment.";
+        finding.severity = Severity::Warning;
+        report.add(finding.advice(advice));
     } else if state != Some("active") {
         let finding = finding.evidence(["no cause was found in its files".to_owned()]);
         report.add(

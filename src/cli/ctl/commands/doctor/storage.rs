@@ -125,7 +125,8 @@ impl<'a> Usage<'a> {
 fn quota(usage: &Usage<'_>) -> Option<Finding> {
     (usage.share() > QUOTA_WARNING).then(|| {
         let severity = Severity::critical_if(usage.share() > QUOTA_CRITICAL);
-        let summary = "The space quota is nearly used up; when it is, writes are refused.";
+        let summary =
+            "Little or nothing is left of the space quota, beyond which writes are refused.";
         let finding = Finding::new(severity, "quota", summary).evidence([usage.describe()]);
         let doubled = (usage.quota.max(usage.used) * 2.0) as u64;
         let finding = usage.with_compaction(finding).remedy(
