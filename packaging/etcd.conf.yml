@@ -16,12 +16,12 @@
 # Data directory, accessible to its owner only; empty means NAME.etcd in the working directory.
 #data-dir: ""
 
-# Directory for a new store if --data-dir is empty; the container image sets it. A store in its
-# parent or in NAME.etcd is used instead, and two stores are refused.
+# Directory for a new store if --data-dir is empty; the container image sets it. While it is empty,
+# a store in its parent or in NAME.etcd is used instead.
 #default-data-dir: ""
 
-# Dedicated directory of the write-ahead log (WAL). Every write waits for it, so a disk of its own
-# is best.
+# Dedicated directory of the write-ahead log (WAL). Every write waits for the WAL, so it is best
+# kept on a disk of its own.
 #wal-dir: ""
 
 # Convert a data directory of the Go etcd at start, and keep its files; if false, refuse such a
@@ -29,7 +29,7 @@
 #convert-data-dir: true
 
 # File outside the data directory in which the member records its cluster. With it, a machine that
-# has been a member never begins an empty store by itself.
+# has been a member never starts with an empty store by itself.
 #member-file: ""
 
 # URLs to listen on for clients: http, https, unix or unixs, with an IP address or localhost;
@@ -76,7 +76,7 @@ socket-options:
   # Set SO_REUSEADDR on listeners, which allows an address in TIME_WAIT.
   #reuse-address: false
 
-# Committed entries that trigger a snapshot of the log; 64 MiB of them do so, too.
+# Number of committed entries that triggers a snapshot. 64 MiB of entries also trigger one.
 #snapshot-count: 100000
 
 # Log entries kept after a snapshot for slow followers to catch up, at most 32 MiB of them.
@@ -100,8 +100,8 @@ socket-options:
 # Ignored once the member has data.
 #initial-cluster: default=http://localhost:2380
 
-# new to bootstrap a cluster, existing to join one to which this member has been added. Ignored once
-# the member has data.
+# Use new to bootstrap a cluster, or existing to join one to which this member has been added.
+# Ignored once the member has data.
 #initial-cluster-state: new
 
 # Initial cluster token; clusters with different tokens have different IDs and never mix.
@@ -115,11 +115,11 @@ socket-options:
 # closed and refused. Turn it off if a proxy between the members may restart.
 #early-election: true
 
-# Force a new one-member cluster from this member's data; for when the quorum is lost for good.
+# Force a new one-member cluster from this member's data. Use it when the quorum is lost for good.
 #force-new-cluster: false
 
-# At start, take this member back into its cluster if it has lost its data, was removed or has new
-# peer URLs; wait for the other members if need be.
+# At start, rejoin the cluster if this member has lost its data, was removed or has new peer URLs;
+# wait for the other members if need be.
 #auto-rejoin: false
 
 # Reject membership changes that would cause quorum loss.
@@ -171,10 +171,10 @@ discovery-config:
       # Password of --discovery-user.
       #password: ""
 
-# When the discovered cluster is full: serve as its proxy, or exit.
+# What to do if the discovered cluster is full: proxy (serve as its proxy) or exit.
 #discovery-fallback: proxy
 
-# Be a proxy, not a member, of the cluster that --initial-cluster or discovery names; readonly
+# Run as a proxy, not a member, of the cluster that --initial-cluster or discovery names; readonly
 # refuses writes.
 #proxy: "off"
 
@@ -183,6 +183,27 @@ discovery-config:
 
 # Timeout in milliseconds for a proxy to dial a member.
 #proxy-dial-timeout: 1000
+
+# The Kubernetes StatefulSet of which this member is the pod --name. The member then founds, joins,
+# rejoins and leaves its cluster by itself, and needs no --initial-cluster.
+#statefulset: ""
+
+# Directory with the token, the CA certificate and the namespace for the Kubernetes API.
+#statefulset-service-account-dir: /var/run/secrets/kubernetes.io/serviceaccount
+
+# The Secret with the CAs with which the pod issues and renews its certificates, into the files that
+# the TLS settings name. If the Secret is empty, the first pod fills it.
+#statefulset-ca-secret: ""
+
+# Secrets in which the pods keep a client certificate, user=secret,user=secret.
+#statefulset-client-secrets: []
+
+# Host names and addresses for the server certificate, besides those of --advertise-client-urls and
+# localhost.
+#statefulset-server-names: []
+
+# Validity period of the certificates that the pod issues, such as 12h or 30d.
+#statefulset-cert-ttl: 90d
 
 # ---- Security ------------------------------------------------------------------------------------
 
@@ -264,8 +285,8 @@ PeerTLSInfo:
 # selects the etcd.conf.yml beside the directory, if there is one.
 #pki-dir: ""
 
-# Give up core dumps, ptrace and new privileges and, where the kernel has Landlock, running programs
-# and writing outside the server's directories. Turn it off to debug.
+# Disable core dumps, ptrace and new privileges. Where the kernel has Landlock, also forbid running
+# programs and writing outside the server's directories. Turn it off to debug.
 #harden-process: true
 
 # Type of the authentication tokens: simple, or jwt with its options, such as
@@ -326,7 +347,7 @@ PeerTLSInfo:
 # syslog or syslog-rfc5424. The last three may be followed by :SOCKET.
 #audit-log-output: ""
 
-# While the audit log cannot be written: drop lines and count them, or refuse requests.
+# What to do while the audit log cannot be written: drop (and count) lines, or refuse requests.
 #audit-log-mode: drop
 
 # YAML file with rules that choose what the audit log records, read again at SIGHUP. Without one,
@@ -375,7 +396,7 @@ PeerTLSInfo:
 # CAP_IPC_LOCK.
 #memory-mlock: false
 
-# periodic for a retention by time, revision for one by number of revisions.
+# How the retention is measured: periodic (by time) or revision (by number of revisions).
 #auto-compaction-mode: periodic
 
 # History that automatic compaction keeps: a duration such as 30m, a number of hours, or of
