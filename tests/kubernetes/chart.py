@@ -1,4 +1,4 @@
-"""The phases that play docs/helm.md with the chart. Each gets a cluster that was installed without values."""
+"""The phases that play docs/helm.md with the chart."""
 
 import json
 import secrets
@@ -93,6 +93,19 @@ def scale(cluster):
 def all_pods(cluster):
     cluster.kubectl("delete", "pod", *PODS, "--timeout=120s")
     cluster.settle()
+    cluster.kubectl("scale", "statefulset/etcd", "--replicas=0")
+    eventually("the pods have ended", lambda: not cluster.pods(), 120)
+    cluster.kubectl("scale", "statefulset/etcd", "--replicas=3")
+    cluster.settle()
+
+
+def reinstall(cluster):
+    """The claims stay, while the CAs and the members' record are new."""
+    cluster.uninstall()
+    cluster.helm("--wait")
+    cluster.use_service(cluster.context_of("etcd-client"))
+    cluster.settle()
+    eventually("the history is recorded again", lambda: "history" in cluster.record())
 
 
 def lose_majority(cluster):
@@ -156,13 +169,14 @@ def restore(cluster):
     # The agent takes the last changes from the survivor, if it has not had them before.
     eventually("the archive has the last write", lambda: is_archived(cluster.writer.acknowledged[-1]))
     cluster.helm(values={"restore": {"id": "monday"}})
-    eventually("the restore is recorded", lambda: cluster.record().get("restored") == "monday", 240)
+    cluster.kubectl("wait", "configmap/etcd-cluster", "--for=jsonpath={.data.restored}=monday", "--timeout=4m")
     cluster.settle()
-    check((cluster.volume("etcd-0") / "restore-monday").exists() is False, "pod 0 has not taken the restored store")
+    check(not (cluster.volume("etcd-0") / "restore-monday").exists(), "pod 0 has not taken the restored store")
     cluster.helm("--wait", values={"restore": {"id": ""}})
     check("history" in cluster.record(), "the upgrade has erased the members' record")
     cluster.settle()
-    eventually("the agent archives the restored cluster", lambda: is_archived(cluster.writer.acknowledged[-40]))
+    newest = cluster.writer.acknowledged[-1]
+    eventually("the agent archives the restored cluster", lambda: is_archived(newest))
 
 
 def served_certificates(cluster):

@@ -62,7 +62,7 @@ class Cluster:
     def __init__(self, name):
         self.namespace = f"{name}-{time.strftime('%H%M%S')}"
         self.folder = new_folder()
-        self.context = self.writer = None
+        self.address = self.context = self.writer = None
         self.has_release = False
         run("kubectl", "create", "namespace", self.namespace)
         self.kubectl("label", "namespace", self.namespace, "pod-security.kubernetes.io/enforce=restricted")
@@ -135,11 +135,12 @@ class Cluster:
 
         eventually(f"{replicas} pods are ready", are_current, 240)
 
+    def use_service(self, context):
+        self.context, self.address = context, self.get("service/etcd-client")["spec"]["clusterIP"]
+
     def start_writer(self, context):
-        """The writer connects through the clients' Service."""
-        self.context = context
-        address = self.get("service/etcd-client")["spec"]["clusterIP"]
-        self.writer = Writer(lambda timeout: self.connect(address, timeout))
+        self.use_service(context)
+        self.writer = Writer(lambda timeout: self.connect(self.address, timeout))
         self.await_writes()
         self.writer.take_pause()
 
@@ -175,13 +176,17 @@ class Cluster:
             print(f"---- {pod['metadata']['name']}", flush=True)
             subprocess.run(["kubectl", "-n", self.namespace, "logs", "--tail=20", pod["metadata"]["name"]], check=False)
 
-    def remove(self, force=False):
+    def end(self, force=False):
         if self.writer:
             self.writer.stopped.set()
+        self.uninstall(force)
+
+    def uninstall(self, force=False):
         if force:
             self.kubectl("delete", "statefulsets,deployments,jobs,pods", "--all", "--force", "--grace-period=0")
         elif self.has_release:
             run("helm", "uninstall", "etcd", "--namespace", self.namespace)
+            self.has_release = False
         else:
             self.kubectl("delete", "statefulsets,deployments", "--all")
         # Well within the grace period, at whose end the kubelet would kill them.

@@ -51,7 +51,7 @@ class Client:
 
 
 class Writer:
-    """Puts 20 new keys a second. After an error or a timeout, it connects again with `connect(timeout)`."""
+    """Puts up to 20 new keys a second. After an error or a timeout, it connects again with `connect(timeout)`."""
 
     def __init__(self, connect):
         self.connect = connect
