@@ -108,12 +108,13 @@ def reinstall(cluster):
     eventually("the history is recorded again", lambda: "history" in cluster.record())
 
 
-def lose_majority(cluster):
-    """Loses two volumes once etcd-2 has every acknowledged write, and checks that nothing is founded."""
+def lose_majority(cluster, is_backed_up=lambda key: True):
+    """Loses two volumes once etcd-2 and a backup have every acknowledged write, and checks that nothing is founded."""
     history = cluster.record()["history"]
     with cluster.writer.held():
         cluster.check_data("etcd-2")
-        cluster.lose_volumes(*PODS[:2])
+        eventually("the backup has the last write", lambda: is_backed_up(cluster.writer.acknowledged[-1]))
+        cluster.lose_volumes(*PODS[:2], abruptly=True)
         count = len(cluster.writer.acknowledged)
     for pod in PODS[:2]:
         for words in "has no quorum", "recover-from", "restore":
@@ -165,9 +166,7 @@ def restore(cluster):
     def is_archived(key):
         return key in cluster.etcdctl("archive", "history", key, pod="deployment/etcd-archive")
 
-    lose_majority(cluster)
-    # The agent takes the last changes from the survivor, if it has not had them before.
-    eventually("the archive has the last write", lambda: is_archived(cluster.writer.acknowledged[-1]))
+    lose_majority(cluster, is_archived)
     cluster.helm(values={"restore": {"id": "monday"}})
     cluster.kubectl("wait", "configmap/etcd-cluster", "--for=jsonpath={.data.restored}=monday", "--timeout=4m")
     cluster.settle()

@@ -99,9 +99,14 @@ class Cluster:
         name = self.get(f"pvc/data-{pod}")["spec"]["volumeName"]
         return pathlib.Path(self.get(f"pv/{name}")["spec"]["local"]["path"])
 
-    def lose_volumes(self, *pods):
+    def lose_volumes(self, *pods, abruptly=False):
+        """Pods that are only asked to stop may serve on, and so keep the quorum while they are replaced in turn."""
+        if abruptly:
+            containers = self.containers()
+            for pod in pods:
+                run("ctr", "tasks", "kill", "--signal=SIGSTOP", containers[pod].removeprefix("containerd://"))
         self.kubectl("delete", "pvc", *[f"data-{pod}" for pod in pods], "--wait=false")
-        self.kubectl("delete", "pod", *pods, "--timeout=120s")
+        self.kubectl("delete", "pod", *pods, "--timeout=120s", f"--grace-period={1 if abruptly else -1}")
 
     def record(self):
         return self.get("configmap/etcd-cluster").get("data", {})
