@@ -21,7 +21,8 @@ def install_chart(cluster, values=None):
 def check_exec(cluster):
     for pod in PODS:
         check(cluster.etcdctl("put", "greeting", pod, pod=pod) == "OK\n", f"etcdctl in {pod} does not write")
-    cluster.etcdctl("endpoint", "health", "--cluster")
+    # Unlike the members, a client gets their new addresses only when the cached ones expire.
+    eventually("all members are healthy", lambda: cluster.etcdctl("endpoint", "health", "--cluster"))
 
 
 def is_refused(action):
