@@ -105,10 +105,11 @@ fn a_default_installation_a_stopped_issuer_and_a_stale_snapshot() {
 fn a_service_that_does_not_start_is_explained_from_its_files() {
     let machine = Machine::install();
     let operator = &machine.operator;
-    fs::rename(operator.path("pki"), operator.path("away")).unwrap();
+    let unit = fs::read_to_string(operator.path("etcd.service")).unwrap();
+    operator.write("etcd.service", &unit.replace("/pki", "/not-made-yet"));
     let new = operator.finds("service", "never been started");
     operator.follow_to_systemd(&new, "systemctl", "enable --now etcd");
-    fs::rename(operator.path("away"), operator.path("pki")).unwrap();
+    operator.write("etcd.service", &unit);
     let mut server = machine.start(&machine.server);
     operator.write("etcd.conf", "ETCD_QUOTA_BACKEND_BYTE=1\n");
     operator.finds("setting-unknown", "did you mean ETCD_QUOTA_BACKEND_BYTES");
