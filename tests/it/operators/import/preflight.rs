@@ -262,5 +262,5 @@ fn a_process_that_cannot_be_read_and_a_wrong_command_line_do_not_pass() {
         assert_eq!(wrong.code, Some(2), "{}", wrong.said);
         assert_says(&wrong.said, "--pid takes the number of one process");
     }
-    assert_says(&preflight(&["--help"], &[]).said, "Changes nothing");
+    assert_says(&preflight(&["--help"], &[]).said, "It changes nothing");
 }
