@@ -29,10 +29,14 @@ async fn a_rolling_restart_loses_no_write_and_peers_are_known_by_the_addresses_i
     set.kill([2]);
     let host = set.kubelet.create(2, &set.api);
     set.list(2, &[host]);
-    set.polls(0, 2).await;
-    set.logs(0, &["127.0.0.1", "does not match", "etcd-2.etcd.invalid"]).await;
+    set.polls(2, 1).await;
+    // Pod 0 goes by the earlier list until it has read the new one.
     let peer = set.kubelet.ports.peer;
-    assert_eq!(set.admits(0, peer, &set.peer_files(2)).await, None);
+    until("its refusal", async || {
+        set.admits(0, peer, &set.peer_files(2)).await.is_none().then_some(())
+    })
+    .await;
+    set.logs(0, &["127.0.0.1", "does not match", "etcd-2.etcd.invalid"]).await;
     set.list(2, &[host, Ipv4Addr::LOCALHOST]);
     until("its admission", async || set.admits(0, peer, &set.peer_files(2)).await).await;
     assert_eq!(set.voters(3).await, ids);
