@@ -20,7 +20,7 @@ def install_chart(cluster, values=None):
 
 def check_exec(cluster):
     for pod in PODS:
-        check(cluster.etcdctl("put", "greeting", pod, pod=pod) == "OK\n", f"etcdctl in {pod} does not write")
+        check(cluster.etcdctl("put", "written-by", pod, pod=pod) == "OK\n", f"etcdctl in {pod} does not write")
     # Unlike the members, a client gets their new addresses only when the cached ones expire.
     eventually("all members are healthy", lambda: cluster.etcdctl("endpoint", "health", "--cluster"))
 
