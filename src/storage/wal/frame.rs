@@ -67,6 +67,25 @@ impl Content<'_> {
     pub(crate) fn size(&self) -> u64 {
         size_of_body((self.id.len() + self.payload.len()) as u64)
     }
+
+    pub(crate) fn padding(&self) -> &'static [u8] {
+        const PADDING: &[u8] = &[PAD; ALIGN as usize];
+        let unpadded = HEAD + self.id.len() + self.payload.len();
+        PADDING.get(unpadded % PADDING.len()..).unwrap_or_default()
+    }
+
+    /// What [`blank_parts`] finds in the frame at `offset`: the zero sectors within its body.
+    fn blank_parts(&self, offset: u64) -> usize {
+        let Self { id, payload, .. } = self;
+        let body = offset + HEAD as u64;
+        let (first, sector) = ((body.next_multiple_of(SECTOR) - body) as usize, SECTOR as usize);
+        let is_blank = |start: &usize| {
+            let end = (start + sector).saturating_sub(id.len());
+            is_zero(id.get(*start..).unwrap_or_default())
+                && payload.get(start.saturating_sub(id.len())..end).is_some_and(is_zero)
+        };
+        (first..id.len() + payload.len()).step_by(sector).filter(is_blank).count()
+    }
 }
 
 fn size_of_body(body: u64) -> u64 {
@@ -159,17 +178,17 @@ fn u64_at(bytes: &[u8], at: usize) -> Option<u64> {
 
 /// Appends an encoded frame to `out`. `offset` is the position it will have in its segment.
 pub(crate) fn encode(out: &mut Vec<u8>, offset: u64, stamp: Stamp, content: Content<'_>) {
-    let Content { kind, index, id, payload } = content;
-    let start = out.len();
-    out.extend_from_slice(&[0; HEAD]);
-    out.extend_from_slice(id);
-    out.extend_from_slice(payload);
-    let body_crc = crc32c::crc32c(out.get(start + HEAD..).unwrap_or_default());
-    let unpadded = (out.len() - start) as u64;
-    let padding = (unpadded + 1).next_multiple_of(ALIGN) - unpadded;
-    out.extend((0..padding).map(|_| PAD));
-    let blank = blank_parts(out.get(start..).unwrap_or_default(), offset);
+    let head = head(offset, stamp, content);
+    for part in [&head, content.id, content.payload, content.padding()] {
+        out.extend_from_slice(part);
+    }
+}
 
+/// The head of a frame at `offset` of its segment.
+pub(crate) fn head(offset: u64, stamp: Stamp, content: Content<'_>) -> [u8; HEAD] {
+    let Content { kind, index, id, payload } = content;
+    let body_crc = crc32c::crc32c_append(crc32c::crc32c(id), payload);
+    let blank = content.blank_parts(offset);
     let mut head = [0; HEAD];
     let body_len = u32::try_from(id.len() + payload.len()).unwrap_or(u32::MAX);
     put(&mut head, 0, &MAGIC.to_le_bytes());
@@ -183,7 +202,7 @@ pub(crate) fn encode(out: &mut Vec<u8>, offset: u64, stamp: Stamp, content: Cont
     put(&mut head, 40, &low(stamp.segment).to_le_bytes());
     let crc = crc32c::crc32c(head.get(..44).unwrap_or_default());
     put(&mut head, 44, &crc.to_le_bytes());
-    put(out.get_mut(start..).unwrap_or_default(), 0, &head);
+    head
 }
 
 fn put(target: &mut [u8], at: usize, bytes: &[u8]) {
@@ -211,4 +230,30 @@ pub(crate) fn blank_parts(frame: &[u8], offset: u64) -> usize {
 pub(crate) fn is_zero(bytes: &[u8]) -> bool {
     const ZEROS: [u8; 4096] = [0; 4096];
     bytes.chunks(ZEROS.len()).all(|chunk| ZEROS.starts_with(chunk))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_head_describes_the_frame_that_recovery_reads() {
+        let mut random = fastrand::Rng::with_seed(1);
+        let mut blank = 0;
+        for _ in 0..5_000 {
+            let mut body = vec![0; random.usize(1..2_000)];
+            let nonzero = random.usize(..body.len());
+            body[nonzero] = random.u8(..2);
+            let (id, payload) = body.split_at(random.usize(..body.len().min(256)));
+            let content = Content { kind: Kind::Entry, index: 1, id, payload };
+            let (mut frame, offset) = (Vec::new(), ALIGN * random.u64(..128));
+            encode(&mut frame, offset, Stamp { segment: 1, seq: 2, durable: 1 }, content);
+            let head = Head::decode(&frame).unwrap();
+            assert_eq!(frame.len() as u64, content.size());
+            assert_eq!(head.body(&frame), Some((id, payload)));
+            assert_eq!(usize::from(head.blank), blank_parts(&frame, offset));
+            blank += head.blank;
+        }
+        assert!(blank > 1_000);
+    }
 }

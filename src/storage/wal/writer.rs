@@ -1,6 +1,6 @@
-//! The WAL's sync thread: writes all queued calls with one `pwrite`, syncs once, and then runs the
-//! callbacks in order.
+//! The WAL's sync thread: writes all queued calls, syncs once, and then runs the callbacks in order.
 
+use std::borrow::Cow;
 use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -20,9 +20,10 @@ use super::types::{Observer, Synced, WalOptions};
 use crate::failpoint::{self, Point};
 use crate::storage::encryption::Cipher;
 
-/// A write buffer with a larger capacity than this is freed after use, or, while writes are
-/// large, once the WAL is idle.
-const KEEP_BUFFER: usize = 4 << 20;
+/// The capacity that the write buffer keeps after use.
+const KEEP_BUFFER: usize = 1 << 20;
+/// A payload of this size is not copied to the write buffer; two more system calls cost less.
+pub(super) const UNCOPIED_PAYLOAD: usize = 64 << 10;
 /// From this mean size of a write on, no segments are prepared. Their zeros would double what the
 /// disk must write, which then costs more than the faster syncs save.
 const LARGE_WRITE: u64 = 32 << 10;
@@ -55,6 +56,9 @@ pub(crate) struct Writer {
     /// Sequence number of the newest WAL frame known to be on disk.
     durable: u64,
     buffer: Vec<u8>,
+    /// Large payloads, each with the position in `buffer` at which it belongs, and their sum.
+    uncopied: Vec<(usize, Bytes)>,
+    uncopied_bytes: u64,
     /// The moving mean size of a write, times [`AVERAGED_WRITES`].
     recent_bytes: u64,
     changes: Vec<Change>,
@@ -110,6 +114,8 @@ impl Writer {
             seq: opened.seq,
             durable: opened.durable,
             buffer: Vec::new(),
+            uncopied: Vec::new(),
+            uncopied_bytes: 0,
             recent_bytes: 0,
             changes: Vec::new(),
             wanted: (0, false),
@@ -124,10 +130,7 @@ impl Writer {
         let outcome = match task {
             Task::Write(batch) => self.serve(batch),
             _ if self.fault.is_some() => Ok(()),
-            Task::Idle => {
-                self.free_large_buffer();
-                self.confirm()
-            }
+            Task::Idle => self.confirm(),
             Task::Stop(committed) => self.finish(committed),
         };
         if let (None, Err(error)) = (&self.fault, outcome) {
@@ -160,20 +163,11 @@ impl Writer {
             self.spares.retire(retired);
         }
         self.request_spares();
-        if !self.writes_are_large() {
-            self.free_large_buffer();
-        }
         Ok(())
     }
 
     fn writes_are_large(&self) -> bool {
         self.recent_bytes >= AVERAGED_WRITES * LARGE_WRITE
-    }
-
-    fn free_large_buffer(&mut self) {
-        if self.buffer.capacity() > KEEP_BUFFER {
-            self.buffer = Vec::new();
-        }
     }
 
     fn write(&mut self, calls: &[Call], committed: Option<Bytes>) -> io::Result<()> {
@@ -187,10 +181,12 @@ impl Writer {
                 Call::Append(frames) => {
                     for entry in frames {
                         let (index, id) = (entry.index, &entry.id[..]);
-                        let payload = encrypt(self.cipher.as_ref(), (index, id), &entry.payload)
-                            .map_err(io::Error::other)?;
-                        let content = Content { kind: Kind::Entry, index, id, payload: &payload };
-                        let location = self.put(content)?;
+                        let stored = encrypt(self.cipher.as_ref(), (index, id), &entry.payload);
+                        let payload = match stored.map_err(io::Error::other)? {
+                            Cow::Borrowed(_) => entry.payload.clone(),
+                            Cow::Owned(encrypted) => encrypted.into(),
+                        };
+                        let location = self.put(Kind::Entry, (index, id), &payload)?;
                         self.marks.extent.append(index).map_err(|expected| {
                             io::Error::other(format!(
                                 "entry {index} queued where {expected} follows"
@@ -202,13 +198,12 @@ impl Writer {
                 Call::Vote(vote) => self.mark(Kind::Vote, vote)?,
                 Call::Truncate(from) => {
                     let index = *from;
-                    self.put(Content { kind: Kind::Truncate, index, id: &[], payload: &[] })?;
+                    self.put(Kind::Truncate, (index, &[]), &Bytes::new())?;
                     self.marks.extent.truncate(index);
                     self.changes.push(Change::Truncate(index));
                 }
                 Call::Purge(pos) => {
-                    let (index, id) = (pos.index, &pos.id[..]);
-                    self.put(Content { kind: Kind::Purge, index, id, payload: &[] })?;
+                    self.put(Kind::Purge, (pos.index, &pos.id), &Bytes::new())?;
                     self.marks.extent.purge(pos);
                     self.changes.push(Change::Purge(self.marks.extent.first()));
                 }
@@ -223,7 +218,7 @@ impl Writer {
     }
 
     fn mark(&mut self, kind: Kind, bytes: &Bytes) -> io::Result<()> {
-        self.put(Content { kind, index: 0, id: &[], payload: bytes })?;
+        self.put(kind, (0, &[]), bytes)?;
         match kind {
             Kind::Vote => self.marks.vote = Some(bytes.clone()),
             _ => self.marks.committed = Some(bytes.clone()),
@@ -232,21 +227,35 @@ impl Writer {
     }
 
     /// Adds a frame to the buffer, moving to the next segment if it does not fit.
-    fn put(&mut self, content: Content<'_>) -> io::Result<Location> {
+    fn put(
+        &mut self,
+        kind: Kind,
+        (index, id): (u64, &[u8]),
+        payload: &Bytes,
+    ) -> io::Result<Location> {
+        let content = Content { kind, index, id, payload };
         let size = content.size();
         if self.end() + size > self.active.size {
             self.advance(size)?;
         }
         let offset = self.end();
         let stamp = Stamp { segment: self.active.id, seq: self.seq, durable: self.durable };
-        frame::encode(&mut self.buffer, offset, stamp, content);
+        self.buffer.extend_from_slice(&frame::head(offset, stamp, content));
+        self.buffer.extend_from_slice(id);
+        if payload.len() < UNCOPIED_PAYLOAD {
+            self.buffer.extend_from_slice(payload);
+        } else {
+            self.uncopied.push((self.buffer.len(), payload.clone()));
+            self.uncopied_bytes += payload.len() as u64;
+        }
+        self.buffer.extend_from_slice(content.padding());
         self.seq += 1;
         Location::new(offset, size)
             .ok_or_else(|| io::Error::other("the segment is larger than 32 GiB"))
     }
 
     fn end(&self) -> u64 {
-        self.offset + self.buffer.len() as u64
+        self.offset + self.buffer.len() as u64 + self.uncopied_bytes
     }
 
     /// Completes the active segment and starts the next, with space for a frame of `size` bytes.
@@ -272,7 +281,20 @@ impl Writer {
         Ok(())
     }
 
-    /// Writes the buffer with one system call, and syncs if `sync` is set.
+    /// Writes the buffer and the payloads that belong into it, in the order of the file.
+    fn write_buffer(&self) -> io::Result<()> {
+        let (mut offset, mut from) = (self.offset, 0);
+        for (to, payload) in &self.uncopied {
+            for part in [self.buffer.get(from..*to).unwrap_or_default(), payload] {
+                self.active.file.write(part, offset)?;
+                offset += part.len() as u64;
+            }
+            from = *to;
+        }
+        self.active.file.write(self.buffer.get(from..).unwrap_or_default(), offset)
+    }
+
+    /// Writes what is buffered, and syncs if `sync` is set.
     fn flush(&mut self, sync: bool) -> io::Result<()> {
         if self.buffer.is_empty() {
             return Ok(());
@@ -285,18 +307,21 @@ impl Writer {
             }
             failpoint::hit(Point::WalUnwritten);
             let begun = Instant::now();
-            self.active.file.write(&self.buffer, self.offset).map_err(named("write"))?;
+            self.write_buffer().map_err(named("write"))?;
             Ok(begun)
         })?;
         let written = Instant::now();
         failpoint::hit(Point::WalWritten);
-        let bytes = self.buffer.len() as u64;
+        let bytes = self.end() - self.offset;
         self.offset += bytes;
         // The cap keeps a single huge write from counting for thousands of small ones.
         let counted = bytes.min(16 * LARGE_WRITE);
         self.recent_bytes = self.recent_bytes - self.recent_bytes / AVERAGED_WRITES + counted;
         self.unsynced = !sync;
         self.buffer.clear();
+        self.buffer.shrink_to(KEEP_BUFFER);
+        self.uncopied.clear();
+        self.uncopied_bytes = 0;
         let mut took = Duration::ZERO;
         if sync {
             self.active.file.sync().map_err(named("fsync"))?;
@@ -358,7 +383,7 @@ impl Writer {
         if self.end() + marker.size() > self.active.size {
             return Ok(());
         }
-        self.put(marker)?;
+        self.put(Kind::Marker, (0, &[]), &Bytes::new())?;
         self.flush(false)
     }
 

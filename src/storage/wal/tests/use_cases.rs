@@ -298,3 +298,17 @@ fn a_reader_is_not_disturbed_by_writes_and_purges() {
     stop.store(true, Ordering::Relaxed);
     assert!(reader.join().unwrap() > 0);
 }
+
+#[test]
+fn copied_and_uncopied_payloads_of_one_write_read_back() {
+    let dir = tempfile::tempdir().unwrap();
+    let options = || WalOptions { segment_bytes: 256 << 10, ..small() };
+    let (wal, _) = open_with(dir.path(), options()).unwrap();
+    let limit = crate::storage::wal::writer::UNCOPIED_PAYLOAD;
+    let sizes = [limit, 0, limit - 1, limit + 1, limit + 2, 7, 3 * limit, limit];
+    let frames: Vec<Frame> = (0..).zip(sizes).map(|(index, size)| entry(index, 1, size)).collect();
+    append(&wal, frames.clone()).unwrap();
+    assert_eq!(wal.read(0..8).unwrap(), frames);
+    wal.close().unwrap();
+    assert_eq!(open_with(dir.path(), options()).unwrap().0.read(0..8).unwrap(), frames);
+}
