@@ -1,4 +1,4 @@
-//! Runs openraft's futures, which mostly wake each other, inside one tokio task.
+//! Runs futures that mostly wake each other, such as openraft's, inside one tokio task.
 //!
 //! As separate tasks, the second one woken during a poll would make tokio unpark another worker,
 //! which costs more than the work for a small request. Here a wake-up is a push onto a queue. The
@@ -46,7 +46,7 @@ impl FutureSet {
         CURRENT_SET.scope(Arc::default(), parent).await
     }
 
-    fn join(self: &Arc<Self>, future: BoxedFuture) {
+    pub(crate) fn join(self: &Arc<Self>, future: BoxedFuture) {
         let mut incoming = self.incoming.lock();
         incoming.queue.push(future);
         if incoming.is_running {

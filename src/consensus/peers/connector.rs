@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use hyper::rt::Executor;
-use hyper_util::rt::{TokioExecutor, TokioIo};
+use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
@@ -21,7 +21,8 @@ use super::backoff::Backoff;
 use super::counted_stream::Counted;
 use super::metrics::{PeerMetrics, Presence, Traffic};
 use super::tunnel::Tunnel;
-use crate::tasks::{Repoll, Stage, Supervisor};
+use crate::tasks::joined::FutureSet;
+use crate::tasks::{Stage, Supervisor};
 use crate::transport::{Connection, Credentials, dial_with};
 use crate::types::ids::MemberId;
 use crate::types::url::Url;
@@ -140,7 +141,7 @@ impl Connector {
         });
         // HTTP/2 pings detect a peer that has vanished without closing the connection.
         Channel::builder(Uri::from_static("http://peer"))
-            .executor(RepollExecutor)
+            .executor(JoinedExecutor::default())
             .initial_stream_window_size(STREAM_WINDOW)
             .initial_connection_window_size(CONNECTION_WINDOW)
             // h2 counts late responses to cancelled calls, over the connection's whole life.
@@ -251,15 +252,16 @@ impl Connector {
     }
 }
 
-/// A hyper executor that runs the tasks of a peer connection under [`Repoll`].
-#[derive(Clone)]
-pub(super) struct RepollExecutor;
+/// A hyper executor that runs all futures of one connection in one task. A call then wakes no other
+/// thread on its way through tonic, hyper and h2, and its headers and message leave in one packet.
+#[derive(Clone, Default)]
+pub(super) struct JoinedExecutor(Arc<FutureSet>);
 
-impl<F> Executor<F> for RepollExecutor
+impl<F> Executor<F> for JoinedExecutor
 where
     F: Future<Output = ()> + Send + 'static,
 {
     fn execute(&self, task: F) {
-        TokioExecutor::new().execute(Repoll::new(task));
+        self.0.join(Box::pin(task));
     }
 }

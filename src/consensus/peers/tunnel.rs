@@ -25,7 +25,7 @@ use tonic::service::Routes;
 use tonic::{Code, Status, Streaming};
 
 use super::connections::{Links, NewLink, PeerChannel};
-use super::connector::{CONNECTION_WINDOW, RepollExecutor, STREAM_WINDOW};
+use super::connector::{CONNECTION_WINDOW, JoinedExecutor, STREAM_WINDOW};
 use crate::proto::peer::TunnelBytes;
 use crate::proto::peer::raft_client::RaftClient;
 use crate::tasks::{Stage, Stop, Supervisor};
@@ -203,7 +203,7 @@ async fn open(
 }
 
 async fn serve(tunnel: Tunnel, services: Routes) {
-    let mut server = http2::Builder::new(RepollExecutor);
+    let mut server = http2::Builder::new(JoinedExecutor::default());
     server
         .timer(TokioTimer::new())
         .max_concurrent_streams(MAX_STREAMS)
