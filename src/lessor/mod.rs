@@ -14,6 +14,7 @@ use tokio::sync::{Notify, RwLock, Semaphore, watch};
 
 mod deadlines;
 mod expiry;
+mod gathering;
 mod remote;
 mod revocation;
 #[cfg(test)]
@@ -35,6 +36,7 @@ use crate::telemetry::metrics::{IntCounter, Registry};
 use crate::types::clock::unix_time;
 use crate::types::ids::LeaseId;
 use deadlines::{CHECKPOINT_EVERY, Deadlines, Renewed};
+use gathering::Gathered;
 
 pub struct LessorParts {
     pub reader: Reader,
@@ -90,6 +92,8 @@ struct Inner {
     checkpoint_order: RwLock<()>,
     /// Limits concurrent calls to a leader of an older release that renews only one lease per call.
     single_renewals: Semaphore,
+    gathered: Mutex<Gathered>,
+    supervisor: Supervisor,
     reader: Reader,
     proposer: Proposer,
     linear: LinearReader,
@@ -118,6 +122,8 @@ impl Lessor {
             urgent_added: Notify::new(),
             checkpoint_order: RwLock::default(),
             single_renewals: Semaphore::new(remote::MAX_SINGLE_RENEWALS),
+            gathered: Mutex::default(),
+            supervisor: parts.supervisor.clone(),
             reader: parts.reader,
             proposer: parts.proposer,
             linear: parts.linear,

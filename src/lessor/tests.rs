@@ -7,6 +7,7 @@ use futures::future::join_all;
 use tempfile::TempDir;
 
 use super::deadlines::MAX_STEP;
+use super::gathering::MAX_GATHERED;
 use super::{Lessor, LessorParts, TimeLeft};
 use crate::consensus::Settings;
 use crate::consensus::tests::Running;
@@ -186,5 +187,25 @@ async fn a_fenced_grant_waits_while_other_requests_pass() {
     drop(fence);
     again.await;
     assert_eq!(running.reader.lease(LeaseId(7)).unwrap().ttl, 50);
+    running.stop().await;
+}
+
+/// One thread, so that all callers are there before the shared renewal begins.
+#[tokio::test]
+async fn callers_that_share_a_renewal_get_their_own_ttls() {
+    let dir = TempDir::new().unwrap();
+    let running = Running::start(dir.path(), Settings::default()).await;
+    let lessor = lessor(&running);
+    grant(&running, 7, 700).await;
+    grant(&running, 8, 800).await;
+    let gather = |ids: &[i64]| lessor.gather(&ids.iter().copied().map(LeaseId).collect::<Vec<_>>());
+    let (first, cancelled, last) = (gather(&[7, 9]), gather(&[7]), gather(&[8]));
+    drop(cancelled);
+    assert!(gather(&[7; MAX_GATHERED - 3]).is_none());
+    let filling = gather(&[7; MAX_GATHERED - 4]);
+    assert_eq!(first.unwrap().await.unwrap(), Ok(vec![700, 0]));
+    assert_eq!(last.unwrap().await.unwrap(), Ok(vec![800]));
+    assert_eq!(filling.unwrap().await.unwrap(), Ok(vec![700; MAX_GATHERED - 4]));
+    assert_eq!(gather(&[8]).unwrap().await.unwrap(), Ok(vec![800]));
     running.stop().await;
 }

@@ -99,6 +99,11 @@ impl LinearReader {
         response.await.unwrap_or(Err(ReadError::Stopped))
     }
 
+    /// Whether this member is the only one and leads, so that reads need no confirmation.
+    pub(crate) fn is_whole_cluster(&self) -> bool {
+        self.inner.is_whole_cluster()
+    }
+
     /// The newest term this member has voted in.
     pub(crate) fn term(&self) -> u64 {
         self.inner.newest.term()

@@ -165,6 +165,37 @@ async fn a_batch_is_renewed_up_to_the_first_lease_that_its_user_may_not_renew() 
     assert_eq!(end.unwrap_err().code(), Code::PermissionDenied);
 }
 
+/// A stream's renewals are shared with other streams only after a pause, so the rounds take both
+/// paths. The last one goes to a leader that never responds.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn streams_that_renew_together_get_their_own_ttls() {
+    let mut cluster = Cluster::start(Plan::production()).await;
+    let leader = cluster.leader().await;
+    let client = application(&cluster, leader).await;
+    let mut streams = Vec::new();
+    for member in [(leader + 1) % 3, (leader + 2) % 3, leader] {
+        let own = application(&cluster, member).await;
+        for _ in 0..4 {
+            let ttl = 600 + streams.len() as i64;
+            streams.push((KeepAlive::open(&own).await, grant(&client, ttl).await, ttl));
+        }
+    }
+    let renew = async |streams: &mut [(KeepAlive, i64, i64)]| {
+        let unknown = 7;
+        streams.iter().for_each(|(stream, id, _)| stream.send(&[*id, unknown]));
+        for (stream, id, ttl) in streams {
+            assert_eq!([stream.next().await, stream.next().await], [(*id, *ttl), (unknown, 0)]);
+        }
+    };
+    for pause in [0, 500, 0] {
+        sleep(Duration::from_millis(pause)).await;
+        renew(&mut streams).await;
+    }
+    cluster.pause(leader);
+    sleep(Duration::from_millis(500)).await;
+    renew(&mut streams[..8]).await;
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn expired_leases_are_revoked_together() {
     let cluster = distant(Plan::of(3)).await;

@@ -4,7 +4,7 @@
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
-use std::time::SystemTime;
+use std::time::{Duration, Instant, SystemTime};
 
 use bytes::Bytes;
 use futures::Stream;
@@ -32,6 +32,8 @@ const MAX_BATCH: usize = 8192;
 const STEP: usize = 16;
 /// The memory per renewal: its ID and TTL, and their copies in the messages to and from the leader.
 const RENEWAL_BYTES: usize = 64;
+/// A stream that renews after such a pause does so on a timer, and its client is in no hurry.
+const PERIODIC_PAUSE: Duration = Duration::from_millis(400);
 
 pub(crate) fn keep_alive(call: Call) -> Reply {
     let Call { frames, context: call_context } = call;
@@ -45,6 +47,7 @@ pub(crate) fn keep_alive(call: Call) -> Reply {
         end: None,
         in_flight: None,
         renewed: Renewed::default(),
+        last_batch: None,
     };
     Box::pin(std::future::ready(call_context.stream(renewals)))
 }
@@ -60,12 +63,16 @@ struct Renewals {
     end: Option<Result<(), Status>>,
     in_flight: Option<BoxFuture<'static, Renewed>>,
     renewed: Renewed,
+    /// When the last batch was renewed.
+    last_batch: Option<Instant>,
 }
 
 #[derive(Default)]
 struct Batch {
     ids: Vec<LeaseId>,
     charge: Option<Charge>,
+    /// Whether the batch may wait for the renewals of other streams.
+    is_periodic: bool,
 }
 
 impl Batch {
@@ -144,13 +151,15 @@ impl Stream for Renewals {
             this.read_requests(context);
             if let Some(in_flight) = &mut this.in_flight {
                 this.renewed = ready!(in_flight.as_mut().poll(context));
-                this.in_flight = None;
+                (this.in_flight, this.last_batch) = (None, Some(Instant::now()));
             } else if this.next.ids.is_empty() {
                 let Some(end) = &this.end else { return Poll::Pending };
                 return Poll::Ready(end.clone().err().map(Err));
             } else {
                 let (shared, credentials) = (Arc::clone(&this.shared), this.credentials.clone());
-                let batch = std::mem::take(&mut this.next);
+                let is_periodic =
+                    this.last_batch.is_some_and(|last| Instant::now() - last >= PERIODIC_PAUSE);
+                let batch = Batch { is_periodic, ..std::mem::take(&mut this.next) };
                 let auditor = this.auditor.clone();
                 this.in_flight = Some(match credentials.trace() {
                     None => Box::pin(renew(shared, credentials, auditor, batch)),
@@ -183,7 +192,7 @@ async fn renew(
     auditor: Option<Arc<Auditor>>,
     batch: Batch,
 ) -> Renewed {
-    let Batch { mut ids, charge } = batch;
+    let Batch { mut ids, charge, is_periodic } = batch;
     let backend = &shared.backend;
     // As in etcd, the header is taken before the renewal, so that its revision is not newer than
     // the renewal.
@@ -204,7 +213,15 @@ async fn renew(
     }
     let mut ttls = Vec::new();
     if !ids.is_empty() {
-        match at_leader(backend, || backend.lessor.renew(&ids)).await {
+        let lessor = &backend.lessor;
+        let renew = || async {
+            if is_periodic {
+                lessor.renew_with_others(&ids).await
+            } else {
+                lessor.renew(&ids).await
+            }
+        };
+        match at_leader(backend, renew).await {
             Ok(renewed) => ttls = renewed,
             Err(failure) => error = Some(errors::of_renewal(failure)),
         }
