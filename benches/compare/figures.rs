@@ -77,6 +77,8 @@ pub(crate) enum Figure {
     FloodAlone,
     FloodBeside,
     Gap,
+    ClientCpu,
+    Threads,
 }
 
 /// The figures of one run of one server.
@@ -94,6 +96,8 @@ impl Figure {
             Self::Peak => "peak memory MB",
             Self::ServerBusy => "server cores",
             Self::ClientBusy => "client cores",
+            Self::ClientCpu => "client CPU µs/op",
+            Self::Threads => "threads",
             Self::LoadRate => "loading, keys/s",
             Self::LoadCpu => "loading, server CPU µs/key",
             Self::ResidentIdle => "resident memory before, MB",
@@ -172,6 +176,7 @@ impl Figure {
             self,
             Self::ServerBusy
                 | Self::ClientBusy
+                | Self::ClientCpu
                 | Self::CompactionFailed
                 | Self::DefragFailed
                 | Self::SnapshotGrowth
@@ -184,6 +189,7 @@ impl Figure {
                 | Self::Refusals
                 | Self::ClientFailures
                 | Self::DiskSpeed
+                | Self::OfDiskSpeed
                 | Self::RoundTrip
                 | Self::Sync
         )

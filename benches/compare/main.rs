@@ -24,6 +24,8 @@ mod server;
 mod slow_disk;
 mod workloads;
 
+use std::time::Instant;
+
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::cores::Cores;
@@ -41,6 +43,9 @@ use crate::workloads::{Baseline, Set, Sink, Workload};
 /// The floor server must use the same allocator as ours, and mimalloc makes the client cheaper too.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
+/// The start of the name of a row that the build of `--also` has measured.
+const ALSO: &str = "release build: ";
 
 type Error = Box<dyn std::error::Error + Send + Sync>;
 
@@ -72,20 +77,35 @@ async fn compare(options: &Options, cores: Option<&Cores>) -> Result<(), Error> 
     let rivals: Vec<Program> =
         options.references.iter().map(|dir| Program::rival(dir)).collect::<Result<_, _>>()?;
     let (floor, plan) = (Program::floor()?, plan(options)?);
-    let run = Run { options: report::options(options, &rivals), machine: machine::describe()? };
+    let ours = Program::ours(options.ours.as_deref(), None);
+    let also = options.also.as_deref().map(|dir| Program::ours(Some(dir), None));
+    if let Some(also) = &also
+        && std::fs::read(&also.path)? == std::fs::read(&ours.path)?
+    {
+        return Err(
+            "--also names the same build as ours: `cargo bench` overwrites target/release, \
+                    so build with another --target-dir"
+                .into(),
+        );
+    }
+    let run = Run {
+        options: report::options(options, &rivals),
+        release: ours.release()?,
+        machine: machine::describe()?,
+    };
     let mut results = Results::begin(run, options.results.as_deref())?;
     for plain in [false, true] {
         if if plain { !options.plain } else { !options.tls } {
             continue;
         }
-        let bench = Bench { identity: Identity::new(plain)?, options, cores };
+        let bench = Bench { identity: Identity::new(plain)?, options, cores, also: also.as_ref() };
         for workload in plan.iter().filter(|workload| !plain || !options.tls || workload.plain_too)
         {
             let perf = options.perf.as_ref().map(|all| Perf {
                 dir: all.join(&workload.name),
                 call_graph: options.call_graph.clone(),
             });
-            let ours = Program::ours(options.ours.as_deref(), perf);
+            let ours = Program { perf, ..ours.clone() };
             let without = Program { name: "without".to_owned(), perf: None, ..ours.clone() };
             let with =
                 Program { name: "with".to_owned(), feature: workload.feature, ..ours.clone() };
@@ -95,9 +115,10 @@ async fn compare(options: &Options, cores: Option<&Cores>) -> Result<(), Error> 
                 Baseline::Without => vec![&without, &with],
                 Baseline::Nothing => vec![&ours],
             };
-            let known = results.rows.len();
+            let (known, start) = (results.rows.len(), Instant::now());
             bench.alternate(workload, &programs, &mut results).await;
             results.rows[known..].iter().for_each(table::print);
+            println!("{} took {:.0?}\n", workload.name, start.elapsed());
         }
     }
     report::finish(&results, options)?;
@@ -133,29 +154,39 @@ struct Bench<'a> {
     identity: Identity,
     options: &'a Options,
     cores: Option<&'a Cores>,
+    also: Option<&'a Program>,
 }
 
 impl Bench<'_> {
     /// Runs a workload on each program in turn, `--rounds` times. Ours is the last program. A
-    /// failure is a result, and stops nothing else.
+    /// failure is a result, and stops nothing else. The build of `--also` has rows of its own, with
+    /// the same rounds of the rivals.
     async fn alternate(&self, workload: &Workload, programs: &[&Program], results: &mut Results) {
         // Plaintext gets a single round, unless `--plain` selected it alone.
         let once = workload.once || (self.options.tls && self.identity.is_plain());
+        let (also, last) = (self.also.filter(|_| workload.both_builds), programs.len() - 1);
+        let of_rival: &[&str] = if also.is_some() { &["", ALSO] } else { &[""] };
+        let mut turns: Vec<_> =
+            (0..last).map(|column| (column, programs[column], of_rival)).collect();
+        turns.push((last, programs[last], &[""]));
+        turns.extend(also.map(|also| (last, also, &[ALSO][..])));
         for _ in 0..if once { 1 } else { self.options.rounds } {
-            for (column, program) in programs.iter().enumerate() {
+            for &(column, program, prefixes) in &turns {
                 let mut sink = |name: String, in_flight: usize, outcome: Outcome| {
                     if workload.large_store().is_some() || outcome.error.is_some() {
                         table::print_outcome(&name, &program.name, &outcome);
                     }
-                    let subject = Subject {
-                        set: workload.set,
-                        name,
-                        in_flight,
-                        wire: self.identity.name().to_owned(),
-                        baseline: workload.baseline,
-                        programs: programs.iter().map(|program| program.name.clone()).collect(),
-                    };
-                    results.add(subject, column, outcome);
+                    for prefix in prefixes {
+                        let subject = Subject {
+                            set: workload.set,
+                            name: format!("{prefix}{name}"),
+                            in_flight,
+                            wire: self.identity.name().to_owned(),
+                            baseline: workload.baseline,
+                            programs: programs.iter().map(|program| program.name.clone()).collect(),
+                        };
+                        results.add(subject, column, outcome.clone());
+                    }
                 };
                 if let Err(error) = self.round(workload, program, programs[0], &mut sink).await {
                     sink(workload.name.clone(), workload.in_flight, error.into());

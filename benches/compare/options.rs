@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use crate::report::page::SECTIONS;
 use crate::workloads::large::Action;
 use crate::workloads::{Set, Workload};
 
@@ -12,13 +13,17 @@ usage: cargo bench --bench compare -- [OPTIONS]
                      earlier build of ours; may be given several times; else ETCD_REFERENCE_DIR,
                      if that is set
   --ours DIR         a folder with our etcd and etcdctl, in place of those built with the benchmark
+  --also DIR         a folder with our etcd from `cargo build --release`, which then takes its turn
+                     at small puts on one and on three members
   --kube-apiserver FILE
                      also measure what the writes of this Kubernetes API server cost
-  --fleet FILE       go-fleet of tests/clients/build; without it the set fleet is left out
+  --fleet FILE       go-fleet of tests/clients/build; without it the loads of etcd's Go client
+                     are left out
   --seconds N        length of one measurement (4)
   --rounds N         how often etcd and ours take turns; the median counts (3)
-  --sets NAME,NAME   small: puts and gets of 256 bytes, with the floor; heavy: large values, requests
-                     that touch many keys, handshakes, distant members; large: a store of gigabytes;
+  --sets NAME,NAME   production: three members, near and distant, large values, a mutex; stages: the
+                     CPU of each thread; small: puts and gets of 256 bytes, with the floor; heavy:
+                     requests that touch many keys, handshakes; large: a store of gigabytes;
                      record: the largest, within 2 GB of resident memory; archive, audit, activity,
                      encryption: ours with and without each; restore: an archive's snapshot and
                      restore; fairness: a modest client beside a flood; fleet: a service registry
@@ -30,7 +35,7 @@ usage: cargo bench --bench compare -- [OPTIONS]
   --megabytes N      what each load of large values writes, and what the archive's snapshot and a
                      moved member hold (1000); a moved cluster holds at most 100
   --items N          events to catch up on, keys to list, leases to end; a third of the keys to
-                     delete (100000)
+                     delete; 50 times the locks of the mutex (100000)
   --large-keys N     keys of 2 KiB in the set large (4000000)
   --record-keys N,N  those in the set record, on one member and on three; 0 leaves it out
                      (10000000,1000000)
@@ -40,13 +45,14 @@ usage: cargo bench --bench compare -- [OPTIONS]
   --timeout N        seconds after which work of a fixed size has failed (600)
   --tls | --plain    only with mutual TLS, or only without; else both
   --brief            whether a change has helped, within five minutes beside one reference
+  --figures          what docs/figures.md shows, within 25 minutes beside one reference
   --proxy-apart      only the workloads of the proxy, which has one core to itself
   --perf FOLDER      keep samples of ours by `perf record` there, as WORKLOAD/IN-FLIGHT.data or
                      WORKLOAD/STEP.data
   --call-graph MODE  how perf finds callers (dwarf); fp is cheaper, but needs frame pointers
   --quick            everything once, short, small and by mutual TLS: that it runs, not how fast
-  --markdown FILE    rewrite the sections of this page whose sets were measured, and the plots beside
-                     it; the full tables go to standard output
+  --markdown FILE    rewrite all tables of this page, and the plots beside it, from this run; the
+                     full tables go to standard output
   --results FILE     append each result to this file as soon as it is known
   --replay FILE      measure nothing, and report the results in this file";
 
@@ -58,6 +64,19 @@ const BRIEF: [&str; 6] = [
     "500000 keys",
     "three members: put 256 B",
     "three members: linearizable get",
+];
+
+/// The workloads of the set `other` that `--figures` runs, as texts for `--only`.
+const OTHER_FIGURES: [&str; 9] = [
+    "^range of 1,000, 16 in",
+    "^watch fan-out to 1000, 16 in",
+    "^Kubernetes API server",
+    "^500000 keys",
+    "^three members: failover",
+    "^proxy: cached get, 100 in",
+    "^proxy: put 256 B",
+    "^scaling by connections",
+    "^scaling by keys",
 ];
 
 /// Sizes of the workloads.
@@ -83,6 +102,8 @@ pub(crate) struct Scale {
     pub(crate) objects: u64,
     /// What each load of large values writes.
     pub(crate) megabytes: usize,
+    /// What a sole member holds that is moved in.
+    pub(crate) moved_megabytes: usize,
     /// Events to catch up on, keys to list, and leases that end together.
     pub(crate) items: u64,
     /// Keys of 2 KiB in the large store, and in the record on one member and on three.
@@ -101,6 +122,7 @@ pub(crate) struct Scale {
 pub(crate) struct Options {
     pub(crate) references: Vec<PathBuf>,
     pub(crate) ours: Option<PathBuf>,
+    pub(crate) also: Option<PathBuf>,
     pub(crate) kube_apiserver: Option<PathBuf>,
     pub(crate) fleet: Option<PathBuf>,
     pub(crate) rounds: usize,
@@ -109,6 +131,8 @@ pub(crate) struct Options {
     pub(crate) plain: bool,
     /// Only the workloads of [`BRIEF`].
     brief: bool,
+    /// Of the set `other`, only [`OTHER_FIGURES`].
+    figures: bool,
     /// Run only the proxy's workloads, with the proxy on a core of its own.
     pub(crate) proxy_apart: bool,
     pub(crate) perf: Option<PathBuf>,
@@ -131,6 +155,7 @@ impl Options {
         Self {
             references: Vec::new(),
             ours: None,
+            also: None,
             kube_apiserver: None,
             fleet: None,
             rounds: 3,
@@ -138,6 +163,7 @@ impl Options {
             tls: true,
             plain: true,
             brief: false,
+            figures: false,
             proxy_apart: false,
             perf: None,
             call_graph: "dwarf".to_owned(),
@@ -160,6 +186,7 @@ impl Options {
                 cluster_keys: 1_000_000,
                 objects: 20_000,
                 megabytes: 1_000,
+                moved_megabytes: 1_000,
                 items: 100_000,
                 large_keys: 4_000_000,
                 record_keys: 10_000_000,
@@ -182,6 +209,7 @@ impl Options {
                 "--bench" => {}
                 "--reference" => options.references.push(programs(&value()?)?),
                 "--ours" => options.ours = Some(programs(&value()?)?),
+                "--also" => options.also = Some(programs(&value()?)?),
                 "--kube-apiserver" => options.kube_apiserver = Some(absolute(&value()?)?),
                 "--fleet" => options.fleet = Some(absolute(&value()?)?),
                 "--perf" => options.perf = Some(absolute(&value()?)?),
@@ -190,7 +218,11 @@ impl Options {
                 "--replay" => options.replay = Some(absolute(&value()?)?),
                 "--call-graph" => options.call_graph = value()?,
                 "--timeout" => options.timeout = Duration::from_secs(number(&value()?)?),
-                "--sets" => sets = Some(list(&value()?, set)?),
+                "--sets" => {
+                    let names = value()?;
+                    sets = Some(list(&names, set)?);
+                    options.given.extend([argument, names]);
+                }
                 other => {
                     options.given.push(other.to_owned());
                     let mut given = None;
@@ -203,6 +235,10 @@ impl Options {
         let dir = std::env::var("ETCD_REFERENCE_DIR").unwrap_or_default();
         if options.references.is_empty() && !dir.is_empty() {
             options.references.push(programs(&dir)?);
+        }
+        let is_complete = options.fleet.is_some() && options.also.is_some();
+        if options.figures && (!is_complete || options.references.is_empty()) {
+            return Err(format!("--figures needs --reference, --also and --fleet\n{USAGE}"));
         }
         Ok(options)
     }
@@ -219,7 +255,10 @@ impl Options {
             "--only" => self.only.push(value()?),
             "--keys" => self.scale.keys = list(&value()?, number)?,
             "--clients" => self.scale.clients = list(&value()?, number)?,
-            "--megabytes" => self.scale.megabytes = number(&value()?)?,
+            "--megabytes" => {
+                self.scale.megabytes = number(&value()?)?;
+                self.scale.moved_megabytes = self.scale.megabytes;
+            }
             "--items" => self.scale.items = number(&value()?)?,
             "--large-keys" => self.scale.large_keys = number(&value()?)?,
             "--record-keys" => {
@@ -233,6 +272,7 @@ impl Options {
             "--tls" => self.plain = false,
             "--plain" => self.tls = false,
             "--brief" => self.shorten(),
+            "--figures" => self.select_figures(),
             "--proxy-apart" => self.proxy_apart = true,
             "--quick" => self.shrink(),
             other => return Err(format!("unknown option {other}\n{USAGE}")),
@@ -245,6 +285,23 @@ impl Options {
         self.scale.keys = vec![500_000];
         self.scale.warm_up = Duration::from_millis(300);
         self.scale.length = Duration::from_secs(1);
+    }
+
+    fn select_figures(&mut self) {
+        (self.figures, self.plain) = (true, false);
+        self.sets = SECTIONS.map(|(set, ..)| set).to_vec();
+        self.scale = Scale {
+            keys: vec![500_000],
+            clients: vec![3_000],
+            kills: 5,
+            objects: 5_000,
+            megabytes: 300,
+            large_keys: 2_000_000,
+            max_keys: 1_000_000,
+            warm_up: Duration::from_millis(500),
+            length: Duration::from_millis(1_500),
+            ..self.scale.clone()
+        };
     }
 
     fn shrink(&mut self) {
@@ -262,6 +319,7 @@ impl Options {
             cluster_keys: 20_000,
             objects: 200,
             megabytes: 2,
+            moved_megabytes: 2,
             items: 1_000,
             large_keys: 1_000,
             record_keys: 2_000,
@@ -269,14 +327,17 @@ impl Options {
             max_connections: 10,
             max_keys: 10_000,
             warm_up: Duration::from_millis(200),
-            length: Duration::from_millis(800),
+            length: Duration::from_millis(600),
         };
     }
 
     /// Whether the options select this workload.
     pub(crate) fn wants(&self, workload: &Workload) -> bool {
         let title = format!("^{}, {} in flight", workload.name, workload.in_flight);
+        let is_shown =
+            workload.set != Set::Other || OTHER_FIGURES.iter().any(|text| title.contains(text));
         self.sets.contains(&workload.set)
+            && (!self.figures || is_shown)
             && (!self.proxy_apart || workload.measures_proxy)
             && (!self.brief || BRIEF.contains(&workload.name.as_str()))
             && (self.only.is_empty() || self.only.iter().any(|text| title.contains(text.as_str())))

@@ -1,5 +1,6 @@
 //! CPU time and memory of a process, from `/proc`.
 
+use std::collections::BTreeMap;
 use std::iter::Sum;
 use std::ops::Add;
 use std::time::Duration;
@@ -52,6 +53,29 @@ impl Usage {
             peak: bytes("VmHWM:")?,
         })
     }
+}
+
+pub(crate) struct Thread {
+    pub(crate) name: String,
+    pub(crate) cpu: Duration,
+}
+
+/// The living threads of a process, by their IDs.
+pub(crate) fn threads(process: u32) -> Result<BTreeMap<u32, Thread>, Error> {
+    let mut threads = BTreeMap::new();
+    for entry in std::fs::read_dir(format!("/proc/{process}/task"))? {
+        let entry = entry?;
+        let read = |file| std::fs::read_to_string(entry.path().join(file));
+        // A thread may have ended since the directory was listed.
+        let (Ok(name), Ok(times)) = (read("comm"), read("schedstat")) else { continue };
+        let cpu = Duration::from_nanos(times.split(' ').next().unwrap_or_default().parse()?);
+        let id = entry.file_name().to_string_lossy().parse()?;
+        threads.insert(id, Thread { name: name.trim().to_owned(), cpu });
+    }
+    if threads.is_empty() {
+        return Err(format!("/proc/{process}/task has no schedstat").into());
+    }
+    Ok(threads)
 }
 
 /// Time in user and kernel mode, which are two neighbouring fields.

@@ -37,9 +37,11 @@ impl Program {
     /// The `etcd` in `dir`, named after its version.
     pub(crate) fn rival(dir: &Path) -> Result<Self, Error> {
         let path = dir.join("etcd");
-        let output = Command::new(&path).arg("--version").env_clear().output()?;
-        let output = String::from_utf8(output.stdout)?;
-        let name = output.lines().next().unwrap_or_default().replace(" Version:", "");
+        let version = version(&path)?;
+        let name = match own_version(&version) {
+            Some(own) => format!("ours {own}"),
+            None => version.lines().next().unwrap_or_default().replace(" Version:", ""),
+        };
         Ok(Self::new(&name, path))
     }
 
@@ -47,6 +49,12 @@ impl Program {
     pub(crate) fn ours(dir: Option<&Path>, perf: Option<Perf>) -> Self {
         let path = dir.map_or_else(|| env!("CARGO_BIN_EXE_etcd").into(), |dir| dir.join("etcd"));
         Self { perf, ..Self::new(Self::OURS, path) }
+    }
+
+    /// Our release, without the version of etcd that it stands in for.
+    pub(crate) fn release(&self) -> Result<String, Error> {
+        let version = version(&self.path)?;
+        Ok(own_version(&version).ok_or_else(|| format!("{:?} is not ours", self.path))?.to_owned())
     }
 
     pub(crate) fn floor() -> Result<Self, Error> {
@@ -62,4 +70,12 @@ impl Program {
     pub(crate) fn tool(&self) -> PathBuf {
         self.path.with_file_name("etcdctl")
     }
+}
+
+fn version(program: &Path) -> Result<String, Error> {
+    Ok(String::from_utf8(Command::new(program).arg("--version").env_clear().output()?.stdout)?)
+}
+
+fn own_version(version: &str) -> Option<&str> {
+    version.lines().find_map(|line| line.strip_prefix("Implementation: etcd in Rust "))
 }

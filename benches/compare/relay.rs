@@ -11,8 +11,8 @@ use std::time::{Duration, Instant};
 
 use crate::Error;
 
-/// The delay in each direction.
-const DELAY: Duration = Duration::from_millis(4);
+/// The delay in each direction, for a round trip of 4 ms.
+const DELAY: Duration = Duration::from_millis(2);
 /// Number of round trips whose median is reported.
 const PINGS: usize = 15;
 

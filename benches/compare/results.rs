@@ -13,8 +13,11 @@ use crate::figures::{Figure, Outcome, Row, Subject};
 /// What the report says about a run as a whole.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Run {
-    /// The options that repeat it, except `--sets`.
+    /// The options that repeat it.
     pub(crate) options: String,
+    /// Our version.
+    #[serde(default)]
+    pub(crate) release: String,
     pub(crate) machine: String,
 }
 

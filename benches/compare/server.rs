@@ -1,5 +1,6 @@
 //! The server under test: a single member, a cluster or a proxy.
 
+use std::collections::BTreeMap;
 use std::fs::{File, Metadata};
 use std::io::{self, ErrorKind};
 use std::net::{SocketAddr, TcpListener};
@@ -18,7 +19,7 @@ use crate::client::keys;
 use crate::client::wire::Wire;
 use crate::identity::Identity;
 use crate::member::{Member, Starting};
-use crate::process::Usage;
+use crate::process::{self, Thread, Usage};
 use crate::profile::Profile;
 use crate::program::Program;
 use crate::relay::Relay;
@@ -328,6 +329,10 @@ impl Server {
 
     pub(crate) fn usages(&self) -> Result<Vec<Usage>, Error> {
         self.members.iter().map(Member::usage).collect()
+    }
+
+    pub(crate) fn threads(&self, member: usize) -> Result<BTreeMap<u32, Thread>, Error> {
+        process::threads(self.members.get(member).ok_or("no such member")?.id())
     }
 
     /// Bytes that the directories of all members take on the disk.

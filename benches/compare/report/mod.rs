@@ -1,6 +1,7 @@
 //! The final report: all targets on standard output, and a summary for the manual.
 
 pub(crate) mod curves;
+pub(crate) mod estimate;
 pub(crate) mod machine;
 pub(crate) mod page;
 pub(crate) mod plot;
@@ -14,15 +15,23 @@ use crate::figures::{Figure, Row};
 use crate::options::Options;
 use crate::program::Program;
 use crate::report::targets::{Verdict, verdicts};
-use crate::results::Results;
+use crate::results::{Results, Run};
 use crate::workloads::{Baseline, Set};
 
 const CURVES: &str = "scaling.svg";
+const MARK: &str = "<!-- The benchmark writes the rest of this section. -->\n";
 
 /// The options that repeat a run, with placeholders for local paths.
 pub(crate) fn options(options: &Options, rivals: &[Program]) -> String {
-    let dir = |rival: &Program| format!("--reference {}", rival.name.replace("etcd ", "FOLDER-"));
+    let dir = |rival: &Program| {
+        format!(
+            "--reference {}",
+            rival.name.replace("etcd ", "FOLDER-").replace("ours ", "FOLDER-")
+        )
+    };
     let mut words: Vec<_> = rivals.iter().map(dir).collect();
+    words.extend(options.ours.as_ref().map(|_| "--ours FOLDER-DIST".into()));
+    words.extend(options.also.as_ref().map(|_| "--also FOLDER-RELEASE".into()));
     words.extend(options.kube_apiserver.as_ref().map(|_| "--kube-apiserver FILE".into()));
     words.extend(options.fleet.as_ref().map(|_| "--fleet FILE".into()));
     words.extend_from_slice(&options.given);
@@ -44,21 +53,20 @@ pub(crate) fn finish(results: &Results, options: &Options) -> Result<(), Error> 
     let mut text = std::fs::read_to_string(file).unwrap_or_else(|_| "# Figures\n".to_owned());
     let wire = results.rows.first().map_or("", |row| row.subject.wire.as_str());
     let rows: Vec<&Row> = results.rows.iter().filter(|row| row.subject.wire == wire).collect();
-    for set in Set::ALL {
+    let Run { options, release, machine } = &results.run;
+    let run = format!(
+        "\n```sh ci\ncargo bench --bench compare -- {options}\n```\n\nVersion {release} on {machine}.\n"
+    );
+    text = with_section(&text, "The run", &run);
+    for (set, heading, tables) in page::SECTIONS {
         let own: Vec<&Row> = rows.iter().copied().filter(|row| row.subject.set == set).collect();
-        let tables = page::tables(set, &own);
-        if tables.is_empty() {
-            continue;
+        let mut section = page::tables(set, tables, &own);
+        if own.is_empty() {
+            section += "\nThis run did not measure it.\n";
+        } else if set == Set::Other {
+            section += &plots(&rows, wire, file)?;
         }
-        let plots = if set == Set::Other { plots(&rows, wire, file)? } else { String::new() };
-        let section = format!(
-            "\n```sh ci\ncargo bench --bench compare -- --sets {} {}\n```\n\n{}.\n{tables}{plots}{}",
-            set.name(),
-            results.run.options,
-            results.run.machine,
-            missed(set, &verdicts)
-        );
-        text = with_section(&text, page::heading(set), &section);
+        text = with_section(&text, heading, &(section + &missed(set, &verdicts)));
     }
     std::fs::write(file, text)?;
     println!("written: {}", file.display());
@@ -95,10 +103,12 @@ fn missed(set: Set, verdicts: &[Verdict]) -> String {
     format!("\n| missed | wanted | measured |\n|---|--:|--:|\n{lines}")
 }
 
-/// Replaces what stands under a heading of the page, or appends both.
+/// Replaces what stands under a heading of the page, or appends both. Text that was written by hand
+/// ends with [`MARK`], and stays.
 fn with_section(page: &str, heading: &str, section: &str) -> String {
     let heading = format!("\n## {heading}\n");
     let (before, rest) = page.split_once(&heading).unwrap_or((page, ""));
-    let after = rest.find("\n## ").map_or("", |next| &rest[next..]);
-    format!("{before}{heading}{section}{after}")
+    let (old, after) = rest.split_at(rest.find("\n## ").unwrap_or(rest.len()));
+    let kept = old.find(MARK).map_or("", |start| &old[..start + MARK.len()]);
+    format!("{before}{heading}{kept}{section}{after}")
 }

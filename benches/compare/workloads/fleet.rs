@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
 use serde::Deserialize;
+use serde::de::DeserializeOwned;
 
 use crate::Error;
 use crate::figures::{Figure, Sample};
@@ -40,25 +41,40 @@ impl Report {
     }
 }
 
-/// A process with a part of the fleet.
-struct Part {
+/// A process of `go-fleet`, which is connected to all members.
+pub(crate) struct Part {
     child: Child,
     lines: Lines<BufReader<ChildStdout>>,
 }
 
 impl Part {
-    fn start(command: &mut Command) -> Result<Self, Error> {
+    pub(crate) fn start(
+        flags: &[String],
+        server: &Server,
+        identity: &Identity,
+        options: &Options,
+    ) -> Result<Self, Error> {
+        let urls: Vec<_> = server.addresses().map(|address| format!("https://{address}")).collect();
+        let mut command = Command::new(options.fleet.as_ref().ok_or("--fleet is not given")?);
+        command.env_clear().args(identity.client_flags()).args(flags);
+        command.arg(format!("--endpoints={}", urls.join(",")));
         let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
         let lines = BufReader::new(child.stdout.take().ok_or("no output")?).lines();
         Ok(Self { child, lines })
     }
 
-    fn announce_restart(&mut self) -> Result<(), Error> {
-        Ok(writeln!(self.child.stdin.as_mut().ok_or("no input")?, "restarted")?)
+    pub(crate) fn send(&mut self, command: &str) -> Result<(), Error> {
+        Ok(writeln!(self.child.stdin.as_mut().ok_or("no input")?, "{command}")?)
     }
 
-    fn report(&mut self) -> Result<Report, Error> {
-        Ok(serde_json::from_str(&self.lines.next().ok_or("the fleet has ended")??)?)
+    pub(crate) fn report<T: DeserializeOwned>(&mut self) -> Result<T, Error> {
+        Ok(serde_json::from_str(&self.lines.next().ok_or("go-fleet has ended")??)?)
+    }
+
+    /// Closes its input, and waits for its last checks.
+    pub(crate) fn finish(mut self) -> Result<(), Error> {
+        let status = self.child.wait()?;
+        if status.success() { Ok(()) } else { Err(format!("go-fleet ended with {status}").into()) }
     }
 }
 
@@ -85,7 +101,7 @@ pub(crate) async fn run(
         server.end(member, Signal::KILL)?;
         tokio::time::sleep(DOWNTIME).await;
         server.revive(member)?;
-        parts.iter_mut().try_for_each(Part::announce_restart)?;
+        parts.iter_mut().try_for_each(|part| part.send("restarted"))?;
         record(&mut parts, server, &mut sample)?;
     }
     sample.insert(Figure::CpuTime, (cpu + server.usage()?.cpu).as_secs_f64());
@@ -99,17 +115,15 @@ fn start_parts(
     identity: &Identity,
     options: &Options,
 ) -> Result<Vec<Part>, Error> {
-    let program = options.fleet.as_ref().ok_or("--fleet is not given")?;
-    let urls: Vec<_> = server.addresses().map(|address| format!("https://{address}")).collect();
     let start = |part: u64| {
         let services = CLIENTS_PER_PROCESS.min(clients - part * CLIENTS_PER_PROCESS);
-        Part::start(Command::new(program).env_clear().args(identity.client_flags()).args([
-            format!("--endpoints={}", urls.join(",")),
+        let flags = [
             format!("--prefix=fleet/{part}/"),
             format!("--services={services}"),
             format!("--controllers={}", if part == 0 { 3 } else { 0 }),
             format!("--ttl={}", MIN_TTL_SECONDS.max(clients / CLIENTS_PER_TTL_SECOND)),
-        ]))
+        ];
+        Part::start(&flags, server, identity, options)
     };
     (0..clients.div_ceil(CLIENTS_PER_PROCESS)).map(start).collect()
 }

@@ -13,6 +13,7 @@ pub(crate) mod failover;
 pub(crate) mod fairness;
 pub(crate) mod fanout;
 pub(crate) mod fleet;
+pub(crate) mod go_client;
 pub(crate) mod idle;
 pub(crate) mod kubernetes;
 pub(crate) mod large;
@@ -23,10 +24,10 @@ pub(crate) mod requests;
 pub(crate) mod scaling;
 pub(crate) mod small;
 pub(crate) mod snapshot;
+pub(crate) mod stages;
 pub(crate) mod stall;
 pub(crate) mod step;
 pub(crate) mod tool;
-pub(crate) mod values;
 
 use serde::{Deserialize, Serialize};
 
@@ -40,6 +41,7 @@ use crate::program::Program;
 use crate::server::{Layout, Server};
 use crate::workloads::big::Rows;
 use crate::workloads::cost::Load;
+use crate::workloads::distant::Role;
 use crate::workloads::fairness::Flood;
 use crate::workloads::large::Store;
 use crate::workloads::requests::Operation;
@@ -51,9 +53,11 @@ pub(crate) const ECHO: &str = "floor: get";
 /// Takes a result as soon as it is known: the row's name, its requests in flight, and the outcome.
 pub(crate) type Sink<'a> = dyn FnMut(String, usize, Outcome) + 'a;
 
-/// Workloads that `--sets` selects together. Each set has its own section in the manual.
+/// Workloads that `--sets` selects together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Set {
+    Production,
+    Stages,
     Small,
     Heavy,
     Large,
@@ -70,7 +74,9 @@ pub(crate) enum Set {
 }
 
 impl Set {
-    pub(crate) const ALL: [Self; 13] = [
+    pub(crate) const ALL: [Self; 15] = [
+        Self::Production,
+        Self::Stages,
         Self::Small,
         Self::Heavy,
         Self::Large,
@@ -88,6 +94,8 @@ impl Set {
 
     pub(crate) fn name(self) -> &'static str {
         match self {
+            Self::Production => "production",
+            Self::Stages => "stages",
             Self::Small => "small",
             Self::Heavy => "heavy",
             Self::Large => "large",
@@ -132,11 +140,14 @@ enum Kind {
     Tool(Verb),
     /// Puts of values of so many bytes.
     Values(usize),
+    Mutex,
+    /// The threads' CPU for puts of so many bytes by the Go client, or else for small ones.
+    Stages(Option<usize>),
     CatchUp,
     Expiry,
     Delete(u64),
     Connect,
-    Distant,
+    Distant(Role),
     Large(Store),
     Cost(Load),
     ArchiveSnapshot,
@@ -154,6 +165,11 @@ impl Kind {
     fn is_requests(self) -> bool {
         matches!(self, Self::Operation(_) | Self::Kubernetes | Self::FanOut | Self::Leases)
     }
+
+    /// Whether the workload runs `go-fleet`.
+    fn needs_go(self) -> bool {
+        matches!(self, Self::Values(_) | Self::Mutex | Self::Stages(Some(_)) | Self::Fleet(_))
+    }
 }
 
 /// One entry of the benchmark plan.
@@ -167,6 +183,8 @@ pub(crate) struct Workload {
     pub(crate) layout: Layout,
     /// Whether a proxy is measured. Every proxy runs in front of the Go etcd.
     pub(crate) measures_proxy: bool,
+    /// Whether the build of `--also` runs it too.
+    pub(crate) both_builds: bool,
     pub(crate) baseline: Baseline,
     pub(crate) feature: Option<Feature>,
     kind: Kind,
@@ -184,6 +202,7 @@ impl Workload {
             set: Set::Other,
             layout: Layout::One,
             measures_proxy: false,
+            both_builds: false,
             baseline: Baseline::Rivals,
             feature: None,
             kind,
@@ -202,6 +221,7 @@ impl Workload {
         if let Kind::Large(store) = self.kind { Some(store) } else { None }
     }
 
+    #[expect(clippy::too_many_lines, reason = "a table with a line for each kind")]
     pub(crate) async fn play(
         &self,
         program: &Program,
@@ -231,7 +251,10 @@ impl Workload {
             Kind::Tool(verb) => {
                 tool::run(verb, &program.tool(), server, identity, scale.length)?.into()
             }
-            Kind::Values(bytes) => values::run(bytes, clients.0, server, identity, options).await?,
+            Kind::Values(bytes) => {
+                go_client::puts(bytes, clients.0, server, identity, options).await?
+            }
+            Kind::Mutex => go_client::mutex(clients.0, server, identity, options).await?,
             Kind::CatchUp => catch_up::run(server, identity, options).await?,
             Kind::Expiry => expiry::run(server, identity, options).await?,
             Kind::Delete(count) => {
@@ -240,7 +263,9 @@ impl Workload {
                 delete::run(count, server, identity, options.timeout).await?
             }
             Kind::Connect => connect::run(clients.0, server, identity, scale).await?.into(),
-            Kind::Distant => distant::run(clients.0, server, identity, scale).await?.into(),
+            Kind::Distant(role) => {
+                distant::run(role, clients.0, server, identity, scale).await?.into()
+            }
             Kind::Cost(load) => {
                 cost::run((load, program.feature), clients.0, server, identity, options)
                     .await?
@@ -255,6 +280,10 @@ impl Workload {
             }
             Kind::Fleet(count) => fleet::run(count, server, identity, options).await?.into(),
             Kind::Move(size) => moving_in::run(size, program, server, identity, options).await?,
+            Kind::Stages(bytes) => {
+                let load = (self.name.as_str(), clients.0, bytes);
+                return stages::run(load, server, identity, options, sink).await;
+            }
             Kind::ByConnections => {
                 return scaling::by_connections(server, identity, scale).await.map(all);
             }

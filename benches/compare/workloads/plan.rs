@@ -5,6 +5,7 @@ use crate::options::Options;
 use crate::server::Layout;
 use crate::workloads::big::grouped;
 use crate::workloads::cost::Load;
+use crate::workloads::distant::Role;
 use crate::workloads::fairness::Flood;
 use crate::workloads::large::{Action, Store};
 use crate::workloads::requests::Operation;
@@ -25,7 +26,7 @@ pub(crate) fn workloads(options: &Options) -> Vec<Workload> {
         ..Workload::new(name, in_flight, connections, kind)
     };
     let scale = &options.scale;
-    let mut plan = Vec::new();
+    let mut plan = production();
     for (name, operation) in [
         ("put 256 B", Operation::Put),
         ("linearizable get", Operation::Get),
@@ -34,7 +35,9 @@ pub(crate) fn workloads(options: &Options) -> Vec<Workload> {
         for (in_flight, connections) in [(1, 1), (100, 1), (1_000, 8)] {
             let is_small = operation != Operation::Serializable && in_flight <= 100;
             let workload = one(name, in_flight, connections, Kind::Operation(operation));
-            plan.push(Workload { set: if is_small { Set::Small } else { Set::Other }, ..workload });
+            let set = if is_small { Set::Small } else { Set::Other };
+            let both_builds = is_small && operation == Operation::Put;
+            plan.push(Workload { set, both_builds, ..workload });
         }
     }
     plan.extend([
@@ -68,7 +71,38 @@ pub(crate) fn workloads(options: &Options) -> Vec<Workload> {
     plan.extend(floods());
     plan.extend(fleets(options));
     plan.extend(moves(options));
+    // `go-fleet` counts connections by handshakes, so it needs TLS.
+    plan.retain(|workload| !workload.kind.needs_go() || (options.fleet.is_some() && options.tls));
     plan
+}
+
+/// Members that are far apart, etcd's Go client, and the CPU of each thread.
+fn production() -> Vec<Workload> {
+    let on = |layout, name: &str, in_flight, kind| Workload {
+        set: Set::Production,
+        layout,
+        ..Workload::new(name, in_flight, 1, kind)
+    };
+    let distant = |at: &str, in_flight, role| {
+        let name = format!("distant members: put at {at}");
+        on(Layout::Distant, &name, in_flight, Kind::Distant(role))
+    };
+    let stages = |layout, name, in_flight, bytes| Workload {
+        set: Set::Stages,
+        baseline: Baseline::Nothing,
+        ..on(layout, name, in_flight, Kind::Stages(bytes))
+    };
+    vec![
+        distant("a follower", 1, Role::Follower),
+        distant("the leader", 1, Role::Leader),
+        distant("the leader", 100, Role::Leader),
+        on(Layout::One, "put 10 KB", 16, Kind::Values(10_000)),
+        on(Layout::One, "put 100 KB", 16, Kind::Values(100_000)),
+        on(Layout::One, "put 1 MB", 16, Kind::Values(1_000_000)),
+        on(Layout::Three, "mutex", 50, Kind::Mutex),
+        stages(Layout::Three, "the leader of three, puts of 256 B", 100, None),
+        stages(Layout::One, "one member, puts of 100 KB", 16, Some(100_000)),
+    ]
 }
 
 /// The workloads of the floor server and the scaling curves.
@@ -93,29 +127,20 @@ fn without_rivals() -> Vec<Workload> {
     ]
 }
 
-/// Large values, requests that touch many keys, handshakes, and members that are far apart.
+/// Requests that touch many keys, and handshakes.
 fn heavy(options: &Options) -> Vec<Workload> {
     let heavy = |name: &str, in_flight, kind| Workload {
         set: Set::Heavy,
         ..Workload::new(name, in_flight, 1, kind)
     };
     let once = |name: String, kind| Workload { once: true, ..heavy(&name, 0, kind) };
-    let distant = |in_flight| Workload {
-        layout: Layout::Distant,
-        ..heavy("distant members: put 256 B", in_flight, Kind::Distant)
-    };
     let (items, deleted) = (grouped(options.scale.items), 3 * options.scale.items);
     vec![
-        heavy("put 10 KB", 16, Kind::Values(10_000)),
-        heavy("put 100 KB", 16, Kind::Values(100_000)),
-        heavy("put 1 MB", 16, Kind::Values(1_000_000)),
         once(format!("catch-up on {items} events"), Kind::CatchUp),
         heavy(&format!("keys-only list of {items}"), 1, Kind::Operation(Operation::KeysOnly)),
         heavy("new connection and get", 16, Kind::Connect),
         once(format!("expiry of {items} leases"), Kind::Expiry),
         once(format!("delete of {} keys", grouped(deleted)), Kind::Delete(deleted)),
-        distant(1),
-        distant(100),
     ]
 }
 
@@ -132,11 +157,8 @@ fn floods() -> [Workload; 3] {
     ]
 }
 
-/// The service registries. Their program counts connections by handshakes, so it needs TLS.
+/// The service registries.
 fn fleets(options: &Options) -> Vec<Workload> {
-    if options.fleet.is_none() || !options.tls {
-        return Vec::new();
-    }
     let fleet = |&count: &u64| Workload {
         set: Set::Fleet,
         layout: Layout::Three,
@@ -162,7 +184,7 @@ fn moves(options: &Options) -> Vec<Workload> {
         once: layout == Layout::One,
         ..Workload::new(&format!("move of {members}, {megabytes} MB"), 0, 0, Kind::Move(megabytes))
     };
-    let megabytes = options.scale.megabytes;
+    let megabytes = options.scale.moved_megabytes;
     vec![
         moving("three members", Layout::Three, megabytes.min(MOVED_MEGABYTES)),
         moving("one member", Layout::One, megabytes),
@@ -176,7 +198,7 @@ fn large(options: &Options) -> Vec<Workload> {
     let large = Store {
         keys: scale.large_keys,
         members: 1,
-        actions: &[Restart, List, Usage, Snapshot, Join, Delete],
+        actions: &[Restart, List, Usage, Snapshot, Join, Compaction, Defragmentation, Delete],
         memory_cap: None,
     };
     let record = Store {
@@ -268,7 +290,12 @@ fn cluster(options: &Options) -> Vec<Workload> {
         ("serializable get", Operation::Serializable),
     ] {
         for (in_flight, connections) in [(1, 1), (100, 3), (1_000, 9)] {
-            plan.push(three(name, in_flight, connections, Kind::Operation(operation)));
+            let workload = three(name, in_flight, connections, Kind::Operation(operation));
+            let is_shown =
+                matches!((operation, in_flight), (Operation::Put, 1 | 100) | (Operation::Get, 100));
+            let set = if is_shown { Set::Production } else { Set::Other };
+            let both_builds = is_shown && operation == Operation::Put;
+            plan.push(Workload { set, both_builds, ..workload });
         }
     }
     let fan_out = format!("watch fan-out to {}", scale.fan_out);

@@ -8,6 +8,8 @@
 //
 //	restarted  one member was restarted: wait until the fleet has recovered
 //	burst N    a controller creates N more watches, receives an event on each, and cancels them
+//
+// With --load it runs one of the benchmark's loads in place of the registry; see load.go.
 package main
 
 import (
@@ -32,6 +34,11 @@ var (
 	controlled  = flag.Int("controlled", 1000, "leases, and watches, of each controller")
 	ttl         = flag.Int64("ttl", 10, "TTL of the leases in seconds")
 	timeout     = flag.Duration("timeout", time.Minute, "limit of each wait; what is then outstanding is lost")
+
+	loadName   = flag.String("load", "", "puts or mutex")
+	workers    = flag.Int("workers", 16, "puts in flight, or sessions")
+	steps      = flag.Int("steps", 100, "operations of each worker")
+	valueBytes = flag.Int("value-bytes", 10_000, "size of each value that is put")
 )
 
 func main() {
@@ -53,6 +60,9 @@ func run() error {
 	config, err := files.ClientConfig()
 	if err != nil {
 		return err
+	}
+	if *loadName != "" {
+		return runLoad(strings.Split(*endpoints, ","), config)
 	}
 	f := &fleet{urls: strings.Split(*endpoints, ","), tls: config}
 	if err := f.start(); err != nil {
