@@ -13,7 +13,7 @@ use hyper::body::{Body, Incoming};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 use tower::{Service, ServiceExt};
 
@@ -68,6 +68,8 @@ struct Shared<S> {
     service: S,
     handshakes: Arc<Semaphore>,
     handshake_timer: HandshakeTimer,
+    /// Notified while more than half of the handshake permits are taken.
+    overloaded: Notify,
     quiet: RateLimitedLog,
     stop: Stop,
 }
@@ -94,6 +96,7 @@ where
         service,
         handshakes: Arc::new(Semaphore::new(serving.limits.max_handshakes)),
         handshake_timer: HandshakeTimer::new(serving.limits.max_handshake_extension),
+        overloaded: Notify::new(),
         quiet: RateLimitedLog::default(),
         stop: supervisor.stop_token(stage),
         serving,
@@ -167,16 +170,20 @@ fn start<S, B>(
     let supervisor = shared.serving.supervisor.clone();
     supervisor.spawn("connection", shared.serving.stage, async move {
         let _seat = slot;
-        let deadline = shared.handshake_timeout();
+        let deadline = shared.serving.limits.handshake_deadline;
         let begun = Instant::now();
         // Boxed, because each future that awaits it would hold a copy.
         let negotiating = Box::pin(negotiate(stream, Arc::clone(&remote), &shared.accepts));
         let negotiated = tokio::select! {
+            biased;
             () = shared.stop.stopped() => return,
-            negotiated = shared.handshake_timer.run(deadline, negotiating) => negotiated,
+            negotiated = shared.handshake_timer.run(deadline, negotiating) => {
+                negotiated.unwrap_or_else(|| Err(timed_out(deadline)))
+            }
+            shortened = shared.until_overdue_under_load(begun) => Err(timed_out(shortened)),
         };
         drop(permit);
-        match negotiated.unwrap_or_else(|| Err(timed_out(deadline))) {
+        match negotiated {
             Ok(ready) => {
                 if let Some(group) = ready.group {
                     let Serving { name, metrics, .. } = &shared.serving;
@@ -203,13 +210,25 @@ impl<S> Shared<S> {
         Reporter { counters, listener: self.serving.name, client }
     }
 
-    fn handshake_timeout(&self) -> Duration {
+    /// Waits until a handshake has used up the timeout under load, and returns that. It also applies
+    /// to those that began before the load, or the first of a flood would keep half of the permits.
+    async fn until_overdue_under_load(&self, begun: Instant) -> Duration {
         let limits = &self.serving.limits;
-        if self.handshakes.available_permits() < limits.max_handshakes / 2 {
-            limits.handshake_deadline.min(limits.handshake_deadline_under_load)
-        } else {
-            limits.handshake_deadline
+        let shortened = limits.handshake_deadline_under_load;
+        if shortened >= limits.handshake_deadline {
+            return pending().await;
         }
+        // Boxed, so that connections without such a timeout do not pay for this future.
+        Box::pin(async {
+            let overloaded = self.overloaded.notified();
+            if self.handshakes.available_permits() < limits.max_handshakes / 2 {
+                self.overloaded.notify_waiters();
+            }
+            overloaded.await;
+            tokio::time::sleep(shortened.saturating_sub(begun.elapsed())).await;
+        })
+        .await;
+        shortened
     }
 
     /// Counts a connection in the metrics until the guards are dropped.
