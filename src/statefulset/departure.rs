@@ -14,7 +14,6 @@ impl Pod {
     /// Returns once the member can stop without costing the quorum, or waiting would not help. The
     /// member of a surplus pod leaves the cluster first. The kubelet's grace period is the timeout.
     pub async fn depart(&self, node: &Node) {
-        node.announce_stop();
         let (quiet, mut rounds_without_quorum) = (quiet_log(), 0);
         while let Err(reason) = self.try_to_depart(node, &mut rounds_without_quorum).await {
             quiet.log(|_| tracing::warn!(reason, "this pod serves on until it can stop safely"));
@@ -34,12 +33,16 @@ impl Pod {
         let responding = voters.iter().flatten().count() + usize::from(!own.is_learner);
         let has_quorum = 2 * responding > voters.len() + usize::from(!own.is_learner);
         *rounds_without_quorum = if has_quorum { 0 } else { *rounds_without_quorum + 1 };
-        match replicas {
+        if let Some(replicas) = replicas.ok().filter(|count| is_surplus(self.ordinal, *count)) {
             // Also without a quorum: the pods that stay might never have one again.
-            Ok(replicas) if is_surplus(self.ordinal, replicas) => remove(node, own, replicas).await,
-            _ if own.is_learner || *rounds_without_quorum >= MAX_ROUNDS_WITHOUT_QUORUM => Ok(()),
-            _ => is_dispensable(&voters, members.len() > voters.len() + 1).map_err(str::to_owned),
+            return remove(node, own, replicas).await;
         }
+        // The others take this for a stop of the whole cluster, which a scale-down is not.
+        node.announce_stop();
+        if own.is_learner || *rounds_without_quorum >= MAX_ROUNDS_WITHOUT_QUORUM {
+            return Ok(());
+        }
+        is_dispensable(&voters, members.len() > voters.len() + 1).map_err(str::to_owned)
     }
 }
 

@@ -48,3 +48,16 @@ async fn zero_replicas_keep_the_members_and_one_replica_keeps_the_data() {
     set.write(0, "alone").await;
     set.hold(1, &["kept", "alone"]).await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_surplus_pod_that_waits_for_its_removal_lets_no_needed_voter_stop() {
+    let mut set = StatefulSet::install(3).await;
+    set.kill([0]);
+    // With pod 0 down, the two that stay would have no quorum.
+    set.write(2, "before").await;
+    set.api.state().replicas = 2;
+    set.kubelet.terminate(2);
+    set.logs(2, &["serves on until it can stop safely", "is not removed yet"]).await;
+    set.kubelet.terminate(1);
+    set.logs(1, &["serves on until it can stop safely", "no quorum without it"]).await;
+}
