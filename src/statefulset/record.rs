@@ -1,8 +1,8 @@
 //! The ConfigMap `<StatefulSet>-cluster`. Like the member file of a package it records, outside the
 //! volumes, that there is data. It also carries an operator's request for a recovery.
 
-use super::Pod;
 use super::api::{Changes, Object};
+use super::{Pod, is_surplus};
 use crate::types::history::HistoryId;
 
 const HISTORY: &str = "history";
@@ -38,7 +38,32 @@ impl Record {
             })
         };
         let history = object.data.get(HISTORY).map(parse).transpose()?;
-        Ok(Self { object, history })
+        let mut record = Self { object, history };
+        record.ignore_unknown_survivor(pod).await?;
+        Ok(record)
+    }
+
+    /// All members stop for a recovery, and only the pod that it names can end it.
+    async fn ignore_unknown_survivor(&mut self, pod: &Pod) -> Result<(), String> {
+        let Some(survivor) = self.get(RECOVER_FROM) else { return Ok(()) };
+        let set = &pod.config.statefulset;
+        let replicas = pod.api.replicas(&set.name).await?;
+        if set.ordinal(&survivor).is_some_and(|ordinal| !is_surplus(ordinal, replicas)) {
+            return Ok(());
+        }
+        self.object.data.remove(RECOVER_FROM);
+        pod.ignored_log.log(|_| {
+            let pods: Vec<String> = (0..replicas).map(|ordinal| set.pod(ordinal)).collect();
+            tracing::error!(
+                "recover-from" = survivor,
+                pods = pods.join(","),
+                "the request for a recovery names no pod, and is ignored until such a pod exists. \
+                 Name one of the pods by {}, or withdraw the request by {}",
+                recover_command(pod, "POD"),
+                withdraw_command(pod)
+            );
+        });
+        Ok(())
     }
 
     fn get(&self, key: &str) -> Option<String> {

@@ -88,3 +88,19 @@ async fn without_any_volume_a_cluster_begins_empty_only_on_purpose() {
     set.hold(2, &[]).await;
     assert_ne!(set.api.get(RECORD, "history"), history);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_recovery_from_a_pod_that_does_not_exist_stops_no_member() {
+    let mut set = StatefulSet::install(2).await;
+    set.api.patch(RECORD, &[("recover-from", Some("ectd-1"))]);
+    for ordinal in 0..2 {
+        set.logs(ordinal, &["\"error\"", "names no pod", "ectd-1", "etcd-0,etcd-1"]).await;
+    }
+    // A pod that starts ignores it too, and so a pod beyond the replicas.
+    set.api.patch(RECORD, &[("recover-from", Some("etcd-2"))]);
+    set.kill([1]);
+    set.create([1]);
+    set.logs(1, &["names no pod", "etcd-2"]).await;
+    set.write(1, "served").await;
+    assert_eq!([0, 1].map(|ordinal| set.kubelet.restarts(ordinal)), [0, 0]);
+}
