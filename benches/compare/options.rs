@@ -35,7 +35,7 @@ usage: cargo bench --bench compare -- [OPTIONS]
   --megabytes N      what each load of large values writes, and what the archive's snapshot and a
                      moved member hold (1000); a moved cluster holds at most 100
   --items N          events to catch up on, keys to list, leases to end; a third of the keys to
-                     delete; 50 times the locks of the mutex (100000)
+                     delete; 100 times the locks of the mutex (100000)
   --large-keys N     keys of 2 KiB in the set large (4000000)
   --record-keys N,N  those in the set record, on one member and on three; 0 leaves it out
                      (10000000,1000000)
@@ -132,7 +132,7 @@ pub(crate) struct Options {
     /// Only the workloads of [`BRIEF`].
     brief: bool,
     /// Of the set `other`, only [`OTHER_FIGURES`].
-    figures: bool,
+    pub(crate) figures: bool,
     /// Run only the proxy's workloads, with the proxy on a core of its own.
     pub(crate) proxy_apart: bool,
     pub(crate) perf: Option<PathBuf>,
@@ -294,8 +294,8 @@ impl Options {
             keys: vec![500_000],
             clients: vec![3_000],
             kills: 5,
-            objects: 5_000,
-            megabytes: 300,
+            objects: 2_000,
+            megabytes: 200,
             large_keys: 2_000_000,
             max_keys: 1_000_000,
             warm_up: Duration::from_millis(500),

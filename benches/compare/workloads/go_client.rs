@@ -14,7 +14,7 @@ use crate::workloads::fleet::Part;
 use crate::workloads::step::Step;
 
 /// The sessions lock the mutex once for every so many of `--items`.
-const ITEMS_PER_LOCK: usize = 50;
+const ITEMS_PER_LOCK: usize = 100;
 
 #[derive(Deserialize)]
 struct Cost {

@@ -181,7 +181,7 @@ fn moves(options: &Options) -> Vec<Workload> {
     let moving = |members: &str, layout, megabytes: usize| Workload {
         set: Set::Moving,
         layout,
-        once: layout == Layout::One,
+        once: layout == Layout::One || options.figures,
         ..Workload::new(&format!("move of {members}, {megabytes} MB"), 0, 0, Kind::Move(megabytes))
     };
     let megabytes = options.scale.moved_megabytes;
