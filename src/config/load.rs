@@ -153,6 +153,16 @@ impl Launch {
         Ok(loaded)
     }
 
+    /// What is valid of a configuration that does not load. No server may start with it.
+    #[cfg(feature = "tools")]
+    pub(crate) fn load_unchecked(&self) -> Config {
+        let file = self.file().as_deref().map(file::read).unwrap_or_default();
+        let entries = [file.entries, self.environment().entries, self.flags()].concat();
+        let mut stack = settings::defaults().with(&entries);
+        derive::derive(&mut stack, derive::default_host);
+        Config::extract(&stack, &mut Vec::new())
+    }
+
     /// The configuration file that the server reads, if any.
     pub(crate) fn file(&self) -> Option<String> {
         self.file_path(&self.environment().entries, &self.flags())

@@ -24,6 +24,9 @@ pub(super) fn registry(config: &Config) -> Registry {
     for (name, value) in shared_settings(config) {
         settings.with_label_values(&[name, &value]).set(1);
     }
+    if config.statefulset.is_on() {
+        settings.with_label_values(&["statefulset", &config.statefulset.name]).set(1);
+    }
     registry
 }
 

@@ -63,16 +63,20 @@ impl StatefulSet {
 
     /// Runs `etcdctl` with the files that a pod keeps for `kubectl exec`.
     pub(super) fn exec(&self, ordinal: usize, words: &[&str]) -> Output {
+        self.etcdctl(ordinal).args(words).output().unwrap()
+    }
+
+    pub(super) fn etcdctl(&self, ordinal: usize) -> Command {
         let address = self.kubelet.address(ordinal, self.kubelet.ports.client);
         let mut command = Command::new(Kind::Ours.program("etcdctl"));
-        command.env_clear().arg(format!("--endpoints=https://{address}"));
+        command.env_clear().env("ETCDCTL_ENDPOINTS", format!("https://{address}"));
         // The certificate names 127.0.0.1, at which only a real pod can listen.
         command.arg("--insecure-skip-tls-verify");
         command.envs([("ETCDCTL_DIAL_TIMEOUT", "1m"), ("ETCDCTL_COMMAND_TIMEOUT", "1m")]);
         for (name, file) in [("CACERT", "ca.crt"), ("CERT", "client.crt"), ("KEY", "client.key")] {
             command.env(format!("ETCDCTL_{name}"), self.kubelet.pki_file(ordinal, file));
         }
-        command.args(words).output().unwrap()
+        command
     }
 
     /// Repeats [`Self::exec`] until it has taken effect, since an election may fail it.

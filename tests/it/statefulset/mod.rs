@@ -4,6 +4,7 @@
 mod api;
 mod certificates;
 mod clients;
+mod doctor;
 mod installing;
 mod kubelet;
 mod lost_volumes;

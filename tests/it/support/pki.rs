@@ -50,6 +50,13 @@ impl Pki {
         self.file("list.crl")
     }
 
+    /// Writes a CRL that revokes nothing and lasts a day to `list.crl`, and returns its path.
+    pub(crate) fn empty_list(&self, signed_at: Duration) -> PathBuf {
+        let list = self.ca.revoke(&[], signed_at.as_secs(), signed_at, DAY).unwrap();
+        write_certificate(&self.file("list.crl"), &list).unwrap();
+        self.file("list.crl")
+    }
+
     /// A CRL in DER that revokes `name.crt`, signed by the test's CA.
     pub(crate) fn list(&self, name: &str, number: u64) -> Vec<u8> {
         let pem = std::fs::read(self.file(&format!("{name}.crt"))).unwrap();

@@ -76,6 +76,10 @@ fn a_default_installation_a_stopped_issuer_and_a_stale_snapshot() {
         assert_eq!(finding(&report, note, "").unwrap()["severity"], "note");
     }
     issuer.kill();
+    // It is found before the member's next poll.
+    let report =
+        operator.until("a report", |report| report["checked"].to_string().contains("issuers"));
+    assert!(finding(&report, "issuer-down", "no issuer is left").is_some());
 
     let save = |name: &str| {
         operator

@@ -3,8 +3,9 @@
 use std::time::Instant;
 
 use super::{Operator, advised, assert_has, finding};
-use crate::support::cluster::{Cluster, Plan};
-use crate::support::wait::{LIMIT, comes_true};
+use crate::support::cluster::{Cluster, Plan, address};
+use crate::support::process::Process;
+use crate::support::wait::{LIMIT, comes_true, eventually};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn dead_members_broken_links_and_a_lost_quorum_in_production() {
@@ -34,7 +35,8 @@ async fn dead_members_broken_links_and_a_lost_quorum_in_production() {
     operator.loses(&["member-cut-off", "link-down"]);
 
     cluster.kill(one);
-    let down = operator.finds("member-down", &format!("The member m{one} is down"));
+    let down = operator.finds("member-down", "member remove");
+    assert_has(&down["summary"], &format!("The member m{one} is down"));
     assert_eq!(down["severity"], "critical");
     assert_has(&down["evidence"], "nothing listens there");
 
@@ -46,6 +48,7 @@ async fn dead_members_broken_links_and_a_lost_quorum_in_production() {
     let report = operator.until("no quorum", |report| finding(report, "no-quorum", "").is_some());
     assert_eq!(report["findings"][0]["id"], "no-quorum");
     assert_has(&report["summary"], "the quorum is lost");
+    assert!(!report.to_string().contains("member remove"), "that needs a quorum");
 
     cluster.resume(other);
     operator.follow_to_systemd(&down, "systemctl", "restart etcd");
@@ -81,4 +84,57 @@ async fn members_with_other_versions_settings_or_data() {
             && report["checked"].to_string().contains("hashes")
             && report["summary"].to_string().contains("2 of 2")
     });
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_that_cannot_be_checked_and_one_that_is_corrupt() {
+    let mut cluster = Cluster::found(Plan::of(3).steady().flags(&["--corrupt-check-time=100ms"]));
+    cluster.members[2].by = ["/usr/bin/env", "FAIL_ALTER=word"].map(String::from).into();
+    cluster.launch(0);
+    cluster.launch_with(1, &[&format!("--advertise-client-urls=http://{}", address::reserve())]);
+    cluster.launch(2);
+    for member in 0..3 {
+        cluster.wait_ready(member).await;
+    }
+    let mut operator = Operator::of(&cluster, 0);
+    operator.until("the exit code 3", |report| {
+        report["status"] == "unknown"
+            && report["not_checked"].to_string().contains("m1, which only the others reach")
+    });
+    let endpoints = [0, 1].map(|member| cluster.members[member].client_url());
+    operator.set("ETCDCTL_ENDPOINTS", &endpoints.join(","));
+    operator.healthy();
+
+    let id = cluster.id(2).await;
+    let alarm = eventually("the alarm", || {
+        operator.run("etcdctl put key word");
+        finding(&operator.report(), "alarm", "Remove m2")
+    });
+    assert_has(&alarm["evidence"], "CORRUPT, raised for the member m2");
+    let remove = advised(&alarm, "member remove");
+    assert!(remove.ends_with(&format!(" {id:x}")), "{remove}");
+    operator.until("two members", |report| {
+        operator.run(&remove);
+        report["summary"].to_string().contains("2 of 2")
+    });
+    operator.follow(&alarm, "disarm");
+    operator.loses(&["alarm", "data-differs"]);
+    operator.succeed("etcdctl put key value");
+}
+
+#[test]
+fn a_pod_that_does_not_serve_finds_the_others_by_their_names() {
+    let mut operator = Operator::new("unix://etcd-0:2379", &[]);
+    let (client, peer) = ("unix://etcd-1:2379", format!("http://{}", address::reserve()));
+    let _other = Process::start(&mut operator.shell(&format!(
+        "exec etcd --name=etcd-1 --listen-client-urls={client} --advertise-client-urls={client} \
+         --listen-peer-urls={peer} --initial-advertise-peer-urls={peer} --initial-cluster=etcd-1={peer}"
+    )));
+    operator.set("ETCD_STATEFULSET", "etcd");
+    operator.set("ETCD_NAME", "etcd-0");
+    operator.set("ETCD_ADVERTISE_CLIENT_URLS", "unix://etcd-0:2379");
+    let report =
+        operator.until("the other pod", |report| report["summary"].to_string().contains("1 of 1"));
+    assert_has(&report["not_checked"], "etcd-0:2379");
+    assert!(!report.to_string().contains("etcd-2"), "a pod that does not exist is no gap");
 }

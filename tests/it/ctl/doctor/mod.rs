@@ -3,6 +3,7 @@
 
 mod machine;
 mod members;
+mod own_certificates;
 mod security;
 mod storage;
 
@@ -92,15 +93,16 @@ impl Operator {
         run(&mut self.shell(line))
     }
 
-    /// Repeats a command until it succeeds, since an election may come in between.
-    fn succeed(&self, line: &str) {
+    /// Repeats a command until it succeeds, since an election may come in between. Returns its
+    /// output.
+    fn succeed(&self, line: &str) -> String {
         eventually(line, || {
             let ended = run_with(&mut self.shell(line), "secret\nsecret\n");
-            (ended.code == Some(0)).then_some(()).or_else(|| {
+            (ended.code == Some(0)).then(|| ended.out.trim().to_owned()).or_else(|| {
                 eprintln!("{line}: {ended:?}");
                 None
             })
-        });
+        })
     }
 
     /// Runs the advised command of a finding that contains `words`.

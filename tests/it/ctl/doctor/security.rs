@@ -24,7 +24,9 @@ fn certificates_that_are_overdue() {
     };
     issue("server", Purpose::Server, 3);
     issue("client", Purpose::Client, 3);
-    let flags = pki.server_flags();
+    let mut flags = pki.server_flags();
+    let list = pki.empty_list(unix_time() - 2 * DAY);
+    flags.push(format!("--client-crl-file={}", list.display()));
     let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
     let mut server = Server::start_with(&Kind::Ours, "https", &flags);
     let client = pki.client_flags("client");
@@ -38,13 +40,19 @@ fn certificates_that_are_overdue() {
     assert_eq!(finding(&report, "certificate", "server.crt").unwrap()["severity"], "critical");
     // The CA of the tests is valid for a day.
     assert_has(&finding(&report, "certificate", "ca.crt").unwrap(), "rotate-ca");
+    let overdue = finding(&report, "certificate", "list.crl expired").unwrap();
+    assert_eq!(overdue["severity"], "warning");
+    assert_has(&overdue, "sign a new list");
 
+    pki.empty_list(unix_time());
     issue("server", Purpose::Server, 89);
     issue("client", Purpose::Client, 89);
     server.restart();
     operator.set("ETCDCTL_ENDPOINTS", &server.url());
     let report = operator.loses(&["client-certificate"]);
-    assert!(finding(&report, "certificate", "server.crt").is_none());
+    for file in ["server.crt", "list.crl"] {
+        assert!(finding(&report, "certificate", file).is_none());
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -8,6 +8,7 @@ use std::time::{Duration, SystemTime};
 use futures::future::join_all;
 use tokio::time::{Instant, timeout_at};
 
+use super::pods::Pods;
 use super::report::{Finding, Report, Severity};
 use super::{MAX_HASHED_BYTES, blocking};
 use crate::archive::ArchiveError;
@@ -81,6 +82,13 @@ pub(super) fn given(
         });
     }
     Ok(sources)
+}
+
+/// The chart runs the archive's agent as a Deployment.
+pub(super) fn advise_for_pods(sources: &mut [Source], pods: &Pods) {
+    for source in sources.iter_mut().filter(|it| matches!(it.location, Location::Archive(_))) {
+        source.command = pods.restart_archive();
+    }
 }
 
 /// The sources of the package's units.

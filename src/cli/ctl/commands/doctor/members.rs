@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use super::pods::Pods;
 use super::report::{Finding, Report, Severity};
 use super::survey::{Probe, Seen, Survey, is_connected, name_of};
 use crate::cli::ctl::commands::top::advice::shell_word;
@@ -20,16 +21,16 @@ pub(super) fn check(survey: &Survey, report: &mut Report) {
     }
     gaps(survey, &seen, report);
     if survey.members.is_empty() {
-        without_list(&seen, report);
+        without_list(survey, &seen, report);
     } else {
         tolerance(survey, &seen, report);
     }
-    links(&seen, report);
+    links(survey, &seen, report);
     if survey.members.len() != 1 {
         hashes(survey, &seen, report);
     }
     if seen.len() > 1 {
-        differences(&seen, report);
+        differences(survey, &seen, report);
     }
 }
 
@@ -41,10 +42,16 @@ fn no_response(survey: &Survey, report: &mut Report) {
     "It is not known how many machines may fail: no known member responds."
         .clone_into(&mut report.headline);
     let mut finding = Finding::new(Severity::Critical, "no-response", "No known member responds.")
-        .evidence(survey.probes.iter().map(failure))
-        .advice("Other members may still serve: run this on their machines, or name them in --endpoints.");
-    for probe in survey.probes.iter().filter(|probe| !probe.hint.is_empty()) {
-        finding = finding.advice(format!("For {}, {}.", probe.endpoint, probe.hint));
+        .evidence(survey.probes.iter().map(failure));
+    if let Some(pods) = &survey.pods {
+        finding = pods.explain(finding, pods.own()).remedy("This lists the pods:", pods.list());
+    } else {
+        finding = finding.advice(
+            "Other members may still serve: run this on their machines, or name them in --endpoints.",
+        );
+        for probe in survey.probes.iter().filter(|probe| !probe.hint.is_empty()) {
+            finding = finding.advice(format!("For {}, {}.", probe.endpoint, probe.hint));
+        }
     }
     report.add(finding);
     report.unchecked("everything that members report: links, data, disks, quota and certificates");
@@ -75,20 +82,25 @@ fn gaps(survey: &Survey, seen: &[Seen<'_>], report: &mut Report) {
     }
 }
 
-fn without_list(seen: &[Seen<'_>], report: &mut Report) {
+fn without_list(survey: &Survey, seen: &[Seen<'_>], report: &mut Report) {
     "It is not known how many machines may fail: no endpoint lists the members."
         .clone_into(&mut report.headline);
     report.is_incomplete = true;
     report
         .unchecked("the other members: name a voting member, and give --user if it needs a login");
-    if !seen.iter().any(|seen| seen.probe.has_leader) {
-        report.add(no_quorum(seen.iter().map(|seen| format!("{} has no leader", seen.name))));
+    if !survey.has_leader() {
+        report
+            .add(no_quorum(survey, seen.iter().map(|seen| format!("{} has no leader", seen.name))));
     }
 }
 
-fn no_quorum(evidence: impl Iterator<Item = String>) -> Finding {
-    Finding::new(Severity::Critical, "no-quorum", "The cluster has no quorum, and takes no writes.")
-        .evidence(evidence)
+fn no_quorum(survey: &Survey, evidence: impl Iterator<Item = String>) -> Finding {
+    let summary = "The cluster has no quorum, and takes no writes.";
+    let finding = Finding::new(Severity::Critical, "no-quorum", summary).evidence(evidence);
+    if let Some(pods) = &survey.pods {
+        return pods.recover(finding);
+    }
+    finding
         .remedy("Start the members that are down, each on its machine:", RESTART)
         .advice(
             "If they are lost for good, start one that is left once with ETCD_FORCE_NEW_CLUSTER=true. Writes that had not reached it are lost.",
@@ -104,11 +116,15 @@ fn host(member: &Member) -> String {
     }
 }
 
-/// Whether messages of the member `id` arrived between the samples.
+/// Whether messages of the member `id` arrived between the samples, other than the refusals of one
+/// that waits to start.
 fn has_heard(probe: &Probe, id: u64) -> bool {
-    let name = "etcd_network_peer_received_bytes_total";
-    let received = probe.metrics.with(name, "From", &format!("{id:x}"));
-    received.is_some_and(|sample| sample.value > probe.earlier.value_of(sample))
+    let rises = |name, label| {
+        let sample = probe.metrics.with(name, label, &format!("{id:x}"));
+        sample.is_some_and(|sample| sample.value > probe.earlier.value_of(sample))
+    };
+    rises("etcd_network_peer_received_bytes_total", "From")
+        && !rises("etcd_network_peer_sent_failures_total", "To")
 }
 
 /// A member works if it has a leader, or if it is out of our reach and another hears from it. The
@@ -135,11 +151,12 @@ fn tolerance(survey: &Survey, seen: &[Seen<'_>], report: &mut Report) {
     }
     let spare = count.saturating_sub(needed);
     let machines = machines_may_fail(hosts.values().copied().collect(), spare);
+    let unit = if survey.pods.is_some() { "pod" } else { "machine" };
     let lead = match machines {
-        _ if count < needed => "No machine may fail, and the quorum is lost".to_owned(),
-        0 => "No machine may fail now".to_owned(),
-        1 => "1 machine may fail now".to_owned(),
-        many => format!("{many} machines may fail now"),
+        _ if count < needed => format!("No {unit} may fail, and the quorum is lost"),
+        0 => format!("No {unit} may fail now"),
+        1 => format!("1 {unit} may fail now"),
+        many => format!("{many} {unit}s may fail now"),
     };
     let shared = hosts.iter().filter(|_| machines < spare).max_by_key(|(_, count)| **count);
     let shared = shared.map(|(host, count)| format!("; {count} share the machine {host}"));
@@ -149,23 +166,30 @@ fn tolerance(survey: &Survey, seen: &[Seen<'_>], report: &mut Report) {
     );
     report.tolerance = Some((machines, spare));
     report.checked("members");
+    if let Some(pods) = survey.pods.as_ref().filter(|_| machines > 0) {
+        report.unchecked(format!("whether pods share a node: `{}` says", pods.list()));
+    }
     if count < needed {
         let absent = voters.iter().filter(|member| !works(survey, seen, member));
-        report.add(no_quorum(absent.map(|member| match survey.probe_of(member.id) {
-            Some(_) => format!("{} responds, and has no leader", name_of(member)),
-            None => format!("{} does not respond", name_of(member)),
-        })));
+        report.add(no_quorum(
+            survey,
+            absent.map(|member| match survey.probe_of(member.id) {
+                Some(_) => format!("{} responds, and has no leader", name_of(member)),
+                None => format!("{} does not respond", name_of(member)),
+            }),
+        ));
     }
     for member in &survey.members {
         let severity = Severity::critical_if(spare == 0 && !member.is_learner);
         match (survey.probe_of(member.id), works(survey, seen, member)) {
-            (None, false) => report.add(down(survey, seen, member, severity)),
+            (None, false) => report.add(down(survey, member, severity, count >= needed)),
             (None, true) => {
                 let (name, why) = (name_of(member), attempts(survey, member).join("; "));
+                let why = if why.is_empty() { "it has no client URL yet" } else { &why };
                 report.unchecked(format!("the member {name}, which only the others reach: {why}"));
                 report.is_incomplete = true;
             }
-            (Some(_), false) if count >= needed => report.add(cut_off(member, severity)),
+            (Some(_), false) if count >= needed => report.add(cut_off(survey, member, severity)),
             (Some(_), _) => {}
         }
     }
@@ -193,15 +217,23 @@ fn attempts(survey: &Survey, member: &Member) -> Vec<String> {
     probes.map(describe).collect()
 }
 
-fn down(survey: &Survey, seen: &[Seen<'_>], member: &Member, severity: Severity) -> Finding {
-    let (name, host) = (name_of(member), host(member));
+/// A member can be replaced only while the others have a quorum.
+fn down(survey: &Survey, member: &Member, severity: Severity, has_quorum: bool) -> Finding {
+    let (name, host, seen) = (name_of(member), host(member), survey.seen());
     let finding = Finding::new(severity, "member-down", format!("The member {name} is down."))
         .evidence(attempts(survey, member))
-        .evidence(member.name.is_empty().then(|| "it was added, and has never started".to_owned()))
-        .remedy(
-            format!("Start it on {host}. If it stays down, `etcdctl doctor` there says why:"),
-            RESTART,
-        );
+        .evidence(member.name.is_empty().then(|| "it was added, and has never started".to_owned()));
+    if let Some(pods) = &survey.pods {
+        let pod = Pods::of_member(member);
+        let finding = pods.explain(finding, &pod);
+        let text = "If its volume is damaged or its node is gone, give it an empty volume:";
+        return if has_quorum { finding.remedy(text, pods.replace(&pod)) } else { finding };
+    }
+    let text = format!("Start it on {host}. If it stays down, `etcdctl doctor` there says why:");
+    let finding = finding.remedy(text, RESTART);
+    if !has_quorum {
+        return finding;
+    }
     let has_issuer =
         seen.iter().any(|it| it.probe.metrics.value("etcd_rs_tls_issuer_up").is_some());
     if has_issuer && !member.name.is_empty() {
@@ -213,7 +245,7 @@ fn down(survey: &Survey, seen: &[Seen<'_>], member: &Member, severity: Severity)
         };
         let flag = if seen.iter().any(issues) { " --can-issue" } else { "" };
         finding.remedy(
-            "If the machine is lost and the others have a quorum, make a token on one that issues, and run `etcd rejoin TOKEN` on a new one:",
+            "If the machine is lost, make a token on one that issues, and run `etcd rejoin TOKEN` on a new one:",
             format!("etcd cert token create --role member --name {}{flag}", shell_word(&name)),
         )
     } else {
@@ -222,21 +254,22 @@ fn down(survey: &Survey, seen: &[Seen<'_>], member: &Member, severity: Severity)
     }
 }
 
-fn cut_off(member: &Member, severity: Severity) -> Finding {
+fn cut_off(survey: &Survey, member: &Member, severity: Severity) -> Finding {
     let summary = format!("The member {} runs, but is cut off from the leader.", name_of(member));
+    let (whose, log) = match &survey.pods {
+        Some(pods) => ("of its pod".to_owned(), pods.log(&Pods::of_member(member))),
+        None => (format!("on {}", host(member)), "journalctl -u etcd -p warning -n 20".to_owned()),
+    };
     Finding::new(severity, "member-cut-off", summary)
         .evidence(["it reports no leader, while a quorum of the others has one".to_owned()])
         .advice(format!(
             "Let the members reach each other; its peer URL is {}.",
             member.peer_ur_ls.join(",")
         ))
-        .remedy(
-            format!("The log on {} says why they do not:", host(member)),
-            "journalctl -u etcd -p warning -n 20",
-        )
+        .remedy(format!("The log {whose} says why they do not:"), log)
 }
 
-fn links(seen: &[Seen<'_>], report: &mut Report) {
+fn links(survey: &Survey, seen: &[Seen<'_>], report: &mut Report) {
     let mut broken = Vec::new();
     for from in seen.iter().filter(|from| !from.probe.metrics.is_empty()) {
         for to in seen.iter().filter(|to| to.id != from.id) {
@@ -248,10 +281,17 @@ fn links(seen: &[Seen<'_>], report: &mut Report) {
     }
     if !broken.is_empty() {
         let summary = "Members that run do not reach each other.";
-        report.add(Finding::new(Severity::Warning, "link-down", summary).evidence(broken).remedy(
-            "Open the peer ports between them, and check their peer certificates. This lists the peer URLs:",
-            "etcdctl member list",
-        ));
+        let finding = Finding::new(Severity::Warning, "link-down", summary).evidence(broken);
+        report.add(match &survey.pods {
+            Some(pods) => finding.remedy(
+                "Check the NetworkPolicies, and the network between their nodes. This lists the nodes:",
+                pods.list(),
+            ),
+            None => finding.remedy(
+                "Open the peer ports between them, and check their peer certificates. This lists the peer URLs:",
+                "etcdctl member list",
+            ),
+        });
     }
 }
 
@@ -286,7 +326,7 @@ fn hashes(survey: &Survey, seen: &[Seen<'_>], report: &mut Report) {
     };
     if hashed.iter().any(|(_, hash)| is_majority(hash.hash)) {
         for (one, _) in hashed.iter().filter(|(_, hash)| !is_majority(hash.hash)) {
-            finding = replace(finding, &one.name, one.id);
+            finding = replace(survey, finding, &one.name, one.id);
         }
     } else {
         finding = finding
@@ -296,7 +336,13 @@ fn hashes(survey: &Survey, seen: &[Seen<'_>], report: &mut Report) {
 }
 
 /// Adds the steps that give a member the data of the others.
-pub(super) fn replace(finding: Finding, name: &str, id: u64) -> Finding {
+pub(super) fn replace(survey: &Survey, finding: Finding, name: &str, id: u64) -> Finding {
+    if !survey.has_leader() {
+        return finding.advice(format!("Once there is a quorum, {name} can be replaced."));
+    }
+    if let Some(pods) = &survey.pods {
+        return finding.remedy(format!("Give {name} an empty volume:"), pods.replace(name));
+    }
     finding.remedy(format!("Remove {name}:"), format!("etcdctl member remove {id:x}")).advice(
         "Then run `etcd rejoin` on its machine, or add it again with an empty data directory.",
     )
@@ -329,7 +375,7 @@ fn disagreement(values: &[(&str, String)]) -> Option<String> {
     (groups.len() > 1).then(|| groups.join("; "))
 }
 
-fn differences(seen: &[Seen<'_>], report: &mut Report) {
+fn differences(survey: &Survey, seen: &[Seen<'_>], report: &mut Report) {
     let (mut versions, mut by_setting) = (Vec::new(), BTreeMap::<String, Vec<_>>::new());
     for Seen { name, probe, .. } in seen.iter().filter(|seen| !seen.probe.metrics.is_empty()) {
         versions.extend(version(probe).map(|version| (name.as_str(), version)));
@@ -346,15 +392,19 @@ fn differences(seen: &[Seen<'_>], report: &mut Report) {
         report.checked("versions");
         report.checked("settings");
     }
+    let advise = |finding: Finding, text: &str| match &survey.pods {
+        Some(pods) => pods.finish_rollout(finding),
+        None => finding.remedy(text, RESTART),
+    };
     if let Some(evidence) = disagreement(&versions) {
         let finding = Finding::new(
             Severity::Warning,
             "versions-differ",
             "The members run different versions.",
         );
-        report.add(finding.evidence([evidence]).remedy(
+        report.add(advise(
+            finding.evidence([evidence]),
             "Give all the same release and --emulated-version, and restart one at a time:",
-            RESTART,
         ));
     }
     let differing = by_setting
@@ -367,9 +417,9 @@ fn differences(seen: &[Seen<'_>], report: &mut Report) {
             "settings-differ",
             "The members have different settings.",
         );
-        report.add(finding.evidence(differing).remedy(
+        report.add(advise(
+            finding.evidence(differing),
             "Give all the same values (`etcd config show` says where each is set), and restart one at a time:",
-            RESTART,
         ));
     }
 }

@@ -5,6 +5,7 @@ mod backups;
 mod bundle;
 mod members;
 mod metrics;
+mod pods;
 mod report;
 mod security;
 mod service;
@@ -34,6 +35,7 @@ use survey::Survey;
 
 /// Larger stores and snapshots are not hashed: the work would outlast the command.
 const MAX_HASHED_BYTES: u64 = 512 << 20;
+const NO_ENDPOINTS: &str = "the endpoints were not found in time";
 
 flags! { FLAGS + [ARCHIVE];
     BACKUP_DIR: String = "backup-dir", "directory of snapshots; by default that of etcd-backup.service";
@@ -85,18 +87,23 @@ async fn run(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failu
     let deadlines = Deadlines::starting_now(limit);
     let service = LocalService::find(environment, values.is_given(&ENDPOINTS));
     let mut survey = match session {
-        Ok(Ok(session)) => Survey::take(&session, service.as_ref(), deadlines).await,
-        Ok(Err(failure)) => Survey::without_client(failure.message.unwrap_or_default()),
-        Err(_) => Survey::without_client("the endpoints were not found in time".to_owned()),
+        Ok(Ok(session)) => Survey::take(&session, service.as_ref(), environment, deadlines).await,
+        Ok(Err(failure)) => {
+            Survey::without_client(failure.message.unwrap_or_default(), environment)
+        }
+        Err(_) => Survey::without_client(NO_ENDPOINTS.to_owned(), environment),
     };
     let service = service.filter(|service| service.belongs_to(&survey));
     if service.is_some() && sources.is_empty() {
         sources = backups::of_units(environment);
     }
+    if let Some(pods) = &survey.pods {
+        backups::advise_for_pods(&mut sources, pods);
+    }
     let silent = service.as_ref().filter(|service| !service.responds(&survey));
     let (cluster, wants_log) = (survey.cluster, bundle.is_some() && service.is_some());
     let ((), backups, start, log) = join!(
-        survey.complete(deadlines),
+        survey.complete(service.as_ref(), deadlines),
         backups::read(sources, cluster, deadlines.end),
         async { Some(silent?.examine(deadlines.end).await) },
         async {
@@ -104,7 +111,9 @@ async fn run(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failu
         },
     );
     let mut report = Report::default();
-    service::check(service.as_ref(), start.as_ref(), &mut report);
+    if survey.pods.is_none() {
+        service::check(service.as_ref(), start.as_ref(), &mut report);
+    }
     members::check(&survey, &mut report);
     storage::check(&survey, &mut report);
     security::check(&survey, unix_time().as_secs_f64(), &mut report);

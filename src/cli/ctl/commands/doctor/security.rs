@@ -25,11 +25,11 @@ pub(super) fn check(survey: &Survey, now: f64, report: &mut Report) {
         return;
     }
     for one in &seen {
-        certificates(one, now, report);
+        certificates(survey, one, now, report);
     }
-    report.findings.extend(client_certificates(&seen, now));
+    report.findings.extend(client_certificates(survey, &seen, now));
     issuers(&seen, report);
-    refused_clients(&seen, report);
+    refused_clients(survey, &seen, report);
     plaintext(survey, &seen, report);
     authentication(survey, &seen, report);
 }
@@ -39,7 +39,12 @@ fn expiry(left: f64) -> String {
     if left < 0.0 { format!("expired {length} ago") } else { format!("expires in {length}") }
 }
 
-fn certificates(Seen { name, probe, .. }: &Seen<'_>, now: f64, report: &mut Report) {
+fn certificates(
+    survey: &Survey,
+    Seen { name, probe, .. }: &Seen<'_>,
+    now: f64,
+    report: &mut Report,
+) {
     let files = probe.metrics.all(NOT_AFTER);
     let mut files: Vec<_> =
         files.map(|it| (it.label("file"), it.label("kind"), it.value)).collect();
@@ -59,39 +64,48 @@ fn certificates(Seen { name, probe, .. }: &Seen<'_>, now: f64, report: &mut Repo
     }
     let life = probe.certificate.as_ref().map_or(f64::MAX, |served| served.life().as_secs_f64());
     for (file, kind, end) in files {
-        let (what, notice, text, command) = match kind {
-            "authority" => (
-                "A CA",
-                CERTIFICATE_NOTICE,
-                "Replace it. If `etcd cert` made it, begin on a machine that issues:",
-                "etcd cert rotate-ca start",
-            ),
-            "revocations" => (
-                "A revocation list",
-                0.0,
-                "Replace the file. If `etcd cert` made it, run on that machine:",
-                "etcd cert renew",
-            ),
-            _ => (
-                "A certificate",
-                CERTIFICATE_NOTICE.min(life * LIFETIME_NOTICE),
-                "Replace the file. If `etcd cert` made it, run on that machine:",
-                "etcd cert renew",
-            ),
+        let (what, notice) = match kind {
+            "authority" => ("A CA", CERTIFICATE_NOTICE),
+            "revocations" => ("A revocation list", 0.0),
+            _ => ("A certificate", CERTIFICATE_NOTICE.min(life * LIFETIME_NOTICE)),
         };
         let left = end - now;
         if left < notice {
             let severity = Severity::critical_if(kind != "revocations" && left < notice / 4.0);
             let summary = format!("{what} of {name} is overdue for renewal.");
             let finding = Finding::new(severity, "certificate", summary);
-            report
-                .add(finding.evidence([format!("{file} {}", expiry(left))]).remedy(text, command));
+            let finding = finding.evidence([format!("{file} {}", expiry(left))]);
+            report.add(with_renewal(survey, finding, kind, name));
         }
     }
 }
 
+/// Adds how to renew a file of the member `name`.
+fn with_renewal(survey: &Survey, finding: Finding, kind: &str, name: &str) -> Finding {
+    match (kind, &survey.pods) {
+        ("revocations", _) => finding.advice(
+            "Have its CA sign a new list, and replace the file. A list that `etcd cert` made ends only with its CA.",
+        ),
+        ("authority", Some(_)) => finding.advice(
+            "Replace it in its Secret, as \"Certificates\" in the manual's page on Kubernetes says.",
+        ),
+        ("authority", None) => finding
+            .remedy(
+                "Replace it. If `etcd cert` made it, begin on a machine that issues:",
+                "etcd cert rotate-ca start",
+            )
+            .remedy("Once all clients have new certificates, drop the old CAs:", "etcd cert rotate-ca finish"),
+        (_, Some(pods)) => finding.remedy(
+            "Renew its Secret. With `tls.source: builtin` the pod renews it, and its log says why that fails:",
+            pods.log(name),
+        ),
+        (_, None) => finding
+            .remedy("Replace the file. If `etcd cert` made it, run on that machine:", "etcd cert renew"),
+    }
+}
+
 /// This is only a note, because a member remembers a client's certificate for a day.
-fn client_certificates(seen: &[Seen<'_>], now: f64) -> Option<Finding> {
+fn client_certificates(survey: &Survey, seen: &[Seen<'_>], now: f64) -> Option<Finding> {
     let name = "etcd_rs_tls_client_certificate_first_not_after_timestamp_seconds";
     let ends = seen.iter().filter_map(|seen| {
         let end = seen.probe.metrics.with(name, "listener", "client")?.value;
@@ -100,13 +114,13 @@ fn client_certificates(seen: &[Seen<'_>], now: f64) -> Option<Finding> {
     });
     let evidence: Vec<String> = ends.collect();
     (!evidence.is_empty()).then(|| {
-        Finding::new(
-            Severity::Note,
-            "client-certificate",
-            "A client's certificate expires within a week.",
-        )
-        .evidence(evidence)
-        .remedy(
+        let summary = "A client's certificate expires within a week.";
+        let finding =
+            Finding::new(Severity::Note, "client-certificate", summary).evidence(evidence);
+        if survey.pods.is_some() {
+            return finding.advice("Restart the client, so that it reads its renewed Secret.");
+        }
+        finding.remedy(
             "Renew it, and reload the client. If `etcd cert` made it, run on the client's machine:",
             "etcd cert renew",
         )
@@ -118,13 +132,21 @@ fn issuers(seen: &[Seen<'_>], report: &mut Report) {
     for Seen { name, probe, .. } in seen {
         for sample in probe.metrics.all("etcd_rs_tls_issuer_up") {
             report.checked("issuers (as of the members' last polls)");
-            is_any_up |= sample.value >= 1.0;
-            if sample.value < 1.0 {
-                // A member may know its own issuer by a loopback address.
-                let url = Url::parse(sample.label("issuer")).ok();
-                let url = url.as_ref().filter(|url| !url.is_local()).or(probe.url());
+            let issuer = sample.label("issuer");
+            // A member may know its own issuer by a loopback address.
+            let url = Url::parse(issuer).ok().filter(|url| !url.is_local());
+            let has_stopped = |it: &Probe| it.stopped_issuers.iter().any(|url| url == issuer);
+            let evidence = if sample.value < 1.0 {
+                Some(format!("{name} got no response from {issuer}"))
+            } else if has_stopped(probe) {
+                Some(format!("nothing listens at {issuer}"))
+            } else {
+                is_any_up |= url.is_none() || !seen.iter().any(|it| has_stopped(it.probe));
+                None
+            };
+            if let Some(evidence) = evidence {
+                let url = url.as_ref().or(probe.url());
                 let host = url.filter(|url| !url.is_local()).map_or(name.as_str(), Url::host);
-                let evidence = format!("{name} got no response from {}", sample.label("issuer"));
                 down.entry(host.to_owned()).or_default().push(evidence);
             }
         }
@@ -161,7 +183,7 @@ fn refusal(sample: &Sample) -> Option<String> {
     }
 }
 
-fn refused_clients(seen: &[Seen<'_>], report: &mut Report) {
+fn refused_clients(survey: &Survey, seen: &[Seen<'_>], report: &mut Report) {
     let (mut evidence, mut is_ongoing) = (Vec::new(), false);
     for Seen { name, probe, .. } in seen.iter().filter(|seen| !seen.probe.metrics.is_empty()) {
         report.checked("refused clients");
@@ -182,9 +204,13 @@ fn refused_clients(seen: &[Seen<'_>], report: &mut Report) {
         let summary =
             if is_ongoing { "Clients are being refused." } else { "Clients have been refused." };
         let finding = Finding::new(Severity::warning_if(is_ongoing), "clients-refused", summary);
+        let log = survey
+            .pods
+            .as_ref()
+            .map_or_else(|| "journalctl -u etcd".to_owned(), |it| it.log("POD"));
         report.add(finding.evidence(evidence).remedy(
             "Unless another finding explains it, mend the client, its role or the limit. For limits and handshakes, the member's log names the client:",
-            "journalctl -u etcd | grep -E 'request refused|rate limit|rejected connection'",
+            format!("{log} | grep -E 'request refused|rate limit|rejected connection'"),
         ));
     }
 }
@@ -218,11 +244,16 @@ fn plaintext(survey: &Survey, seen: &[Seen<'_>], report: &mut Report) {
     report.checked("TLS");
     if !evidence.is_empty() {
         let summary = "Other machines reach ports without TLS.";
-        report
-            .add(Finding::new(Severity::Warning, "plaintext", summary).evidence(evidence).remedy(
-            "Listen only on localhost, or change those URLs to https://. This makes certificates:",
-            "etcd cert init",
-        ));
+        let finding = Finding::new(Severity::Warning, "plaintext", summary).evidence(evidence);
+        report.add(match survey.pods {
+            Some(_) => finding.advice(
+                "The chart's tls.source cannot change: install a release with another, and restore the archive there. Until then, set networkPolicy.enabled.",
+            ),
+            None => finding.remedy(
+                "Listen only on localhost, or change those URLs to https://. This makes certificates:",
+                "etcd cert init",
+            ),
+        });
     }
 }
 
@@ -257,7 +288,9 @@ fn authentication(survey: &Survey, seen: &[Seen<'_>], report: &mut Report) {
     let summary = "Authentication is off, so whoever can connect may read and write every key.";
     let finding =
         Finding::new(Severity::warning_if(!open.is_empty()), "no-authentication", summary);
-    report.add(if open.is_empty() {
+    report.add(if open.is_empty() && survey.pods.is_some() {
+        finding.advice("To give clients fewer rights, set auth.enabled, auth.roles and auth.users in the chart's values.")
+    } else if open.is_empty() {
         finding.advice("To give clients fewer rights, follow \"Enable authentication\" in the manual's page on clusters.")
     } else {
         finding.evidence(open).remedy(

@@ -28,6 +28,8 @@ pub(super) struct LocalService {
     /// Whether the unit runs a script, whose flags are not known.
     is_wrapped: bool,
     pub(super) loaded: Option<Loaded>,
+    /// The configuration, or what is valid of it.
+    config: Option<Config>,
     are_endpoints_given: bool,
 }
 
@@ -62,12 +64,14 @@ impl LocalService {
         let is_wrapped = matches!(launch, Ok((_, Some(_))));
         let launch = launch.map(|(launch, _)| launch);
         let loaded = launch.as_ref().ok().and_then(|launch| launch.load().ok());
-        Some(Self { launch, is_wrapped, loaded, are_endpoints_given })
+        let config = loaded.as_ref().map(|loaded| loaded.config.clone());
+        let config = config.or_else(|| launch.as_ref().ok().map(Launch::load_unchecked));
+        Some(Self { launch, is_wrapped, loaded, config, are_endpoints_given })
     }
 
-    fn is_at(&self, probe: &Probe) -> bool {
+    pub(super) fn is_at(&self, probe: &Probe) -> bool {
         let Some(url) = probe.url() else { return !self.are_endpoints_given };
-        let Some(member) = self.loaded.as_ref().map(|loaded| &loaded.config.member) else {
+        let Some(Config { member, .. }) = &self.config else {
             return url.is_local() || !self.are_endpoints_given;
         };
         let listens = |own: &Url| url.is_local() && own.port() == url.port();
@@ -87,7 +91,7 @@ impl LocalService {
 
     /// The client URLs that the other members list on their peer ports.
     pub(super) async fn client_urls_of_cluster(&self, deadline: Instant) -> Vec<String> {
-        let Some(Loaded { config, .. }) = &self.loaded else { return Vec::new() };
+        let Some(config) = &self.config else { return Vec::new() };
         let Ok(credentials) = peer_credentials(config) else { return Vec::new() };
         let standings = timeout_at(deadline, bootstrap::standings(config, credentials.as_ref()));
         let members = standings.await.into_iter().flatten().flat_map(|(_, it)| it.members);

@@ -24,7 +24,7 @@ pub(super) fn check(survey: &Survey, report: &mut Report) {
     let seen = survey.seen();
     for one in seen.iter().filter(|one| !one.probe.metrics.is_empty()) {
         report.checked("disks");
-        report.findings.extend(full_disk(one).into_iter().chain(slow_disk(one)));
+        report.findings.extend(full_disk(survey, one).into_iter().chain(slow_disk(survey, one)));
         if !one.probe.is_ours() {
             report.unchecked("free disk space: the Go etcd does not show it");
         }
@@ -33,24 +33,34 @@ pub(super) fn check(survey: &Survey, report: &mut Report) {
     if let Some(usage) = usages.max_by(|one, other| one.share().total_cmp(&other.share())) {
         report.checked("quota");
         report.checked("history");
-        report.findings.extend(quota(&usage).into_iter().chain(history(&usage)));
+        report.findings.extend(quota(survey, &usage).into_iter().chain(history(survey, &usage)));
     }
     alarms(survey, &seen, report);
 }
 
-fn full_disk(Seen { name, probe, .. }: &Seen<'_>) -> Option<Finding> {
+/// The command that gives a member a setting such as `ETCD_NAME=value`, and restarts it.
+fn set(survey: &Survey, setting: &str) -> String {
+    match &survey.pods {
+        Some(pods) => pods.set(setting),
+        None => format!("echo {setting} >> /etc/etcd/etcd.conf && {RESTART}"),
+    }
+}
+
+fn full_disk(survey: &Survey, Seen { name, probe, .. }: &Seen<'_>) -> Option<Finding> {
     let free = byte_size(probe.metrics.value("etcd_rs_disk_free_bytes")? as u64);
     probe.metrics.is_set("etcd_rs_disk_space_low").then(|| {
         let summary = format!("The disk of {name} is nearly full, so it refuses writes.");
+        let advice = match survey.pods {
+            Some(_) => format!("Enlarge the claim data-{name}"),
+            None => "Free space on the disk of its data directory".to_owned(),
+        };
         Finding::new(Severity::Critical, "disk-full", summary)
             .evidence([format!("{free} are free")])
-            .advice(
-                "Free space on the disk of its data directory. Writes then go on by themselves.",
-            )
+            .advice(format!("{advice}. Writes then go on by themselves."))
     })
 }
 
-fn slow_disk(Seen { name, probe, .. }: &Seen<'_>) -> Option<Finding> {
+fn slow_disk(survey: &Survey, Seen { name, probe, .. }: &Seen<'_>) -> Option<Finding> {
     let mut evidence = Vec::new();
     if probe.metrics.is_set("etcd_rs_disk_slow") {
         evidence.push("a sync of the log takes longer than the election timeout".to_owned());
@@ -66,7 +76,10 @@ fn slow_disk(Seen { name, probe, .. }: &Seen<'_>) -> Option<Finding> {
     (!evidence.is_empty()).then(|| {
         Finding::new(Severity::Warning, "disk-slow", format!("The disk of {name} is slow."))
             .evidence(evidence)
-            .advice("Take other load off that disk, or put --wal-dir on a faster one.")
+            .advice(match survey.pods {
+                Some(_) => "Take other load off that disk, or use a faster storage class.",
+                None => "Take other load off that disk, or put --wal-dir on a faster one.",
+            })
             .remedy("If clients cause the load, this shows which:", "etcdctl top")
     })
 }
@@ -122,7 +135,7 @@ impl<'a> Usage<'a> {
     }
 }
 
-fn quota(usage: &Usage<'_>) -> Option<Finding> {
+fn quota(survey: &Survey, usage: &Usage<'_>) -> Option<Finding> {
     (usage.share() > QUOTA_WARNING).then(|| {
         let severity = Severity::critical_if(usage.share() > QUOTA_CRITICAL);
         let summary =
@@ -131,7 +144,7 @@ fn quota(usage: &Usage<'_>) -> Option<Finding> {
         let doubled = (usage.quota.max(usage.used) * 2.0) as u64;
         let finding = usage.with_compaction(finding).remedy(
             "If the present keys need the space, raise the quota on one member after the other:",
-            format!("echo ETCD_QUOTA_BACKEND_BYTES={doubled} >> /etc/etcd/etcd.conf && {RESTART}"),
+            set(survey, &format!("ETCD_QUOTA_BACKEND_BYTES={doubled}")),
         );
         if usage.seen.probe.is_ours() {
             finding.remedy("This shows which keys take the space:", "etcdctl du")
@@ -141,7 +154,7 @@ fn quota(usage: &Usage<'_>) -> Option<Finding> {
     })
 }
 
-fn history(usage: &Usage<'_>) -> Option<Finding> {
+fn history(survey: &Survey, usage: &Usage<'_>) -> Option<Finding> {
     let (probe, kept) = (usage.seen.probe, usage.revision - usage.compacted);
     let retention = probe.setting("auto-compaction-retention");
     // A client such as Kubernetes may do the compactions.
@@ -158,8 +171,8 @@ fn history(usage: &Usage<'_>) -> Option<Finding> {
         .evidence([format!("revisions kept: {kept}; keys: {keys}; {}", usage.describe())]);
     let finding = if matters { usage.with_compaction(finding) } else { finding };
     Some(finding.remedy(
-        "To keep one day of history from now on, run this on one member after the other:",
-        format!("echo ETCD_AUTO_COMPACTION_RETENTION=24h >> /etc/etcd/etcd.conf && {RESTART}"),
+        "To keep one day of history from now on, set this on one member after the other:",
+        set(survey, "ETCD_AUTO_COMPACTION_RETENTION=24h"),
     ))
 }
 
@@ -187,7 +200,9 @@ fn alarms(survey: &Survey, seen: &[Seen<'_>], report: &mut Report) {
         let finding = Finding::new(Severity::Critical, "alarm", summary)
             .evidence([format!("{kind}, raised for the member {name}")]);
         let (finding, text) = match kind {
-            "CORRUPT" if member.is_some() => (replace(finding, &name, id), "Then clear the alarm:"),
+            "CORRUPT" if member.is_some() => {
+                (replace(survey, finding, &name, id), "Then clear the alarm:")
+            }
             "NOSPACE" => (
                 finding,
                 "Once there is room in the quota, and unless `etcdctl freeze` was meant, clear it:",

@@ -1,20 +1,23 @@
 //! Finds the members of a cluster, and samples each of them twice.
 
+use std::io::ErrorKind;
 use std::time::Duration;
 
 use futures::future::join_all;
 use futures::stream::FuturesUnordered;
 use futures::{StreamExt, join};
+use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep_until, timeout_at};
 use tonic::{Response, Status};
 
 use super::metrics::Metrics;
+use super::pods::Pods;
 use super::service::LocalService;
 use super::{Deadlines, MAX_HASHED_BYTES};
 use crate::certs::CertificateInfo;
 use crate::cli::command::failure::describe;
 use crate::cli::ctl::commands::endpoint::certificate_expiry;
-use crate::cli::ctl::session::{Session, connection_hints};
+use crate::cli::ctl::session::{Environment, Session, connection_hints};
 use crate::client::Client;
 use crate::proto::etcdserverpb::{
     AuthStatusRequest, HashKvRequest, HashKvResponse, Member, MemberListRequest, StatusRequest,
@@ -44,6 +47,8 @@ pub(super) struct Probe {
     pub(super) is_auth_enabled: Option<bool>,
     /// Whether either sample had a leader, so that one election is no finding.
     pub(super) has_leader: bool,
+    /// The issuers of this machine's member that refuse a connection now.
+    pub(super) stopped_issuers: Vec<String>,
     members: Vec<Member>,
 }
 
@@ -104,7 +109,7 @@ impl Probe {
     }
 
     /// Takes the second sample, and the hash at `revision` if there is one.
-    async fn complete(&mut self, revision: Option<i64>, deadlines: Deadlines) {
+    async fn complete(&mut self, revision: Option<i64>, is_here: bool, deadlines: Deadlines) {
         let Some(client) = self.client.clone().filter(|_| self.responds()) else { return };
         // The Go etcd commits an entry to respond to this call.
         let reads_auth = self.is_ours() && self.has_leader;
@@ -118,12 +123,16 @@ impl Probe {
             let request = reads_auth.then_some(AuthStatusRequest {})?;
             Some(call(deadlines.end, auth.auth_status(request)).await.ok()?.enabled)
         };
+        // Only from the member's own machine does a connection take the way of its polls.
+        let issuers = self.metrics.all("etcd_rs_tls_issuer_up").filter(|_| is_here);
+        let issuers = issuers.map(|it| it.label("issuer").to_owned()).collect();
         let sample = async {
             sleep_until(deadlines.second_sample.min(Instant::now() + SAMPLE_INTERVAL)).await;
             self.sample(&client, deadlines.end).await;
         };
-        let (hash, is_auth_enabled, ()) = join!(hash, auth, sample);
-        (self.hash, self.is_auth_enabled) = (hash, is_auth_enabled);
+        let stopped = refusing(issuers, deadlines.members);
+        let (hash, is_auth_enabled, stopped, ()) = join!(hash, auth, stopped, sample);
+        (self.hash, self.is_auth_enabled, self.stopped_issuers) = (hash, is_auth_enabled, stopped);
     }
 
     pub(super) fn responds(&self) -> bool {
@@ -171,6 +180,16 @@ pub(super) fn is_connected(metrics: &Metrics, id: u64) -> bool {
     link.is_some_and(|link| link.value > 0.0)
 }
 
+/// The URLs at which nothing listens.
+async fn refusing(urls: Vec<String>, deadline: Instant) -> Vec<String> {
+    let refuses = async |url: String| {
+        let address = Url::parse(&url).ok()?.address();
+        let error = timeout_at(deadline, TcpStream::connect(address)).await.ok()?.err()?;
+        (error.kind() == ErrorKind::ConnectionRefused).then_some(url)
+    };
+    join_all(urls.into_iter().map(refuses)).await.into_iter().flatten().collect()
+}
+
 async fn call<T>(
     deadline: Instant,
     call: impl Future<Output = Result<Response<T>, Status>>,
@@ -186,6 +205,8 @@ pub(super) struct Survey {
     pub(super) members: Vec<Member>,
     pub(super) cluster: Option<u64>,
     pub(super) login_failure: Option<String>,
+    /// Set if the members are pods of a StatefulSet.
+    pub(super) pods: Option<Pods>,
 }
 
 /// A member that responds.
@@ -197,22 +218,33 @@ pub(super) struct Seen<'a> {
 }
 
 impl Survey {
-    pub(super) fn without_client(failure: String) -> Self {
+    pub(super) fn without_client(failure: String, environment: &Environment) -> Self {
         let probe = Probe { endpoint: "etcdctl".to_owned(), failure, ..Probe::default() };
-        Self { probes: vec![probe], ..Self::default() }
+        // A pod that waits for its certificates has none for `etcdctl` either.
+        let pods = Pods::of_container(environment, &["localhost:2379".to_owned()]);
+        Self { probes: vec![probe], pods, ..Self::default() }
     }
 
     pub(super) async fn take(
         session: &Session,
         service: Option<&LocalService>,
+        environment: &Environment,
         deadlines: Deadlines,
     ) -> Self {
         let login_failure = match timeout_at(deadlines.login, session.client.log_in()).await {
             Ok(login) => login.err().map(|status| describe(&status)),
             Err(_) => Some(LATE.to_owned()),
         };
-        let mut survey = Self { login_failure, ..Self::default() };
-        survey.visit(session, session.endpoints().to_vec(), deadlines.members).await;
+        let (mut survey, given) = (Self { login_failure, ..Self::default() }, session.endpoints());
+        // A pod that waits leaves connections open, so the others are tried at the same time.
+        let pods = Pods::of_container(environment, given);
+        let mut guessed = pods.as_ref().map(Pods::other_client_urls).unwrap_or_default();
+        guessed.retain(|url| !given.contains(url));
+        survey.visit(session, [given, &guessed].concat(), deadlines.members).await;
+        guessed.retain(|url| survey.members.iter().all(|it| !it.client_ur_ls.contains(url)));
+        survey.probes.retain(|probe| probe.responds() || !guessed.contains(&probe.endpoint));
+        let shown = || survey.probes.iter().find_map(|probe| probe.setting("statefulset"));
+        survey.pods = pods.or_else(|| shown().map(Pods::named));
         // The only endpoint of a packaged member is its own, and the others may still serve.
         if let Some(service) = service.filter(|service| service.belongs_to(&survey))
             && !survey.probes.iter().any(Probe::responds)
@@ -247,7 +279,7 @@ impl Survey {
         }
     }
 
-    pub(super) async fn complete(&mut self, deadlines: Deadlines) {
+    pub(super) async fn complete(&mut self, service: Option<&LocalService>, deadlines: Deadlines) {
         let seen = self.seen();
         let is_large = |seen: &Seen<'_>| {
             let bytes = seen.probe.status.as_ref().map_or(0, |status| status.db_size_in_use);
@@ -258,7 +290,16 @@ impl Survey {
         let revisions: Vec<i64> = voters.filter_map(|seen| seen.probe.revision()).collect();
         let is_compared = revisions.len() > 1 && !seen.iter().any(is_large);
         let revision = revisions.into_iter().min().filter(|_| is_compared);
-        join_all(self.probes.iter_mut().map(|probe| probe.complete(revision, deadlines))).await;
+        let probes = self.probes.iter_mut().map(|probe| {
+            let is_here = service.is_some_and(|service| service.is_at(probe));
+            probe.complete(revision, is_here, deadlines)
+        });
+        join_all(probes).await;
+    }
+
+    /// Whether a member that responds has a leader, without which no member can be replaced.
+    pub(super) fn has_leader(&self) -> bool {
+        self.seen().iter().any(|seen| seen.probe.has_leader)
     }
 
     pub(super) fn is_foreign(&self, probe: &Probe) -> bool {

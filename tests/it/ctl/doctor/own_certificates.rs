@@ -1,0 +1,157 @@
+//! Members that `etcd cert` has set up, and the advice to run it or `etcd rejoin`.
+
+use std::fs;
+use std::time::Duration;
+
+use serde_json::Value;
+
+use super::{Operator, advised, finding};
+use crate::support::clock::ClockOffset;
+use crate::support::cluster::address;
+use crate::support::process::Process;
+
+const DAY: Duration = Duration::from_secs(86_400);
+
+/// A machine whose certificates are in `pki` below the operator's directory.
+struct Host {
+    operator: Operator,
+    client: String,
+    peer: String,
+    issuer: String,
+}
+
+impl Host {
+    fn new() -> Self {
+        let [client, peer, issuer] = [(); 3].map(|()| format!("https://{}", address::reserve()));
+        let files =
+            ["--cacert=pki/ca.crt", "--cert=pki/clients/admin.crt", "--key=pki/clients/admin.key"];
+        let operator = Operator::new(&client, &files.map(String::from));
+        let home = operator.home.path().display();
+        let unit = format!(
+            "[Service]\nEnvironmentFile=-{home}/etcd.conf\nExecStart=etcd --config-file={home}/etcd.conf.yml\n"
+        );
+        operator.write("etcd.service", &unit);
+        Self { operator, client, peer, issuer }
+    }
+
+    /// Runs `etcd cert` or `etcd rejoin` on this machine's directory, and returns its output.
+    fn run(&self, command: &str) -> String {
+        self.operator.succeed(&format!("{command} --pki-dir=pki"))
+    }
+
+    /// Runs the advised `etcd cert` or `etcd rejoin` that contains `words`.
+    fn follow(&self, finding: &Value, words: &str, flags: &str) -> String {
+        self.run(&format!("{} {flags}", advised(finding, words)))
+    }
+
+    fn found(&self, flags: &str) -> Process {
+        let Self { client, peer, issuer, .. } = self;
+        self.run(&format!(
+            "etcd cert init --config-out=etcd.conf.yml --name=m1 --issuer={issuer} {flags} \
+             --listen-client-urls={client} --advertise-client-urls={client} \
+             --listen-peer-urls={peer} --initial-advertise-peer-urls={peer}"
+        ));
+        self.start()
+    }
+
+    /// `command` is `cert join` or `rejoin`.
+    fn enter(&self, command: &str, token: &str) -> Process {
+        let Self { client, peer, .. } = self;
+        self.run(&format!("etcd {command} {token} --client-url={client} --peer-url={peer}"));
+        self.start()
+    }
+
+    fn start(&self) -> Process {
+        Process::start(&mut self.operator.shell("exec etcd --config-file=etcd.conf.yml"))
+    }
+
+    fn start_issuer(&self) -> Process {
+        let Self { client, issuer, .. } = self;
+        let line = format!(
+            "exec etcd cert serve --pki-dir=pki --listen={issuer} --advertise={issuer} --endpoints={client}"
+        );
+        let mut issuer = Process::start(&mut self.operator.shell(&line));
+        issuer.wait_line("the issuer", |line| line.contains("serving certificates").then_some(()));
+        issuer
+    }
+
+    fn sees_all_work(&self) {
+        self.operator.until("three members that work", |report| {
+            report["summary"].to_string().contains("3 of 3")
+                && ["service", "member-down"].iter().all(|id| finding(report, id, "").is_none())
+        });
+    }
+}
+
+#[test]
+fn broken_settings_a_lost_disk_and_a_lost_machine() {
+    let [first, second, third, spare] = [(); 4].map(|()| Host::new());
+    let (_first, _issuer) = (first.found(""), first.start_issuer());
+    let at_issuer = format!("--issuer={}", first.issuer);
+    let [_second, mut member] = [(&second, "m2"), (&third, "m3")].map(|(host, name)| {
+        let create = format!("etcd cert token create --role=member --name={name} {at_issuer}");
+        host.enter("cert join", &first.run(&create))
+    });
+    third.sees_all_work();
+
+    member.kill();
+    third.operator.write("etcd.conf", "ETCD_HEARTBEAT_INTERVAL=often\n");
+    third.operator.until("the cluster and the cause", |report| {
+        report["summary"].to_string().contains("2 of 3")
+            && finding(report, "service", "HEARTBEAT_INTERVAL").is_some()
+    });
+    third.operator.write("etcd.conf", "");
+
+    fs::remove_dir_all(third.operator.path("m3.etcd")).unwrap();
+    third.follow(&third.operator.finds("service", "`etcd rejoin` finds"), "rejoin", "");
+    let mut member = third.start();
+    third.sees_all_work();
+
+    member.kill();
+    let down = first.operator.finds("member-down", "token create");
+    let _member = spare.enter("rejoin", &first.follow(&down, "token create", &at_issuer));
+    first.sees_all_work();
+}
+
+#[test]
+fn a_certificate_is_renewed_and_a_ca_replaced() {
+    let (mut host, clock) = (Host::new(), ClockOffset::new());
+    for (name, value) in clock.environment() {
+        host.operator.set(&name, &value);
+    }
+    // The issuer does not run yet, so the member cannot renew its certificates.
+    let (_member, operator) = (host.found("--ca-ttl=100d"), &host.operator);
+    clock.set(65 * DAY);
+    let overdue = operator.finds("certificate", "server.crt expires in");
+    assert_eq!(overdue["severity"], "warning");
+    host.follow(&overdue, "cert renew", "");
+    operator.loses(&["certificate"]);
+
+    clock.set(75 * DAY);
+    let _issuer = host.start_issuer();
+    let overdue = operator.finds("certificate", "A CA of m1");
+    for step in ["rotate-ca start", "rotate-ca finish"] {
+        host.follow(&overdue, step, &format!("--endpoints={}", host.client));
+    }
+    operator.loses(&["certificate"]);
+}
+
+#[test]
+fn a_plaintext_port_gets_certificates() {
+    let mut host = Host::new();
+    fs::remove_file(host.operator.path("etcd.service")).unwrap();
+    let (client, peer) = (host.client.clone(), host.peer.replace("https", "http"));
+    // This name resolves nowhere, and nothing dials it: the member is found at its endpoint.
+    let server = format!(
+        "exec etcd --listen-client-urls={client} --advertise-client-urls=https://member.invalid:2379 \
+         --listen-peer-urls={peer} --initial-advertise-peer-urls={peer} --initial-cluster=default={peer}"
+    );
+    let plain = Operator::new(&client.replace("https", "http"), &[]);
+    let mut member = Process::start(&mut host.operator.shell(&server.replace("https", "http")));
+    let open = plain.finds("plaintext", "advertises http://member.invalid:2379");
+    host.follow(&open, "cert init", &format!("--san={} --issuer={}", address::host(), host.issuer));
+    member.kill();
+    host.operator.set("ETCD_PKI_DIR", "pki");
+    let _member = Process::start(&mut host.operator.shell(&server));
+    host.operator.loses(&["plaintext"]);
+}
