@@ -40,7 +40,7 @@ impl HandshakeTimer {
         Some(result)
     }
 
-    async fn until_overdue(&self, began: Instant, timeout: Duration) {
+    pub(super) async fn until_overdue(&self, began: Instant, timeout: Duration) {
         let mut start = began;
         loop {
             sleep_until(start + timeout).await;

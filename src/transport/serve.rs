@@ -225,7 +225,7 @@ impl<S> Shared<S> {
                 self.overloaded.notify_waiters();
             }
             overloaded.await;
-            tokio::time::sleep(shortened.saturating_sub(begun.elapsed())).await;
+            self.handshake_timer.until_overdue(begun.into(), shortened).await;
         })
         .await;
         shortened
