@@ -37,8 +37,6 @@ pub struct Pod {
     peer_url: Url,
     origin: Origin,
     supervisor: Supervisor,
-    /// For a request in the record that is ignored.
-    ignored_log: Arc<RateLimitedLog>,
 }
 
 impl Pod {
@@ -51,8 +49,8 @@ impl Pod {
         let Some((ordinal, peer_url)) = ordinal.zip(peer_url) else { return Ok(None) };
         let api = Arc::new(Api::open(config)?);
         let (config, supervisor) = (Arc::new(config.clone()), supervisor.clone());
-        let (origin, ignored_log) = (Origin::Existing(None), Arc::new(quiet_log()));
-        let pod = Self { config, api, ordinal, peer_url, origin, supervisor, ignored_log };
+        let pod =
+            Self { config, api, ordinal, peer_url, origin: Origin::Existing(None), supervisor };
         tokio::join!(addresses::start(&pod), certificates::start(&pod));
         Ok(Some(pod))
     }

@@ -39,12 +39,13 @@ impl Record {
         };
         let history = object.data.get(HISTORY).map(parse).transpose()?;
         let mut record = Self { object, history };
-        record.ignore_unknown_survivor(pod).await?;
+        record.refuse_unknown_survivor(pod).await?;
         Ok(record)
     }
 
-    /// All members stop for a recovery, and only the pod that it names can end it.
-    async fn ignore_unknown_survivor(&mut self, pod: &Pod) -> Result<(), String> {
+    /// All members stop for a recovery, and only the pod that it names can end it. A request that
+    /// stayed in the record would take effect when a pod of that name is added.
+    async fn refuse_unknown_survivor(&mut self, pod: &Pod) -> Result<(), String> {
         let Some(survivor) = self.get(RECOVER_FROM) else { return Ok(()) };
         let set = &pod.config.statefulset;
         let replicas = pod.api.replicas(&set.name).await?;
@@ -52,17 +53,18 @@ impl Record {
             return Ok(());
         }
         self.object.data.remove(RECOVER_FROM);
-        pod.ignored_log.log(|_| {
+        // If another pod has changed the record meanwhile, the next read tries again.
+        let withdrawal = Changes::from([(RECOVER_FROM.to_owned(), None)]);
+        if pod.api.patch(&self.object, &withdrawal).await.is_ok() {
             let pods: Vec<String> = (0..replicas).map(|ordinal| set.pod(ordinal)).collect();
             tracing::error!(
                 "recover-from" = survivor,
                 pods = pods.join(","),
-                "the request for a recovery names no pod, and is ignored until such a pod exists. \
-                 Name one of the pods by {}, or withdraw the request by {}",
-                recover_command(pod, "POD"),
-                withdraw_command(pod)
+                "the request for a recovery names no pod, and was withdrawn. Name one of the pods \
+                 by {}",
+                recover_command(pod, "POD")
             );
-        });
+        }
         Ok(())
     }
 

@@ -93,14 +93,14 @@ async fn without_any_volume_a_cluster_begins_empty_only_on_purpose() {
 async fn a_recovery_from_a_pod_that_does_not_exist_stops_no_member() {
     let mut set = StatefulSet::install(2).await;
     set.api.patch(RECORD, &[("recover-from", Some("ectd-1"))]);
-    for ordinal in 0..2 {
-        set.logs(ordinal, &["\"error\"", "names no pod", "ectd-1", "etcd-0,etcd-1"]).await;
-    }
-    // A pod that starts ignores it too, and so a pod beyond the replicas.
-    set.api.patch(RECORD, &[("recover-from", Some("etcd-2"))]);
+    let is_withdrawn = async || set.api.get(RECORD, "recover-from").is_none().then_some(());
+    until("the request to be withdrawn", is_withdrawn).await;
+    // A pod beyond the replicas is refused too, also without a quorum.
     set.kill([1]);
+    set.api.patch(RECORD, &[("recover-from", Some("etcd-2"))]);
+    set.logs(0, &["\"error\"", "names no pod", "etcd-2", "etcd-0,etcd-1"]).await;
+    assert_eq!(set.api.get(RECORD, "recover-from"), None);
     set.create([1]);
-    set.logs(1, &["names no pod", "etcd-2"]).await;
     set.write(1, "served").await;
     assert_eq!([0, 1].map(|ordinal| set.kubelet.restarts(ordinal)), [0, 0]);
 }
