@@ -9,12 +9,14 @@ use futures::future::join_all;
 use tokio::sync::oneshot;
 
 use super::{Lessor, LessorError};
-use crate::consensus::ReadError;
 use crate::tasks::Stage;
 use crate::types::ids::LeaseId;
 
 /// How long the first renewal waits for others: half a percent of the shortest default TTL.
 const GATHER_TIME: Duration = Duration::from_millis(10);
+/// After this time a caller also renews its leases alone. A shared renewal waits for the revocation
+/// of any expired lease in it, which a full disk or an alarm can put off.
+const SHARED_TIMEOUT: Duration = Duration::from_millis(250);
 /// The maximum number of leases that are gathered. Further renewals are made at once.
 pub(super) const MAX_GATHERED: usize = 1024;
 
@@ -29,15 +31,24 @@ pub(super) struct Gathered {
 }
 
 impl Lessor {
-    /// Like [`Self::renew`], after a short wait for the renewals of other callers. If one of their
-    /// leases has just expired, all responses wait for its revocation, but the renewals count.
+    /// Like [`Self::renew`], after a short wait for the renewals of other callers.
     pub(crate) async fn renew_with_others(&self, ids: &[LeaseId]) -> Result<Vec<i64>, LessorError> {
         if self.inner.linear.is_whole_cluster() {
             return self.renew(ids).await;
         }
-        match self.gather(ids) {
-            Some(ttls) => ttls.await.unwrap_or(Err(ReadError::Stopped.into())),
-            None => self.renew(ids).await,
+        self.renew_shared(ids).await
+    }
+
+    pub(super) async fn renew_shared(&self, ids: &[LeaseId]) -> Result<Vec<i64>, LessorError> {
+        let Some(shared) = self.gather(ids) else { return self.renew(ids).await };
+        let alone = async {
+            tokio::time::sleep(SHARED_TIMEOUT).await;
+            Box::pin(self.renew(ids)).await
+        };
+        tokio::select! {
+            biased;
+            Ok(ttls) = shared => ttls,
+            ttls = alone => ttls,
         }
     }
 

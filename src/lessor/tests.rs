@@ -11,7 +11,10 @@ use super::gathering::MAX_GATHERED;
 use super::{Lessor, LessorParts, TimeLeft};
 use crate::consensus::Settings;
 use crate::consensus::tests::Running;
-use crate::proto::etcdserverpb::{LeaseGrantRequest, LeaseRevokeRequest, PutRequest, RangeRequest};
+use crate::proto::etcdserverpb::alarm_request::AlarmAction;
+use crate::proto::etcdserverpb::{
+    AlarmRequest, AlarmType, LeaseGrantRequest, LeaseRevokeRequest, PutRequest, RangeRequest,
+};
 use crate::proto::internal::request::Op;
 use crate::state::lease::{Lease, LeaseEvent};
 use crate::types::ids::LeaseId;
@@ -207,5 +210,25 @@ async fn callers_that_share_a_renewal_get_their_own_ttls() {
     assert_eq!(last.unwrap().await.unwrap(), Ok(vec![800]));
     assert_eq!(filling.unwrap().await.unwrap(), Ok(vec![700; MAX_GATHERED - 4]));
     assert_eq!(gather(&[8]).unwrap().await.unwrap(), Ok(vec![800]));
+    running.stop().await;
+}
+
+#[tokio::test]
+async fn a_lease_that_cannot_be_revoked_holds_up_no_other_caller() {
+    let dir = TempDir::new().unwrap();
+    let running = Running::start(dir.path(), Settings::default()).await;
+    grant(&running, 7, 1).await;
+    grant(&running, 8, 800).await;
+    let (action, alarm) = (AlarmAction::Activate as i32, AlarmType::Corrupt as i32);
+    propose(&running, Op::Alarm(AlarmRequest { action, member_id: 1, alarm })).await;
+    let lessor = lessor(&running);
+    let has_expired = || lessor.inner.with_deadlines(|all| all.begin_revoke(LeaseId(7)));
+    while !has_expired() {
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+    let mut expired = lessor.gather(&[LeaseId(7)]).unwrap();
+    let other = tokio::time::timeout(Duration::from_secs(20), lessor.renew_shared(&[LeaseId(8)]));
+    assert_eq!(other.await.unwrap(), Ok(vec![800]));
+    assert!(expired.try_recv().is_err(), "its response waits for the revocation");
     running.stop().await;
 }
