@@ -14,8 +14,10 @@ impl Pod {
     /// Returns once the member can stop without costing the quorum, or waiting would not help. The
     /// member of a surplus pod leaves the cluster first. The kubelet's grace period is the timeout.
     pub async fn depart(&self, node: &Node) {
-        let (quiet, mut rounds_without_quorum) = (quiet_log(), 0);
-        while let Err(reason) = self.try_to_depart(node, &mut rounds_without_quorum).await {
+        let (quiet, mut rounds_without_quorum, mut replicas) = (quiet_log(), 0, None);
+        while let Err(reason) =
+            self.try_to_depart(node, &mut rounds_without_quorum, &mut replicas).await
+        {
             quiet.log(|_| tracing::warn!(reason, "this pod serves on until it can stop safely"));
             sleep(RETRY).await;
         }
@@ -25,6 +27,7 @@ impl Pod {
         &self,
         node: &Node,
         rounds_without_quorum: &mut u32,
+        last_replicas: &mut Option<u32>,
     ) -> Result<(), String> {
         let members = node.members();
         let Some(own) = members.iter().find(|member| member.id == node.id()) else { return Ok(()) };
@@ -33,7 +36,8 @@ impl Pod {
         let responding = voters.iter().flatten().count() + usize::from(!own.is_learner);
         let has_quorum = 2 * responding > voters.len() + usize::from(!own.is_learner);
         *rounds_without_quorum = if has_quorum { 0 } else { *rounds_without_quorum + 1 };
-        if let Some(replicas) = replicas.ok().filter(|count| is_surplus(self.ordinal, *count)) {
+        *last_replicas = replicas.ok().or(*last_replicas);
+        if let Some(replicas) = last_replicas.filter(|count| is_surplus(self.ordinal, *count)) {
             // Also without a quorum: the pods that stay might never have one again.
             return remove(node, own, replicas).await;
         }
