@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use super::api::NAMESPACE;
+use super::api::{NAMESPACE, RECORD};
 use super::kubelet::pod_name;
 use super::set::{StatefulSet, until};
 
@@ -60,4 +60,16 @@ async fn pods_that_are_down_or_wait_get_the_remedies_of_the_chart() {
     report(&set, &[0], true, &["no-response", log]).await;
     let lost = report(&set, &[0, 2], true, &["no-quorum", recover, log]).await;
     assert!(!lost.contains("delete pvc"), "{lost}");
+
+    set.api.patch(RECORD, &[("recover-from", Some("etcd-2"))]);
+    set.voters(3).await;
+    report(&set, &[0, 1, 2], false, &healthy).await;
+
+    set.kill([1]);
+    report(&set, &[0, 2], false, &["member-down", "kubectl -n NAMESPACE delete pvc data-etcd-1"])
+        .await;
+    std::fs::remove_dir_all(set.kubelet.volume(1)).unwrap();
+    set.create([1]);
+    set.voters(3).await;
+    report(&set, &[0, 1, 2], false, &healthy).await;
 }

@@ -35,8 +35,10 @@ async fn dead_members_broken_links_and_a_lost_quorum_in_production() {
     operator.loses(&["member-cut-off", "link-down"]);
 
     cluster.kill(one);
-    let down = operator.finds("member-down", "member remove");
-    assert_has(&down["summary"], &format!("The member m{one} is down"));
+    let down = eventually("the advice for the dead member", || {
+        finding(&operator.report(), "member-down", &format!("The member m{one} is down"))
+            .filter(|down| down.to_string().contains("member remove"))
+    });
     assert_eq!(down["severity"], "critical");
     assert_has(&down["evidence"], "nothing listens there");
 
@@ -54,6 +56,21 @@ async fn dead_members_broken_links_and_a_lost_quorum_in_production() {
     operator.follow_to_systemd(&down, "systemctl", "restart etcd");
     cluster.restart(one).await;
     operator.loses(&["no-quorum", "member-down"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_majority_that_is_lost_for_good() {
+    let mut cluster = Cluster::start(Plan::of(3)).await;
+    let operator = Operator::of(&cluster, 0);
+    operator.succeed("etcdctl put key value");
+    cluster.kill(1);
+    cluster.kill(2);
+    operator.finds("no-quorum", "ETCD_FORCE_NEW_CLUSTER=true");
+    cluster.kill(0);
+    cluster.launch_with(0, &["--force-new-cluster"]);
+    cluster.wait_ready(0).await;
+    operator.loses(&["no-quorum", "member-down"]);
+    assert_eq!(operator.succeed("etcdctl get key --print-value-only"), "value");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -341,6 +341,13 @@ pub(super) fn replace(survey: &Survey, finding: Finding, name: &str, id: u64) ->
         return finding.advice(format!("Once there is a quorum, {name} can be replaced."));
     }
     if let Some(pods) = &survey.pods {
+        // The cluster refuses a removal that costs the quorum, but Kubernetes deletes any volume.
+        let (seen, voters) = (survey.seen(), survey.members.iter().filter(|it| !it.is_learner));
+        let others = voters.clone().filter(|it| it.id != id && works(survey, &seen, it));
+        if 2 * others.count() <= voters.count() {
+            let text = format!("Once the others are a quorum without {name}, it can be replaced.");
+            return finding.advice(text);
+        }
         return finding.remedy(format!("Give {name} an empty volume:"), pods.replace(name));
     }
     finding.remedy(format!("Remove {name}:"), format!("etcdctl member remove {id:x}")).advice(

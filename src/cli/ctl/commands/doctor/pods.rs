@@ -60,10 +60,9 @@ impl Pods {
     }
 
     fn command(&self, program: &str, words: &str) -> String {
-        match &self.namespace {
-            Some(namespace) => format!("{program} -n {} {words}", shell_word(namespace)),
-            None => format!("{program} {words}"),
-        }
+        // The current namespace may have another cluster with the same names.
+        let namespace = self.namespace.as_deref().unwrap_or("NAMESPACE");
+        format!("{program} -n {} {words}", shell_word(namespace))
     }
 
     /// `kubectl WORDS`, followed by the name of the StatefulSet with a suffix.

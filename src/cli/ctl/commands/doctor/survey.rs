@@ -130,7 +130,7 @@ impl Probe {
             sleep_until(deadlines.second_sample.min(Instant::now() + SAMPLE_INTERVAL)).await;
             self.sample(&client, deadlines.end).await;
         };
-        let stopped = refusing(issuers, deadlines.members);
+        let stopped = refusing(issuers, deadlines.end.min(Instant::now() + SAMPLE_INTERVAL));
         let (hash, is_auth_enabled, stopped, ()) = join!(hash, auth, stopped, sample);
         (self.hash, self.is_auth_enabled, self.stopped_issuers) = (hash, is_auth_enabled, stopped);
     }
