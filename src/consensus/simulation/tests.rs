@@ -113,7 +113,7 @@ fn injected_bugs_are_detected() {
     let signs: [(&str, u64, &[&str]); 3] = [
         ("early-acks", 1, &["lost:", "not linearizable", "does not start"]),
         ("reads", 1, &["not linearizable"]),
-        ("cleanups", 41, &["two holders"]),
+        ("cleanups", 17, &["two holders"]),
     ];
     for (broken, first, signs) in signs {
         let found = (first..first + 30).find_map(|seed| {
