@@ -85,7 +85,6 @@ pub(crate) enum Figure {
 pub(crate) type Sample = BTreeMap<Figure, f64>;
 
 impl Figure {
-    #[expect(clippy::too_many_lines, reason = "a table with a line for each figure")]
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Rate => "operations/s",

@@ -221,7 +221,6 @@ impl Workload {
         if let Kind::Large(store) = self.kind { Some(store) } else { None }
     }
 
-    #[expect(clippy::too_many_lines, reason = "a table with a line for each kind")]
     pub(crate) async fn play(
         &self,
         program: &Program,

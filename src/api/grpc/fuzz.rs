@@ -68,7 +68,6 @@ fn plain<M: Message + Default>(message: Bytes) {
     whole::<M, ()>(message, |_| {});
 }
 
-#[expect(clippy::too_many_lines, reason = "one line for each method")]
 fn decode(method: Method, message: Bytes) {
     match method {
         Method::Range | Method::RangeStream => {

@@ -252,7 +252,6 @@ pub(crate) fn unknown(path: &str) -> Status {
     }
 }
 
-#[expect(clippy::too_many_lines, reason = "one line for each method")]
 fn route(method: Method, call: Call) -> Reply {
     match method {
         Method::Range => call.blocking_unary(kv::range),
